@@ -75,13 +75,13 @@ test: format packages headers ## Run every test: unit, property, conformance, wi
 	@+$(SIDE_BY_SIDE) rocksdb lint
 	@$(ENV) cargo test --workspace --exclude breccia-bench --locked --no-fail-fast
 
-prove: build ## Faults on real nodes under load for SECONDS (1800); NODES, SEED, FAULTS, SERVICE=1
+prove: build ## Faults on real nodes under load for SECONDS (1800); NODES, SEED, FAULTS, SERVICE=1, TLS=1
 	@$(ENV) cargo build --release --locked -p breccia-prove
 	@[ -z "$(SERVICE)" ] || { $(ENV) cargo build --release --locked -p breccia --example register; }
 	@$${CARGO_TARGET_DIR:-target}/release/breccia-prove \
 	  --binary $${CARGO_TARGET_DIR:-target}/release/$(if $(SERVICE),examples/register --service,breccia) --nodes $(NODES) --seconds $(SECONDS) --room \
 	  $(if $(filter-out 1 2,$(NODES)),--gap-max-ms 3000) \
-	  $(if $(SEED),--seed $(SEED)) $(if $(FAULTS),--faults $(FAULTS))
+	  $(if $(TLS),--tls) $(if $(SEED),--seed $(SEED)) $(if $(FAULTS),--faults $(FAULTS))
 
 bench: build ## Compare the store with raw RocksDB, and the node with redis-server
 	@tools/setup.sh redis-server:redis-server redis-tools:redis-benchmark

@@ -235,6 +235,7 @@ impl From<&User> for v1::User {
             name: user.name.clone(),
             grants: user.grants.iter().cloned().map(v1::Grant::from).collect(),
             tokens: tokens.collect(),
+            is_disabled: user.is_disabled,
             has_password: user.password.is_some(),
         }
     }

@@ -12,6 +12,7 @@ use clap::{Args, Subcommand};
 use console::Term;
 use serde::Serialize;
 
+use crate::cert;
 use crate::client::{Server, ServerArgs};
 use crate::exit::{Exit, Failure};
 use crate::rows::write_line;
@@ -104,8 +105,8 @@ pub(crate) struct TokenArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 open      everybody who reaches a node may do everything
-mixed     the same, but who signs in is bound by their rights: for the time in which clients change over
-required  nobody does anything without signing in")]
+mixed     nodes speak TLS; clients may, and who signs in is bound by their rights: for the time in which they change over
+required  nobody does anything without signing in, and clients of other machines speak TLS")]
 pub(crate) struct SecureArgs {
     /// open, mixed or required; without it, breccia prints the current one
     access: Option<AccessMode>,
@@ -126,6 +127,7 @@ struct UserDocument {
     grants: Vec<Grant>,
     tokens: Vec<TokenDocument>,
     has_password: bool,
+    is_disabled: bool,
 }
 
 #[derive(Serialize)]
@@ -188,7 +190,8 @@ async fn list(server: &Server, json: bool) -> Result<Exit> {
         let grants = grants.collect::<Result<Vec<_>, RequestError>>()?;
         let tokens: Vec<_> = user.tokens.iter().map(show_token).collect();
         let password = if user.has_password { "yes" } else { "no" };
-        view.row([user.name, grants.join(", "), password.to_owned(), tokens.join(", ")]);
+        let name = if user.is_disabled { format!("{} (off)", user.name) } else { user.name };
+        view.row([name, grants.join(", "), password.to_owned(), tokens.join(", ")]);
     }
     write_line(&view.to_string())?;
     write_line(&meaning(&answer.access))?;
@@ -258,7 +261,7 @@ pub(crate) async fn secure(args: SecureArgs) -> Result<Exit> {
     let server = Server::connect(&args.server.server).await?;
     let access = match args.access {
         Some(access) => {
-            server.ask(server.secure(access)).await?;
+            change_over(&server, access).await?;
             access.to_string()
         }
         None => server.ask(server.who_am_i()).await?.access,
@@ -270,6 +273,22 @@ pub(crate) async fn secure(args: SecureArgs) -> Result<Exit> {
     }
     write_line(&meaning(&access))?;
     Ok(Exit::Done)
+}
+
+/// Clients are asked for TLS only once every node has a certificate to show them.
+async fn change_over(server: &Server, access: AccessMode) -> Result<(), Failure> {
+    if access != AccessMode::Open && !server.ask(server.authority()).await?.nodes_speak_tls {
+        let told = server.ask(server.users()).await?;
+        // Without an admin `required` is refused, and then nothing is to have changed.
+        let mut grants = told.users.iter().flat_map(|user| &user.grants);
+        if access == AccessMode::Mixed || grants.any(|grant| grant.right == Right::Admin.name()) {
+            if told.access == AccessMode::Open.name() {
+                server.ask(server.secure(AccessMode::Mixed)).await?;
+            }
+            cert::until(server, |told| told.nodes_speak_tls).await?;
+        }
+    }
+    server.ask(server.secure(access)).await.map(drop)
 }
 
 fn meaning(access: &str) -> String {
@@ -318,11 +337,18 @@ impl TryFrom<User> for UserDocument {
             expires_at: token.expires_at_micros,
         });
         let tokens = tokens.collect();
-        Ok(Self { name: user.name, grants, tokens, has_password: user.has_password })
+        Ok(Self {
+            name: user.name,
+            grants,
+            tokens,
+            has_password: user.has_password,
+            is_disabled: user.is_disabled,
+        })
     }
 }
 
-fn done(server: &ServerArgs, said: &str) -> Result<Exit> {
+/// Says that something was done.
+pub(crate) fn done(server: &ServerArgs, said: &str) -> Result<Exit> {
     write_line(if server.json { "{}" } else { said })?;
     Ok(Exit::Done)
 }

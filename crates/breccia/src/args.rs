@@ -4,6 +4,7 @@ use clap::{Parser, Subcommand};
 
 use crate::access::{GrantArgs, SecureArgs, TokenArgs, UserArgs, WhoamiArgs};
 use crate::bench::BenchArgs;
+use crate::cert::{CertArgs, JoinTokenArgs};
 use crate::cluster::ClusterArgs;
 use crate::completions::CompletionsArgs;
 use crate::dev::DevArgs;
@@ -11,7 +12,7 @@ use crate::exit::EXIT_HELP;
 use crate::export::ExportArgs;
 use crate::function::FnArgs;
 use crate::import::ImportArgs;
-use crate::login::LoginArgs;
+use crate::login::{LoginArgs, LogoutArgs};
 use crate::manual::ManArgs;
 use crate::new::NewArgs;
 use crate::operate::{DrainArgs, ReplicasArgs};
@@ -53,8 +54,12 @@ pub(crate) enum Command {
     Replicas(ReplicasArgs),
     /// Show the progress of a rolling upgrade, or finish it
     Upgrade(UpgradeArgs),
-    /// Show or say whether users must sign in
+    /// Show or say whether the cluster asks for TLS and has users sign in
     Secure(SecureArgs),
+    /// Make the token by which a new node joins
+    JoinToken(JoinTokenArgs),
+    /// Show or rotate the certificate authority of the cluster
+    Cert(CertArgs),
     /// Add, list and remove users, and set their passwords
     User(UserArgs),
     /// Give a user rights
@@ -66,7 +71,7 @@ pub(crate) enum Command {
     /// Sign in: keep a token for a node
     Login(LoginArgs),
     /// Forget the token for a node
-    Logout(LoginArgs),
+    Logout(LogoutArgs),
     /// Show who you are signed in as, and what you may do
     Whoami(WhoamiArgs),
     /// Create, list, describe and drop tables

@@ -1,6 +1,5 @@
 //! The connection of a client command to a node, and what its errors mean for the exit code.
 
-use std::env;
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::time::Duration;
@@ -10,17 +9,15 @@ use breccia_client::{
     TableOptions,
 };
 use clap::Args;
+use rustls::CertificateError as Invalid;
 
 use crate::config::HTTP_ADDRESS_DEFAULT;
 use crate::exit::{Exit, Failure};
-use crate::login;
+use crate::login::{Login, TRUSTED};
 use crate::units::parse_duration;
 
 /// How long connecting may take.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
-
-/// Names the file of certificates by which nodes are known. With it all of them are asked by TLS.
-const TRUSTED: &str = "BRECCIA_CA";
 
 /// How long a page of a scan may take: nodes have limits of their own, and a network may be slow.
 pub(crate) const PAGE_WITHIN: Duration = Duration::from_secs(24 * 60 * 60);
@@ -84,17 +81,20 @@ impl Server {
     /// # Errors
     /// [`Failure`] if the address is not valid, or no node answers there.
     pub(crate) async fn connect(address: &str) -> Result<Self, Failure> {
-        let token = login::token_for(&Self::kept_as(address))?;
-        Self::connect_with(address, token.as_deref()).await
+        Self::connect_with(address, &Login::at(address)?).await
     }
 
-    /// The same with this token.
-    pub(crate) async fn connect_with(address: &str, token: Option<&str>) -> Result<Self, Failure> {
+    /// The same with this login.
+    pub(crate) async fn connect_with(address: &str, login: &Login) -> Result<Self, Failure> {
         let builder = Client::builder().connect_timeout(CONNECT_DEADLINE).tries_max(1);
-        let builder = set(builder, token, ClientBuilder::token);
-        let builder = set(builder, trusted()?, ClientBuilder::trust);
-        let connected = builder.connect_to(address).await;
+        let builder = set(builder, login.token.as_ref(), ClientBuilder::token);
+        let builder = set(builder, login.ca.as_ref(), ClientBuilder::trust);
         let address = Self::plain(address);
+        let scheme = if login.tls { "https://" } else { "" };
+        let connected = builder.connect_to(&format!("{scheme}{address}")).await;
+        if let Some(reason) = connected.as_ref().err().and_then(tls_trouble) {
+            return Err(Failure::fix(format!("no TLS with {address}: {reason}")));
+        }
         match connected {
             Ok(client) => Ok(Self { client, address: address.to_owned() }),
             Err(error @ Error::InvalidCertificates { .. }) => {
@@ -113,14 +113,8 @@ impl Server {
         }
     }
 
-    /// An address as tokens are kept for it. One that was given for TLS is never sent in plain text.
-    pub(crate) fn kept_as(address: &str) -> String {
-        let is_tls = address.starts_with("https://")
-            || env::var_os(TRUSTED).is_some_and(|path| !path.is_empty());
-        format!("{}{}", if is_tls { "https://" } else { "" }, Self::plain(address))
-    }
-
-    fn plain(address: &str) -> &str {
+    /// An address without its scheme.
+    pub(crate) fn plain(address: &str) -> &str {
         let schemeless =
             address.strip_prefix("http://").or_else(|| address.strip_prefix("https://"));
         schemeless.unwrap_or(address).trim_end_matches('/')
@@ -153,13 +147,23 @@ impl Server {
     }
 }
 
-/// The certificates to trust, if the environment names a file of them.
-fn trusted() -> Result<Option<Vec<u8>>, Failure> {
-    let Some(path) = env::var_os(TRUSTED).filter(|path| !path.is_empty()) else { return Ok(None) };
-    let read = std::fs::read(&path);
-    let failed =
-        |error| Failure::usage(format!("{TRUSTED}: cannot read {}: {error}", path.display()));
-    read.map(Some).map_err(failed)
+/// What to do, if it was TLS that kept a connection from being made.
+fn tls_trouble(error: &Error) -> Option<String> {
+    let first: &(dyn std::error::Error + 'static) = error;
+    let mut causes = std::iter::successors(Some(first), |error| error.source());
+    let error: &rustls::Error = causes
+        .find_map(|cause| cause.downcast_ref::<std::io::Error>()?.get_ref()?.downcast_ref())?;
+    let advice = match error {
+        rustls::Error::InvalidCertificate(fault) => match fault {
+            Invalid::NotValidForNameContext { .. } => "give the node this name with --tls-names",
+            Invalid::ExpiredContext { .. } | Invalid::NotValidYetContext { .. } => {
+                "check the clocks of both machines, and renew a --tls-cert"
+            }
+            _ => "set BRECCIA_CA to the present CA of this cluster: ca.pem in a data directory",
+        },
+        _ => "an open cluster speaks plain text: do without BRECCIA_CA, https:// and `login`",
+    };
+    Some(format!("{error}; {advice}"))
 }
 
 fn failure_of(error: Error, address: &str) -> Failure {
@@ -209,7 +213,7 @@ fn about_tls(address: &str) -> String {
     let is_near = address.ends_with(".sock")
         || address.starts_with("localhost:")
         || address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback());
-    if is_near || Server::kept_as(address).starts_with("https://") {
+    if is_near || Login::at(address).is_ok_and(|login| login.tls) {
         return String::new();
     }
     format!("; if it asks for TLS, set {TRUSTED} to the file of its CA, or use --server https://")

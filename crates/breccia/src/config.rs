@@ -4,6 +4,8 @@
 //! variable, then the file (`--config FILE`, else `breccia.toml` in the working directory if
 //! there is one), then the default. An unknown key in the file is an error.
 
+mod join;
+
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
@@ -53,10 +55,10 @@ pub(crate) struct Settings {
     /// 127.0.0.1:7401]
     #[arg(long, value_name = "ADDR")]
     pub(crate) peer: Option<String>,
-    /// The --peer address of a node whose cluster to join; may be repeated. Without it, a
-    /// node with a new data directory founds a cluster [env: BRECCIA_JOIN, separated by
-    /// commas]
-    #[arg(long, value_name = "PEER")]
+    /// The cluster to join: a token from `breccia join-token`, @FILE with one, or the --peer
+    /// address of a node of an open cluster; may be repeated. Without it, a node with a new
+    /// data directory founds a cluster [env: BRECCIA_JOIN, separated by commas]
+    #[arg(long, value_name = "TOKEN_OR_PEER")]
     #[serde(default)]
     pub(crate) join: Vec<String>,
     /// The host name or IP address that clients and other nodes connect to, if it differs
@@ -96,15 +98,21 @@ pub(crate) struct Settings {
     /// or never [env: BRECCIA_FSYNC] [default: always]
     #[arg(long, value_name = "WHEN")]
     pub(crate) fsync: Option<String>,
-    /// The certificate that clients are shown, in PEM form, with those of its issuers behind
+    /// One more host name or IP address for the certificate that the node makes for clients,
+    /// such as that of a load balancer; may be repeated [env: BRECCIA_TLS_NAMES, separated by
+    /// commas]
+    #[arg(long, value_name = "HOST", value_delimiter = ',')]
+    #[serde(default)]
+    pub(crate) tls_names: Vec<String>,
+    /// A certificate of your own for clients, in PEM form, with those of its issuers behind
     /// it. It is read again when it changes [env: BRECCIA_TLS_CERT]
     #[arg(long, value_name = "FILE")]
     pub(crate) tls_cert: Option<PathBuf>,
     /// The private key of --tls-cert [env: BRECCIA_TLS_KEY]
     #[arg(long, value_name = "FILE")]
     pub(crate) tls_key: Option<PathBuf>,
-    /// Let other machines in without signing in, and other nodes without a check of who they
-    /// are: for private networks only [env: BRECCIA_ALLOW_REMOTE]
+    /// Serve an open cluster, without TLS and users, although other machines can reach it:
+    /// for private networks only [env: BRECCIA_ALLOW_REMOTE]
     #[arg(long, num_args = 0..=1, default_missing_value = "true", value_name = "BOOL")]
     pub(crate) allow_remote: Option<bool>,
     /// The log filter, such as info or breccia_node=debug [env: BRECCIA_LOG] [default: info]
@@ -199,8 +207,11 @@ pub(crate) struct Config {
     pub(crate) disk_reserve_bytes: Option<u64>,
     /// When writes are acknowledged.
     pub(crate) fsync: FsyncPolicy,
-    /// Whether users must sign in, as clients come from other machines and nobody has allowed them all.
+    /// Whether users and nodes must prove who they are, as other machines can reach this one and nobody has
+    /// allowed them all.
     pub(crate) requires_users: bool,
+    /// More names for the certificate that the node makes.
+    pub(crate) tls_names: Vec<String>,
     /// The files of the certificate for clients, and of its key.
     pub(crate) tls: Option<(PathBuf, PathBuf)>,
     /// The filter of log lines.
@@ -229,6 +240,7 @@ impl Settings {
             threads: self.threads.or(other.threads),
             disk_reserve: self.disk_reserve.or(other.disk_reserve),
             fsync: self.fsync.or(other.fsync),
+            tls_names: if self.tls_names.is_empty() { other.tls_names } else { self.tls_names },
             tls_cert: self.tls_cert.or(other.tls_cert),
             tls_key: self.tls_key.or(other.tls_key),
             allow_remote: self.allow_remote.or(other.allow_remote),
@@ -247,15 +259,18 @@ impl Settings {
     ) -> Result<Self, Failure> {
         let text = |name: &str| variable(name).filter(|value| !value.is_empty());
         let parsed = Parsed { text: &text };
+        let list = |name: &str| {
+            let items = |list: String| list.split(',').map(|item| item.trim().to_owned()).collect();
+            text(name).map(items).unwrap_or_default()
+        };
         Ok(Self {
             data: text("BRECCIA_DATA").map(PathBuf::from),
             http: text("BRECCIA_HTTP"),
             resp: text("BRECCIA_RESP"),
             resp_keys: parsed.choice("BRECCIA_RESP_KEYS", "cluster or node")?,
             peer: text("BRECCIA_PEER"),
-            join: text("BRECCIA_JOIN")
-                .map(|list| list.split(',').map(|peer| peer.trim().to_owned()).collect())
-                .unwrap_or_default(),
+            join: list("BRECCIA_JOIN"),
+            tls_names: list("BRECCIA_TLS_NAMES"),
             advertise: text("BRECCIA_ADVERTISE"),
             zone: text("BRECCIA_ZONE"),
             membership: parsed.choice("BRECCIA_MEMBERSHIP", "gossip or static")?,
@@ -295,7 +310,8 @@ impl Settings {
 
     /// The settings of a file's text.
     fn from_toml(text: &str) -> Result<Self, Failure> {
-        toml::from_str(text).map_err(|error| Failure::usage(error.to_string()))
+        toml::from_str(text)
+            .map_err(|error| Failure::usage(join::without_tokens(&error.to_string())))
     }
 
     /// Checks what needs no default.
@@ -334,36 +350,28 @@ impl Settings {
             return Err(Failure::usage(format!("--threads {threads}: use 1 to {THREADS_MAX}")));
         }
         let peer = address("peer", self.peer.as_deref().unwrap_or(PEER_ADDRESS_DEFAULT))?;
-        if !peer.ip().is_loopback() && !remote {
-            return Err(Failure::usage(format!(
-                "other machines can reach --peer {peer}, and nodes do not check who speaks to them: use \
-                 a loopback address, or --allow-remote in a private network",
-            )));
-        }
         if peer.ip().is_unspecified() && self.advertise.is_none() {
             return Err(Failure::usage(format!(
                 "--peer {peer} stands for every address of this machine: name the one that other \
                  nodes connect to with --advertise HOST",
             )));
         }
-        for join in &self.join {
-            if !join.contains(':') {
-                return Err(Failure::usage(format!(
-                    "--join {join:?} is not an address: use HOST:PORT, the --peer address of a node",
-                )));
-            }
-        }
+        let named = [&self.http, &self.resp].into_iter().flatten();
+        let hosts = named.filter(|at| at.parse::<SocketAddr>().is_err());
+        let hosts = hosts.filter_map(|at| Some(at.rsplit_once(':')?.0.to_owned()));
+        let tls_names = hosts.chain(self.tls_names).collect();
         let http = address("http", self.http.as_deref().unwrap_or(HTTP_ADDRESS_DEFAULT))?;
         let resp = address("resp", self.resp.as_deref().unwrap_or(RESP_ADDRESS_DEFAULT))?;
         Ok(Config {
             data,
-            requires_users: !remote && [http, resp].iter().any(|at| !at.ip().is_loopback()),
+            requires_users: !remote && [http, resp, peer].iter().any(|at| !at.ip().is_loopback()),
+            tls_names,
             tls: self.tls_cert.zip(self.tls_key),
             http,
             resp,
             resp_keys: self.resp_keys.unwrap_or_default(),
             peer,
-            join: self.join,
+            join: self.join.iter().map(|text| join::read(text)).collect::<Result<_, _>>()?,
             advertise: self.advertise,
             zone: self.zone.unwrap_or_default(),
             membership: self.membership.unwrap_or_default(),
@@ -509,15 +517,12 @@ mod tests {
         for open in [
             Settings { http: Some("0.0.0.0:0".into()), ..with_data() },
             Settings { resp: Some("10.0.0.1:0".into()), ..with_data() },
+            Settings { peer: Some("10.0.0.1:0".into()), ..with_data() },
         ] {
             assert!(open.clone().complete().expect("valid").requires_users);
             assert!(!allowed(open).complete().expect("valid").requires_users);
         }
         assert!(!with_data().complete().expect("valid").requires_users);
-        let open = Settings { peer: Some("10.0.0.1:0".into()), ..with_data() };
-        let message = open.clone().complete().expect_err("remote").to_string();
-        assert!(message.contains("--allow-remote"), "{message}");
-        assert!(allowed(open).complete().is_ok());
     }
 
     #[test]

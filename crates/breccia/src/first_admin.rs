@@ -3,15 +3,18 @@
 use std::fs;
 use std::io::Write;
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use breccia_node::Node;
+use breccia_node::{JoinError, Node};
 use breccia_types::{AccessMode, Grant, RequestError, Right, User};
 use tempfile::NamedTempFile;
 
 const NAME: &str = "admin";
 /// Holds the token of the first admin, in the data directory.
 const FILE: &str = "admin.token";
+/// How long a node that was open may take to make its CA.
+const CA_WITHIN: Duration = Duration::from_secs(10);
 
 /// Has users sign in from now on. If no admin could, makes one, whose token only the owner of the data directory can
 /// read. To be called before anybody is served.
@@ -28,6 +31,10 @@ pub(crate) async fn require_users(node: &Node, data: &Path) -> Result<()> {
         if node.access_mode() == AccessMode::Required {
             return Ok(());
         }
+        // One node must not lock out the clients of all others.
+        if node.members().len() > 1 {
+            return Err(JoinError::OpenCluster.into());
+        }
         // The first one is made anew, in case its token was never kept.
         if !users.iter().any(|user| user.is_admin() && user.name != NAME) {
             let token = make_admin(node, users.iter().find(|user| user.name == NAME)).await?;
@@ -36,6 +43,11 @@ pub(crate) async fn require_users(node: &Node, data: &Path) -> Result<()> {
             tracing::warn!(path = %path.display(), "made the user admin, whose token is in this file");
         }
         node.set_access_mode(AccessMode::Required).await?;
+        let began = Instant::now();
+        while node.cluster_keys().is_none() && began.elapsed() < CA_WITHIN {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        tracing::warn!(path = %data.join("ca.pem").display(), "clients are to trust the CA in this file");
         anyhow::Ok(())
     };
     secured.await.context(

@@ -13,6 +13,7 @@ mod first_admin;
 mod serve;
 
 mod access;
+mod cert;
 mod client;
 mod cluster;
 mod export;
@@ -49,9 +50,9 @@ use std::process::ExitCode;
 /// The Rust client, for programs that call services.
 pub use breccia_client;
 pub use breccia_toolkit::{
-    Alone, Cluster, Combine, Down, Index, Later, Merged, Partition, PartitionError, Plain, Replies,
-    Result, Rows, Service, Snapshot, StartsWith, Status, Tables, Transaction, Version, Versioned,
-    View, instant, monoids,
+    Alone, CalledBy, Cluster, Combine, Down, Index, Later, Merged, Partition, PartitionError,
+    Plain, Replies, Result, Rows, Service, Snapshot, StartsWith, Status, Tables, Transaction,
+    Version, Versioned, View, caller, instant, monoids,
 };
 pub use program::Program;
 pub use sample::Sample;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 use anyhow::{Context, Result};
@@ -10,69 +10,108 @@ use clap::Args;
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 
-use crate::access::ask_secret;
+use crate::access::{ask_secret, done};
 use crate::client::{Server, ServerArgs};
 use crate::exit::{Exit, Failure};
-use crate::rows::write_line;
 
 /// Counts before what `login` keeps.
 const VARIABLE: &str = "BRECCIA_TOKEN";
 
-/// Arguments of `login` and `logout`.
+/// Names the file of certificates by which nodes are known. With it all of them are asked by TLS.
+pub(crate) const TRUSTED: &str = "BRECCIA_CA";
+
+/// Arguments of `login`.
 #[derive(Debug, Args)]
 pub(crate) struct LoginArgs {
+    /// The certificate of the cluster's CA, such as ca.pem of a data directory; it is kept, too
+    /// [env: BRECCIA_CA]
+    #[arg(long, value_name = "FILE")]
+    ca: Option<PathBuf>,
     #[command(flatten)]
     server: ServerArgs,
 }
 
-/// Tokens, by the addresses that they are for: they are shown to nobody else.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(transparent)]
-struct Tokens(BTreeMap<String, String>);
+/// Arguments of `logout`.
+#[derive(Debug, Args)]
+pub(crate) struct LogoutArgs {
+    #[command(flatten)]
+    server: ServerArgs,
+}
 
-/// What to sign in with at an address.
-///
-/// # Errors
-/// If the file of tokens is damaged.
-pub(crate) fn token_for(address: &str) -> Result<Option<String>, Failure> {
-    if let Ok(token) = env::var(VARIABLE) {
-        return Ok(Some(token).filter(|token| !token.is_empty()));
+/// How a node is asked.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Login {
+    pub(crate) token: Option<String>,
+    /// The certificates to trust, if not those of the system.
+    pub(crate) ca: Option<String>,
+    /// A token that was given for TLS is never sent in plain text.
+    pub(crate) tls: bool,
+}
+
+/// Logins, by the addresses that they are for: they are shown to nobody else.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(transparent)]
+struct Tokens(BTreeMap<String, Login>);
+
+impl Login {
+    /// What the environment says, and else what was kept for an address.
+    ///
+    /// # Errors
+    /// If a file is damaged, or missing.
+    pub(crate) fn at(address: &str) -> Result<Self, Failure> {
+        let token = env::var(VARIABLE).ok();
+        let mut all = match Tokens::read() {
+            Err(error) if token.is_none() => return Err(Failure::usage(format!("{error:#}"))),
+            read => read.unwrap_or_default(),
+        };
+        let kept = all.0.remove(Server::plain(address)).unwrap_or_default();
+        let named = env::var_os(TRUSTED).filter(|path| !path.is_empty());
+        let ca = named.map(|path| read_ca(path.as_ref())).transpose()?.or(kept.ca);
+        let tls = kept.tls || ca.is_some() || address.starts_with("https://");
+        let token = token.or(kept.token).map(|token| token.trim().to_owned());
+        Ok(Self { token: token.filter(|token| !token.is_empty()), ca, tls })
     }
-    let read = Tokens::read();
-    let mut tokens = read.map_err(|error| Failure::usage(format!("{error:#}")))?;
-    Ok(tokens.0.remove(address))
+}
+
+fn read_ca(path: &Path) -> Result<String, Failure> {
+    let reason = match fs::read_to_string(path) {
+        Ok(text) if text.contains("-----END CERTIFICATE-----") => return Ok(text),
+        Ok(_) => "it has no certificate in PEM form".to_owned(),
+        Err(error) => error.to_string(),
+    };
+    Err(Failure::usage(format!("cannot read the CA {}: {reason}", path.display())))
 }
 
 /// Keeps a token, if the node takes it.
 pub(crate) async fn login(args: LoginArgs) -> Result<Exit> {
     let address = &args.server.server;
-    let token = ask_secret("Token: ", false)?;
-    let server = Server::connect_with(address, Some(&token)).await?;
+    let mut login = Login::at(address)?;
+    if let Some(path) = &args.ca {
+        (login.ca, login.tls) = (Some(read_ca(path)?), true);
+    }
+    login.token = Some(ask_secret("Token: ", false)?.trim().to_owned());
+    let server = Server::connect_with(address, &login).await?;
     let answer = server.ask(server.who_am_i()).await?;
     let Some(user) = answer.user else {
         let reason = "anybody may do everything here: `breccia secure` says more";
         return Err(Failure::fix(format!("nobody signs in at {address}; {reason}")).into());
     };
     let mut tokens = Tokens::read()?;
-    tokens.0.insert(Server::kept_as(address), token);
+    tokens.0.insert(Server::plain(address).to_owned(), login);
     let file = tokens.write()?;
-    write_line(&format!("signed in as {}; {} keeps the token", user.name, file.display()))?;
-    Ok(Exit::Done)
+    let said = format!("signed in as {}; {} keeps the token", user.name, file.display());
+    done(&args.server, &said)
 }
 
 /// Forgets the token for an address.
-pub(crate) fn logout(args: &LoginArgs) -> Result<Exit> {
-    let address = Server::kept_as(&args.server.server);
+pub(crate) fn logout(args: &LogoutArgs) -> Result<Exit> {
+    let address = Server::plain(&args.server.server);
     let mut tokens = Tokens::read()?;
-    let was_there = tokens.0.remove(&address).is_some();
-    if was_there {
-        tokens.write()?;
+    if tokens.0.remove(address).is_none() {
+        return done(&args.server, &format!("there was no token for {address}"));
     }
-    write_line(&match was_there {
-        true => format!("the token for {address} is forgotten here, and counts on"),
-        false => format!("there was no token for {address}"),
-    })?;
-    Ok(Exit::Done)
+    tokens.write()?;
+    done(&args.server, &format!("the token for {address} is forgotten here, and stays valid"))
 }
 
 impl Tokens {
@@ -87,7 +126,8 @@ impl Tokens {
         let Ok(path) = Self::path() else { return Ok(Self::default()) };
         match fs::read_to_string(&path) {
             Ok(text) => {
-                toml::from_str(&text).with_context(|| format!("{} is damaged", path.display()))
+                // The error would quote the line, with its token.
+                toml::from_str(&text).ok().with_context(|| format!("{} is damaged", path.display()))
             }
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(Self::default()),
             Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),

@@ -11,7 +11,7 @@ use crate::args::{Cli, Command};
 use crate::exit::{Exit, exit_of};
 use crate::sample::{Sample, Samples};
 use crate::{
-    access, bench, cluster, completions, dev, export, function, import, login, manual, new,
+    access, bench, cert, cluster, completions, dev, export, function, import, login, manual, new,
     operate, reduce, rows, scan, serve, sql, table, upgrade,
 };
 
@@ -98,6 +98,8 @@ impl Program {
             Command::Replicas(args) => wait(operate::replicas(args)),
             Command::Upgrade(args) => wait(upgrade::run(args)),
             Command::Secure(args) => wait(access::secure(args)),
+            Command::JoinToken(args) => wait(cert::join_token(args)),
+            Command::Cert(args) => wait(cert::cert(args)),
             Command::User(args) => wait(access::user(args)),
             Command::Grant(args) => wait(access::grant(args)),
             Command::Revoke(args) => wait(access::revoke(args)),

@@ -11,8 +11,8 @@ use anyhow::{Context, Result};
 use breccia_node::{Node, NodeConfig, OpenError, Peering, ShardRole};
 use breccia_server::{Certificate, Extensions, http, resp};
 use breccia_toolkit::limits::{STREAMS_MAX, THREADS_FOR_EACH};
-use breccia_types::RequestError;
 use breccia_types::limits::SHUTDOWN_GRACE;
+use breccia_types::{AccessMode, RequestError};
 use clap::Args;
 use sd_notify::NotifyState;
 use tokio::net::TcpListener;
@@ -41,8 +41,10 @@ Each setting is taken from the option, else from the environment variable, else 
 file, else from the default. The file is breccia.toml in the working directory, or the one given by \
 --config; its keys are the names of the options with _ instead of -, such as allow_remote = true.
 
-A node with a new data directory founds a cluster, or joins one with --join and the --peer address of any \
-of its nodes. After that it finds its cluster by itself.
+A node with a new data directory founds a cluster, or joins one with --join. After that it finds its cluster by itself.
+
+If other machines can reach one of its addresses, a new cluster asks for TLS and has users sign in: its data \
+directory then has the token of the first user (admin.token) and the certificate to trust (ca.pem).
 
 Standard output shows the addresses, one per line (`http ADDRESS`, `resp ADDRESS`, `peer ADDRESS`), and \
 then `ready`. SIGINT or SIGTERM stops the node after the requests in flight; a second signal stops it at \
@@ -119,6 +121,7 @@ impl Signals {
 struct Listeners {
     http: TcpListener,
     resp: TcpListener,
+    tls: Option<Certificate>,
 }
 
 impl Listeners {
@@ -127,7 +130,9 @@ impl Listeners {
         let resp = resp.map_err(|error| cannot_listen("--resp", config.resp, &error))?;
         let http = TcpListener::bind(config.http).await;
         let http = http.map_err(|error| cannot_listen("--http", config.http, &error))?;
-        Ok(Self { http, resp })
+        let tls = config.tls.as_ref().map(|(certificate, key)| Certificate::read(certificate, key));
+        let unusable = |error| Failure::usage(format!("{:#}", anyhow::Error::from(error)));
+        Ok(Self { http, resp, tls: tls.transpose().map_err(unusable)? })
     }
 }
 
@@ -151,7 +156,6 @@ impl Running {
     /// # Errors
     /// If the data directory or an address cannot be used.
     pub(crate) async fn start(config: &Config, program: &Program) -> Result<Self> {
-        warn_if_remote(config);
         // A node that cannot serve must not join, or found, a cluster first.
         let listeners = Listeners::bind(config).await?;
         let mut chosen = NodeConfig::new(&config.data);
@@ -164,6 +168,8 @@ impl Running {
             zone: config.zone.clone(),
             membership: config.membership.into(),
         });
+        chosen.is_secured = config.requires_users;
+        chosen.tls_names.clone_from(&config.tls_names);
         chosen.memory_bytes = config.memory_bytes;
         chosen.threads = config.threads;
         chosen.disk_reserve_bytes = config.disk_reserve_bytes;
@@ -193,6 +199,7 @@ impl Running {
             node.shutdown().await;
             return Err(error);
         }
+        warn_if_open(config, &node);
         let serving = Self::serve(node.clone(), config, extensions.clone(), listeners).await;
         match serving {
             Ok(mut running) => {
@@ -231,10 +238,7 @@ impl Running {
     ) -> Result<Self> {
         let stop = CancellationToken::new();
         let mut front_ends = JoinSet::new();
-        let tls = config.tls.as_ref().map(|(certificate, key)| Certificate::read(certificate, key));
-        let tls = tls
-            .transpose()
-            .map_err(|error| Failure::usage(format!("{:#}", anyhow::Error::from(error))))?;
+        let tls = listeners.tls;
         if let Some(certificate) = tls.clone() {
             let followed = stop.clone();
             front_ends.spawn(async move {
@@ -391,12 +395,9 @@ fn advertised(config: &Config, listening: SocketAddr) -> String {
     }
 }
 
-fn warn_if_remote(config: &Config) {
-    if config.requires_users && config.tls.is_none() {
-        tracing::warn!("clients send tokens and passwords in plain text: --tls-cert protects them");
-    }
+fn warn_if_open(config: &Config, node: &Node) {
     for address in [config.http, config.resp, config.peer] {
-        if !config.requires_users && !address.ip().is_loopback() {
+        if node.access_mode() != AccessMode::Required && !address.ip().is_loopback() {
             tracing::warn!(
                 %address,
                 "other machines can connect to this address, and --allow-remote lets them in"

@@ -11,8 +11,8 @@ use crate::request::Request;
 use crate::service::{Asks, Call, Repeats, Sets};
 
 pub use breccia_api::v1::{
-    ChangeUserResponse, CreateTokenResponse, SecureResponse, Token, User, UsersResponse,
-    WhoAmIResponse,
+    AuthorityResponse, ChangeUserResponse, CreateJoinTokenResponse, CreateTokenResponse,
+    RotateAuthorityResponse, SecureResponse, Token, User, UsersResponse, WhoAmIResponse,
 };
 
 /// A question with the answer `A`.
@@ -97,6 +97,27 @@ impl Client {
     ) -> Request<Call<v1::SecureRequest, SecureResponse, Sets>> {
         let message = v1::SecureRequest { access: mode.to_string() };
         Call::new(self, "/breccia.v1.Access/Secure", None, message)
+    }
+
+    /// The certificate authority of the cluster, without its secrets.
+    pub fn authority(&self) -> Question<v1::AuthorityRequest, AuthorityResponse> {
+        Call::new(self, "/breccia.v1.Access/Authority", None, v1::AuthorityRequest {})
+    }
+
+    /// Begins to replace it; [`Client::authority`] tells when that is done.
+    pub fn rotate_authority(
+        &self,
+    ) -> Request<Call<v1::RotateAuthorityRequest, RotateAuthorityResponse, Asks>> {
+        Call::new(self, "/breccia.v1.Access/RotateAuthority", None, v1::RotateAuthorityRequest {})
+    }
+
+    /// Makes all that new nodes need to join, for a while.
+    pub fn create_join_token(
+        &self,
+        lasts: Duration,
+    ) -> Question<v1::CreateJoinTokenRequest, CreateJoinTokenResponse> {
+        let message = v1::CreateJoinTokenRequest { lasts_seconds: lasts.as_secs() };
+        Call::new(self, "/breccia.v1.Access/CreateJoinToken", None, message)
     }
 
     fn change_user(&self, name: &str, change: Change) -> UserChange {

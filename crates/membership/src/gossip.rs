@@ -11,6 +11,7 @@
 //! remembers nodes, not runs, and for longer.
 
 mod fields;
+mod sealing;
 mod service;
 mod udp;
 
@@ -28,6 +29,7 @@ use tokio::sync::watch;
 
 use crate::membership::Membership;
 use crate::view::{Incarnation, Load, NodeInfo, View};
+pub use sealing::Sealing;
 use service::{Service, Told};
 use udp::BoundUdp;
 
@@ -103,7 +105,20 @@ impl GossipMembership {
     /// # Errors
     /// [`GossipError::Start`].
     pub async fn start(config: GossipConfig, socket: UdpSocket) -> Result<Self, GossipError> {
-        Self::start_on(config, &BoundUdp::new(socket)).await
+        let (_never_changed, sealing) = watch::channel(Sealing::default());
+        Self::start_sealed(config, socket, sealing).await
+    }
+
+    /// The same for a node that keeps its gossip from others, as is said at the time.
+    ///
+    /// # Errors
+    /// [`GossipError::Start`].
+    pub async fn start_sealed(
+        config: GossipConfig,
+        socket: UdpSocket,
+        sealing: watch::Receiver<Sealing>,
+    ) -> Result<Self, GossipError> {
+        Self::start_on(config, &BoundUdp::new(socket, sealing)).await
     }
 
     async fn start_on(

@@ -12,7 +12,7 @@ pub mod static_list;
 
 mod table;
 
-pub use gossip::{GossipConfig, GossipError, GossipMembership, GossipTiming};
+pub use gossip::{GossipConfig, GossipError, GossipMembership, GossipTiming, Sealing};
 pub use membership::Membership;
 pub use static_list::{Link, StaticConfig, StaticMembership};
 pub use view::{Incarnation, Load, MEMBERS_MAX, Member, MemberState, NodeInfo, View};

@@ -31,7 +31,7 @@ pub struct Peering {
     pub listen: String,
     /// The host under which the others reach it, if not that where it listens.
     pub advertise: Option<String>,
-    /// Nodes of the cluster to join, `host:port`. With none, a new node founds a cluster.
+    /// Nodes of the cluster to join, `host:port`, or a join token. With none, a new node founds a cluster.
     pub join: Vec<String>,
     /// What the node shares failures with: a rack, a data centre. Replicas of a shard are
     /// kept in distinct zones while there are enough. Empty if there is nothing to say.
@@ -71,6 +71,11 @@ pub struct NodeConfig {
     pub shards: Option<u32>,
     /// How the other nodes reach it; `None` for a node that stands alone.
     pub peering: Option<Peering>,
+    /// Whether the node is closed to strangers: a cluster that it founds has a CA, by which nodes prove who
+    /// they are, and it joins no other kind. A cluster also gets one once its access is not open.
+    pub is_secured: bool,
+    /// More host names and IP addresses for the certificate that clients are shown.
+    pub tls_names: Vec<String>,
     /// How many replicas the shards of a new cluster are to have, while there are nodes for
     /// them; `REPLICAS_DEFAULT` if `None`. A cluster that there is already keeps its number.
     pub replicas: Option<u8>,
@@ -115,6 +120,8 @@ impl NodeConfig {
             storage,
             shards: None,
             peering: None,
+            is_secured: false,
+            tls_names: Vec::new(),
             replicas: None,
             replace_after: REPLACE_AFTER_DEFAULT,
             memory_bytes: MEMORY_BYTES_DEFAULT,

@@ -27,8 +27,10 @@ pub use report::doctor::{Finding, Severity};
 pub use report::{doctor, overview, status};
 pub use storage::directory::DirectoryError;
 
+pub use cluster::authorities::{ClusterKeys, JoinToken};
 pub use cluster::founding::FoundingError;
 pub use cluster::join::JoinError;
+pub use cluster::keys::KeysError;
 pub use cluster::membership::{Heard, Watched};
 pub use cluster::upgrade::{NodeVersion, UpgradeStatus};
 pub use cluster::users::{Credentials, NewToken};

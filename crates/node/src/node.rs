@@ -19,10 +19,12 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::driver::StuckShards;
+use crate::cluster::keys::Keys;
 use crate::cluster::membership::Views;
 use crate::cluster::meta::MetaLog;
 use crate::cluster::users::Passwords;
 use crate::cluster::view::ClusterView;
+use crate::report::audit::Audit;
 use crate::report::health::NodeHealth;
 use crate::requests::access::Identity;
 use crate::requests::local::Local;
@@ -88,6 +90,8 @@ pub(crate) struct Inner {
     pub(crate) reducer: Reducer,
     pub(crate) reducing: Reducing,
     pub(crate) meta: MetaLog,
+    pub(crate) keys: Arc<Keys>,
+    pub(crate) audit: Arc<Audit>,
     pub(crate) holdings: Arc<Holdings>,
     pub(crate) transport: Arc<dyn Transport>,
     /// The transport, unless the node stands alone.

@@ -1,6 +1,7 @@
 //! Opening a node: its directory, its databases, its cluster, its replicas, in this order.
 
 mod error;
+mod keys;
 mod parts;
 #[cfg(test)]
 mod tests;
@@ -21,14 +22,17 @@ use breccia_transport::{Access, MethodTable, TcpTransport};
 use breccia_types::limits::{MEMORY_BYTES_MIN, REPLICAS_MAX};
 use breccia_types::{Epoch, Member, MemberStatus, ShardId};
 use futures::future::BoxFuture;
+use rustix::system::uname;
 use tokio::sync::watch;
 
 use crate::cluster::clocks::Clocks;
-use crate::cluster::control::{ASK, Control, JOIN};
+use crate::cluster::control::{ASK, Control, ENTER, JOIN};
 use crate::cluster::driver::Driver;
-use crate::cluster::founding::found_if_new;
+use crate::cluster::founding::{Wanted, found_if_new};
+use crate::cluster::invited::{FollowKeys, Joining};
 use crate::cluster::join;
 use crate::cluster::join::{JoinError, KeepInTouch};
+use crate::cluster::keys::Keys;
 use crate::cluster::members;
 use crate::cluster::membership;
 use crate::cluster::membership::Watching;
@@ -38,6 +42,7 @@ use crate::cluster::users::Passwords;
 use crate::cluster::view::ClusterView;
 use crate::config::{NodeConfig, Peering};
 use crate::node::{Chosen, Inner, Node, Shard, WeakNode};
+use crate::report::audit::Audit;
 use crate::storage::replicas::Holdings;
 
 use self::parts::{Requests, Shared, services};
@@ -115,11 +120,14 @@ struct Opening {
     databases: Databases,
     cluster: Arc<ClusterView>,
     member: Member,
+    joining: Joining,
+    keys: Arc<Keys>,
+    audit: Arc<Audit>,
 }
 
 impl Opening {
     fn new(
-        config: NodeConfig,
+        mut config: NodeConfig,
         databases: Databases,
         rules: Arc<RetentionRules>,
     ) -> Result<Self, OpenError> {
@@ -135,7 +143,18 @@ impl Opening {
             status: MemberStatus::Active,
         };
         let cluster = Arc::new(ClusterView::new(rules)?);
-        Ok(Self { config, databases, cluster, member })
+        let joining = Joining::read(peering.map_or(&[], |peering| &peering.join));
+        let joining = joining.map_err(JoinError::from)?;
+        let names = peering.and_then(|peering| peering.advertise.clone()).into_iter();
+        let names = names.chain(config.tls_names.iter().cloned());
+        let names = names.chain([uname().nodename().to_string_lossy().into_owned()]).collect();
+        if let Some(peering) = &mut config.peering {
+            peering.join.clone_from(&joining.addresses);
+        }
+        let folder = databases.directory.as_ref().map(|directory| directory.path.clone());
+        let audit = Arc::new(Audit::new(folder.as_deref()));
+        let keys = Arc::new(Keys::open(databases.id, folder, names)?);
+        Ok(Self { config, databases, cluster, member, joining, keys, audit })
     }
 
     /// Founds a cluster, unless the node belongs to one or is to join one.
@@ -143,6 +162,7 @@ impl Opening {
         let engine = Arc::clone(&self.databases.engine);
         let (founder, shards, replicas) =
             (self.member.clone(), self.config.shards, self.config.replicas);
+        let keys = self.config.is_secured.then(|| Arc::clone(&self.keys));
         let joins = self.config.peering.as_ref().is_some_and(|peering| !peering.join.is_empty());
         let directory = self.databases.directory.as_ref();
         let begun = directory.and_then(|directory| directory.cluster);
@@ -178,7 +198,10 @@ impl Opening {
                 (false, false, None, Some(directory)) => {
                     Err(OpenError::Join(JoinError::NeverJoined { directory }))
                 }
-                _ => Ok(found_if_new(engine.as_ref(), &founder, shards, replicas)?),
+                _ => {
+                    let wanted = Wanted { shards, replicas, keys: keys.as_deref() };
+                    Ok(found_if_new(engine.as_ref(), &founder, wanted)?)
+                }
             }
         });
         founding.await.map_err(|error| OpenError::Thread(error.into()))??;
@@ -231,6 +254,8 @@ impl Opening {
             reducer,
             reducing,
             meta,
+            keys: self.keys,
+            audit: self.audit,
             transport: network.transport,
             network: network.tcp,
             member: watch::Sender::new(self.member),
@@ -281,7 +306,8 @@ impl Opening {
             .serve(FORWARDED.0..=FORWARDED.0, Access::Members, Arc::new(requests.router.clone()))?
             .serve(REDUCE.0..=REDUCE.0, Access::Members, Arc::new(requests.reducer.clone()))?
             .serve(JOIN.0..=JOIN.0, Access::Anyone, Arc::new(control.clone()))?
-            .serve(ASK.0..=ASK.0, Access::Members, Arc::new(control.clone()))?;
+            .serve(ASK.0..=ASK.0, Access::Members, Arc::new(control.clone()))?
+            .serve(ENTER.0..=ENTER.0, Access::Guests, Arc::new(control.clone()))?;
         let listener = tcp.listen(&peering.listen, Arc::new(methods)).await?;
         let address = listener.local_addr();
         self.member.peer = advertised(&peering, &listener);
@@ -296,7 +322,9 @@ impl Opening {
         let mut watching = None;
         if let Some(state) = self.cluster.state() {
             let (kind, join) = (peering.membership, &peering.join);
-            watching = membership::start(kind, &self.member, address, &state, join).await;
+            let sealing = self.keys.sealing();
+            watching =
+                membership::start(kind, &self.member, (address, sealing), &state, join).await;
         }
         let clocks = Clocks {
             node: self.member.node,
@@ -325,6 +353,7 @@ impl Opening {
         peering: &Peering,
         holdings: &Holdings,
     ) -> Result<(), OpenError> {
+        self.get_keys(tcp).await?;
         if let Some(state) = self.cluster.state() {
             members::take_over(self.member.node, &state, None, &tcp.peers());
             if let Some(known) = state.members.get(&self.member.node)
@@ -367,6 +396,13 @@ impl Node {
         running.push(tokio::spawn(driver.run(stop())));
         let (shards, cluster) = (Arc::clone(&inner.shards), Arc::clone(&inner.cluster));
         running.push(tokio::spawn(follow_level(shards, cluster, inner.network.clone(), stop())));
+        let keys = FollowKeys {
+            own: inner.member.borrow().clone(),
+            keys: Arc::clone(&inner.keys),
+            cluster: Arc::clone(&inner.cluster),
+            network: inner.network.clone(),
+        };
+        running.push(tokio::spawn(keys.run(stop())));
         let routing = Arc::clone(&inner.local.routing);
         running.push(tokio::spawn(routing.watch(Arc::clone(&inner.shards), stop())));
         let (meta, health) = (inner.meta.clone(), Arc::clone(&inner.health));

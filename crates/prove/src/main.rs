@@ -31,6 +31,9 @@ struct Arguments {
     /// The binary is the example `register`: ask its service, and not the node's own tables
     #[arg(long)]
     service: bool,
+    /// Have nodes speak TLS among themselves, and replace their CA all the time
+    #[arg(long)]
+    tls: bool,
     /// Nodes
     #[arg(long, default_value_t = 1)]
     nodes: usize,
@@ -108,6 +111,7 @@ impl Arguments {
                 has_network: faults.iter().any(|fault| fault.needs_network()),
                 has_small_disks: faults.iter().any(|fault| fault.needs_small_disks()),
                 has_service: self.service,
+                has_tls: self.tls,
                 more: self.serve.clone(),
             },
             workload,

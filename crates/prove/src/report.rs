@@ -23,6 +23,9 @@ impl fmt::Display for Report {
         writeln!(f, "- faults asked for: {}", faults.join(", "))?;
         let (keys, operations) = (self.findings.keys, self.findings.operations);
         writeln!(f, "- {operations} operations on {keys} keys were judged")?;
+        if let Some(rotations) = self.findings.rotations {
+            writeln!(f, "- nodes spoke TLS, and their CA was replaced {rotations} times")?;
+        }
         if let Some(kept) = &self.kept {
             writeln!(f, "- logs and data are kept in {}", kept.display())?;
         }

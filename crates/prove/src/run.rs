@@ -57,6 +57,8 @@ pub struct Findings {
     pub keys: usize,
     /// Operations on them.
     pub operations: usize,
+    /// How often the CA was replaced meanwhile, if nodes spoke TLS.
+    pub rotations: Option<usize>,
     /// Keys whose histories nothing explains.
     pub violations: Vec<Violation>,
     /// Keys that could not be judged.
@@ -232,6 +234,10 @@ impl Running<'_> {
             self.findings.keys += 1;
             self.findings.operations += operations.len();
             self.note(key, judged(operations).await);
+        }
+        match cluster.rotations(self.config.patience.whole).await {
+            Ok(rotations) => self.findings.rotations = rotations,
+            Err(error) => self.trouble(format!("{error:#}")),
         }
         if self.config.checks_room && self.findings.is_good() {
             (self.say)("deleting many rows, and waiting for their room on the disk");

@@ -97,3 +97,9 @@ fn the_calls_of_a_service_are_linearizable_while_leaders_are_killed_stopped_and_
     let faults = ["--faults", "kill,pause,partition,terminate"];
     assert_good(&prove_with(&register, &[&arguments[..], &faults].concat()));
 }
+
+#[test]
+fn three_nodes_that_replace_their_ca_all_the_time_are_linearizable() {
+    let faults = "kill,kill-all,partition,wipe";
+    assert_kept(&["--tls", "--nodes", "3", "--seconds", "25", "--faults", faults]);
+}

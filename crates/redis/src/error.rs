@@ -124,6 +124,14 @@ pub enum ReplyError {
     KeyNotPermitted,
     #[error("ERR Unknown category '{name}'")]
     UnknownCategory { name: String },
+    #[error("ERR Error in ACL SETUSER modifier '{rule}': {reason}")]
+    AclRule { rule: String, reason: &'static str },
+    #[error("ERR Error in ACL SETUSER: {reason}")]
+    AclRules { reason: &'static str },
+    #[error(
+        "ERR ACL GENPASS argument must be the number of bits for the output password, a positive number up to 4096"
+    )]
+    PasswordBits,
     #[error("ERR Client names cannot contain spaces, newlines or special characters.")]
     ClientName,
     #[error("ERR a client name has at most {CLIENT_NAME_BYTES_MAX} bytes")]

@@ -10,28 +10,38 @@ use breccia_node::Node;
 use breccia_types::AccessMode;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::time::{Timeout, timeout};
+use tokio::time::{Sleep, Timeout, sleep, timeout};
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{Accept, TlsAcceptor};
 
-use crate::tls::Certificate;
+use crate::tls::{self, Certificate};
 
 /// How long a client may take to agree on keys.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
 /// The first byte of TLS: a record of a handshake. No command of Redis and no request of HTTP begins so.
 const HANDSHAKE: u8 = 0x16;
 
+/// How long a client may say nothing before it has signed in, where it must.
+pub(crate) const STRANGER_SILENCE_MAX: Duration = Duration::from_secs(10);
+/// A fatal alert of TLS, "handshake failure": the answer of a node that has no certificate.
+const NO_CERTIFICATE: &[u8] = &[0x15, 3, 3, 0, 2, 2, 40];
+
 /// How a port speaks TLS.
-#[derive(Clone)]
 pub(crate) struct Tls {
-    acceptor: TlsAcceptor,
+    /// Without it the cluster's CA gives one, once there is a CA.
+    own: Option<Certificate>,
+    protocols: &'static [&'static [u8]],
     node: Node,
     /// What clients of other machines get that do not, if the cluster asks who they are.
     refusal: &'static [u8],
 }
 
 /// A connection of a client.
-pub(crate) struct Stream(State);
+pub(crate) struct Stream {
+    state: State,
+    /// Ends a connection from another machine on which no request begins.
+    silence: Option<Pin<Box<Sleep>>>,
+}
 
 enum State {
     /// Nothing has come yet.
@@ -43,14 +53,22 @@ enum State {
 }
 
 impl Tls {
-    /// Speaks it with this certificate, for clients of one of these protocols.
-    pub(crate) fn new(
-        certificate: &Certificate,
-        protocols: &[&[u8]],
+    /// Speaks it with clients of one of these protocols.
+    pub(crate) const fn new(
+        own: Option<Certificate>,
+        protocols: &'static [&'static [u8]],
         node: Node,
         refusal: &'static [u8],
-    ) -> io::Result<Self> {
-        Ok(Self { acceptor: certificate.acceptor(protocols)?, node, refusal })
+    ) -> Self {
+        Self { own, protocols, node, refusal }
+    }
+
+    fn acceptor_for(&self, stream: &TcpStream) -> Option<TlsAcceptor> {
+        let shown = match &self.own {
+            Some(own) => own.shown(),
+            None => self.node.certificate_at(stream.local_addr().ok()?.ip().to_canonical())?,
+        };
+        tls::acceptor(shown, self.protocols).ok()
     }
 
     /// Whether a client has to speak it. What stays on the machine needs no protection.
@@ -62,11 +80,9 @@ impl Tls {
 
 impl Stream {
     /// A connection that has just been made.
-    pub(crate) fn new(stream: TcpStream, tls: Option<&Arc<Tls>>) -> Self {
-        Self(match tls {
-            Some(tls) => State::New(stream, Arc::clone(tls)),
-            None => State::Plain(stream),
-        })
+    pub(crate) fn new(stream: TcpStream, tls: &Arc<Tls>) -> Self {
+        let silence = tls.is_asked_of(&stream).then(|| Box::pin(sleep(STRANGER_SILENCE_MAX)));
+        Self { state: State::New(stream, Arc::clone(tls)), silence }
     }
 
     /// Sends what fits at once; nothing if that is not known before.
@@ -74,7 +90,7 @@ impl Stream {
     /// # Errors
     /// If the connection broke.
     pub(crate) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
-        match &self.0 {
+        match &self.state {
             State::Plain(stream) => match stream.try_write(bytes) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(0),
                 sent => sent,
@@ -86,13 +102,13 @@ impl Stream {
     /// Waits until it is known what the client speaks.
     fn poll_begun(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
-            match &mut self.0 {
+            match &mut self.state {
                 State::Plain(_) | State::Tls(_) => return Poll::Ready(Ok(())),
                 State::Refused => return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into())),
                 State::Handshake(handshake) => {
                     let agreed = ready!(handshake.as_mut().poll(context));
-                    self.0 = State::Refused;
-                    self.0 = State::Tls(Box::new(agreed??));
+                    self.state = State::Refused;
+                    self.state = State::Tls(Box::new(agreed??));
                 }
                 State::New(stream, _) => {
                     let mut first = [0];
@@ -104,19 +120,19 @@ impl Stream {
     }
 
     fn begin(&mut self, is_tls: bool) {
-        let State::New(stream, tls) = std::mem::replace(&mut self.0, State::Refused) else {
+        let State::New(stream, tls) = std::mem::replace(&mut self.state, State::Refused) else {
             return;
         };
-        if is_tls {
-            let handshake = timeout(HANDSHAKE_MAX, tls.acceptor.accept(stream));
-            self.0 = State::Handshake(Box::pin(handshake));
-        } else if tls.is_asked_of(&stream) {
+        if is_tls && let Some(acceptor) = tls.acceptor_for(&stream) {
+            let handshake = timeout(HANDSHAKE_MAX, acceptor.accept(stream));
+            self.state = State::Handshake(Box::pin(handshake));
+        } else if is_tls || tls.is_asked_of(&stream) {
             // What is not read would have the system drop the answer. The rest never waits: a new connection's
             // send buffer is empty.
             let _read = stream.try_read(&mut [0; 4 << 10]);
-            let _sent = stream.try_write(tls.refusal);
+            let _sent = stream.try_write(if is_tls { NO_CERTIFICATE } else { tls.refusal });
         } else {
-            self.0 = State::Plain(stream);
+            self.state = State::Plain(stream);
         }
     }
 }
@@ -127,12 +143,17 @@ impl AsyncRead for Stream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        ready!(self.poll_begun(context))?;
-        match &mut self.0 {
-            State::Plain(stream) => Pin::new(stream).poll_read(context, buffer),
-            State::Tls(stream) => Pin::new(stream).poll_read(context, buffer),
-            _ => Poll::Ready(Ok(())),
+        if self.silence.as_mut().is_some_and(|silence| silence.as_mut().poll(context).is_ready()) {
+            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         }
+        ready!(self.poll_begun(context))?;
+        let read = match &mut self.state {
+            State::Plain(stream) => ready!(Pin::new(stream).poll_read(context, buffer)),
+            State::Tls(stream) => ready!(Pin::new(stream).poll_read(context, buffer)),
+            _ => Ok(()),
+        };
+        self.silence = None;
+        Poll::Ready(read)
     }
 }
 
@@ -143,7 +164,7 @@ impl AsyncWrite for Stream {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         ready!(self.poll_begun(context))?;
-        match &mut self.0 {
+        match &mut self.state {
             State::Plain(stream) => Pin::new(stream).poll_write(context, bytes),
             State::Tls(stream) => Pin::new(stream).poll_write(context, bytes),
             _ => Poll::Ready(Ok(0)),
@@ -151,14 +172,14 @@ impl AsyncWrite for Stream {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.0 {
+        match &mut self.state {
             State::Tls(stream) => Pin::new(stream).poll_flush(context),
             _ => Poll::Ready(Ok(())),
         }
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.0 {
+        match &mut self.state {
             State::Plain(stream) => Pin::new(stream).poll_shutdown(context),
             State::Tls(stream) => Pin::new(stream).poll_shutdown(context),
             _ => Poll::Ready(Ok(())),
@@ -171,7 +192,7 @@ impl AsyncWrite for Stream {
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         ready!(self.poll_begun(context))?;
-        match &mut self.0 {
+        match &mut self.state {
             State::Plain(stream) => Pin::new(stream).poll_write_vectored(context, slices),
             State::Tls(stream) => Pin::new(stream).poll_write_vectored(context, slices),
             _ => Poll::Ready(Ok(0)),

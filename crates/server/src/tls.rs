@@ -6,17 +6,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rustls::ServerConfig;
+use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::{ClientHello, ResolvesServerCert};
-use rustls::sign::CertifiedKey;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::server::{NoServerSessionStorage, ParsedCertificate};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{CertificateError as Invalid, RootCertStore, ServerConfig};
 use thiserror::Error;
 use tokio_rustls::TlsAcceptor;
 
 /// How often the files are looked at.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// How long before its end a certificate is worth a warning.
+const WARNED_BEFORE: Duration = Duration::from_secs(14 * 24 * 60 * 60);
 
 /// A certificate with its key, from two PEM files that are read again when they change. Connections that are open
 /// keep what they were shown.
@@ -37,10 +40,17 @@ struct Now {
     shown: Arc<CertifiedKey>,
 }
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(PartialEq, Eq)]
 struct Pair {
     certificate: Vec<u8>,
     key: Vec<u8>,
+}
+
+/// The key is not for logs.
+impl std::fmt::Debug for Pair {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Pair").finish_non_exhaustive()
+    }
 }
 
 /// Why a certificate cannot be used.
@@ -61,6 +71,12 @@ pub enum CertificateError {
         path: PathBuf,
         /// What was looked for.
         wanted: &'static str,
+    },
+    /// Clients would refuse it.
+    #[error("{path} has expired, by the clock of this machine: renew it")]
+    Expired {
+        /// The file.
+        path: PathBuf,
     },
     /// The two do not belong together, or are of an unknown kind.
     #[error("{certificate} and {key} cannot be used together")]
@@ -89,7 +105,13 @@ impl Certificate {
     /// Takes up what the files hold from now on, for ever. What cannot be used, such as one new file beside an old
     /// one, changes nothing.
     pub async fn follow(self) {
+        let mut told = None;
         loop {
+            let warning = self.warning();
+            if let Some(warning) = warning.filter(|_| told != warning) {
+                tracing::warn!(path = %self.0.certificate.display(), "the certificate {warning}");
+            }
+            told = warning;
             tokio::time::sleep(LOOK_EVERY).await;
             let again = self.clone();
             let looked = tokio::task::spawn_blocking(move || again.look()).await;
@@ -119,21 +141,45 @@ impl Certificate {
         Ok(true)
     }
 
-    /// What begins connections with it, for clients that speak one of these protocols.
-    pub(crate) fn acceptor(&self, protocols: &[&[u8]]) -> io::Result<TlsAcceptor> {
-        let versions = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
-            .with_safe_default_protocol_versions();
-        let config = versions.map_err(io::Error::other)?.with_no_client_auth();
-        let mut config = config.with_cert_resolver(Arc::new(self.clone()));
-        config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
-        Ok(TlsAcceptor::from(Arc::new(config)))
+    /// What is wrong with its dates, or will be soon.
+    fn warning(&self) -> Option<&'static str> {
+        let shown = self.shown();
+        match (fault_after(&shown, Duration::ZERO)?, fault_after(&shown, WARNED_BEFORE)?) {
+            (Invalid::ExpiredContext { .. }, _) => Some("has expired: renew it"),
+            (Invalid::NotValidYetContext { .. }, _) => Some("is not valid yet: check the clock"),
+            (_, Invalid::ExpiredContext { .. }) => Some("expires within 14 days: renew it"),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn shown(&self) -> Arc<CertifiedKey> {
+        Arc::clone(&self.0.now.lock().shown)
     }
 }
 
-impl ResolvesServerCert for Certificate {
-    fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(Arc::clone(&self.0.now.lock().shown))
+/// What a client that trusts nobody would say after some time: it looks at the dates first.
+fn fault_after(shown: &CertifiedKey, time: Duration) -> Option<Invalid> {
+    let own = ParsedCertificate::try_from(shown.cert.first()?).ok()?;
+    let at = UnixTime::since_unix_epoch(Duration::from_secs(UnixTime::now().as_secs()) + time);
+    match verify_server_cert_signed_by_trust_anchor(&own, &RootCertStore::empty(), &[], at, &[]) {
+        Err(rustls::Error::InvalidCertificate(fault)) => Some(fault),
+        _ => None,
     }
+}
+
+/// What begins one connection, with a client that speaks one of these protocols.
+pub(crate) fn acceptor(
+    shown: Arc<CertifiedKey>,
+    protocols: &[&[u8]],
+) -> Result<TlsAcceptor, rustls::Error> {
+    let config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
+    let config = config.with_safe_default_protocol_versions()?.with_no_client_auth();
+    let mut config = config.with_cert_resolver(Arc::new(SingleCertAndKey::from(shown)));
+    config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
+    // No session is resumed: each client sees the certificate of the moment.
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
+    Ok(TlsAcceptor::from(Arc::new(config)))
 }
 
 impl Pair {
@@ -152,8 +198,17 @@ impl Pair {
         let chain = chain.ok_or_else(|| no(certificate, "certificate"))?;
         let private = PrivateKeyDer::from_pem_slice(&self.key);
         let private = private.map_err(|_| no(key, "private key"))?;
-        CertifiedKey::from_der(chain, private, &aws_lc_rs::default_provider()).map_err(|source| {
-            CertificateError::Pair { certificate: certificate.into(), key: key.into(), source }
-        })
+        let shown = CertifiedKey::from_der(chain, private, &aws_lc_rs::default_provider())
+            .map_err(|source| CertificateError::Pair {
+                certificate: certificate.into(),
+                key: key.into(),
+                source,
+            })?;
+        match fault_after(&shown, Duration::ZERO) {
+            Some(Invalid::ExpiredContext { .. }) => {
+                Err(CertificateError::Expired { path: certificate.into() })
+            }
+            _ => Ok(shown),
+        }
     }
 }

@@ -12,6 +12,7 @@ use breccia_types::{Entry, LogIndex, ShardId, Slot, Table, TableId, Timestamp};
 use tonic::Status;
 
 use crate::Result;
+use crate::called_by::CalledBy;
 use crate::registry::{Method, Opened};
 use crate::service::Open;
 use crate::snapshot::Snapshot;
@@ -122,7 +123,9 @@ impl<S: Send + Sync + 'static> Alone<S> {
             self.now = self.now.next().max(id.due());
             let is_own = service == self.name;
             let made = self.run(Some(id), |open, tx| match open.method(&method) {
-                Some(Method::Write { run, .. }) if is_own => run(tx, request).map(drop),
+                Some(Method::Write { run, .. }) if is_own => {
+                    CalledBy::Service.run(|| run(tx, request).map(drop))
+                }
                 _ => Ok(()),
             });
             let reason = made.as_ref().err().map(Status::message);

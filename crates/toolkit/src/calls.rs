@@ -17,6 +17,7 @@ use thiserror::Error;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
+use crate::called_by::CalledBy;
 use crate::lanes::Lanes;
 use crate::limits::{BRIEF_CALL_TIME_MAX, CALL_TIME_MAX};
 use crate::memory::{self, Cluster, Memories};
@@ -31,6 +32,7 @@ use crate::wire::{Answer, Call, decode_answers};
 pub struct Calls {
     node: Node,
     registry: Arc<Registry>,
+    pub(crate) by: CalledBy,
 }
 
 /// How often it is looked whether a node's services are open.
@@ -112,10 +114,16 @@ async fn in_time(
 
 impl Calls {
     pub(crate) const fn new(node: Node, registry: Arc<Registry>) -> Self {
-        Self { node, registry }
+        Self { node, registry, by: CalledBy::Anonymous }
     }
 
-    /// The call as its shard remembers it. The same id on another key or method is another name.
+    /// The same for somebody, whom functions see as their [`caller`](crate::caller). No right is checked.
+    #[must_use]
+    pub fn by(&self, by: CalledBy) -> Self {
+        Self { by, ..self.clone() }
+    }
+
+    /// The call as its shard remembers it. The same id on another key or method, or of another user, is another name.
     pub(crate) fn name_of(
         &self,
         (service, method): (&str, &str),
@@ -135,6 +143,7 @@ impl Calls {
         to.put_bytes(service.as_bytes());
         to.put_bytes(method.as_bytes());
         to.put_bytes(partition.as_bytes());
+        self.by.user().into_iter().for_each(|user| to.put_bytes(user.as_bytes()));
         CallName::new(RequestId::new(digest(&whole)), identity)
     }
 
@@ -179,7 +188,8 @@ impl Calls {
         })?;
         let place = placed.map_err(CallError::Refused)?;
         let (of, method_name) = (service.to_owned(), method.to_owned());
-        let call = Call { service: of, method: method_name, request, name: None };
+        let call =
+            Call { service: of, method: method_name, request, name: None, by: self.by.clone() };
         let answer = match place {
             Place::Write(partition) => {
                 let name = self.name_of((service, method), &partition, caller, &identity);
@@ -205,9 +215,11 @@ impl Calls {
     /// Runs a method on this node.
     async fn help(&self, call: Call, caller: Caller) -> Result<Bytes, RequestError> {
         let opened = Arc::clone(self.opened(&call.service).await?);
-        let cluster = Cluster::new(self.clone(), caller);
+        let cluster = Cluster::new(self.by(CalledBy::service_at(&self.node)), caller);
         Ok(match opened.method(&call.method) {
-            Some(Method::Here { run }) => memory::caught(run(cluster, call.request)).await.encode(),
+            Some(Method::Here { run }) => {
+                memory::caught(call.by.run_async(run(cluster, call.request))).await.encode()
+            }
             _ => Answer::Failed("it runs elsewhere".to_owned()).encode(),
         })
     }
@@ -231,7 +243,7 @@ impl Calls {
         caller: Caller,
     ) -> Result<Bytes, CallError> {
         let (of, name) = (service.to_owned(), method.to_owned());
-        let call = Call { service: of, method: name, request, name: None };
+        let call = Call { service: of, method: name, request, name: None, by: self.by.clone() };
         let deadline = Instant::now() + caller.within();
         reply_of(self.ask(partition.slot(), &call, caller, deadline).await?, (service, method))
     }
@@ -300,13 +312,13 @@ impl Calls {
         else {
             return Ok(whole);
         };
-        let (opened, method) = (Arc::clone(opened), call.method.clone());
+        let (opened, method, by) = (Arc::clone(opened), call.method.clone(), call.by.clone());
         let answering = move || match opened.method(&method) {
             Some(Method::Reduce { answer, .. }) => reads::caught(|| answer(whole)),
             _ => Answer::Failed("it is no method that reduces".to_owned()),
         };
         // What users wrote may take its time.
-        let answered = tokio::task::spawn_blocking(answering).await;
+        let answered = tokio::task::spawn_blocking(move || by.run(answering)).await;
         Ok(answered.map_err(|error| internal(error.to_string()))?.encode())
     }
 

@@ -46,6 +46,7 @@ mod service;
 
 mod table;
 
+mod called_by;
 mod later;
 mod snapshot;
 mod transaction;
@@ -73,6 +74,7 @@ pub use breccia_ring::key::{AsFirst, AsKey, AsPart, AsPrefix, Down, First, Key, 
 pub use breccia_ring::partition::{Partition, PartitionError};
 
 pub use alone::Alone;
+pub use called_by::{CalledBy, caller};
 pub use calls::{CallError, Caller, Calls};
 pub use json::JsonError;
 pub use later::Later;

@@ -60,7 +60,7 @@ impl Route for Memories {
             return Ok(Answer::Failed("the leader has no such method".to_owned()).encode());
         };
         let memory = Arc::clone(self.kept.lock().entry(call.service).or_insert_with(|| begin()));
-        Ok(caught(run(memory, call.request)).await.encode())
+        Ok(caught(call.by.run_async(run(memory, call.request))).await.encode())
     }
 
     fn may_repeat(request: &[u8]) -> bool {

@@ -61,7 +61,7 @@ impl Service for Reads {
         let scope = Scope::Partition(partition.as_bytes().to_vec());
         let stop = Stop { deadline: Instant::now() + READ_TIME_MAX, is_given_up: Arc::default() };
         let view = Snapshot::new((shard, dropped), now, scope).until(&stop);
-        let answer = caught(|| run(&view, call.request.clone()));
+        let answer = call.by.run(|| caught(|| run(&view, call.request.clone())));
         match view.into_failure() {
             None => Ok(answer.encode()),
             Some(Failure::Store(error)) => Err(error.into()),

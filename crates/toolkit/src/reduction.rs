@@ -35,7 +35,7 @@ impl ByService {
     fn with<T>(&self, use_it: impl FnOnce(Method<'_>) -> T) -> Result<T, ReduceError> {
         let opened = self.registry.opened(&self.call.service);
         let method = opened.and_then(|opened| opened.method(&self.call.method));
-        method.map(use_it).ok_or_else(|| {
+        self.call.by.run(|| method.map(use_it)).ok_or_else(|| {
             let Call { service, method, .. } = &self.call;
             let reason = format!("a node has no {service}/{method}, or not yet");
             let shard = breccia_types::ShardId::default();

@@ -229,7 +229,8 @@ fn run(
         (bytes, begun) = (0, Instant::now());
         to.blocking_send(std::mem::take(&mut page)).is_ok()
     };
-    let answer = caught(|| run(&view, call.request.clone(), &mut take).map(|()| Bytes::new()));
+    let running = || run(&view, call.request.clone(), &mut take).map(|()| Bytes::new());
+    let answer = call.by.run(|| caught(running));
     if !page.replies.is_empty() {
         // As above.
         let _ = to.blocking_send(page);
@@ -354,7 +355,13 @@ impl Calls {
         else {
             return Err(unknown());
         };
-        let call = Call { service: what.0.clone(), method: what.1.clone(), request, name: None };
+        let call = Call {
+            service: what.0.clone(),
+            method: what.1.clone(),
+            request,
+            name: None,
+            by: self.by.clone(),
+        };
         let (slot, id, within) = (partition.slot(), rand::random(), caller.within());
         let mut pages = Pages { calls: self.clone(), slot, id, what, within, is_over: false };
         let first = pages.fetch(&Asked::Begin(call)).await?;
@@ -389,7 +396,8 @@ mod tests {
     #[test]
     fn requests_and_pages_read_what_they_wrote() {
         let (service, method) = ("a.B".to_owned(), "C".to_owned());
-        let call = Call { service, method, request: "q".into(), name: None };
+        let call =
+            Call { service, method, request: "q".into(), name: None, by: crate::CalledBy::Service };
         for asked in [Asked::Begin(call), Asked::Next, Asked::End] {
             let encoded = encode([7; 16], &asked);
             assert_eq!(Streams::may_repeat(&encoded), matches!(asked, Asked::Begin(_)));

@@ -79,7 +79,8 @@ impl Calls {
                     let slot = partition.slot();
                     let (service, method) = (service.to_owned(), method.to_owned());
                     piece.bytes += request.len();
-                    let call = Call { service, method, request, name: Some(name) };
+                    let call =
+                        Call { service, method, request, name: Some(name), by: self.by.clone() };
                     let shard = self.node().placement().shard_of(slot);
                     piece.shards.entry(shard).or_insert_with(|| (slot, Vec::new())).1.push(call);
                     piece.calls += 1;

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! calls    version u8 = 1 | count, call ...      to write; one that reads goes alone, without count
-//! call     service | method | request | flag [name]
+//! call     service | method | request | flags u8 [name] [user]   1: a name, 2: by a user, 4: by a service
 //! answers  version u8 = 1 | count, answer ...    to calls that write
 //! answer   version u8 = 1 | 1 | reply bytes
 //!                         | 2 | code varint | message | details      the function refused
@@ -14,6 +14,12 @@ use bytes::Bytes;
 use tonic::{Code, Status};
 
 use breccia_service::commit::CallName;
+
+use crate::called_by::CalledBy;
+
+const NAMED: u8 = 1;
+const BY_USER: u8 = 2;
+const BY_SERVICE: u8 = 4;
 
 const VERSION: u8 = 1;
 const REPLY: u8 = 1;
@@ -28,6 +34,7 @@ pub(crate) struct Call {
     pub(crate) request: Bytes,
     /// Lets the call count once, however often it is sent.
     pub(crate) name: Option<CallName>,
+    pub(crate) by: CalledBy,
 }
 
 /// How a function ended.
@@ -77,16 +84,27 @@ impl Call {
         to.put_bytes(self.service.as_bytes());
         to.put_bytes(self.method.as_bytes());
         to.put_bytes(&self.request);
-        to.put_option(self.name, |to, name| name.put(to));
+        let by = match self.by {
+            CalledBy::Anonymous => 0,
+            CalledBy::User(_) => BY_USER,
+            CalledBy::Service => BY_SERVICE,
+        };
+        to.put_u8(if self.name.is_some() { by | NAMED } else { by });
+        self.name.into_iter().for_each(|name| name.put(to));
+        self.by.user().into_iter().for_each(|user| to.put_bytes(user.as_bytes()));
     }
 
     pub(crate) fn take(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self {
-            service: take_text(from)?,
-            method: take_text(from)?,
-            request: from.take_bytes()?,
-            name: from.take_option(CallName::take)?,
-        })
+        let (service, method, request) = (take_text(from)?, take_text(from)?, from.take_bytes()?);
+        let flags = from.take_u8()?;
+        let name = (flags & NAMED != 0).then(|| CallName::take(from)).transpose()?;
+        let by = match flags & !NAMED {
+            0 => CalledBy::Anonymous,
+            BY_USER => CalledBy::User(take_text(from)?),
+            BY_SERVICE => CalledBy::Service,
+            _ => return Err(from.unknown("flags of a call", flags)),
+        };
+        Ok(Self { service, method, request, name, by })
     }
 
     /// Bytes that it takes while it waits.
@@ -175,11 +193,12 @@ mod tests {
         let call = Call {
             service: "a.B".to_owned(),
             method: "C".to_owned(),
+            by: CalledBy::User("anna".to_owned()),
             request: Bytes::from_static(b"question"),
             name: Some(CallName::new(RequestId::new([7; 16]), b"question")),
         };
         assert_eq!(Call::decode(call.encode()), Ok(call.clone()));
-        let both = [call.clone(), Call { name: None, ..call.clone() }];
+        let both = [call.clone(), Call { name: None, by: CalledBy::Service, ..call.clone() }];
         assert_eq!(Call::decode_all(Call::encode_all(&both)), Ok(both.to_vec()));
         let answers = ["a", ""].map(Bytes::from);
         assert_eq!(decode_answers(encode_answers(&answers)), Ok(answers.to_vec()));

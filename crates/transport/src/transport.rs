@@ -55,8 +55,10 @@ pub enum Access {
     Nobody,
     /// Nodes of the same cluster.
     Members,
-    /// Nodes that belong to no cluster yet, too.
+    /// Nodes that belong to no cluster yet, too; with a certificate, if nodes are asked for one.
     Anyone,
+    /// Everybody who speaks TLS: for secrets, of which the handler itself judges who gets them.
+    Guests,
 }
 
 /// What a message is about. Each layer that listens owns some numbers.

@@ -97,6 +97,9 @@ pub struct User {
     /// What people sign in with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<PasswordHash>,
+    /// Whether the user cannot sign in for now, and is signed out.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_disabled: bool,
 }
 
 /// A change of a user. Made twice it is made once.
@@ -127,6 +130,11 @@ pub enum UserChange {
     SetPassword {
         /// The password; none if `None`.
         password: Option<PasswordHash>,
+    },
+    /// Keeps the user from signing in, or lets them again.
+    SetDisabled {
+        /// Whether they cannot.
+        is_disabled: bool,
     },
 }
 
@@ -292,7 +300,7 @@ impl User {
     /// A user who may do nothing yet.
     #[must_use]
     pub const fn new(name: String) -> Self {
-        Self { name, grants: Vec::new(), tokens: Vec::new(), password: None }
+        Self { name, grants: Vec::new(), tokens: Vec::new(), password: None, is_disabled: false }
     }
 
     /// Whether the user may do this with these rows of a table.
@@ -321,7 +329,9 @@ impl User {
     #[must_use]
     pub fn is_admin(&self) -> bool {
         let lasts = |token: &Token| token.expires_at.is_none();
-        self.has(Right::Admin) && (self.password.is_some() || self.tokens.iter().any(lasts))
+        self.has(Right::Admin)
+            && !self.is_disabled
+            && (self.password.is_some() || self.tokens.iter().any(lasts))
     }
 
     /// Makes a change; `false` if there would be too much of something.
@@ -338,6 +348,7 @@ impl User {
             }
             UserChange::RemoveToken { id } => self.tokens.retain(|own| own.id != id),
             UserChange::SetPassword { password } => self.password = password,
+            UserChange::SetDisabled { is_disabled } => self.is_disabled = is_disabled,
         }
         self.grants.len() <= GRANTS_MAX && self.tokens.len() <= TOKENS_MAX
     }

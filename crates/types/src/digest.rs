@@ -60,6 +60,10 @@ sha256!(
     /// The SHA-256 of the secret of a token.
     SecretDigest
 );
+sha256!(
+    /// Names a certificate authority: the SHA-256 of its certificate.
+    AuthorityId
+);
 
 /// Reads 64 hexadecimal digits.
 #[must_use]

@@ -24,7 +24,7 @@ impl Level {
     pub const THIRD: Self = Self(3);
     /// From here on services commit what their functions decided, and tables may belong to one.
     pub const FOURTH: Self = Self(4);
-    /// From here on there is DELIFEQ.
+    /// From here on there are users, a CA of the cluster, and DELIFEQ.
     pub const FIFTH: Self = Self(5);
     /// The highest level that this build knows.
     pub const KNOWN: Self = Self::FIFTH;

@@ -14,6 +14,7 @@ pub mod cluster;
 pub mod table;
 
 pub mod access;
+pub mod authority;
 pub mod entry;
 pub mod error;
 pub mod function;
@@ -24,7 +25,9 @@ pub mod strings;
 pub mod wire;
 
 pub use access::{AccessMode, Grant, Right, User, UserChange};
+pub use authority::{Authorities, KeysHeld};
 pub use cluster::{Member, MemberStatus};
+pub use digest::AuthorityId;
 pub use entry::{Command, Entry, Outcome, Rejected};
 pub use error::{Actor, RequestError, join_parts};
 pub use function::{Function, FunctionKind, FunctionLimits, ModuleDigest};

@@ -54,7 +54,7 @@ fn blocks(page: &str) -> Vec<Block> {
 pub(crate) fn run(script: &str, folder: &Path) -> Output {
     let binary = Path::new(env!("CARGO_BIN_EXE_breccia")).parent().expect("a folder");
     let path = std::env::var("PATH").expect("a path");
-    let isolated = ["--map-root-user", "--net", "timeout", "120", "bash", "-c"];
+    let isolated = ["--map-root-user", "--net", "timeout", "300", "bash", "-c"];
     let mut command = Command::new("unshare");
     command.args(isolated).arg("ip link set lo up && exec bash script");
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("BRECCIA_")) {

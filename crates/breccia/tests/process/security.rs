@@ -15,17 +15,26 @@ breccia serve --data data --allow-remote --http 10.1.1.1:7400 --resp 10.1.1.1:73
 trap 'kill %1; wait' EXIT
 until grep -qx ready node.log; do kill -0 %1; sleep 0.1; done
 ";
-/// One with nothing set up but its addresses. It is started twice.
-const BARE_NODE: &str = "
+/// Three machines, and how the node of each is started and stopped.
+const MACHINES: &str = r#"
 export HOME=$PWD BRECCIA_SERVER=10.1.1.1:7400
-ip addr add 10.1.1.1/32 dev lo
-trap 'kill %%; wait' EXIT
-for start in first second; do
-  breccia serve --data data --http 10.1.1.1:7400 --resp 10.1.1.1:7379 > node.log 2>&1 &
-  until grep -qx ready node.log; do kill -0 %%; sleep 0.1; done
-  [ $start = second ] || { kill %%; wait; }
-done
-";
+for n in 1 2 3; do ip addr add 10.1.1.$n/32 dev lo; done
+trap 'kill $(jobs -p); wait' EXIT
+serve() {
+  exec breccia serve --data n$1 --memory 64MiB --http 10.1.1.$1:7400 --resp 10.1.1.$1:7379 \
+    --peer 10.1.1.$1:7401 "${@:2}"
+}
+start() {
+  : > out$1; serve "$@" > out$1 2>> node.log & nodes[$1]=$!
+  until grep -qx ready out$1; do kill -0 $! || exit 1; sleep 0.1; done; echo started
+}
+stop() { kill ${nodes[$1]}; wait ${nodes[$1]}; }
+whole() { until [ "$(breccia upgrade | grep -c ' yes')" = 3 ] && ! breccia doctor | grep -q voting; do sleep 0.2; done; }
+python() { /usr/bin/python3 $CLIENTS/secure.py "$@"; }
+load() { python load $1 > $1.out 2>&1 & loading=$!; until [ -e $1 ]; do sleep 0.1; done; }
+unload() { rm $1; wait $loading; cat $1.out; }
+"#;
+const ANSWERED: &str = "all was answered";
 
 /// What is asked, and the lines that come.
 const ASKED: [(&str, &str); 13] = [
@@ -57,16 +66,114 @@ fn clients_sign_in_over_tls_and_strangers_and_plain_text_are_refused() {
 
 #[test]
 fn a_node_that_other_machines_can_reach_refuses_strangers_from_its_first_start() {
+    let curl = |more| format!("curl -sS --cacert n1/ca.pem {more}:7400/v1/tables");
+    let bare = format!("{MACHINES}\nserve() {{ exec breccia serve --data n1 \"${{@:2}}\"; }}");
+    let everywhere = "start 1 --http 0.0.0.0:7400 --resp 0.0.0.0:7379 --tls-names db.example";
     check(
-        BARE_NODE,
+        &bare,
         &[
+            (everywhere, "started"),
+            ("breccia get redis key", "set BRECCIA_CA"),
+            ("redis-cli -h 10.1.1.1 -p 7379 get key", "this port asks for TLS"),
+            (&format!("stop 1; {everywhere}; export BRECCIA_CA=n1/ca.pem"), "started"),
             ("breccia get redis key", "this cluster asks who its clients are"),
-            ("redis-cli -h 10.1.1.1 -p 7379 get key", "NOAUTH"),
-            ("curl -s http://10.1.1.1:7400/v1/tables", "unauthenticated"),
-            ("stat -c %a data/admin.token", "600"),
-            ("BRECCIA_TOKEN=$(cat data/admin.token) breccia whoami", "admin"),
-            ("BRECCIA_TOKEN=$(cat data/admin.token) breccia secure open", "open: everybody"),
+            ("redis-cli --tls --cacert n1/ca.pem -h 10.1.1.1 -p 7379 get key", "NOAUTH"),
+            ("redis-cli -p 7379 get key", "NOAUTH"),
+            (&curl("https://10.1.1.3"), "unauthenticated"),
+            (&curl("--resolve db.example:7400:10.1.1.1 https://db.example"), "unauthenticated"),
+            (&curl("--resolve no.example:7400:10.1.1.1 https://no.example"), "subject name"),
+            ("stat -c %a n1/admin.token n1/cluster-keys.json", "600\n600"),
+            (
+                "exec 3< /dev/tcp/10.1.1.1/7400 4< /dev/tcp/10.1.1.1/7379 5< /dev/tcp/127.0.0.1/7401",
+                "",
+            ),
+            ("BRECCIA_TOKEN=$(cat n1/admin.token) breccia whoami", "admin"),
+            ("timeout 30 bash -c 'cat <&3; cat <&4; cat <&5' && echo closed", "closed"),
+            ("BRECCIA_TOKEN=$(cat n1/admin.token) breccia secure open", "open: everybody"),
             ("breccia get redis key", "no such row"),
+            // One that was on loopback alone before.
+            (
+                "stop 1; mv n1 other; start 1; BRECCIA_CA= breccia put redis k kept --server localhost:7400",
+                "started",
+            ),
+            ("BRECCIA_CA=other/ca.pem breccia whoami --server 127.0.0.1:7400", "speaks plain text"),
+            (&format!("stop 1; {everywhere}; breccia get redis k"), "asks who its clients are"),
+            ("BRECCIA_TOKEN=$(cat n1/admin.token) breccia get redis k", "kept"),
+            ("BRECCIA_CA=other/ca.pem breccia whoami", "the present CA of this cluster"),
+        ],
+    );
+}
+
+#[test]
+fn nodes_join_by_a_token_and_libraries_follow_them_through_a_new_ca() {
+    let has_secrets = "grep -rlF -e $T -f join node.log n?/audit n?/db n?/log || echo nowhere";
+    check(
+        MACHINES,
+        &[
+            (
+                "export BRECCIA_LOG=info,breccia=debug; start 1; cp n1/ca.pem .; export T=$(cat n1/admin.token)",
+                "started",
+            ),
+            ("breccia login --ca ca.pem < n1/admin.token", "signed in as admin"),
+            ("(serve 2 --join 10.1.1.1:7401)", "breccia join-token"),
+            ("(serve 2 --join 10.1.1.1:7401 --allow-remote)", "breccia join-token"),
+            ("breccia join-token > join", "keep it secret"),
+            ("start 2 --join @join; BRECCIA_JOIN=$(cat join) start 3; whole", "started\nstarted"),
+            ("python users", ANSWERED),
+            ("breccia cert rotate-ca", "nodes speak TLS\n"),
+            ("cmp <(breccia cert ca) ca.pem", "differ"),
+            // These still trust the CA from before.
+            ("timeout 60 node $CLIENTS/secure.js", ANSWERED),
+            (
+                "REDISCLI_AUTH=$T redis-cli -c --tls --cacert ca.pem -h 10.1.1.3 -p 7379 get js42",
+                "42",
+            ),
+            ("stop 2; start 2 --join @join; whole", "started"),
+            ("breccia cert ca > ca.pem; python users", ANSWERED),
+            ("stop 3; rm -r n3; (serve 3 --join @join)", "its keys were replaced"),
+            ("breccia table create t; BRECCIA_TOKEN=x$T breccia whoami", "wrong"),
+            (
+                "cat n1/audit/changes.ndjson",
+                r#""user":"admin","from":"10.1.1.1","action":"create table t","outcome":"done""#,
+            ),
+            ("cat n1/audit/changes.ndjson", "rotate the CA"),
+            (
+                "cat n1/audit/refusals.ndjson",
+                r#""user":"shop","from":"10.1.1.1","action":"read redis""#,
+            ),
+            ("cat n1/audit/refusals.ndjson", r#""action":"sign in""#),
+            (has_secrets, "nowhere"),
+        ],
+    );
+}
+
+#[test]
+fn a_cluster_goes_from_open_to_required_under_load_without_a_failed_request() {
+    let join = "for n in 2 3; do start $n --allow-remote --join 10.1.1.1:7401; done";
+    check(
+        MACHINES,
+        &[
+            (&format!("start 1 --allow-remote; {join}; whole"), "started\nstarted\nstarted"),
+            ("stop 3; (serve 3); start 3 --allow-remote; whole", "its cluster lets everybody in"),
+            ("load plain; breccia secure mixed; breccia cert status", "nodes speak TLS\n"),
+            (
+                "breccia cert ca > ca.pem; breccia user create a; breccia grant a admin",
+                "a may admin",
+            ),
+            ("export T=$(breccia token a); unload plain", ANSWERED),
+            (
+                "export BRECCIA_TOKEN=$T BRECCIA_CA=ca.pem; load tls; breccia secure required",
+                "required: nobody",
+            ),
+            ("breccia cert rotate-ca", "nodes speak TLS\n"),
+            // For longer than connections from before are kept.
+            (
+                "end=$((SECONDS + 22)); while ((SECONDS < end)) && breccia put redis k v; do :; done; ((SECONDS >= end)) && echo fine",
+                "fine",
+            ),
+            ("unload tls", ANSWERED),
+            ("stop 3; start 3 --join 10.1.1.1:7401; whole", "started"),
+            ("redis-cli -h 10.1.1.3 -p 7379 get k", "this port asks for TLS"),
         ],
     );
 }
@@ -77,7 +184,10 @@ fn check(begin: &str, asked: &[(&str, &str)]) {
     let commands = asked
         .iter()
         .map(|(command, _)| format!("{{ {command}; }} 2>&1 || true; echo '<<next>>'\n"));
-    let said = run(&format!("{begin}\n{}", commands.collect::<String>()), folder.path());
+    let (checkout, built) = (env!("CARGO_MANIFEST_DIR"), env!("CARGO_TARGET_TMPDIR"));
+    let paths =
+        format!("export CLIENTS={checkout}/tests/clients NODE_PATH={built}/clients/node_modules");
+    let said = run(&format!("{paths}\n{begin}\n{}", commands.collect::<String>()), folder.path());
     let (out, err) = (String::from_utf8_lossy(&said.stdout), String::from_utf8_lossy(&said.stderr));
     let log = std::fs::read_to_string(folder.path().join("node.log")).unwrap_or_default();
     let mut answers = out.split("<<next>>\n");
@@ -88,5 +198,5 @@ fn check(begin: &str, asked: &[(&str, &str)]) {
             wrong.push(format!("{command}\n{answer}"));
         }
     }
-    assert!(said.status.success() && wrong.is_empty(), "{}\n{err}\n{log}", wrong.join("\n"));
+    assert!(said.status.success() && wrong.is_empty(), "{log}\n{err}\n{}", wrong.join("\n"));
 }

@@ -81,7 +81,7 @@ fn settings_that_cannot_be_are_refused_with_what_to_say_instead() {
         (&["--join", "somewhere"][..], "--peer address of a node"),
         (&["--peer", "0.0.0.0:0", "--allow-remote"], "--advertise"),
         (&["--replicas", "0"], "--replicas 0: use 1 to 9"),
-        (&["--peer", "10.0.0.1:0"], "--allow-remote"),
+        (&["--join", "brj_half"], "no whole join token"),
         (&["--memory", "1k"], "--memory"),
         (&["--fsync", "sometimes"], "--fsync"),
     ] {

@@ -11,45 +11,55 @@ use chitchat::transport::{Socket, Transport};
 use chitchat::{ChitchatMessage, Deserializable, Serializable};
 use parking_lot::Mutex;
 use tokio::net::UdpSocket;
+use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{debug, warn};
 
-/// The largest payload of a UDP datagram over IPv4, in bytes.
-const DATAGRAM_BYTES_MAX: usize = 65_507;
+use super::sealing::{DATAGRAM_BYTES_MAX, Halves, Sealing};
+
 /// Failures in a row after which the socket is taken for broken.
 const FAILURES_MAX: u32 = 100;
 /// How long to wait after a failure.
 const FAILURE_PAUSE: Duration = Duration::from_millis(100);
 
 /// Hands out its socket to the first who asks.
-pub(super) struct BoundUdp(Mutex<Option<UdpSocket>>);
+pub(super) struct BoundUdp {
+    socket: Mutex<Option<UdpSocket>>,
+    sealing: watch::Receiver<Sealing>,
+}
 
 impl BoundUdp {
-    pub(super) const fn new(socket: UdpSocket) -> Self {
-        Self(Mutex::new(Some(socket)))
+    pub(super) const fn new(socket: UdpSocket, sealing: watch::Receiver<Sealing>) -> Self {
+        Self { socket: Mutex::new(Some(socket)), sealing }
     }
 }
 
 #[async_trait]
 impl Transport for BoundUdp {
     async fn open(&self, _: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
-        let socket = self.0.lock().take();
+        let socket = self.socket.lock().take();
         let socket = socket.ok_or_else(|| anyhow::anyhow!("the socket is already in use"))?;
         let received = vec![0; DATAGRAM_BYTES_MAX].into_boxed_slice();
-        Ok(Box::new(GossipSocket { socket, received, failures: 0 }))
+        let (sealing, halves) = (self.sealing.clone(), Halves::default());
+        Ok(Box::new(GossipSocket { socket, received, sealing, halves, failures: 0 }))
     }
 }
 
 struct GossipSocket {
     socket: UdpSocket,
     received: Box<[u8]>,
+    sealing: watch::Receiver<Sealing>,
+    halves: Halves,
     failures: u32,
 }
 
 #[async_trait]
 impl Socket for GossipSocket {
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
-        self.socket.send_to(&message.serialize_to_vec(), to).await?;
+        let datagrams = self.sealing.borrow().pack(message.serialize_to_vec())?;
+        for datagram in datagrams {
+            self.socket.send_to(&datagram, to).await?;
+        }
         Ok(())
     }
 
@@ -67,8 +77,13 @@ impl Socket for GossipSocket {
                 Err(error) => return Err(error.into()),
             };
             self.failures = 0;
-            let mut bytes = self.received.get(..length).unwrap_or_default();
-            match ChitchatMessage::deserialize(&mut bytes) {
+            let datagram = self.received.get(..length).unwrap_or_default();
+            let message = self.sealing.borrow().unpack(datagram, from, &mut self.halves);
+            let Some(message) = message else {
+                debug!(%from, length, "half a message, or not sealed by a node of the cluster");
+                continue;
+            };
+            match ChitchatMessage::deserialize(&mut message.as_slice()) {
                 Ok(message) => return Ok((from, message)),
                 Err(error) => warn!(%from, length, %error, "not gossip"),
             }

@@ -8,13 +8,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_replication::raft::{ChangeError, GroupStatus, RaftGroup, ReplicaChange, Role};
+use breccia_tls::{Invitation, Keyring};
 use breccia_transport::{Call, Duplex, Handler, Method, Peer, Refusal, Transport, TransportError};
-use breccia_types::{ClusterId, Member, NodeClock, NodeId, ReplicaId, ShardId};
+use breccia_types::{ClusterId, KeysHeld, Member, NodeClock, NodeId, ReplicaId, ShardId};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::cluster::invited::Doorkeeper;
 use crate::cluster::join::Admission;
 use crate::report::health::NodeHealth;
 use crate::report::status::{NodeStatus, Reporter};
@@ -24,6 +26,9 @@ use crate::storage::replicas::ShardMap;
 pub(crate) const JOIN: Method = Method(0x50);
 /// The transport's number of everything else that is asked.
 pub(crate) const ASK: Method = Method(0x51);
+
+/// The transport's number of [`Ask::Keys`], which anybody may send by TLS.
+pub(crate) const ENTER: Method = Method(0x52);
 
 /// The version of the form of questions and answers.
 const VERSION: u8 = 1;
@@ -36,6 +41,11 @@ pub(crate) enum Ask {
     Join {
         /// Who.
         member: Member,
+    },
+    /// To be given the private keys of the cluster.
+    Keys {
+        /// Shows that the node may have them.
+        invitation: Option<Invitation>,
     },
     /// Which shards the node leads, and how they stand.
     Led,
@@ -90,6 +100,19 @@ pub(crate) enum Answer {
         /// Whether the node's clock is wrong.
         #[serde(default)]
         is_off_time: bool,
+        /// The keys that the node has.
+        #[serde(default)]
+        keys: KeysHeld,
+    },
+    /// The private keys of the cluster.
+    Keys {
+        /// All that count.
+        keys: Box<Keyring>,
+    },
+    /// The node may not have the keys.
+    NotInvited {
+        /// Why not.
+        reason: String,
     },
     /// What time it is there.
     Clock {
@@ -169,8 +192,7 @@ pub(crate) async fn ask(
     question: &Ask,
     timeout: Duration,
 ) -> Result<Answer, AskError> {
-    let method = if matches!(question, Ask::Join { .. }) { JOIN } else { ASK };
-    let call = Call { method, body: encode(question), timeout };
+    let call = Call { method: question.method(), body: encode(question), timeout };
     let answered = transport.call(to, call).await;
     let answer = match answered {
         Ok(answer) => answer,
@@ -186,6 +208,16 @@ pub(crate) async fn ask(
     }
 }
 
+impl Ask {
+    const fn method(&self) -> Method {
+        match self {
+            Self::Join { .. } => JOIN,
+            Self::Keys { .. } => ENTER,
+            _ => ASK,
+        }
+    }
+}
+
 /// Answers questions.
 #[derive(Clone)]
 pub(crate) struct Control {
@@ -194,6 +226,7 @@ pub(crate) struct Control {
     pub(crate) admission: Arc<Admission>,
     pub(crate) reporter: Arc<Reporter>,
     pub(crate) clock: Arc<NodeClock>,
+    pub(crate) doorkeeper: Arc<Doorkeeper>,
 }
 
 impl Handler for Control {
@@ -206,13 +239,18 @@ impl Handler for Control {
         let control = self.clone();
         async move {
             let question: Ask = decode(&body).map_err(|reason| Refusal(reason.into()))?;
-            if matches!(question, Ask::Join { .. }) != (method == JOIN) {
+            if question.method() != method {
                 return Err(Refusal("asked by the wrong method".into()));
             }
             if let Ask::Join { member } = &question
                 && member.node != from.node
             {
                 return Err(Refusal("a node can join for itself only".into()));
+            }
+            if let Ask::Keys { invitation } = question {
+                return Ok(encode(
+                    &control.doorkeeper.answer(from.node, invitation.as_ref()).await,
+                ));
             }
             Ok(encode(&control.answer(question).await))
         }
@@ -241,7 +279,11 @@ impl Control {
                 is_read_only: self.health.read_only().is_some(),
                 has_failed: self.health.failed().is_some(),
                 is_off_time: self.clock.correction_micros() != 0,
+                keys: self.doorkeeper.keys.told(),
             },
+            Ask::Keys { .. } => {
+                Answer::NotDone { reason: "a node does not ask itself for keys".to_owned() }
+            }
             Ask::Clock => Answer::Clock { micros: self.clock.uncorrected().as_micros() },
             Ask::Status => {
                 let reporter = Arc::clone(&self.reporter);

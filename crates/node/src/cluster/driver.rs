@@ -29,10 +29,12 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::control::{Answer, Ask, Control, ask};
+use crate::cluster::keys::Keys;
 use crate::cluster::meta::MetaLog;
 use crate::cluster::view::ClusterView;
 use crate::storage::replicas::ShardMap;
 
+mod keys;
 mod leaders;
 mod look;
 mod steps;
@@ -70,6 +72,7 @@ pub(crate) struct Driver {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) control: Control,
     pub(crate) nudge: Nudge,
+    pub(crate) keys: Arc<Keys>,
     pub(crate) stuck_shards: StuckShards,
     /// How long a node may be silent before its replicas are made elsewhere.
     pub(crate) replace_after: Duration,
@@ -138,6 +141,7 @@ impl Driver {
         if !has_acted {
             has_acted = self.spread_leaders(&look, watch).await;
             has_acted |= self.forget_those_who_left(&look).await?;
+            has_acted |= self.renew_keys(&look).await?;
         }
         Ok(has_acted)
     }

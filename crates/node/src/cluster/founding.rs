@@ -12,10 +12,12 @@ use breccia_store::{Durability, Engine, ShardBatch, StoreError};
 use breccia_types::limits::{REPLICAS_DEFAULT, SHARDS_DEFAULT};
 use breccia_types::table::{FIRST_USER_TABLE_ID, REDIS_TABLE, REDIS_TABLE_ID};
 use breccia_types::{
-    ClusterId, Epoch, Level, Member, NodeId, Partition, ReplicaId, ShardId, Table, TableOptions,
+    Authorities, ClusterId, Epoch, Level, Member, NodeId, Partition, ReplicaId, ShardId, Table,
+    TableOptions,
 };
 use thiserror::Error;
 
+use crate::cluster::keys::{Keys, KeysError};
 use crate::storage::replica::{put_position, read_position};
 
 /// Why a cluster cannot be founded on a data directory, or what is there be used.
@@ -28,6 +30,9 @@ pub enum FoundingError {
     /// What all nodes agree on cannot be read.
     #[error(transparent)]
     Meta(#[from] MetaError),
+    /// Its keys cannot be made.
+    #[error(transparent)]
+    Keys(#[from] KeysError),
     /// The number of shards is out of range.
     #[error(transparent)]
     Placement(#[from] PlacementError),
@@ -43,13 +48,22 @@ pub enum FoundingError {
     },
 }
 
+/// How a new cluster is to be.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Wanted<'k> {
+    pub(crate) shards: Option<u32>,
+    pub(crate) replicas: Option<u8>,
+    /// Where its keys are made, if its nodes must prove who they are.
+    pub(crate) keys: Option<&'k Keys>,
+}
+
 /// Founds a cluster of this node alone, unless the node belongs to one. Blocks.
 pub(crate) fn found_if_new(
     engine: &dyn Engine,
     founder: &Member,
-    shards: Option<u32>,
-    replicas: Option<u8>,
+    wanted: Wanted<'_>,
 ) -> Result<(), FoundingError> {
+    let Wanted { shards, replicas, keys } = wanted;
     let node = founder.node;
     let meta = engine.open_shard(ShardId::META)?;
     if let Some(state) = ClusterState::load(meta.as_ref())? {
@@ -68,10 +82,13 @@ pub(crate) fn found_if_new(
     }
     let meta_placement = Placement::founded_by(node, Epoch::new(1), 1)?;
     let replica = meta_placement.last_replica();
+    let id = ClusterId::new(rand::random());
+    let made = keys.map(|keys| keys.make(id)).transpose()?;
     let founding = Founding {
-        id: ClusterId::new(rand::random()),
+        id,
         settings: Settings { replicas: replicas.unwrap_or(REPLICAS_DEFAULT) },
         member: founder.clone(),
+        authorities: made.map(|made| Authorities::new(made, true)),
         tables: vec![redis_table()],
         dropping: Vec::new(),
         next_table: FIRST_USER_TABLE_ID,
@@ -168,7 +185,8 @@ mod tests {
         }
         let data = killed(|engine, node, _| {
             let founder = Member { node, ..Member::default() };
-            found_if_new(engine, &founder, Some(2), None).expect("founds");
+            let wanted = Wanted { shards: Some(2), ..Wanted::default() };
+            found_if_new(engine, &founder, wanted).expect("founds");
         });
         assert_is_whole(data.path()).await;
     }

@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_service::meta::{ClusterState, MetaRefusal, MetaReply, MetaWrite};
+use breccia_tls::InvitationError;
 use breccia_transport::tcp::{DialError, Dialed, HandshakeError, Rejection};
 use breccia_transport::{TcpTransport, Transport};
 use breccia_types::{ClusterId, Member, NodeId, ReplicaId, ShardId};
@@ -41,9 +42,9 @@ const SEEN_WITHIN: Duration = Duration::from_secs(1);
 /// How long the new node waits for an answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
 /// The pause before it asks the same nodes again.
-const PAUSE: Duration = Duration::from_millis(500);
+pub(crate) const PAUSE: Duration = Duration::from_millis(500);
 /// How long a new node goes on asking before it gives up.
-const JOIN_WITHIN: Duration = Duration::from_secs(120);
+pub(crate) const JOIN_WITHIN: Duration = Duration::from_secs(120);
 
 /// Why a node could not join.
 #[derive(Debug, Error)]
@@ -86,10 +87,40 @@ pub enum JoinError {
     Missed {
         /// The cluster.
         cluster: ClusterId,
-        /// Where a member of it is.
+        /// What it takes to join it: where a member of it is, or a token.
         address: String,
         /// The node that it misses.
         expected: NodeId,
+    },
+    /// The join token is none, or only half of one.
+    #[error(transparent)]
+    Token(#[from] InvitationError),
+    /// The cluster does not take the node in with this join token, or without one.
+    #[error("the cluster does not take this node in: {reason}")]
+    NotInvited {
+        /// Why not.
+        reason: String,
+    },
+    /// The node is to be closed to strangers, and was given addresses alone.
+    #[error(
+        "other machines can reach this node, so it joins by --join TOKEN, which `breccia \
+         join-token` prints; to join an open cluster by an address, add --allow-remote"
+    )]
+    NoToken,
+    /// The node is to be closed to strangers, and its cluster is not.
+    #[error(
+        "other machines can reach this node, and its cluster lets everybody in: start it with \
+         --allow-remote until `breccia secure required` has closed the cluster"
+    )]
+    OpenCluster,
+    /// Nodes must prove who they are, and this member of the cluster has lost its keys.
+    #[error(
+        "this node has lost the keys of its cluster, {path}: start it with --join TOKEN, which \
+         `breccia join-token` prints on another node"
+    )]
+    KeysLost {
+        /// Where they should be.
+        path: PathBuf,
     },
     /// No node that was named can take it in.
     #[error(
@@ -249,6 +280,12 @@ async fn ask_one(
         Ok(dialed) => dialed,
         Err(error) => {
             let reason = error.to_string();
+            if let DialError::Handshake { source: HandshakeError::Rejected(rejection), .. } = &error
+                && matches!(rejection, Rejection::Unproved { .. })
+            {
+                let reason = rejection.to_string();
+                return Err(Setback::ForGood(JoinError::NotInvited { reason }));
+            }
             refused(address, error).map_err(Setback::ForGood)?;
             return Err(Setback::ForNow(reason));
         }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use breccia_membership::{
     GossipConfig, GossipMembership, GossipTiming, Incarnation, Link, Load, MemberState, Membership,
-    NodeInfo, StaticConfig, StaticMembership, View,
+    NodeInfo, Sealing, StaticConfig, StaticMembership, View,
 };
 use breccia_replication::raft::Leadership;
 use breccia_service::meta::ClusterState;
@@ -42,6 +42,9 @@ const DEAD_AFTER: Duration = Duration::from_secs(5);
 /// What there is to know of other nodes.
 pub(crate) type Views = watch::Receiver<Arc<View>>;
 
+/// Where a node listens for gossip, and how that is sealed.
+pub(crate) type Listening = (SocketAddr, watch::Receiver<Sealing>);
+
 /// What a node has that watches the others.
 #[derive(Clone)]
 pub(crate) struct Watching {
@@ -55,7 +58,7 @@ pub(crate) struct Watching {
 pub(crate) async fn start(
     kind: MembershipKind,
     own: &Member,
-    listening: SocketAddr,
+    listening: Listening,
     state: &ClusterState,
     join: &[String],
 ) -> Option<Watching> {
@@ -90,7 +93,7 @@ pub(crate) async fn start(
 async fn gossip(
     info: NodeInfo,
     own: &Member,
-    listening: SocketAddr,
+    (listening, sealing): Listening,
     state: &ClusterState,
     join: &[String],
 ) -> Option<GossipMembership> {
@@ -112,7 +115,7 @@ async fn gossip(
             return None;
         }
     };
-    let started = GossipMembership::start(config, socket).await;
+    let started = GossipMembership::start_sealed(config, socket, sealing).await;
     started.inspect_err(|error| tracing::warn!(%error, "no gossip")).ok()
 }
 

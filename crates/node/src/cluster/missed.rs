@@ -41,8 +41,8 @@ pub(crate) async fn watch_while_alone(
     }
 }
 
-fn missed(Misdirected { cluster, address, expected }: Misdirected) -> JoinError {
-    JoinError::Missed { cluster, address, expected }
+fn missed(Misdirected { cluster, join, expected }: Misdirected) -> JoinError {
+    JoinError::Missed { cluster, address: join, expected }
 }
 
 /// Whether others can know an address at which a node is to listen.

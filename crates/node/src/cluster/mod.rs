@@ -1,11 +1,14 @@
 //! The node among others: how it joins them, what all agree on, and who holds what.
 
 pub(crate) mod alone;
+pub(crate) mod authorities;
 pub(crate) mod clocks;
 pub(crate) mod control;
 pub(crate) mod driver;
 pub(crate) mod founding;
+pub(crate) mod invited;
 pub(crate) mod join;
+pub(crate) mod keys;
 pub(crate) mod leaders;
 pub(crate) mod members;
 pub(crate) mod membership;

@@ -32,7 +32,7 @@ impl Node {
             let unknown = || refused("is no node of this cluster; `breccia nodes` lists them");
             let mut member = self.members().into_iter().find(|member| is_called(member, name));
             let member = member.as_mut().ok_or_else(unknown)?;
-            match self.inner.meta.change(&MetaWrite::Mark { node: member.node, status }).await? {
+            match self.change_audited(&MetaWrite::Mark { node: member.node, status }).await? {
                 MetaReply::Done => {
                     member.status = status;
                     Ok(member.clone())
@@ -59,7 +59,7 @@ impl Node {
                 return Err(RequestError::InvalidArgument { argument: "replicas", reason });
             }
             let settings = Settings { replicas };
-            match self.inner.meta.change(&MetaWrite::Configure { settings }).await? {
+            match self.change_audited(&MetaWrite::Configure { settings }).await? {
                 MetaReply::Done => Ok(()),
                 other => Err(unexpected(&other)),
             }

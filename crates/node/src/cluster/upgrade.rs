@@ -100,7 +100,8 @@ fn depends_on(shard: &ShardOverview, member: &Member) -> bool {
 
 impl Node {
     /// The cluster's level, as far as this node knows.
-    pub(crate) fn cluster_level(&self) -> Level {
+    #[must_use]
+    pub fn cluster_level(&self) -> Level {
         self.inner.cluster.state().map(|state| state.level).unwrap_or_default()
     }
 
@@ -134,6 +135,7 @@ impl Node {
                 let reason = "a node was started meanwhile: finish once more".to_owned();
                 return Err(RequestError::InvalidArgument { argument: "finish", reason });
             }
+            self.audit(format!("finish the upgrade to level {next}")).await;
             self.refresh().await?;
             status.level = next;
             Ok(status)

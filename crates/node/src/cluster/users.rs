@@ -1,6 +1,7 @@
 //! The users of the cluster: how they sign in, and how an admin changes what they may do.
 
 use std::collections::{HashMap, HashSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -17,13 +18,16 @@ use tokio::sync::Semaphore;
 
 use crate::cluster::meta::unexpected;
 use crate::node::Node;
+use crate::report::audit::Author;
 use crate::requests::access::{Identity, Proof, SignedIn};
 
 /// How every token begins, so that people and scanners for leaked secrets know one.
 const TOKEN_BEGINS: &str = "brc_";
 /// Passwords that are checked at a time: each takes a core and 19 MiB for some hundredths of a second.
 const CHECKED_AT_ONCE: usize = 2;
-/// How many wrong passwords for a user are checked, and for how long none is afterwards.
+/// How long a failed sign-in takes: longer than a check, so that it does not tell whether there is such a user.
+const FAILURE_TAKES: Duration = Duration::from_millis(200);
+/// How many wrong passwords for a user from one address are checked, and for how long none is afterwards.
 const FAILURES_MAX: u32 = 10;
 const FAILURES_PAUSE: Duration = Duration::from_secs(60);
 /// What is remembered of passwords; if it is more, it is forgotten.
@@ -37,8 +41,11 @@ pub(crate) struct Passwords {
     /// Makes what is remembered useless elsewhere.
     salt: [u8; 32],
     right: Mutex<HashSet<[u8; 32]>>,
-    wrong: Mutex<HashMap<String, (u32, Instant)>>,
+    wrong: Mutex<HashMap<Guesser, (u32, Instant)>>,
 }
+
+/// A user's name, and from where it is tried: a stranger cannot lock the user out.
+type Guesser = (String, Option<IpAddr>);
 
 impl Default for Passwords {
     fn default() -> Self {
@@ -54,6 +61,8 @@ pub struct Credentials {
     pub user: Option<String>,
     /// A token or a password.
     pub secret: String,
+    /// Where they come from, if that is known.
+    pub from: Option<IpAddr>,
 }
 
 /// A token that was made. This is the only time that it is seen.
@@ -76,25 +85,27 @@ impl Node {
         credentials: Credentials,
     ) -> BoxFuture<'_, Result<Identity, RequestError>> {
         Box::pin(async move {
-            let Credentials { user, secret } = credentials;
-            let named = user.clone();
+            let Credentials { user, secret, from } = credentials;
+            let (named, began) = (user.clone(), tokio::time::Instant::now());
             let signed_in = match (read_token(&secret), user) {
                 (Some((id, digest)), user) => Ok(self.by_token(id, &digest, user.as_deref())),
-                (None, Some(user)) => self.by_password(user, secret).await,
+                (None, Some(user)) => self.by_password((user, from), secret).await,
                 (None, None) => Ok(None),
             };
             let wrong = "the user, the password or the token is wrong, or has ended";
             let wrong = || RequestError::Unauthenticated { reason: wrong.to_owned() };
             let signed_in = signed_in.and_then(|signed_in| signed_in.ok_or_else(wrong));
-            if let Err(RequestError::Unauthenticated { reason }) = &signed_in
+            if matches!(signed_in, Err(RequestError::Unauthenticated { .. }))
                 && self.access_mode() != AccessMode::Open
             {
                 // What is no user's name may be a secret in the wrong place.
                 let state = self.inner.cluster.state();
                 let user = named.filter(|name| state.is_some_and(|s| s.users.contains_key(name)));
-                tracing::warn!(target: "breccia::audit", user, reason, "a sign-in failed");
+                let user = user.unwrap_or_else(|| Identity::Anonymous.to_string());
+                self.inner.audit.refused(Author { user, from }, "sign in".to_owned());
+                tokio::time::sleep_until(began + FAILURE_TAKES).await;
             }
-            signed_in.map(|signed_in| Identity::User(Arc::new(signed_in)))
+            signed_in.map(|signed_in| Identity::User(Arc::new(SignedIn { from, ..signed_in })))
         })
     }
 
@@ -104,41 +115,42 @@ impl Node {
         let token = user.tokens.iter().find(|token| token.id == id)?;
         // Both are digests: how long comparing them takes tells nothing of the secret.
         let is_right = token.digest == *digest && name.is_none_or(|name| name == user.name);
-        let signed_in = SignedIn { user: user.name.clone(), by: Proof::Token(id) };
+        let signed_in = SignedIn { user: user.name.clone(), by: Proof::Token(id), from: None };
         let still_counts = signed_in.user_in(&state, self.inner.clock.now()).is_some();
         (is_right && still_counts).then_some(signed_in)
     }
 
     async fn by_password(
         &self,
-        name: String,
+        guesser: Guesser,
         password: String,
     ) -> Result<Option<SignedIn>, RequestError> {
-        let state = self.inner.cluster.state();
-        let known = state.as_ref().and_then(|state| state.users.get(&name)?.password.clone());
+        let (state, name) = (self.inner.cluster.state(), guesser.0.clone());
+        let user = state.as_ref().and_then(|state| state.users.get(&name));
+        let known = user.filter(|user| !user.is_disabled).and_then(|user| user.password.clone());
         let passwords = &self.inner.passwords;
         let Some(hash) = known.filter(|_| PASSWORD_BYTES.contains(&password.len())) else {
             return Ok(None);
         };
         let remembered = passwords.remembered(&hash, &password);
-        let signed_in = SignedIn { user: name.clone(), by: Proof::Password(hash.clone()) };
+        let signed_in = SignedIn { user: name, by: Proof::Password(hash.clone()), from: None };
         // Nor is what is remembered compared: it would tell a right guess at once.
-        passwords.check_pause(&name)?;
+        passwords.check_pause(&guesser)?;
         if passwords.right.lock().contains(&remembered) {
             return Ok(Some(signed_in));
         }
         let closing = |_| RequestError::ShuttingDown;
         let turn = Arc::clone(&passwords.turns).acquire_owned().await.map_err(closing)?;
-        // While it waited for its turn, too many others may have been wrong.
-        passwords.check_pause(&name)?;
+        // While it waited for its turn, too many others may have been wrong, or the same was right.
+        passwords.check_pause(&guesser)?;
+        if passwords.right.lock().contains(&remembered) {
+            return Ok(Some(signed_in));
+        }
         let node = self.clone();
         // It counts, and keeps its turn, even if nobody waits for the answer any more.
         let checking = tokio::task::spawn_blocking(move || {
-            let stored = Phc::new(&hash.0);
-            let is_right = stored.is_ok_and(|stored| {
-                Argon2::default().verify_password(password.as_bytes(), &stored).is_ok()
-            });
-            node.inner.passwords.note(&name, is_right, remembered);
+            let is_right = verify(&hash, &password);
+            node.inner.passwords.note(guesser, is_right, remembered);
             drop(turn);
             is_right
         });
@@ -258,14 +270,56 @@ impl Node {
         password: Option<String>,
     ) -> BoxFuture<'a, Result<(), RequestError>> {
         Box::pin(async move {
+            let password = match password {
+                Some(password) => Some(self.hash_password(name, password).await?),
+                None => None,
+            };
+            self.change_user(name, UserChange::SetPassword { password }).await
+        })
+    }
+
+    /// A password as the cluster would keep it: as it does, if it is the user's already.
+    ///
+    /// # Errors
+    /// As [`Node::set_password`].
+    pub fn hash_password<'a>(
+        &'a self,
+        name: &'a str,
+        password: String,
+    ) -> BoxFuture<'a, Result<PasswordHash, RequestError>> {
+        Box::pin(async move {
             self.check_right(Right::Admin)?;
-            if password.as_ref().is_some_and(|text| !PASSWORD_BYTES.contains(&text.len())) {
+            if !PASSWORD_BYTES.contains(&password.len()) {
                 let reason = "it must have 8 to 1024 bytes".to_owned();
                 return Err(RequestError::InvalidArgument { argument: "password", reason });
             }
-            let hashing = tokio::task::spawn_blocking(|| password.map(|text| hash(&text)));
-            let password = hashing.await.map_err(|error| internal(&error))?.transpose()?;
-            self.change_user(name, UserChange::SetPassword { password }).await
+            let state = self.inner.cluster.state();
+            let present = state.and_then(|state| state.users.get(name)?.password.clone());
+            let hashing = tokio::task::spawn_blocking(move || {
+                let same = present.filter(|present| verify(present, &password));
+                same.map_or_else(|| hash(&password), Ok)
+            });
+            hashing.await.map_err(|error| internal(&error))?
+        })
+    }
+
+    /// Makes all of these changes of a user or none, and adds the user first if there is none.
+    ///
+    /// # Errors
+    /// As [`Node::create_user`] and [`Node::remove_user`].
+    pub fn set_user<'a>(
+        &'a self,
+        name: &'a str,
+        changes: Vec<UserChange>,
+    ) -> BoxFuture<'a, Result<(), RequestError>> {
+        Box::pin(async move {
+            check_user_name(name)?;
+            for change in &changes {
+                if let UserChange::Grant { grant } = change {
+                    grant.check()?;
+                }
+            }
+            self.change_access(name, MetaWrite::SetUser { name: name.to_owned(), changes }).await
         })
     }
 
@@ -311,10 +365,7 @@ impl Node {
             return Err(refused("users", reason));
         }
         self.check_given(&write)?;
-        let by = self.identity();
-        let reply = self.inner.meta.change(&write).await?;
-        let outcome = if reply == MetaReply::Done { "done" } else { "refused" };
-        tracing::info!(target: "breccia::audit", %by, change = what(&write), user = name, outcome);
+        let reply = self.change_audited(&write).await?;
         let MetaReply::Refused { refusal } = &reply else { return Ok(()) };
         Err(match refusal {
             MetaRefusal::UnknownUser => refused(
@@ -336,24 +387,6 @@ impl Node {
     }
 }
 
-/// What of a change goes to the log: never a secret, nor a digest of one.
-fn what(write: &MetaWrite) -> String {
-    match write {
-        MetaWrite::CreateUser { .. } => "create user".to_owned(),
-        MetaWrite::RemoveUser { .. } => "remove user".to_owned(),
-        MetaWrite::SetAccess { mode } => format!("set access to {mode}"),
-        MetaWrite::ChangeUser { change, .. } => match change {
-            UserChange::Grant { grant } => format!("grant {grant}"),
-            UserChange::Revoke { grant } => format!("revoke {grant}"),
-            UserChange::AddToken { token } => format!("add token {}", token.id),
-            UserChange::RemoveToken { id } => format!("remove token {id}"),
-            UserChange::SetPassword { password: Some(_) } => "set password".to_owned(),
-            UserChange::SetPassword { password: None } => "remove password".to_owned(),
-        },
-        _ => "other".to_owned(),
-    }
-}
-
 impl Passwords {
     /// What is remembered of a password that was right: nothing that could be tried out elsewhere.
     fn remembered(&self, hash: &PasswordHash, password: &str) -> [u8; 32] {
@@ -361,11 +394,11 @@ impl Passwords {
         of.chain_update([0]).chain_update(password.as_bytes()).finalize().into()
     }
 
-    fn check_pause(&self, name: &str) -> Result<(), RequestError> {
-        let mut wrong = self.wrong.lock();
-        let Some((failures, last)) = wrong.get(name).copied() else { return Ok(()) };
+    fn check_pause(&self, guesser: &Guesser) -> Result<(), RequestError> {
+        let (mut wrong, name) = (self.wrong.lock(), &guesser.0);
+        let Some((failures, last)) = wrong.get(guesser).copied() else { return Ok(()) };
         if last.elapsed() >= FAILURES_PAUSE {
-            wrong.remove(name);
+            wrong.remove(guesser);
             return Ok(());
         }
         if failures < FAILURES_MAX {
@@ -375,21 +408,21 @@ impl Passwords {
         Err(RequestError::Unauthenticated { reason })
     }
 
-    fn note(&self, name: &str, is_right: bool, remembered: [u8; 32]) {
+    fn note(&self, guesser: Guesser, is_right: bool, remembered: [u8; 32]) {
         if is_right {
             let mut right = self.right.lock();
             if right.len() >= REMEMBERED_MAX {
                 right.clear();
             }
             right.insert(remembered);
-            self.wrong.lock().remove(name);
+            self.wrong.lock().remove(&guesser);
             return;
         }
         let mut wrong = self.wrong.lock();
         if wrong.len() >= REMEMBERED_MAX {
             wrong.clear();
         }
-        let (failures, last) = wrong.entry(name.to_owned()).or_insert((0, Instant::now()));
+        let (failures, last) = wrong.entry(guesser).or_insert((0, Instant::now()));
         (*failures, *last) = (failures.saturating_add(1), Instant::now());
     }
 }
@@ -399,6 +432,12 @@ fn read_token(text: &str) -> Option<(TokenId, SecretDigest)> {
     let (id, secret) = text.strip_prefix(TOKEN_BEGINS)?.split_at_checked(16)?;
     let secret = thirty_two_bytes(secret)?;
     Some((TokenId::parse(id)?, SecretDigest::new(Sha256::digest(secret).into())))
+}
+
+fn verify(hash: &PasswordHash, password: &str) -> bool {
+    let stored = Phc::new(&hash.0);
+    stored
+        .is_ok_and(|stored| Argon2::default().verify_password(password.as_bytes(), &stored).is_ok())
 }
 
 fn hash(password: &str) -> Result<PasswordHash, RequestError> {

@@ -11,6 +11,7 @@ use thiserror::Error;
 
 use crate::cluster::founding::FoundingError;
 use crate::cluster::join::JoinError;
+use crate::cluster::keys::KeysError;
 use crate::storage::directory::DirectoryError;
 use crate::storage::replicas::HoldError;
 
@@ -51,6 +52,9 @@ pub enum OpenError {
     /// The node cannot join its cluster.
     #[error(transparent)]
     Join(#[from] JoinError),
+    /// The keys of the cluster cannot be used.
+    #[error(transparent)]
+    Keys(#[from] KeysError),
     /// The node joined, but heard nothing more.
     #[error(
         "joined cluster {cluster}, but did not hear from it within a minute; start the node again"

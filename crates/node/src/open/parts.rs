@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use crate::cluster::alone::Alone;
 use crate::cluster::control::Control;
 use crate::cluster::driver::{Driver, Nudge, StuckShards};
+use crate::cluster::invited::Doorkeeper;
 use crate::cluster::join::Admission;
 use crate::cluster::meta::MetaLog;
 use crate::cluster::upgrade::require_level_of;
@@ -93,6 +94,7 @@ impl Opening {
 
     pub(super) fn shared(&mut self) -> Result<Shared, OpenError> {
         let network = self.network();
+        self.use_kept_keys(network.tcp.as_ref())?;
         let engine = Arc::clone(&self.databases.engine);
         let clock =
             NodeClock::new(take_clock(&mut self.config), latest_timestamp(engine.as_ref())?);
@@ -171,12 +173,19 @@ impl Opening {
     /// What other nodes ask of this one, beside requests.
     pub(super) fn control(&self, shared: &Shared, meta: &MetaLog) -> Control {
         let cluster = Arc::clone(&self.cluster);
+        let doorkeeper = Doorkeeper {
+            audit: Arc::clone(&self.audit),
+            keys: Arc::clone(&self.keys),
+            cluster: Arc::clone(&cluster),
+            clock: Arc::clone(&shared.clock),
+        };
         Control {
             shards: Arc::clone(&shared.shards),
             health: Arc::clone(&shared.health),
             admission: Arc::new(Admission { cluster, meta: meta.clone(), nudge: Nudge::default() }),
             reporter: Arc::new(Reporter::default()),
             clock: Arc::clone(&shared.clock),
+            doorkeeper: Arc::new(doorkeeper),
         }
     }
 
@@ -188,6 +197,7 @@ impl Opening {
             meta: meta.clone(),
             transport: Arc::clone(&shared.network.transport),
             nudge: control.admission.nudge.clone(),
+            keys: Arc::clone(&self.keys),
             control,
             stuck_shards: StuckShards::default(),
             replace_after: self.config.replace_after,

@@ -55,6 +55,7 @@ impl Node {
             let status = self.blocking_status().await?;
             let mut findings = self.node_findings(&status);
             findings.extend(self.access_finding());
+            findings.extend(self.authority_finding());
             findings.extend(self.clock_findings());
             findings.extend(self.connection_findings());
             findings.extend(self.overdue_findings().await);
@@ -111,9 +112,12 @@ impl Node {
 
     /// Says so if whoever reaches the node may do everything, and others than its own machine might.
     fn access_finding(&self) -> Option<Finding> {
-        let address = self.inner.member.borrow().http.clone();
-        let listening = address.parse::<SocketAddr>();
-        if address.is_empty() || listening.is_ok_and(|address| address.ip().is_loopback()) {
+        let own = self.inner.member.borrow().clone();
+        let is_near = |address: &String| {
+            address.is_empty()
+                || address.parse::<SocketAddr>().is_ok_and(|at| at.ip().is_loopback())
+        };
+        if [own.http, own.resp, own.peer].iter().all(is_near) {
             return None;
         }
         let (severity, message) = match self.access_mode() {
@@ -130,6 +134,25 @@ impl Node {
             advice: "give each client a user (`breccia user create`, `breccia token`), then \
                      `breccia secure required`"
                 .into(),
+        })
+    }
+
+    /// Says so while the CA is on its way to the nodes, which takes seconds if all of them run.
+    fn authority_finding(&self) -> Option<Finding> {
+        let state = self.inner.cluster.state()?;
+        let message = match &state.authorities {
+            None if state.access == AccessMode::Open => return None,
+            Some(agreed) if agreed.is_settled() => return None,
+            Some(agreed) if agreed.is_required => {
+                "its CA is being replaced; the old one still counts"
+            }
+            _ => "its nodes still speak plain text: not all of them have the CA yet",
+        };
+        Some(Finding {
+            severity: Severity::Warning,
+            subject: "cluster".into(),
+            message: message.into(),
+            advice: "wait; start nodes that are down, or remove them with `breccia drain`".into(),
         })
     }
 

@@ -5,6 +5,7 @@
 //! every node as soon as it knows.
 
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use breccia_service::meta::ClusterState;
@@ -14,6 +15,7 @@ use breccia_types::strings::StringWrite;
 use breccia_types::{AccessMode, RequestError, Right, ShardId, Table, Timestamp, User};
 
 use crate::node::Node;
+use crate::report::audit::Author;
 
 /// Who asks through a handle of the node.
 #[derive(Debug, Clone, Default)]
@@ -32,6 +34,7 @@ pub enum Identity {
 pub struct SignedIn {
     pub(crate) user: String,
     pub(crate) by: Proof,
+    pub(crate) from: Option<IpAddr>,
 }
 
 /// What a user has signed in with. The session ends with it.
@@ -42,6 +45,12 @@ pub(crate) enum Proof {
 }
 
 impl Identity {
+    /// As the audit log has it.
+    pub(crate) fn author(&self) -> Author {
+        let from = if let Self::User(signed_in) = self { signed_in.from } else { None };
+        Author { user: self.to_string(), from }
+    }
+
     /// The user's name, if it is one.
     #[must_use]
     pub fn user(&self) -> Option<&str> {
@@ -55,7 +64,7 @@ impl Identity {
 impl fmt::Display for Identity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Internal => "(the node)",
+            Self::Internal => "(owner)",
             Self::Anonymous => "(anonymous)",
             Self::User(signed_in) => &signed_in.user,
         })
@@ -73,7 +82,7 @@ impl SignedIn {
                 .any(|token| token.id == *id && token.expires_at.is_none_or(|end| now < end)),
             Proof::Password(hash) => user.password.as_ref() == Some(hash),
         };
-        still_counts.then_some(user)
+        (still_counts && !user.is_disabled).then_some(user)
     }
 }
 
@@ -226,6 +235,9 @@ impl Node {
             return Ok(());
         }
         let table = on.map(|(table, _)| table.to_owned());
+        let action =
+            table.as_ref().map_or_else(|| right.to_string(), |on| format!("{right} {on:.200}"));
+        self.inner.audit.refused(self.identity.author(), action);
         Err(RequestError::NotPermitted { user: user.name.clone(), right, table })
     }
 }

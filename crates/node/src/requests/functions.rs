@@ -190,7 +190,7 @@ impl Node {
         if self.inner.health.is_closing() {
             return Err(RequestError::ShuttingDown);
         }
-        match self.inner.meta.change(write).await? {
+        match self.change_audited(write).await? {
             MetaReply::Function { function } => Ok(Arc::new(function)),
             MetaReply::Refused { refusal: MetaRefusal::UnknownFunction } => {
                 Err(RequestError::UnknownFunction { name: name.to_owned() })

@@ -339,7 +339,7 @@ impl Node {
         write: &MetaWrite,
     ) -> Result<Arc<Table>, RequestError> {
         let name = || name.to_owned();
-        match self.inner.meta.change(write).await? {
+        match self.change_audited(write).await? {
             MetaReply::Table { table } => Ok(Arc::new(table)),
             MetaReply::Refused { refusal } => Err(match refusal {
                 MetaRefusal::UnknownTable => RequestError::UnknownTable { name: name() },

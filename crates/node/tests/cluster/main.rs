@@ -10,6 +10,7 @@
 mod clocks;
 mod counting;
 mod flood;
+mod keys;
 mod leaving;
 mod reducing;
 mod repair;

@@ -1,5 +1,6 @@
 //! Nodes that are real processes, and what can be done to them.
 
+mod authority;
 mod disk;
 mod network;
 mod node;
@@ -14,6 +15,7 @@ use anyhow::{Context, Result, bail};
 use breccia_testkit::process::Signal;
 use tempfile::TempDir;
 
+use self::authority::Rotating;
 pub use self::disk::Fill;
 use self::disk::SmallDisk;
 use self::network::Network;
@@ -47,6 +49,8 @@ pub struct ClusterConfig {
     pub has_small_disks: bool,
     /// Whether the binary has the service by which clients are to ask.
     pub has_service: bool,
+    /// Whether nodes speak TLS among themselves, by a CA that is replaced all the time.
+    pub has_tls: bool,
     /// More arguments for `serve`.
     pub more: Vec<String>,
 }
@@ -58,6 +62,7 @@ pub struct Cluster {
     network: Option<Network>,
     disks: Vec<SmallDisk>,
     folder: TempDir,
+    rotating: Option<Rotating>,
 }
 
 impl Cluster {
@@ -84,12 +89,40 @@ impl Cluster {
             };
             nodes.push(Node::new(number, home, at));
         }
-        let mut cluster = Self { config, nodes, network, disks, folder };
+        let mut cluster = Self { config, nodes, network, disks, folder, rotating: None };
         for number in 0..cluster.nodes.len() {
+            if number > 0 {
+                cluster.invite(number, ready_within).await?;
+            }
             cluster.start_node(number)?;
             cluster.until_ready(number, ready_within).await?;
+            if number == 0 && cluster.config.has_tls {
+                authority::secure(&cluster.node(0)?.address).await?;
+            }
         }
+        cluster.rotating = cluster.config.has_tls.then(|| Rotating::start(cluster.addresses()));
         Ok(cluster)
+    }
+
+    /// Gets a node a join token, if it needs one. It keeps that for later starts, as in a file of settings.
+    ///
+    /// # Errors
+    /// If no node gives one in time.
+    pub async fn invite(&mut self, number: usize, within: Duration) -> Result<()> {
+        if self.config.has_tls {
+            self.node(number)?.token =
+                Some(authority::join_token(&self.addresses(), within).await?);
+        }
+        Ok(())
+    }
+
+    /// How often the CA was replaced, once that has happened again; `None` without TLS.
+    ///
+    /// # Errors
+    /// If it does not happen in time.
+    pub async fn rotations(&self, within: Duration) -> Result<Option<usize>> {
+        let Some(rotating) = &self.rotating else { return Ok(None) };
+        rotating.one_more(within).await.map(Some)
     }
 
     /// What clients need to know.

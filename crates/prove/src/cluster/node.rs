@@ -61,6 +61,8 @@ pub(super) struct Node {
     /// Whether it joins others when it has no data. The first node founds the cluster, but
     /// only once.
     joins: bool,
+    /// What it joins by, if not by addresses.
+    pub(super) token: Option<String>,
     process: Option<Process>,
 }
 
@@ -76,6 +78,7 @@ impl Node {
             home,
             clock_ahead: 0,
             joins: number > 0,
+            token: None,
             process: None,
         }
     }
@@ -120,7 +123,8 @@ impl Node {
         add("--peer", self.peer.to_string());
         if !launch.peers.is_empty() {
             add("--replicas", (launch.peers.len() + 1).to_string());
-            for peer in launch.peers.iter().filter(|_| self.joins) {
+            self.token.iter().for_each(|token| add("--join", token.clone()));
+            for peer in launch.peers.iter().filter(|_| self.joins && self.token.is_none()) {
                 add("--join", peer.to_string());
             }
         }

@@ -1,5 +1,6 @@
 //! The commands about the server.
 
+pub mod acl;
 pub mod cluster;
 pub mod command;
 
@@ -43,6 +44,8 @@ pub(crate) const WAIT: &[Spec] = commands! { Generic
 /// A question about the server, or a change of its settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ServerCommand {
+    /// ACL.
+    Acl(Box<acl::AclCommand>),
     /// What time it is.
     Time,
     /// INFO.

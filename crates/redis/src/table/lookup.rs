@@ -25,7 +25,7 @@ const PARTS: &[&[Spec]] = &[
     keys::keyspace::OF_SERVER,
     connection::COMMANDS,
     connection::access::COMMANDS,
-    connection::access::OF_SERVER,
+    server::acl::COMMANDS,
     connection::OF_CLUSTER,
     connection::client::COMMANDS,
     server::COMMANDS,

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use axum::extract::{FromRequestParts, MatchedPath, Request, State};
+use axum::extract::{ConnectInfo, FromRequestParts, MatchedPath, Request, State};
 use axum::http::request::Parts;
 use axum::http::{Extensions, HeaderMap, HeaderValue, Method, header};
 use axum::middleware::Next;
@@ -15,6 +15,7 @@ use breccia_types::{AccessMode, RequestError, Right};
 
 use super::app::App;
 use super::grpc;
+use super::listener::Origin;
 use super::rest::Problem;
 
 /// What load balancers ask without a name.
@@ -55,8 +56,9 @@ pub(crate) async fn sign_in(State(app): State<App>, mut request: Request, next: 
     {
         return next.run(request).await;
     }
+    let from = request.extensions().get().map(|ConnectInfo(Origin(from))| *from);
     let signed_in = match credentials(request.headers()) {
-        Some(credentials) => app.node.sign_in(credentials).await.map(Some),
+        Some(given) => app.node.sign_in(Credentials { from, ..given }).await.map(Some),
         None => app.node.check_signed_in().map(|()| None),
     };
     match signed_in {
@@ -103,20 +105,20 @@ pub(crate) fn refuse(request: &Request, error: RequestError) -> Response {
 fn credentials(headers: &HeaderMap) -> Option<Credentials> {
     let given = headers.get(header::AUTHORIZATION)?;
     // Credentials that cannot be read are wrong ones.
-    let wrong = Credentials { user: None, secret: String::new() };
+    let wrong = Credentials { user: None, secret: String::new(), from: None };
     let Some((scheme, text)) = given.to_str().ok().and_then(|given| given.split_once(' ')) else {
         return Some(wrong);
     };
     let text = text.trim();
     if scheme.eq_ignore_ascii_case("bearer") {
-        return Some(Credentials { user: None, secret: text.to_owned() });
+        return Some(Credentials { user: None, secret: text.to_owned(), from: None });
     }
     let decoded = STANDARD.decode(text).ok().and_then(|bytes| String::from_utf8(bytes).ok());
     let pair = decoded.filter(|_| scheme.eq_ignore_ascii_case("basic"));
     Some(match pair.as_deref().and_then(|pair| pair.split_once(':')) {
         Some((user, secret)) => {
             let user = Some(user.to_owned()).filter(|user| !user.is_empty());
-            Credentials { user, secret: secret.to_owned() }
+            Credentials { user, secret: secret.to_owned(), from: None }
         }
         None => wrong,
     })

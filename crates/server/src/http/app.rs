@@ -4,6 +4,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use breccia_node::{Node, NodeStatus};
+use breccia_toolkit::CalledBy;
 use breccia_types::RequestError;
 use tokio_util::sync::CancellationToken;
 
@@ -46,7 +47,9 @@ impl App {
 
     /// The same by another handle of the node.
     pub(crate) fn at(&self, node: Node) -> Self {
+        let user = node.identity().user().map(str::to_owned);
         Self::new(Parts {
+            services: self.services.by(user.map_or(CalledBy::Anonymous, CalledBy::User)),
             #[cfg(feature = "functions")]
             functions: self.functions.at(node.clone()),
             node,

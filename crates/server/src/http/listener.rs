@@ -2,12 +2,13 @@
 
 use std::future::Future;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use axum::serve::Listener;
+use axum::extract::connect_info::Connected;
+use axum::serve::{IncomingStream, Listener};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpListener;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -27,7 +28,7 @@ const REFUSAL: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\n\
 /// A listener that closes connections above a limit at once.
 pub(crate) struct BoundedListener {
     listener: TcpListener,
-    tls: Option<Arc<Tls>>,
+    tls: Arc<Tls>,
     free: Arc<Semaphore>,
     cut: CancellationToken,
 }
@@ -36,7 +37,7 @@ impl BoundedListener {
     /// At most `connections_max` at a time; all of them break when `cut` is cancelled.
     pub(crate) fn new(
         listener: TcpListener,
-        tls: Option<Arc<Tls>>,
+        tls: Arc<Tls>,
         connections_max: usize,
         cut: CancellationToken,
     ) -> Self {
@@ -67,13 +68,23 @@ impl Listener for BoundedListener {
                 continue;
             }
             let cut = self.cut.clone().cancelled_owned();
-            let stream = Stream::new(stream, self.tls.as_ref());
+            let stream = Stream::new(stream, &self.tls);
             return (Connection::new(stream, cut, permit), peer);
         }
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
         self.listener.local_addr()
+    }
+}
+
+/// The machine that a request comes from.
+#[derive(Clone, Copy)]
+pub(crate) struct Origin(pub(crate) IpAddr);
+
+impl Connected<IncomingStream<'_, BoundedListener>> for Origin {
+    fn connect_info(stream: IncomingStream<'_, BoundedListener>) -> Self {
+        Self(stream.remote_addr().ip().to_canonical())
     }
 }
 

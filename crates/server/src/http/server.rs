@@ -14,7 +14,7 @@ use tokio::net::{TcpListener, UnixListener};
 use tokio_util::sync::CancellationToken;
 
 use super::app::{App, Parts};
-use super::listener::BoundedListener;
+use super::listener::{BoundedListener, Origin};
 use super::metrics::{Connections, Metrics, measure};
 use super::{access, admission, deadline, grpc, rest, services};
 use crate::stream::Tls;
@@ -38,7 +38,7 @@ pub struct Config {
     /// What other front ends have to tell on `/metrics`. Their names get the prefix
     /// `breccia_`.
     pub collectors: Vec<Box<dyn Collector>>,
-    /// What clients are shown that speak TLS. In a cluster whose users must sign in, those of other machines have to.
+    /// What clients are shown that speak TLS, in place of a certificate of the cluster's CA.
     pub tls: Option<Certificate>,
     /// Where whoever owns the node is asked for no name, and may do everything.
     pub admin: Option<UnixListener>,
@@ -93,11 +93,8 @@ impl Server {
     pub fn over(listener: TcpListener, node: Node, config: Config) -> io::Result<Self> {
         let address = listener.local_addr()?;
         let cut = CancellationToken::new();
-        let tls = config.tls.as_ref().map(|certificate| {
-            Tls::new(certificate, &[b"h2", b"http/1.1"], node.clone(), NO_TLS).map(Arc::new)
-        });
-        let listener =
-            BoundedListener::new(listener, tls.transpose()?, config.connections_max, cut.clone());
+        let tls = Arc::new(Tls::new(config.tls, &[b"h2", b"http/1.1"], node.clone(), NO_TLS));
+        let listener = BoundedListener::new(listener, tls, config.connections_max, cut.clone());
         let connections =
             Connections { free: Arc::clone(listener.free()), max: config.connections_max };
         #[cfg(feature = "functions")]
@@ -144,6 +141,7 @@ impl Server {
                 stopping.cancelled().await;
                 closing.cancel();
             };
+            let router = router.into_make_service_with_connect_info::<Origin>();
             let serving = axum::serve(listener, router).with_graceful_shutdown(stopped);
             let stopped = stop.clone().cancelled_owned();
             let of_owner = async {

@@ -13,7 +13,7 @@ pub struct Config {
     pub address: SocketAddr,
     /// The most connections at a time; one more gets an error and is closed.
     pub connections_max: usize,
-    /// What clients are shown that speak TLS. In a cluster whose users must sign in, those of other machines have to.
+    /// What clients are shown that speak TLS, in place of a certificate of the cluster's CA.
     pub tls: Option<Certificate>,
     /// What the node was opened with for its front ends.
     pub extensions: Extensions,

@@ -79,7 +79,8 @@ impl Connection {
     /// Appends what the client sent; 0 bytes at the end of the connection.
     async fn receive(&mut self) -> io::Result<usize> {
         // Who is in the middle of a command is not silent, however long the rest takes.
-        let silence_max = self.pipeline.silence_max().filter(|_| self.buffer.is_empty());
+        let is_silent = self.buffer.is_empty() || self.pipeline.is_stranger();
+        let silence_max = self.pipeline.silence_max().filter(|_| is_silent);
         let reading = self.socket.read(&mut self.buffer);
         match silence_max {
             Some(silence_max) => timeout(silence_max, reading).await.unwrap_or(Ok(0)),
@@ -124,7 +125,9 @@ impl Connection {
     fn check_size(&mut self) -> Result<(), ProtocolError> {
         let bytes = self.buffer.len();
         let held = if bytes > READ_BYTES_MAX { bytes } else { 0 };
-        match bytes <= QUERY_BYTES_MAX && self.share.resize(held) {
+        // Strangers get nothing of the room that all clients share.
+        let may_hold = held == 0 || !self.pipeline.is_stranger();
+        match bytes <= QUERY_BYTES_MAX && may_hold && self.share.resize(held) {
             true => Ok(()),
             false => Err(ProtocolError::TooManyBytes),
         }

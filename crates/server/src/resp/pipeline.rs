@@ -33,6 +33,7 @@ use super::front::Front;
 use super::replies::Replies;
 use super::socket::Socket;
 use super::transaction::Transaction;
+use crate::stream::STRANGER_SILENCE_MAX;
 
 /// The commands of one connection in flight.
 pub(crate) struct Pipeline {
@@ -102,7 +103,12 @@ impl Pipeline {
 
     /// How long the client may send nothing before its connection ends, if not for ever.
     pub(crate) fn silence_max(&self) -> Option<Duration> {
-        self.transaction.silence_max()
+        if self.is_stranger() { Some(STRANGER_SILENCE_MAX) } else { self.transaction.silence_max() }
+    }
+
+    /// Whether the client has to sign in, and never has.
+    pub(crate) fn is_stranger(&self) -> bool {
+        self.front.node.identity().user().is_none() && self.front.node.check_signed_in().is_err()
     }
 
     /// Executes a batch, and sends all its replies.
@@ -405,7 +411,8 @@ impl Pipeline {
     async fn connection(&mut self, command: &ConnectionCommand, muted: bool) {
         self.await_writes().await;
         self.client.on_command(self.calls.position, self.front.node.clock().now());
-        let signed_in = access::sign_in(&self.front.node, command).await;
+        let from = self.client.address.ip().to_canonical();
+        let signed_in = access::sign_in(&self.front.node, command, from).await;
         if let Ok(Some(identity)) = &signed_in {
             self.front.node = self.front.node.asked_by(identity.clone());
             self.read_from(self.read_from);

@@ -43,7 +43,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 pub struct Server {
     front: Front,
     listener: TcpListener,
-    tls: Option<Arc<Tls>>,
+    tls: Arc<Tls>,
     address: SocketAddr,
     connections_max: usize,
 }
@@ -65,9 +65,7 @@ impl Server {
     pub fn over(listener: TcpListener, node: Node, config: Config) -> io::Result<Self> {
         let address = listener.local_addr()?;
         let connections_max = config.connections_max;
-        let tls = config.tls.as_ref();
-        let tls = tls.map(|shown| Tls::new(shown, &[], node.clone(), NO_TLS).map(Arc::new));
-        let tls = tls.transpose()?;
+        let tls = Arc::new(Tls::new(config.tls.clone(), &[], node.clone(), NO_TLS));
         Ok(Self { front: Front::new(node, &config), listener, tls, address, connections_max })
     }
 
@@ -136,7 +134,7 @@ impl Server {
         let clients = &self.front.clients;
         let now = self.front.node.clock().now();
         let registration = Arc::clone(clients).register(addresses, now, stop.child_token());
-        let stream = Stream::new(stream, self.tls.as_ref());
+        let stream = Stream::new(stream, &self.tls);
         Ok(Connection::new(self.front.clone(), stream, registration))
     }
 

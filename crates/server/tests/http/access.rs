@@ -13,6 +13,7 @@ use breccia_testkit::redis::{Connection, Reply};
 use breccia_types::access::TokenId;
 use breccia_types::{AccessMode, Grant, Right};
 use prost::Message;
+use prost_reflect::{DescriptorPool, DeserializeOptions, DynamicMessage};
 use prost_types::FileDescriptorSet;
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -37,7 +38,8 @@ const FOR_ALL_USERS: [&str; 8] = [
     "GET /health/live",
     "GET /health/ready",
 ];
-const METHODS_FOR_ALL_USERS: [&str; 5] = [
+const METHODS_FOR_ALL_USERS: [&str; 6] = [
+    "/breccia.v1.Access/Authority",
     "/breccia.v1.Access/WhoAmI",
     "/breccia.v1.Admin/Nodes",
     "/breccia.v1.Admin/Shards",
@@ -46,11 +48,18 @@ const METHODS_FOR_ALL_USERS: [&str; 5] = [
 ];
 const COMMANDS_FOR_STRANGERS: &str = "auth quit reset";
 const COMMANDS_FOR_ALL_USERS: &str = "\
-    acl|cat acl|help acl|whoami asking auth client|getname client|getredir client|help client|id client|info \
+    acl|cat acl|genpass acl|help acl|whoami asking auth client|getname client|getredir client|help client|id client|info \
     client|no-touch client|reply client|setinfo client|setname cluster|help cluster|info cluster|keyslot \
     cluster|myid cluster|nodes cluster|shards cluster|slots command|count command|docs command|getkeys \
     command|help command|info command|list config|help echo function|help function|list hello info \
     object|help ping quit readonly readwrite reset select time wait";
+/// What the right to read adds to these.
+const FOR_READERS: &str = "\
+    GET /v1/tables/{table}, GET /v1/tables/{table}/count, GET /v1/tables/{table}/rows, \
+    GET /v1/tables/{table}/rows/{key}, GET /v1/tables/{table}/rows/{key}/history, POST /v1/sql, \
+    POST /v1/tables/{table}/call/{function}, POST /v1/tables/{table}/multi-get, POST /v1/tables/{table}/reduce";
+const METHODS_FOR_READERS: &str =
+    "Call Count Describe Get History MultiGet Query Reduce Scan ScanVersions";
 
 /// A server whose users must sign in, and the headers of some.
 struct Secured {
@@ -60,6 +69,10 @@ struct Secured {
     idler: String,
     /// May read and write the keys that begin with `a/`, but for the table `other`.
     shop: String,
+    /// May read everything.
+    reader: String,
+    /// May do everything with the table `other`.
+    neighbour: String,
 }
 
 impl Secured {
@@ -87,8 +100,12 @@ impl Secured {
         let admin = token("root", &[Grant::everywhere(Right::Admin)]).await;
         let idler = token("idler", &[]).await;
         let shop = token("shop", &of_shop.collect::<Vec<_>>()).await;
+        let reader = token("reader", &[Grant::everywhere(Right::Read)]).await;
+        let on_other = |right| Grant { right, on: Some("other".to_owned()), prefix: None };
+        let neighbour =
+            token("neighbour", &[Right::Read, Right::Write, Right::Manage].map(on_other)).await;
         server.node.set_access_mode(AccessMode::Required).await.expect("secured");
-        Self { server, admin, idler, shop }
+        Self { server, admin, idler, shop, reader, neighbour }
     }
 
     /// The status, and the name of the first problem, if there is one.
@@ -136,6 +153,16 @@ async fn every_route_asks_for_a_user_and_for_a_right() {
     let routes = secured.routes().await;
     assert!(routes.len() > 30, "{routes:?}");
     let (mut for_strangers, mut for_users) = (BTreeSet::new(), BTreeSet::new());
+    let mut for_readers = Vec::new();
+    for route in routes.iter().filter(|route| !FOR_ALL_USERS.contains(&route.as_str())) {
+        let ((method, path), body) = (split(route), json!({}));
+        if secured.ask(method, &path, Some(&secured.reader), &body).await.0 != 403 {
+            for_readers.push(route.as_str());
+        }
+        let (status, _) = secured.ask(method, &path, Some(&secured.neighbour), &body).await;
+        assert!(status >= 400, "{route} serves a user of another table");
+    }
+    assert_eq!(for_readers.join(", "), FOR_READERS);
     // Backwards, so that the table is dropped last.
     for route in routes.iter().rev() {
         let (method, path) = split(route);
@@ -242,7 +269,7 @@ async fn every_method_asks_for_a_user_and_for_a_right() {
     let channel = secured.server.channel().await;
     let files = FileDescriptorSet::decode(FILE_DESCRIPTOR_SET).expect("descriptors").file;
     let mut for_users = BTreeSet::new();
-    let mut methods = 0;
+    let (mut methods, mut for_readers) = (0, BTreeSet::new());
     for service in files.iter().flat_map(|file| &file.service) {
         for method in &service.method {
             let path = format!("/breccia.v1.{}/{}", service.name(), method.name());
@@ -250,6 +277,8 @@ async fn every_method_asks_for_a_user_and_for_a_right() {
             assert_eq!(code, Code::Unauthenticated, "{path}");
             if call(&channel, &path, Some(&secured.idler)).await != Code::PermissionDenied {
                 for_users.insert(path.clone());
+            } else if call(&channel, &path, Some(&secured.reader)).await != Code::PermissionDenied {
+                for_readers.insert(method.name());
             }
             let code = call(&channel, &path, Some(&secured.admin)).await;
             assert!(![Code::PermissionDenied, Code::Unauthenticated].contains(&code), "{path}");
@@ -257,27 +286,82 @@ async fn every_method_asks_for_a_user_and_for_a_right() {
         }
     }
     assert!(methods > 30, "{methods}");
+    assert_eq!(Vec::from_iter(for_readers).join(" "), METHODS_FOR_READERS);
     let for_users: BTreeSet<_> = for_users.iter().map(String::as_str).collect();
     assert_eq!(for_users, METHODS_FOR_ALL_USERS.into());
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn each_method_about_rows_asks_for_a_right_on_their_table_and_key() {
+    let secured = Secured::start().await;
+    let channel = secured.server.channel().await;
+    let pool = DescriptorPool::decode(FILE_DESCRIPTOR_SET).expect("descriptors");
+    for method in pool.get_service_by_name("breccia.v1.KeyValue").expect("it is there").methods() {
+        let table = match method.name() {
+            "Merge" => "sums",
+            "History" | "ScanVersions" => "prices",
+            _ => "orders",
+        };
+        let is_of_all = method.name() == "Count";
+        for (token, key, may) in [
+            (&secured.admin, "b/1", true),
+            (&secured.shop, "a/1", !is_of_all),
+            (&secured.shop, "b/1", false),
+            (&secured.neighbour, "a/1", false),
+        ] {
+            let [key, to, one] = [key, &format!("{key}0"), "1"].map(|text| STANDARD.encode(text));
+            let value = if method.name() == "Reduce" { Value::Null } else { json!(one) };
+            let own = if method.name() == "Reduce" { Value::Null } else { json!(key) };
+            let fields = json!({
+                "table": table, "key": own, "keys": [key], "from": key, "to": to, "value": value,
+                "operand": one, "reduction": "count", "commands": [{ "delete": { "key": key } }],
+            });
+            let options = DeserializeOptions::new().deny_unknown_fields(false);
+            let message =
+                DynamicMessage::deserialize_with_options(method.input(), fields, &options);
+            let path = format!("/breccia.v1.KeyValue/{}", method.name());
+            let code = call_with(&channel, &path, Some(token), message.expect("a request")).await;
+            assert_eq!(code, if may { Code::Ok } else { Code::PermissionDenied }, "{path} {key}");
+        }
+    }
+}
+
 /// How a method answers to an empty message.
 async fn call(channel: &Channel, path: &str, token: Option<&str>) -> Code {
+    call_with(channel, path, token, ()).await
+}
+
+async fn call_with<M: Message + 'static>(
+    channel: &Channel,
+    path: &str,
+    token: Option<&str>,
+    message: M,
+) -> Code {
     let mut grpc = Grpc::new(channel.clone());
     grpc.ready().await.expect("a connection");
-    let mut request = Request::new(());
+    let mut request = Request::new(message);
     if let Some(token) = token {
         let bearer = format!("Bearer {token}").parse().expect("a header");
         request.metadata_mut().insert("authorization", bearer);
     }
     let path = path.parse().expect("a path");
     let asking = async {
-        let codec = ProstCodec::<(), ()>::default();
-        grpc.server_streaming(request, path, codec).await?.into_inner().message().await
+        let codec = ProstCodec::<M, ()>::default();
+        let mut replies = grpc.server_streaming(request, path, codec).await?.into_inner();
+        while replies.message().await?.is_some() {}
+        Ok::<_, tonic::Status>(())
     };
     match timeout(PATIENCE, asking).await.expect("an answer in time") {
         Ok(_) => Code::Ok,
         Err(status) => status.code(),
+    }
+}
+
+/// The code of the error that a command gets, or `OK`.
+async fn code_of(connection: &mut Connection, words: &[&str]) -> String {
+    match connection.ask(words).await.expect("a reply").swap_remove(0) {
+        Reply::Error(text) => text.split(' ').next().unwrap_or_default().to_owned(),
+        _ => "OK".to_owned(),
     }
 }
 
@@ -297,14 +381,8 @@ async fn every_command_asks_for_a_user_and_for_a_right() {
         }
         connection
     };
-    // What a refused client may go on with, or the code of the error.
-    let code = async |token: Option<&str>, words: &[&str]| {
-        let mut connection = connect(token).await;
-        match connection.ask(words).await.expect("a reply").swap_remove(0) {
-            Reply::Error(text) => text.split(' ').next().unwrap_or_default().to_owned(),
-            _ => "OK".to_owned(),
-        }
-    };
+    let code =
+        async |token: Option<&str>, words: &[&str]| code_of(&mut connect(token).await, words).await;
 
     let mut admin = connect(Some(&secured.admin)).await;
     let (mut for_strangers, mut for_users, mut with_keys) = (BTreeSet::new(), BTreeSet::new(), 0);
@@ -334,6 +412,11 @@ async fn every_command_asks_for_a_user_and_for_a_right() {
             Reply::Array(flags) => flags,
             _ => panic!("{name}: {info:?}"),
         };
+        let reads = info[5..5 + flags].contains(&Reply::Status("readonly".to_owned()));
+        // Redis has no flag for these.
+        let reads = reads || name.ends_with("keysinslot");
+        assert_eq!(code(Some(&secured.reader), &words).await != "NOPERM", reads, "{name}");
+        assert_ne!(code(Some(&secured.neighbour), &words).await, "OK", "{name}: another table");
         if info[5 + flags] != Reply::Number(0) {
             with_keys += 1;
             assert_ne!(code(Some(&secured.shop), &words).await, "OK", "{name}: not the shop's key");
@@ -344,9 +427,20 @@ async fn every_command_asks_for_a_user_and_for_a_right() {
         |set: &BTreeSet<String>| set.iter().map(String::as_str).collect::<Vec<_>>().join(" ");
     assert_eq!(texts(&for_strangers), COMMANDS_FOR_STRANGERS);
     assert_eq!(texts(&for_users), COMMANDS_FOR_ALL_USERS);
+    stop.cancel();
+    running.await.expect("no panic").expect("ended");
+}
 
-    let shop = Some(secured.shop.as_str());
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_is_refused_if_any_of_its_keys_is_not_its_users() {
+    let secured = Secured::start().await;
+    let config = resp::Config::new(([127, 0, 0, 1], 0).into());
+    let front = resp::Server::bind(secured.server.node.clone(), config).await.expect("a free port");
+    let (address, stop) = (front.local_addr(), CancellationToken::new());
+    let running = tokio::spawn(front.run(stop.clone()));
+    let mut shop = Connection::open(address).await.expect("a connection");
     for (words, expected) in [
+        (&["AUTH", &secured.shop][..], "OK"),
         (&["SET", "a/1", "x"][..], "OK"),
         (&["GET", "a/1"], "OK"),
         (&["GET", "b/1"], "NOPERM"),
@@ -360,7 +454,7 @@ async fn every_command_asks_for_a_user_and_for_a_right() {
         (&["DBSIZE"], "NOPERM"),
         (&["FLUSHALL"], "NOPERM"),
     ] {
-        assert_eq!(code(shop, words).await, expected, "{words:?}");
+        assert_eq!(code_of(&mut shop, words).await, expected, "{words:?}");
     }
     stop.cancel();
     running.await.expect("no panic").expect("ended");
@@ -409,4 +503,7 @@ async fn after_ten_wrong_passwords_not_even_the_right_one_is_tried() {
     }
     let said = sign_in("right one").await.problem(401, "unauthenticated");
     assert!(said.contains("try again in a minute"), "{said}");
+    let (user, secret) = (Some("anna".to_owned()), "right one".to_owned());
+    let elsewhere = breccia_node::Credentials { user, secret, from: Some([10, 0, 0, 9].into()) };
+    server.node.sign_in(elsewhere).await.expect("a stranger locks nobody else out");
 }

@@ -164,6 +164,14 @@ fn what_cannot_be_shown_is_named() {
         assert!(error.contains(wanted), "{error}");
     };
     said("cannot read");
+    let (key, mut params) =
+        (rcgen::KeyPair::generate().expect("a key"), rcgen::CertificateParams::default());
+    params.not_after = rcgen::date_time_ymd(2020, 1, 1);
+    params.is_ca = rcgen::IsCa::ExplicitNoCa;
+    fs::write(files.path("tls.pem"), params.self_signed(&key).expect("signed").pem())
+        .expect("written");
+    fs::write(files.path("tls.key"), key.serialize_pem()).expect("written");
+    said("tls.pem has expired");
     files.write(true);
     files.write(false);
     said("cannot be used together");

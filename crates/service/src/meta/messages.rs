@@ -1,8 +1,8 @@
 //! What nodes ask of the meta service, and what it replies.
 
 use breccia_types::{
-    AccessMode, Column, Function, FunctionKind, FunctionLimits, Member, MemberStatus, ModuleDigest,
-    NodeId, Table, TableId, TableOptions, UserChange,
+    AccessMode, Authorities, Column, Function, FunctionKind, FunctionLimits, Member, MemberStatus,
+    ModuleDigest, NodeId, Table, TableId, TableOptions, UserChange,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -111,10 +111,24 @@ pub enum MetaWrite {
         /// What changes.
         change: UserChange,
     },
+    /// Makes all of these changes of a user or none, and adds the user first if there is none.
+    SetUser {
+        /// The user's name.
+        name: String,
+        /// The changes, in their order.
+        changes: Vec<UserChange>,
+    },
     /// Says whether users must sign in.
     SetAccess {
         /// Whether.
         mode: AccessMode,
+    },
+    /// Says which keys nodes prove by who they are, if that is still as it was.
+    SetAuthorities {
+        /// What it was.
+        from: Option<Authorities>,
+        /// What it is to be.
+        to: Authorities,
     },
     /// Forgets a dropped table, once no shard holds rows of it.
     FinishDrop {
@@ -196,4 +210,6 @@ pub enum MetaRefusal {
     TooManyUsers,
     /// Nobody could change who may do what any more.
     NoAdmin,
+    /// The keys of nodes have changed meanwhile.
+    OtherAuthorities,
 }

@@ -71,7 +71,9 @@ impl Service for MetaService {
                 MetaWrite::CreateUser { .. }
                 | MetaWrite::RemoveUser { .. }
                 | MetaWrite::ChangeUser { .. }
-                | MetaWrite::SetAccess { .. },
+                | MetaWrite::SetUser { .. }
+                | MetaWrite::SetAccess { .. }
+                | MetaWrite::SetAuthorities { .. },
             ) => Level::FIFTH,
             _ => Level::FIRST,
         }
@@ -176,6 +178,8 @@ fn apply(transaction: &mut Transaction<'_>, write: MetaWrite) -> Result<MetaRepl
         MetaWrite::RemoveUser { name } => users::remove(&mut records, &name)?,
         MetaWrite::ChangeUser { name, change } => users::change(&mut records, &name, change)?,
         MetaWrite::SetAccess { mode } => users::set_access(&mut records, mode)?,
+        MetaWrite::SetUser { name, changes } => users::set(&mut records, name, changes)?,
+        MetaWrite::SetAuthorities { from, to } => users::set_ca(&mut records, from.as_ref(), &to)?,
         MetaWrite::FinishDrop { table } => {
             records.delete_dropping(table);
             None

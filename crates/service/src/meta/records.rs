@@ -10,6 +10,7 @@
 //! mw | function name | 0 | version, u64 BE  -> its module, as it was deployed
 //! mu | user name                            -> a user
 //! ms          -> whether users must sign in
+//! mk          -> which keys nodes prove by who they are: no key itself
 //! mp          -> the placement of the shards, as `breccia-ring` encodes it
 //! mq          -> the placement of the meta shard
 //! ```
@@ -17,7 +18,9 @@
 use breccia_ring::Placement;
 use breccia_store::Transaction;
 use breccia_types::limits::USERS_MAX;
-use breccia_types::{AccessMode, ClusterId, Function, Member, NodeId, Table, TableId, User};
+use breccia_types::{
+    AccessMode, Authorities, ClusterId, Function, Member, NodeId, Table, TableId, User,
+};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -32,6 +35,7 @@ pub(super) const OWNERS: &[u8] = b"mo";
 pub(super) const FUNCTIONS: &[u8] = b"mf";
 pub(super) const USERS: &[u8] = b"mu";
 pub(super) const ACCESS: &[u8] = b"ms";
+pub(super) const AUTHORITIES: &[u8] = b"mk";
 const MODULES: &[u8] = b"mw";
 pub(super) const FORMAT: u32 = 1;
 
@@ -153,6 +157,14 @@ impl<'r, 't> Records<'r, 't> {
 
     pub(super) fn put_access(&mut self, mode: AccessMode) {
         self.put(ACCESS, &mode);
+    }
+
+    pub(super) fn authorities(&self) -> Result<Option<Authorities>, MetaError> {
+        self.get(AUTHORITIES)
+    }
+
+    pub(super) fn put_authorities(&mut self, authorities: &Authorities) {
+        self.put(AUTHORITIES, authorities);
     }
 
     pub(super) fn placement(&self, of: PlacementOf) -> Result<Placement, MetaError> {

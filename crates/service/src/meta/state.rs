@@ -10,7 +10,8 @@ use breccia_types::access::TokenId;
 use breccia_types::id::digest;
 use breccia_types::wire::DecodeError;
 use breccia_types::{
-    AccessMode, ClusterId, Function, Level, LogIndex, Member, NodeId, Table, TableId, User,
+    AccessMode, Authorities, ClusterId, Function, Level, LogIndex, Member, NodeId, Table, TableId,
+    User,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -49,6 +50,8 @@ pub struct ClusterState {
     pub access: AccessMode,
     /// The users, by name.
     pub users: BTreeMap<String, Arc<User>>,
+    /// Which keys nodes prove by who they are, if they do.
+    pub authorities: Option<Authorities>,
     /// Whose each token is.
     pub tokens: BTreeMap<TokenId, Arc<User>>,
     /// Where the shards are.
@@ -73,6 +76,8 @@ pub struct Founding {
     pub settings: Settings,
     /// The first node.
     pub member: Member,
+    /// Which keys nodes prove by who they are, if they do from the start.
+    pub authorities: Option<Authorities>,
     /// The tables there are from the start: the system's, and those of a node that stood
     /// alone before.
     pub tables: Vec<Table>,
@@ -130,6 +135,9 @@ impl Founding {
         let mut put = |name: &[u8], value: Vec<u8>| batch.put(key::own(name), value);
         put(records::CLUSTER, encode(&cluster).to_vec());
         put(&records::member(self.member.node), encode(&self.member).to_vec());
+        if let Some(authorities) = &self.authorities {
+            put(records::AUTHORITIES, encode(authorities).to_vec());
+        }
         for table in &self.tables {
             put(&records::table(&table.name), encode(table).to_vec());
         }
@@ -181,6 +189,7 @@ impl ClusterState {
             ids.into_iter().map(move |id| (id, Arc::clone(&user)))
         };
         let access = shard.get(&key::own(records::ACCESS))?;
+        let authorities = shard.get(&key::own(records::AUTHORITIES))?;
         Ok(Some(Self {
             applied: read_applied(shard)?.index,
             level: upgrade::level_of(shard)?,
@@ -192,6 +201,7 @@ impl ClusterState {
             functions: functions.into_iter().map(|f| (f.name.clone(), Arc::new(f))).collect(),
             owners: load_owners(shard)?,
             access: access.map(|stored| decode(&stored)).transpose()?.unwrap_or_default(),
+            authorities: authorities.map(|stored| decode(&stored)).transpose()?,
             tokens: users.iter().flat_map(of_user).collect(),
             users: users.into_iter().map(|user| (user.name.clone(), user)).collect(),
             dropping: load_all(shard, records::DROPPING)?,

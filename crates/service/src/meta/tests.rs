@@ -6,8 +6,8 @@ use breccia_types::access::{Grant, Right, Token, TokenId, UserChange};
 use breccia_types::digest::SecretDigest;
 use breccia_types::table::FIRST_USER_TABLE_ID;
 use breccia_types::{
-    AccessMode, ClusterId, Command, Entry, Epoch, LogIndex, MemberStatus, ReplicaId, RequestId,
-    ShardId, Timestamp,
+    AccessMode, Authorities, AuthorityId, ClusterId, Command, Entry, Epoch, LogIndex, MemberStatus,
+    ReplicaId, RequestId, ShardId, Timestamp,
 };
 
 use super::*;
@@ -39,6 +39,7 @@ impl Shard {
             id: ClusterId::new([7; 16]),
             settings: Settings { replicas: 3 },
             member: member(1, 1),
+            authorities: None,
             tables: vec![Table {
                 id: REDIS_TABLE_ID,
                 name: "redis".to_owned(),
@@ -245,6 +246,24 @@ fn a_cluster_that_asks_who_its_clients_are_keeps_an_admin() {
         assert_eq!(shard.write(&write), reply);
     }
     assert_eq!(shard.state().users.keys().collect::<Vec<_>>(), ["shop"]);
+}
+
+#[test]
+fn keys_are_replaced_by_one_who_knows_the_present_ones() {
+    let mut shard = Shard::founded();
+    let [first, second] = [1, 2].map(|byte| AuthorityId::new([byte; 32]));
+    let begun = Authorities::new(first, false);
+    let set = |from: Option<&Authorities>, to: &Authorities| MetaWrite::SetAuthorities {
+        from: from.cloned(),
+        to: to.clone(),
+    };
+    assert_eq!(shard.state().authorities, None);
+    assert_eq!(shard.write(&set(None, &begun)), MetaReply::Done);
+    let late = shard.write(&set(None, &Authorities::new(second, false)));
+    assert!(is_refused(&late, &MetaRefusal::OtherAuthorities));
+    let next = begun.with_successor(second);
+    assert_eq!(shard.write(&set(Some(&begun), &next)), MetaReply::Done);
+    assert_eq!(shard.state().authorities, Some(next));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Changes of who may do what.
 
 use breccia_types::limits::USERS_MAX;
-use breccia_types::{AccessMode, User, UserChange};
+use breccia_types::{AccessMode, Authorities, User, UserChange};
 
 use super::records::Records;
 use super::{MetaError, MetaRefusal};
@@ -12,11 +12,7 @@ pub(super) fn create(records: &mut Records<'_, '_>, name: String) -> Refusal {
     if records.user(&name)?.is_some() {
         return Ok(Some(MetaRefusal::UserExists));
     }
-    if records.users()?.len() >= USERS_MAX {
-        return Ok(Some(MetaRefusal::TooManyUsers));
-    }
-    records.put_user(&User::new(name));
-    Ok(None)
+    set(records, name, Vec::new())
 }
 
 pub(super) fn remove(records: &mut Records<'_, '_>, name: &str) -> Refusal {
@@ -31,11 +27,26 @@ pub(super) fn remove(records: &mut Records<'_, '_>, name: &str) -> Refusal {
 }
 
 pub(super) fn change(records: &mut Records<'_, '_>, name: &str, change: UserChange) -> Refusal {
-    let Some(mut user) = records.user(name)? else { return Ok(Some(MetaRefusal::UnknownUser)) };
-    if !user.change(change) {
+    if records.user(name)?.is_none() {
+        return Ok(Some(MetaRefusal::UnknownUser));
+    }
+    set(records, name.to_owned(), vec![change])
+}
+
+pub(super) fn set(
+    records: &mut Records<'_, '_>,
+    name: String,
+    changes: Vec<UserChange>,
+) -> Refusal {
+    let mut user = match records.user(&name)? {
+        Some(user) => user,
+        None if records.users()?.len() >= USERS_MAX => return Ok(Some(MetaRefusal::TooManyUsers)),
+        None => User::new(name),
+    };
+    if !changes.into_iter().all(|change| user.change(change)) {
         return Ok(Some(MetaRefusal::TooManyUsers));
     }
-    if leaves_no_admin(records, records.access()?, name, Some(&user))? {
+    if leaves_no_admin(records, records.access()?, &user.name, Some(&user))? {
         return Ok(Some(MetaRefusal::NoAdmin));
     }
     records.put_user(&user);
@@ -47,6 +58,18 @@ pub(super) fn set_access(records: &mut Records<'_, '_>, mode: AccessMode) -> Ref
         return Ok(Some(MetaRefusal::NoAdmin));
     }
     records.put_access(mode);
+    Ok(None)
+}
+
+pub(super) fn set_ca(
+    records: &mut Records<'_, '_>,
+    from: Option<&Authorities>,
+    to: &Authorities,
+) -> Refusal {
+    if records.authorities()?.as_ref() != from {
+        return Ok(Some(MetaRefusal::OtherAuthorities));
+    }
+    records.put_authorities(to);
     Ok(None)
 }
 

@@ -97,7 +97,7 @@ pub(super) fn decide(
         }
         let scope = Scope::Partition(placed.partition.clone());
         let mut transaction = Transaction::new(work, scope, dropped.clone());
-        let answer = run(registry, placed, &mut transaction);
+        let answer = placed.call.by.run(|| run(registry, placed, &mut transaction));
         let mut written = transaction.end();
         let refused = match &written.failure {
             None => settle(registry, id, &mut written, placed.was.is_some())?,

@@ -24,6 +24,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::{LOST, Lanes, PAUSE, Placed, Shared, internal};
+use crate::called_by::CalledBy;
 use crate::limits::{LATER_CALLS_AT_ONCE, LATER_RETRIED_AFTER, LATER_RETRIED_AFTER_MAX};
 use crate::wire::{Answer, Call, decode_answers};
 
@@ -237,7 +238,7 @@ impl Shared {
         removing: Arc<tokio::sync::Mutex<()>>,
     ) -> BoxFuture<'static, Result<(), String>> {
         let what = format!("{service}/{method}");
-        let call = Call { service, method, request, name: None };
+        let call = Call { service, method, request, name: None, by: CalledBy::Service };
         let failed = |reason: String| std::future::ready(Err(reason)).boxed();
         let (slot, placed) = match self.place(call) {
             Ok(Ok(placed)) => placed,
@@ -267,7 +268,8 @@ impl Shared {
     async fn send(&self, id: LaterId, slot: Slot, call: Call) -> Result<Bytes, RequestError> {
         let of = [&self.lead.shard().get().to_be_bytes()[..], &id.as_bytes()].concat();
         let name = CallName::new(RequestId::new(digest(&of)), &call.request);
-        let asked = Call::encode_all(&[Call { name: Some(name), ..call }]);
+        let by = CalledBy::service_at(&self.lead.node()?);
+        let asked = Call::encode_all(&[Call { name: Some(name), by, ..call }]);
         let deadline = Instant::now() + REQUEST_DEADLINE_DEFAULT;
         let answers = self.lead.node()?.route_until::<Lanes>(slot, asked, deadline).await?;
         decode_answers(answers).map_err(internal)?.pop().ok_or_else(|| internal("no answer"))

@@ -2,6 +2,7 @@
 
 #![allow(clippy::expect_used, clippy::panic, clippy::indexing_slicing, reason = "tests panic")]
 
+mod callers;
 mod calls;
 mod later;
 mod leaders;

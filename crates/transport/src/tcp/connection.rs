@@ -9,9 +9,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use thiserror::Error;
-use tokio::net::TcpStream;
-use tokio::net::tcp::OwnedReadHalf;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, MissedTickBehavior};
+use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
@@ -26,6 +26,7 @@ use super::metrics::Metrics;
 use super::outbox::Outbox;
 use super::pending::Pending;
 use super::reader::{FrameReader, Heard, ReadError};
+use super::secure::{Evidence, Socket};
 use super::served::Served;
 use super::streams::{Streams, Violation};
 
@@ -33,6 +34,7 @@ pub(crate) struct Connection {
     pub(crate) peer: Peer,
     pub(crate) lane: Lane,
     pub(crate) standing: Standing,
+    pub(crate) evidence: Evidence,
     pub(crate) side: Side,
     pub(crate) outbox: Outbox,
     pub(crate) pending: Pending,
@@ -91,6 +93,8 @@ pub(crate) enum Closed {
     Removed,
     #[error("its version is too old for the cluster")]
     TooOld,
+    #[error("the node's keys were replaced")]
+    Renewed,
     #[error("it was idle")]
     Idle,
     #[error("this node shuts down")]
@@ -108,6 +112,7 @@ impl Connection {
             peer: established.theirs.peer,
             lane,
             standing: established.standing,
+            evidence: established.evidence.clone(),
             side,
             outbox: Outbox::new(established.epoch),
             pending: Pending::default(),
@@ -167,6 +172,11 @@ impl Connection {
         self.closed.cancel();
     }
 
+    /// Begins nothing new here: the next connection takes its place.
+    pub(crate) fn drain(&self) {
+        self.is_draining.store(true, Ordering::Relaxed);
+    }
+
     /// Tells a dialing side that nothing new is taken here.
     pub(crate) fn say_goodbye(&self) {
         if matches!(self.side, Side::Accepted(_)) {
@@ -176,8 +186,24 @@ impl Connection {
 
     /// Carries frames until the connection is closed. Then all calls and streams on it have
     /// ended, and what was served for the other side is dropped.
-    pub(crate) async fn run(self: Arc<Self>, socket: TcpStream) {
-        let (read, write) = socket.into_split();
+    pub(crate) async fn run(self: Arc<Self>, socket: Socket) {
+        match socket {
+            Either::Left(socket) => {
+                let (read, write) = socket.into_split();
+                self.serve(read, write).await;
+            }
+            Either::Right(socket) => {
+                let (read, write) = tokio::io::split(socket);
+                self.serve(read, write).await;
+            }
+        }
+    }
+
+    async fn serve(
+        self: Arc<Self>,
+        read: impl AsyncRead + Unpin,
+        write: impl AsyncWrite + Send + Unpin + 'static,
+    ) {
         let writer = {
             let connection = Arc::clone(&self);
             tokio::spawn(async move {
@@ -220,7 +246,7 @@ impl Connection {
         }
     }
 
-    async fn read(self: &Arc<Self>, read: OwnedReadHalf) -> Closed {
+    async fn read(self: &Arc<Self>, read: impl AsyncRead + Unpin) -> Closed {
         let body_bytes_max = match (&self.side, self.standing) {
             (Side::Accepted(_), Standing::Strangers) => STRANGER_BODY_BYTES_MAX,
             _ => FRAME_BODY_BYTES_MAX,
@@ -258,7 +284,7 @@ impl Connection {
                 self.pending.on_reply(id, verdict, body);
             }
             (Frame::Pong, Side::Dialed) => {}
-            (Frame::Goodbye, Side::Dialed) => self.is_draining.store(true, Ordering::Relaxed),
+            (Frame::Goodbye, Side::Dialed) => self.drain(),
             (Frame::Message { id, body }, _) => self.streams.on_message(id, body)?,
             (Frame::End { id }, _) => self.streams.on_end(id),
             (Frame::Stop { id }, _) => self.streams.on_stop(id),

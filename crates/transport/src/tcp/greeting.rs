@@ -24,11 +24,12 @@
 //!            4 | node | incarnation | seen incarnation | where seen        stale
 //!            5 | node | incarnation | where seen | where found             twin
 //!            6                                                             closing
+//!            7 | node                                                      unproved
 //! ```
 //!
 //! The echoes show that the other side is alive and means this very connection; a greeting
-//! that was recorded cannot be played back. They do not show that it is who it says it is:
-//! that needs a secret, which nodes do not have yet.
+//! that was recorded cannot be played back. That it is who it says it is, the certificate shows that
+//! TLS has brought before (`secure.rs`), once the cluster asks for one.
 
 use breccia_types::wire::{DecodeError, Reader, Writer};
 use breccia_types::{ClusterId, Level, NodeId};
@@ -165,6 +166,15 @@ pub enum Rejection {
     /// The node shuts down.
     #[error("the node shuts down")]
     Closing,
+    /// The node shows no certificate of its cluster.
+    #[error(
+        "{node} does not prove that it is a node of this cluster: start it with --join TOKEN, which \
+         `breccia join-token` prints on any other node"
+    )]
+    Unproved {
+        /// Who it says that it is.
+        node: NodeId,
+    },
 }
 
 impl Hello {
@@ -307,6 +317,10 @@ fn put_rejection(to: &mut Writer<'_>, rejection: &Rejection) {
             put_text(to, found_at);
         }
         Rejection::Closing => to.put_u8(6),
+        Rejection::Unproved { node } => {
+            to.put_u8(7);
+            put_node(to, *node);
+        }
     }
 }
 
@@ -336,6 +350,7 @@ fn take_rejection(from: &mut Reader) -> Result<Rejection, DecodeError> {
             found_at: take_text(from)?,
         },
         6 => Rejection::Closing,
+        7 => Rejection::Unproved { node: take_node(from)? },
         tag => return Err(from.unknown("rejection", tag)),
     })
 }

@@ -6,8 +6,8 @@
 
 use std::io;
 
-use breccia_types::NodeId;
 use breccia_types::wire::DecodeError;
+use breccia_types::{ClusterId, NodeId};
 use bytes::Bytes;
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -17,6 +17,7 @@ use super::greeting::{
     Welcome,
 };
 use super::limits::GREETING_BYTES_MAX;
+use super::secure::Evidence;
 
 const MAGIC: [u8; 4] = *b"BRCT";
 
@@ -27,6 +28,12 @@ pub enum HandshakeError {
     /// One side will have nothing to do with the other.
     #[error(transparent)]
     Rejected(#[from] Rejection),
+    /// The two do not agree by TLS who they are.
+    #[error("{reason}")]
+    Tls {
+        /// Why not.
+        reason: String,
+    },
     /// The other side does not speak this protocol.
     #[error("what answers is not a node of Breccia")]
     NotANode,
@@ -58,6 +65,8 @@ pub(crate) struct Established {
     pub(crate) epoch: u32,
     /// The version of the protocol that both speak.
     pub(crate) version: u8,
+    /// What TLS has shown of the other side.
+    pub(crate) evidence: Evidence,
 }
 
 /// What two nodes are to each other.
@@ -72,6 +81,11 @@ pub(crate) enum Standing {
 /// Whether the other side's incarnation and run fit what was seen of its node before.
 pub(crate) trait Judge {
     fn judge(&self, theirs: &Identity) -> Result<(), Rejection>;
+
+    /// Whether the other side has proved who it is, if this one's cluster asks for that.
+    fn judge_proof(&self, _theirs: &Identity, _ours: Option<ClusterId>) -> Result<(), Rejection> {
+        Ok(())
+    }
 
     /// A connection was made to another node than this one: members of a cluster look for it here.
     fn on_misdirected(&self, _from: &Identity, _expected: NodeId) {}
@@ -112,7 +126,8 @@ pub(crate) async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     let rejection = judged.as_ref().err().cloned();
     write(socket, &Confirm { echo: welcome.nonce, rejection }.encode()).await?;
     let (epoch, version) = (welcome.epoch, welcome.version);
-    Ok(Established { theirs, standing: judged?, epoch, version })
+    let evidence = Evidence::default();
+    Ok(Established { theirs, standing: judged?, epoch, version, evidence })
 }
 
 /// Greets as the side that was dialed.
@@ -128,6 +143,7 @@ pub(crate) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         judge.on_misdirected(theirs, expected);
     }
     let judged = judge_hello(&hello, ours, judge.version_min())
+        .and_then(|standing| judge.judge_proof(theirs, ours.cluster).map(|()| standing))
         .and_then(|standing| judge_member(judge, purpose, standing, theirs).map(|()| standing));
     let welcome = Welcome {
         version: hello.version_max.min(PROTOCOL_VERSION_MAX),
@@ -148,7 +164,8 @@ pub(crate) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     }
     let theirs = hello.identity;
     let (epoch, version) = (welcome.epoch, welcome.version);
-    Ok((Established { theirs, standing, epoch, version }, purpose))
+    let evidence = Evidence::default();
+    Ok((Established { theirs, standing, epoch, version, evidence }, purpose))
 }
 
 fn judge_hello(hello: &Hello, ours: &Identity, version_min: u8) -> Result<Standing, Rejection> {
@@ -246,6 +263,9 @@ pub(super) async fn read<S: AsyncRead + Unpin>(socket: &mut S) -> Result<Bytes, 
 
 impl From<io::Error> for HandshakeError {
     fn from(error: io::Error) -> Self {
-        Self::Io { kind: error.kind() }
+        match breccia_tls::describe(&error) {
+            Some(reason) => Self::Tls { reason },
+            None => Self::Io { kind: error.kind() },
+        }
     }
 }

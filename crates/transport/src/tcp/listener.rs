@@ -12,12 +12,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::transport::{Handler, Lane};
 
 use super::connection::{Connection, Side};
-use super::greeting::Purpose;
-use super::handshake::{self, HandshakeError, Standing};
+use super::greeting::{Identity, Purpose};
+use super::handshake::{self, Established, HandshakeError, Standing};
 use super::limits::CONNECTIONS_ACCEPTED_MAX;
 use super::peers::Peers;
+use super::secure::Socket;
 use super::shared::{DialError, Shared};
-use super::sightings::At;
+use super::sightings::{Asked, At, Misdirected};
 
 /// How long accepting rests when the operating system refuses it, for want of descriptors,
 /// say.
@@ -98,7 +99,7 @@ impl Listener {
 
 async fn greet(
     shared: &Arc<Shared>,
-    (mut socket, room): (TcpStream, OwnedSemaphorePermit),
+    (socket, room): (TcpStream, OwnedSemaphorePermit),
     from: SocketAddr,
     handler: Arc<dyn Handler>,
 ) -> Result<(), DialError> {
@@ -107,12 +108,11 @@ async fn greet(
         return Err(DialError::Connect { address, kind: error.kind() });
     }
     let ours = shared.identity();
-    let judge = At { sightings: &shared.sightings, found_at: &address };
-    let greeting = handshake::accept(&mut socket, &ours, &judge);
+    let greeting = greet_within(shared, socket, &ours, &address);
     let greeting = tokio::time::timeout(shared.config.timing.handshake_max, greeting);
     let greeted = shared.closing.run_until_cancelled(greeting).await;
     let Some(greeted) = greeted else { return Err(DialError::ShutDown) };
-    let (established, purpose) = match greeted.unwrap_or(Err(HandshakeError::TimedOut)) {
+    let (socket, established, purpose) = match greeted.unwrap_or(Err(HandshakeError::TimedOut)) {
         Ok(greeted) => greeted,
         Err(source) => return Err(shared.handshake_failed(address, source)),
     };
@@ -128,4 +128,25 @@ async fn greet(
         Peers { shared: Arc::clone(shared) }.learn(&established.theirs, from);
     }
     Ok(())
+}
+
+async fn greet_within(
+    shared: &Shared,
+    socket: TcpStream,
+    ours: &Identity,
+    found_at: &str,
+) -> Result<(Socket, Established, Purpose), HandshakeError> {
+    let secured = shared.secured();
+    let on_asked = |(cluster, expected)| {
+        if expected != ours.peer.node && !secured.is_required() {
+            let join = "TOKEN (from `breccia join-token` there)".to_owned();
+            shared.sightings.on_misdirected(Misdirected { cluster, join, expected });
+        }
+    };
+    let (mut socket, evidence) = secured.accept(socket, on_asked).await?;
+    let spares_members = !secured.asks_for_proof();
+    let asked = secured.is_required().then_some(Asked { shown: &evidence, spares_members });
+    let judge = At { sightings: &shared.sightings, found_at, asked };
+    let (established, purpose) = handshake::accept(&mut socket, ours, &judge).await?;
+    Ok((socket, Established { evidence, ..established }, purpose))
 }

@@ -154,6 +154,8 @@ impl Outbox {
             }
             write(&mut io, &gathered, metrics).await?;
             gathered.clear();
+            // TLS may hold something back.
+            io.flush().await?;
         }
         io.shutdown().await
     }

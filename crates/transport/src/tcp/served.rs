@@ -169,6 +169,12 @@ impl Connection {
         }
         match (handler.access(method), self.standing) {
             (Access::Nobody, _) => Err(Verdict::NotServed),
+            (Access::Guests, _) if self.evidence.is_private => Ok(()),
+            (Access::Guests, _) => Err(Verdict::NotAMember),
+            // It was let in to show a join token.
+            _ if self.evidence.is_private && self.evidence.chain.is_empty() => {
+                Err(Verdict::NotAMember)
+            }
             (Access::Members, Standing::Strangers) => Err(Verdict::NotAMember),
             (Access::Members, Standing::Members) | (Access::Anyone, _) => Ok(()),
         }

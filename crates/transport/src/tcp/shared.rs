@@ -24,6 +24,7 @@ use super::handshake::{self, Established, HandshakeError, Standing};
 use super::limits::{REFUSALS_REMEMBERED, REFUSALS_REMEMBERED_FOR};
 use super::metrics::Metrics;
 use super::peers::Remote;
+use super::secure::{RENEWED_WITHIN, Secured, Socket};
 use super::sightings::{At, Seen, Sightings};
 use super::status::RejectedConnection;
 
@@ -39,6 +40,7 @@ pub(crate) struct Shared {
     pub(crate) working: TaskTracker,
     run: u64,
     own: Mutex<Own>,
+    secured: Mutex<Secured>,
     connections: Mutex<BTreeMap<u64, Arc<Connection>>>,
     last_connection: AtomicU64,
     /// With when they happened last.
@@ -109,6 +111,7 @@ impl Shared {
             working: TaskTracker::new(),
             run,
             own: Mutex::new(Own { cluster: config.cluster, address: config.address.clone() }),
+            secured: Mutex::default(),
             connections: Mutex::default(),
             last_connection: AtomicU64::new(0),
             rejected: Mutex::default(),
@@ -160,6 +163,40 @@ impl Shared {
         }
     }
 
+    pub(crate) fn secured(&self) -> Secured {
+        self.secured.lock().clone()
+    }
+
+    /// Makes all connections anew, by other keys. What is under way on those that stand may end.
+    pub(crate) fn secure(self: &Arc<Self>, secured: Secured) {
+        let dials_plain = secured.dials_plain();
+        let dialed_plain = std::mem::replace(&mut *self.secured.lock(), secured).dials_plain();
+        if dials_plain && dialed_plain && !self.secured().is_required() {
+            return;
+        }
+        let before = self.connections();
+        let is_dialed = |connection: &&Arc<Connection>| matches!(connection.side, Side::Dialed);
+        before.iter().filter(is_dialed).for_each(|connection| connection.drain());
+        let shared = Arc::clone(self);
+        self.tasks.spawn(async move {
+            let pause = || shared.closing.run_until_cancelled(tokio::time::sleep(RENEWED_WITHIN));
+            if pause().await.is_none() {
+                return;
+            }
+            before
+                .iter()
+                .filter(is_dialed)
+                .for_each(|connection| connection.close(Closed::Renewed));
+            // By then the others have done the same.
+            if pause().await.is_some() {
+                let (secured, connections) = (shared.secured(), shared.connections());
+                let accepted = connections.iter().filter(|connection| !is_dialed(connection));
+                let unproved = accepted.filter(|connection| !secured.keeps(&connection.evidence));
+                unproved.for_each(|connection| connection.close(Closed::Renewed));
+            }
+        });
+    }
+
     pub(crate) fn connections(&self) -> Vec<Arc<Connection>> {
         self.connections.lock().values().cloned().collect()
     }
@@ -201,7 +238,7 @@ impl Shared {
         ours: &Identity,
         purpose: Purpose,
         expects: Option<NodeId>,
-    ) -> Result<(TcpStream, Established), DialError> {
+    ) -> Result<(Socket, Established), DialError> {
         if self.closing.is_cancelled() {
             return Err(DialError::ShutDown);
         }
@@ -212,16 +249,27 @@ impl Shared {
         let address = address.to_owned();
         let Ok(connected) = connected else { return Err(DialError::ConnectTimedOut { address }) };
         let no_delay = connected.and_then(|socket| socket.set_nodelay(true).map(|()| socket));
-        let mut socket = match no_delay {
+        let socket = match no_delay {
             Ok(socket) => socket,
             Err(error) => return Err(DialError::Connect { address, kind: error.kind() }),
         };
-        let judge = At { sightings: &self.sightings, found_at: &address };
-        let greeting = handshake::dial(&mut socket, ours, purpose, expects, &judge);
+        // Who is there has proved it by TLS, or is not asked to.
+        let judge = At { sightings: &self.sightings, found_at: &address, asked: None };
+        let secured = self.secured();
+        let greeting = async {
+            let mut socket = secured.dial(socket, ours.cluster, expects).await?;
+            let greeted = handshake::dial(&mut socket, ours, purpose, expects, &judge).await;
+            greeted.map(|established| (socket, established))
+        };
         let greeted = tokio::time::timeout(timing.handshake_max, greeting).await;
         match greeted.unwrap_or(Err(HandshakeError::TimedOut)) {
-            Ok(established) => Ok((socket, established)),
-            Err(source) => Err(self.handshake_failed(address, source)),
+            Ok(greeted) => Ok(greeted),
+            Err(source) => {
+                if matches!(source, HandshakeError::Rejected(Rejection::Unproved { .. })) {
+                    self.secured.lock().is_behind = true;
+                }
+                Err(self.handshake_failed(address, source))
+            }
         }
     }
 
@@ -230,7 +278,7 @@ impl Shared {
     pub(crate) fn start(
         self: &Arc<Self>,
         connection: Arc<Connection>,
-        (socket, address): (TcpStream, &str),
+        (socket, address): (Socket, &str),
         (ours, established): (Identity, &Established),
         room: Option<OwnedSemaphorePermit>,
     ) -> Result<(), DialError> {

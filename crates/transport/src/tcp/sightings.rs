@@ -19,6 +19,7 @@ use super::connection::{Closed, Connection, Side};
 use super::greeting::{Identity, PROTOCOL_VERSION_MIN, Rejection};
 use super::handshake::Judge;
 use super::limits::NODES_SEEN_MAX;
+use super::secure::Evidence;
 
 pub(crate) struct Sightings {
     /// This process.
@@ -34,8 +35,8 @@ pub(crate) struct Sightings {
 pub struct Misdirected {
     /// Its cluster.
     pub cluster: ClusterId,
-    /// Where the member itself can be reached.
-    pub address: String,
+    /// What a new node needs to join it: an address, or a token.
+    pub join: String,
     /// The node that it looked for.
     pub expected: NodeId,
 }
@@ -58,6 +59,15 @@ struct Sighting {
 pub(crate) struct At<'a> {
     pub(crate) sightings: &'a Sightings,
     pub(crate) found_at: &'a str,
+    /// What TLS has shown of it, if that matters.
+    pub(crate) asked: Option<Asked<'a>>,
+}
+
+/// What the other side has to prove who it is by.
+pub(crate) struct Asked<'a> {
+    pub(crate) shown: &'a Evidence,
+    /// Whether those who say that they are of the cluster may do without for now: they may not have heard yet.
+    pub(crate) spares_members: bool,
 }
 
 impl Judge for At<'_> {
@@ -68,10 +78,23 @@ impl Judge for At<'_> {
         nodes.get(&found.node).map_or(Ok(()), |sighting| sighting.seen.admit(&found))
     }
 
+    fn judge_proof(&self, theirs: &Identity, ours: Option<ClusterId>) -> Result<(), Rejection> {
+        let node = theirs.peer.node;
+        let Some(asked) = &self.asked else { return Ok(()) };
+        let is_spared = asked.spares_members && theirs.cluster.is_some();
+        // A node that is joining takes the other's word for the cluster: the certificate names it.
+        let is_proved = |cluster| asked.shown.proves(cluster, (node, theirs.cluster));
+        if is_spared || ours.or(theirs.cluster).is_some_and(is_proved) {
+            return Ok(());
+        }
+        Err(Rejection::Unproved { node })
+    }
+
     fn on_misdirected(&self, from: &Identity, expected: NodeId) {
-        if let Some(cluster) = from.cluster {
-            let address = Seen::of(from, self.found_at).address;
-            *self.sightings.misdirected.lock() = Some(Misdirected { cluster, address, expected });
+        // Anybody can say so, and must not stop a node that is closed to strangers.
+        if let Some(cluster) = from.cluster.filter(|_| self.asked.is_none()) {
+            let join = Seen::of(from, self.found_at).address;
+            self.sightings.on_misdirected(Misdirected { cluster, join, expected });
         }
     }
 
@@ -135,6 +158,10 @@ impl Sightings {
         }
     }
 
+    pub(crate) fn on_misdirected(&self, call: Misdirected) {
+        *self.misdirected.lock() = Some(call);
+    }
+
     pub(crate) fn misdirected(&self) -> Option<Misdirected> {
         self.misdirected.lock().clone()
     }
@@ -193,12 +220,13 @@ impl Sightings {
     }
 }
 
-/// The node makes a new connection on a lane only when it has given up the old one.
+/// The node makes a new connection on a lane only when it has given up the old one, or has other keys:
+/// then what is under way on the old one ends first.
 fn is_replaced(old: &Connection, new: &Connection) -> bool {
     let accepted = |connection: &Connection| -> Option<Lane> {
         matches!(connection.side, Side::Accepted(_)).then_some(connection.lane)
     };
-    accepted(old).is_some() && accepted(old) == accepted(new)
+    accepted(old).is_some() && accepted(old) == accepted(new) && old.evidence == new.evidence
 }
 
 fn make_room(nodes: &mut BTreeMap<NodeId, Sighting>) {

@@ -20,6 +20,7 @@ use super::greeting::Purpose;
 use super::limits::{CONNECTIONS_PER_CALL_MAX, CONTROL_CALL_BYTES_MAX, FRAME_BODY_BYTES_MAX};
 use super::listener::{ListenError, Listener};
 use super::peers::{Peers, Remote};
+use super::secure::{Secured, Security};
 use super::served::call_charge;
 use super::shared::{DialError, Shared};
 use super::sightings::Misdirected;
@@ -116,6 +117,12 @@ impl TcpTransport {
     #[must_use]
     pub fn misdirected(&self) -> Option<Misdirected> {
         self.shared.sightings.misdirected()
+    }
+
+    /// Speaks with others by other keys from now on, or by the first. Those who have not heard of them may
+    /// come without a proof for a while.
+    pub fn secure(&self, security: Security, without_proof_for: Duration) {
+        self.shared.secure(Secured::new(security, without_proof_for));
     }
 
     /// Speaks with no node any more that does not know this version of the protocol.

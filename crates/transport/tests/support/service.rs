@@ -37,6 +37,8 @@ pub(crate) const FLOOD_STREAM: Method = Method(24);
 pub(crate) const SINK_STREAM: Method = Method(25);
 /// The one method that strangers may use: like [`ECHO`].
 pub(crate) const HELLO: Method = Method(40);
+/// What guests may ask for: like [`ECHO`].
+pub(crate) const SECRET: Method = Method(41);
 /// What nobody serves.
 pub(crate) const UNKNOWN: Method = Method(99);
 
@@ -111,6 +113,7 @@ impl Handler for Service {
         match method {
             UNKNOWN => Access::Nobody,
             HELLO => Access::Anyone,
+            SECRET => Access::Guests,
             _ => Access::Members,
         }
     }

@@ -8,7 +8,7 @@ use breccia_ring::{
     Assignment, HashRing, Intake, Placement, ReplicaPlace, RingError, RingNode, Role, Weight,
 };
 use breccia_service::meta::{ClusterState, PlacementOf};
-use breccia_types::{Member, MemberStatus, NodeId, ReplicaId, ShardId};
+use breccia_types::{KeysHeld, Member, MemberStatus, NodeId, ReplicaId, ShardId};
 use futures::future::join_all;
 use tokio::time::Instant;
 
@@ -55,6 +55,8 @@ pub(super) struct Look {
     /// The nodes that take no writes, and those whose clock is wrong: no shard is to be led there.
     pub(super) passed_over: BTreeSet<NodeId>,
     pub(super) damaged: BTreeSet<(ShardId, ReplicaId)>,
+    /// What those that answered have of the cluster's keys.
+    pub(super) keys: BTreeMap<NodeId, KeysHeld>,
 }
 
 /// What the nodes answered.
@@ -66,6 +68,7 @@ struct Answers {
     failed: BTreeSet<NodeId>,
     passed_over: BTreeSet<NodeId>,
     damaged: BTreeSet<(ShardId, ReplicaId)>,
+    keys: BTreeMap<NodeId, KeysHeld>,
 }
 
 impl Driver {
@@ -89,9 +92,11 @@ impl Driver {
 
 impl Answers {
     fn take(&mut self, node: NodeId, answer: Answer) {
-        let Answer::Led { shards, damaged, is_read_only, has_failed, is_off_time } = answer else {
+        let Answer::Led { shards, damaged, is_read_only, has_failed, is_off_time, keys } = answer
+        else {
             return;
         };
+        self.keys.insert(node, keys);
         if has_failed {
             self.failed.insert(node)
         } else {
@@ -135,7 +140,7 @@ impl Look {
         watch: &Watch,
         (now, replace_after, heard): (Instant, Duration, &BTreeSet<NodeId>),
     ) -> Self {
-        let Answers { led, answering, passed_over, damaged, .. } = answers;
+        let Answers { led, answering, passed_over, damaged, keys, .. } = answers;
         let is_since = |of: &BTreeMap<NodeId, Instant>, node: NodeId, longest: Duration| {
             of.get(&node).is_some_and(|at| now.duration_since(*at) > longest)
         };
@@ -182,6 +187,7 @@ impl Look {
             left,
             damaged,
             passed_over,
+            keys,
             state,
         }
     }

@@ -25,6 +25,9 @@ impl Access for AccessService {
         change_user [Admin]: v1::ChangeUserRequest => v1::ChangeUserResponse,
         create_token [Admin]: v1::CreateTokenRequest => v1::CreateTokenResponse,
         secure [Admin]: v1::SecureRequest => v1::SecureResponse,
+        authority []: v1::AuthorityRequest => v1::AuthorityResponse,
+        rotate_authority [Admin]: v1::RotateAuthorityRequest => v1::RotateAuthorityResponse,
+        create_join_token [Admin]: v1::CreateJoinTokenRequest => v1::CreateJoinTokenResponse,
     }
 }
 
@@ -76,6 +79,41 @@ impl AccessService {
 
     fn secure(self, request: Request<v1::SecureRequest>) -> Answering<v1::SecureResponse> {
         Box::pin(async move { answer(self.on_secure(&request.into_inner().access).await) })
+    }
+
+    fn authority(self, _: Request<v1::AuthorityRequest>) -> Answering<v1::AuthorityResponse> {
+        let told = self.app.node.cluster_keys().map(|keys| v1::AuthorityResponse {
+            fingerprint: keys.agreed.signing.to_string(),
+            certificates: keys.certificates,
+            nodes_speak_tls: keys.agreed.is_required,
+            is_rotating: keys.agreed.trusted.len() > 1,
+        });
+        Box::pin(async move { answer(Ok(told.unwrap_or_default())) })
+    }
+
+    fn rotate_authority(
+        self,
+        _: Request<v1::RotateAuthorityRequest>,
+    ) -> Answering<v1::RotateAuthorityResponse> {
+        Box::pin(async move {
+            let begun = self.app.node.replace_cluster_keys().await;
+            answer(begun.map(|()| v1::RotateAuthorityResponse {}))
+        })
+    }
+
+    fn create_join_token(
+        self,
+        request: Request<v1::CreateJoinTokenRequest>,
+    ) -> Answering<v1::CreateJoinTokenResponse> {
+        Box::pin(async move {
+            let lasts = Duration::from_secs(request.into_inner().lasts_seconds);
+            let made = self.app.node.create_join_token(lasts).await;
+            answer(made.map(|made| v1::CreateJoinTokenResponse {
+                token: made.token,
+                addresses: made.addresses,
+                expires_at_micros: made.expires_at.as_micros(),
+            }))
+        })
     }
 
     async fn on_secure(&self, access: &str) -> Result<v1::SecureResponse, RequestError> {

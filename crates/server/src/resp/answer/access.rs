@@ -1,5 +1,7 @@
 //! Who a client is, and which commands it may call.
 
+use std::net::IpAddr;
+
 use breccia_node::{Credentials, Identity, Node};
 use breccia_redis::command::Command;
 use breccia_redis::connection::ConnectionCommand;
@@ -52,6 +54,7 @@ pub(crate) fn check_all(node: &Node, command: &Command) -> Result<(), ReplyError
 pub(crate) async fn sign_in(
     node: &Node,
     command: &ConnectionCommand,
+    from: IpAddr,
 ) -> Result<Option<Identity>, ReplyError> {
     let Given { user, secret } = match command {
         ConnectionCommand::Auth(given) => given,
@@ -68,8 +71,11 @@ pub(crate) async fn sign_in(
     let user = user.as_deref().map(text);
     // Libraries name it if they are given a password alone.
     let is_default = user.as_deref() == Some(DEFAULT_USER);
-    let credentials =
-        Credentials { user: user.clone().filter(|_| !is_default), secret: text(secret) };
+    let credentials = Credentials {
+        user: user.clone().filter(|_| !is_default),
+        secret: text(secret),
+        from: Some(from),
+    };
     match node.sign_in(credentials).await {
         Ok(identity) => Ok(Some(identity)),
         Err(RequestError::Unauthenticated { .. }) if mode == AccessMode::Open => match user {

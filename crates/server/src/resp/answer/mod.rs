@@ -1,6 +1,7 @@
 //! Answers to what is asked of this node.
 
 pub(crate) mod access;
+pub(crate) mod acl;
 pub(crate) mod cluster;
 pub(crate) mod connection;
 pub(crate) mod info;

@@ -4,7 +4,7 @@ use breccia_ring::Role;
 
 use super::super::clients::Client;
 use super::super::front::Front;
-use super::{cluster, info};
+use super::{acl, cluster, info};
 use breccia_redis::encoder::Encoder;
 use breccia_redis::error::ReplyError;
 use breccia_redis::server::ServerCommand;
@@ -20,6 +20,9 @@ pub(crate) async fn answer(
     encoder: &mut Encoder,
 ) -> Result<(), ReplyError> {
     match command {
+        ServerCommand::Acl(command) => {
+            return Box::pin(acl::answer(&front.node, command, encoder)).await;
+        }
         ServerCommand::Time => {
             let micros = front.node.clock().now().as_micros();
             encoder.array(2);

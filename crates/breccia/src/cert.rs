@@ -1,0 +1,141 @@
+//! The CA of the cluster: `cert` and `join-token`.
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use breccia_client::Timestamp;
+use breccia_client::access::AuthorityResponse;
+use clap::{Args, Subcommand};
+use serde::Serialize;
+use tokio::time::sleep;
+
+use crate::client::{Server, ServerArgs};
+use crate::exit::{Exit, Failure};
+use crate::progress;
+use crate::rows::write_line;
+use crate::units::{parse_duration, show_instant};
+
+const POLL: Duration = Duration::from_millis(100);
+/// How long it is waited for all nodes to have a new CA.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Arguments of `cert`.
+#[derive(Debug, Args)]
+pub(crate) struct CertArgs {
+    #[command(subcommand)]
+    command: CertCommand,
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+#[derive(Debug, Subcommand)]
+enum CertCommand {
+    /// Show the fingerprint of the CA, and whether nodes speak TLS
+    Status,
+    /// Print the certificate for clients to trust, in PEM form
+    Ca,
+    /// Replace the CA and all that it has signed, while the cluster serves
+    RotateCa,
+}
+
+/// Arguments of `join-token`.
+#[derive(Debug, Args)]
+pub(crate) struct JoinTokenArgs {
+    /// How long nodes can join by it
+    #[arg(long = "for", value_name = "D", value_parser = parse_duration, default_value = "1h")]
+    lasts: Duration,
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+#[derive(Serialize)]
+struct AuthorityDocument {
+    fingerprint: String,
+    certificates: String,
+    nodes_speak_tls: bool,
+    is_rotating: bool,
+}
+
+#[derive(Serialize)]
+struct JoinTokenDocument {
+    token: String,
+    addresses: Vec<String>,
+    expires_at: i64,
+}
+
+/// Shows the CA, or replaces it.
+pub(crate) async fn cert(args: CertArgs) -> Result<Exit> {
+    let server = Server::connect(&args.server.server).await?;
+    let mut told = server.ask(server.authority()).await?;
+    if told.fingerprint.is_empty() {
+        let message = "an open cluster has no CA: `breccia secure mixed` or `required` makes one";
+        return Err(Failure::fix(message).into());
+    }
+    if matches!(args.command, CertCommand::RotateCa) {
+        if !told.is_rotating {
+            server.ask(server.rotate_authority()).await?;
+        }
+        told = until(&server, |told| !told.is_rotating).await?;
+        eprintln!("give clients the new `breccia cert ca` before the next rotation");
+    }
+    let AuthorityResponse { fingerprint, certificates, nodes_speak_tls, is_rotating } = told;
+    let state = match (nodes_speak_tls, is_rotating) {
+        (false, _) => "nodes speak plain text until all of them have it",
+        (true, true) => "nodes speak TLS; a new CA is on its way to them",
+        (true, false) => "nodes speak TLS",
+    };
+    write_line(&match args.command {
+        _ if args.server.json => {
+            let document =
+                AuthorityDocument { fingerprint, certificates, nodes_speak_tls, is_rotating };
+            serde_json::to_string(&document)?
+        }
+        CertCommand::Ca => certificates.trim_end().to_owned(),
+        CertCommand::Status | CertCommand::RotateCa => format!("CA sha256:{fingerprint}\n{state}"),
+    })?;
+    Ok(Exit::Done)
+}
+
+/// Waits until the CA has come so far.
+pub(crate) async fn until(
+    server: &Server,
+    is_done: impl Fn(&AuthorityResponse) -> bool,
+) -> Result<AuthorityResponse, Failure> {
+    let (spinner, began) = (progress::spinner("giving every node the CA"), Instant::now());
+    let ended = loop {
+        match server.ask(server.authority()).await {
+            Ok(told) if !is_done(&told) && began.elapsed() < PATIENCE => sleep(POLL).await,
+            Ok(told) if !is_done(&told) => {
+                let message = "not every node has the new CA yet. That goes on by itself once all \
+                               of them run: `breccia doctor` shows which does not";
+                break Err(Failure::new(Exit::Operator, message));
+            }
+            ended => break ended,
+        }
+    };
+    spinner.finish_and_clear();
+    ended
+}
+
+/// Prints what a new node needs.
+pub(crate) async fn join_token(args: JoinTokenArgs) -> Result<Exit> {
+    let server = Server::connect(&args.server.server).await?;
+    let made = server.ask(server.create_join_token(args.lasts)).await?;
+    let (token, addresses, expires_at) = (made.token, made.addresses, made.expires_at_micros);
+    if args.server.json {
+        write_line(&serde_json::to_string(&JoinTokenDocument { token, addresses, expires_at })?)?;
+        return Ok(Exit::Done);
+    }
+    write_line(&token)?;
+    let until = show_instant(Timestamp::from_micros(expires_at));
+    eprintln!(
+        "keep it secret: until {until} it lets anybody join, with `breccia serve --join TOKEN`"
+    );
+    if addresses.iter().all(|at| at.parse::<SocketAddr>().is_ok_and(|at| at.ip().is_loopback())) {
+        eprintln!(
+            "only nodes of this machine can: for others, restart this one with --peer IP:7401"
+        );
+    }
+    Ok(Exit::Done)
+}

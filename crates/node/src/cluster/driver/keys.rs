@@ -1,0 +1,49 @@
+//! The steps by which a cluster gets keys, and replaces them while it runs.
+//!
+//! Each waits until every node has done the one before: a node that is away is waited for. So it
+//! can always speak with the others when it comes back.
+
+use std::sync::Arc;
+
+use breccia_service::meta::{MetaReply, MetaWrite};
+use breccia_types::{AccessMode, Authorities, Level, RequestError};
+
+use super::look::Look;
+use super::{Driver, internal};
+
+impl Driver {
+    /// Takes the next step; whether there was one.
+    pub(super) async fn renew_keys(&self, look: &Look) -> Result<bool, RequestError> {
+        let state = &look.state;
+        if state.level < Level::FIFTH {
+            return Ok(false);
+        }
+        let (cluster, is_alone) = (state.id, state.members.len() == 1);
+        let make = async |is_required| {
+            let made = Arc::clone(&self.keys).on_disk(move |keys| keys.make(cluster)).await;
+            let made = made.map_err(internal)?;
+            Ok::<_, RequestError>(Authorities::new(made, is_required))
+        };
+        let next = match &state.authorities {
+            None if state.access == AccessMode::Open => None,
+            None => Some(make(is_alone).await?),
+            Some(present) => {
+                let told = state.members.keys().map(|node| look.keys.get(node));
+                let Some(told) = told.collect::<Option<Vec<_>>>() else { return Ok(false) };
+                match present.without_lost(told.iter().copied()) {
+                    Some(Some(without)) => Some(without),
+                    // A node that stands alone has lost its keys. Nobody else can miss them.
+                    Some(None) => Some(make(present.is_required).await?),
+                    None => present.next(told.iter().copied()),
+                }
+            }
+        };
+        let Some(next) = next else { return Ok(false) };
+        let write = MetaWrite::SetAuthorities { from: state.authorities.clone(), to: next.clone() };
+        if self.meta.change(&write).await? == MetaReply::Done {
+            let Authorities { trusted, signing, is_required } = next;
+            tracing::info!(trusted = trusted.len(), %signing, is_required, "the CA has changed");
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,245 @@
+//! How a node gets the private keys of its cluster from another one.
+//!
+//! It asks as a guest, by TLS with whoever proves to have the keys. A new node shows a join token. A
+//! member that lacks some makes one by those that it has; until nodes must prove who they are, it
+//! does without.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use breccia_service::meta::ClusterState;
+use breccia_tls::{Invitation, InvitationError, Keyring, PeerTls};
+use breccia_transport::TcpTransport;
+use breccia_transport::tcp::{Config, DialError, HandshakeError, RENEWED_WITHIN, Security, Timing};
+use breccia_types::{Authorities, AuthorityId, Member, NodeClock, NodeId, Timestamp};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::cluster::control::{Answer, Ask, ask};
+use crate::cluster::join::{JoinError, PAUSE};
+use crate::cluster::keys::{Keys, KeysError};
+use crate::cluster::view::ClusterView;
+use crate::report::audit::{Audit, Author, Outcome};
+
+/// How long another node may take to answer.
+const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+/// How long a member waits before it asks again for keys that it lacks.
+const ASKED_EVERY: Duration = Duration::from_secs(1);
+
+/// How a node was told to join a cluster: the addresses of nodes, and perhaps a token.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Joining {
+    pub(crate) addresses: Vec<String>,
+    pub(crate) invitation: Option<Invitation>,
+}
+
+impl Joining {
+    /// Reads addresses and tokens.
+    pub(crate) fn read(join: &[String]) -> Result<Self, InvitationError> {
+        let mut joining = Self::default();
+        for text in join {
+            if text.trim().starts_with(breccia_tls::invitation::BEGINS) {
+                let invitation: Invitation = text.parse()?;
+                joining.addresses.extend(invitation.addresses.iter().cloned());
+                joining.invitation = Some(invitation);
+            } else {
+                joining.addresses.push(text.clone());
+            }
+        }
+        Ok(joining)
+    }
+}
+
+/// Why a node gave no keys.
+enum Setback {
+    /// It is not there, or not ready.
+    ForNow(String),
+    /// Whoever is there has other keys.
+    Foreign(String),
+    ForGood(JoinError),
+}
+
+/// Asks the nodes that a token names for the keys of their cluster, one after the other, each at least once.
+pub(crate) async fn ask_for_first_keys(
+    own: &Member,
+    joining: &Joining,
+    invitation: &Invitation,
+    within: Duration,
+) -> Result<Keyring, JoinError> {
+    let deadline = Instant::now() + within;
+    let question = Ask::Keys { invitation: Some(invitation.clone()) };
+    loop {
+        let (mut last, mut foreign) = (String::from("nobody was asked"), 0);
+        for address in &joining.addresses {
+            match ask_for_keys(own, address, invitation.authority, &question).await {
+                Ok(given) => return Ok(given),
+                Err(Setback::ForGood(error)) => return Err(error),
+                Err(Setback::ForNow(reason)) => last = reason,
+                Err(Setback::Foreign(reason)) => {
+                    foreign += 1;
+                    last = reason;
+                }
+            }
+            tracing::info!(%address, reason = last, "the keys of the cluster are not here yet");
+        }
+        // The others that it names may be gone for good, or be this very node.
+        if foreign > 0 {
+            let reason = InvitationError::Foreign.to_string();
+            return Err(JoinError::NotInvited { reason });
+        }
+        if Instant::now() + PAUSE > deadline {
+            let addresses = joining.addresses.join(", ");
+            return Err(JoinError::Unreachable { addresses, reason: last });
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+async fn ask_for_keys(
+    own: &Member,
+    address: &str,
+    authority: AuthorityId,
+    question: &Ask,
+) -> Result<Keyring, Setback> {
+    let guest = TcpTransport::new(Config {
+        node: own.node,
+        incarnation: own.incarnation,
+        cluster: None,
+        address: String::new(),
+        timing: Timing::default(),
+    });
+    let asking = async {
+        let tls = PeerTls::of_guest(authority);
+        let tls = Some(tls.map_err(|error| Setback::ForNow(error.to_string()))?);
+        guest.secure(Security { tls, is_required: true }, Duration::ZERO);
+        let dialed = guest.dial(address).await.map_err(|error| match &error {
+            DialError::Handshake { source: HandshakeError::Tls { .. }, .. } => {
+                Setback::Foreign(error.to_string())
+            }
+            _ => Setback::ForNow(error.to_string()),
+        })?;
+        guest.peers().set(dialed.peer.node, address);
+        match ask(&guest, dialed.peer.node, question, ANSWER_WITHIN).await {
+            Ok(Answer::Keys { keys }) => Ok(*keys),
+            Ok(Answer::NotInvited { reason }) => {
+                Err(Setback::ForGood(JoinError::NotInvited { reason }))
+            }
+            Ok(_) => Err(Setback::ForNow(format!("{address} answered something else"))),
+            Err(error) => Err(Setback::ForNow(error.to_string())),
+        }
+    };
+    let answered = asking.await;
+    guest.shutdown(Duration::ZERO).await;
+    answered
+}
+
+/// Gives the keys of the cluster to whoever may have them.
+pub(crate) struct Doorkeeper {
+    pub(crate) keys: Arc<Keys>,
+    pub(crate) cluster: Arc<ClusterView>,
+    pub(crate) clock: Arc<NodeClock>,
+    pub(crate) audit: Arc<Audit>,
+}
+
+impl Doorkeeper {
+    pub(crate) async fn answer(&self, from: NodeId, invitation: Option<&Invitation>) -> Answer {
+        let not_yet = |reason: &str| Answer::NotDone { reason: reason.to_owned() };
+        let Some(state) = self.cluster.state() else {
+            return not_yet("this node belongs to no cluster yet");
+        };
+        let (Some(used), Some(agreed)) = (self.keys.used(), &state.authorities) else {
+            return not_yet("this node has no keys yet");
+        };
+        let refusal = match invitation {
+            _ if !agreed.is_required && state.members.contains_key(&from) => None,
+            Some(invitation) => {
+                let refused = invitation.check(&used, self.clock.now()).err();
+                refused.map(|error| error.to_string())
+            }
+            None => Some("nodes of this cluster need a join token".to_owned()),
+        };
+        let author = Author { user: format!("(node {from})"), from: None };
+        let action = "get the keys of the cluster".to_owned();
+        if let Some(reason) = refusal {
+            self.audit.refused(author, action);
+            return Answer::NotInvited { reason };
+        }
+        self.audit.changed(author, action, Outcome::Done).await;
+        Answer::Keys { keys: Box::new(Keyring::clone(&used)) }
+    }
+}
+
+/// Speaks with others by the keys that the cluster agrees on, until stopped. What this node lacks of
+/// them it has the others give.
+pub(crate) struct FollowKeys {
+    pub(crate) own: Member,
+    pub(crate) keys: Arc<Keys>,
+    pub(crate) cluster: Arc<ClusterView>,
+    pub(crate) network: Option<TcpTransport>,
+}
+
+impl FollowKeys {
+    pub(crate) async fn run(self, stop: CancellationToken) {
+        let (mut changes, mut last) = (self.cluster.changes(), None);
+        let following = async {
+            loop {
+                let state = self.cluster.state();
+                let agreed = state.as_ref().and_then(|state| state.authorities.clone());
+                if let (Some(state), Some(agreed)) = (state, agreed)
+                    && last.as_ref() != Some(&agreed)
+                {
+                    let followed = self.follow(&state, &agreed).await;
+                    if let Err(error) = &followed {
+                        tracing::error!(%error, "the keys of the cluster cannot be used");
+                    }
+                    if !followed.unwrap_or(false) {
+                        let _ = tokio::time::timeout(ASKED_EVERY, changes.changed()).await;
+                        continue;
+                    }
+                    last = Some(agreed);
+                }
+                if changes.changed().await.is_err() {
+                    return;
+                }
+            }
+        };
+        stop.run_until_cancelled(following).await;
+    }
+
+    async fn follow(&self, state: &ClusterState, agreed: &Authorities) -> Result<bool, KeysError> {
+        let follow = |given: Option<Keyring>| {
+            let agreed = agreed.clone();
+            Arc::clone(&self.keys).on_disk(move |keys| keys.follow(&agreed, given.as_ref()))
+        };
+        if !follow(None).await? && !follow(self.ask_around(state, agreed).await).await? {
+            return Ok(false);
+        }
+        // Nodes hear one after the other that they must prove who they are.
+        let grace = if state.members.len() > 1 { RENEWED_WITHIN } else { Duration::ZERO };
+        self.keys.secure(self.network.as_ref(), agreed.is_required, grace)?;
+        let (signing, is_required) = (agreed.signing, agreed.is_required);
+        tracing::info!(%signing, is_required, "goes by the keys that the cluster has agreed on");
+        Ok(true)
+    }
+
+    async fn ask_around(&self, state: &ClusterState, agreed: &Authorities) -> Option<Keyring> {
+        let used = self.keys.used();
+        // It is for this node alone, and does not depend on anybody's clock.
+        let own = used.and_then(|used| Invitation::new(&used, Vec::new(), Timestamp::MAX).ok());
+        let question = Ask::Keys { invitation: own };
+        for other in state.members.values().filter(|member| member.node != self.own.node) {
+            match ask_for_keys(&self.own, &other.peer, agreed.signing, &question).await {
+                Ok(given) if given.agreed(None, agreed).is_some() => return Some(given),
+                // That node lacks some, too.
+                Ok(_) => {}
+                Err(
+                    Setback::ForNow(reason)
+                    | Setback::Foreign(reason)
+                    | Setback::ForGood(JoinError::NotInvited { reason }),
+                ) => tracing::debug!(node = %other.node, reason, "gave no keys"),
+                Err(Setback::ForGood(error)) => tracing::debug!(%error, "gave no keys"),
+            }
+        }
+        None
+    }
+}

@@ -1,0 +1,254 @@
+//! The audit log: who has changed the cluster through this node, and who was refused.
+//!
+//! ```text
+//! <data>/audit/changes.ndjson    synced before the change is answered
+//! <data>/audit/refusals.ndjson   apart, so that strangers cannot push the changes out
+//! ```
+//!
+//! Neither has a key, a value, a secret or the digest of one.
+
+use std::fs::{self, DirBuilder, OpenOptions};
+use std::io::{self, Write};
+use std::net::IpAddr;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use breccia_service::meta::{MetaReply, MetaWrite};
+use breccia_types::{MemberStatus, RequestError, UserChange};
+use parking_lot::Mutex;
+use serde::Serialize;
+use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
+
+use crate::node::Node;
+
+const CHANGES: &str = "changes.ndjson";
+const REFUSALS: &str = "refusals.ndjson";
+/// A longer file becomes `NAME.1`, that one `NAME.2`, and so on.
+const FILE_BYTES_MAX: u64 = 8 << 20;
+const OLD_FILES_MAX: u32 = 4;
+/// More refusals in a second are only counted.
+const REFUSALS_PER_SECOND_MAX: u32 = 20;
+
+/// The audit log of a node.
+pub(crate) struct Audit {
+    /// Locked by whoever writes. A node in memory has none.
+    folder: Option<Arc<Mutex<PathBuf>>>,
+    runtime: Handle,
+    refusals: Mutex<RateLimit>,
+}
+
+/// Who did something, or tried to.
+#[derive(Serialize)]
+pub(crate) struct Author {
+    pub(crate) user: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) from: Option<IpAddr>,
+}
+
+/// What became of it.
+#[derive(Debug, Clone, Copy, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Outcome {
+    Done,
+    Refused,
+    Unknown,
+}
+
+#[derive(Serialize)]
+struct Line {
+    time: String,
+    #[serde(flatten)]
+    author: Author,
+    action: String,
+    outcome: Outcome,
+    /// Refusals since the line before that have none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    skipped: Option<u64>,
+}
+
+struct RateLimit {
+    since: Instant,
+    taken: u32,
+    skipped: u64,
+}
+
+impl Audit {
+    /// That of a data directory. To be called within the runtime.
+    pub(crate) fn new(data: Option<&Path>) -> Self {
+        Self {
+            folder: data.map(|data| Arc::new(Mutex::new(data.join("audit")))),
+            runtime: Handle::current(),
+            refusals: Mutex::new(RateLimit { since: Instant::now(), taken: 0, skipped: 0 }),
+        }
+    }
+
+    /// Records a change. A disk that does not take the line holds up no change: it may be what makes room.
+    pub(crate) async fn changed(&self, author: Author, action: String, outcome: Outcome) {
+        tracing::info!(target: "breccia::audit", user = author.user, action, ?outcome);
+        let line = Line { time: now(), author, action, outcome, skipped: None };
+        if let Some(writing) = self.write(CHANGES, line) {
+            let _ended = writing.await;
+        }
+    }
+
+    /// Records a refusal, without waiting for the disk.
+    pub(crate) fn refused(&self, author: Author, action: String) {
+        let Some(skipped) = self.refusals.lock().take(Instant::now()) else { return };
+        tracing::info!(target: "breccia::audit", user = author.user, action, "refused");
+        let (outcome, skipped) = (Outcome::Refused, (skipped > 0).then_some(skipped));
+        self.write(REFUSALS, Line { time: now(), author, action, outcome, skipped });
+    }
+
+    fn write(&self, name: &'static str, line: Line) -> Option<JoinHandle<()>> {
+        let folder = self.folder.clone()?;
+        Some(self.runtime.spawn_blocking(move || {
+            if let Err(error) = append(&folder.lock(), name, &line, FILE_BYTES_MAX) {
+                let Line { author: Author { user, .. }, action, outcome, .. } = line;
+                tracing::error!(%error, user, action, ?outcome, "the audit log lacks this line");
+            }
+        }))
+    }
+}
+
+impl RateLimit {
+    /// How many were skipped before this one; `None` if this one is.
+    fn take(&mut self, now: Instant) -> Option<u64> {
+        if now.duration_since(self.since) >= Duration::from_secs(1) {
+            (self.since, self.taken) = (now, 0);
+        }
+        if self.taken >= REFUSALS_PER_SECOND_MAX {
+            self.skipped += 1;
+            return None;
+        }
+        self.taken += 1;
+        Some(std::mem::take(&mut self.skipped))
+    }
+}
+
+/// By the system's clock, like the other logs of the machine.
+fn now() -> String {
+    format!("{:.3}", jiff::Timestamp::now())
+}
+
+fn append(folder: &Path, name: &str, line: &Line, bytes_max: u64) -> io::Result<()> {
+    if !folder.exists() {
+        DirBuilder::new().mode(0o700).create(folder)?;
+    }
+    let of_age =
+        |age| folder.join(if age == 0 { name.to_owned() } else { format!("{name}.{age}") });
+    if fs::metadata(of_age(0)).is_ok_and(|file| file.len() >= bytes_max) {
+        for age in (0..OLD_FILES_MAX).rev().filter(|age| of_age(*age).exists()) {
+            fs::rename(of_age(age), of_age(age + 1))?;
+        }
+    }
+    let mut file = OpenOptions::new().create(true).append(true).open(of_age(0))?;
+    let (length, text) = (file.metadata()?.len(), serde_json::to_string(line)? + "\n");
+    // Half a line would spoil the next one.
+    file.write_all(text.as_bytes()).inspect_err(|_| drop(file.set_len(length)))?;
+    if name == CHANGES { file.sync_data() } else { Ok(()) }
+}
+
+impl Node {
+    /// Changes what all nodes agree on for whoever asks, and records it, even if they stop waiting.
+    pub(crate) async fn change_audited(
+        &self,
+        write: &MetaWrite,
+    ) -> Result<MetaReply, RequestError> {
+        let (meta, audit) = (self.inner.meta.clone(), Arc::clone(&self.inner.audit));
+        let (author, write) = (self.identity.author(), write.clone());
+        let changing = tokio::spawn(async move {
+            let reply = meta.change(&write).await;
+            let outcome = match &reply {
+                Ok(MetaReply::Refused { .. }) => Outcome::Refused,
+                Ok(_) => Outcome::Done,
+                Err(_) => Outcome::Unknown,
+            };
+            audit.changed(author, action(&write), outcome).await;
+            reply
+        });
+        changing.await.map_err(|_| RequestError::ShuttingDown)?
+    }
+
+    /// Records something else that was done for whoever asks.
+    pub(crate) async fn audit(&self, action: String) {
+        self.inner.audit.changed(self.identity.author(), action, Outcome::Done).await;
+    }
+}
+
+fn action(write: &MetaWrite) -> String {
+    match write {
+        MetaWrite::Register { member } => format!("add node {}", member.node),
+        MetaWrite::Remove { node } => format!("remove node {node}"),
+        MetaWrite::Mark { node, status: MemberStatus::Draining } => format!("drain node {node}"),
+        MetaWrite::Mark { node, .. } => format!("keep node {node}"),
+        MetaWrite::Configure { settings } => format!("set replicas to {}", settings.replicas),
+        MetaWrite::Place { .. } => "move replicas".to_owned(),
+        MetaWrite::CreateTable { name, .. } | MetaWrite::CreateServiceTable { name, .. } => {
+            format!("create table {name}")
+        }
+        MetaWrite::DescribeColumns { name, .. } => format!("set the columns of table {name}"),
+        MetaWrite::BeginDrop { name } => format!("drop table {name}"),
+        MetaWrite::FinishDrop { table } => format!("forget table {table}"),
+        MetaWrite::DeployFunction { name, digest, .. } => {
+            format!("deploy function {name}, {digest}")
+        }
+        MetaWrite::RemoveFunction { name } => format!("remove function {name}"),
+        MetaWrite::CreateUser { name } => format!("create user {name}"),
+        MetaWrite::RemoveUser { name } => format!("remove user {name}"),
+        MetaWrite::ChangeUser { name, change } => format!("user {name}: {}", of_user(change)),
+        MetaWrite::SetUser { name, changes } => {
+            let changes: Vec<_> = changes.iter().map(of_user).collect();
+            format!("set user {name}: {}", changes.join(", "))
+        }
+        MetaWrite::SetAccess { mode } => format!("set access to {mode}"),
+        MetaWrite::SetAuthorities { .. } => "rotate the CA".to_owned(),
+    }
+}
+
+fn of_user(change: &UserChange) -> String {
+    match change {
+        UserChange::Grant { grant } => format!("grant {grant}"),
+        UserChange::Revoke { grant } => format!("revoke {grant}"),
+        UserChange::AddToken { token } => format!("add token {}", token.id),
+        UserChange::RemoveToken { id } => format!("remove token {id}"),
+        UserChange::SetPassword { password: Some(_) } => "set password".to_owned(),
+        UserChange::SetPassword { password: None } => "remove password".to_owned(),
+        UserChange::SetDisabled { is_disabled: true } => "disable".to_owned(),
+        UserChange::SetDisabled { is_disabled: false } => "enable".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_newest_files_are_kept_and_what_users_type_stays_in_its_line() {
+        let data = tempfile::tempdir().expect("a directory");
+        let folder = data.path().join("audit");
+        for number in 0..10 {
+            let author = Author { user: "anna".to_owned(), from: None };
+            let action = format!("{number}\n\"");
+            let line = Line { time: now(), author, action, outcome: Outcome::Done, skipped: None };
+            append(&folder, CHANGES, &line, 1).expect("written");
+        }
+        assert_eq!(fs::read_dir(&folder).expect("a folder").count(), 5);
+        for (name, number) in [("changes.ndjson", 9), ("changes.ndjson.4", 5)] {
+            let text = fs::read_to_string(folder.join(name)).expect("kept");
+            assert_eq!(text.lines().count(), 1, "{text}");
+            assert!(text.contains(&format!(r#""action":"{number}\n\"""#)), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_flood_of_refusals_is_counted() {
+        let since = Instant::now();
+        let mut limit = RateLimit { since, taken: 0, skipped: 0 };
+        assert_eq!((0..100).filter_map(|_| limit.take(since)).count(), 20);
+        assert_eq!(limit.take(since + Duration::from_secs(1)), Some(80));
+        assert_eq!(limit.take(since + Duration::from_secs(1)), Some(0));
+    }
+}

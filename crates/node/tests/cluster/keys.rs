@@ -1,0 +1,217 @@
+//! Nodes that prove who they are: how they join, get their keys and replace them.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::time::{Duration, Instant};
+
+use breccia_node::{Heard, JoinError, Node, NodeConfig, OpenError, Peering};
+use breccia_testkit::cluster::{self, Cluster, open_again, settled, shut_down};
+use breccia_testkit::waiting::wait_until;
+use breccia_types::{AccessMode, AuthorityId, Grant, Right, Table};
+
+use crate::support::{assert_rows, put};
+
+const HOUR: Duration = Duration::from_secs(3_600);
+
+fn secured(config: &mut NodeConfig) {
+    config.is_secured = true;
+}
+
+/// A node that was told to join by these addresses and tokens.
+fn joining(path: &Path, join: &str) -> NodeConfig {
+    let mut config = cluster::config(path, &[]);
+    let peering = config.peering.take();
+    let peering = peering.map(|peering| Peering { join: vec![join.to_owned()], ..peering });
+    NodeConfig { shards: None, peering, ..config }
+}
+
+async fn token(node: &Node) -> String {
+    node.create_join_token(HOUR).await.expect("a token").token
+}
+
+/// Why a node does not open, and does not take long to say so.
+async fn refused(config: NodeConfig) -> OpenError {
+    let began = Instant::now();
+    let error = Node::open(config).await.err().expect("it is refused");
+    assert!(began.elapsed() < Duration::from_secs(10), "{error}");
+    error
+}
+
+async fn have_only(nodes: &[&Node], is_theirs: impl Fn(AuthorityId) -> bool) {
+    wait_until("all nodes go by the new keys alone", async || {
+        nodes.iter().all(|node| {
+            let keys = node.cluster_keys();
+            keys.is_some_and(|keys| {
+                keys.agreed.is_required
+                    && keys.agreed.trusted == [keys.agreed.signing]
+                    && is_theirs(keys.agreed.signing)
+                    && keys.certificates.matches("BEGIN").count() == 1
+            })
+        })
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_joins_by_one_token_and_strangers_are_told_so_at_once() {
+    let mut nodes = Cluster::start_with(1, secured).await;
+    let founder = nodes.nodes[0].clone();
+    let directory = tempfile::tempdir().expect("a directory");
+    let error = refused(joining(directory.path(), &founder.peer_address())).await;
+    assert!(matches!(error, OpenError::Join(JoinError::NotInvited { .. })), "{error}");
+    assert!(error.to_string().contains("breccia join-token"), "{error}");
+
+    let token = token(&founder).await;
+    let half = refused(joining(directory.path(), &token[..token.len() / 2])).await.to_string();
+    assert!(half.contains("copy all"), "{half}");
+    let ended = founder.create_join_token(Duration::ZERO).await.expect("a token").token;
+    let ended = refused(joining(directory.path(), &ended)).await.to_string();
+    assert!(ended.contains("has ended"), "{ended}");
+    let mut elsewhere = Cluster::start_with(1, secured).await;
+    let foreign = self::token(&elsewhere.nodes[0]).await;
+
+    let by = |token: &str| {
+        let token = token.to_owned();
+        move |config: &mut NodeConfig| {
+            let peering = config.peering.as_mut().expect("it has peers");
+            peering.join = vec![token.clone()];
+        }
+    };
+    nodes.join_with(&by(&token)).await;
+    nodes.join_with(&by(&token)).await;
+    nodes.settled(3, 0).await;
+    let table = founder.redis_table();
+    for row in 0..20 {
+        put(&nodes.nodes[row as usize % 3], table, row).await;
+    }
+    wait_until("they hear each other's gossip", async || {
+        let heard =
+            |node: &Node| node.watched().iter().filter(|w| w.heard == Heard::Lately).count();
+        nodes.nodes.iter().all(|node| heard(node) == 2)
+    })
+    .await;
+
+    // It finds the others again without a token, and takes none of another cluster.
+    let (node, directory) = (nodes.nodes.pop(), nodes.directories.pop());
+    let directory = directory.expect("three").keep();
+    node.expect("three").shutdown().await;
+    let config = || joining(&directory, &foreign);
+    let error = refused(config()).await;
+    assert!(matches!(error, OpenError::Join(JoinError::OtherCluster { .. })), "{error}");
+    let again =
+        open_again(|| NodeConfig { shards: None, ..cluster::config(&directory, &[]) }).await;
+    settled(&founder, 3, 0).await;
+    assert_rows(&again, table, 0..20).await;
+    shut_down([&again].into_iter().chain(&nodes.nodes)).await;
+    elsewhere.nodes.pop().expect("one").shutdown().await;
+    std::fs::remove_dir_all(directory).expect("removes");
+}
+
+/// Writes through every node until told to stop; how many rows there are then.
+async fn write_meanwhile(
+    nodes: &[Node],
+    table: &Arc<Table>,
+    during: impl Future<Output = ()>,
+) -> u32 {
+    let (rows, is_over) = (Arc::new(AtomicU32::new(0)), Arc::new(AtomicBool::new(false)));
+    let writing = nodes.iter().cloned().map(|node| {
+        let (rows, is_over, table) = (Arc::clone(&rows), Arc::clone(&is_over), Arc::clone(table));
+        tokio::spawn(async move {
+            while !is_over.load(Ordering::SeqCst) {
+                put(&node, &table, rows.fetch_add(1, Ordering::SeqCst)).await;
+            }
+        })
+    });
+    let writing: Vec<_> = writing.collect();
+    during.await;
+    is_over.store(true, Ordering::SeqCst);
+    for writer in writing {
+        writer.await.expect("no write has failed");
+    }
+    rows.load(Ordering::SeqCst)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_cluster_gets_keys_and_replaces_them_without_a_failed_write() {
+    let mut nodes = Cluster::start(3).await;
+    nodes.settled(3, 0).await;
+    let founder = nodes.nodes[0].clone();
+    let table = Arc::clone(founder.redis_table());
+    let error = founder.create_join_token(HOUR).await.err().expect("open").to_string();
+    assert!(error.contains(&founder.peer_address()), "{error}");
+
+    let all: Vec<Node> = nodes.nodes.clone();
+    let known: Vec<&Node> = all.iter().collect();
+    let rows = write_meanwhile(&all, &table, async {
+        founder.create_user("anna").await.expect("a user");
+        founder.set_grant("anna", Grant::everywhere(Right::Admin), true).await.expect("a right");
+        founder.set_password("anna", Some("correct horse".to_owned())).await.expect("a password");
+        founder.set_access_mode(AccessMode::Required).await.expect("agreed");
+        have_only(&known, |_| true).await;
+        for _ in 0..2 {
+            let before = founder.cluster_keys().expect("keys").agreed.signing;
+            founder.replace_cluster_keys().await.expect("begins");
+            have_only(&known, |signing| signing != before).await;
+        }
+    })
+    .await;
+    assert_eq!(founder.count(&table).await, Ok(u64::from(rows)));
+    drop(all);
+
+    let directory = tempfile::tempdir().expect("a directory");
+    let error = refused(joining(directory.path(), &founder.peer_address())).await;
+    assert!(matches!(error, OpenError::Join(JoinError::NotInvited { .. })), "{error}");
+
+    // One that is away is waited for.
+    let (away, place) = (nodes.nodes.pop(), nodes.directories.pop());
+    let place = place.expect("three");
+    away.expect("three").shutdown().await;
+    let before = founder.cluster_keys().expect("keys").agreed.signing;
+    founder.replace_cluster_keys().await.expect("begins");
+    let again = founder.replace_cluster_keys().await.expect_err("begun").to_string();
+    assert!(again.contains("being replaced"), "{again}");
+    let config = || NodeConfig { shards: None, ..cluster::config(place.path(), &[]) };
+    let back = open_again(config).await;
+    have_only(&[&founder, &back], |signing| signing != before).await;
+    settled(&founder, 3, 0).await;
+
+    // Without its keys it is nobody, until it is invited again.
+    back.shutdown().await;
+    drop(back);
+    std::fs::remove_file(place.path().join("cluster-keys.json")).expect("removes");
+    let error = wait_for_refusal(config).await;
+    assert!(matches!(error, OpenError::Join(JoinError::KeysLost { .. })), "{error}");
+    let token = token(&founder).await;
+    let back = Node::open(joining(place.path(), &token)).await.expect("opens");
+    settled(&founder, 3, 0).await;
+    shut_down([&back].into_iter().chain(&nodes.nodes)).await;
+}
+
+/// Why a node does not open whose directory is let go shortly.
+async fn wait_for_refusal(config: impl Fn() -> NodeConfig) -> OpenError {
+    loop {
+        match refused(config()).await {
+            OpenError::Store(_) => tokio::time::sleep(Duration::from_millis(20)).await,
+            error => return error,
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_stands_alone_makes_lost_keys_anew() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let config = || {
+        let mut config = cluster::config(directory.path(), &[]);
+        secured(&mut config);
+        config
+    };
+    let node = Node::open(config()).await.expect("opens");
+    let before = node.cluster_keys().expect("keys").agreed.signing;
+    node.shutdown().await;
+    drop(node);
+    std::fs::remove_file(directory.path().join("cluster-keys.json")).expect("removes");
+    let node = open_again(config).await;
+    have_only(&[&node], |signing| signing != before).await;
+    node.shutdown().await;
+}

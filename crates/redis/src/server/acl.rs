@@ -1,0 +1,379 @@
+//! ACL: the users of the cluster, in Redis's words.
+//!
+//! A rule is taken only if it can be kept through every protocol: so there are none about single commands,
+//! for which gRPC and REST have others.
+
+use breccia_types::table::REDIS_TABLE;
+use breccia_types::{Grant, NodeClock, Right, User, UserChange};
+
+use super::{ServerCommand, help, server};
+use crate::arguments::Arguments;
+use crate::command::{Command, Parsed, answer};
+use crate::connection::ConnectionCommand;
+use crate::encoder::Encoder;
+use crate::error::{ReplyError, shown};
+use crate::number::integer;
+use crate::table::{self, Spec, commands, contain, parse};
+
+pub(crate) const COMMANDS: &[Spec] = commands! { Server
+    "acl" -2 [] NO_KEYS contain(ACL), "6.0.0" "O(N)" "Lists and changes users.";
+};
+
+const ACL: &[Spec] = commands! { Server
+    "acl|whoami" 2 [NO_SCRIPT LOADING STALE] NO_KEYS parse(|_, _| Ok(Command::Connection(ConnectionCommand::WhoAmI))),
+        "6.0.0" "O(1)" "Returns the user that is signed in.";
+    "acl|cat" -2 [NO_SCRIPT LOADING STALE] NO_KEYS parse(cat),
+        "6.0.0" "O(1)" "Lists the categories, or the commands of one.";
+    "acl|genpass" -2 [NO_SCRIPT LOADING STALE] NO_KEYS parse(genpass),
+        "6.0.0" "O(1)" "Returns a random password.";
+    "acl|users" 2 [ADMIN NO_SCRIPT LOADING STALE] NO_KEYS parse(|_, _| acl(AclCommand::Names)),
+        "6.0.0" "O(N)" "Lists the names of the users.";
+    "acl|list" 2 [ADMIN NO_SCRIPT LOADING STALE] NO_KEYS parse(|_, _| acl(AclCommand::List)),
+        "6.0.0" "O(N)" "Lists the users with their rules.";
+    "acl|getuser" 3 [ADMIN NO_SCRIPT LOADING STALE] NO_KEYS parse(|words, _| acl(AclCommand::Get(text(words.get(2))))),
+        "6.0.0" "O(N)" "Describes a user.";
+    "acl|setuser" -3 [ADMIN NO_SCRIPT LOADING STALE] NO_KEYS parse(setuser),
+        "6.0.0" "O(N)" "Adds or changes a user of the whole cluster.";
+    "acl|deluser" -3 [ADMIN NO_SCRIPT LOADING STALE] NO_KEYS
+        parse(|words, _| acl(AclCommand::Delete(words.from(2).map(text).collect()))),
+        "6.0.0" "O(N)" "Removes users from the whole cluster.";
+    "acl|help" 2 [LOADING STALE] NO_KEYS parse(help),
+        "6.0.0" "O(1)" "Lists the subcommands.";
+};
+
+const BOTH: &[Right] = &[Right::Read, Right::Write];
+/// What means something in a pattern.
+const SPECIAL: [char; 4] = ['*', '?', '[', '\\'];
+
+/// A question about users, or a change of one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum AclCommand {
+    /// Their names.
+    Names,
+    /// All with their rules.
+    List,
+    /// The one of this name.
+    Get(String),
+    /// Adds or changes the one of this name.
+    Set(String, Rules),
+    /// Removes those of these names.
+    Delete(Vec<String>),
+    /// A random password of so many hexadecimal digits.
+    NewPassword(usize),
+}
+
+/// What the rules of one SETUSER come to.
+#[derive(Clone, PartialEq, Eq, Default)]
+pub struct Rules {
+    /// The password that is given.
+    pub password: Option<String>,
+    /// Whether the password from before ends, and all tokens.
+    pub resets_password: bool,
+    is_on: Option<bool>,
+    resets_all: bool,
+    resets_keys: bool,
+    /// Prefixes, each with what it allows.
+    keys: Vec<(String, Right)>,
+    /// Commands that are allowed or forbidden, in their order.
+    commands: Vec<(Right, bool)>,
+}
+
+/// Secrets are not for logs.
+impl std::fmt::Debug for Rules {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Rules").finish_non_exhaustive()
+    }
+}
+
+impl Rules {
+    fn take(&mut self, rule: &str) -> Result<(), &'static str> {
+        if let Some(password) = rule.strip_prefix('>') {
+            let before = self.password.replace(password.to_owned());
+            return before
+                .map_or(Ok(()), |_| Err("a user has one password, and any number of tokens"));
+        }
+        if let Some((kind, pattern)) = rule.split_once('~').filter(|_| rule.starts_with(['~', '%']))
+        {
+            let rights = match kind.to_ascii_uppercase().as_str() {
+                "" | "%RW" | "%WR" => BOTH,
+                "%R" => &[Right::Read],
+                "%W" => &[Right::Write],
+                _ => return Err("Syntax error"),
+            };
+            let prefix =
+                prefix_of(pattern).ok_or("a pattern must be a prefix and *, as in ~shop:*")?;
+            self.keys.extend(rights.iter().map(|right| (prefix.clone(), *right)));
+            return Ok(());
+        }
+        match rule.to_ascii_lowercase().as_str() {
+            "on" => self.is_on = Some(true),
+            "off" => self.is_on = Some(false),
+            "allkeys" => return self.take("~*"),
+            "resetkeys" => (self.resets_keys, self.keys) = (true, Vec::new()),
+            "resetpass" => (self.resets_password, self.password) = (true, None),
+            "reset" => {
+                self.resets_all = true;
+                let all = ["resetpass", "resetkeys", "off", "-@all"];
+                return all.into_iter().try_for_each(|rule| self.take(rule));
+            }
+            "+@all" | "allcommands" => self.commands.extend(BOTH.iter().map(|it| (*it, true))),
+            "-@all" | "nocommands" => self.commands.extend(BOTH.iter().map(|it| (*it, false))),
+            "+@read" | "-@read" => self.commands.push((Right::Read, rule.starts_with('+'))),
+            "+@write" | "-@write" => self.commands.push((Right::Write, rule.starts_with('+'))),
+            // Every user may, and there are no channels or selectors.
+            "+@connection" | "+ping" | "+info" | "allchannels" | "resetchannels"
+            | "clearselectors" => {}
+            _ if rule.starts_with('&') => {}
+            "nopass" => return Err("every user needs a password or a token"),
+            _ if rule.starts_with(['#', '!', '<']) => return Err("use resetpass and >password"),
+            _ if rule.starts_with(['+', '-']) => {
+                return Err("there are @read, @write and @all; `breccia grant` gives other rights");
+            }
+            _ => return Err("Syntax error"),
+        }
+        Ok(())
+    }
+
+    /// What they change of a user, who may be new; a password that is given is not among it.
+    ///
+    /// # Errors
+    /// If the user could then do more or less than they say.
+    pub fn changes(&self, user: Option<&User>) -> Result<Vec<UserChange>, ReplyError> {
+        let grants = user.map_or(&[][..], |user| &user.grants);
+        let (before, wanted) = (keys_of(grants), self.keys_after(grants)?);
+        let is_of_redis =
+            |grant: &Grant| BOTH.contains(&grant.right) && grant.on.as_deref() == Some(REDIS_TABLE);
+        let (gone, kept): (Vec<_>, Vec<_>) = grants.iter().cloned().partition(|grant| {
+            let key = (grant.prefix.clone().unwrap_or_default(), grant.right);
+            self.resets_all || is_of_redis(grant) && !wanted.contains(&key)
+        });
+        let left = keys_of(&kept);
+        if before.iter().any(|key| left.contains(key) && !wanted.contains(key)) {
+            let reason = "the user has rights on all tables: use reset, or `breccia revoke`";
+            return Err(ReplyError::AclRules { reason });
+        }
+        let mut changes: Vec<_> =
+            gone.into_iter().map(|grant| UserChange::Revoke { grant }).collect();
+        for (prefix, right) in wanted.into_iter().filter(|key| !left.contains(key)) {
+            let prefix = Some(prefix).filter(|prefix| !prefix.is_empty());
+            let grant = Grant { right, on: Some(REDIS_TABLE.to_owned()), prefix };
+            changes.push(UserChange::Grant { grant });
+        }
+        if let Some(user) = user.filter(|_| self.resets_password) {
+            changes
+                .extend(user.tokens.iter().map(|token| UserChange::RemoveToken { id: token.id }));
+            changes.push(UserChange::SetPassword { password: None });
+        }
+        let is_on = self.is_on.or(user.is_none().then_some(false));
+        changes.extend(is_on.map(|is_on| UserChange::SetDisabled { is_disabled: !is_on }));
+        Ok(changes)
+    }
+
+    /// Redis keeps keys and commands apart. Here a right is both, so one without the other would be lost.
+    fn keys_after(&self, grants: &[Grant]) -> Result<Vec<(String, Right)>, ReplyError> {
+        let before = keys_of(grants);
+        let said = |right| self.commands.iter().rev().find(|of| of.0 == right).map(|of| of.1);
+        let may = |right| said(right).unwrap_or_else(|| before.iter().any(|key| key.1 == right));
+        let all = before.iter().filter(|_| !self.resets_keys).chain(&self.keys);
+        let wanted: Vec<_> = all.filter(|key| may(key.1)).cloned().collect();
+        let lacks_keys =
+            |right: &Right| said(*right) == Some(true) && wanted.iter().all(|key| key.1 != *right);
+        if if self.keys.is_empty() { BOTH.iter().any(lacks_keys) } else { wanted.is_empty() } {
+            let reason = "give keys and commands together, as in ~shop:* +@read +@write";
+            return Err(ReplyError::AclRules { reason });
+        }
+        Ok(wanted)
+    }
+}
+
+/// What a pattern has before its only `*`, if that is its end.
+fn prefix_of(pattern: &str) -> Option<String> {
+    let (mut prefix, mut letters) = (String::new(), pattern.strip_suffix('*')?.chars());
+    while let Some(letter) = letters.next() {
+        match letter {
+            '\\' => prefix.push(letters.next()?),
+            _ if SPECIAL.contains(&letter) => return None,
+            _ => prefix.push(letter),
+        }
+    }
+    Some(prefix)
+}
+
+/// The prefixes of Redis's keys that rights are about, each with what is allowed; sorted.
+fn keys_of(grants: &[Grant]) -> Vec<(String, Right)> {
+    let mut keys = Vec::new();
+    for grant in grants.iter().filter(|it| it.on.as_deref().is_none_or(|on| on == REDIS_TABLE)) {
+        let rights = BOTH.iter().filter(|right| [**right, Right::Admin].contains(&grant.right));
+        keys.extend(rights.map(|right| (grant.prefix.clone().unwrap_or_default(), *right)));
+    }
+    keys.sort();
+    keys.dedup();
+    keys
+}
+
+/// Whether a user is on, their keys, and their commands.
+fn rules_of(user: &User) -> [String; 3] {
+    let keys = keys_of(&user.grants);
+    let patterns = keys.chunk_by(|left, right| left.0 == right.0).filter_map(|same| {
+        let kind = match same {
+            [(_, Right::Read)] => "%R",
+            [_] => "%W",
+            _ => "",
+        };
+        let letters = same.first()?.0.chars();
+        let quoted =
+            letters.flat_map(|it| SPECIAL.contains(&it).then_some('\\').into_iter().chain([it]));
+        Some(format!("{kind}~{}*", quoted.collect::<String>()))
+    });
+    let allowed = BOTH.iter().filter(|right| keys.iter().any(|key| key.1 == **right));
+    let commands = match user.has(Right::Admin) {
+        true => "+@all".to_owned(),
+        false => allowed.fold("-@all".to_owned(), |all, right| format!("{all} +@{right}")),
+    };
+    let state = if user.is_disabled { "off" } else { "on" };
+    [state.to_owned(), patterns.collect::<Vec<_>>().join(" "), commands]
+}
+
+/// A user as ACL LIST shows them.
+#[must_use]
+pub fn line_of(user: &User) -> String {
+    let rules = rules_of(user).into_iter().filter(|rules| !rules.is_empty());
+    format!("user {} {}", user.name, rules.collect::<Vec<_>>().join(" "))
+}
+
+/// Encodes a user as ACL GETUSER does, but without the hash of the password.
+pub fn describe(user: &User, reply: &mut Encoder) {
+    let [state, keys, commands] = rules_of(user);
+    reply.map(6);
+    reply.bulk(b"flags");
+    reply.set(1);
+    reply.bulk(state.as_bytes());
+    reply.bulk(b"passwords");
+    reply.array(0);
+    for word in ["commands", &commands, "keys", &keys, "channels", "", "selectors"] {
+        reply.bulk(word.as_bytes());
+    }
+    reply.array(0);
+}
+
+fn acl(command: AclCommand) -> Parsed {
+    server(ServerCommand::Acl(Box::new(command)))
+}
+
+fn text(word: &[u8]) -> String {
+    String::from_utf8_lossy(word).into_owned()
+}
+
+fn setuser(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+    let mut rules = Rules::default();
+    for rule in arguments.from(3) {
+        let taken = str::from_utf8(rule).map_or(Err("it is not UTF-8"), |rule| rules.take(rule));
+        // What is no rule about keys or commands may be a password.
+        let is_plain = rule == b"nopass" || rule.first().is_some_and(|it| b"+-~%(".contains(it));
+        let rule = if is_plain { shown(rule) } else { "(redacted)".to_owned() };
+        taken.map_err(|reason| ReplyError::AclRule { rule, reason })?;
+    }
+    acl(AclCommand::Set(text(arguments.get(2)), rules))
+}
+
+fn genpass(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+    let bits = match arguments.len() {
+        2 => 256,
+        3 => integer(arguments.get(2))?,
+        _ => return Err(ReplyError::Arity { command: "acl|genpass" }),
+    };
+    let bits = usize::try_from(bits).ok().filter(|bits| (1..=4_096).contains(bits));
+    acl(AclCommand::NewPassword(bits.ok_or(ReplyError::PasswordBits)?.div_ceil(4)))
+}
+
+fn cat(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+    let listed: Vec<_> = match arguments.len() {
+        2 => {
+            let mut all: Vec<_> = table::all().flat_map(Spec::categories).collect();
+            all.sort_unstable();
+            all.dedup();
+            all.into_iter().map(|category| category.trim_start_matches('@')).collect()
+        }
+        3 => {
+            let wanted = arguments.get(2);
+            let is_in = |spec: &&Spec| {
+                let mut categories = spec.categories().into_iter();
+                categories.any(|category| {
+                    category.trim_start_matches('@').as_bytes().eq_ignore_ascii_case(wanted)
+                })
+            };
+            let found: Vec<_> = table::all().filter(is_in).map(|spec| spec.name).collect();
+            if found.is_empty() {
+                return Err(ReplyError::UnknownCategory { name: shown(wanted) });
+            }
+            found
+        }
+        _ => return Err(ReplyError::Arity { command: "acl|cat" }),
+    };
+    answer(move |reply| {
+        reply.array(listed.len());
+        listed.iter().for_each(|name| reply.bulk(name.as_bytes()));
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The user's line after commands, which `;` separates; or the first error.
+    fn after(mut user: Option<User>, commands: &str) -> Result<String, String> {
+        for command in commands.split(';') {
+            let mut rules = Rules::default();
+            command.split_whitespace().try_for_each(|rule| rules.take(rule))?;
+            let changes = rules.changes(user.as_ref()).map_err(|error| error.to_string())?;
+            let user = user.get_or_insert_with(|| User::new("u".to_owned()));
+            assert!(changes.into_iter().all(|change| user.change(change)));
+        }
+        Ok(line_of(&user.expect("one")).replacen("user u ", "", 1))
+    }
+
+    #[test]
+    fn rules_become_rights_and_read_back_as_rules() {
+        for (commands, line) in [
+            ("", "off -@all"),
+            ("ON allkeys allcommands &*", "on ~* -@all +@read +@write"),
+            ("on ~a:* %R~b:* %w~c:* +@all", "on ~a:* %R~b:* %W~c:* -@all +@read +@write"),
+            ("on ~a:* +@all -@write", "on %R~a:* -@all +@read"),
+            ("on ~a:* +@read; ~b:*", "on %R~a:* %R~b:* -@all +@read"),
+            ("on ~a:* +@all; resetkeys ~b\\**; off", "off ~b\\** -@all +@read +@write"),
+            ("on ~a:* +@all; -@read", "on %W~a:* -@all +@write"),
+            ("on ~a:* +@all; reset", "off -@all"),
+        ] {
+            assert_eq!(after(None, commands).as_deref(), Ok(line), "{commands}");
+            assert_eq!(after(None, line).as_deref(), Ok(line));
+        }
+    }
+
+    #[test]
+    fn what_could_not_be_kept_is_refused() {
+        for commands in [
+            "~* +@all -@dangerous",
+            "~* +get",
+            "~a +@all",
+            "~*a* +@all",
+            "~a\\* +@all",
+            "%X~a* +@all",
+            "nopass",
+            ">one >two",
+            "#00",
+            "~a:*",
+            "+@read",
+            "~a:* +@read; +@write",
+            "(~a* +@read)",
+        ] {
+            assert!(after(None, commands).is_err(), "{commands}");
+        }
+        for right in [Right::Admin, Right::Read] {
+            let user = User { grants: vec![Grant::everywhere(right)], ..User::new("u".to_owned()) };
+            for narrower in ["-@read", "resetkeys ~a*"] {
+                assert!(after(Some(user.clone()), narrower).is_err(), "{narrower}");
+            }
+            assert_eq!(after(Some(user), "reset on").as_deref(), Ok("on -@all"));
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! The certificates by which clients know the nodes of a cluster.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::sync::Arc;
+
+use breccia_types::{AuthorityId, Timestamp};
+use parking_lot::Mutex;
+use rcgen::SanType;
+use rustls::sign::CertifiedKey;
+
+use crate::authority::{KeyError, Validity};
+use crate::keyring::Keyring;
+
+const DAY: u64 = 24 * 60 * 60;
+/// How long a certificate counts. Some clients take none that counts for longer than 398 days.
+const LASTS: u64 = 90 * DAY;
+/// How late clients' clocks may be.
+const BEFORE: u64 = 2 * DAY;
+/// Addresses of this machine for which there are certificates at a time.
+const ADDRESSES_MAX: usize = 64;
+
+/// What a node shows clients: for each of its addresses a certificate that is made anew every day,
+/// and whenever other keys sign.
+#[derive(Debug)]
+pub struct ClientCertificate {
+    names: Vec<String>,
+    made: Mutex<BTreeMap<IpAddr, Made>>,
+}
+
+#[derive(Debug)]
+struct Made {
+    by: AuthorityId,
+    at: u64,
+    shown: Arc<CertifiedKey>,
+}
+
+impl ClientCertificate {
+    /// For a node that clients call by these names or addresses, beside those of its sockets.
+    #[must_use]
+    pub fn new(names: Vec<String>) -> Self {
+        Self { names, made: Mutex::default() }
+    }
+
+    /// The one for clients that have reached the node at an address of its own.
+    ///
+    /// # Errors
+    /// [`KeyError::Unusable`].
+    pub fn at(
+        &self,
+        address: IpAddr,
+        keyring: &Keyring,
+        now: Timestamp,
+    ) -> Result<Arc<CertifiedKey>, KeyError> {
+        let now = u64::try_from(now.as_micros() / 1_000_000).unwrap_or(0);
+        let mut made = self.made.lock();
+        if let Some(known) = made.get(&address)
+            && known.by == keyring.signing()
+            && now.abs_diff(known.at) < DAY
+        {
+            return Ok(Arc::clone(&known.shown));
+        }
+        let validity = Validity { from: now.saturating_sub(BEFORE), until: now + LASTS };
+        let names = self.names_at(address);
+        let shown = Arc::new(keyring.signer()?.certify(names, validity)?);
+        if made.len() >= ADDRESSES_MAX {
+            made.clear();
+        }
+        let (by, at) = (keyring.signing(), now);
+        made.insert(address, Made { by, at, shown: Arc::clone(&shown) });
+        Ok(shown)
+    }
+
+    fn names_at(&self, address: IpAddr) -> Vec<SanType> {
+        let near = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST), address];
+        let named = self.names.iter().map(String::as_str).chain(["localhost"]);
+        // A name that no certificate can have is one that no client can ask for.
+        let named = named.filter_map(|name| match name.parse() {
+            Ok(address) => Some(SanType::IpAddress(address)),
+            Err(_) => name.try_into().ok().map(SanType::DnsName),
+        });
+        near.map(SanType::IpAddress).into_iter().chain(named).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use breccia_types::ClusterId;
+
+    use super::*;
+
+    #[test]
+    fn a_certificate_is_made_anew_every_day_and_for_new_keys() {
+        let day = |day: i64| Timestamp::from_micros(day * 86_400_000_000);
+        let keyring = Keyring::new(ClusterId::new([7; 16])).expect("keys");
+        let next = keyring.with_successor().expect("keys");
+        let on = |trusted: Vec<AuthorityId>| {
+            let signing = *trusted.last().expect("one");
+            breccia_types::Authorities { trusted, signing, is_required: true }
+        };
+        let next = next.agreed(None, &on(next.ids())).expect("they are there");
+        let certificate = ClientCertificate::new(vec!["db.example".to_owned()]);
+        let address = IpAddr::from([10, 0, 0, 1]);
+        let at = |keyring: &Keyring, now| certificate.at(address, keyring, now).expect("one");
+        let first = at(&keyring, day(20_000));
+        assert!(Arc::ptr_eq(&first, &at(&keyring, day(20_000))));
+        assert!(!Arc::ptr_eq(&first, &at(&next, day(20_000))));
+        assert!(!Arc::ptr_eq(&at(&next, day(20_000)), &at(&next, day(20_001))));
+        let other = certificate.at(IpAddr::from([10, 0, 0, 2]), &next, day(20_001));
+        assert!(!Arc::ptr_eq(&other.expect("one"), &at(&next, day(20_001))));
+    }
+}

@@ -1,0 +1,191 @@
+//! Join tokens: all that a new node needs to become one of a cluster.
+//!
+//! ```text
+//! "brj_" base64url( 1 | end, seconds since 1970, u64 BE | authority, 32 bytes
+//!                   | HMAC-SHA-256 of all before, 32 bytes | "host:port,host:port"
+//!                   | the first 4 bytes of the SHA-256 of all before )
+//! ```
+//!
+//! Every node can tell by the cluster's keys whether a token was made by one that has them, so
+//! none is kept anywhere. The authority's digest tells the new node whom to show it to.
+
+use std::fmt;
+use std::str::FromStr;
+
+use aws_lc_rs::{digest, hmac};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use breccia_types::{AuthorityId, Timestamp};
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use crate::authority::KeyError;
+use crate::keyring::Keyring;
+
+/// What a join token begins with.
+pub const BEGINS: &str = "brj_";
+const VERSION: u8 = 1;
+const PURPOSE: &[u8] = b"join tokens";
+const SIGNED_BYTES: usize = 1 + 8 + 32;
+const MAC_BYTES: usize = 32;
+/// Tells half a token from a whole one.
+const CHECK_BYTES: usize = 4;
+
+/// Lets nodes join for a while.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Invitation {
+    /// Where nodes of the cluster are.
+    pub addresses: Vec<String>,
+    /// By which they prove that they are.
+    pub authority: AuthorityId,
+    ends: u64,
+    mac: [u8; MAC_BYTES],
+}
+
+/// Why a join token counts for nothing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum InvitationError {
+    /// Something of it is missing, or it is something else.
+    #[error("this is no whole join token: copy all that `breccia join-token` prints")]
+    Malformed,
+    /// Its time is over.
+    #[error("the join token has ended: `breccia join-token` makes a new one")]
+    Ended,
+    /// It was made by keys that this cluster does not have.
+    #[error(
+        "the join token is not of this cluster, or its keys were replaced since: `breccia join-token` makes a new one"
+    )]
+    Foreign,
+}
+
+impl Invitation {
+    /// Lets nodes join until a moment, by way of these addresses.
+    ///
+    /// # Errors
+    /// [`KeyError::Unusable`].
+    pub fn new(
+        keyring: &Keyring,
+        addresses: Vec<String>,
+        ends: Timestamp,
+    ) -> Result<Self, KeyError> {
+        let signer = keyring.signer()?;
+        let ends = u64::try_from(ends.as_micros() / 1_000_000).unwrap_or(0);
+        let key = hmac::Key::new(hmac::HMAC_SHA256, &signer.secret(PURPOSE)?);
+        let tag = hmac::sign(&key, &signed(ends, signer.id));
+        let mac = tag.as_ref().try_into().unwrap_or_default();
+        Ok(Self { addresses, authority: signer.id, ends, mac })
+    }
+
+    /// Makes sure that it counts now.
+    ///
+    /// # Errors
+    /// [`InvitationError`].
+    pub fn check(&self, keyring: &Keyring, now: Timestamp) -> Result<(), InvitationError> {
+        let signer = keyring.authorities().find(|authority| authority.id == self.authority);
+        let secret = signer.and_then(|signer| signer.secret(PURPOSE).ok());
+        let key = hmac::Key::new(hmac::HMAC_SHA256, &secret.ok_or(InvitationError::Foreign)?);
+        let verified = hmac::verify(&key, &signed(self.ends, self.authority), &self.mac);
+        verified.map_err(|_| InvitationError::Foreign)?;
+        let is_over = i128::from(now.as_micros()) >= i128::from(self.ends) * 1_000_000;
+        if is_over { Err(InvitationError::Ended) } else { Ok(()) }
+    }
+}
+
+fn check(bytes: &[u8]) -> Vec<u8> {
+    let digest = digest::digest(&digest::SHA256, bytes);
+    digest.as_ref().iter().copied().take(CHECK_BYTES).collect()
+}
+
+fn signed(ends: u64, authority: AuthorityId) -> [u8; SIGNED_BYTES] {
+    let mut signed = [VERSION; SIGNED_BYTES];
+    let fields = ends.to_be_bytes().into_iter().chain(*authority.as_bytes());
+    signed.iter_mut().skip(1).zip(fields).for_each(|(to, from)| *to = from);
+    signed
+}
+
+impl FromStr for Invitation {
+    type Err = InvitationError;
+
+    fn from_str(text: &str) -> Result<Self, InvitationError> {
+        let read = || {
+            let bytes = URL_SAFE_NO_PAD.decode(text.trim().strip_prefix(BEGINS)?).ok()?;
+            let (bytes, sum) = bytes.split_last_chunk::<CHECK_BYTES>()?;
+            let (version, rest) = bytes.split_first()?;
+            let (ends, rest) = rest.split_first_chunk::<8>()?;
+            let (authority, rest) = rest.split_first_chunk::<32>()?;
+            let (mac, addresses) = rest.split_first_chunk::<MAC_BYTES>()?;
+            let addresses = std::str::from_utf8(addresses).ok()?.split(',');
+            let addresses: Vec<_> = addresses.map(str::to_owned).collect();
+            (*version == VERSION && check(bytes) == *sum).then(|| Self {
+                addresses,
+                authority: AuthorityId::new(*authority),
+                ends: u64::from_be_bytes(*ends),
+                mac: *mac,
+            })
+        };
+        read().ok_or(InvitationError::Malformed)
+    }
+}
+
+impl From<Invitation> for String {
+    fn from(invitation: Invitation) -> Self {
+        let Invitation { addresses, authority, ends, mac } = invitation;
+        let signed = signed(ends, authority);
+        let mut bytes = [&signed[..], &mac[..], addresses.join(",").as_bytes()].concat();
+        bytes.extend(check(&bytes));
+        format!("{BEGINS}{}", URL_SAFE_NO_PAD.encode(bytes))
+    }
+}
+
+impl TryFrom<String> for Invitation {
+    type Error = InvitationError;
+
+    fn try_from(text: String) -> Result<Self, InvitationError> {
+        text.parse()
+    }
+}
+
+impl fmt::Debug for Invitation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Invitation").field("addresses", &self.addresses).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use breccia_types::ClusterId;
+
+    use super::*;
+
+    #[test]
+    fn a_token_counts_for_its_time_and_its_cluster() {
+        let at = |seconds: i64| Timestamp::from_micros(seconds * 1_000_000);
+        let keyring = Keyring::new(ClusterId::new([7; 16])).expect("keys");
+        let addresses = vec!["10.0.0.1:7401".to_owned(), "[::1]:7401".to_owned()];
+        let made = Invitation::new(&keyring, addresses, at(1_000)).expect("a token");
+        let text = String::from(made.clone());
+        let read: Invitation = format!(" {text}\n").parse().expect("it is whole");
+        assert_eq!(read, made);
+        assert_eq!(read.check(&keyring, at(999)), Ok(()));
+        assert_eq!(read.check(&keyring, at(1_000)), Err(InvitationError::Ended));
+        let rotated = keyring.with_successor().expect("keys");
+        assert_eq!(read.check(&rotated, at(0)), Ok(()), "the old key counts still");
+        let other = Keyring::new(ClusterId::new([7; 16])).expect("keys");
+        assert_eq!(read.check(&other, at(0)), Err(InvitationError::Foreign));
+        let longer = Invitation { ends: 2_000, ..read.clone() };
+        assert_eq!(longer.check(&keyring, at(0)), Err(InvitationError::Foreign));
+        assert!(!format!("{read:?}").contains(&format!("{:?}", read.mac)));
+    }
+
+    #[test]
+    fn half_a_token_is_none() {
+        let keyring = Keyring::new(ClusterId::new([7; 16])).expect("keys");
+        let made = Invitation::new(&keyring, vec!["n:1".to_owned()], Timestamp::from_micros(0));
+        let text = String::from(made.expect("a token"));
+        for length in 0..text.len() {
+            assert_eq!(text[..length].parse::<Invitation>(), Err(InvitationError::Malformed));
+        }
+    }
+}
