@@ -12,7 +12,6 @@ use clap::{Args, Subcommand};
 use console::Term;
 use serde::Serialize;
 
-use crate::cert;
 use crate::client::{Server, ServerArgs};
 use crate::exit::{Exit, Failure};
 use crate::rows::write_line;
@@ -261,7 +260,12 @@ pub(crate) async fn secure(args: SecureArgs) -> Result<Exit> {
     let server = Server::connect(&args.server.server).await?;
     let access = match args.access {
         Some(access) => {
-            change_over(&server, access).await?;
+            server.ask(server.secure(access)).await?;
+            if access != AccessMode::Required {
+                eprintln!(
+                    "nodes that other machines can reach need --allow-remote at their next start"
+                );
+            }
             access.to_string()
         }
         None => server.ask(server.who_am_i()).await?.access,
@@ -273,22 +277,6 @@ pub(crate) async fn secure(args: SecureArgs) -> Result<Exit> {
     }
     write_line(&meaning(&access))?;
     Ok(Exit::Done)
-}
-
-/// Clients are asked for TLS only once every node has a certificate to show them.
-async fn change_over(server: &Server, access: AccessMode) -> Result<(), Failure> {
-    if access != AccessMode::Open && !server.ask(server.authority()).await?.nodes_speak_tls {
-        let told = server.ask(server.users()).await?;
-        // Without an admin `required` is refused, and then nothing is to have changed.
-        let mut grants = told.users.iter().flat_map(|user| &user.grants);
-        if access == AccessMode::Mixed || grants.any(|grant| grant.right == Right::Admin.name()) {
-            if told.access == AccessMode::Open.name() {
-                server.ask(server.secure(AccessMode::Mixed)).await?;
-            }
-            cert::until(server, |told| told.nodes_speak_tls).await?;
-        }
-    }
-    server.ask(server.secure(access)).await.map(drop)
 }
 
 fn meaning(access: &str) -> String {

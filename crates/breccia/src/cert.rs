@@ -12,9 +12,9 @@ use tokio::time::sleep;
 
 use crate::client::{Server, ServerArgs};
 use crate::exit::{Exit, Failure};
-use crate::progress;
 use crate::rows::write_line;
 use crate::units::{parse_duration, show_instant};
+use crate::{login, progress};
 
 const POLL: Duration = Duration::from_millis(100);
 /// How long it is waited for all nodes to have a new CA.
@@ -76,7 +76,9 @@ pub(crate) async fn cert(args: CertArgs) -> Result<Exit> {
         if !told.is_rotating {
             server.ask(server.rotate_authority()).await?;
         }
-        told = until(&server, |told| !told.is_rotating).await?;
+        let before = told.certificates;
+        told = until_rotated(&server).await?;
+        login::replace_ca(&before, &told.certificates)?;
         eprintln!("give clients the new `breccia cert ca` before the next rotation");
     }
     let AuthorityResponse { fingerprint, certificates, nodes_speak_tls, is_rotating } = told;
@@ -97,16 +99,12 @@ pub(crate) async fn cert(args: CertArgs) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-/// Waits until the CA has come so far.
-pub(crate) async fn until(
-    server: &Server,
-    is_done: impl Fn(&AuthorityResponse) -> bool,
-) -> Result<AuthorityResponse, Failure> {
+async fn until_rotated(server: &Server) -> Result<AuthorityResponse, Failure> {
     let (spinner, began) = (progress::spinner("giving every node the CA"), Instant::now());
     let ended = loop {
         match server.ask(server.authority()).await {
-            Ok(told) if !is_done(&told) && began.elapsed() < PATIENCE => sleep(POLL).await,
-            Ok(told) if !is_done(&told) => {
+            Ok(told) if told.is_rotating && began.elapsed() < PATIENCE => sleep(POLL).await,
+            Ok(told) if told.is_rotating => {
                 let message = "not every node has the new CA yet. That goes on by itself once all \
                                of them run: `breccia doctor` shows which does not";
                 break Err(Failure::new(Exit::Operator, message));

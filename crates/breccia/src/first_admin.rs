@@ -60,7 +60,12 @@ async fn make_admin(
     node: &Node,
     known: Option<&std::sync::Arc<User>>,
 ) -> Result<String, RequestError> {
-    if known.is_none() {
+    // Whoever had this name with fewer rights must not become an admin by their old token.
+    let is_admin = known.is_some_and(|known| known.has(Right::Admin) && !known.is_disabled);
+    if !is_admin {
+        if known.is_some() {
+            node.remove_user(NAME).await?;
+        }
         node.create_user(NAME).await?;
     }
     node.set_grant(NAME, Grant::everywhere(Right::Admin), true).await?;

@@ -103,6 +103,18 @@ pub(crate) async fn login(args: LoginArgs) -> Result<Exit> {
     done(&args.server, &said)
 }
 
+/// Has the logins that trust one of these certificates trust those that have taken their place.
+pub(crate) fn replace_ca(before: &str, now: &str) -> Result<()> {
+    let mut tokens = Tokens::read()?;
+    let kept = tokens.0.values_mut().filter_map(|login| login.ca.as_mut());
+    let outdated: Vec<_> = kept.filter(|ca| before.contains(ca.trim())).collect();
+    if !outdated.is_empty() {
+        outdated.into_iter().for_each(|ca| now.clone_into(ca));
+        tokens.write()?;
+    }
+    Ok(())
+}
+
 /// Forgets the token for an address.
 pub(crate) fn logout(args: &LogoutArgs) -> Result<Exit> {
     let address = Server::plain(&args.server.server);

@@ -37,6 +37,7 @@ use crate::cluster::members;
 use crate::cluster::membership;
 use crate::cluster::membership::Watching;
 use crate::cluster::missed::{check_not_missed, is_known, watch_while_alone};
+use crate::cluster::rights;
 use crate::cluster::upgrade::follow_level;
 use crate::cluster::users::Passwords;
 use crate::cluster::view::ClusterView;
@@ -403,6 +404,8 @@ impl Node {
             network: inner.network.clone(),
         };
         running.push(tokio::spawn(keys.run(stop())));
+        let shards = Arc::clone(&inner.shards);
+        running.push(tokio::spawn(rights::keep_current(inner.meta.clone(), shards, stop())));
         let routing = Arc::clone(&inner.local.routing);
         running.push(tokio::spawn(routing.watch(Arc::clone(&inner.shards), stop())));
         let (meta, health) = (inner.meta.clone(), Arc::clone(&inner.health));

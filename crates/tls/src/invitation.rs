@@ -7,7 +7,8 @@
 //! ```
 //!
 //! Every node can tell by the cluster's keys whether a token was made by one that has them, so
-//! none is kept anywhere. The authority's digest tells the new node whom to show it to.
+//! none is kept anywhere. The authority's digest tells the new node whom to show it to. The HMAC is by the newest
+//! authority, so a rotation ends older tokens as it begins, and they do not get the new key.
 
 use std::fmt;
 use std::str::FromStr;
@@ -26,6 +27,7 @@ use crate::keyring::Keyring;
 pub const BEGINS: &str = "brj_";
 const VERSION: u8 = 1;
 const PURPOSE: &[u8] = b"join tokens";
+const PURPOSE_OF_MEMBERS: &[u8] = b"members";
 const SIGNED_BYTES: usize = 1 + 8 + 32;
 const MAC_BYTES: usize = 32;
 /// Tells half a token from a whole one.
@@ -70,12 +72,23 @@ impl Invitation {
         addresses: Vec<String>,
         ends: Timestamp,
     ) -> Result<Self, KeyError> {
-        let signer = keyring.signer()?;
+        let newest = keyring.authorities().last().unwrap_or(keyring.signer()?);
         let ends = u64::try_from(ends.as_micros() / 1_000_000).unwrap_or(0);
-        let key = hmac::Key::new(hmac::HMAC_SHA256, &signer.secret(PURPOSE)?);
-        let tag = hmac::sign(&key, &signed(ends, signer.id));
+        Ok(Self { addresses, ..Self::by(&newest.secret(PURPOSE)?, keyring.signing(), ends) })
+    }
+
+    /// What a node shows that has the key which signs, and lacks the next. It depends on nobody's clock.
+    ///
+    /// # Errors
+    /// [`KeyError::Unusable`].
+    pub fn of_member(keyring: &Keyring) -> Result<Self, KeyError> {
+        Ok(Self::by(&keyring.signer()?.secret(PURPOSE_OF_MEMBERS)?, keyring.signing(), u64::MAX))
+    }
+
+    fn by(secret: &[u8], authority: AuthorityId, ends: u64) -> Self {
+        let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), &signed(ends, authority));
         let mac = tag.as_ref().try_into().unwrap_or_default();
-        Ok(Self { addresses, authority: signer.id, ends, mac })
+        Self { addresses: Vec::new(), authority, ends, mac }
     }
 
     /// Makes sure that it counts now.
@@ -83,11 +96,15 @@ impl Invitation {
     /// # Errors
     /// [`InvitationError`].
     pub fn check(&self, keyring: &Keyring, now: Timestamp) -> Result<(), InvitationError> {
-        let signer = keyring.authorities().find(|authority| authority.id == self.authority);
-        let secret = signer.and_then(|signer| signer.secret(PURPOSE).ok());
-        let key = hmac::Key::new(hmac::HMAC_SHA256, &secret.ok_or(InvitationError::Foreign)?);
-        let verified = hmac::verify(&key, &signed(self.ends, self.authority), &self.mac);
-        verified.map_err(|_| InvitationError::Foreign)?;
+        let of_members = keyring.authorities().map(|it| it.secret(PURPOSE_OF_MEMBERS));
+        let of_tokens = keyring.authorities().last().map(|newest| newest.secret(PURPOSE));
+        let fits = |secret: [u8; 32]| {
+            let key = hmac::Key::new(hmac::HMAC_SHA256, &secret);
+            hmac::verify(&key, &signed(self.ends, self.authority), &self.mac).is_ok()
+        };
+        if !of_members.chain(of_tokens).flatten().any(fits) {
+            return Err(InvitationError::Foreign);
+        }
         let is_over = i128::from(now.as_micros()) >= i128::from(self.ends) * 1_000_000;
         if is_over { Err(InvitationError::Ended) } else { Ok(()) }
     }
@@ -171,7 +188,16 @@ mod tests {
         assert_eq!(read.check(&keyring, at(999)), Ok(()));
         assert_eq!(read.check(&keyring, at(1_000)), Err(InvitationError::Ended));
         let rotated = keyring.with_successor().expect("keys");
-        assert_eq!(read.check(&rotated, at(0)), Ok(()), "the old key counts still");
+        assert_eq!(
+            read.check(&rotated, at(0)),
+            Err(InvitationError::Foreign),
+            "it would get the new key"
+        );
+        for counts in
+            [Invitation::of_member(&keyring), Invitation::new(&rotated, Vec::new(), at(1))]
+        {
+            assert_eq!(counts.expect("a token").check(&rotated, at(0)), Ok(()));
+        }
         let other = Keyring::new(ClusterId::new([7; 16])).expect("keys");
         assert_eq!(read.check(&other, at(0)), Err(InvitationError::Foreign));
         let longer = Invitation { ends: 2_000, ..read.clone() };

@@ -82,7 +82,7 @@ fn a_node_that_other_machines_can_reach_refuses_strangers_from_its_first_start()
             (&curl("https://10.1.1.3"), "unauthenticated"),
             (&curl("--resolve db.example:7400:10.1.1.1 https://db.example"), "unauthenticated"),
             (&curl("--resolve no.example:7400:10.1.1.1 https://no.example"), "subject name"),
-            ("stat -c %a n1/admin.token n1/cluster-keys.json", "600\n600"),
+            ("stat -c %a n1 n1/admin.token n1/cluster-keys.json", "0\n600\n600"),
             (
                 "exec 3< /dev/tcp/10.1.1.1/7400 4< /dev/tcp/10.1.1.1/7379 5< /dev/tcp/127.0.0.1/7401",
                 "",
@@ -93,12 +93,20 @@ fn a_node_that_other_machines_can_reach_refuses_strangers_from_its_first_start()
             ("breccia get redis key", "no such row"),
             // One that was on loopback alone before.
             (
-                "stop 1; mv n1 other; start 1; BRECCIA_CA= breccia put redis k kept --server localhost:7400",
+                "stop 1; mv n1 other; start 1; BRECCIA_CA=; breccia put redis k kept --server localhost:7400",
                 "started",
             ),
+            (
+                "for c in 'user create' token; do T=$(breccia $c admin --server n1/admin.sock); done",
+                "keep it",
+            ),
             ("BRECCIA_CA=other/ca.pem breccia whoami --server 127.0.0.1:7400", "speaks plain text"),
-            (&format!("stop 1; {everywhere}; breccia get redis k"), "asks who its clients are"),
+            (
+                &format!("stop 1; {everywhere}; BRECCIA_CA=n1/ca.pem; breccia get redis k"),
+                "asks who its clients are",
+            ),
             ("BRECCIA_TOKEN=$(cat n1/admin.token) breccia get redis k", "kept"),
+            ("BRECCIA_TOKEN=$T breccia whoami", "is wrong"),
             ("BRECCIA_CA=other/ca.pem breccia whoami", "the present CA of this cluster"),
         ],
     );
@@ -129,7 +137,7 @@ fn nodes_join_by_a_token_and_libraries_follow_them_through_a_new_ca() {
                 "42",
             ),
             ("stop 2; start 2 --join @join; whole", "started"),
-            ("breccia cert ca > ca.pem; python users", ANSWERED),
+            ("breccia cert rotate-ca; breccia cert ca > ca.pem; python users", ANSWERED),
             ("stop 3; rm -r n3; (serve 3 --join @join)", "its keys were replaced"),
             ("breccia table create t; BRECCIA_TOKEN=x$T breccia whoami", "wrong"),
             (
@@ -174,6 +182,44 @@ fn a_cluster_goes_from_open_to_required_under_load_without_a_failed_request() {
             ("unload tls", ANSWERED),
             ("stop 3; start 3 --join 10.1.1.1:7401; whole", "started"),
             ("redis-cli -h 10.1.1.3 -p 7379 get k", "this port asks for TLS"),
+        ],
+    );
+}
+
+#[test]
+fn a_node_that_is_down_or_has_a_full_disk_is_no_way_in() {
+    let private = r#"[ -n "${PRIVATE:-}" ] || PRIVATE=1 exec unshare --mount bash script"#;
+    let join = "for n in 2 3; do start $n --allow-remote --join 10.1.1.1:7401; done";
+    let ask = "BRECCIA_TOKEN=$T breccia put redis k v --server 10.1.1.3:7400 && echo written";
+    let is_full = "breccia doctor 2>&1 | grep 'meta.*waits for room'";
+    check(
+        &format!(
+            "{private}\n{MACHINES}\nmkdir n3; mount -t tmpfs -o size=400m none n3; set +o pipefail"
+        ),
+        &[
+            (&format!("start 1 --allow-remote; {join}; whole"), "started\nstarted\nstarted"),
+            (
+                "for u in a b; do breccia user create $u; breccia grant $u admin; done",
+                "b may admin",
+            ),
+            ("export BRECCIA_TOKEN=$(breccia token a) T=$(breccia token b)", "keep it"),
+            ("stop 2; breccia secure required", "`mixed` and keeps nobody out"),
+            ("start 2 --allow-remote; whole; breccia secure required", "required: nobody"),
+            (&format!("export BRECCIA_CA=n1/ca.pem; {ask}"), "written"),
+            ("cat /dev/zero > n3/fill; head -c 4000000 /dev/urandom > long", "No space left"),
+            (
+                &format!(
+                    "until {is_full}; do cat /dev/zero >> n3/fill; REDISCLI_AUTH=$T redis-cli --tls \
+                     --cacert n1/ca.pem -h 10.1.1.1 -p 7379 -x set $RANDOM < long; done"
+                ),
+                "waits for room",
+            ),
+            (&format!("breccia user remove b; sleep 2; {ask}"), "cannot follow who may do what"),
+            (
+                "rm n3/fill; until breccia get redis k --server 10.1.1.3:7400; do sleep 0.5; done",
+                "v",
+            ),
+            (ask, "is wrong"),
         ],
     );
 }

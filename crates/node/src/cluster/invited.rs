@@ -11,7 +11,7 @@ use breccia_service::meta::ClusterState;
 use breccia_tls::{Invitation, InvitationError, Keyring, PeerTls};
 use breccia_transport::TcpTransport;
 use breccia_transport::tcp::{Config, DialError, HandshakeError, RENEWED_WITHIN, Security, Timing};
-use breccia_types::{Authorities, AuthorityId, Member, NodeClock, NodeId, Timestamp};
+use breccia_types::{Authorities, AuthorityId, Member, NodeClock, NodeId};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -224,8 +224,7 @@ impl FollowKeys {
 
     async fn ask_around(&self, state: &ClusterState, agreed: &Authorities) -> Option<Keyring> {
         let used = self.keys.used();
-        // It is for this node alone, and does not depend on anybody's clock.
-        let own = used.and_then(|used| Invitation::new(&used, Vec::new(), Timestamp::MAX).ok());
+        let own = used.and_then(|used| Invitation::of_member(&used).ok());
         let question = Ask::Keys { invitation: own };
         for other in state.members.values().filter(|member| member.node != self.own.node) {
             match ask_for_keys(&self.own, &other.peer, agreed.signing, &question).await {

@@ -181,7 +181,12 @@ impl Keys {
         // One that was made here and is not agreed on yet stays.
         let held = now.held.as_ref().filter(holds_all);
         let next = held.map_or_else(|| used.clone(), |held| held.without_replaced(agreed));
-        if now.held.as_deref() != Some(&next)
+        // A crash may have come between the two files.
+        let is_shown = self.folder.as_ref().is_none_or(|folder| {
+            let shown = std::fs::read_to_string(folder.join(CERTIFICATES_FILE));
+            shown.is_ok_and(|shown| shown == next.certificates())
+        });
+        if (now.held.as_deref() != Some(&next) || !is_shown)
             && let Err(error) = self.write(&next)
         {
             if held.is_none() {
@@ -236,6 +241,9 @@ impl Keys {
 
     fn write(&self, keyring: &Keyring) -> Result<(), KeysError> {
         let Some(folder) = &self.folder else { return Ok(()) };
+        if let Err(error) = close_to_others(folder) {
+            tracing::warn!(%error, "other users of this machine may be able to read the data directory");
+        }
         let secret = serde_json::to_vec(keyring).unwrap_or_default();
         let certificates = keyring.certificates();
         for (name, bytes, mode) in [
@@ -247,6 +255,12 @@ impl Keys {
         }
         Ok(())
     }
+}
+
+/// Who can read the rows on the disk needs no right.
+fn close_to_others(folder: &Path) -> io::Result<()> {
+    let mode = std::fs::metadata(folder)?.permissions().mode();
+    std::fs::set_permissions(folder, Permissions::from_mode(mode & !0o007))
 }
 
 /// Writes a file so that a crash leaves the old one or the new one.
@@ -292,6 +306,8 @@ mod tests {
         assert_eq!(open(data.path()).told(), KeysHeld { held: vec![second], shown: Some(second) });
         let file = std::fs::metadata(data.path().join(KEYS_FILE)).expect("it is there");
         assert_eq!(file.permissions().mode() & 0o777, 0o600);
+        std::fs::write(data.path().join(CERTIFICATES_FILE), "from before").expect("writes");
+        assert!(open(data.path()).follow(&only, None).expect("writes"));
         let shown = std::fs::read_to_string(data.path().join(CERTIFICATES_FILE)).expect("is there");
         assert_eq!(shown.matches("BEGIN CERTIFICATE").count(), 1);
     }

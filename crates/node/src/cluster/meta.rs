@@ -6,7 +6,7 @@ use std::time::Duration;
 use breccia_router::{Consistency, Router, ShardRead};
 use breccia_service::meta::{self, MetaReply, MetaWrite};
 use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
-use breccia_types::{Command, RequestError, RequestId, ShardId};
+use breccia_types::{Command, LogIndex, RequestError, RequestId, ShardId};
 use bytes::Bytes;
 use tokio::time::Instant;
 
@@ -38,16 +38,20 @@ impl MetaLog {
         Ok(reply)
     }
 
-    /// Waits until this node knows everything that was agreed on before.
-    pub(crate) async fn refresh(&self) -> Result<(), RequestError> {
+    /// How far the leader has applied the log.
+    pub(crate) async fn agreed(&self, deadline: Instant) -> Result<LogIndex, RequestError> {
         let read = ShardRead {
             service: meta::SERVICE_ID,
             request: Bytes::new(),
             consistency: Consistency::Linearizable,
         };
-        let deadline = Instant::now() + REQUEST_DEADLINE_DEFAULT;
         let answer = self.router.read(ShardId::META, read, deadline).await?;
-        let applied = meta::decode_applied(&answer).map_err(|error| unexpected(&error))?;
+        meta::decode_applied(&answer).map_err(|error| unexpected(&error))
+    }
+
+    /// Waits until this node knows everything that was agreed on before.
+    pub(crate) async fn refresh(&self) -> Result<(), RequestError> {
+        let applied = self.agreed(Instant::now() + REQUEST_DEADLINE_DEFAULT).await?;
         let has_followed = self.cluster.wait_until(FOLLOWED_WITHIN, |s| s.applied >= applied).await;
         if has_followed {
             return Ok(());

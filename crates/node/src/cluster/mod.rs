@@ -15,6 +15,7 @@ pub(crate) mod membership;
 pub(crate) mod meta;
 pub(crate) mod missed;
 pub(crate) mod operating;
+pub(crate) mod rights;
 pub mod upgrade;
 pub(crate) mod users;
 pub(crate) mod view;

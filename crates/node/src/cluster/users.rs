@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use argon2::password_hash::{PasswordHash as Phc, SaltString};
 use argon2::{Argon2, PasswordHasher, PasswordVerifier};
-use breccia_service::meta::{MetaRefusal, MetaReply, MetaWrite};
+use breccia_service::meta::{ClusterState, MetaRefusal, MetaReply, MetaWrite};
 use breccia_types::access::{PasswordHash, Token, TokenId, check_user_name};
 use breccia_types::digest::{SecretDigest, thirty_two_bytes};
 use breccia_types::{AccessMode, Grant, Level, RequestError, Right, Timestamp, User, UserChange};
@@ -30,6 +30,8 @@ const FAILURE_TAKES: Duration = Duration::from_millis(200);
 /// How many wrong passwords for a user from one address are checked, and for how long none is afterwards.
 const FAILURES_MAX: u32 = 10;
 const FAILURES_PAUSE: Duration = Duration::from_secs(60);
+/// How long it is waited for all nodes to have a new CA.
+const CA_WITHIN: Duration = Duration::from_secs(20);
 /// What is remembered of passwords; if it is more, it is forgotten.
 const REMEMBERED_MAX: usize = 10_000;
 /// The shortest and the longest password.
@@ -323,12 +325,33 @@ impl Node {
         })
     }
 
-    /// Says whether users must sign in.
+    /// Says whether users must sign in. Unless the cluster is to be open, it gets a CA first, and is mixed
+    /// meanwhile: until every node has that, anybody could join.
     ///
     /// # Errors
-    /// [`RequestError::InvalidArgument`] if they must, and no admin could; or as [`Node::users`].
+    /// [`RequestError::InvalidArgument`] if they must, and no admin could, or a node is away; or as
+    /// [`Node::users`].
     pub fn set_access_mode(&self, mode: AccessMode) -> BoxFuture<'_, Result<(), RequestError>> {
-        Box::pin(async move { self.change_access("", MetaWrite::SetAccess { mode }).await })
+        Box::pin(async move {
+            let set = |mode| self.change_access("", MetaWrite::SetAccess { mode });
+            let has_admin = self.users().await?.iter().any(|user| user.is_admin());
+            let has_ca =
+                |state: &ClusterState| state.authorities.as_ref().is_some_and(|it| it.is_required);
+            // Without an admin `required` is refused, and then nothing is to have changed.
+            let needs_ca = mode == AccessMode::Mixed || mode == AccessMode::Required && has_admin;
+            if needs_ca && !self.inner.cluster.state().is_some_and(|state| has_ca(&state)) {
+                set(AccessMode::Mixed).await?;
+                if !self.inner.cluster.wait_until(CA_WITHIN, has_ca).await {
+                    let reason = "not every node has the CA yet, so the cluster is `mixed` and keeps \
+                                  nobody out: start or drain the nodes that are down, and repeat this";
+                    return Err(RequestError::InvalidArgument {
+                        argument: "access",
+                        reason: reason.to_owned(),
+                    });
+                }
+            }
+            set(mode).await
+        })
     }
 
     async fn change_user(&self, name: &str, change: UserChange) -> Result<(), RequestError> {

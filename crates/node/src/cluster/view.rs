@@ -1,6 +1,7 @@
 //! What all nodes agree on, as this node knows it from its replica of the meta shard.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use std::time::Duration;
 
@@ -10,12 +11,14 @@ use breccia_router::{PlacementWatch, Placements};
 use breccia_service::meta::ClusterState;
 use breccia_store::{Reader, RetentionRules};
 use breccia_types::{
-    Epoch, Member, NodeId, RequestError, ShardId, Slot, Table, TableId, TableKind,
+    Epoch, LogIndex, Member, NodeId, RequestError, ShardId, Slot, Table, TableId, TableKind,
 };
 use tokio::sync::watch;
 
 /// The latest state that this node has applied. Readable at any time, without waiting.
 pub(crate) struct ClusterView {
+    /// How far the others had come while this node's replica could not follow.
+    missed: AtomicU64,
     state: ArcSwapOption<ClusterState>,
     rules: Arc<RetentionRules>,
     /// Tells that the state has changed.
@@ -31,11 +34,22 @@ impl ClusterView {
     pub(crate) fn new(rules: Arc<RetentionRules>) -> Result<Self, PlacementError> {
         let unknown = Arc::new(Placement::even(Epoch::new(0), 1)?);
         Ok(Self {
+            missed: AtomicU64::default(),
             state: ArcSwapOption::empty(),
             rules,
             changes: watch::Sender::new(()),
             placed: watch::Sender::new(Placements { shards: Arc::clone(&unknown), meta: unknown }),
         })
+    }
+
+    /// The others have come so far, and this node's replica cannot follow for now.
+    pub(crate) fn on_missed(&self, agreed: LogIndex) {
+        self.missed.fetch_max(agreed.get(), Ordering::Relaxed);
+    }
+
+    /// Whether a state lacks some of that.
+    pub(crate) fn is_outdated(&self, state: &ClusterState) -> bool {
+        state.applied.get() < self.missed.load(Ordering::Relaxed)
     }
 
     /// Tells of changes of the state.

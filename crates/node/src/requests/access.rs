@@ -211,6 +211,10 @@ impl Node {
                 _ => Err(RequestError::ShardUnavailable { shard: ShardId::META, reason }),
             };
         };
+        if self.inner.cluster.is_outdated(state) && !matches!(right, None | Some(Right::Observe)) {
+            let reason = "this node cannot follow who may do what; ask another".to_owned();
+            return Err(RequestError::ShardUnavailable { shard: ShardId::META, reason });
+        }
         let user = match &self.identity {
             _ if state.access == AccessMode::Open => return Ok(()),
             Identity::Anonymous if state.access == AccessMode::Mixed => return Ok(()),

@@ -14,7 +14,7 @@ use breccia_store::{LazySnapshot, Lookup, StoredRow, key, row};
 use breccia_types::kv::Row;
 use breccia_types::read::{KvRead, KvReadReply, ReadOperation};
 use breccia_types::table::RowKind;
-use breccia_types::{Command, NodeClock, RequestError, ShardId, TableView};
+use breccia_types::{Command, NodeClock, RequestError, ShardId, TableView, Timestamp};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, TryFutureExt};
 
@@ -267,7 +267,10 @@ impl Local {
             Lookup::Absent => Ok(Some(None)),
             Lookup::NotCached => Ok(None),
             Lookup::Found(stored) => {
-                let row = row::decode(stored, self.clock.now());
+                // All threads share the clock, and most rows never expire.
+                let lasts = row::decode_head(&stored).is_ok_and(|head| head.expires_at.is_none());
+                let row =
+                    row::decode(stored, if lasts { Timestamp::MIN } else { self.clock.now() });
                 let row = row.map_err(|error| shard.on_read_error(&error))?;
                 Ok(Some(row.map(|StoredRow { value, expires_at }| Row {
                     key: key.clone(),

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use breccia_api::v1::access_client::AccessClient;
 use breccia_api::v1::{CreateJoinTokenRequest, RotateAuthorityRequest, SecureRequest};
+use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
@@ -20,14 +21,18 @@ const ASKED_EVERY: Duration = Duration::from_secs(1);
 pub(super) struct Rotating {
     begun: Arc<AtomicUsize>,
     task: JoinHandle<()>,
+    turn: Arc<Mutex<()>>,
 }
 
 impl Rotating {
     pub(super) fn start(nodes: Arc<[Address]>) -> Self {
         let begun = Arc::new(AtomicUsize::new(0));
         let count = Arc::clone(&begun);
+        let turn = Arc::new(Mutex::new(()));
+        let shared = Arc::clone(&turn);
         let task = tokio::spawn(async move {
             for node in nodes.iter().cycle() {
+                let _turn = shared.lock().await;
                 if let Ok(mut client) = connect(node).await
                     && client.rotate_authority(RotateAuthorityRequest {}).await.is_ok()
                 {
@@ -36,7 +41,12 @@ impl Rotating {
                 sleep(ASKED_EVERY).await;
             }
         });
-        Self { begun, task }
+        Self { begun, task, turn }
+    }
+
+    /// Begins no other until this is dropped.
+    pub(super) async fn hold(&self) -> OwnedMutexGuard<()> {
+        Arc::clone(&self.turn).lock_owned().await
     }
 
     /// How many have ended for certain: another has begun since.

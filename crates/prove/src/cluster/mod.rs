@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use breccia_testkit::process::Signal;
+use futures::future::OptionFuture;
 use tempfile::TempDir;
 
 use self::authority::Rotating;
@@ -92,11 +93,12 @@ impl Cluster {
         let mut cluster = Self { config, nodes, network, disks, folder, rotating: None };
         for number in 0..cluster.nodes.len() {
             if number > 0 {
-                cluster.invite(number, ready_within).await?;
+                cluster.join(number, ready_within).await?;
+                continue;
             }
             cluster.start_node(number)?;
             cluster.until_ready(number, ready_within).await?;
-            if number == 0 && cluster.config.has_tls {
+            if cluster.config.has_tls {
                 authority::secure(&cluster.node(0)?.address).await?;
             }
         }
@@ -104,16 +106,20 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Gets a node a join token, if it needs one. It keeps that for later starts, as in a file of settings.
+    /// Starts a node without data, with a join token if it needs one. It keeps that for later starts, as in a
+    /// file of settings.
     ///
     /// # Errors
-    /// If no node gives one in time.
-    pub async fn invite(&mut self, number: usize, within: Duration) -> Result<()> {
+    /// If it does not get ready in time.
+    pub async fn join(&mut self, number: usize, within: Duration) -> Result<()> {
+        // A rotation that begins ends the token.
+        let _held = OptionFuture::from(self.rotating.as_ref().map(Rotating::hold)).await;
         if self.config.has_tls {
             self.node(number)?.token =
                 Some(authority::join_token(&self.addresses(), within).await?);
         }
-        Ok(())
+        self.start_node(number)?;
+        self.until_ready(number, within).await
     }
 
     /// How often the CA was replaced, once that has happened again; `None` without TLS.

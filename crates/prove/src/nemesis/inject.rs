@@ -152,8 +152,7 @@ impl Injection<'_> {
                 self.cluster.kill(node).await?;
                 self.cluster.wipe(node)?;
                 sleep(hold).await;
-                self.cluster.invite(node, self.patience.ready).await?;
-                self.cluster.start_node(node)
+                self.cluster.join(node, self.patience.ready).await
             }
             Fault::Clock => self.set_clock_wrong().await,
             Fault::Big => self.write_big_rows().await,

@@ -416,7 +416,9 @@ async fn every_command_asks_for_a_user_and_for_a_right() {
         // Redis has no flag for these.
         let reads = reads || name.ends_with("keysinslot");
         assert_eq!(code(Some(&secured.reader), &words).await != "NOPERM", reads, "{name}");
-        assert_ne!(code(Some(&secured.neighbour), &words).await, "OK", "{name}: another table");
+        // That one changes nothing: it succeeds where there is no function.
+        let is_served = code(Some(&secured.neighbour), &words).await == "OK";
+        assert_eq!(is_served, name == "function|flush", "{name}: another table");
         if info[5 + flags] != Reply::Number(0) {
             with_keys += 1;
             assert_ne!(code(Some(&secured.shop), &words).await, "OK", "{name}: not the shop's key");

@@ -50,7 +50,7 @@ fn service() -> Service<Guestbook> {
         .write("SignLater", key, Guestbook::sign_later)
         .read("Signed", key, Guestbook::signed)
         .read("Read", key, |_, _, _: String| Ok(who()))
-        .stream("Stream", key, |_, _, _: String, replies| replies.send([Ok(who())].into_iter()))
+        .stream("Stream", key, |_, _, _: String, replies| replies.send([Ok(who())]))
         .route("Route", key, true, |_, (): &(), _: String| Box::pin(async { Ok(who()) }))
         .here("Here", |_, _, _: String| Box::pin(async { Ok(who()) }))
         .here("Through", |_, cluster, key: String| {

@@ -33,7 +33,10 @@ impl Driver {
                 match present.without_lost(told.iter().copied()) {
                     Some(Some(without)) => Some(without),
                     // A node that stands alone has lost its keys. Nobody else can miss them.
-                    Some(None) => Some(make(present.is_required).await?),
+                    Some(None) => {
+                        tracing::warn!("the key of the CA is lost: clients need the new ca.pem");
+                        Some(make(present.is_required).await?)
+                    }
                     None => present.next(told.iter().copied()),
                 }
             }
