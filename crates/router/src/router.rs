@@ -301,7 +301,8 @@ impl Router {
                     return Err(progress.give_up());
                 }
             }
-            let result = inner.try_until_the_deadline(&asked, progress).await;
+            // Boxed, or each request that is answered here would copy its kilobytes around.
+            let result = Box::pin(inner.try_until_the_deadline(&asked, progress)).await;
             inner.counted(result)
         }
     }

@@ -72,7 +72,7 @@ impl<'n> Gathering<'n> {
             Some(key) => {
                 let partition = self.node.redis_table().options.partition;
                 let slot = slot_of(partition, key);
-                if write.keys().any(|key| slot_of(partition, key) != slot) {
+                if write.keys().any(|other| other != key && slot_of(partition, other) != slot) {
                     return Err(RequestError::CrossSlot);
                 }
                 let shard = self.node.shard_of(slot);

@@ -53,8 +53,13 @@ impl ShardData {
 
     /// Takes over what a machine knows of the shard.
     fn publish(&self, machine: &ShardMachine) {
-        self.dropped.store(Arc::new(machine.dropped().clone()));
-        self.commits.store(Arc::new(machine.commits().clone()));
+        // Storing visits every thread that has ever read, and they seldom change.
+        if **self.dropped.load() != *machine.dropped() {
+            self.dropped.store(Arc::new(machine.dropped().clone()));
+        }
+        if **self.commits.load() != *machine.commits() {
+            self.commits.store(Arc::new(machine.commits().clone()));
+        }
         self.level.store(machine.level().get(), Ordering::Release);
     }
 
