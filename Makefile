@@ -109,7 +109,7 @@ bench-examples: build ## Measure the systems in examples, and DuckDB and SQLite 
 	  -p breccia-bench --bins
 	@$(ENV) tools/bench-examples.sh $(PAGES)
 
-bench-questions: build ## Compare questions with shipping rows, RocksDB's iterator and DataFusion
+bench-questions: build ## Compare questions with shipping rows, RocksDB's iterator, DataFusion and DuckDB
 	@tools/setup.sh python3-venv
 	@$(ENV) tools/bench-questions.sh
 

@@ -5,7 +5,7 @@
 # from start to end; those of the iterator and of DataFusion are of warm passes within a process. The
 # iterator comes last, over the files of a node that has ended.
 #
-#   tools/bench-questions.sh [rounds]      default: 5; DataFusion's Python package comes from PyPI
+#   tools/bench-questions.sh [rounds]      default: 5; DataFusion and DuckDB come from PyPI
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . tools/env.sh
@@ -17,7 +17,7 @@ cargo build -q --release --locked -p breccia-bench --bin rawscan
 rawscan=$(realpath "$target/release/rawscan")
 python=$breccia_cache/datafusion/bin/python
 [ -x "$python" ] || python3 -m venv "$breccia_cache/datafusion"
-"$python" -c 'import datafusion' 2>/dev/null || "$breccia_cache/datafusion/bin/pip" install -q datafusion
+"$python" -c 'import datafusion, duckdb' 2>/dev/null || "$breccia_cache/datafusion/bin/pip" install -q datafusion duckdb
 
 work=$(mktemp -d)
 pids=()
@@ -61,6 +61,7 @@ sys.exit(not (whole and len(counts) == 3 and max(counts) - min(counts) <= 1))' &
   sleep 0.1
 done
 "$binary" import rows "$work/rows.ndjson" --key '{id}' >/dev/null 2>&1
+"$python" tools/repeated-queries.py "$BRECCIA_SERVER" "$work/rows.ndjson"
 
 datafusion() { # QUERY: the milliseconds of a warm run
   "$python" - "$work/rows.ndjson" "$1" <<'PYTHON'

@@ -10,6 +10,7 @@
 //! `gather` puts in what the stages came to.
 
 mod arithmetic;
+mod columns;
 mod cut;
 mod decode;
 mod error;
@@ -25,6 +26,7 @@ mod mixed;
 mod nesting;
 mod order;
 mod place;
+mod plans;
 mod pump;
 mod query;
 mod relation;

@@ -1,6 +1,5 @@
 //! A stage of a query as a reduction.
 
-use std::collections::VecDeque;
 use std::io::Cursor;
 use std::ops::ControlFlow;
 use std::sync::{Arc, OnceLock};
@@ -19,16 +18,18 @@ use datafusion::error::DataFusionError;
 use datafusion::execution::{SessionState, TaskContext};
 use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
 use datafusion::physical_plan::{ExecutionPlan, displayable};
-use parking_lot::Mutex;
+use datafusion::prelude::SessionConfig;
 use serde::{Deserialize, Serialize};
 
+use crate::columns::Columns;
 use crate::cut::{Kind, StagePlan, cut};
 use crate::decode::Decoder;
 use crate::error::words;
 use crate::function::aggregate;
 use crate::leaf::Leaf;
-use crate::limits::{PAGE_BYTES, PLANS_KEPT, STAGE_MEMORY_BYTES};
+use crate::limits::{BATCH_ROWS, PAGE_BYTES, STAGE_MEMORY_BYTES};
 use crate::nesting::on_large_stack;
+use crate::plans::{QueryPlan, place_of};
 use crate::pump::{Feed, Pump};
 use crate::relation::Relation;
 use crate::session;
@@ -84,7 +85,7 @@ impl Query {
 struct Prepared {
     stage: StagePlan,
     /// How it was planned.
-    state: Arc<SessionState>,
+    config: SessionConfig,
 }
 
 /// These reductions and the stages of queries, with the modules of functions that the node
@@ -111,20 +112,23 @@ impl Stage {
         (state, modules): (&Arc<SessionState>, &Arc<Modules>),
         instead: &mut dyn FnMut(Self, SchemaRef) -> Arc<dyn ExecutionPlan>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        let mut count = 0;
-        cut(plan, &mut |stage| {
+        let (mut stages, config) = (Vec::new(), state.config().clone());
+        let rest = cut(plan, &mut |stage| {
             let request = Request {
                 query: query.clone(),
-                stage: count,
+                stage: stages.len(),
                 digest: stage.digest(),
                 is_paged: stage.may_be_many_rows(),
             };
-            count += 1;
+            stages.push(stage.clone());
             let schema = stage.plan.schema();
-            let prepared = Arc::new(Prepared { stage, state: Arc::clone(state) });
+            let prepared = Arc::new(Prepared { stage, config: config.clone() });
             let modules = Arc::clone(modules);
             instead(Self { request, modules, prepared: OnceLock::from(prepared) }, schema)
-        })
+        })?;
+        // For the shards of this node.
+        *place_of(encode(query), modules).lock() = Some(QueryPlan { stages, config });
+        Ok(rest)
     }
 
     pub(crate) const fn number(&self) -> usize {
@@ -151,21 +155,11 @@ impl Stage {
 
 /// The stage that a request means. Its query is planned again, unless that was done of late.
 fn prepare(request: &Request, modules: &Arc<Modules>) -> Result<Arc<Prepared>> {
-    static KEPT: Mutex<VecDeque<(Bytes, Arc<QueryPlan>)>> = Mutex::new(VecDeque::new());
-    let name = Bytes::from(encode(&request.query));
-    let find = || {
-        let kept = KEPT.lock();
-        kept.iter().find(|(known, _)| *known == name).map(|(_, plan)| Arc::clone(plan))
-    };
-    let plan = match find() {
+    let place = place_of(encode(&request.query), modules);
+    let mut place = place.lock();
+    let plan = match &mut *place {
         Some(plan) => plan,
-        None => {
-            let plan = Arc::new(on_large_stack(|| QueryPlan::new(&request.query, modules))?);
-            let mut kept = KEPT.lock();
-            kept.truncate(PLANS_KEPT - 1);
-            kept.push_front((name, Arc::clone(&plan)));
-            plan
-        }
+        none => none.insert(on_large_stack(|| QueryPlan::new(&request.query, modules))?),
     };
     let stage = plan.stages.get(request.stage);
     let Some(stage) = stage.filter(|stage| stage.digest() == request.digest) else {
@@ -174,13 +168,7 @@ fn prepare(request: &Request, modules: &Arc<Modules>) -> Result<Arc<Prepared>> {
              different versions"
         );
     };
-    Ok(Arc::new(Prepared { stage: stage.clone(), state: Arc::clone(&plan.state) }))
-}
-
-/// A query as this node has planned it.
-struct QueryPlan {
-    stages: Vec<StagePlan>,
-    state: Arc<SessionState>,
+    Ok(Arc::new(Prepared { stage: stage.clone(), config: plan.config.clone() }))
 }
 
 impl QueryPlan {
@@ -200,7 +188,7 @@ impl QueryPlan {
             stages.push(stage);
             plan
         })?;
-        Ok(Self { stages, state: Arc::new(state) })
+        Ok(Self { stages, config: state.config().clone() })
     }
 }
 
@@ -208,7 +196,9 @@ impl Prepared {
     /// The operators over `leaf`, with memory of their own.
     fn start(&self, plan: &Arc<dyn ExecutionPlan>, feed: Feed) -> Result<Pump> {
         let runtime = session::runtime(STAGE_MEMORY_BYTES)?;
-        let context = TaskContext::from(self.state.as_ref()).with_runtime(runtime);
+        // Without the session's hundreds of functions: the plan has those that it calls.
+        let context = TaskContext::default().with_session_config(self.config.clone());
+        let context = context.with_runtime(runtime);
         Ok(Pump::new(feed, plan.execute(0, Arc::new(context))?))
     }
 
@@ -225,8 +215,52 @@ impl Prepared {
         let plan = self.stage.over(&leaf).map_err(refused)?;
         let mut pump = self.start(&plan, feed).map_err(refused)?;
         let form = rows.form().cloned();
-        let mut decoder =
-            Decoder::new(scan, form, self.stage.scanned(), self.state.config().batch_size());
+        let batch_rows = self.config.batch_size();
+        let decoder = Decoder::new(scan, form, self.stage.scanned(), batch_rows);
+        rows.see(scan.view.sight());
+        // A plan with short batches may make more than a page of one segment.
+        let is_wide = batch_rows < BATCH_ROWS && bytes_wanted < usize::MAX;
+        let after = if scan.view == View::Versions || scan.limit.is_some() || is_wide {
+            self.feed_rows(rows, decoder, &mut pump, bytes_wanted)?
+        } else {
+            self.feed_columns(rows, decoder, &mut pump, bytes_wanted)?
+        };
+        Ok((pump.finish().map_err(refused)?, after))
+    }
+
+    /// Gives the plan whole segments, whose columns the shard keeps.
+    fn feed_columns(
+        &self,
+        rows: &mut Rows<'_>,
+        decoder: Decoder,
+        pump: &mut Pump,
+        bytes_wanted: usize,
+    ) -> Result<Option<Bytes>, ReduceError> {
+        let mut columns = Columns::new(rows, &self.stage.scan, self.stage.scanned(), decoder);
+        let batch_rows = self.config.batch_size();
+        while let Some((batch, last_key)) = columns.next(rows)? {
+            for start in (0..batch.num_rows()).step_by(batch_rows) {
+                let part = batch.slice(start, batch_rows.min(batch.num_rows() - start));
+                if pump.push(part).map_err(refused)?.is_break() {
+                    return Ok(None);
+                }
+            }
+            if pump.bytes() >= bytes_wanted {
+                return Ok(Some(last_key));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Gives the plan rows, and can stop after any.
+    fn feed_rows(
+        &self,
+        rows: &mut Rows<'_>,
+        mut decoder: Decoder,
+        pump: &mut Pump,
+        bytes_wanted: usize,
+    ) -> Result<Option<Bytes>, ReduceError> {
+        let scan = &self.stage.scan;
         let (mut failed, mut taken, mut is_over, mut after) = (None, 0, false, None);
         let mut flush = |decoder: &mut Decoder| {
             let flow = decoder.finish().and_then(|batch| match batch {
@@ -239,7 +273,6 @@ impl Prepared {
             });
             (flow.is_break(), pump.bytes() >= bytes_wanted)
         };
-        rows.see(scan.view.sight());
         // The versions of a row are not torn apart.
         let mut page_of: Option<Bytes> = None;
         rows.visit_while(|row| {
@@ -270,10 +303,7 @@ impl Prepared {
             // The last rows of the page, or of the shard.
             let _ = flush(&mut decoder);
         }
-        match failed {
-            Some(error) => Err(refused(error)),
-            None => Ok((pump.finish().map_err(refused)?, after)),
-        }
+        failed.map_or(Ok(after), |error| Err(refused(error)))
     }
 
     fn combine(
@@ -430,7 +460,7 @@ pub(crate) fn from_ipc(bytes: Bytes) -> Result<Vec<RecordBatch>> {
     Ok(reader.collect::<Result<_, _>>()?)
 }
 
-fn refused(error: DataFusionError) -> ReduceError {
+pub(crate) fn refused(error: DataFusionError) -> ReduceError {
     ReduceError::Refused { reason: words(&error) }
 }
 

@@ -7,9 +7,11 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::array::{ArrayRef, BooleanArray};
+use datafusion::arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Decimal128Array};
 use datafusion::arrow::compute::{CastOptions, cast_with_options};
-use datafusion::arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType, Field, FieldRef};
+use datafusion::arrow::datatypes::{
+    DECIMAL128_MAX_PRECISION, DataType, Field, FieldRef, Int64Type,
+};
 use datafusion::common::{Result, ScalarValue, exec_err};
 use datafusion::functions_aggregate::sum::sum_udaf;
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
@@ -95,7 +97,11 @@ impl AggregateUDFImpl for CheckedSum {
     fn accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
         let to = args.return_field.data_type().clone();
         let wide = Self::with_wide(&args, |args| self.0.accumulator(args))?;
-        Ok(if is_integer(&to) { Box::new(Checked { wide, to }) } else { wide })
+        Ok(if is_integer(&to) {
+            Box::new(Checked { wide, to, adds_batches: !args.is_distinct })
+        } else {
+            wide
+        })
     }
 
     fn create_sliding_accumulator(
@@ -107,7 +113,7 @@ impl AggregateUDFImpl for CheckedSum {
             return self.0.create_sliding_accumulator(args);
         }
         let wide = Self::with_wide(&args, |args| self.0.create_sliding_accumulator(args))?;
-        Ok(Box::new(Checked { wide, to }))
+        Ok(Box::new(Checked { wide, to, adds_batches: false }))
     }
 
     fn groups_accumulator_supported(&self, args: AccumulatorArgs<'_>) -> bool {
@@ -120,7 +126,7 @@ impl AggregateUDFImpl for CheckedSum {
     ) -> Result<Box<dyn GroupsAccumulator>> {
         let to = args.return_field.data_type().clone();
         let wide = Self::with_wide(&args, |args| self.0.create_groups_accumulator(args))?;
-        Ok(if is_integer(&to) { Box::new(Checked { wide, to }) } else { wide })
+        Ok(if is_integer(&to) { Box::new(Checked { wide, to, adds_batches: false }) } else { wide })
     }
 
     fn reverse_expr(&self) -> ReversedUDAF {
@@ -138,15 +144,33 @@ struct Checked<A> {
     wide: A,
     /// The type of the result.
     to: DataType,
+    /// Whether a batch may be added up first: not if each value is to count once, or to be taken back.
+    adds_batches: bool,
 }
 
 fn widen(values: &[ArrayRef]) -> Result<Vec<ArrayRef>> {
-    values.iter().map(|values| cast(values, &WIDE)).collect()
+    let widen = |values: &ArrayRef| match values.as_primitive_opt::<Int64Type>() {
+        // A cast would check of each that it fits.
+        Some(integers) => Ok(decimals(integers.unary(i128::from))),
+        None => cast(values, &WIDE),
+    };
+    values.iter().map(widen).collect()
+}
+
+fn decimals(values: Decimal128Array) -> ArrayRef {
+    Arc::new(values.with_data_type(WIDE))
 }
 
 impl Accumulator for Checked<Box<dyn Accumulator>> {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
-        self.wide.update_batch(&widen(values)?)
+        let integers = values.first().and_then(|values| values.as_primitive_opt::<Int64Type>());
+        match integers.filter(|it| self.adds_batches && it.null_count() == 0 && !it.is_empty()) {
+            Some(integers) => {
+                let sum: i128 = integers.values().iter().copied().map(i128::from).sum();
+                self.wide.update_batch(&[decimals(vec![sum].into())])
+            }
+            None => self.wide.update_batch(&widen(values)?),
+        }
     }
 
     fn evaluate(&mut self) -> Result<ScalarValue> {

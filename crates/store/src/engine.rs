@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use crate::batch::ShardBatch;
 use crate::error::StoreError;
+use crate::segments::Segments;
 
 /// When a write counts as done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -70,6 +71,11 @@ pub trait Reader {
     /// A cursor over a range, standing nowhere until it is sought. It sees the state at the
     /// moment of this call, whatever is written later.
     fn cursor(&self, bounds: Bounds) -> Box<dyn Cursor + '_>;
+
+    /// Where readers keep what they make of this state's rows, if it has such a place.
+    fn segments(&self) -> Option<Segments<'_>> {
+        None
+    }
 }
 
 /// A position in a range of raw keys.
@@ -179,7 +185,7 @@ pub trait ShardEngine: Reader + Send + Sync {
 /// Memory that an engine holds, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct MemoryUsage {
-    /// The block cache, write buffers included, and cached rows.
+    /// The block cache, write buffers included, and cached rows and columns.
     pub cache: u64,
     /// Write buffers.
     pub write_buffers: u64,

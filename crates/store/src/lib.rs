@@ -21,6 +21,7 @@ pub mod transaction;
 
 mod claim;
 mod lazy;
+mod segments;
 
 pub mod log;
 pub mod memory;
@@ -39,5 +40,6 @@ pub use memory::MemoryEngine;
 pub use retention::RetentionRules;
 pub use rocks::{IfMissing, RocksEngine, RocksOptions};
 pub use row::StoredRow;
-pub use table::{RowIter, RowRef, ScanRange, TableReader, VersionRef};
+pub use segments::Segments;
+pub use table::{RowIter, RowRef, ScanRange, Segment, SegmentScan, TableReader, VersionRef};
 pub use transaction::{NewVersion, Transaction};

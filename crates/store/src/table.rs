@@ -2,6 +2,7 @@
 
 mod all_versions;
 mod iter;
+mod segments;
 mod versions;
 
 use std::ops::ControlFlow;
@@ -19,6 +20,7 @@ use crate::row::{self, StoredRow};
 
 pub use all_versions::VersionRef;
 pub use iter::RowIter;
+pub use segments::{Segment, SegmentScan};
 pub(crate) use versions::{Step, Versions};
 
 /// How many rows of unknown size are read at once.
@@ -211,9 +213,17 @@ impl<'a> TableReader<'a> {
     /// The rows of a range in key order, found one by one as they are asked for.
     #[must_use]
     pub fn rows(&self, range: &ScanRange) -> RowIter<'a> {
-        let bounds = self.scan_bounds(range);
-        let mut cursor = self.reader.cursor(bounds.clone());
-        match range.direction {
+        self.rows_within(self.scan_bounds(range), range.direction, range.as_of)
+    }
+
+    fn rows_within(
+        &self,
+        bounds: Bounds,
+        direction: Direction,
+        as_of: Option<Timestamp>,
+    ) -> RowIter<'a> {
+        let mut cursor = self.reader.cursor(bounds);
+        match direction {
             Direction::Forward => cursor.seek_to_first(),
             Direction::Reverse => cursor.seek_to_last(),
         }
@@ -223,8 +233,8 @@ impl<'a> TableReader<'a> {
             kind: self.kind,
             retention: self.retention,
             now: self.now,
-            direction: range.direction,
-            as_of: range.as_of.unwrap_or(Timestamp::MAX),
+            direction,
+            as_of: as_of.unwrap_or(Timestamp::MAX),
         }
     }
 
@@ -238,17 +248,29 @@ impl<'a> TableReader<'a> {
         range: &ScanRange,
         mut on_row: impl FnMut(RowRef<'_>) -> ControlFlow<B>,
     ) -> Result<Option<B>, StoreError> {
+        self.visit_within(self.scan_bounds(range), range.as_of, |row, _| on_row(row))
+    }
+
+    /// The same by raw keys, and each row with when it expires.
+    fn visit_within<B>(
+        &self,
+        bounds: Bounds,
+        as_of: Option<Timestamp>,
+        mut on_row: impl FnMut(RowRef<'_>, Option<Timestamp>) -> ControlFlow<B>,
+    ) -> Result<Option<B>, StoreError> {
         if self.kind == RowKind::Versioned {
-            return self.visit_copied(range, on_row);
+            return Self::visit_copied(self.rows_within(bounds, Direction::Forward, as_of), on_row);
         }
-        let mut cursor = self.reader.cursor(self.scan_bounds(range));
+        let mut cursor = self.reader.cursor(bounds);
         cursor.seek_to_first();
         while let Some((raw, stored)) = cursor.item() {
             let head = row::decode_head(stored)?;
             if !head.is_expired(self.now) {
                 let key = key::key_of_row(raw).unwrap_or_default();
                 let value = stored.get(head.bytes..).unwrap_or_default();
-                if let ControlFlow::Break(end) = on_row(RowRef { key, value, version: None }) {
+                if let ControlFlow::Break(end) =
+                    on_row(RowRef { key, value, version: None }, head.expires_at)
+                {
                     return Ok(Some(end));
                 }
             }
@@ -259,14 +281,13 @@ impl<'a> TableReader<'a> {
     }
 
     fn visit_copied<B>(
-        &self,
-        range: &ScanRange,
-        mut on_row: impl FnMut(RowRef<'_>) -> ControlFlow<B>,
+        rows: RowIter<'_>,
+        mut on_row: impl FnMut(RowRef<'_>, Option<Timestamp>) -> ControlFlow<B>,
     ) -> Result<Option<B>, StoreError> {
-        for row in self.rows(range) {
-            let Row { key, value, version, .. } = row?;
+        for row in rows {
+            let Row { key, value, version, expires_at } = row?;
             let row = RowRef { key: &key, value: &value, version };
-            if let ControlFlow::Break(end) = on_row(row) {
+            if let ControlFlow::Break(end) = on_row(row, expires_at) {
                 return Ok(Some(end));
             }
         }

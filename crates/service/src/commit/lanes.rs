@@ -34,7 +34,7 @@ impl Lane {
 }
 
 /// How many commits each lane of a shard has seen. Cheap to clone: copied when a commit is noted.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommitCounts(Arc<[u64; LANES as usize + 1]>);
 
 impl Default for CommitCounts {

@@ -25,11 +25,16 @@ impl Reduce for Count {
     }
 
     fn partial(&self, rows: &mut Rows<'_>) -> Result<u64, ReduceError> {
-        let mut count: u64 = 0;
-        rows.visit(|_| {
-            count += 1;
-            Ok(())
-        })?;
+        let (mut count, mut scan, names) = (0, rows.segments(), [Self::NAME.into()]);
+        while !scan.is_over() {
+            if let Some((segment, _)) = rows.find_segment::<()>(&mut scan, &names)? {
+                count += segment.rows;
+                continue;
+            }
+            let segment = rows.read_segment(&mut scan, |_| Ok(()))?;
+            scan.keep(&segment, &names[0], (), 0);
+            count += segment.rows;
+        }
         Ok(count)
     }
 

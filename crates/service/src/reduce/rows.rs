@@ -1,12 +1,13 @@
 //! The rows of one shard as a reduction sees them.
 
+use std::any::Any;
 use std::borrow::Cow;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use breccia_store::{Reader, RowRef, ScanRange, TableReader};
+use breccia_store::{Reader, RowRef, ScanRange, Segment, SegmentScan, TableReader};
 use breccia_types::Timestamp;
 use breccia_types::reduce::{KeyRange, Meter, Misfits, Progress, Read};
 use bytes::Bytes;
@@ -118,33 +119,66 @@ impl<'a> Rows<'a> {
         &mut self,
         mut on_row: impl FnMut(RowRef<'_>) -> Result<ControlFlow<()>, Misfit>,
     ) -> Result<(), ReduceError> {
-        let mut pulse = Pulse { stop: &self.stop, meter: self.meter, told: self.told };
+        let mut pulse = Pulse { stop: &self.stop, meter: self.meter, told: &mut self.told };
         let (read, misfits) = (&mut self.read, self.misfits);
         pulse.check(*read)?;
-        let on_row = |row: RowRef<'_>| {
-            read.rows += 1;
-            read.bytes += u64::try_from(row.key.len() + row.value.len()).unwrap_or(u64::MAX);
-            match on_row(row) {
-                Ok(ControlFlow::Continue(())) => {}
-                Ok(ControlFlow::Break(())) => return ControlFlow::Break(Ok(())),
-                Err(Misfit(reason)) if misfits == Misfits::Refuse => {
-                    let (key, reason) = (Bytes::copy_from_slice(row.key), reason.into_owned());
-                    return ControlFlow::Break(Err(ReduceError::Unfit { key, reason }));
-                }
-                Err(_) => read.skipped += 1,
-            }
-            match pulse.beat(*read) {
-                Ok(()) => ControlFlow::Continue(()),
-                Err(error) => ControlFlow::Break(Err(error)),
-            }
+        let on_row = |row: RowRef<'_>| match pulse.after_row(read, row, on_row(row), misfits) {
+            Ok(flow) => flow.map_break(Ok),
+            Err(error) => ControlFlow::Break(Err(error)),
         };
         let ended = match self.sight {
             Sight::Versions => self.table.visit_versions(&self.range, on_row),
             Sight::Present | Sight::AsOf(_) => self.table.visit(&self.range, on_row),
         };
         pulse.tell(*read);
-        self.told = pulse.told;
         ended?.unwrap_or(Ok(()))
+    }
+
+    /// The rows in segments, of which the shard keeps what a reduction has made. Not for [`Sight::Versions`].
+    #[must_use]
+    pub fn segments(&self) -> SegmentScan<'a> {
+        self.table.segments(&self.range)
+    }
+
+    /// As [`SegmentScan::find`]. The rows count as read.
+    ///
+    /// # Errors
+    /// [`ReduceError::Stopped`] or [`ReduceError::Late`].
+    pub fn find_segment<T: Any + Send + Sync>(
+        &mut self,
+        scan: &mut SegmentScan<'_>,
+        names: &[Arc<str>],
+    ) -> Result<Option<Found<T>>, ReduceError> {
+        let Some((segment, values)) = scan.find(names) else { return Ok(None) };
+        self.read.rows += segment.rows;
+        self.read.bytes += segment.bytes;
+        let mut pulse = Pulse { stop: &self.stop, meter: self.meter, told: &mut self.told };
+        pulse.check(self.read).and_then(|()| pulse.beat(self.read))?;
+        Ok(Some((segment, values)))
+    }
+
+    /// Shows the rows of the next segment, as [`Rows::visit`] shows all.
+    ///
+    /// # Errors
+    /// As [`Rows::visit`].
+    pub fn read_segment(
+        &mut self,
+        scan: &mut SegmentScan<'_>,
+        mut on_row: impl FnMut(RowRef<'_>) -> Result<(), Misfit>,
+    ) -> Result<Segment, ReduceError> {
+        let mut pulse = Pulse { stop: &self.stop, meter: self.meter, told: &mut self.told };
+        let (read, misfits) = (&mut self.read, self.misfits);
+        pulse.check(*read)?;
+        let ended = scan.read(|row| {
+            let counted =
+                pulse.after_row(read, row, on_row(row).map(ControlFlow::Continue), misfits);
+            counted.map_or_else(ControlFlow::Break, |_| ControlFlow::Continue(()))
+        });
+        pulse.tell(*read);
+        match ended? {
+            ControlFlow::Continue(segment) => Ok(segment),
+            ControlFlow::Break(error) => Err(error),
+        }
     }
 
     /// The same, with rows as people read them.
@@ -186,14 +220,41 @@ impl<'a> Rows<'a> {
     }
 }
 
+/// A segment, and what is kept of it.
+type Found<T> = (Segment, Vec<Arc<T>>);
+
 /// Looks up from the rows from time to time.
 struct Pulse<'p> {
     stop: &'p Stop,
     meter: &'p Meter,
-    told: Progress,
+    told: &'p mut Progress,
 }
 
 impl Pulse<'_> {
+    /// Counts a row, and says by what the reduction made of it whether the scan goes on.
+    #[inline]
+    fn after_row(
+        &mut self,
+        read: &mut Read,
+        row: RowRef<'_>,
+        taken: Result<ControlFlow<()>, Misfit>,
+        misfits: Misfits,
+    ) -> Result<ControlFlow<()>, ReduceError> {
+        read.rows += 1;
+        read.bytes += u64::try_from(row.key.len() + row.value.len()).unwrap_or(u64::MAX);
+        match taken {
+            Ok(ControlFlow::Continue(())) => {}
+            Ok(ControlFlow::Break(())) => return Ok(ControlFlow::Break(())),
+            Err(Misfit(reason)) if misfits == Misfits::Refuse => {
+                let (key, reason) = (Bytes::copy_from_slice(row.key), reason.into_owned());
+                return Err(ReduceError::Unfit { key, reason });
+            }
+            Err(_) => read.skipped += 1,
+        }
+        self.beat(*read).map(ControlFlow::Continue)
+    }
+
+    #[inline]
     fn beat(&mut self, read: Read) -> Result<(), ReduceError> {
         if self.stop.is_given_up.load(Ordering::Relaxed) {
             return Err(ReduceError::Stopped);
@@ -213,7 +274,7 @@ impl Pulse<'_> {
 
     fn tell(&mut self, read: Read) {
         let now = Progress { shards: 0, rows: read.rows, bytes: read.bytes };
-        self.meter.add(now.since(self.told));
-        self.told = now;
+        self.meter.add(now.since(*self.told));
+        *self.told = now;
     }
 }

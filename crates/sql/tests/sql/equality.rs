@@ -12,8 +12,8 @@ use datafusion::prelude::SessionContext;
 use serde_json::Value;
 
 use crate::support::{
-    batches, carrier_options, carriers, filled, flight_options, flights, hit_options, hits, node,
-    shown, sql,
+    SHARDS, batches, carrier_options, carriers, filled, flight_options, flights, hit_options, hits,
+    on_disk, shown, sql,
 };
 
 /// One query per line; those between `--` and the next `--` are about one thing.
@@ -82,7 +82,7 @@ async fn same_answers(node: &Node, reference: &SessionContext, queries: &str) ->
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_query_has_the_answer_that_datafusion_gives_over_the_same_rows() {
-    let (node, reference) = (node().await, SessionContext::new());
+    let ((node, _data), reference) = (on_disk(SHARDS).await, SessionContext::new());
     twice(&node, &reference, "flights", flight_options(), &flights(ROWS)).await;
     twice(&node, &reference, "carriers", carrier_options(), &carriers()).await;
     let count = same_answers(&node, &reference, QUERIES).await;
@@ -91,7 +91,7 @@ async fn every_query_has_the_answer_that_datafusion_gives_over_the_same_rows() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_clickbench_asks_has_the_answer_that_datafusion_gives() {
-    let (node, reference) = (node().await, SessionContext::new());
+    let ((node, _data), reference) = (on_disk(SHARDS).await, SessionContext::new());
     twice(&node, &reference, "hits", hit_options(), &hits(ROWS)).await;
     assert_eq!(same_answers(&node, &reference, CLICKBENCH).await, 43);
 }

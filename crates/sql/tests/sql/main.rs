@@ -14,4 +14,5 @@ mod cluster;
 mod equality;
 mod judged;
 mod mixed;
+mod repeated;
 mod support;

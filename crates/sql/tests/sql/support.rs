@@ -28,6 +28,15 @@ pub(crate) async fn node_with(modules: &Arc<Modules>) -> Node {
     Node::open(config).await.expect("opens")
 }
 
+/// A node on RocksDB, where queries leave their columns for later ones.
+pub(crate) async fn on_disk(shards: u32) -> (Node, tempfile::TempDir) {
+    let data = tempfile::tempdir().expect("a folder");
+    let mut config = NodeConfig { shards: Some(shards), ..NodeConfig::new(data.path()) };
+    config.reduce.reductions = with_stages(Reductions::default(), Modules::new());
+    config.fsync = breccia_node::FsyncPolicy::Never;
+    (Node::open(config).await.expect("opens"), data)
+}
+
 pub(crate) fn column(name: &str, column_type: ColumnType) -> Column {
     Column { name: name.to_owned(), column_type, nullable: true }
 }

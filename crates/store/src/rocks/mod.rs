@@ -268,9 +268,11 @@ impl Engine for RocksEngine {
             let mut volatile = opened().filter(|(shard, _)| shard.is_volatile());
             volatile.try_for_each(|(shard, _)| shard.flush())?;
         }
-        let writes: Vec<_> = opened().map(|(shard, batch)| shard.rows().begin(batch)).collect();
+        let writes: Vec<_> = opened()
+            .map(|(shard, batch)| (shard.rows().begin(batch), shard.segments.begin(batch)))
+            .collect();
         let written = self.log.write(&filled, durability);
-        writes.into_iter().for_each(|write| write.end(&written));
+        writes.into_iter().for_each(|(rows, _segments)| rows.end(&written));
         if durability == Durability::Volatile {
             opened().for_each(|(shard, _)| shard.note_volatile());
         }

@@ -14,6 +14,7 @@ use rustix::process::Resource;
 use crate::engine::MemoryUsage;
 use crate::retention::{Horizon, RetentionRules};
 use crate::row;
+use crate::segments::SegmentCache;
 
 use super::filter::ExpiryFilterFactory;
 use super::row_cache::RowCache;
@@ -27,7 +28,9 @@ const MEBIBYTE: usize = 1 << 20;
 /// Files that a database keeps open if the process may have as many.
 const OPEN_FILES_MAX: u64 = 32_768;
 /// Of the budget, what block cache and write buffers take together.
-const CACHE_PERCENT: usize = 50;
+const CACHE_PERCENT: usize = 45;
+/// Of the budget, what the columns take that queries have decoded.
+const SEGMENT_CACHE_PERCENT: usize = 10;
 /// Of the budget, what cached rows take. The rest is left for requests in flight, table metadata
 /// and the allocator.
 const ROW_CACHE_PERCENT: usize = 20;
@@ -59,7 +62,7 @@ const DELETION_RATIO: f64 = 0.5;
 /// What an operator chooses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RocksOptions {
-    /// Block cache, write buffers and cached rows together take about 70 % of this, in bytes.
+    /// Block cache, write buffers, and cached rows and columns together take about 75 % of this, in bytes.
     pub memory_bytes: usize,
     /// Threads for flushes and compactions.
     pub background_jobs: i32,
@@ -81,6 +84,7 @@ pub enum IfMissing {
 pub(crate) struct Tuning {
     cache: Cache,
     rows: Arc<RowCache>,
+    pub(super) segments: Arc<SegmentCache>,
     write_buffers: WriteBufferManager,
     write_buffer_bytes: usize,
     /// What one more shard's filter may take, times the number of shards.
@@ -103,6 +107,9 @@ impl Tuning {
         Self {
             cache,
             rows: Arc::new(RowCache::new(rows_bytes)),
+            segments: Arc::new(SegmentCache::new(
+                options.memory_bytes / 100 * SEGMENT_CACHE_PERCENT,
+            )),
             write_buffers,
             write_buffer_bytes: (buffers_bytes / 4).clamp(4 * MEBIBYTE, 64 * MEBIBYTE),
             filters_bytes: buffers_bytes / FILTERS_DIVISOR,
@@ -129,7 +136,8 @@ impl Tuning {
     pub(crate) fn memory(&self) -> MemoryUsage {
         let bytes = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
         MemoryUsage {
-            cache: bytes(self.cache.get_usage()).saturating_add(self.rows.bytes()),
+            cache: bytes(self.cache.get_usage())
+                .saturating_add(self.rows.bytes() + self.segments.bytes()),
             write_buffers: bytes(self.write_buffers.get_usage()),
         }
     }

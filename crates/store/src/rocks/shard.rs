@@ -14,6 +14,7 @@ use crate::engine::{Bounds, Cursor, Lookup, Reader, ShardEngine, Usage};
 use crate::error::StoreError;
 use crate::retention::Horizon;
 use crate::row;
+use crate::segments::{Segments, ShardSegments};
 
 use super::cursor::RocksCursor;
 use super::export::{LEVELS, count_of};
@@ -49,6 +50,7 @@ pub struct RocksShard {
     durable_only: ReadOptions,
     full: ReadOptions,
     rows: ShardRows,
+    pub(super) segments: ShardSegments,
     /// Whether a write since the last flush skipped the log.
     volatile: AtomicBool,
     expiries: Mutex<Expiries>,
@@ -94,6 +96,7 @@ impl RocksShard {
             durable_only,
             full: ReadOptions::default(),
             rows: ShardRows::new(tuning.rows()),
+            segments: ShardSegments::new(&tuning.segments),
             volatile: AtomicBool::default(),
             expiries: Mutex::default(),
             is_surveyed: AtomicBool::default(),
@@ -285,7 +288,8 @@ impl ShardEngine for RocksShard {
     }
 
     fn snapshot(&self) -> Box<dyn Reader + Send + '_> {
-        Box::new(RocksSnapshot { shard: self, snapshot: self.database.snapshot() })
+        let segments = self.segments.before_snapshot();
+        Box::new(RocksSnapshot { shard: self, segments, snapshot: self.database.snapshot() })
     }
 
     fn usage(&self) -> Usage {
@@ -368,6 +372,7 @@ impl RocksShard {
 
 struct RocksSnapshot<'a> {
     shard: &'a RocksShard,
+    segments: Segments<'a>,
     snapshot: SnapshotWithThreadMode<'a, Database>,
 }
 
@@ -380,6 +385,10 @@ impl RocksSnapshot<'_> {
 }
 
 impl Reader for RocksSnapshot<'_> {
+    fn segments(&self) -> Option<Segments<'_>> {
+        Some(self.segments)
+    }
+
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         self.shard.get_with(key, &self.options())
     }

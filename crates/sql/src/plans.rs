@@ -1,0 +1,41 @@
+//! The plans of recent queries, so that a node plans each once, however many of its shards run it.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Weak};
+
+use breccia_functions::Modules;
+use datafusion::prelude::SessionConfig;
+use parking_lot::Mutex;
+
+use crate::cut::StagePlan;
+use crate::limits::PLANS_KEPT;
+
+/// A query as this node has planned it.
+pub(crate) struct QueryPlan {
+    pub(crate) stages: Vec<StagePlan>,
+    pub(crate) config: SessionConfig,
+}
+
+/// Where a plan is kept. Whoever makes it holds the lock, and the others wait for it.
+pub(crate) type Place = Arc<Mutex<Option<QueryPlan>>>;
+
+struct Kept {
+    query: Vec<u8>,
+    /// Tells the nodes of one process apart.
+    modules: Weak<Modules>,
+    place: Place,
+}
+
+static KEPT: Mutex<VecDeque<Kept>> = Mutex::new(VecDeque::new());
+
+/// The place for the plan of an encoded query.
+pub(crate) fn place_of(query: Vec<u8>, modules: &Arc<Modules>) -> Place {
+    let (mut kept, modules) = (KEPT.lock(), Arc::downgrade(modules));
+    if let Some(known) = kept.iter().find(|it| it.query == query && it.modules.ptr_eq(&modules)) {
+        return Arc::clone(&known.place);
+    }
+    let place = Place::default();
+    kept.truncate(PLANS_KEPT - 1);
+    kept.push_front(Kept { query, modules, place: Arc::clone(&place) });
+    place
+}

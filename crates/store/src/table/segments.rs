@@ -1,0 +1,174 @@
+//! A scan that goes from segment to segment, and need not read those of which it finds what it wants.
+
+use std::any::Any;
+use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
+
+use breccia_types::Timestamp;
+use breccia_types::table::RowKind;
+use bytes::Bytes;
+
+use super::{RowRef, ScanRange, TableReader};
+use crate::engine::Bounds;
+use crate::error::StoreError;
+use crate::key;
+use crate::segments::{Ahead, Kept, Segments, Version};
+
+/// Where a segment is cut. It is cut again when it has grown to twice as much.
+const SEGMENT_ROWS: u64 = 8_192;
+const SEGMENT_BYTES: u64 = 2 << 20;
+/// A table is cut anew that has more than so many times the segments that its rows need.
+const SCATTERED_MAX: u64 = 4;
+
+/// Rows that follow each other.
+#[derive(Debug, Clone)]
+pub struct Segment {
+    /// How many; there may be none.
+    pub rows: u64,
+    /// The bytes of their keys and values.
+    pub bytes: u64,
+    /// The key of the last one.
+    pub last_key: Bytes,
+    /// When these are the rows: from when they were read until the first expires.
+    valid: Range<Timestamp>,
+    /// `None`: nothing can be kept of it.
+    pub(crate) version: Option<Version>,
+}
+
+/// Goes forward through the rows of a range, by [`find`](Self::find) or else [`read`](Self::read).
+pub struct SegmentScan<'a> {
+    table: TableReader<'a>,
+    as_of: Option<Timestamp>,
+    /// `None` where nothing is kept.
+    segments: Option<Segments<'a>>,
+    left: Bounds,
+    /// All keys of the table, if that is what is read.
+    whole: Option<Bounds>,
+    rows_wanted: u64,
+    /// How many segments, rows and bytes lie behind.
+    passed: (u64, u64, u64),
+}
+
+impl<'a> TableReader<'a> {
+    /// The rows of a range in segments.
+    #[must_use]
+    pub fn segments(&self, range: &ScanRange) -> SegmentScan<'a> {
+        let left = self.scan_bounds(range);
+        // Versions that are kept for a time go without a write, and do not say when.
+        let ages = self.kind == RowKind::Versioned && self.retention.keep_for.is_some();
+        SegmentScan {
+            table: TableReader { ..*self },
+            as_of: range.as_of,
+            segments: self.reader.segments().filter(|_| !ages && range.as_of.is_none()),
+            whole: Some(self.scan_bounds(&ScanRange::default())).filter(|whole| *whole == left),
+            left,
+            rows_wanted: SEGMENT_ROWS,
+            passed: (0, 0, 0),
+        }
+    }
+}
+
+impl SegmentScan<'_> {
+    /// The same with segments of so many rows, as tests want them.
+    #[must_use]
+    pub fn of_rows(self, rows: u64) -> Self {
+        Self { rows_wanted: rows.max(1), ..self }
+    }
+
+    /// Whether no segment is left.
+    #[must_use]
+    pub fn is_over(&self) -> bool {
+        self.left.lower >= self.left.upper
+    }
+
+    /// Passes over the next segment, if something is kept of its present rows under each of these names.
+    pub fn find<T: Any + Send + Sync>(
+        &mut self,
+        names: &[Arc<str>],
+    ) -> Option<(Segment, Vec<Arc<T>>)> {
+        let Ahead { upper, version, .. } = self.ahead();
+        let (mut segment, mut values) = (None, Vec::with_capacity(names.len()));
+        for name in names {
+            let kept = self.segments?.find(version?, name)?;
+            segment = Some(Some(kept.segment).filter(|it| it.valid.contains(&self.table.now))?);
+            values.push(kept.value.downcast().ok()?);
+        }
+        let segment = segment?;
+        self.pass(&segment, upper);
+        Some((segment, values))
+    }
+
+    /// Shows the rows of the next segment. If `on_row` breaks off, the scan stays where it was.
+    ///
+    /// # Errors
+    /// See [`Reader::get`](crate::Reader::get).
+    pub fn read<B>(
+        &mut self,
+        mut on_row: impl FnMut(RowRef<'_>) -> ControlFlow<B>,
+    ) -> Result<ControlFlow<B, Segment>, StoreError> {
+        let Ahead { upper, is_sized, .. } = self.ahead();
+        let times = if is_sized { 2 } else { 1 };
+        let (rows_max, bytes_max) = (times * self.rows_wanted, times * SEGMENT_BYTES);
+        let mut range = Bounds { lower: self.left.lower.clone(), upper };
+        let (mut rows, mut bytes, mut last_key, mut until) = (0, 0, Vec::new(), Timestamp::MAX);
+        let ended = self.table.visit_within(range.clone(), self.as_of, |row, expires_at| {
+            if rows >= rows_max || bytes >= bytes_max {
+                return ControlFlow::Break(None);
+            }
+            rows += 1;
+            bytes += (row.key.len() + row.value.len()) as u64;
+            row.key.clone_into(&mut last_key);
+            until = expires_at.map_or(until, |at| at.min(until));
+            on_row(row).map_break(Some)
+        })?;
+        let is_full = match ended {
+            Some(Some(end)) => return Ok(ControlFlow::Break(end)),
+            ended => ended.is_some(),
+        };
+        if is_full {
+            range.upper = key::after(self.table.table, self.table.kind, &last_key);
+        }
+        let version = self.segments.and_then(|segments| {
+            // Reads of a few keys leave no cuts behind.
+            if is_full || self.whole.is_some() {
+                segments.cut(&range, !(is_full && is_sized));
+            }
+            Some(segments.ahead(&range)).filter(|now| now.upper == range.upper)?.version
+        });
+        let (last_key, valid) = (last_key.into(), self.table.now..until);
+        let segment = Segment { rows, bytes, last_key, valid, version };
+        self.pass(&segment, range.upper);
+        Ok(ControlFlow::Continue(segment))
+    }
+
+    /// Keeps something of so many bytes that follows from all rows of a segment and from its name alone.
+    pub fn keep<T: Any + Send + Sync>(
+        &self,
+        segment: &Segment,
+        name: &Arc<str>,
+        value: T,
+        bytes: usize,
+    ) {
+        if let Some(segments) = self.segments {
+            segments.keep(name, Kept { segment: segment.clone(), value: Arc::new(value), bytes });
+        }
+    }
+
+    fn ahead(&self) -> Ahead {
+        let all = || Ahead { upper: self.left.upper.clone(), is_sized: false, version: None };
+        self.segments.map_or_else(all, |segments| segments.ahead(&self.left))
+    }
+
+    fn pass(&mut self, segment: &Segment, upper: Vec<u8>) {
+        self.left.lower = upper;
+        let (count, rows, bytes) = &mut self.passed;
+        (*count, *rows, *bytes) = (*count + 1, *rows + segment.rows, *bytes + segment.bytes);
+        let needed = 1 + *rows / self.rows_wanted + *bytes / SEGMENT_BYTES;
+        if *count > SCATTERED_MAX * needed
+            && self.is_over()
+            && let Some((segments, whole)) = self.segments.zip(self.whole.as_ref())
+        {
+            segments.join(whole);
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! What is kept of segments is never anything else than the rows of the snapshot that finds it.
+
+#![allow(clippy::expect_used, clippy::indexing_slicing, reason = "tests fail by panicking")]
+
+mod bed;
+
+use std::ops::ControlFlow;
+
+use breccia_store::{Bounds, Durability, Reader, ScanRange, ShardBatch, TableReader, key, row};
+use breccia_types::table::RowKind;
+use breccia_types::{Retention, TableId, TableView, Timestamp};
+use bytes::Bytes;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
+use bed::{Bed, SHARD};
+
+const KEYS: u8 = 120;
+type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
+
+fn table(id: u32, kind: RowKind) -> TableView {
+    TableView { id: TableId::new(id), kind, retention: Retention::default() }
+}
+
+/// Compares a scan by segments with a plain one. How many rows were found kept, and how many were read.
+fn check(shard: &dyn Reader, table: TableView, now: i64, range: &ScanRange) -> (u64, u64) {
+    let reader = TableReader::new(shard, table, Timestamp::from_micros(now));
+    let (mut scan, names) = (reader.segments(range).of_rows(8), ["rows".into()]);
+    let (mut seen, mut found, mut read) = (Pairs::new(), 0, 0);
+    while !scan.is_over() {
+        if let Some((segment, kept)) = scan.find::<Pairs>(&names) {
+            seen.extend_from_slice(&kept[0]);
+            found += segment.rows;
+            continue;
+        }
+        let mut pairs = Pairs::new();
+        let segment = scan.read(|row| {
+            pairs.push((row.key.to_vec(), row.value.to_vec()));
+            ControlFlow::<()>::Continue(())
+        });
+        let segment = segment.expect("reads").continue_value().expect("whole");
+        assert!(segment.rows <= 16);
+        seen.extend_from_slice(&pairs);
+        read += segment.rows;
+        scan.keep(&segment, &names[0], pairs, 100);
+    }
+    let rows = reader.rows(range).map(|row| row.expect("reads"));
+    assert_eq!(seen, rows.map(|row| (row.key.to_vec(), row.value.to_vec())).collect::<Pairs>());
+    (found, read)
+}
+
+fn any_key(dice: &mut StdRng) -> Vec<u8> {
+    let number = dice.random_range(0..KEYS);
+    [number / 3, 0, 0][..usize::from(number % 3) + 1].to_vec()
+}
+
+fn any_change(batch: &mut ShardBatch, table: TableView, now: i64, dice: &mut StdRng) {
+    let (name, at) = (any_key(dice), Timestamp::from_micros(now));
+    let is_versioned = table.kind == RowKind::Versioned;
+    let raw =
+        if is_versioned { key::version(table.id, &name, at) } else { key::row(table.id, &name) };
+    let ends =
+        dice.random_bool(0.2).then(|| Timestamp::from_micros(now + dice.random_range(1..90)));
+    match dice.random_range(0..150) {
+        0 => {
+            let [lower, upper] =
+                [name, any_key(dice)].map(|it| key::position(table.id, table.kind, &it));
+            batch.delete_range(Bounds { upper: upper.max(lower.clone()), lower });
+        }
+        1..30 if is_versioned => batch.put(raw, row::encode_deleted(ends)),
+        1..30 => batch.delete(raw),
+        _ => batch.put(raw, row::encode(&now.to_be_bytes(), ends)),
+    }
+}
+
+#[test]
+fn old_and_new_snapshots_see_their_own_rows_through_writes_expiries_and_any_bounds() {
+    let tables = [table(7, RowKind::Plain), table(8, RowKind::Versioned)];
+    for seed in 0..4 {
+        let (bed, mut dice) = (Bed::rocks(), StdRng::seed_from_u64(seed));
+        let shard = bed.shard(SHARD);
+        let (mut old, mut found) = (shard.snapshot(), 0);
+        for now in 0..2_000 {
+            let table = tables[dice.random_range(0..2)];
+            bed.write(SHARD, Durability::Volatile, |batch| {
+                any_change(batch, table, now, &mut dice)
+            });
+            let mut bound = || dice.random_bool(0.2).then(|| Bytes::from(any_key(&mut dice)));
+            let range = ScanRange { from: bound(), to: bound(), ..ScanRange::default() };
+            match dice.random_range(0..8) {
+                0 => old = shard.snapshot(),
+                1 | 2 => {
+                    found += check(old.as_ref(), table, now - dice.random_range(0..20), &range).0
+                }
+                3..6 => found += check(shard.snapshot().as_ref(), table, now, &range).0,
+                _ => {}
+            }
+        }
+        assert!(found > 5_000, "seed {seed} finds {found} rows");
+    }
+}
+
+#[test]
+fn readers_beside_a_writer_see_their_own_rows() {
+    let (bed, table) = (Bed::rocks(), table(7, RowKind::Plain));
+    let shard = bed.shard(SHARD);
+    std::thread::scope(|scope| {
+        let read = || {
+            for _ in 0..1_500 {
+                check(shard.snapshot().as_ref(), table, 0, &ScanRange::default());
+            }
+        };
+        let (readers, mut dice) =
+            ([scope.spawn(read), scope.spawn(read)], StdRng::seed_from_u64(1));
+        for now in (0..20_000).take_while(|_| readers.iter().any(|reader| !reader.is_finished())) {
+            bed.write(SHARD, Durability::Volatile, |batch| {
+                any_change(batch, table, now, &mut dice)
+            });
+            check(shard.snapshot().as_ref(), table, 0, &ScanRange::default());
+        }
+    });
+}
+
+#[test]
+fn only_the_segment_of_a_row_that_was_written_is_read_again() {
+    let (bed, table) = (Bed::rocks(), table(7, RowKind::Plain));
+    let shard = bed.shard(SHARD);
+    let put = |of: u32, name: &[u8]| {
+        let raw = key::row(TableId::new(of), name);
+        bed.write(SHARD, Durability::Volatile, |batch| batch.put(raw, row::encode(b"v", None)));
+    };
+    let scan = || check(shard.snapshot().as_ref(), table, 0, &ScanRange::default());
+    (0..KEYS).for_each(|number| put(7, &[number]));
+    assert_eq!([scan(), scan()], [(0, 120), (120, 0)]);
+    put(6, &[50]);
+    put(8, &[]);
+    assert_eq!(scan(), (120, 0), "those are of other tables");
+    put(7, &[50, 1]);
+    assert_eq!([scan(), scan()], [(112, 9), (121, 0)]);
+}
