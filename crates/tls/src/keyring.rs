@@ -71,6 +71,12 @@ impl Keyring {
         Self { cluster: self.cluster, signing: on.signing, authorities }
     }
 
+    /// Whether both are among these, and one was made before the other.
+    #[must_use]
+    pub fn is_older(&self, one: AuthorityId, than: AuthorityId) -> bool {
+        self.ids().into_iter().skip_while(|id| *id != one).skip(1).any(|id| id == than)
+    }
+
     /// The cluster.
     #[must_use]
     pub const fn cluster(&self) -> ClusterId {

@@ -217,6 +217,9 @@ impl FollowKeys {
         // Nodes hear one after the other that they must prove who they are.
         let grace = if state.members.len() > 1 { RENEWED_WITHIN } else { Duration::ZERO };
         self.keys.secure(self.network.as_ref(), agreed.is_required, grace)?;
+        if !self.keys.is_kept() {
+            return Ok(false);
+        }
         let (signing, is_required) = (agreed.signing, agreed.is_required);
         tracing::info!(%signing, is_required, "goes by the keys that the cluster has agreed on");
         Ok(true)

@@ -77,7 +77,7 @@ pub(crate) struct Keys {
 
 #[derive(Clone)]
 struct Now {
-    /// All that it has.
+    /// All that it has, as its file says: what it goes by after a restart.
     held: Option<Arc<Keyring>>,
     /// What of that the cluster has agreed on, as far as the node knows.
     used: Option<Arc<Keyring>>,
@@ -130,13 +130,19 @@ impl Keys {
         self.now.lock().used.clone()
     }
 
-    /// What the node tells others of its keys.
+    /// What the node tells others of its keys: only what holds after a restart, too. They drop the
+    /// old key when nobody shows it any more.
     pub(crate) fn told(&self) -> KeysHeld {
         let now = self.now.lock();
         KeysHeld {
             held: now.held.as_ref().map(|held| held.ids()).unwrap_or_default(),
-            shown: now.used.as_ref().map(|used| used.signing()),
+            shown: now.used.as_ref().and(now.held.as_ref()).map(|held| held.signing()),
         }
+    }
+
+    /// Whether the file names the key that signs.
+    pub(crate) fn is_kept(&self) -> bool {
+        self.told().shown == self.used().map(|used| used.signing())
     }
 
     /// Makes a key for a cluster that has none, or the next one. It counts once it is agreed on.
@@ -170,6 +176,12 @@ impl Keys {
     ) -> Result<bool, KeysError> {
         let _writing = self.writing.lock();
         let now = self.now.lock().clone();
+        // After a restart the meta shard goes through earlier steps again.
+        if let Some(held) = now.held.as_deref()
+            && given.into_iter().chain([held]).any(|k| k.is_older(agreed.signing, held.signing()))
+        {
+            return Ok(true);
+        }
         let known = now.held.as_deref().or(given);
         let Some(used) = known.and_then(|known| known.agreed(given, agreed)) else {
             return Ok(false);
@@ -180,7 +192,7 @@ impl Keys {
         };
         // One that was made here and is not agreed on yet stays.
         let held = now.held.as_ref().filter(holds_all);
-        let next = held.map_or_else(|| used.clone(), |held| held.without_replaced(agreed));
+        let mut next = held.map_or_else(|| used.clone(), |held| held.without_replaced(agreed));
         // A crash may have come between the two files.
         let is_shown = self.folder.as_ref().is_none_or(|folder| {
             let shown = std::fs::read_to_string(folder.join(CERTIFICATES_FILE));
@@ -189,9 +201,8 @@ impl Keys {
         if (now.held.as_deref() != Some(&next) || !is_shown)
             && let Err(error) = self.write(&next)
         {
-            if held.is_none() {
-                return Err(error);
-            }
+            let Some(held) = held else { return Err(error) };
+            next = Keyring::clone(held);
             // The file has all that counts, so a node with a full disk goes on.
             tracing::warn!(%error, "the file of the cluster's keys is not up to date");
         }
@@ -310,6 +321,44 @@ mod tests {
         assert!(open(data.path()).follow(&only, None).expect("writes"));
         let shown = std::fs::read_to_string(data.path().join(CERTIFICATES_FILE)).expect("is there");
         assert_eq!(shown.matches("BEGIN CERTIFICATE").count(), 1);
+    }
+
+    /// The steps by which a second key comes to sign. The node has taken all but the last one.
+    fn rotating(keys: &Keys) -> [Authorities; 3] {
+        let begun = Authorities::new(keys.make(CLUSTER).expect("a key"), true);
+        assert!(keys.follow(&begun, None).expect("writes"));
+        let second = keys.make(CLUSTER).expect("a key");
+        let both = begun.with_successor(second);
+        assert!(keys.follow(&both, None).expect("writes"));
+        [begun, both.clone(), Authorities { signing: second, ..both }]
+    }
+
+    #[test]
+    fn a_node_that_cannot_write_tells_what_it_would_show_after_a_restart() {
+        let data = tempfile::tempdir().expect("a directory");
+        let keys = open(data.path());
+        let [begun, _, changed] = rotating(&keys);
+        let in_the_way = data.path().join(KEYS_FILE).with_extension("new");
+        std::fs::create_dir(&in_the_way).expect("a directory");
+        assert!(keys.follow(&changed, None).expect("goes on"));
+        assert_eq!((keys.told().shown, keys.is_kept()), (Some(begun.signing), false));
+        assert_eq!(keys.told(), open(data.path()).told());
+        std::fs::remove_dir(&in_the_way).expect("it is there");
+        assert!(keys.follow(&changed, None).expect("writes"));
+        assert_eq!((keys.told().shown, keys.is_kept()), (Some(changed.signing), true));
+        assert_eq!(keys.told(), open(data.path()).told());
+    }
+
+    #[test]
+    fn steps_that_come_again_after_a_restart_do_not_bring_the_old_key_back() {
+        let data = tempfile::tempdir().expect("a directory");
+        let keys = open(data.path());
+        let steps = rotating(&keys);
+        assert!(keys.follow(&steps[2], None).expect("writes"));
+        for step in &steps {
+            assert!(open(data.path()).follow(step, None).expect("writes"));
+            assert_eq!(open(data.path()).told(), keys.told());
+        }
     }
 
     #[test]
