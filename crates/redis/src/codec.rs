@@ -112,6 +112,9 @@ pub fn decode_write(bytes: Bytes) -> Result<StringWrite, DecodeError> {
 /// Encodes a reply.
 #[must_use]
 pub fn encode_reply(reply: &StringReply) -> Bytes {
+    if *reply == StringReply::Ok {
+        return Bytes::from_static(&[VERSION, OK]);
+    }
     let value_bytes = if let StringReply::Bulk(value) = reply { value.len() } else { 0 };
     let mut out = Vec::with_capacity(value_bytes.saturating_add(FIELDS_BYTES));
     let mut to = Writer::new(&mut out);

@@ -9,6 +9,7 @@ use breccia_transport::Transport;
 use breccia_types::limits::FORWARD_BYTES_WAITING_MAX;
 use breccia_types::{Command, Epoch, NodeId, Outcome, RequestError, ShardId};
 use bytes::Bytes;
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -160,16 +161,14 @@ impl Router {
         let asked = Asked::new(shard, Body::Write { commands }, deadline);
         let started = self.start(&asked);
         let is_queued = matches!(started, Some(Running::Outcomes(_)));
-        let running = self.finish(asked, started, followed);
-        let outcomes = async move {
-            match running.await? {
-                Answer::Outcomes(outcomes) if outcomes.len() == expected => Ok(outcomes),
-                Answer::Outcomes(outcomes) => {
-                    Err(misfit(format!("{} outcomes of {expected} commands", outcomes.len())))
-                }
-                Answer::Bytes(_) => Err(misfit("a write was answered as a read".to_owned())),
+        // An `async` block would hold the future twice, and each write would copy that.
+        let outcomes = self.finish(asked, started, followed).map(move |answer| match answer? {
+            Answer::Outcomes(outcomes) if outcomes.len() == expected => Ok(outcomes),
+            Answer::Outcomes(outcomes) => {
+                Err(misfit(format!("{} outcomes of {expected} commands", outcomes.len())))
             }
-        };
+            Answer::Bytes(_) => Err(misfit("a write was answered as a read".to_owned())),
+        });
         Written { is_queued, outcomes }
     }
 
@@ -187,7 +186,7 @@ impl Router {
         deadline: Instant,
     ) -> impl Future<Output = Result<Bytes, RequestError>> + Send + use<> {
         let running = self.carry_out(Asked::new(shard, Body::Read(read), deadline));
-        async move { bytes_of(running.await?) }
+        running.map(|answer| bytes_of(answer?))
     }
 
     /// Has a route method answer, at the node that leads the shard.
@@ -208,7 +207,7 @@ impl Router {
         deadline: Instant,
     ) -> impl Future<Output = Result<Bytes, RequestError>> + Send + use<> {
         let running = self.carry_out(Asked::new(shard, Body::Route(request), deadline));
-        async move { bytes_of(running.await?) }
+        running.map(|answer| bytes_of(answer?))
     }
 
     /// The same for a request that the method knows again: it is tried until the deadline, and done once.
@@ -223,7 +222,7 @@ impl Router {
     ) -> impl Future<Output = Result<Bytes, RequestError>> + Send + use<> {
         let asked = Asked::new(shard, Body::Route(request), deadline);
         let running = self.carry_out(Asked { is_recognised: true, ..asked });
-        async move { bytes_of(running.await?) }
+        running.map(|answer| bytes_of(answer?))
     }
 
     /// Whether this node answers such requests of a shard itself, so that its caller may do

@@ -98,11 +98,10 @@ impl<'n> Gathering<'n> {
         let waiting = self.by_shard.into_iter().map(|(shard, commands)| {
             let written = self.node.write_in_order(shard, commands, followed.clone());
             is_queued &= written.is_queued;
-            async move { (shard, written.outcomes.await.map(Vec::into_iter)) }
+            written.outcomes.map(move |outcomes| (shard, outcomes.map(Vec::into_iter)))
         });
-        let waiting = join_all(waiting);
         let expected = self.expected;
-        let replies = async move { replies_of(expected, waiting.await) }.boxed();
+        let replies = join_all(waiting).map(|shards| replies_of(expected, shards)).boxed();
         StringsInFlight { is_queued, followed, replies }
     }
 }

@@ -11,7 +11,7 @@ use breccia_types::{
     Command, Outcome, Rejected, RequestError, RequestId, ShardId, Table, TableId, join_parts,
 };
 use bytes::Bytes;
-use futures::future::{BoxFuture, join_all};
+use futures::future::{BoxFuture, Either, join_all, ready};
 use tokio::time::Instant;
 
 use crate::node::Node;
@@ -149,11 +149,13 @@ impl Node {
             false => self.check_in_service(shard),
         };
         let deadline = Instant::now() + REQUEST_DEADLINE_DEFAULT;
-        let written =
-            refused.map(|()| self.inner.router.write_in_order(shard, commands, deadline, followed));
-        // Nothing can overtake what was refused.
-        let is_queued = written.as_ref().map_or(true, |written| written.is_queued);
-        Written { is_queued, outcomes: async move { written?.outcomes.await } }
+        if let Err(error) = refused {
+            // Nothing can overtake what was refused.
+            return Written { is_queued: true, outcomes: Either::Left(ready(Err(error))) };
+        }
+        let Written { is_queued, outcomes } =
+            self.inner.router.write_in_order(shard, commands, deadline, followed);
+        Written { is_queued, outcomes: Either::Right(outcomes) }
     }
 }
 

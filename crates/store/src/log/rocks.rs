@@ -30,6 +30,8 @@ const OPEN: &str = "open the log";
 const WRITE_BUFFERS: i32 = 4;
 /// Buffers that are flushed together: what a later one deletes never reaches a file.
 const WRITE_BUFFERS_MERGED: i32 = 2;
+/// What a write takes for each change beside its bytes, generously.
+const FRAMING_BYTES: usize = 64;
 const BLOCK_BYTES: usize = 32 << 10;
 /// Write-ahead files with more than this are got rid of after [`TIDY_AFTER`], though buffers have room.
 const UNFLUSHED_BYTES_MAX: u64 = 16 * MEBIBYTE as u64;
@@ -195,7 +197,8 @@ impl LogStore for RocksLog {
         count_nothing();
         let family = self.family()?;
         let mut end = self.end.lock();
-        let mut batch = WriteBatch::default();
+        let bytes: usize = ops.iter().map(|op| op.bytes() + FRAMING_BYTES).sum();
+        let mut batch = WriteBatch::with_capacity_bytes(bytes);
         batch.put_log_data(end.next.encode());
         for op in ops {
             match op {

@@ -1,5 +1,5 @@
 //! Rows that are read often, beside RocksDB: one look into a table finds them, where a write buffer
-//! takes twenty steps, each of which misses the processor's caches.
+//! takes twenty steps, each of which misses the processor's caches. That a row is absent is kept, too.
 //!
 //! A read never finds a row older than one that was seen before. While a shard is written to,
 //! nobody looks here: the new row may be seen in the database already. And who found nothing here
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use quick_cache::sync::{Cache, DefaultLifecycle, GuardResult, PlaceholderGuard};
 use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
 
@@ -55,6 +55,8 @@ const BEGUN: u64 = 1 << 16;
 pub(super) enum Found<'a> {
     /// The value.
     Value(Bytes),
+    /// That the database has no such row.
+    Absent,
     /// Nothing. What the database has may be put here.
     Place(Place<'a>),
     /// Nothing, and nothing may be put here now.
@@ -81,6 +83,7 @@ pub(super) struct Write<'a> {
 struct CachedRow {
     era: u64,
     key_bytes: u32,
+    is_absent: bool,
     /// The raw key, then the value.
     bytes: Arc<[u8]>,
 }
@@ -138,9 +141,7 @@ impl ShardRows {
         let era = self.era.load(Ordering::Acquire);
         let hash = self.cache.hash(era, key);
         match self.cache.rows.get_value_or_guard(&hash, Some(Duration::ZERO)) {
-            GuardResult::Value(row) => {
-                row.into_value(era, key).map_or(Found::Nothing, Found::Value)
-            }
+            GuardResult::Value(row) => row.into_found(era, key),
             GuardResult::Guard(guard) => Found::Place(Place { guard, era }),
             GuardResult::Timeout => Found::Nothing,
         }
@@ -159,7 +160,9 @@ impl ShardRows {
         for (key, pending) in batch.rows() {
             let hash = self.cache.hash(era, key);
             let row = match pending {
-                Pending::Put(value) if rows.contains_key(&hash) => CachedRow::new(era, key, value),
+                Pending::Put(value) if rows.contains_key(&hash) => {
+                    CachedRow::new(era, key, Some(value))
+                }
                 _ => None,
             };
             if row.is_none_or(|row| rows.replace(hash, row, true).is_err()) {
@@ -200,8 +203,8 @@ const fn under_way(writes: u64) -> u64 {
 }
 
 impl Place<'_> {
-    /// Puts a row here, if the place is still there.
-    pub(super) fn fill(self, key: &[u8], value: &[u8]) {
+    /// Puts what the database has here, if the place is still there.
+    pub(super) fn fill(self, key: &[u8], value: Option<&[u8]>) {
         if let Some(row) = CachedRow::new(self.era, key, value) {
             let _ = self.guard.insert(row);
         }
@@ -209,17 +212,26 @@ impl Place<'_> {
 }
 
 impl CachedRow {
-    fn new(era: u64, key: &[u8], value: &[u8]) -> Option<Self> {
+    fn new(era: u64, key: &[u8], value: Option<&[u8]>) -> Option<Self> {
+        let (is_absent, value) = (value.is_none(), value.unwrap_or_default());
         let key_bytes = u32::try_from(key.len()).ok()?;
         let is_kept = value.len() <= VALUE_BYTES_MAX;
-        is_kept.then(|| Self { era, key_bytes, bytes: [key, value].concat().into() })
+        is_kept.then(|| Self { era, key_bytes, is_absent, bytes: [key, value].concat().into() })
     }
 
-    /// The value, if it is that of this row and not of another one with the same hash.
-    fn into_value(self, era: u64, key: &[u8]) -> Option<Bytes> {
+    /// What it says, if it is about this row and not another one with the same hash.
+    fn into_found(self, era: u64, key: &[u8]) -> Found<'static> {
         let start = self.key_bytes as usize;
         let is_it = self.era == era && self.bytes.get(..start) == Some(key);
-        is_it.then(|| Bytes::from_owner(self.bytes).slice(start..))
+        match (is_it, self.is_absent) {
+            (false, _) => Found::Nothing,
+            (true, true) => Found::Absent,
+            (true, false) => {
+                let mut value = Bytes::from_owner(self.bytes);
+                value.advance(start);
+                Found::Value(value)
+            }
+        }
     }
 }
 

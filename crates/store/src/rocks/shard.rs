@@ -250,18 +250,18 @@ impl ShardEngine for RocksShard {
     fn get_cached(&self, key: &[u8]) -> Result<Lookup, StoreError> {
         let place = match self.rows.find(key) {
             Found::Value(value) => return Ok(Lookup::Found(value)),
+            Found::Absent => return Ok(Lookup::Absent),
             Found::Place(place) => Some(place),
             Found::Nothing => None,
         };
         count_nothing();
         match self.database.get_pinned_cf_opt(&self.family, key, &self.cached_only) {
-            Ok(Some(value)) => {
+            Ok(value) => {
                 if let Some(place) = place {
-                    place.fill(key, &value);
+                    place.fill(key, value.as_deref());
                 }
-                Ok(Lookup::Found(Bytes::copy_from_slice(&value)))
+                Ok(value.map_or(Lookup::Absent, |it| Lookup::Found(Bytes::copy_from_slice(&it))))
             }
-            Ok(None) => Ok(Lookup::Absent),
             Err(error) if error.kind() == rocksdb::ErrorKind::Incomplete => Ok(Lookup::NotCached),
             Err(error) => Err(self.error(&error, "read")),
         }

@@ -40,9 +40,10 @@ impl Rounds {
         self.took = now.saturating_duration_since(began);
         if supplied.proposals > 0 {
             self.proposals = (self.proposals + supplied.proposals).div_ceil(2);
-            // One for each replica that writes, and one more. Found by measuring nodes that share
-            // two cores: two is best for one replica, and four for three.
-            self.writes = supplied.replicas.saturating_add(1);
+            // Found by measuring nodes that share two cores: four is best for three replicas. A
+            // single one sends no messages, and does best without a pause.
+            self.writes =
+                if supplied.replicas > 1 { supplied.replicas.saturating_add(1) } else { 1 };
         }
     }
 
@@ -81,7 +82,8 @@ mod tests {
 
     #[test]
     fn many_clients_share_a_round_that_lasts_longer_the_more_replicas_it_costs() {
-        assert_eq!(pause(1, &[MANY; 100], micros(500)), micros(500));
+        assert_eq!(pause(1, &[MANY; 100], micros(500)), Duration::ZERO);
+        assert_eq!(pause(2, &[MANY; 100], micros(500)), micros(1_000));
         assert_eq!(pause(3, &[MANY; 100], micros(500)), micros(1_500));
     }
 
