@@ -1,11 +1,13 @@
 """Queries that are asked again and again: a cluster by REST, beside DuckDB over a table of its own.
 
 Takes the address of a node, and the file that its table `rows` was imported from. Both get each
-query in turn, and have to agree. tools/bench-questions.sh runs it.
+query in turn, and have to agree, also after both have changed rows all over the table.
+tools/bench-questions.sh runs it.
 """
 
 import http.client
 import json
+import random
 import statistics
 import sys
 import time
@@ -13,6 +15,7 @@ import time
 import duckdb
 
 ROUNDS = 41
+CHANGED_ROWS = 1_000
 QUERIES = {
     "count": "select count(*) from rows",
     "sum": "select sum(v) from rows",
@@ -39,15 +42,35 @@ def timed(ask, query):
     return answer, (time.perf_counter() - began) * 1e3
 
 
-print(f"{'ms':22} {'first':>7} {'again':>7} {'DuckDB':>7} {'ratio':>6}")
-for name, query in QUERIES.items():
-    ours, theirs = [], []
-    for _ in range(ROUNDS):
-        lines, took = timed(of_node, query)
-        ours.append(took)
-        expected, took = timed(lambda query: peer.execute(query).fetchall(), query)
-        theirs.append(took)
-        answer = [tuple(json.loads(line).values()) for line in lines.splitlines()]
-        assert answer == expected, (query, answer, expected)
-    again, beside = statistics.median(ours[1:]), statistics.median(theirs[1:])
-    print(f"{name:22} {ours[0]:7.1f} {again:7.2f} {beside:7.2f} {again / beside:6.1f}")
+def compare(query):
+    lines, ours = timed(of_node, query)
+    expected, theirs = timed(lambda query: peer.execute(query).fetchall(), query)
+    answer = [tuple(json.loads(line).values()) for line in lines.splitlines()]
+    assert answer == expected, (query, answer, expected)
+    return ours, theirs
+
+
+def change_rows():
+    ids = random.sample(range(1_000_000), CHANGED_ROWS)
+    chosen = f"where id in ({','.join(map(str, ids))})"
+    peer.execute(f"update rows set v = v + 1 {chosen}")
+    for key, row in peer.execute(f"select id, to_json(r) from rows r {chosen}").fetchall():
+        node.request("PUT", f"/v1/tables/rows/rows/{key}", row.encode())
+        response = node.getresponse()
+        said = response.read()
+        assert response.status < 300, said
+
+
+def after_changes(query):
+    compare(query)
+    change_rows()
+    return compare(query)[0]
+
+
+random.seed(1)
+rounds = {name: [compare(query) for _ in range(ROUNDS)] for name, query in QUERIES.items()}
+print(f"{'ms':22} {'first':>7} {'changed':>7} {'again':>7} {'DuckDB':>7} {'ratio':>6}")
+for name, ((first, _), *later) in rounds.items():
+    changed = statistics.median(after_changes(QUERIES[name]) for _ in range(3))
+    again, beside = map(statistics.median, zip(*later))
+    print(f"{name:22} {first:7.1f} {changed:7.1f} {again:7.2f} {beside:7.2f} {again / beside:6.1f}")

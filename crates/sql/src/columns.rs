@@ -1,5 +1,5 @@
-//! The rows of a shard as batches: from the columns that earlier queries have left, or else decoded and left
-//! for later ones.
+//! The rows of a shard as batches: from the columns that earlier queries have left, with the rows that have changed
+//! since, or else decoded and left for later ones.
 //!
 //! A column is compressed when it is used for the second time. So the first query does not pay for that, nor
 //! does any over rows that change all the time.
@@ -7,13 +7,13 @@
 use std::sync::Arc;
 
 use breccia_service::reduce::{ReduceError, Rows};
-use breccia_store::{Segment, SegmentScan};
+use breccia_store::{Patch, Piece, RowRef, Segment, SegmentScan};
 use bytes::Bytes;
 use datafusion::arrow::array::{
     Array, ArrayRef, ArrowPrimitiveType, AsArray, Int64Array, NullArray, RecordBatch,
     RecordBatchOptions, StringDictionaryBuilder,
 };
-use datafusion::arrow::compute::{cast, max, min};
+use datafusion::arrow::compute::{cast, concat, max, min};
 use datafusion::arrow::datatypes::{
     ArrowNativeType, DataType, Int64Type, SchemaRef, UInt8Type, UInt16Type, UInt32Type,
 };
@@ -59,19 +59,7 @@ impl<'a> Columns<'a> {
         rows: &mut Rows<'a>,
     ) -> Result<Option<(RecordBatch, Bytes)>, ReduceError> {
         while !self.segments.is_over() {
-            let (segment, batch) = match rows.find_segment(&mut self.segments, &self.names)? {
-                Some((segment, columns)) => {
-                    let batch = self.batch_of(&segment, &columns);
-                    (segment, batch)
-                }
-                None => {
-                    let segment =
-                        rows.read_segment(&mut self.segments, |row| self.decoder.push(row))?;
-                    let batch = self.keep_decoded(&segment);
-                    (segment, batch)
-                }
-            };
-            let batch = batch.map_err(refused)?;
+            let (segment, batch) = self.next_segment(rows)?;
             if batch.num_rows() > 0 {
                 return Ok(Some((batch, segment.last_key)));
             }
@@ -79,9 +67,47 @@ impl<'a> Columns<'a> {
         Ok(None)
     }
 
-    fn keep_decoded(&mut self, segment: &Segment) -> Result<RecordBatch> {
+    fn next_segment(&mut self, rows: &mut Rows<'a>) -> Result<(Segment, RecordBatch), ReduceError> {
+        if let Some((segment, columns)) = rows.find_segment(&mut self.segments, &self.names)? {
+            let batch = self.batch_of(&segment, &columns).map_err(refused)?;
+            return Ok((segment, batch));
+        }
+        let takes = |row: RowRef<'_>| self.decoder.push(row).is_ok();
+        let patch = rows.patch_segment(&mut self.segments, &self.names, takes)?;
+        let shown = self.take_decoded().map_err(refused)?;
+        let (batch, segment) = match patch {
+            Some(patch) => (self.patched(&patch, &shown), patch.segment),
+            None => {
+                let segment =
+                    rows.read_segment(&mut self.segments, |row| self.decoder.push(row))?;
+                (self.take_decoded(), segment)
+            }
+        };
+        let batch = batch.map_err(refused)?;
+        self.keep_new(&segment, &batch);
+        Ok((segment, batch))
+    }
+
+    fn take_decoded(&mut self) -> Result<RecordBatch> {
         let batch = self.decoder.finish()?;
-        let batch = batch.unwrap_or_else(|| RecordBatch::new_empty(Arc::clone(&self.schema)));
+        Ok(batch.unwrap_or_else(|| RecordBatch::new_empty(Arc::clone(&self.schema))))
+    }
+
+    fn patched(&self, patch: &Patch<Column>, shown: &RecordBatch) -> Result<RecordBatch> {
+        let mut arrays = Vec::with_capacity(patch.kept.len());
+        for ((column, pieces), shown) in patch.kept.iter().zip(shown.columns()) {
+            let kept = column.unpack(shown.data_type())?;
+            let slice = |piece: &Piece| match piece {
+                Piece::Kept(rows) => kept.slice(rows.start, rows.len()),
+                Piece::Shown(rows) => shown.slice(rows.start, rows.len()),
+            };
+            let slices: Vec<_> = pieces.iter().map(slice).collect();
+            arrays.push(concat(&slices.iter().map(AsRef::as_ref).collect::<Vec<_>>())?);
+        }
+        self.batch(&patch.segment, arrays)
+    }
+
+    fn keep_new(&self, segment: &Segment, batch: &RecordBatch) {
         // Which rows do not fit depends on the columns that are asked for together.
         if batch.num_rows() as u64 == segment.rows {
             let nulls: ArrayRef = Arc::new(NullArray::new(0));
@@ -89,7 +115,6 @@ impl<'a> Columns<'a> {
                 self.keep(segment, name, Column::New(Arc::clone(values)));
             }
         }
-        Ok(batch)
     }
 
     fn batch_of(&self, segment: &Segment, columns: &[Arc<Column>]) -> Result<RecordBatch> {
@@ -100,6 +125,10 @@ impl<'a> Columns<'a> {
             }
             arrays.push(column.unpack(field.data_type())?);
         }
+        self.batch(segment, arrays)
+    }
+
+    fn batch(&self, segment: &Segment, arrays: Vec<ArrayRef>) -> Result<RecordBatch> {
         let options = RecordBatchOptions::new().with_row_count(segment.rows.try_into().ok());
         Ok(RecordBatch::try_new_with_options(Arc::clone(&self.schema), arrays, &options)?)
     }

@@ -8,7 +8,7 @@ use datafusion::prelude::SessionConfig;
 use parking_lot::Mutex;
 
 use crate::cut::StagePlan;
-use crate::limits::PLANS_KEPT;
+use crate::limits::{BATCH_ROWS, PLANS_KEPT};
 
 /// A query as this node has planned it.
 pub(crate) struct QueryPlan {
@@ -35,7 +35,26 @@ pub(crate) fn place_of(query: Vec<u8>, modules: &Arc<Modules>) -> Place {
         return Arc::clone(&known.place);
     }
     let place = Place::default();
+    // A plan has short batches if its constants are long, up to many megabytes.
+    let is_long = |plan: &QueryPlan| plan.config.batch_size() < BATCH_ROWS;
+    kept.retain(|it| !it.place.try_lock().is_some_and(|plan| plan.as_ref().is_some_and(is_long)));
     kept.truncate(PLANS_KEPT - 1);
     kept.push_front(Kept { query, modules, place: Arc::clone(&place) });
     place
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plan_with_long_constants_goes_with_the_next_query() {
+        let modules = Arc::default();
+        for (query, batch_rows) in [(1, BATCH_ROWS), (2, 1), (3, BATCH_ROWS)] {
+            let config = SessionConfig::new().with_batch_size(batch_rows);
+            *place_of(vec![query], &modules).lock() = Some(QueryPlan { stages: vec![], config });
+        }
+        let is_kept = |query| place_of(vec![query], &modules).lock().is_some();
+        assert_eq!([1, 2, 3].map(is_kept), [true, false, true]);
+    }
 }

@@ -5,11 +5,12 @@
 //! versions refuse each other's stages for as long as they run side by side; they notice by
 //! the stage's digest.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use breccia_types::Timestamp;
 use chrono::DateTime;
 use datafusion::catalog::{MemorySchemaProvider, SchemaProvider, TableFunction};
+use datafusion::common::DataFusionError;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{Result, internal_err, plan_err};
 use datafusion::config::Dialect;
@@ -135,11 +136,16 @@ fn optimizer_rules() -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
 
 /// What a query's operators take their memory from. Nothing is written to the disk.
 pub(crate) fn runtime(memory_bytes: usize) -> Result<Arc<RuntimeEnv>> {
-    let no_disk = DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled);
-    RuntimeEnvBuilder::new()
-        .with_memory_pool(Arc::new(GreedyMemoryPool::new(memory_bytes)))
-        .with_disk_manager_builder(no_disk)
-        .build_arc()
+    // Its caches and stores stay empty, and take longer to make than a short query runs.
+    static SHARED: LazyLock<Result<RuntimeEnv, Arc<DataFusionError>>> = LazyLock::new(|| {
+        let no_disk = DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled);
+        RuntimeEnvBuilder::new().with_disk_manager_builder(no_disk).build().map_err(Arc::new)
+    });
+    let shared = SHARED.clone().map_err(DataFusionError::Shared)?;
+    Ok(Arc::new(RuntimeEnv {
+        memory_pool: Arc::new(GreedyMemoryPool::new(memory_bytes)),
+        ..shared
+    }))
 }
 
 /// The one statement of a text, which may only read.

@@ -197,8 +197,10 @@ impl Prepared {
     fn start(&self, plan: &Arc<dyn ExecutionPlan>, feed: Feed) -> Result<Pump> {
         let runtime = session::runtime(STAGE_MEMORY_BYTES)?;
         // Without the session's hundreds of functions: the plan has those that it calls.
-        let context = TaskContext::default().with_session_config(self.config.clone());
-        let context = context.with_runtime(runtime);
+        let (scalar, higher, aggregate, window) = Default::default();
+        let (id, config) = (String::new(), self.config.clone());
+        let context =
+            TaskContext::new(None, id, config, scalar, higher, aggregate, window, runtime);
         Ok(Pump::new(feed, plan.execute(0, Arc::new(context))?))
     }
 

@@ -41,5 +41,7 @@ pub use retention::RetentionRules;
 pub use rocks::{IfMissing, RocksEngine, RocksOptions};
 pub use row::StoredRow;
 pub use segments::Segments;
-pub use table::{RowIter, RowRef, ScanRange, Segment, SegmentScan, TableReader, VersionRef};
+pub use table::{
+    Patch, Piece, RowIter, RowRef, ScanRange, Segment, SegmentScan, TableReader, VersionRef,
+};
 pub use transaction::{NewVersion, Transaction};

@@ -4,6 +4,9 @@
 //! in the segments that it touches before the database shows anything of it. A snapshot knows up to which number
 //! all writes had ended before it was taken. If a segment's number is no higher, the snapshot has exactly the
 //! rows that every other such snapshot has there; only then is anything kept or found.
+//!
+//! A segment is divided into *blocks*, which have such numbers, too. So what was kept before some writes
+//! still holds for the blocks that they have not touched.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -18,10 +21,15 @@ use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
 use crate::batch::ShardBatch;
 use crate::engine::Bounds;
 use crate::table::Segment;
+use blocks::Blocks;
+
+mod blocks;
+
+pub(crate) use blocks::Starts;
 
 /// What a cut, or something that is kept, takes beside its own bytes, roughly.
 const OVERHEAD_BYTES: usize = 256;
-/// One part of so many of the memory is for the cuts.
+/// One part of so many of the memory is for the cuts, and one for their blocks.
 const CUTS_DIVISOR: usize = 8;
 
 /// What is kept for all shards of a node, within one bound.
@@ -31,6 +39,7 @@ pub(crate) struct SegmentCache {
     ids: AtomicU64,
     /// Bytes that more cuts may take.
     room: AtomicUsize,
+    room_for_blocks: Arc<AtomicUsize>,
 }
 
 /// The segments of one shard.
@@ -56,8 +65,8 @@ struct State {
     under_way: u32,
 }
 
-#[derive(Clone, Copy)]
 struct Cut {
+    blocks: Option<Blocks>,
     version: Version,
     /// Whether it had no more rows than a segment should when it was cut.
     is_sized: bool,
@@ -72,12 +81,17 @@ pub(crate) struct Version {
 }
 
 /// What lies ahead of a reader.
+#[derive(Default)]
 pub(crate) struct Ahead {
     /// The next cut, or the end of what is read.
     pub(crate) upper: Vec<u8>,
     pub(crate) is_sized: bool,
     /// If that is a whole segment, and the snapshot has its last write.
     pub(crate) version: Option<Version>,
+    /// If that is a whole segment.
+    pub(crate) id: Option<u64>,
+    /// If that is a whole segment with blocks.
+    pub(crate) starts: Option<Starts>,
 }
 
 /// Something that was made of the rows of a segment.
@@ -101,10 +115,11 @@ impl SegmentCache {
     pub(crate) fn new(bytes: usize) -> Self {
         let room = bytes / CUTS_DIVISOR;
         let options =
-            OptionsBuilder::new().shards(1).weight_capacity((bytes - room) as u64).build();
+            OptionsBuilder::new().shards(1).weight_capacity((bytes - 2 * room) as u64).build();
         let (hasher, lifecycle) = (DefaultHashBuilder::default(), DefaultLifecycle::default());
         let kept = Cache::with_options(options.expect("a capacity"), Weight, hasher, lifecycle);
-        Self { kept, ids: AtomicU64::default(), room: AtomicUsize::new(room) }
+        let (room, room_for_blocks) = (room.into(), Arc::new(room.into()));
+        Self { kept, ids: AtomicU64::default(), room, room_for_blocks }
     }
 
     /// What is kept, in bytes.
@@ -114,7 +129,7 @@ impl SegmentCache {
 
     fn new_cut(&self, written: u64) -> Cut {
         let id = self.ids.fetch_add(1, Ordering::Relaxed);
-        Cut { version: Version { id, written }, is_sized: false }
+        Cut { version: Version { id, written }, is_sized: false, blocks: None }
     }
 
     fn take_room(&self, key: &[u8]) -> bool {
@@ -140,7 +155,9 @@ impl ShardSegments {
         if !state.cuts.is_empty() {
             let number = state.begun;
             for (key, _) in batch.rows() {
-                state.around(key).into_iter().for_each(|cut| cut.version.written = number);
+                let Some(cut) = state.around(key) else { continue };
+                cut.version.written = number;
+                cut.blocks.iter_mut().for_each(|blocks| blocks.on_written(key, number));
             }
             batch.deleted_ranges().iter().for_each(|range| state.join(range, &self.cache));
         }
@@ -194,8 +211,8 @@ impl State {
         }
         let within = range.lower.clone()..range.upper.clone();
         self.cuts.extract_if(within, |_, _| true).for_each(|(key, _)| cache.give_room(&key));
-        let joined = cache.new_cut(self.begun);
-        self.around(&range.lower).into_iter().for_each(|cut| *cut = joined);
+        let begun = self.begun;
+        self.around(&range.lower).into_iter().for_each(|cut| *cut = cache.new_cut(begun));
     }
 }
 
@@ -210,6 +227,8 @@ impl Segments<'_> {
             upper: next.unwrap_or(&range.upper).clone(),
             is_sized: own.is_some_and(|own| own.is_sized),
             version: own.map(|own| own.version).filter(|version| version.written <= self.ended),
+            id: own.map(|own| own.version.id),
+            starts: own.and_then(|own| own.blocks.as_ref()).map(|it| Arc::clone(&it.starts)),
         }
     }
 
@@ -219,6 +238,37 @@ impl Segments<'_> {
         state.cut(&range.lower, &self.shard.cache);
         state.cut(&range.upper, &self.shard.cache);
         state.cuts.get_mut(&range.lower).into_iter().for_each(|cut| cut.is_sized = is_sized);
+    }
+
+    /// Divides a range into blocks, if it is a segment without any, and there is room.
+    pub(crate) fn divide(self, range: &Bounds, starts: &Starts) {
+        let mut state = self.shard.state.lock();
+        let mut cuts =
+            state.cuts.range_mut::<[u8], _>((Included(range.lower.as_slice()), Unbounded));
+        if let Some(((lower, cut), (upper, _))) = cuts.next().zip(cuts.next())
+            && (lower, upper) == (&range.lower, &range.upper)
+            && cut.blocks.is_none()
+        {
+            cut.blocks =
+                Blocks::new(starts, cut.version.written, &self.shard.cache.room_for_blocks);
+        }
+    }
+
+    /// What is kept of a segment under each name, and of each block whether it was written to after
+    /// the oldest of that, or after the snapshot.
+    pub(crate) fn written_since(
+        self,
+        lower: &[u8],
+        id: u64,
+        names: &[Arc<str>],
+    ) -> Option<(Vec<Kept>, Vec<bool>)> {
+        let kept = names.iter().map(|name| self.shard.cache.kept.get(&(id, Arc::clone(name))));
+        let kept: Vec<_> = kept.collect::<Option<_>>()?;
+        let versions = kept.iter().filter_map(|kept| kept.segment.version);
+        let since = versions.map(|version| version.written).fold(self.ended, u64::min);
+        let state = self.shard.state.lock();
+        let blocks = state.cuts.get(lower).filter(|cut| cut.version.id == id)?.blocks.as_ref()?;
+        Some((kept, blocks.written.iter().map(|written| *written > since).collect()))
     }
 
     /// Forgets how a range was cut.
@@ -240,6 +290,7 @@ impl Segments<'_> {
 
 impl Weighter<(u64, Arc<str>), Kept> for Weight {
     fn weight(&self, (_, name): &(u64, Arc<str>), kept: &Kept) -> u64 {
-        (kept.bytes + kept.segment.last_key.len() + name.len() + OVERHEAD_BYTES) as u64
+        let Segment { last_key, blocks, .. } = &kept.segment;
+        (kept.bytes + last_key.len() + size_of_val(&**blocks) + name.len() + OVERHEAD_BYTES) as u64
     }
 }

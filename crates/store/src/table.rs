@@ -20,7 +20,7 @@ use crate::row::{self, StoredRow};
 
 pub use all_versions::VersionRef;
 pub use iter::RowIter;
-pub use segments::{Segment, SegmentScan};
+pub use segments::{Patch, Piece, Segment, SegmentScan};
 pub(crate) use versions::{Step, Versions};
 
 /// How many rows of unknown size are read at once.
@@ -213,22 +213,23 @@ impl<'a> TableReader<'a> {
     /// The rows of a range in key order, found one by one as they are asked for.
     #[must_use]
     pub fn rows(&self, range: &ScanRange) -> RowIter<'a> {
-        self.rows_within(self.scan_bounds(range), range.direction, range.as_of)
+        let mut rows = self.rows_within(self.scan_bounds(range), range.direction, range.as_of);
+        match range.direction {
+            Direction::Forward => rows.cursor.seek_to_first(),
+            Direction::Reverse => rows.cursor.seek_to_last(),
+        }
+        rows
     }
 
+    /// Its cursor stands nowhere yet.
     fn rows_within(
         &self,
         bounds: Bounds,
         direction: Direction,
         as_of: Option<Timestamp>,
     ) -> RowIter<'a> {
-        let mut cursor = self.reader.cursor(bounds);
-        match direction {
-            Direction::Forward => cursor.seek_to_first(),
-            Direction::Reverse => cursor.seek_to_last(),
-        }
         RowIter {
-            cursor,
+            cursor: self.reader.cursor(bounds),
             table: self.table,
             kind: self.kind,
             retention: self.retention,
@@ -248,50 +249,9 @@ impl<'a> TableReader<'a> {
         range: &ScanRange,
         mut on_row: impl FnMut(RowRef<'_>) -> ControlFlow<B>,
     ) -> Result<Option<B>, StoreError> {
-        self.visit_within(self.scan_bounds(range), range.as_of, |row, _| on_row(row))
-    }
-
-    /// The same by raw keys, and each row with when it expires.
-    fn visit_within<B>(
-        &self,
-        bounds: Bounds,
-        as_of: Option<Timestamp>,
-        mut on_row: impl FnMut(RowRef<'_>, Option<Timestamp>) -> ControlFlow<B>,
-    ) -> Result<Option<B>, StoreError> {
-        if self.kind == RowKind::Versioned {
-            return Self::visit_copied(self.rows_within(bounds, Direction::Forward, as_of), on_row);
-        }
-        let mut cursor = self.reader.cursor(bounds);
-        cursor.seek_to_first();
-        while let Some((raw, stored)) = cursor.item() {
-            let head = row::decode_head(stored)?;
-            if !head.is_expired(self.now) {
-                let key = key::key_of_row(raw).unwrap_or_default();
-                let value = stored.get(head.bytes..).unwrap_or_default();
-                if let ControlFlow::Break(end) =
-                    on_row(RowRef { key, value, version: None }, head.expires_at)
-                {
-                    return Ok(Some(end));
-                }
-            }
-            cursor.next();
-        }
-        cursor.status()?;
-        Ok(None)
-    }
-
-    fn visit_copied<B>(
-        rows: RowIter<'_>,
-        mut on_row: impl FnMut(RowRef<'_>, Option<Timestamp>) -> ControlFlow<B>,
-    ) -> Result<Option<B>, StoreError> {
-        for row in rows {
-            let Row { key, value, version, expires_at } = row?;
-            let row = RowRef { key: &key, value: &value, version };
-            if let ControlFlow::Break(end) = on_row(row, expires_at) {
-                return Ok(Some(end));
-            }
-        }
-        Ok(None)
+        let mut rows = self.rows_within(self.scan_bounds(range), Direction::Forward, range.as_of);
+        rows.cursor.seek_to_first();
+        rows.visit_before(None, |row, _| on_row(row))
     }
 
     /// How many rows the table has in this shard. Visits each.

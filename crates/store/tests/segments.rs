@@ -5,8 +5,11 @@
 mod bed;
 
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
-use breccia_store::{Bounds, Durability, Reader, ScanRange, ShardBatch, TableReader, key, row};
+use breccia_store::{
+    Bounds, Durability, Patch, Piece, Reader, ScanRange, ShardBatch, TableReader, key, row,
+};
 use breccia_types::table::RowKind;
 use breccia_types::{Retention, TableId, TableView, Timestamp};
 use bytes::Bytes;
@@ -24,13 +27,34 @@ fn table(id: u32, kind: RowKind) -> TableView {
 
 /// Compares a scan by segments with a plain one. How many rows were found kept, and how many were read.
 fn check(shard: &dyn Reader, table: TableView, now: i64, range: &ScanRange) -> (u64, u64) {
-    let reader = TableReader::new(shard, table, Timestamp::from_micros(now));
-    let (mut scan, names) = (reader.segments(range).of_rows(8), ["rows".into()]);
+    check_under(
+        &["rows".into()],
+        &TableReader::new(shard, table, Timestamp::from_micros(now)),
+        range,
+    )
+}
+
+fn check_under(names: &[Arc<str>], reader: &TableReader<'_>, range: &ScanRange) -> (u64, u64) {
+    let mut scan = reader.segments(range).of_rows(8);
     let (mut seen, mut found, mut read) = (Pairs::new(), 0, 0);
     while !scan.is_over() {
-        if let Some((segment, kept)) = scan.find::<Pairs>(&names) {
+        if let Some((segment, kept)) = scan.find::<Pairs>(names) {
+            assert!(kept.iter().all(|other| *other == kept[0]));
             seen.extend_from_slice(&kept[0]);
             found += segment.rows;
+            continue;
+        }
+        let mut shown = Pairs::new();
+        let patch = scan.patch(names, |row| {
+            shown.push((row.key.to_vec(), row.value.to_vec()));
+            true
+        });
+        if let Some(patch) = patch.expect("reads") {
+            let pairs = patched(&patch, &shown);
+            names.iter().for_each(|name| scan.keep(&patch.segment, name, pairs.clone(), 100));
+            found += (pairs.len() - shown.len()) as u64;
+            read += shown.len() as u64;
+            seen.extend(pairs);
             continue;
         }
         let mut pairs = Pairs::new();
@@ -42,11 +66,28 @@ fn check(shard: &dyn Reader, table: TableView, now: i64, range: &ScanRange) -> (
         assert!(segment.rows <= 16);
         seen.extend_from_slice(&pairs);
         read += segment.rows;
-        scan.keep(&segment, &names[0], pairs, 100);
+        names.iter().for_each(|name| scan.keep(&segment, name, pairs.clone(), 100));
     }
     let rows = reader.rows(range).map(|row| row.expect("reads"));
     assert_eq!(seen, rows.map(|row| (row.key.to_vec(), row.value.to_vec())).collect::<Pairs>());
     (found, read)
+}
+
+/// The rows that a patch gives: the same under each name, and as its segment describes them.
+fn patched(Patch { segment, kept }: &Patch<Pairs>, shown: &Pairs) -> Pairs {
+    let mut all = kept.iter().map(|(kept, pieces)| {
+        let rows = pieces.iter().cloned().flat_map(|piece| match piece {
+            Piece::Kept(rows) => &kept[rows],
+            Piece::Shown(rows) => &shown[rows],
+        });
+        rows.cloned().collect::<Pairs>()
+    });
+    let pairs = all.next().expect("a name");
+    assert!(all.all(|other| other == pairs));
+    let bytes: usize = pairs.iter().map(|(key, value)| key.len() + value.len()).sum();
+    assert_eq!((segment.rows, segment.bytes), (pairs.len() as u64, bytes as u64));
+    assert!(segment.rows <= 16 && pairs.iter().all(|(key, _)| *key <= segment.last_key));
+    pairs
 }
 
 fn any_key(dice: &mut StdRng) -> Vec<u8> {
@@ -93,7 +134,13 @@ fn old_and_new_snapshots_see_their_own_rows_through_writes_expiries_and_any_boun
                     found += check(old.as_ref(), table, now - dice.random_range(0..20), &range).0
                 }
                 3..6 => found += check(shard.snapshot().as_ref(), table, now, &range).0,
-                _ => {}
+                // Names whose values are of different ages.
+                choice => {
+                    let (snapshot, names) = (shard.snapshot(), ["other".into(), "rows".into()]);
+                    let reader =
+                        TableReader::new(snapshot.as_ref(), table, Timestamp::from_micros(now));
+                    check_under(if choice == 6 { &names[..1] } else { &names }, &reader, &range);
+                }
             }
         }
         assert!(found > 5_000, "seed {seed} finds {found} rows");
@@ -122,7 +169,7 @@ fn readers_beside_a_writer_see_their_own_rows() {
 }
 
 #[test]
-fn only_the_segment_of_a_row_that_was_written_is_read_again() {
+fn only_the_block_of_a_row_that_was_written_is_read_again() {
     let (bed, table) = (Bed::rocks(), table(7, RowKind::Plain));
     let shard = bed.shard(SHARD);
     let put = |of: u32, name: &[u8]| {
@@ -136,5 +183,61 @@ fn only_the_segment_of_a_row_that_was_written_is_read_again() {
     put(8, &[]);
     assert_eq!(scan(), (120, 0), "those are of other tables");
     put(7, &[50, 1]);
-    assert_eq!([scan(), scan()], [(112, 9), (121, 0)]);
+    assert_eq!([scan(), scan()], [(118, 3), (121, 0)]);
+    [0, 2, 4].into_iter().for_each(|number| put(7, &[number]));
+    assert_eq!(scan(), (113, 8), "most blocks of that segment have changed");
+    (0..20).for_each(|number| put(7, &[90, number]));
+    assert_eq!(scan(), (113, 28), "that segment has grown too long");
+}
+
+/// Forty rows, of which the last but one expires at 10; and what has compaction drop that one.
+fn expiring(bed: &Bed, table: TableView) -> impl Fn() {
+    bed.write(SHARD, Durability::Volatile, |batch| {
+        for number in 0..40 {
+            let raw = match table.kind {
+                RowKind::Versioned => key::version(table.id, &[number], Timestamp::from_micros(0)),
+                _ => key::row(table.id, &[number]),
+            };
+            batch.put(raw, row::encode(b"v", (number == 38).then_some(Timestamp::from_micros(10))));
+        }
+    });
+    let shard = bed.shard(SHARD);
+    move || {
+        shard.advance_horizon(Timestamp::MAX);
+        shard.flush().expect("flushes");
+        shard.compact(&Bounds::all());
+        assert_eq!(TableReader::new(shard.as_ref(), table, Timestamp::MIN).count(), Ok(39));
+    }
+}
+
+#[test]
+fn a_compaction_takes_no_row_from_a_scan_that_has_begun() {
+    for table in [table(7, RowKind::Plain), table(8, RowKind::Versioned)] {
+        let bed = Bed::rocks();
+        let (shard, compact) = (bed.shard(SHARD), expiring(&bed, table));
+        let snapshot = shard.snapshot();
+        let reader = TableReader::new(snapshot.as_ref(), table, Timestamp::from_micros(5));
+        let (mut scan, mut rows) = (reader.segments(&ScanRange::default()).of_rows(8), 0);
+        while !scan.is_over() {
+            compact();
+            let read = scan.read(|_| ControlFlow::<()>::Continue(())).expect("reads");
+            rows += read.continue_value().expect("whole").rows;
+        }
+        assert_eq!(rows, 40);
+    }
+}
+
+#[test]
+fn what_was_kept_before_and_after_a_compaction_is_not_mixed_by_a_clock_that_lags() {
+    let (bed, table) = (Bed::rocks(), table(7, RowKind::Plain));
+    let (shard, compact) = (bed.shard(SHARD), expiring(&bed, table));
+    let scan = |names: &[Arc<str>]| {
+        let snapshot = shard.snapshot();
+        let reader = TableReader::new(snapshot.as_ref(), table, Timestamp::from_micros(5));
+        check_under(names, &reader, &ScanRange::default())
+    };
+    scan(&["a".into()]);
+    compact();
+    scan(&["b".into()]);
+    assert_eq!(scan(&["a".into(), "b".into()]), (38, 1));
 }

@@ -31,7 +31,10 @@ impl Reduce for Count {
                 count += segment.rows;
                 continue;
             }
-            let segment = rows.read_segment(&mut scan, |_| Ok(()))?;
+            let segment = match rows.patch_segment::<()>(&mut scan, &names, |_| true)? {
+                Some(patch) => patch.segment,
+                None => rows.read_segment(&mut scan, |_| Ok(()))?,
+            };
             scan.keep(&segment, &names[0], (), 0);
             count += segment.rows;
         }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use breccia_store::{Reader, RowRef, ScanRange, Segment, SegmentScan, TableReader};
+use breccia_store::{Patch, Reader, RowRef, ScanRange, Segment, SegmentScan, TableReader};
 use breccia_types::Timestamp;
 use breccia_types::reduce::{KeyRange, Meter, Misfits, Progress, Read};
 use bytes::Bytes;
@@ -150,11 +150,30 @@ impl<'a> Rows<'a> {
         names: &[Arc<str>],
     ) -> Result<Option<Found<T>>, ReduceError> {
         let Some((segment, values)) = scan.find(names) else { return Ok(None) };
+        self.pass(&segment)?;
+        Ok(Some((segment, values)))
+    }
+
+    /// As [`SegmentScan::patch`]. All rows of the segment count as read.
+    ///
+    /// # Errors
+    /// [`ReduceError::Stopped`], [`ReduceError::Late`] or [`ReduceError::Store`].
+    pub fn patch_segment<T: Any + Send + Sync>(
+        &mut self,
+        scan: &mut SegmentScan<'_>,
+        names: &[Arc<str>],
+        takes: impl FnMut(RowRef<'_>) -> bool,
+    ) -> Result<Option<Patch<T>>, ReduceError> {
+        let Some(patch) = scan.patch(names, takes)? else { return Ok(None) };
+        self.pass(&patch.segment)?;
+        Ok(Some(patch))
+    }
+
+    fn pass(&mut self, segment: &Segment) -> Result<(), ReduceError> {
         self.read.rows += segment.rows;
         self.read.bytes += segment.bytes;
         let mut pulse = Pulse { stop: &self.stop, meter: self.meter, told: &mut self.told };
-        pulse.check(self.read).and_then(|()| pulse.beat(self.read))?;
-        Ok(Some((segment, values)))
+        pulse.check(self.read).and_then(|()| pulse.beat(self.read))
     }
 
     /// Shows the rows of the next segment, as [`Rows::visit`] shows all.

@@ -31,6 +31,10 @@ async fn writes_rows_that_do_not_fit_and_other_types_are_seen() {
     put(&node, &table, "10000a", r#"{"n":5}"#).await;
     node.write(&table, table.delete("00001".into()), None).await.unwrap();
     assert_thrice(sum, json!(199_990_004)).await;
+    let all = rows(&sql, "select n, word from t").await;
+    let expected = [0].into_iter().chain(2..=10_000).chain([5]).chain(10_001..20_000);
+    assert!(all.iter().map(|row| row["n"].as_u64().unwrap()).eq(expected));
+    assert_eq!(all.iter().position(|row| row["word"].is_null()), Some(10_000));
 
     put(&node, &table, "15000a", r#"{"n":1,"word":7}"#).await;
     assert_thrice(sum, json!(199_990_005)).await;

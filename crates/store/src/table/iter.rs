@@ -1,12 +1,14 @@
 //! The rows of a range, one by one.
 
+use std::ops::ControlFlow;
+
 use breccia_types::kv::{Direction, Row};
 use breccia_types::table::RowKind;
 use breccia_types::{Retention, TableId, Timestamp};
 use bytes::Bytes;
 
-use super::decode_row;
 use super::versions::{Step, Versions};
+use super::{RowRef, decode_row};
 use crate::engine::Cursor;
 use crate::error::StoreError;
 use crate::{key, row};
@@ -28,13 +30,49 @@ impl Iterator for RowIter<'_> {
     fn next(&mut self) -> Option<Self::Item> {
         let step = match self.kind {
             RowKind::Plain | RowKind::Monoid => self.next_row(),
-            RowKind::Versioned => self.next_versioned(),
+            RowKind::Versioned => self.next_versioned(None),
         };
         step.transpose()
     }
 }
 
 impl RowIter<'_> {
+    /// Goes forward up to a raw key, and shows each row with when it expires, until `on_row` breaks off.
+    pub(super) fn visit_before<B>(
+        &mut self,
+        upper: Option<&[u8]>,
+        mut on_row: impl FnMut(RowRef<'_>, Option<Timestamp>) -> ControlFlow<B>,
+    ) -> Result<Option<B>, StoreError> {
+        if self.kind == RowKind::Versioned {
+            while let Some(Row { key, value, version, expires_at }) = self.next_versioned(upper)? {
+                let row = RowRef { key: &key, value: &value, version };
+                if let ControlFlow::Break(end) = on_row(row, expires_at) {
+                    return Ok(Some(end));
+                }
+            }
+            return Ok(None);
+        }
+        while let Some((raw, stored)) = self.item_before(upper) {
+            let head = row::decode_head(stored)?;
+            if !head.is_expired(self.now) {
+                let key = key::key_of_row(raw).unwrap_or_default();
+                let value = stored.get(head.bytes..).unwrap_or_default();
+                let row = RowRef { key, value, version: None };
+                if let ControlFlow::Break(end) = on_row(row, head.expires_at) {
+                    return Ok(Some(end));
+                }
+            }
+            self.cursor.next();
+        }
+        self.cursor.status()?;
+        Ok(None)
+    }
+
+    #[inline]
+    fn item_before(&self, upper: Option<&[u8]>) -> Option<(&[u8], &[u8])> {
+        self.cursor.item().filter(|(raw, _)| upper.is_none_or(|upper| *raw < upper))
+    }
+
     fn advance(&mut self) {
         match self.direction {
             Direction::Forward => self.cursor.next(),
@@ -62,8 +100,8 @@ impl RowIter<'_> {
         Ok(None)
     }
 
-    fn next_versioned(&mut self) -> Result<Option<Row>, StoreError> {
-        while let Some((raw, _)) = self.cursor.item() {
+    fn next_versioned(&mut self, upper: Option<&[u8]>) -> Result<Option<Row>, StoreError> {
+        while let Some((raw, _)) = self.item_before(upper) {
             let Some(shared) = key::split_version(raw).map(|(shared, _)| shared.to_vec()) else {
                 self.advance();
                 continue;

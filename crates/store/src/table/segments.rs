@@ -5,6 +5,7 @@ use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use breccia_types::Timestamp;
+use breccia_types::kv::Direction;
 use breccia_types::table::RowKind;
 use bytes::Bytes;
 
@@ -13,6 +14,14 @@ use crate::engine::Bounds;
 use crate::error::StoreError;
 use crate::key;
 use crate::segments::{Ahead, Kept, Segments, Version};
+use tally::{Block, Tally};
+use walk::Walk;
+
+mod patch;
+mod tally;
+mod walk;
+
+pub use patch::{Patch, Piece};
 
 /// Where a segment is cut. It is cut again when it has grown to twice as much.
 const SEGMENT_ROWS: u64 = 8_192;
@@ -27,18 +36,39 @@ pub struct Segment {
     pub rows: u64,
     /// The bytes of their keys and values.
     pub bytes: u64,
-    /// The key of the last one.
+    /// A key that none of them follows, and all rows of later segments do.
     pub last_key: Bytes,
     /// When these are the rows: from when they were read until the first expires.
     valid: Range<Timestamp>,
     /// `None`: nothing can be kept of it.
     pub(crate) version: Option<Version>,
+    /// Empty if the shard does not note its writes by blocks.
+    pub(crate) blocks: Arc<[Block]>,
 }
 
-/// Goes forward through the rows of a range, by [`find`](Self::find) or else [`read`](Self::read).
+impl Segment {
+    fn new(
+        blocks: Vec<Block>,
+        last_key: Vec<u8>,
+        now: Timestamp,
+        version: Option<Version>,
+    ) -> Self {
+        Self {
+            rows: blocks.iter().map(|block| u64::from(block.rows)).sum(),
+            bytes: blocks.iter().map(|block| u64::from(block.bytes)).sum(),
+            last_key: last_key.into(),
+            valid: now..blocks.iter().map(|block| block.until).min().unwrap_or(Timestamp::MAX),
+            version,
+            blocks: blocks.into(),
+        }
+    }
+}
+
+/// Goes forward through the rows of a range, by [`find`](Self::find), [`patch`](Self::patch) or else
+/// [`read`](Self::read).
 pub struct SegmentScan<'a> {
     table: TableReader<'a>,
-    as_of: Option<Timestamp>,
+    walk: Walk<'a>,
     /// `None` where nothing is kept.
     segments: Option<Segments<'a>>,
     left: Bounds,
@@ -58,7 +88,7 @@ impl<'a> TableReader<'a> {
         let ages = self.kind == RowKind::Versioned && self.retention.keep_for.is_some();
         SegmentScan {
             table: TableReader { ..*self },
-            as_of: range.as_of,
+            walk: Walk::new(self.rows_within(left.clone(), Direction::Forward, range.as_of)),
             segments: self.reader.segments().filter(|_| !ages && range.as_of.is_none()),
             whole: Some(self.scan_bounds(&ScanRange::default())).filter(|whole| *whole == left),
             left,
@@ -87,9 +117,13 @@ impl SegmentScan<'_> {
         names: &[Arc<str>],
     ) -> Option<(Segment, Vec<Arc<T>>)> {
         let Ahead { upper, version, .. } = self.ahead();
-        let (mut segment, mut values) = (None, Vec::with_capacity(names.len()));
+        let (mut segment, mut values) = (None::<Segment>, Vec::with_capacity(names.len()));
         for name in names {
             let kept = self.segments?.find(version?, name)?;
+            // To a clock that lags, compaction may have taken rows between two reads.
+            if segment.is_some_and(|other| other.rows != kept.segment.rows) {
+                return None;
+            }
             segment = Some(Some(kept.segment).filter(|it| it.valid.contains(&self.table.now))?);
             values.push(kept.value.downcast().ok()?);
         }
@@ -106,19 +140,20 @@ impl SegmentScan<'_> {
         &mut self,
         mut on_row: impl FnMut(RowRef<'_>) -> ControlFlow<B>,
     ) -> Result<ControlFlow<B, Segment>, StoreError> {
-        let Ahead { upper, is_sized, .. } = self.ahead();
+        let Ahead { upper, is_sized, starts, .. } = self.ahead();
+        let was_divided = starts.is_some();
+        let mut tally = Tally::new((self.table.table, self.table.kind), starts, self.rows_wanted);
         let times = if is_sized { 2 } else { 1 };
         let (rows_max, bytes_max) = (times * self.rows_wanted, times * SEGMENT_BYTES);
         let mut range = Bounds { lower: self.left.lower.clone(), upper };
-        let (mut rows, mut bytes, mut last_key, mut until) = (0, 0, Vec::new(), Timestamp::MAX);
-        let ended = self.table.visit_within(range.clone(), self.as_of, |row, expires_at| {
+        let (mut rows, mut bytes, mut last_key) = (0, 0, Vec::new());
+        let ended = self.walk.visit(&range, |row, expires_at| {
             if rows >= rows_max || bytes >= bytes_max {
                 return ControlFlow::Break(None);
             }
             rows += 1;
-            bytes += (row.key.len() + row.value.len()) as u64;
+            bytes += tally.block_of(row.key).add(row, expires_at);
             row.key.clone_into(&mut last_key);
-            until = expires_at.map_or(until, |at| at.min(until));
             on_row(row).map_break(Some)
         })?;
         let is_full = match ended {
@@ -128,15 +163,22 @@ impl SegmentScan<'_> {
         if is_full {
             range.upper = key::after(self.table.table, self.table.kind, &last_key);
         }
-        let version = self.segments.and_then(|segments| {
+        let (starts, blocks) = tally.finish();
+        let now = self.segments.and_then(|segments| {
             // Reads of a few keys leave no cuts behind.
             if is_full || self.whole.is_some() {
                 segments.cut(&range, !(is_full && is_sized));
             }
-            Some(segments.ahead(&range)).filter(|now| now.upper == range.upper)?.version
+            if !was_divided {
+                segments.divide(&range, &starts);
+            }
+            Some(segments.ahead(&range)).filter(|now| now.upper == range.upper)
         });
-        let (last_key, valid) = (last_key.into(), self.table.now..until);
-        let segment = Segment { rows, bytes, last_key, valid, version };
+        let version = now.as_ref().and_then(|now| now.version);
+        let mut segment = Segment::new(blocks, last_key, self.table.now, version);
+        if now.and_then(|now| now.starts) != Some(starts) {
+            segment.blocks = Arc::default();
+        }
         self.pass(&segment, range.upper);
         Ok(ControlFlow::Continue(segment))
     }
@@ -155,7 +197,7 @@ impl SegmentScan<'_> {
     }
 
     fn ahead(&self) -> Ahead {
-        let all = || Ahead { upper: self.left.upper.clone(), is_sized: false, version: None };
+        let all = || Ahead { upper: self.left.upper.clone(), ..Ahead::default() };
         self.segments.map_or_else(all, |segments| segments.ahead(&self.left))
     }
 

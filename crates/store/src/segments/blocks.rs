@@ -1,0 +1,43 @@
+//! Where in a segment rows were written.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// What a block takes beside its first key, roughly.
+const OVERHEAD_BYTES: usize = 48;
+
+/// The first raw key of each block of a segment, but that of the first one.
+pub(crate) type Starts = Arc<[Vec<u8>]>;
+
+/// The blocks of a segment. They stay as they are for as long as the segment does.
+pub(super) struct Blocks {
+    pub(super) starts: Starts,
+    /// Of each block the last write that touched it, or a later one.
+    pub(super) written: Vec<u64>,
+    room: Arc<AtomicUsize>,
+}
+
+impl Blocks {
+    /// Takes their bytes from `room` until they are dropped; `None` if it has too few.
+    pub(super) fn new(starts: &Starts, written: u64, room: &Arc<AtomicUsize>) -> Option<Self> {
+        let less = |room: usize| room.checked_sub(bytes_of(starts));
+        room.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less).ok()?;
+        let written = vec![written; starts.len() + 1];
+        Some(Self { starts: Arc::clone(starts), written, room: Arc::clone(room) })
+    }
+
+    pub(super) fn on_written(&mut self, key: &[u8], number: u64) {
+        let block = self.starts.partition_point(|start| start.as_slice() <= key);
+        self.written.get_mut(block).into_iter().for_each(|written| *written = number);
+    }
+}
+
+impl Drop for Blocks {
+    fn drop(&mut self) {
+        self.room.fetch_add(bytes_of(&self.starts), Ordering::Relaxed);
+    }
+}
+
+fn bytes_of(starts: &Starts) -> usize {
+    starts.iter().map(|start| start.len() + OVERHEAD_BYTES).sum()
+}
