@@ -125,6 +125,11 @@ pub(crate) struct Tasks {
 }
 
 impl Tasks {
+    /// Runs what ends by itself once `stop` is cancelled.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.running.lock().push(tokio::spawn(task));
+    }
+
     async fn end(&self) {
         self.stop.cancel();
         let running = std::mem::take(&mut *self.running.lock());

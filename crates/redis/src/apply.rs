@@ -9,7 +9,7 @@ use breccia_types::strings::{StringRefusal, StringReply, StringWrite};
 use crate::bits::{self, combine, field};
 use crate::hyperloglog;
 use crate::keys::{self, expire, rename};
-use crate::rows::{Outcome, Rows, Stop};
+use crate::rows::{ApplyResult, Rows, Stop};
 use crate::strings::{edit, get, increment, set};
 use crate::table::{self, Words};
 
@@ -28,7 +28,7 @@ pub fn apply(
     }
 }
 
-fn run(rows: &mut Rows<'_, '_>, command: &StringWrite) -> Outcome {
+fn run(rows: &mut Rows<'_, '_>, command: &StringWrite) -> ApplyResult {
     match command {
         StringWrite::Set { key, value, condition, expiry, return_previous } => {
             let (condition, expiry, return_previous) = (*condition, *expiry, *return_previous);

@@ -18,7 +18,7 @@
 //! * `apply(level, f)` for a write: `f` has the rows, the keys and the other words, and runs on every
 //!   replica. It must do the same on all, so the command's timestamp is its only clock. The level is a
 //!   new one ([`breccia_types::Level`]): until all nodes have it, the command is refused.
-//!   `DELIFEQ` is a small one.
+//!   Without the flag `DENY_OOM` it is taken on a full disk, too. `DELIFEQ` is a small one.
 //!
 //! `docs/redis.md` lists it. `parse_tests.rs` tests what it reads and shows, and `crates/server/tests/resp.rs` calls it.
 

@@ -8,7 +8,7 @@ use crate::encoder::Encoder;
 use crate::error::ReplyError;
 
 /// What became of one write.
-type Outcome = Result<StringReply, RequestError>;
+type WriteResult = Result<StringReply, RequestError>;
 
 /// Encodes the reply to a write.
 ///
@@ -16,7 +16,7 @@ type Outcome = Result<StringReply, RequestError>;
 /// What the node reported, or why the write was refused.
 pub fn encode(
     encoder: &mut Encoder,
-    outcome: Outcome,
+    outcome: WriteResult,
     shown: WriteReply,
 ) -> Result<(), ReplyError> {
     match (outcome?, shown) {
@@ -48,7 +48,7 @@ pub fn encode(
 /// As [`join_parts`]: that nothing was done is said only if that is so of every write.
 pub fn encode_sum(
     encoder: &mut Encoder,
-    outcomes: impl Iterator<Item = Outcome>,
+    outcomes: impl Iterator<Item = WriteResult>,
 ) -> Result<(), ReplyError> {
     let parts = outcomes.map(|outcome| match outcome {
         Ok(StringReply::Integer(number)) => (ShardId::default(), Ok(number)),

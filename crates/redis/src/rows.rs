@@ -28,7 +28,7 @@ impl From<StringRefusal> for Stop {
 }
 
 /// What a command came to.
-pub(crate) type Outcome = Result<StringReply, Stop>;
+pub(crate) type ApplyResult = Result<StringReply, Stop>;
 
 /// One command's view of the table.
 pub(crate) struct Rows<'c, 't> {

@@ -1,6 +1,7 @@
 //! How a node becomes a member of a cluster.
 //!
-//! 1. The new node opens (`open.rs`) with an empty data directory and an address to join. It listens,
+//! 1. The new node opens (`open.rs`) with an empty data directory and an address or a token to join
+//!    by. With a token it first gets the cluster's keys (`invited.rs`), and speaks TLS by them. It listens,
 //!    and asks that node, or any other it was told of, to be taken in: [`join`].
 //! 2. The member that is asked (`control.rs`) registers it through the log of the meta shard, wakes
 //!    the driver, and waits until a replica of the meta shard is placed on the new node: [`Admission`].

@@ -32,7 +32,7 @@ pub(crate) async fn follow_addresses(
     loop {
         if let Some(state) = cluster.state() {
             let view = views.as_ref().map(|views| Arc::clone(&views.borrow()));
-            take_over(node, &state, view.as_deref(), &peers);
+            set_addresses(node, &state, view.as_deref(), &peers);
             let present: BTreeSet<_> = state.members.keys().copied().collect();
             // Others may be members of which this node has not heard yet.
             members.difference(&present).for_each(|gone| peers.remove(*gone));
@@ -60,7 +60,12 @@ pub(crate) async fn follow_addresses(
 }
 
 /// Tells the transport of every member, and of whoever else gossips.
-pub(crate) fn take_over(node: NodeId, state: &ClusterState, view: Option<&View>, peers: &Peers) {
+pub(crate) fn set_addresses(
+    node: NodeId,
+    state: &ClusterState,
+    view: Option<&View>,
+    peers: &Peers,
+) {
     for member in state.members.values().filter(|member| member.node != node) {
         let address = address_of(member, view);
         if !address.is_empty() && peers.address(member.node).as_ref() != Some(&address) {

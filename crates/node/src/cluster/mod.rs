@@ -16,6 +16,9 @@ pub(crate) mod meta;
 pub(crate) mod missed;
 pub(crate) mod operating;
 pub(crate) mod rights;
+mod tasks;
 pub mod upgrade;
 pub(crate) mod users;
 pub(crate) mod view;
+
+pub(crate) use tasks::start;

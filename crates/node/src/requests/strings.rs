@@ -20,7 +20,8 @@ use crate::requests::write::{applied, no_reply};
 impl Node {
     /// Queues write commands on strings, in this order, and returns the wait for their
     /// replies, in this order. All keys of one command must lie in one slot. A later call's
-    /// commands on a key are applied after this one's, whether this one is awaited or not.
+    /// commands on a key are applied after this one's if this one was awaited, or
+    /// [is queued](StringsInFlight::is_queued).
     pub fn write_strings(&self, writes: Vec<StringWrite>) -> StringsInFlight {
         let mut gathering = Gathering::new(self, writes.len());
         for write in &writes {
@@ -59,7 +60,7 @@ impl<'n> Gathering<'n> {
     }
 
     fn try_add(&mut self, write: &StringWrite) -> Result<Expected, RequestError> {
-        check_strings(write)?;
+        check_limits(write)?;
         self.node.check_strings(write)?;
         let payload = strings::codec::encode_write(write);
         let command = Command { service: strings::SERVICE_ID, request_id: None, payload };
@@ -165,7 +166,7 @@ fn next((shard, outcomes): &mut OfShard) -> Result<StringReply, RequestError> {
         .map_err(|error| RequestError::Internal { reason: error.to_string() })
 }
 
-fn check_strings(write: &StringWrite) -> Result<(), RequestError> {
+fn check_limits(write: &StringWrite) -> Result<(), RequestError> {
     for key in write.keys() {
         check_key(key)?;
     }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::arguments::Arguments;
 use crate::command::{Parsed, write};
 use crate::error::ReplyError;
-use crate::rows::{Outcome, Rows, length_reply};
+use crate::rows::{ApplyResult, Rows, length_reply};
 use crate::slots;
 use crate::table::{Spec, commands, parse};
 
@@ -41,7 +41,7 @@ pub(crate) fn apply(
     operator: BitOperator,
     destination: &[u8],
     sources: &[Bytes],
-) -> Outcome {
+) -> ApplyResult {
     let (mut combined, mut bytes) = (Vec::new(), 0_usize);
     for (at, key) in sources.iter().enumerate() {
         let (value, _) = rows.get_or_empty(key)?;

@@ -10,7 +10,7 @@ use crate::arguments::Arguments;
 use crate::command::{Parsed, read, write};
 use crate::error::ReplyError;
 use crate::number::integer;
-use crate::rows::{Outcome, Rows, checked_length, widened};
+use crate::rows::{ApplyResult, Rows, checked_length, widened};
 use crate::table::{Spec, commands, parse};
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Bitmap
@@ -102,7 +102,7 @@ fn field(of_type: &[u8], offset: &[u8]) -> Result<BitField, ReplyError> {
     Ok(BitField { is_signed, width, offset })
 }
 
-pub(crate) fn apply(rows: &mut Rows<'_, '_>, key: &[u8], steps: &[BitFieldStep]) -> Outcome {
+pub(crate) fn apply(rows: &mut Rows<'_, '_>, key: &[u8], steps: &[BitFieldStep]) -> ApplyResult {
     let (value, expires_at) = rows.get_or_empty(key)?;
     let written = steps.iter().filter(|step| step.action != BitFieldAction::Get);
     let bits = written.map(|step| step.field.end()).max();

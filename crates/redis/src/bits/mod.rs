@@ -13,7 +13,7 @@ use crate::arguments::Arguments;
 use crate::command::{Parsed, read, write};
 use crate::error::ReplyError;
 use crate::number::integer;
-use crate::rows::{Outcome, Rows, checked_length, widened};
+use crate::rows::{ApplyResult, Rows, checked_length, widened};
 use crate::table::{Spec, commands, parse};
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Bitmap
@@ -36,7 +36,12 @@ fn setbit(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
     write(StringWrite::SetBit { key: arguments.bytes(1), offset, bit })
 }
 
-pub(crate) fn apply_setbit(rows: &mut Rows<'_, '_>, key: &[u8], offset: u64, bit: bool) -> Outcome {
+pub(crate) fn apply_setbit(
+    rows: &mut Rows<'_, '_>,
+    key: &[u8],
+    offset: u64,
+    bit: bool,
+) -> ApplyResult {
     let (value, expires_at) = rows.get_or_empty(key)?;
     let index = usize::try_from(offset / 8).map_err(|_| StringRefusal::TooLong)?;
     let end = checked_length(index.checked_add(1))?;

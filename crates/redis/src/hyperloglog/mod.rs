@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use crate::arguments::Arguments;
 use crate::command::{Command, Parsed, ReadMany, write};
-use crate::rows::{Outcome, Rows};
+use crate::rows::{ApplyResult, Rows};
 use crate::slots;
 use crate::table::{Spec, commands, parse};
 
@@ -30,7 +30,7 @@ fn pfadd(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
     write(StringWrite::SketchAdd { key, elements })
 }
 
-pub(crate) fn apply_pfadd(rows: &mut Rows<'_, '_>, key: &[u8], elements: &[Bytes]) -> Outcome {
+pub(crate) fn apply_pfadd(rows: &mut Rows<'_, '_>, key: &[u8], elements: &[Bytes]) -> ApplyResult {
     let row = rows.get(key)?;
     let existing = row.as_ref().map(|row| row.value.as_ref());
     let Some(changed) = sketch::add(existing, elements)? else {
@@ -54,7 +54,7 @@ pub(crate) fn apply_pfmerge(
     rows: &mut Rows<'_, '_>,
     destination: &[u8],
     sources: &[Bytes],
-) -> Outcome {
+) -> ApplyResult {
     let row = rows.get(destination)?;
     // One source in memory at a time: what is no sketch may be large.
     let mut merger = sketch::Merger::new(row.as_ref().map(|row| row.value.as_ref()))?;

@@ -10,7 +10,7 @@ use crate::arguments::Arguments;
 use crate::command::{Parsed, read, write};
 use crate::error::{ReplyError, shown};
 use crate::number::integer;
-use crate::rows::{Outcome, Rows};
+use crate::rows::{ApplyResult, Rows};
 use crate::table::{Spec, commands, parse};
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Generic
@@ -160,7 +160,7 @@ pub(crate) fn apply(
     key: &[u8],
     at: Timestamp,
     condition: ExpireCondition,
-) -> Outcome {
+) -> ApplyResult {
     let Some(row) = rows.get(key)? else {
         return Ok(StringReply::Integer(0));
     };
@@ -184,7 +184,7 @@ fn persist(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
     write(StringWrite::Persist { key: arguments.bytes(1) })
 }
 
-pub(crate) fn apply_persist(rows: &mut Rows<'_, '_>, key: &[u8]) -> Outcome {
+pub(crate) fn apply_persist(rows: &mut Rows<'_, '_>, key: &[u8]) -> ApplyResult {
     match rows.get(key)? {
         Some(row) if row.expires_at.is_some() => {
             rows.put(key, &row.value, None)?;

@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use crate::arguments::Arguments;
 use crate::command::{Command, Parsed, ReadMany, read, write};
-use crate::rows::{Outcome, Rows};
+use crate::rows::{ApplyResult, Rows};
 use crate::slots;
 use crate::table::{Spec, Words, apply, commands, parse};
 
@@ -43,7 +43,7 @@ fn del(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
     }
 }
 
-pub(crate) fn apply_del(rows: &mut Rows<'_, '_>, keys: &[Bytes]) -> Outcome {
+pub(crate) fn apply_del(rows: &mut Rows<'_, '_>, keys: &[Bytes]) -> ApplyResult {
     let mut existed = 0;
     // A key given twice is gone the second time, and so counts once.
     for key in keys {
@@ -53,7 +53,7 @@ pub(crate) fn apply_del(rows: &mut Rows<'_, '_>, keys: &[Bytes]) -> Outcome {
 }
 
 /// The lock of another owner is left alone.
-fn apply_delifeq(rows: &mut Rows<'_, '_>, words: &Words<'_>) -> Outcome {
+fn apply_delifeq(rows: &mut Rows<'_, '_>, words: &Words<'_>) -> ApplyResult {
     let ([key], [value]) = (words.keys, words.others) else {
         return Err(StringRefusal::Syntax.into());
     };

@@ -7,7 +7,7 @@ use crate::arguments::Arguments;
 use crate::command::{Command, Parsed, WriteReply, write};
 use crate::error::ReplyError;
 use crate::number::integer;
-use crate::rows::{Outcome, Rows};
+use crate::rows::{ApplyResult, Rows};
 use crate::slots;
 use crate::table::{Spec, commands, parse};
 
@@ -40,7 +40,7 @@ pub(crate) fn apply(
     from: &[u8],
     to: &[u8],
     only_if_absent: bool,
-) -> Outcome {
+) -> ApplyResult {
     let row = rows.get(from)?.ok_or(StringRefusal::NoSuchKey)?;
     if only_if_absent && rows.exists(to)? {
         return Ok(StringReply::Integer(0));
@@ -82,7 +82,7 @@ pub(crate) fn apply_copy(
     from: &[u8],
     to: &[u8],
     replace: bool,
-) -> Outcome {
+) -> ApplyResult {
     let Some(row) = rows.get(from)? else {
         return Ok(StringReply::Integer(0));
     };

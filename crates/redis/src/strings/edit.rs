@@ -7,7 +7,7 @@ use crate::arguments::Arguments;
 use crate::command::{Parsed, write};
 use crate::error::ReplyError;
 use crate::number::integer;
-use crate::rows::{Outcome, Rows, checked_length, length_reply, widened};
+use crate::rows::{ApplyResult, Rows, checked_length, length_reply, widened};
 use crate::table::{Spec, commands, parse};
 
 pub(crate) const COMMANDS: &[Spec] = commands! { String
@@ -21,7 +21,7 @@ fn append(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
     write(StringWrite::Append { key: arguments.bytes(1), value: arguments.bytes(2) })
 }
 
-pub(crate) fn apply_append(rows: &mut Rows<'_, '_>, key: &[u8], tail: &[u8]) -> Outcome {
+pub(crate) fn apply_append(rows: &mut Rows<'_, '_>, key: &[u8], tail: &[u8]) -> ApplyResult {
     let (value, expires_at) = rows.get_or_empty(key)?;
     let length = checked_length(value.len().checked_add(tail.len()))?;
     let mut joined = Vec::with_capacity(length);
@@ -42,7 +42,7 @@ pub(crate) fn apply_setrange(
     key: &[u8],
     offset: u64,
     patch: &[u8],
-) -> Outcome {
+) -> ApplyResult {
     let (value, expires_at) = rows.get_or_empty(key)?;
     if patch.is_empty() {
         return Ok(length_reply(value.len()));

@@ -8,7 +8,7 @@ use super::set::Options;
 use crate::arguments::Arguments;
 use crate::command::{Command, Parsed, ReadMany, read, write};
 use crate::number::integer;
-use crate::rows::{Outcome, Rows};
+use crate::rows::{ApplyResult, Rows};
 use crate::table::{Spec, commands, parse};
 
 pub(crate) const COMMANDS: &[Spec] = commands! { String
@@ -63,7 +63,7 @@ fn getdel(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
     write(StringWrite::GetDelete { key: arguments.bytes(1) })
 }
 
-pub(crate) fn apply_getdel(rows: &mut Rows<'_, '_>, key: &[u8]) -> Outcome {
+pub(crate) fn apply_getdel(rows: &mut Rows<'_, '_>, key: &[u8]) -> ApplyResult {
     let row = rows.get(key)?;
     if row.is_some() {
         rows.delete(key)?;
@@ -81,7 +81,11 @@ fn getex(arguments: Arguments<'_>, clock: &NodeClock) -> Parsed {
     write(StringWrite::GetExpire { key: arguments.bytes(1), expiry })
 }
 
-pub(crate) fn apply_getex(rows: &mut Rows<'_, '_>, key: &[u8], expiry: ExpiryChange) -> Outcome {
+pub(crate) fn apply_getex(
+    rows: &mut Rows<'_, '_>,
+    key: &[u8],
+    expiry: ExpiryChange,
+) -> ApplyResult {
     let Some(row) = rows.get(key)? else {
         return Ok(StringReply::Nil);
     };

@@ -8,7 +8,7 @@ use crate::arguments::Arguments;
 use crate::command::{Parsed, write};
 use crate::error::ReplyError;
 use crate::number::{self, integer};
-use crate::rows::{Outcome, Rows};
+use crate::rows::{ApplyResult, Rows};
 use crate::table::{Spec, commands, parse};
 
 pub(crate) const COMMANDS: &[Spec] = commands! { String
@@ -43,7 +43,7 @@ fn increment(key: Bytes, by: i64) -> Parsed {
     write(StringWrite::Increment { key, by })
 }
 
-pub(crate) fn apply(rows: &mut Rows<'_, '_>, key: &[u8], by: i64) -> Outcome {
+pub(crate) fn apply(rows: &mut Rows<'_, '_>, key: &[u8], by: i64) -> ApplyResult {
     let row = rows.get(key)?;
     let sum = number::add_integers(row.as_ref().map(|row| row.value.as_ref()), by)?;
     rows.put(key, sum.to_string().as_bytes(), row.and_then(|row| row.expires_at))?;
@@ -54,7 +54,7 @@ fn incrbyfloat(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
     write(StringWrite::IncrementFloat { key: arguments.bytes(1), by: arguments.bytes(2) })
 }
 
-pub(crate) fn apply_float(rows: &mut Rows<'_, '_>, key: &[u8], by: &[u8]) -> Outcome {
+pub(crate) fn apply_float(rows: &mut Rows<'_, '_>, key: &[u8], by: &[u8]) -> ApplyResult {
     let row = rows.get(key)?;
     let sum = number::add_floats(row.as_ref().map(|row| row.value.as_ref()), by)?;
     rows.put(key, sum.as_bytes(), row.and_then(|row| row.expires_at))?;

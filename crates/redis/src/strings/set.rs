@@ -10,7 +10,7 @@ use crate::command::{Command, Parsed, WriteReply, write};
 use crate::error::ReplyError;
 use crate::keys::expire::Moment;
 use crate::number::integer;
-use crate::rows::{Outcome, Rows};
+use crate::rows::{ApplyResult, Rows};
 use crate::slots;
 use crate::table::{Spec, commands, parse};
 
@@ -106,7 +106,7 @@ impl Mode {
     }
 }
 
-pub(crate) fn apply(rows: &mut Rows<'_, '_>, key: &[u8], value: &[u8], mode: &Mode) -> Outcome {
+pub(crate) fn apply(rows: &mut Rows<'_, '_>, key: &[u8], value: &[u8], mode: &Mode) -> ApplyResult {
     // Most SETs ask nothing of what was there: they do not read.
     let previous = if mode.needs_previous() { rows.get(key)? } else { None };
     let holds = match mode.condition {
@@ -152,7 +152,7 @@ pub(crate) fn apply_many(
     rows: &mut Rows<'_, '_>,
     pairs: &[(Bytes, Bytes)],
     only_if_none_exists: bool,
-) -> Outcome {
+) -> ApplyResult {
     if only_if_none_exists {
         for (key, _) in pairs {
             if rows.exists(key)? {

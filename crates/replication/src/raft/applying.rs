@@ -27,7 +27,7 @@ const GATHERING: Duration = Duration::from_millis(20);
 /// Entries that do not gather any longer.
 const GATHERED_ENTRIES_MAX: u64 = 64;
 /// How long a replica without room waits before it tries again.
-const NO_ROOM_PAUSE: Duration = Duration::from_millis(250);
+const DISK_FULL_PAUSE: Duration = Duration::from_millis(250);
 
 /// Entries that are applied together.
 struct Batch {
@@ -88,9 +88,9 @@ impl Replica {
             match self.apply_batch(machine, batch) {
                 Ok(()) => {}
                 Err(ApplyError::ReadOnly { reason }) => {
-                    self.progress.on_no_room(reason);
+                    self.progress.on_disk_full(reason);
                     self.on(|state, now| {
-                        state.apply_from = now.after(NO_ROOM_PAUSE);
+                        state.apply_from = now.after(DISK_FULL_PAUSE);
                         state.is_applying = false;
                     });
                     return;
@@ -146,7 +146,7 @@ impl Replica {
             let reason = "the state machine lost outcomes".to_owned();
             return Err(ApplyError::Quarantined { reason });
         }
-        self.progress.on_room();
+        self.progress.on_disk_free();
         self.progress.on_bytes_applied(bytes);
         self.progress.on_applied(position.log_id.index);
         self.shared.clock.advance_past(position.timestamp);

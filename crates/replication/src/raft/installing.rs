@@ -18,7 +18,7 @@ use crate::consensus::ApplyError;
 /// Bytes of entries that are read from the disk together for a replica that is behind.
 const FETCHED_BYTES: usize = 1 << 20;
 /// How long a replica without room waits before it tries to install a snapshot again.
-const NO_ROOM_PAUSE: Duration = Duration::from_millis(250);
+const DISK_FULL_PAUSE: Duration = Duration::from_millis(250);
 
 /// Why a snapshot was not installed.
 #[derive(Debug, Error)]
@@ -128,8 +128,8 @@ impl Replica {
             match installing.await {
                 Ok(()) => return Ok(()),
                 Err(ApplyError::ReadOnly { reason }) if !self.progress.is_closing() => {
-                    self.progress.on_no_room(reason);
-                    tokio::time::sleep(NO_ROOM_PAUSE).await;
+                    self.progress.on_disk_full(reason);
+                    tokio::time::sleep(DISK_FULL_PAUSE).await;
                 }
                 Err(error) => {
                     self.fail(&error);
@@ -144,7 +144,7 @@ impl Replica {
         machine: &dyn ReplicaMachine,
         expected: &bytes::Bytes,
     ) -> Result<(), ApplyError> {
-        self.progress.on_room();
+        self.progress.on_disk_free();
         if machine.position()?.as_ref() != Some(expected) {
             let reason = "an installed snapshot is at another position".to_owned();
             return Err(ApplyError::Quarantined { reason });

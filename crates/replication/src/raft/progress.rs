@@ -34,7 +34,7 @@ impl Progress {
         self.closing.store(true, Ordering::Release);
     }
 
-    pub(crate) fn on_no_room(&self, reason: String) {
+    pub(crate) fn on_disk_full(&self, reason: String) {
         let mut disk_full = self.disk_full.lock();
         if disk_full.is_none() {
             tracing::warn!(%reason, "a replica waits for room");
@@ -42,7 +42,7 @@ impl Progress {
         *disk_full = Some(reason);
     }
 
-    pub(crate) fn on_room(&self) {
+    pub(crate) fn on_disk_free(&self) {
         *self.disk_full.lock() = None;
     }
 

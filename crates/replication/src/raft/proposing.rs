@@ -68,7 +68,7 @@ impl Replica {
         self.shared.not_running()
     }
 
-    /// Has the log's writer come for what waits, unless it is going to.
+    /// Has the log's writer come for what waits (`LogUser::supply`, in `replica.rs`), unless it is going to.
     fn ask_writer(&self) {
         if !self.is_asked.swap(true, Ordering::AcqRel)
             && let Some(me) = self.me.upgrade()

@@ -19,7 +19,7 @@ use crate::fsync::FsyncPolicy;
 const IDLE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How often a full disk is looked at again.
-const NO_ROOM_PAUSE: Duration = Duration::from_millis(250);
+const DISK_FULL_PAUSE: Duration = Duration::from_millis(250);
 
 /// Something that happened to the log as a whole.
 #[derive(Debug, Clone, Copy)]
@@ -110,7 +110,7 @@ impl Writer {
     fn run(&mut self) {
         if self.shared.store.is_disk_full() {
             let found = "the disk was full when the log was opened";
-            self.on_no_room(&format!("{found}; free some space, and writes go on"));
+            self.on_disk_full(&format!("{found}; free some space, and writes go on"));
         }
         loop {
             let waited = self.shared.queue.wait(self.patience());
@@ -132,7 +132,7 @@ impl Writer {
                     }
                 }
             }
-            self.look_for_room();
+            self.recheck_disk_full();
             if self.is_sync_due() {
                 self.sync();
             }
@@ -194,21 +194,21 @@ impl Writer {
         loop {
             let Err(error) = write(self.shared.store.as_ref()) else { return Ok(()) };
             let Some(reason) = error.disk_full() else { return Err(error) };
-            self.on_no_room(&reason);
-            self.wait_for_room(error)?;
+            self.on_disk_full(&reason);
+            self.wait_while_disk_full(error)?;
         }
     }
 
-    fn wait_for_room(&mut self, cause: StoreError) -> Result<(), StoreError> {
+    fn wait_while_disk_full(&mut self, cause: StoreError) -> Result<(), StoreError> {
         loop {
-            if self.shared.queue.wait_for_close(NO_ROOM_PAUSE) {
+            if self.shared.queue.wait_for_close(DISK_FULL_PAUSE) {
                 return Err(cause);
             }
             match self.shared.store.recover() {
                 Err(error) if error.disk_full().is_some() => {}
                 Err(error) => return Err(error),
                 Ok(()) => {
-                    self.on_room();
+                    self.on_disk_free();
                     return Ok(());
                 }
             }
@@ -216,25 +216,25 @@ impl Writer {
     }
 
     /// Sees whether a log that was opened on a full disk has room by now.
-    fn look_for_room(&mut self) {
-        let is_time = self.looked_at.elapsed() >= NO_ROOM_PAUSE;
+    fn recheck_disk_full(&mut self) {
+        let is_time = self.looked_at.elapsed() >= DISK_FULL_PAUSE;
         if is_time && !self.has_failed() && self.shared.store.is_disk_full() {
             self.looked_at = Instant::now();
             match self.shared.store.recover() {
-                Ok(()) => self.on_room(),
+                Ok(()) => self.on_disk_free(),
                 Err(error) if error.disk_full().is_some() => {}
                 Err(error) => self.fail(Vec::new(), error),
             }
         }
     }
 
-    fn on_no_room(&mut self, reason: &str) {
+    fn on_disk_full(&mut self, reason: &str) {
         tracing::error!(%reason, "the log waits for room");
         *self.shared.disk_full.lock() = Some(reason.to_owned());
         self.tell(LogEvent::DiskFull { reason });
     }
 
-    fn on_room(&mut self) {
+    fn on_disk_free(&mut self) {
         tracing::info!("the log has room again");
         *self.shared.disk_full.lock() = None;
         self.tell(LogEvent::Room);

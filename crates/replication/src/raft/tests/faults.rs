@@ -129,7 +129,7 @@ async fn a_replica_whose_machine_fails_is_started_again_and_catches_up() {
 async fn a_replica_without_room_waits_and_goes_on_when_there_is_some() {
     let cluster = Cluster::with_voters(3).await;
     let full = cluster.leader().await % 3 + 1;
-    cluster.machines(full).set(|faults| faults.has_no_room = true);
+    cluster.machines(full).set(|faults| faults.is_disk_full = true);
     cluster.write("one").await;
     wait_for("it says so", async || {
         let health = cluster.status(full).map(|status| status.health);
@@ -137,7 +137,7 @@ async fn a_replica_without_room_waits_and_goes_on_when_there_is_some() {
     })
     .await;
     assert_eq!(cluster.status(full).map(|status| status.role), Some(Role::Follower));
-    cluster.machines(full).set(|faults| faults.has_no_room = false);
+    cluster.machines(full).set(|faults| faults.is_disk_full = false);
     assert_eq!(cluster.agree(&[1, 2, 3]).await, ["one"]);
 }
 
@@ -145,11 +145,11 @@ async fn a_replica_without_room_waits_and_goes_on_when_there_is_some() {
 async fn without_room_proposals_are_refused_and_those_in_an_entry_are_unknown_but_not_lost() {
     let cluster = Cluster::with_voters(1).await;
     cluster.write("before").await;
-    cluster.machines(1).set(|faults| faults.has_no_room = true);
+    cluster.machines(1).set(|faults| faults.is_disk_full = true);
     assert_eq!(cluster.propose(1, "in an entry").await, Err(ProposeError::Unknown));
     let refused = cluster.propose(1, "refused").await;
     assert!(matches!(refused, Err(ProposeError::Apply(ApplyError::ReadOnly { .. }))));
-    cluster.machines(1).set(|faults| faults.has_no_room = false);
+    cluster.machines(1).set(|faults| faults.is_disk_full = false);
     wait_for("it has room", async || {
         cluster.status(1).is_some_and(|status| status.health == GroupHealth::Running)
     })

@@ -26,7 +26,7 @@ pub(crate) struct Content {
 pub(crate) struct Faults {
     /// Nothing is applied or installed, and no error comes.
     pub(crate) is_frozen: bool,
-    pub(crate) has_no_room: bool,
+    pub(crate) is_disk_full: bool,
     pub(crate) fails_install: bool,
     pub(crate) fails_apply: bool,
     /// The files of an export are not written before this is over.
@@ -130,7 +130,7 @@ impl ReplicaMachine for ToyMachine {
         position: Bytes,
     ) -> Result<Vec<Vec<Outcome>>, ApplyError> {
         let mut faults = self.faults_once_thawed();
-        if faults.has_no_room {
+        if faults.is_disk_full {
             return Err(ApplyError::ReadOnly { reason: "full".to_owned() });
         }
         if std::mem::take(&mut faults.fails_apply) {

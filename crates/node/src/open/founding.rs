@@ -1,0 +1,76 @@
+//! Whether a node that opens founds a cluster.
+
+use std::sync::Arc;
+
+use breccia_service::meta::ClusterState;
+use breccia_service::upgrade::level_of;
+use breccia_types::ShardId;
+
+use super::{OpenError, Opening};
+use crate::cluster::founding::{Wanted, found_if_new};
+use crate::cluster::join::JoinError;
+use crate::cluster::missed::{check_not_missed, is_known};
+
+impl Opening {
+    /// Founds a cluster, unless the node belongs to one or is to join one.
+    pub(super) async fn found(&mut self) -> Result<(), OpenError> {
+        let engine = Arc::clone(&self.databases.engine);
+        let (founder, shards, replicas) =
+            (self.member.clone(), self.config.shards, self.config.replicas);
+        let keys = self.config.is_secured.then(|| Arc::clone(&self.keys));
+        let joins = self.config.peering.as_ref().is_some_and(|peering| !peering.join.is_empty());
+        let directory = self.databases.directory.as_ref();
+        let begun = directory.and_then(|directory| directory.cluster);
+        let never_joined = directory.filter(|directory| directory.is_joining && begun.is_none());
+        let never_joined = never_joined.map(|directory| directory.path.clone());
+        let is_new = {
+            let engine = Arc::clone(&engine);
+            let read = tokio::task::spawn_blocking(move || {
+                ClusterState::load(engine.open_shard(ShardId::META)?.as_ref())
+            });
+            read.await.map_err(|error| OpenError::Thread(error.into()))??.is_none()
+        };
+        if let Some(peering) = &self.config.peering
+            && is_known(peering)
+            && is_new
+            && !joins
+            && begun.is_none()
+            && never_joined.is_none()
+        {
+            check_not_missed(peering, self.member.node).await?;
+            tracing::info!("founds a new cluster; to join another instead, start with --join");
+        }
+        let founding = tokio::task::spawn_blocking(move || {
+            let meta = engine.open_shard(ShardId::META)?;
+            // Before anything is read that an older version may take for something else.
+            level_of(meta.as_ref())?;
+            let is_member = ClusterState::load(meta.as_ref())?.is_some();
+            match (is_member, joins, begun, never_joined) {
+                (false, true, ..) => Ok(()),
+                (false, false, Some(cluster), _) => {
+                    Err(OpenError::Join(JoinError::Unfinished { cluster }))
+                }
+                (false, false, None, Some(directory)) => {
+                    Err(OpenError::Join(JoinError::NeverJoined { directory }))
+                }
+                _ => {
+                    let wanted = Wanted { shards, replicas, keys: keys.as_deref() };
+                    Ok(found_if_new(engine.as_ref(), &founder, wanted)?)
+                }
+            }
+        });
+        founding.await.map_err(|error| OpenError::Thread(error.into()))??;
+        let meta = self.databases.engine.open_shard(ShardId::META)?;
+        self.cluster.publish_from(meta.as_ref());
+        if let Some(directory) = &mut self.databases.directory {
+            if self.cluster.state().is_none() {
+                directory.set_joining()?;
+            }
+            directory.set_initialised()?;
+            if let (Some(state), None) = (self.cluster.state(), directory.cluster) {
+                directory.set_cluster(state.id)?;
+            }
+        }
+        Ok(())
+    }
+}

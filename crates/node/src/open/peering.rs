@@ -1,0 +1,135 @@
+//! How a node that opens meets the others.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use breccia_replication::raft::Replicas;
+use breccia_router::METHOD as FORWARDED;
+use breccia_router::reduce::METHOD as REDUCE;
+use breccia_transport::tcp::Listener;
+use breccia_transport::{Access, MethodTable, TcpTransport};
+use breccia_types::ShardId;
+
+use super::{OpenError, Opening};
+use crate::cluster::clocks::Clocks;
+use crate::cluster::control::{ASK, Control, ENTER, JOIN};
+use crate::cluster::join;
+use crate::cluster::members;
+use crate::cluster::membership;
+use crate::cluster::membership::Watching;
+use crate::cluster::missed::{is_known, watch_while_alone};
+use crate::config::Peering;
+use crate::storage::replicas::Holdings;
+
+use super::parts::{Requests, Shared};
+
+/// How long a new node waits for what its cluster has agreed on.
+const STATE_WITHIN: Duration = Duration::from_secs(60);
+
+impl Opening {
+    /// Listens to other nodes, joins them if it is new, and goes by their time; or stands alone.
+    pub(super) async fn meet_cluster(
+        &mut self,
+        shared: &Shared,
+        holdings: &Arc<Holdings>,
+        requests: &Requests,
+        control: &Control,
+    ) -> Result<Option<Watching>, OpenError> {
+        let Shared { network, clock, health, tasks, .. } = shared;
+        let (Some(tcp), Some(peering)) = (&network.tcp, self.config.peering.clone()) else {
+            holdings.clean_up().await?;
+            return Ok(None);
+        };
+        let methods = MethodTable::new()
+            .serve(Replicas::METHODS, Access::Members, holdings.replicas.handler())?
+            .serve(FORWARDED.0..=FORWARDED.0, Access::Members, Arc::new(requests.router.clone()))?
+            .serve(REDUCE.0..=REDUCE.0, Access::Members, Arc::new(requests.reducer.clone()))?
+            .serve(JOIN.0..=JOIN.0, Access::Anyone, Arc::new(control.clone()))?
+            .serve(ASK.0..=ASK.0, Access::Members, Arc::new(control.clone()))?
+            .serve(ENTER.0..=ENTER.0, Access::Guests, Arc::new(control.clone()))?;
+        let listener = tcp.listen(&peering.listen, Arc::new(methods)).await?;
+        let address = listener.local_addr();
+        self.member.peer = advertised(&peering, &listener);
+        let stop = tasks.stop.clone();
+        let listening = async move {
+            // Ended by the transport's shutdown at the latest.
+            let _ = stop.run_until_cancelled(listener.run()).await;
+        };
+        tasks.spawn(listening);
+        holdings.clean_up().await?;
+        self.enter(tcp, &peering, holdings).await?;
+        let mut watching = None;
+        if let Some(state) = self.cluster.state() {
+            let (kind, join) = (peering.membership, &peering.join);
+            let sealing = self.keys.sealing();
+            watching =
+                membership::start(kind, &self.member, (address, sealing), &state, join).await;
+        }
+        let clocks = Clocks {
+            node: self.member.node,
+            clock: Arc::clone(clock),
+            cluster: Arc::clone(&self.cluster),
+            transport: Arc::clone(&network.transport),
+            holdings: Arc::clone(holdings),
+        };
+        // Mostly that is all it takes.
+        clock.unsettle();
+        clocks.compare(Duration::ZERO).await;
+        tasks.spawn(clocks.watch(tasks.stop.clone()));
+        if is_known(&peering) {
+            let (cluster, health) = (Arc::clone(&self.cluster), Arc::clone(health));
+            let watching = watch_while_alone(tcp.clone(), cluster, health, tasks.stop.clone());
+            tasks.spawn(watching);
+        }
+        Ok(watching)
+    }
+
+    /// Makes sure that the node belongs to the cluster that it was told to join, and that it
+    /// knows what that cluster has agreed on.
+    async fn enter(
+        &mut self,
+        tcp: &TcpTransport,
+        peering: &Peering,
+        holdings: &Holdings,
+    ) -> Result<(), OpenError> {
+        self.get_keys(tcp).await?;
+        if let Some(state) = self.cluster.state() {
+            members::set_addresses(self.member.node, &state, None, &tcp.peers());
+            if let Some(known) = state.members.get(&self.member.node)
+                && known.peer != self.member.peer
+            {
+                join::check_not_copied(tcp, known.node, &known.peer).await?;
+            }
+            join::check(tcp, &peering.join, state.id).await?;
+            return Ok(join::check_not_replaced(tcp, self.member.node, &state).await?);
+        }
+        let begun = self.databases.directory.as_ref().and_then(|directory| directory.cluster);
+        let joined = join::join(tcp, &peering.join, &self.member, begun).await?;
+        let cluster = joined.cluster;
+        if let Some(directory) = &mut self.databases.directory {
+            directory.set_cluster(cluster)?;
+        }
+        // It can only be the cluster that the transport knows already, or its first one.
+        if let Err(error) = tcp.adopt(cluster) {
+            tracing::debug!(%error, "the transport knows its cluster");
+        }
+        for member in joined.members.iter().filter(|member| member.node != self.member.node) {
+            tcp.peers().set(member.node, &member.peer);
+        }
+        tracing::info!(%cluster, "joined; waits for what the cluster has agreed on");
+        holdings.take_up(ShardId::META, joined.meta_replica).await?;
+        if !self.cluster.wait_until(STATE_WITHIN, |_| true).await {
+            return Err(OpenError::Silence { cluster });
+        }
+        Ok(())
+    }
+}
+
+/// Where others reach a node that listens.
+fn advertised(peering: &Peering, listener: &Listener) -> String {
+    let listening = listener.local_addr();
+    match &peering.advertise {
+        Some(host) => format!("{host}:{}", listening.port()),
+        None => listening.to_string(),
+    }
+}
