@@ -13,7 +13,7 @@ ENV := . tools/env.sh;
 # Both use all processors, and make's job server lets no more run than there are.
 SIDE_BY_SIDE := $(MAKE) --no-print-directory -j$(shell nproc)
 
-.PHONY: help setup build run cluster install package test-install test format lint prove bench bench-cluster bench-service bench-examples bench-questions redis-suite clean
+.PHONY: help setup build run cluster install package test-install test format lint prove bench bench-cluster bench-tls bench-service bench-examples bench-questions redis-suite clean
 
 help: ## Show what there is to make
 	@grep -hE '^[a-z%-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 16
@@ -90,6 +90,9 @@ bench: build ## Compare the store with raw RocksDB, and the node with redis-serv
 bench-cluster: build ## Compare three nodes with three of etcd, and Redis with replicas
 	@tools/setup.sh etcd-server:etcd redis-server:redis-server redis-tools:redis-cli
 	@$(ENV) tools/bench-cluster.sh
+
+bench-tls: build ## Compare three nodes that speak TLS with three that do not
+	@$(ENV) tools/bench-tls.sh
 
 bench-service: build ## Compare the calls of a service of one's own with the node's own rows
 	@$(ENV) cargo build --release --locked -p stock -p breccia-bench --bin stock --bin service

@@ -8,20 +8,12 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . tools/env.sh
+. tools/bench-nodes.sh
 
 rounds=${1:-3}
 seconds=${2:-10}
 binary=$(realpath "${CARGO_TARGET_DIR:-target}/release/breccia")
-work=$(mktemp -d)
-pids=()
-stop() {
-  for pid in "${pids[@]}"; do kill "$pid" 2>/dev/null || true; done
-  wait 2>/dev/null || true
-  rm -rf "$work"
-}
-trap stop EXIT
 
-base=$((20000 + RANDOM % 10000))
 for i in 1 2 3; do
   mkdir "$work/redis-$i"
   replica=()
@@ -57,42 +49,14 @@ start_etcd_node() {
   etcd_pids+=($!)
 }
 start_etcd
-threads=$((($(nproc) + 2) / 3)) # of each node: all share the cores
-for i in 1 2 3; do
-  join=()
-  if [ "$i" != 1 ]; then join=(--join "127.0.0.1:$((base + 31))"); fi
-  "$binary" serve --data "$work/breccia-$i" --http "127.0.0.1:$((base + 20 + i))" \
-    --resp 127.0.0.1:0 --peer "127.0.0.1:$((base + 30 + i))" --memory 512MiB --threads "$threads" "${join[@]}" \
-    >"$work/breccia-$i.out" 2>"$work/breccia-$i.log" &
-  pids+=($!)
-done
-for i in 1 2 3; do
-  for _ in $(seq 300); do
-    grep -q '^ready' "$work/breccia-$i.out" && break
-    sleep 0.1
-  done
-done
-# Every shard has three replicas and leaders are spread.
-for _ in $(seq 300); do
-  "$binary" shards --json --server "127.0.0.1:$((base + 21))" 2>/dev/null | python3 -c '
-import json, sys
-shards = json.load(sys.stdin)
-whole = all(len(s["replicas"]) == 3 and all(r["lag"] == 0 for r in s["replicas"]) for s in shards)
-leaders = [s["leader"] for s in shards if s["name"] != "meta"]
-sys.exit(not (whole and len(set(leaders)) == 3))' && break
-  sleep 0.1
-done
+start_cluster "$binary" breccia $((base + 20)) --memory 512MiB --threads "$threads"
 
 for _ in $(seq 300); do
   redis-cli -p $((base + 41)) info replication 2>/dev/null | grep -c 'state=online' | grep -q 2 && break
   sleep 0.1
 done
 
-addresses() { # FIRST PORT
-  printf '127.0.0.1:%d,127.0.0.1:%d,127.0.0.1:%d' "$1" $(($1 + 1)) $(($1 + 2))
-}
-ports=$(sed -n 's/^resp .*:\([0-9]*\)$/127.0.0.1:\1/p' "$work"/breccia-*.out | paste -sd,)
-breccia=resp+cluster://$ports
+breccia=resp+cluster://$(addresses $((base + 24)))
 breccia_grpc=grpc://$(addresses $((base + 21)))
 etcd=etcd://$(addresses $((base + 1)))
 redis=resp+wait://127.0.0.1:$((base + 41))
@@ -109,7 +73,7 @@ counters() {
 
 compare w "$etcd" "$breccia"
 counters
-compare w "$redis" "$breccia"
+for count in ${CONNECTIONS:-100 300 1000}; do CONNECTIONS=$count compare w "$redis" "$breccia"; done
 compare w "$etcd" "$breccia_grpc"
 # etcd reads at half its speed after many writes, until it is started again.
 start_etcd

@@ -9,6 +9,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . tools/env.sh
+. tools/bench-nodes.sh
 
 rounds=${1:-5}
 target=${CARGO_TARGET_DIR:-target}
@@ -19,15 +20,6 @@ python=$breccia_cache/datafusion/bin/python
 [ -x "$python" ] || python3 -m venv "$breccia_cache/datafusion"
 "$python" -c 'import datafusion, duckdb' 2>/dev/null || "$breccia_cache/datafusion/bin/pip" install -q datafusion duckdb
 
-work=$(mktemp -d)
-pids=()
-stop() {
-  for pid in "${pids[@]}"; do kill "$pid" 2>/dev/null || true; done
-  wait 2>/dev/null || true
-  rm -rf "$work"
-}
-trap stop EXIT
-
 python3 - "$work/rows.ndjson" <<'PYTHON'
 import sys
 with open(sys.argv[1], "w") as out:
@@ -36,30 +28,8 @@ with open(sys.argv[1], "w") as out:
         out.write(row + "abcdefghijklmnopqrstuvwxyz"[i % 7:].ljust(98 - len(row), "x")[:98 - len(row)] + '"}\n')
 PYTHON
 
-base=$((20000 + RANDOM % 10000))
-for i in 1 2 3; do
-  join=()
-  if [ "$i" != 1 ]; then join=(--join "127.0.0.1:$((base + 11))"); fi
-  "$binary" serve --data "$work/node-$i" --http "127.0.0.1:$((base + i))" --resp 127.0.0.1:0 \
-    --peer "127.0.0.1:$((base + 10 + i))" --memory 1GiB "${join[@]}" \
-    >"$work/node-$i.out" 2>"$work/node-$i.log" &
-  pids+=($!)
-done
-for i in 1 2 3; do
-  for _ in $(seq 300); do grep -q '^ready' "$work/node-$i.out" && break; sleep 0.1; done
-done
+start_cluster "$binary" node "$base" --memory 1GiB
 export BRECCIA_SERVER=127.0.0.1:$((base + 1))
-# Every shard has three replicas and leaders are spread.
-for _ in $(seq 300); do
-  "$binary" shards --json 2>/dev/null | python3 -c '
-import json, sys
-shards = json.load(sys.stdin)
-whole = all(len(s["replicas"]) == 3 and all(r["lag"] == 0 for r in s["replicas"]) for s in shards)
-leaders = [s["leader"] for s in shards if s["name"] != "meta"]
-counts = [leaders.count(n) for n in set(leaders)]
-sys.exit(not (whole and len(counts) == 3 and max(counts) - min(counts) <= 1))' && break
-  sleep 0.1
-done
 "$binary" import rows "$work/rows.ndjson" --key '{id}' >/dev/null 2>&1
 "$python" tools/repeated-queries.py "$BRECCIA_SERVER" "$work/rows.ndjson"
 

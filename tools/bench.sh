@@ -6,19 +6,12 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . tools/env.sh
+. tools/bench-nodes.sh
 
 rounds=${1:-3}
 binary=$(realpath "${CARGO_TARGET_DIR:-target}/release/breccia")
-work=$(mktemp -d)
-pids=()
-stop() {
-  for pid in "${pids[@]}"; do kill "$pid" 2>/dev/null || true; done
-  wait 2>/dev/null || true
-  rm -rf "$work"
-}
-trap stop EXIT
 
-redis_port=$((20000 + RANDOM % 10000))
+redis_port=$base
 mkdir -p "$work/redis"
 redis-server --port "$redis_port" --bind 127.0.0.1 --dir "$work/redis" --save "" --appendonly yes \
   --appendfsync always --auto-aof-rewrite-percentage 0 >"$work/redis.log" 2>&1 &
@@ -38,6 +31,13 @@ measure() { # NAME PORT TEST PIPELINE REQUESTS
   # "test","rps","avg","min","p50","p95","p99","max"
   printf '%s\t%s P%s\t%s\n' "$1" "$3" "$4" "$(tr -d '"' <<<"$line" | cut -d, -f2,5,7)" >>"$work/results"
 }
+
+# Rounds differ less once nearly every key has been written and read.
+for name in set get; do
+  measure redis "$redis_port" "$name" 64 3000000
+  measure breccia "$port" "$name" 64 3000000
+done
+rm "$work/results"
 
 for _ in $(seq "$rounds"); do
   for test in "set 1 200000" "get 1 300000" "set 16 600000" "get 16 1500000"; do

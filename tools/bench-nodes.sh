@@ -1,0 +1,44 @@
+# What the benchmarks share, to be sourced: a folder and processes that go with the script, and
+# clusters of three on loopback.
+
+work=$(mktemp -d)
+pids=()
+stop() {
+  for pid in "${pids[@]}"; do kill "$pid" 2>/dev/null || true; done
+  wait 2>/dev/null || true
+  rm -rf "$work"
+}
+trap stop EXIT
+
+base=$((20000 + RANDOM % 10000)) # of ports
+threads=$((($(nproc) + 2) / 3))  # of each of three nodes that share the cores
+
+# start_cluster BINARY NAME PORT FLAG...: node I has the folder $work/NAME-I, HTTP at PORT + I, and
+# the Redis protocol at PORT + 3 + I. Returns when every shard has three replicas, and leaders are spread.
+start_cluster() {
+  local binary=$1 name=$2 port=$3 join=() i
+  for i in 1 2 3; do
+    "$binary" serve --data "$work/$name-$i" --http "127.0.0.1:$((port + i))" \
+      --resp "127.0.0.1:$((port + 3 + i))" --peer "127.0.0.1:$((port + 6 + i))" "${@:4}" "${join[@]}" \
+      >"$work/$name-$i.log" 2>&1 &
+    pids+=($!)
+    join=(--join "127.0.0.1:$((port + 7))")
+  done
+  for _ in $(seq 300); do
+    "$binary" shards --json --server "127.0.0.1:$((port + 1))" 2>/dev/null | python3 -c '
+import json, sys
+shards = json.load(sys.stdin)
+whole = all(len(s["replicas"]) == 3 and all(r["lag"] == 0 for r in s["replicas"]) for s in shards)
+leaders = [s["leader"] for s in shards if s["name"] != "meta"]
+counts = [leaders.count(n) for n in set(leaders)]
+sys.exit(not (whole and len(counts) == 3 and max(counts) - min(counts) <= 1))' 2>/dev/null && return
+    sleep 0.3
+  done
+  echo "the cluster did not form:" >&2
+  tail -n 5 "$work/$name"-?.log >&2
+  exit 1
+}
+
+addresses() { # FIRST PORT
+  printf '127.0.0.1:%d,127.0.0.1:%d,127.0.0.1:%d' "$1" $(($1 + 1)) $(($1 + 2))
+}
