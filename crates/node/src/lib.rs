@@ -1,6 +1,9 @@
 //! Wires the parts into a process that can be embedded: a [`Node`] opens its shards, and
 //! answers the request vocabulary of `breccia-types`.
 //!
+//! It has three components: `storage`, `requests` and `cluster`. The `start.rs` of each has its options, its
+//! start and its handle; [`Node::open`] starts them in this order. `report` only reads them.
+//!
 //! A write takes this way: [`Node::write`] checks it and finds its shard, the shard's
 //! `RaftGroup` orders it and hands the entry to each `replica`, whose services decide what
 //! it writes and replies, and the store writes the batch.
@@ -15,6 +18,7 @@ pub mod open;
 mod cluster;
 mod report;
 mod requests;
+mod shared;
 mod storage;
 
 pub use breccia_membership::Load;

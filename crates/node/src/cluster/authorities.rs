@@ -40,8 +40,8 @@ impl Node {
     /// The CA of the cluster; `None` if it has none, or this node has not got it yet.
     #[must_use]
     pub fn cluster_keys(&self) -> Option<ClusterKeys> {
-        let agreed = self.inner.cluster.state()?.authorities.clone()?;
-        let used = self.inner.keys.used()?;
+        let agreed = self.inner.shared.view.state()?.authorities.clone()?;
+        let used = self.inner.cluster.keys.used()?;
         let certificates = used.agreed(None, &agreed).as_ref().unwrap_or(&used).certificates();
         Some(ClusterKeys { agreed, certificates })
     }
@@ -50,7 +50,7 @@ impl Node {
     /// without a CA. Nobody's rights are asked for: it is for front ends.
     #[must_use]
     pub fn certificate_at(&self, address: IpAddr) -> Option<Arc<CertifiedKey>> {
-        let made = self.inner.keys.certificate_at(address, self.inner.clock.now());
+        let made = self.inner.cluster.keys.certificate_at(address, self.inner.shared.clock.now());
         made.inspect_err(|error| tracing::error!(%error, "no certificate for clients")).ok()?
     }
 
@@ -68,14 +68,14 @@ impl Node {
             self.refresh().await?;
             let own = self.peer_address();
             let agreed = self.cluster_keys().map(|keys| keys.agreed).filter(|it| it.is_required);
-            let Some((agreed, used)) = agreed.zip(self.inner.keys.used()) else {
+            let Some((agreed, used)) = agreed.zip(self.inner.cluster.keys.used()) else {
                 let reason = format!("nodes join this cluster without one: use --join {own}");
                 return Err(RequestError::InvalidArgument { argument: "join token", reason });
             };
             let others = self.members().into_iter().map(|member| member.peer);
             let others = others.filter(|peer| *peer != own && !peer.is_empty());
             let addresses = [own.clone()].into_iter().chain(others).take(NAMED_MAX).collect();
-            let expires_at = self.inner.clock.now().saturating_add(lasts);
+            let expires_at = self.inner.shared.clock.now().saturating_add(lasts);
             let newer = used.agreed(None, &agreed);
             let token = Invitation::new(newer.as_ref().unwrap_or(&used), addresses, expires_at);
             let token = token.map_err(internal)?;
@@ -97,13 +97,14 @@ impl Node {
                 argument: "CA",
                 reason: reason.to_owned(),
             };
-            let state = self.inner.cluster.state();
+            let state = self.inner.shared.view.state();
             let found = state.and_then(|state| Some((state.id, state.authorities.clone()?)));
             let (cluster, present) = found.ok_or_else(|| refused(NO_CA))?;
             if !present.is_settled() {
                 return Err(refused("it is being replaced, which waits for every node to run"));
             }
-            let made = Arc::clone(&self.inner.keys).on_disk(move |keys| keys.make(cluster)).await;
+            let made =
+                Arc::clone(&self.inner.cluster.keys).on_disk(move |keys| keys.make(cluster)).await;
             let to = present.with_successor(made.map_err(internal)?);
             match self
                 .change_audited(&MetaWrite::SetAuthorities { from: Some(present), to })

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::cluster::control::{Answer, Ask, AskError, ask};
 use crate::cluster::view::ClusterView;
-use crate::storage::replicas::Holdings;
+use crate::storage::replicas::LocalReplicas;
 
 /// How far a node's clock may be from the others' before it is not followed any more: as far as it may
 /// jump, so that what a jump does is known before the next one.
@@ -37,7 +37,7 @@ pub(crate) struct Clocks {
     pub(crate) cluster: Arc<ClusterView>,
     pub(crate) transport: Arc<dyn Transport>,
     /// Their logs depend on whether all nodes answer.
-    pub(crate) holdings: Arc<Holdings>,
+    pub(crate) replicas: Arc<LocalReplicas>,
 }
 
 /// What one round of questions came to.
@@ -65,7 +65,7 @@ impl Clocks {
     /// Asks all nodes for the time, and goes by it if enough have answered; whether they have.
     pub(crate) async fn compare(&self, waited: Duration) -> bool {
         let heard = self.ask_all().await;
-        self.holdings.replicas.set_one_away(heard.answered < heard.members);
+        self.replicas.groups.set_one_away(heard.answered < heard.members);
         let is_enough =
             heard.answered > heard.members / 2 || heard.answered > 1 && waited > MAJORITY_WITHIN;
         if !is_enough {

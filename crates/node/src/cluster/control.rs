@@ -16,7 +16,7 @@ use futures::future::{BoxFuture, FutureExt};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::cluster::invited::Doorkeeper;
+use crate::cluster::invited::KeyIssuer;
 use crate::cluster::join::Admission;
 use crate::report::health::NodeHealth;
 use crate::report::status::{NodeStatus, Reporter};
@@ -226,7 +226,7 @@ pub(crate) struct Control {
     pub(crate) admission: Arc<Admission>,
     pub(crate) reporter: Arc<Reporter>,
     pub(crate) clock: Arc<NodeClock>,
-    pub(crate) doorkeeper: Arc<Doorkeeper>,
+    pub(crate) key_issuer: Arc<KeyIssuer>,
 }
 
 impl Handler for Control {
@@ -249,7 +249,7 @@ impl Handler for Control {
             }
             if let Ask::Keys { invitation } = question {
                 return Ok(encode(
-                    &control.doorkeeper.answer(from.node, invitation.as_ref()).await,
+                    &control.key_issuer.answer(from.node, invitation.as_ref()).await,
                 ));
             }
             Ok(encode(&control.answer(question).await))
@@ -279,7 +279,7 @@ impl Control {
                 is_read_only: self.health.read_only().is_some(),
                 has_failed: self.health.failed().is_some(),
                 is_off_time: self.clock.correction_micros() != 0,
-                keys: self.doorkeeper.keys.told(),
+                keys: self.key_issuer.keys.told(),
             },
             Ask::Keys { .. } => {
                 Answer::NotDone { reason: "a node does not ask itself for keys".to_owned() }

@@ -52,10 +52,10 @@ const CHANGES_AT_ONCE: usize = 8;
 
 /// Asks the driver of this node to look again.
 #[derive(Clone, Default)]
-pub(crate) struct Nudge(Arc<Notify>);
+pub(crate) struct DriverWaker(Arc<Notify>);
 
-impl Nudge {
-    pub(crate) fn nudge(&self) {
+impl DriverWaker {
+    pub(crate) fn wake(&self) {
         self.0.notify_one();
     }
 }
@@ -71,7 +71,7 @@ pub(crate) struct Driver {
     pub(crate) meta: MetaLog,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) control: Control,
-    pub(crate) nudge: Nudge,
+    pub(crate) waker: DriverWaker,
     pub(crate) keys: Arc<Keys>,
     pub(crate) stuck_shards: StuckShards,
     /// How long a node may be silent before its replicas are made elsewhere.
@@ -93,7 +93,7 @@ impl Driver {
             let woken = async {
                 tokio::time::sleep(INTERVAL_MIN).await;
                 // Either way it is time to look.
-                let _ = tokio::time::timeout(pause, self.nudge.0.notified()).await;
+                let _ = tokio::time::timeout(pause, self.waker.0.notified()).await;
             };
             if stop.run_until_cancelled(woken).await.is_none() {
                 return;

@@ -134,14 +134,14 @@ async fn ask_for_keys(
 }
 
 /// Gives the keys of the cluster to whoever may have them.
-pub(crate) struct Doorkeeper {
+pub(crate) struct KeyIssuer {
     pub(crate) keys: Arc<Keys>,
     pub(crate) cluster: Arc<ClusterView>,
     pub(crate) clock: Arc<NodeClock>,
     pub(crate) audit: Arc<Audit>,
 }
 
-impl Doorkeeper {
+impl KeyIssuer {
     pub(crate) async fn answer(&self, from: NodeId, invitation: Option<&Invitation>) -> Answer {
         let not_yet = |reason: &str| Answer::NotDone { reason: reason.to_owned() };
         let Some(state) = self.cluster.state() else {

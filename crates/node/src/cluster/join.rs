@@ -1,6 +1,6 @@
 //! How a node becomes a member of a cluster.
 //!
-//! 1. The new node opens (`open.rs`) with an empty data directory and an address or a token to join
+//! 1. The new node opens (`start.rs`) with an empty data directory and an address or a token to join
 //!    by. With a token it first gets the cluster's keys (`invited.rs`), and speaks TLS by them. It listens,
 //!    and asks that node, or any other it was told of, to be taken in: [`join`].
 //! 2. The member that is asked (`control.rs`) registers it through the log of the meta shard, wakes
@@ -13,7 +13,7 @@
 //! 5. From now on the driver plans with it: shards move to it, one replica after the other.
 //!
 //! Each step may be done twice: a node that dies on the way asks again. One that was away for so long
-//! that its replica was replaced asks, too: [`KeepInTouch`].
+//! that its replica was replaced asks, too: [`Rejoin`].
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -31,10 +31,10 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::control::{Answer, Ask, ask};
-use crate::cluster::driver::Nudge;
+use crate::cluster::driver::DriverWaker;
 use crate::cluster::meta::MetaLog;
 use crate::cluster::view::ClusterView;
-use crate::storage::replicas::Holdings;
+use crate::storage::replicas::LocalReplicas;
 
 /// How long a member waits for the new node's replica of the meta shard to be placed.
 const PLACED_WITHIN: Duration = Duration::from_secs(10);
@@ -337,14 +337,14 @@ const OUT_OF_TOUCH: Duration = Duration::from_secs(5);
 
 /// Brings a node back that was away for so long that its replica of the meta shard was
 /// replaced meanwhile. Nobody sends to that any more, so that it would never learn of it.
-pub(crate) struct KeepInTouch {
+pub(crate) struct Rejoin {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) cluster: Arc<ClusterView>,
-    pub(crate) holdings: Arc<Holdings>,
+    pub(crate) replicas: Arc<LocalReplicas>,
     pub(crate) member: watch::Receiver<Member>,
 }
 
-impl KeepInTouch {
+impl Rejoin {
     /// Looks, and asks the other nodes while nothing is heard, until stopped.
     pub(crate) async fn run(self, stop: CancellationToken) {
         let touch = async {
@@ -359,7 +359,7 @@ impl KeepInTouch {
     }
 
     fn is_out_of_touch(&self) -> bool {
-        let shards = self.holdings.shards.load();
+        let shards = self.replicas.shards.load();
         shards
             .get(&ShardId::META)
             .is_none_or(|meta| meta.group.since_contact().is_none_or(|since| since > OUT_OF_TOUCH))
@@ -378,7 +378,7 @@ impl KeepInTouch {
         for other in state.members.keys().filter(|other| **other != member.node) {
             match ask(self.transport.as_ref(), *other, &question, ANSWER_WITHIN).await {
                 Ok(Answer::Joined { meta_replica, .. }) => {
-                    if let Err(error) = self.holdings.renew_meta(meta_replica).await {
+                    if let Err(error) = self.replicas.renew_meta(meta_replica).await {
                         tracing::error!(%error, "the replica of the meta shard is not renewed");
                     }
                     return;
@@ -394,7 +394,7 @@ impl KeepInTouch {
 pub(crate) struct Admission {
     pub(crate) cluster: Arc<ClusterView>,
     pub(crate) meta: MetaLog,
-    pub(crate) nudge: Nudge,
+    pub(crate) waker: DriverWaker,
 }
 
 impl Admission {
@@ -415,7 +415,7 @@ impl Admission {
             }
             other => return Err(format!("the meta shard answered {other:?}")),
         }
-        self.nudge.nudge();
+        self.waker.wake();
         let is_placed = |state: &ClusterState| meta_replica(state, node).is_some();
         if !self.cluster.wait_until(PLACED_WITHIN, is_placed).await {
             return Err("its replica of the meta shard is not placed yet".to_owned());

@@ -28,7 +28,7 @@ impl Node {
     /// it is asked.
     #[must_use]
     pub fn certain_leader(&self, shard: ShardId) -> Option<NodeId> {
-        self.inner.router.certain_leader(shard)
+        self.inner.requests.router.certain_leader(shard)
     }
 
     /// Asks who leads the shards of which this is not certain, and waits for the answers: half
@@ -38,7 +38,7 @@ impl Node {
         if self.stands_alone() || self.holders_to_ask().is_empty() {
             return;
         }
-        let mut asked = self.inner.finding.lock().await;
+        let mut asked = self.inner.cluster.finding.lock().await;
         if asked.is_some_and(|at| at.elapsed() < ASKED_EVERY) {
             return;
         }
@@ -50,7 +50,7 @@ impl Node {
             *leader = (*leader).max((term, node));
         }
         for (shard, (_, node)) in leaders {
-            self.inner.router.on_leader(shard, node);
+            self.inner.requests.router.on_leader(shard, node);
         }
         *asked = Some(Instant::now());
     }
@@ -62,19 +62,19 @@ impl Node {
         let uncertain = uncertain.filter(|shard| self.certain_leader(*shard).is_none());
         let places = uncertain.flat_map(|shard| placement.replicas(shard));
         let voters = places.filter(|place| place.role == Role::Voter).map(|place| place.node);
-        voters.filter(|node| *node != self.inner.id).collect()
+        voters.filter(|node| *node != self.inner.shared.id).collect()
     }
 
     /// What a node says that it leads, and in which terms.
     async fn led_by(&self, node: NodeId) -> Vec<(ShardId, u64, NodeId)> {
-        match ask(self.inner.transport.as_ref(), node, &Ask::Led, ANSWER_WITHIN).await {
+        match ask(self.inner.shared.transport.as_ref(), node, &Ask::Led, ANSWER_WITHIN).await {
             Ok(Answer::Led { shards, .. }) => {
                 shards.into_iter().map(|led| (led.shard, led.term, node)).collect()
             }
             Err(AskError::Transport(
                 TransportError::Unreachable { .. } | TransportError::TimedOut { .. },
             )) => {
-                self.inner.router.on_unreachable(node);
+                self.inner.requests.router.on_unreachable(node);
                 Vec::new()
             }
             Ok(_) | Err(_) => Vec::new(),

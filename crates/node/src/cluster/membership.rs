@@ -47,7 +47,7 @@ pub(crate) type Listening = (SocketAddr, watch::Receiver<Sealing>);
 
 /// What a node has that watches the others.
 #[derive(Clone)]
-pub(crate) struct Watching {
+pub(crate) struct FailureDetector {
     pub(crate) membership: Arc<dyn Membership>,
     /// Its list, if that is how it does it.
     list: Option<Arc<StaticMembership>>,
@@ -61,7 +61,7 @@ pub(crate) async fn start(
     listening: Listening,
     state: &ClusterState,
     join: &[String],
-) -> Option<Watching> {
+) -> Option<FailureDetector> {
     let address = match resolve(&own.peer).await {
         Ok(address) => address,
         Err(error) => {
@@ -73,7 +73,7 @@ pub(crate) async fn start(
     match kind {
         MembershipKind::Gossip => {
             let gossip = gossip(info, own, listening, state, join).await;
-            gossip.map(|gossip| Watching { membership: Arc::new(gossip), list: None })
+            gossip.map(|gossip| FailureDetector { membership: Arc::new(gossip), list: None })
         }
         MembershipKind::Static => {
             let list = Arc::new(StaticMembership::start(StaticConfig {
@@ -84,7 +84,7 @@ pub(crate) async fn start(
                 dead_after: DEAD_AFTER,
             }));
             let membership: Arc<dyn Membership> = Arc::<StaticMembership>::clone(&list);
-            Some(Watching { membership, list: Some(list) })
+            Some(FailureDetector { membership, list: Some(list) })
         }
     }
 }
@@ -152,7 +152,7 @@ impl Node {
     /// What is known of the other nodes without asking them; nothing if they are not watched.
     #[must_use]
     pub fn watched(&self) -> Vec<Watched> {
-        let Some(views) = &self.inner.views else { return Vec::new() };
+        let Some(views) = &self.inner.cluster.views else { return Vec::new() };
         let view = Arc::clone(&views.borrow());
         let others = view.members.iter().filter(|(node, _)| **node != self.id());
         others
@@ -166,7 +166,7 @@ impl Node {
 
     /// What was heard of another node, if the others are watched.
     pub(crate) fn heard(&self, node: NodeId) -> Option<Heard> {
-        let view = Arc::clone(&self.inner.views.as_ref()?.borrow());
+        let view = Arc::clone(&self.inner.cluster.views.as_ref()?.borrow());
         Some(Heard::new(view.members.get(&node)?.state))
     }
 }
@@ -182,7 +182,7 @@ impl Heard {
     }
 }
 
-impl Watching {
+impl FailureDetector {
     /// Keeps the list, if there is one, as the cluster and the connections have it, until
     /// stopped.
     pub(crate) async fn keep_list(

@@ -16,9 +16,11 @@ pub(crate) mod meta;
 pub(crate) mod missed;
 pub(crate) mod operating;
 pub(crate) mod rights;
+mod start;
 mod tasks;
 pub mod upgrade;
 pub(crate) mod users;
 pub(crate) mod view;
 
-pub(crate) use tasks::start;
+pub(crate) use start::{Handle, Options, Starting};
+pub(crate) use tasks::run;

@@ -69,7 +69,7 @@ impl Node {
     /// How many replicas each shard is to have; `None` if this node does not know the cluster yet.
     #[must_use]
     pub fn replicas_wanted(&self) -> Option<u8> {
-        Some(self.inner.cluster.state()?.settings.replicas)
+        Some(self.inner.shared.view.state()?.settings.replicas)
     }
 }
 

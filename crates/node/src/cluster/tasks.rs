@@ -4,41 +4,53 @@ use std::sync::Arc;
 
 use crate::cluster::driver::Driver;
 use crate::cluster::invited::FollowKeys;
-use crate::cluster::join::KeepInTouch;
-use crate::cluster::members;
-use crate::cluster::membership;
-use crate::cluster::membership::Watching;
-use crate::cluster::rights;
+use crate::cluster::join::Rejoin;
 use crate::cluster::upgrade::follow_level;
-use crate::node::Inner;
+use crate::cluster::{Handle, members, membership, rights};
+use crate::node::{Inner, WeakNode};
 
 /// Starts all of it. It ends with the node's tasks.
-pub(crate) fn start(node: &Inner, driver: Driver, watching: Option<Watching>) {
-    let Inner { tasks, meta, member, .. } = node;
+pub(crate) fn run(inner: &Arc<Inner>) {
+    let Inner { shared, cluster: own, storage, .. } = inner.as_ref();
+    let (tasks, Handle { meta, member, control, .. }) = (&shared.tasks, own);
     let stop = || tasks.stop.clone();
-    let (shards, cluster) = (|| Arc::clone(&node.shards), || Arc::clone(&node.cluster));
+    let (shards, cluster) = (|| Arc::clone(&shared.shards), || Arc::clone(&shared.view));
+    control.reporter.set(WeakNode::new(inner));
+    tasks.spawn(Arc::clone(&storage.replicas).follow(stop()));
+    let driver = Driver {
+        node: shared.id,
+        cluster: cluster(),
+        shards: shards(),
+        meta: meta.clone(),
+        transport: Arc::clone(&shared.transport),
+        waker: control.admission.waker.clone(),
+        keys: Arc::clone(&own.keys),
+        control: control.clone(),
+        stuck_shards: Arc::clone(&own.stuck_shards),
+        replace_after: own.options.replace_after,
+    };
     tasks.spawn(driver.run(stop()));
-    tasks.spawn(follow_level(shards(), cluster(), node.network.clone(), stop()));
-    let (own, keys) = (member.borrow().clone(), Arc::clone(&node.keys));
-    let keys = FollowKeys { own, keys, cluster: cluster(), network: node.network.clone() };
+    tasks.spawn(follow_level(shards(), cluster(), shared.network.clone(), stop()));
+    let (keys, network) = (Arc::clone(&own.keys), shared.network.clone());
+    let keys = FollowKeys { own: member.borrow().clone(), keys, cluster: cluster(), network };
     tasks.spawn(keys.run(stop()));
     tasks.spawn(rights::keep_current(meta.clone(), shards(), stop()));
-    let health = Arc::clone(&node.health);
+    let health = Arc::clone(&shared.health);
     tasks.spawn(members::register(member.subscribe(), meta.clone(), health, stop()));
 
-    let Some(network) = &node.network else { return };
-    let touch = KeepInTouch {
-        transport: Arc::clone(&node.transport),
+    let Some(network) = &shared.network else { return };
+    let rejoin = Rejoin {
+        transport: Arc::clone(&shared.transport),
         cluster: cluster(),
-        holdings: Arc::clone(&node.holdings),
+        replicas: Arc::clone(&storage.replicas),
         member: member.subscribe(),
     };
-    tasks.spawn(touch.run(stop()));
-    let (peers, views) = (network.peers(), node.views.clone());
-    tasks.spawn(members::follow_addresses(node.id, cluster(), peers, views, stop()));
+    tasks.spawn(rejoin.run(stop()));
+    let (peers, views) = (network.peers(), own.views.clone());
+    tasks.spawn(members::follow_addresses(shared.id, cluster(), peers, views, stop()));
 
-    let Some(watching) = watching else { return };
-    tasks.spawn(watching.clone().keep_list(node.id, cluster(), network.clone(), stop()));
-    let (member, data_dir) = (member.subscribe(), node.config.data_dir.clone());
+    let Some(watching) = own.watching.lock().take() else { return };
+    tasks.spawn(watching.clone().keep_list(shared.id, cluster(), network.clone(), stop()));
+    let (member, data_dir) = (member.subscribe(), storage.options.data_dir.clone());
     tasks.spawn(membership::tell(watching.membership, shards(), data_dir, member, stop()));
 }

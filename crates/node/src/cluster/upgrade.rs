@@ -102,7 +102,7 @@ impl Node {
     /// The cluster's level, as far as this node knows.
     #[must_use]
     pub fn cluster_level(&self) -> Level {
-        self.inner.cluster.state().map(|state| state.level).unwrap_or_default()
+        self.inner.shared.view.state().map(|state| state.level).unwrap_or_default()
     }
 
     /// How far the cluster is with its upgrade.
@@ -122,7 +122,7 @@ impl Node {
         Box::pin(async move {
             self.check_right(Right::Operate)?;
             self.refresh().await?;
-            let state = self.inner.cluster.state();
+            let state = self.inner.shared.view.state();
             let mut status = self.upgrade_status().await?;
             if status.level_known.is_none() {
                 return Err(unanswered(&status));
@@ -130,7 +130,8 @@ impl Node {
             let Some((next, state)) = status.next_level().zip(state) else { return Ok(status) };
             let deadline = Instant::now() + REQUEST_DEADLINE_DEFAULT;
             let raise = raise_cluster_to(next, &state);
-            let outcomes = self.inner.router.write(ShardId::META, vec![raise], deadline).await?;
+            let outcomes =
+                self.inner.requests.router.write(ShardId::META, vec![raise], deadline).await?;
             if has_changed(&applied(ShardId::META, outcomes.into_iter().next())?) {
                 let reason = "a node was started meanwhile: finish once more".to_owned();
                 return Err(RequestError::InvalidArgument { argument: "finish", reason });

@@ -101,10 +101,10 @@ impl Node {
                 && self.access_mode() != AccessMode::Open
             {
                 // What is no user's name may be a secret in the wrong place.
-                let state = self.inner.cluster.state();
+                let state = self.inner.shared.view.state();
                 let user = named.filter(|name| state.is_some_and(|s| s.users.contains_key(name)));
                 let user = user.unwrap_or_else(|| Identity::Anonymous.to_string());
-                self.inner.audit.refused(Author { user, from }, "sign in".to_owned());
+                self.inner.cluster.audit.refused(Author { user, from }, "sign in".to_owned());
                 tokio::time::sleep_until(began + FAILURE_TAKES).await;
             }
             signed_in.map(|signed_in| Identity::User(Arc::new(SignedIn { from, ..signed_in })))
@@ -112,13 +112,13 @@ impl Node {
     }
 
     fn by_token(&self, id: TokenId, digest: &SecretDigest, name: Option<&str>) -> Option<SignedIn> {
-        let state = self.inner.cluster.state()?;
+        let state = self.inner.shared.view.state()?;
         let user = state.tokens.get(&id)?;
         let token = user.tokens.iter().find(|token| token.id == id)?;
         // Both are digests: how long comparing them takes tells nothing of the secret.
         let is_right = token.digest == *digest && name.is_none_or(|name| name == user.name);
         let signed_in = SignedIn { user: user.name.clone(), by: Proof::Token(id), from: None };
-        let still_counts = signed_in.user_in(&state, self.inner.clock.now()).is_some();
+        let still_counts = signed_in.user_in(&state, self.inner.shared.clock.now()).is_some();
         (is_right && still_counts).then_some(signed_in)
     }
 
@@ -127,10 +127,10 @@ impl Node {
         guesser: Guesser,
         password: String,
     ) -> Result<Option<SignedIn>, RequestError> {
-        let (state, name) = (self.inner.cluster.state(), guesser.0.clone());
+        let (state, name) = (self.inner.shared.view.state(), guesser.0.clone());
         let user = state.as_ref().and_then(|state| state.users.get(&name));
         let known = user.filter(|user| !user.is_disabled).and_then(|user| user.password.clone());
-        let passwords = &self.inner.passwords;
+        let passwords = &self.inner.cluster.passwords;
         let Some(hash) = known.filter(|_| PASSWORD_BYTES.contains(&password.len())) else {
             return Ok(None);
         };
@@ -152,7 +152,7 @@ impl Node {
         // It counts, and keeps its turn, even if nobody waits for the answer any more.
         let checking = tokio::task::spawn_blocking(move || {
             let is_right = verify(&hash, &password);
-            node.inner.passwords.note(guesser, is_right, remembered);
+            node.inner.cluster.passwords.note(guesser, is_right, remembered);
             drop(turn);
             is_right
         });
@@ -164,14 +164,14 @@ impl Node {
     #[must_use]
     pub fn signed_in(&self) -> Option<User> {
         let Identity::User(signed_in) = self.identity() else { return None };
-        let state = self.inner.cluster.state()?;
-        signed_in.user_in(&state, self.inner.clock.now()).cloned()
+        let state = self.inner.shared.view.state()?;
+        signed_in.user_in(&state, self.inner.shared.clock.now()).cloned()
     }
 
     /// Whether users must sign in.
     #[must_use]
     pub fn access_mode(&self) -> AccessMode {
-        self.inner.cluster.present().as_ref().map(|state| state.access).unwrap_or_default()
+        self.inner.shared.view.present().as_ref().map(|state| state.access).unwrap_or_default()
     }
 
     /// All users, by name.
@@ -182,7 +182,7 @@ impl Node {
         Box::pin(async move {
             self.check_right(Right::Admin)?;
             self.refresh().await?;
-            let state = self.inner.cluster.state();
+            let state = self.inner.shared.view.state();
             Ok(state.map(|state| state.users.values().cloned().collect()).unwrap_or_default())
         })
     }
@@ -240,7 +240,7 @@ impl Node {
     ) -> BoxFuture<'a, Result<NewToken, RequestError>> {
         Box::pin(async move {
             let (id, secret) = (TokenId::new(rand::random()), rand::random::<[u8; 32]>());
-            let created_at = self.inner.clock.now();
+            let created_at = self.inner.shared.clock.now();
             let expires_at = lasts.map(|lasts| created_at.saturating_add(lasts));
             let digest = SecretDigest::new(Sha256::digest(secret).into());
             let token = Token { id, digest, created_at, expires_at };
@@ -295,7 +295,7 @@ impl Node {
                 let reason = "it must have 8 to 1024 bytes".to_owned();
                 return Err(RequestError::InvalidArgument { argument: "password", reason });
             }
-            let state = self.inner.cluster.state();
+            let state = self.inner.shared.view.state();
             let present = state.and_then(|state| state.users.get(name)?.password.clone());
             let hashing = tokio::task::spawn_blocking(move || {
                 let same = present.filter(|present| verify(present, &password));
@@ -339,9 +339,9 @@ impl Node {
                 |state: &ClusterState| state.authorities.as_ref().is_some_and(|it| it.is_required);
             // Without an admin `required` is refused, and then nothing is to have changed.
             let needs_ca = mode == AccessMode::Mixed || mode == AccessMode::Required && has_admin;
-            if needs_ca && !self.inner.cluster.state().is_some_and(|state| has_ca(&state)) {
+            if needs_ca && !self.inner.shared.view.state().is_some_and(|state| has_ca(&state)) {
                 set(AccessMode::Mixed).await?;
-                if !self.inner.cluster.wait_until(CA_WITHIN, has_ca).await {
+                if !self.inner.shared.view.wait_until(CA_WITHIN, has_ca).await {
                     let reason = "not every node has the CA yet, so the cluster is `mixed` and keeps \
                                   nobody out: start or drain the nodes that are down, and repeat this";
                     return Err(RequestError::InvalidArgument {
@@ -361,7 +361,7 @@ impl Node {
     /// Refuses to take away what a user has not been given: who asks for that means something else.
     fn check_given(&self, write: &MetaWrite) -> Result<(), RequestError> {
         let MetaWrite::ChangeUser { name, change } = write else { return Ok(()) };
-        let state = self.inner.cluster.state();
+        let state = self.inner.shared.view.state();
         let Some(user) = state.as_ref().and_then(|state| state.users.get(name)) else {
             return Ok(());
         };

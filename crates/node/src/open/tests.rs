@@ -17,7 +17,12 @@ async fn a_drop_that_the_process_did_not_live_to_finish_is_finished_at_the_next_
         let put = table.put(row.to_be_bytes().to_vec().into(), Bytes::from_static(b"v"));
         node.write(&table, put, None).await.expect("writes");
     }
-    node.inner.meta.change(&MetaWrite::BeginDrop { name: "t".to_owned() }).await.expect("begins");
+    node.inner
+        .cluster
+        .meta
+        .change(&MetaWrite::BeginDrop { name: "t".to_owned() })
+        .await
+        .expect("begins");
     assert_eq!(node.count(&table).await, Ok(50));
     node.shutdown().await;
     drop(node);
@@ -29,5 +34,5 @@ async fn a_drop_that_the_process_did_not_live_to_finish_is_finished_at_the_next_
     }
     let dropped = RequestError::TableDropped { id: table.id };
     assert_eq!(node.count(&table).await, Err(dropped));
-    assert_eq!(node.inner.cluster.state().expect("a state").dropping, []);
+    assert_eq!(node.inner.shared.view.state().expect("a state").dropping, []);
 }

@@ -157,7 +157,8 @@ impl Node {
         &self,
         write: &MetaWrite,
     ) -> Result<MetaReply, RequestError> {
-        let (meta, audit) = (self.inner.meta.clone(), Arc::clone(&self.inner.audit));
+        let (meta, audit) =
+            (self.inner.cluster.meta.clone(), Arc::clone(&self.inner.cluster.audit));
         let (author, write) = (self.identity.author(), write.clone());
         let changing = tokio::spawn(async move {
             let reply = meta.change(&write).await;
@@ -174,7 +175,7 @@ impl Node {
 
     /// Records something else that was done for whoever asks.
     pub(crate) async fn audit(&self, action: String) {
-        self.inner.audit.changed(self.identity.author(), action, Outcome::Done).await;
+        self.inner.cluster.audit.changed(self.identity.author(), action, Outcome::Done).await;
     }
 }
 

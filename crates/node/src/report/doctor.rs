@@ -85,13 +85,13 @@ impl Node {
                 severity: Severity::Critical,
                 subject: "node".into(),
                 message: format!("refuses writes: {reason}"),
-                advice: match self.inner.health.failed() {
+                advice: match self.inner.shared.health.failed() {
                     None => "free disk space, or enlarge the disk of the data directory".into(),
                     Some(_) => "fix the cause, then restart the node".into(),
                 },
             });
         }
-        if self.inner.config.fsync != crate::FsyncPolicy::Always {
+        if self.inner.storage.options.fsync != crate::FsyncPolicy::Always {
             findings.push(Finding {
                 severity: Severity::Warning,
                 subject: "node".into(),
@@ -112,7 +112,7 @@ impl Node {
 
     /// Says so if whoever reaches the node may do everything, and others than its own machine might.
     fn access_finding(&self) -> Option<Finding> {
-        let own = self.inner.member.borrow().clone();
+        let own = self.inner.cluster.member.borrow().clone();
         let is_near = |address: &String| {
             address.is_empty()
                 || address.parse::<SocketAddr>().is_ok_and(|at| at.ip().is_loopback())
@@ -139,7 +139,7 @@ impl Node {
 
     /// Says so while the CA is on its way to the nodes, which takes seconds if all of them run.
     fn authority_finding(&self) -> Option<Finding> {
-        let state = self.inner.cluster.state()?;
+        let state = self.inner.shared.view.state()?;
         let message = match &state.authorities {
             None if state.access == AccessMode::Open => return None,
             Some(agreed) if agreed.is_settled() => return None,
@@ -158,7 +158,7 @@ impl Node {
 
     fn clock_findings(&self) -> Vec<Finding> {
         let mut findings = Vec::new();
-        let jump = self.inner.clock.refused_jump_micros() / 1_000_000;
+        let jump = self.inner.shared.clock.refused_jump_micros() / 1_000_000;
         if jump != 0 {
             findings.push(Finding {
                 severity: Severity::Critical,
@@ -167,7 +167,7 @@ impl Node {
                 advice: "correct the clock; if it is correct now, restart the node".into(),
             });
         }
-        let lead = self.inner.clock.lead();
+        let lead = self.inner.shared.clock.lead();
         if lead > CLOCK_JUMP_MAX {
             findings.push(Finding {
                 severity: Severity::Critical,
@@ -184,7 +184,7 @@ impl Node {
 
     /// Nodes with which this one refuses to speak, or that refuse to speak with it.
     fn connection_findings(&self) -> Vec<Finding> {
-        let Some(network) = &self.inner.network else { return Vec::new() };
+        let Some(network) = &self.inner.shared.network else { return Vec::new() };
         let rejected = network.status().rejected;
         let finding = |rejected: breccia_transport::tcp::RejectedConnection| Finding {
             severity: Severity::Warning,

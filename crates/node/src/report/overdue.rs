@@ -15,9 +15,9 @@ const OVERDUE: Duration = Duration::from_secs(60);
 impl Node {
     /// The calls of shards that this node leads.
     pub(crate) async fn overdue_findings(&self) -> Vec<Finding> {
-        let (node, now) = (self.clone(), self.inner.clock.now());
+        let (node, now) = (self.clone(), self.inner.shared.clock.now());
         let looking = tokio::task::spawn_blocking(move || {
-            let shards = node.inner.shards.load_full();
+            let shards = node.inner.shared.shards.load_full();
             let led = shards.iter().filter(|(_, shard)| shard.led_in().is_some());
             led.filter_map(|(id, shard)| finding(*id, shard, now)).collect()
         });

@@ -97,7 +97,7 @@ impl Node {
     pub fn overview(&self) -> BoxFuture<'_, Result<ClusterOverview, RequestError>> {
         Box::pin(async move {
             let state =
-                self.inner.cluster.state().ok_or_else(|| RequestError::ShardUnavailable {
+                self.inner.shared.view.state().ok_or_else(|| RequestError::ShardUnavailable {
                     shard: ShardId::META,
                     reason: "this node does not know its cluster yet".to_owned(),
                 })?;
@@ -158,7 +158,7 @@ impl Node {
             });
             Ok(ClusterOverview {
                 cluster: state.id.to_string(),
-                node: self.inner.id,
+                node: self.inner.shared.id,
                 epoch: state.placement.epoch().get(),
                 replicas_wanted: state.settings.replicas,
                 shards: shards.collect(),
@@ -178,11 +178,11 @@ impl Node {
     }
 
     async fn ask_status(&self, node: NodeId) -> Result<NodeStatus, Silence> {
-        if node == self.inner.id {
+        if node == self.inner.shared.id {
             let status = self.blocking_status().await;
             return status.map_err(|error| Silence::Other(error.to_string()));
         }
-        let transport = self.inner.transport.as_ref();
+        let transport = self.inner.shared.transport.as_ref();
         match ask(transport, node, &Ask::Status, STATUS_WITHIN).await {
             Ok(Answer::Status { status }) => Ok(*status),
             Ok(_) => Err(Silence::Other("it answered something else".to_owned())),

@@ -191,22 +191,27 @@ impl Node {
     #[must_use]
     pub fn status(&self) -> NodeStatus {
         let inner = &self.inner;
-        let memory = inner.engine.memory();
-        let shards = inner.shards.load_full();
+        let memory = inner.storage.engine.memory();
+        let shards = inner.shared.shards.load_full();
         NodeStatus {
-            node: inner.id,
-            id: inner.id.to_cluster_name(),
-            incarnation: inner.member.borrow().incarnation,
+            node: inner.shared.id,
+            id: inner.shared.id.to_cluster_name(),
+            incarnation: inner.cluster.member.borrow().incarnation,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             started_at_micros: inner.started_at.as_micros(),
             uptime_seconds: inner.started.elapsed().as_secs(),
-            data_dir: inner.config.data_dir.as_ref().map(|path| path.display().to_string()),
-            fsync: inner.config.fsync.to_string(),
+            data_dir: inner
+                .storage
+                .options
+                .data_dir
+                .as_ref()
+                .map(|path| path.display().to_string()),
+            fsync: inner.storage.options.fsync.to_string(),
             ready: self.is_ready(),
-            read_only: inner.health.read_only(),
-            tables: inner.cluster.tables().len(),
+            read_only: inner.shared.health.read_only(),
+            tables: inner.shared.view.tables().len(),
             memory: MemoryStatus {
-                budget_bytes: inner.config.memory_bytes,
+                budget_bytes: inner.storage.options.memory_bytes,
                 cache_bytes: memory.cache,
                 write_buffer_bytes: memory.write_buffers,
             },
@@ -214,12 +219,12 @@ impl Node {
             shards: self.shards().iter().map(|shard| self.shard_status(shard)).collect(),
             stranded: self.stranded(),
             level_known: Level::KNOWN,
-            clock_correction_millis: inner.clock.correction_micros() / 1_000,
+            clock_correction_millis: inner.shared.clock.correction_micros() / 1_000,
         }
     }
 
     fn stranded(&self) -> Vec<StrandedShard> {
-        let stuck = self.inner.stuck_shards.lock();
+        let stuck = self.inner.cluster.stuck_shards.lock();
         let stuck = stuck.iter();
         let told = |(shard, stuck): (&ShardId, &breccia_ring::Stuck)| StrandedShard {
             shard: shard.get(),
@@ -231,7 +236,7 @@ impl Node {
     fn shard_status(&self, shard: &Shard) -> ShardStatus {
         let usage = shard.data.engine().usage();
         let group = shard.group.group_status();
-        let slots = self.inner.cluster.placement().slot_range(shard.id()).unwrap_or(0..=0);
+        let slots = self.inner.shared.view.placement().slot_range(shard.id()).unwrap_or(0..=0);
         let millis = |age: std::time::Duration| u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
         ShardStatus {
             shard: shard.id().get(),
@@ -262,12 +267,12 @@ impl Node {
     /// What the node has done since it was opened.
     #[must_use]
     pub fn metrics(&self) -> NodeMetrics {
-        let counters = self.inner.log.counters();
+        let counters = self.inner.storage.log.counters();
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let snapshots = self.inner.holdings.replicas.snapshots_sent();
+        let snapshots = self.inner.storage.replicas.groups.snapshots_sent();
         NodeMetrics {
             entries: read(&counters.entries),
-            commands: read(&self.inner.commands_applied),
+            commands: read(&self.inner.storage.commands_applied),
             bytes: read(&counters.bytes),
             writes: read(&counters.writes),
             fsyncs: read(&counters.fsyncs),
@@ -280,13 +285,13 @@ impl Node {
     /// The space of the disk with the data; `None` if they are in memory, or it cannot be asked.
     #[must_use]
     pub fn disk_space(&self) -> Option<DiskSpace> {
-        disk_space(self.inner.config.data_dir.as_ref()?).ok()
+        disk_space(self.inner.storage.options.data_dir.as_ref()?).ok()
     }
 
     /// Where the node's requests ran since it was opened.
     #[must_use]
     pub fn router_metrics(&self) -> RouterMetrics {
-        self.inner.router.metrics()
+        self.inner.requests.router.metrics()
     }
 }
 

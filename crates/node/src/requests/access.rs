@@ -188,9 +188,9 @@ impl Node {
     /// Whether the caller may know of a table.
     pub(crate) fn sees(&self, table: &str) -> bool {
         let Identity::User(signed_in) = &self.identity else { return true };
-        let state = self.inner.cluster.state();
+        let state = self.inner.shared.view.state();
         state.is_none_or(|state| {
-            let user = signed_in.user_in(&state, self.inner.clock.now());
+            let user = signed_in.user_in(&state, self.inner.shared.clock.now());
             state.access == AccessMode::Open || user.is_some_and(|user| user.sees(table))
         })
     }
@@ -203,7 +203,7 @@ impl Node {
         if matches!(self.identity, Identity::Internal) {
             return Ok(());
         }
-        let state = self.inner.cluster.present();
+        let state = self.inner.shared.view.present();
         let Some(state) = state.as_ref() else {
             let reason = "this node does not know its cluster yet; try again".to_owned();
             return match right {
@@ -211,14 +211,16 @@ impl Node {
                 _ => Err(RequestError::ShardUnavailable { shard: ShardId::META, reason }),
             };
         };
-        if self.inner.cluster.is_outdated(state) && !matches!(right, None | Some(Right::Observe)) {
+        if self.inner.shared.view.is_outdated(state)
+            && !matches!(right, None | Some(Right::Observe))
+        {
             let reason = "this node cannot follow who may do what; ask another".to_owned();
             return Err(RequestError::ShardUnavailable { shard: ShardId::META, reason });
         }
         let user = match &self.identity {
             _ if state.access == AccessMode::Open => return Ok(()),
             Identity::Anonymous if state.access == AccessMode::Mixed => return Ok(()),
-            Identity::User(signed_in) => signed_in.user_in(state, self.inner.clock.now()),
+            Identity::User(signed_in) => signed_in.user_in(state, self.inner.shared.clock.now()),
             Identity::Internal | Identity::Anonymous => None,
         };
         let Some(user) = user else {
@@ -241,7 +243,7 @@ impl Node {
         let table = on.map(|(table, _)| table.to_owned());
         let action =
             table.as_ref().map_or_else(|| right.to_string(), |on| format!("{right} {on:.200}"));
-        self.inner.audit.refused(self.identity.author(), action);
+        self.inner.cluster.audit.refused(self.identity.author(), action);
         Err(RequestError::NotPermitted { user: user.name.clone(), right, table })
     }
 }

@@ -113,12 +113,12 @@ impl Node {
     /// The functions that this node knows of; it may be a moment behind.
     #[must_use]
     pub fn known_functions(&self) -> Vec<Arc<Function>> {
-        let state = self.inner.cluster.state();
+        let state = self.inner.shared.view.state();
         state.map(|state| state.functions.values().cloned().collect()).unwrap_or_default()
     }
 
     fn known_function(&self, name: &str) -> Option<Arc<Function>> {
-        self.inner.cluster.state()?.functions.get(name).cloned()
+        self.inner.shared.view.state()?.functions.get(name).cloned()
     }
 
     /// Where the modules of functions are read. Does not keep the node alive.
@@ -179,7 +179,7 @@ impl Node {
         let shard = self.shard_of(slot);
         self.check_in_service(shard)?;
         let read = ShardRead { service, request, consistency: self.consistency };
-        self.inner.router.read(shard, read, deadline).await
+        self.inner.requests.router.read(shard, read, deadline).await
     }
 
     async fn change_function(
@@ -187,7 +187,7 @@ impl Node {
         name: &str,
         write: &MetaWrite,
     ) -> Result<Arc<Function>, RequestError> {
-        if self.inner.health.is_closing() {
+        if self.inner.shared.health.is_closing() {
             return Err(RequestError::ShuttingDown);
         }
         match self.change_audited(write).await? {
@@ -223,7 +223,7 @@ impl ModuleStore {
         if let Some(module) = find(&node, name, version)? {
             return Ok(module);
         }
-        tokio::task::block_in_place(|| self.runtime.block_on(node.meta.refresh()))?;
+        tokio::task::block_in_place(|| self.runtime.block_on(node.cluster.meta.refresh()))?;
         let gone = || RequestError::UnknownFunction { name: format!("{name}, version {version}") };
         find(&node, name, version)?.ok_or_else(gone)
     }
@@ -234,7 +234,7 @@ fn find(node: &Inner, name: &str, version: u64) -> Result<Option<Bytes>, Request
         shard: ShardId::META,
         reason: "this node does not hold it".to_owned(),
     };
-    let meta = node.shards.load().get(&ShardId::META).cloned().ok_or_else(unavailable)?;
+    let meta = node.shared.shards.load().get(&ShardId::META).cloned().ok_or_else(unavailable)?;
     let engine = meta.data.engine();
     read_module(engine.as_ref(), name, version).map_err(|error| meta.on_read_error(&error))
 }

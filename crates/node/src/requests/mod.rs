@@ -9,8 +9,11 @@ pub(crate) mod read;
 pub(crate) mod reduce;
 pub(crate) mod route;
 pub(crate) mod scan;
+mod start;
 pub(crate) mod strings;
 pub(crate) mod tables;
 pub(crate) mod tenures;
 pub(crate) mod workers;
 pub(crate) mod write;
+
+pub(crate) use start::{Handle, Options, start};

@@ -47,7 +47,7 @@ impl Node {
             return Ok(None);
         }
         let shard = self.shard_of(self.slot(table, key));
-        self.inner.local.get_at_once(shard, table.view(), key)
+        self.inner.requests.local.get_at_once(shard, table.view(), key)
     }
 
     /// The row as it was at an instant.
@@ -191,8 +191,8 @@ impl Node {
         read: KvRead,
     ) -> Result<KvReadReply, RequestError> {
         let deadline = Instant::now() + REQUEST_DEADLINE_DEFAULT;
-        if self.inner.router.serves(shard, self.consistency) {
-            let here = self.inner.local.read_rows(shard, &read, self.consistency);
+        if self.inner.requests.router.serves(shard, self.consistency) {
+            let here = self.inner.requests.local.read_rows(shard, &read, self.consistency);
             match tokio::time::timeout_at(deadline, here).await {
                 Ok(Ok(reply)) => return Ok(reply),
                 Ok(Err(LocalError::Failed(error))) => return Err(error),
@@ -203,7 +203,7 @@ impl Node {
         self.check_in_service(shard)?;
         let request = kv::codec::encode_read(&read);
         let read = ShardRead { service: kv::SERVICE_ID, request, consistency: self.consistency };
-        let answer = self.inner.router.read(shard, read, deadline).await?;
+        let answer = self.inner.requests.router.read(shard, read, deadline).await?;
         kv::codec::decode_read_reply(answer)
             .map_err(|error| RequestError::Internal { reason: error.to_string() })
     }

@@ -51,7 +51,7 @@ pub struct ReduceMetrics {
 
 /// This node's part in reductions.
 #[derive(Clone)]
-pub(crate) struct Reducing {
+pub(crate) struct LocalReducer {
     local: Local,
     reductions: Reductions,
     /// One permit per thread that may read at a time.
@@ -97,11 +97,12 @@ impl Node {
         meter: &Arc<Meter>,
     ) -> Result<Reduction, RequestError> {
         let reduced = self.reduce_as(table, asked.clone(), scope, meter).await?;
-        let (reducing, partial) = (self.inner.reducing.clone(), reduced.partial.clone());
+        let (local_reducer, partial) =
+            (self.inner.requests.local_reducer.clone(), reduced.partial.clone());
         // What users wrote may take its time.
         let presenting = tokio::task::spawn_blocking(move || {
             let Some(whole) = partial else { return Ok("null".to_owned()) };
-            Ok::<_, RequestError>(reducing.decode(asked.0, asked.1)?.present_bytes(whole)?)
+            Ok::<_, RequestError>(local_reducer.decode(asked.0, asked.1)?.present_bytes(whole)?)
         });
         let presented = presenting.await;
         Ok(Reduction {
@@ -153,7 +154,7 @@ impl Node {
             deadline: Instant::now() + scope.within,
             meter: Arc::clone(meter),
         };
-        let mut reduced = self.inner.reducer.reduce(&shards, &work, scope.gaps).await?;
+        let mut reduced = self.inner.requests.reducer.reduce(&shards, &work, scope.gaps).await?;
         reduced.coverage.shards_asked += broken.len();
         reduced.coverage.missing.extend(broken);
         reduced.coverage.missing.sort_unstable_by_key(|missing| missing.shard);
@@ -207,7 +208,7 @@ impl Node {
     /// What this node has done of reductions, its own and those of others.
     #[must_use]
     pub fn reduce_metrics(&self) -> ReduceMetrics {
-        let counters = &self.inner.reducing.counters;
+        let counters = &self.inner.requests.local_reducer.counters;
         let of = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         ReduceMetrics {
             running: of(&counters.running),
@@ -217,7 +218,7 @@ impl Node {
     }
 }
 
-impl Reducing {
+impl LocalReducer {
     /// At most so many threads read at a time.
     pub(crate) fn new(local: Local, reductions: Reductions, threads: usize) -> Self {
         let threads = Arc::new(Semaphore::new(threads.clamp(1, Semaphore::MAX_PERMITS)));
@@ -271,7 +272,7 @@ impl Reducing {
     }
 }
 
-impl LocalReduce for Reducing {
+impl LocalReduce for LocalReducer {
     fn reduce(&self, shard: ShardId, work: &Work) -> BoxFuture<'static, Result<Part, LocalError>> {
         self.clone().reduce_shard(shard, work.clone()).boxed()
     }

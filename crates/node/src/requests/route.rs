@@ -127,7 +127,7 @@ impl Lead {
     /// [`LeadError`]
     pub fn rows(&self) -> Result<Arc<dyn ShardEngine>, LeadError> {
         let node = self.node.upgrade().ok_or(LeadError::Lost)?;
-        Ok(node.local.get(self.shard)?.data.engine())
+        Ok(node.requests.local.get(self.shard)?.data.engine())
     }
 
     /// How many commits each lane of the shard has seen. A snapshot that is taken later has seen as many or more.
@@ -136,7 +136,7 @@ impl Lead {
     /// [`LeadError`]
     pub fn commits(&self) -> Result<CommitCounts, LeadError> {
         let node = self.node.upgrade().ok_or(LeadError::Lost)?;
-        Ok(node.local.get(self.shard)?.data.commits())
+        Ok(node.requests.local.get(self.shard)?.data.commits())
     }
 
     /// The tables of the shard that are dropped. Those that are not among them were there in a snapshot that
@@ -146,7 +146,7 @@ impl Lead {
     /// [`LeadError`]
     pub fn dropped(&self) -> Result<DroppedTables, LeadError> {
         let node = self.node.upgrade().ok_or(LeadError::Lost)?;
-        Ok(node.local.get(self.shard)?.data.dropped())
+        Ok(node.requests.local.get(self.shard)?.data.dropped())
     }
 
     /// Whether the lead goes on. A snapshot that was taken before says nothing that a later leader decided:
@@ -156,7 +156,7 @@ impl Lead {
     /// [`LeadError::Lost`]
     pub fn check(&self) -> Result<(), LeadError> {
         let node = self.node.upgrade().ok_or(LeadError::Lost)?;
-        let term = node.local.get(self.shard)?.group.leads_in();
+        let term = node.requests.local.get(self.shard)?.group.leads_in();
         match term == Some(self.term) && !self.ended.is_cancelled() {
             true => Ok(()),
             false => Err(LeadError::Lost),
@@ -166,7 +166,7 @@ impl Lead {
     /// What it means that the rows could not be read: damaged ones take the shard out of service here.
     #[must_use]
     pub fn on_read_error(&self, error: &StoreError) -> RequestError {
-        let shard = self.node.upgrade().and_then(|node| node.local.get(self.shard).ok());
+        let shard = self.node.upgrade().and_then(|node| node.requests.local.get(self.shard).ok());
         match shard {
             Some(shard) => shard.on_read_error(error),
             None => RequestError::Storage { reason: error.to_string() },
@@ -179,7 +179,7 @@ impl Lead {
     /// [`LeadError`]. After either the command may still be applied.
     pub async fn propose(&self, command: Command) -> Result<Outcome, LeadError> {
         let node = self.node.upgrade().ok_or(LeadError::Lost)?;
-        let queued = node.local.write(self.shard, vec![command])?;
+        let queued = node.requests.local.write(self.shard, vec![command])?;
         drop(node);
         Ok(queued.await?.into_iter().next().ok_or_else(no_reply)?)
     }
@@ -250,8 +250,8 @@ impl Node {
         let method = Bytes::from_static(R::NAME.as_bytes());
         let asked = ShardRoute { method, request, may_repeat };
         match is_recognised {
-            true => self.inner.router.route_once(shard, asked, deadline).await,
-            false => self.inner.router.route(shard, asked, deadline).await,
+            true => self.inner.requests.router.route_once(shard, asked, deadline).await,
+            false => self.inner.requests.router.route(shard, asked, deadline).await,
         }
     }
 }
@@ -296,7 +296,7 @@ impl Routing {
             for (shard, term) in led.clone() {
                 let make = |ended| (begin.make)(Lead { shard, term, ended, node: node.clone() });
                 // Else one of another term ends first, or the node does.
-                let _ = self.tenures.take_up((shard, name), term, make);
+                let _ = self.tenures.open((shard, name), term, make);
             }
         }
     }
@@ -325,7 +325,7 @@ impl Local {
         };
         let node = node.get().cloned().ok_or_else(|| not_now("the node is being opened"))?;
         let begin = |ended| (begin.make)(Lead { shard, term, ended, node });
-        let tenure = tenures.take_up((shard, name), term, begin)?;
+        let tenure = tenures.open((shard, name), term, begin)?;
         tenure.answer(asked.request).await
     }
 }

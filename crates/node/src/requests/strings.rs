@@ -64,7 +64,7 @@ impl<'n> Gathering<'n> {
         self.node.check_strings(write)?;
         let payload = strings::codec::encode_write(write);
         let command = Command { service: strings::SERVICE_ID, request_id: None, payload };
-        let level = self.node.inner.local.services.level(&command);
+        let level = self.node.inner.requests.local.services.level(&command);
         if level > Level::FIRST && self.node.cluster_level() < level {
             let reason = "the cluster's upgrade is not finished: see `breccia upgrade`".to_owned();
             return Err(RequestError::InvalidArgument { argument: "the command", reason });

@@ -28,7 +28,7 @@ impl Node {
     pub fn table<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<Table>, RequestError>> {
         Box::pin(async move {
             self.check_sees(name)?;
-            match self.inner.cluster.table(name) {
+            match self.inner.shared.view.table(name) {
                 Err(RequestError::UnknownTable { .. }) => self.table_now(name).await,
                 Err(error) => Err(error),
                 Ok(table) => {
@@ -52,7 +52,7 @@ impl Node {
         Box::pin(async move {
             self.refresh().await?;
             self.check_sees(name)?;
-            let table = self.inner.cluster.table(name)?;
+            let table = self.inner.shared.view.table(name)?;
             self.fence_predecessors(name).await?;
             Ok(table)
         })
@@ -61,12 +61,12 @@ impl Node {
     /// Waits until this node knows all that the cluster has agreed on. What it knows after a
     /// start is what it had written to its files before, even if there is no other node.
     pub(crate) async fn refresh(&self) -> Result<(), RequestError> {
-        self.inner.meta.refresh().await
+        self.inner.cluster.meta.refresh().await
     }
 
     /// Whether there is no other node.
     pub(crate) fn stands_alone(&self) -> bool {
-        self.inner.cluster.state().is_some_and(|state| state.members.len() == 1)
+        self.inner.shared.view.state().is_some_and(|state| state.members.len() == 1)
     }
 
     /// Refuses whoever may not even know whether there is such a table.
@@ -75,7 +75,7 @@ impl Node {
     }
 
     fn check_open(&self) -> Result<(), RequestError> {
-        if self.inner.health.is_closing() { Err(RequestError::ShuttingDown) } else { Ok(()) }
+        if self.inner.shared.health.is_closing() { Err(RequestError::ShuttingDown) } else { Ok(()) }
     }
 
     /// All tables, by name.
@@ -92,7 +92,7 @@ impl Node {
     /// All tables that this node has heard of, and the caller may know of, by name.
     #[must_use]
     pub fn known_tables(&self) -> Vec<Arc<Table>> {
-        let mut tables = self.inner.cluster.tables();
+        let mut tables = self.inner.shared.view.tables();
         tables.retain(|table| self.sees(&table.name));
         tables
     }
@@ -152,7 +152,7 @@ impl Node {
                 options: options.clone(),
                 service: service.to_owned(),
             };
-            let table = match self.inner.cluster.table(name) {
+            let table = match self.inner.shared.view.table(name) {
                 Ok(table) => table,
                 Err(_) => match self.change_table(name, &write).await {
                     // Another node made it at the same time.
@@ -161,7 +161,7 @@ impl Node {
                 },
             };
             self.fence_predecessors(name).await?;
-            match self.inner.cluster.owner(table.id) {
+            match self.inner.shared.view.owner(table.id) {
                 Some(owner) if owner == service => {}
                 owner => {
                     let owner = owner.unwrap_or_else(|| "no service".to_owned());
@@ -186,7 +186,7 @@ impl Node {
     /// The service whose table it is, if it is one's.
     #[must_use]
     pub fn service_of(&self, table: &Table) -> Option<String> {
-        self.inner.cluster.owner(table.id)
+        self.inner.shared.view.owner(table.id)
     }
 
     /// Refuses what would change a service's table behind the back of its functions.
@@ -261,12 +261,13 @@ impl Node {
     /// what such a node then acknowledged would be lost, and what it showed be wrong.
     async fn fence_predecessors(&self, name: &str) -> Result<(), RequestError> {
         let deadline = Instant::now() + REQUEST_DEADLINE_DEFAULT;
-        while let Some(old) = self.inner.cluster.dropping(name) {
+        while let Some(old) = self.inner.shared.view.dropping(name) {
             // One request does it, the others wait for it.
-            let Ok(_fencing) = timeout_at(deadline, self.inner.fencing.lock()).await else {
+            let Ok(_fencing) = timeout_at(deadline, self.inner.requests.fencing.lock()).await
+            else {
                 return Err(RequestError::DeadlineExceeded);
             };
-            if self.inner.cluster.dropping(name).is_none_or(|left| left.id != old.id) {
+            if self.inner.shared.view.dropping(name).is_none_or(|left| left.id != old.id) {
                 continue;
             }
             self.remove_rows(&old).await.map_err(|error| match error {
@@ -285,7 +286,7 @@ impl Node {
 
     /// The tables that are being dropped.
     fn dropping(&self) -> Vec<Table> {
-        self.inner.cluster.state().map(|state| state.dropping.clone()).unwrap_or_default()
+        self.inner.shared.view.state().map(|state| state.dropping.clone()).unwrap_or_default()
     }
 
     /// Finishes drops that whoever began them has left unfinished: at once, those that were
@@ -314,7 +315,7 @@ impl Node {
     }
 
     fn leads_meta(&self) -> bool {
-        let shards = self.inner.shards.load();
+        let shards = self.inner.shared.shards.load();
         let meta = shards.get(&ShardId::META);
         meta.is_some_and(|meta| meta.group.leadership() == Leadership::Own)
     }
@@ -330,7 +331,7 @@ impl Node {
                 shard.data.engine().compact(&range);
             }
         });
-        self.inner.meta.change(&MetaWrite::FinishDrop { table: table.id }).await.map(|_| ())
+        self.inner.cluster.meta.change(&MetaWrite::FinishDrop { table: table.id }).await.map(|_| ())
     }
 
     async fn change_table(
@@ -370,7 +371,7 @@ mod tests {
         for _ in 0..3 {
             node.write(&old, old.put(key(), key()), None).await.expect("writes");
             let begin = MetaWrite::BeginDrop { name: "t".to_owned() };
-            node.inner.meta.change(&begin).await.expect("begins");
+            node.inner.cluster.meta.change(&begin).await.expect("begins");
             // Whoever began the drop died here.
             let new = node.create_table("t", TableOptions::default()).await.expect("creates");
             assert_ne!(new.id, old.id);
@@ -394,7 +395,7 @@ mod tests {
             MetaWrite::BeginDrop { name: "t".to_owned() },
             MetaWrite::CreateTable { name: "t".to_owned(), options: TableOptions::default() },
         ] {
-            node.inner.meta.change(&write).await.expect("changes");
+            node.inner.cluster.meta.change(&write).await.expect("changes");
         }
         assert_eq!(node.count(&old).await, Ok(1), "nobody has told the shards yet");
         let lookups = futures::future::join_all((0..50).map(|_| node.table("t"))).await;

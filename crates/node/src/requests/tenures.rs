@@ -64,7 +64,7 @@ impl Tenures {
     /// # Errors
     /// [`LocalError::NotNow`] while there is one of another term, and
     /// [`RequestError::ShuttingDown`] after the close. Nothing was made then.
-    pub(crate) fn take_up(
+    pub(crate) fn open(
         &self,
         whose: (ShardId, &'static str),
         term: u64,
@@ -158,7 +158,7 @@ mod tests {
     }
 
     async fn ask(tenures: &Tenures, term: u64) -> Result<Bytes, LocalError> {
-        tenures.take_up(WHOSE, term, |_| counting())?.answer(Bytes::new()).await
+        tenures.open(WHOSE, term, |_| counting())?.answer(Bytes::new()).await
     }
 
     #[tokio::test]
@@ -181,7 +181,7 @@ mod tests {
         let tenures = Tenures::default();
         let answer = counting();
         let kept = Arc::downgrade(&answer);
-        let tenure = tenures.take_up(WHOSE, 1, |_| answer).expect("begins");
+        let tenure = tenures.open(WHOSE, 1, |_| answer).expect("begins");
         let waiting = tokio::spawn(async move { tenure.answer(Bytes::from("wait")).await });
         tenures.end_unless(|_, _| false);
         assert_eq!(waiting.await.expect("ends"), Err(LocalError::Unknown));
@@ -209,7 +209,7 @@ mod tests {
             [(&busy, busy.clone().into()), (&RequestError::ShuttingDown, LocalError::Unknown)]
         {
             let tenures = Tenures::default();
-            let tenure = tenures.take_up(WHOSE, 1, |_| failing(said)).expect("begins");
+            let tenure = tenures.open(WHOSE, 1, |_| failing(said)).expect("begins");
             assert_eq!(tenure.answer(Bytes::new()).await, Err(told));
         }
     }

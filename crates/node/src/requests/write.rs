@@ -144,7 +144,7 @@ impl Node {
         commands: Vec<Command>,
         followed: Followed,
     ) -> Written<impl Future<Output = Result<Vec<Outcome>, RequestError>> + Send + use<>> {
-        let refused = match self.inner.health.is_closing() {
+        let refused = match self.inner.shared.health.is_closing() {
             true => Err(RequestError::ShuttingDown),
             false => self.check_in_service(shard),
         };
@@ -154,7 +154,7 @@ impl Node {
             return Written { is_queued: true, outcomes: Either::Left(ready(Err(error))) };
         }
         let Written { is_queued, outcomes } =
-            self.inner.router.write_in_order(shard, commands, deadline, followed);
+            self.inner.requests.router.write_in_order(shard, commands, deadline, followed);
         Written { is_queued, outcomes: Either::Right(outcomes) }
     }
 }

@@ -5,3 +5,6 @@ pub(crate) mod directory;
 pub(crate) mod maintenance;
 pub(crate) mod replica;
 pub(crate) mod replicas;
+mod start;
+
+pub(crate) use start::{Handle, Options, start};

@@ -49,19 +49,19 @@ pub enum HoldError {
 }
 
 /// What this node holds.
-pub(crate) struct Holdings {
+pub(crate) struct LocalReplicas {
     pub(crate) node: NodeId,
     pub(crate) cluster: Arc<ClusterView>,
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) log: Arc<SharedLog>,
     pub(crate) machines: Arc<Machines>,
-    pub(crate) replicas: Replicas,
+    pub(crate) groups: Replicas,
     pub(crate) shards: ShardMap,
     /// Held while replicas come and go. The members that are on disk, as far as is known.
-    pub(crate) settling: tokio::sync::Mutex<BTreeMap<NodeId, Member>>,
+    pub(crate) changing: tokio::sync::Mutex<BTreeMap<NodeId, Member>>,
 }
 
-impl Holdings {
+impl LocalReplicas {
     /// Removes what replicas that were let go left behind when the node last ended. To be
     /// called before any replica is opened.
     pub(crate) async fn clean_up(&self) -> Result<(), HoldError> {
@@ -109,7 +109,7 @@ impl Holdings {
 
     /// Opens what the placement gives this node, and lets go what it takes away.
     pub(crate) async fn follow_placement(&self) -> Result<(), HoldError> {
-        let mut members = self.settling.lock().await;
+        let mut members = self.changing.lock().await;
         let Some(state) = self.cluster.state() else { return Ok(()) };
         if *members != state.members {
             // By these a node that starts again finds the others; or they dial it.
@@ -130,21 +130,17 @@ impl Holdings {
         }
         self.keep_what_is_known().await?;
         for shard in &gone {
-            self.let_go(*shard).await?;
+            self.remove(*shard).await?;
         }
         let open = self.shards.load_full();
         for (shard, replica) in wanted.iter().filter(|(shard, _)| !open.contains_key(shard)) {
-            self.take_up(*shard, *replica).await?;
+            self.open(*shard, *replica).await?;
         }
         Ok(())
     }
 
     /// Opens a replica. Data of another replica of the shard is removed before.
-    pub(crate) async fn take_up(
-        &self,
-        shard: ShardId,
-        replica: ReplicaId,
-    ) -> Result<(), HoldError> {
+    pub(crate) async fn open(&self, shard: ShardId, replica: ReplicaId) -> Result<(), HoldError> {
         let mut held = self.held()?;
         match held.get(&shard) {
             Some(present) if *present == replica => {}
@@ -159,7 +155,7 @@ impl Holdings {
         }
         let machines = Arc::clone(&self.machines);
         let data = tokio::task::spawn_blocking(move || machines.data(shard)).await??;
-        let group = self.replicas.open(shard, replica).await?;
+        let group = self.groups.open(shard, replica).await?;
         tracing::info!(%shard, %replica, "holds a replica");
         let opened = Shard { data, group };
         self.shards.rcu(|shards| {
@@ -174,7 +170,7 @@ impl Holdings {
     /// data stay: they are what was agreed on once, and the new replica goes on from there.
     /// Its log goes, and its id is not used again.
     pub(crate) async fn renew_meta(&self, replica: ReplicaId) -> Result<(), HoldError> {
-        let _settling = self.settling.lock().await;
+        let _changing = self.changing.lock().await;
         let open = self.shards.load_full();
         let present = open.get(&ShardId::META).map(|present| present.group.replica());
         if present == Some(replica) {
@@ -192,7 +188,7 @@ impl Holdings {
             // The new replica's log starts where these data end: they must not go back.
             false => self.keep_what_is_known().await?,
         }
-        self.take_up(ShardId::META, replica).await
+        self.open(ShardId::META, replica).await
     }
 
     /// Stops a replica, and removes its log.
@@ -202,10 +198,10 @@ impl Holdings {
             shards.remove(&shard);
             shards
         });
-        Ok(self.replicas.remove(shard).await?)
+        Ok(self.groups.remove(shard).await?)
     }
 
-    async fn let_go(&self, shard: ShardId) -> Result<(), HoldError> {
+    async fn remove(&self, shard: ShardId) -> Result<(), HoldError> {
         self.close(shard).await?;
         self.remove_data(shard).await?;
         let mut held = self.held()?;

@@ -4,22 +4,23 @@ use std::sync::Arc;
 
 use breccia_service::meta::ClusterState;
 use breccia_service::upgrade::level_of;
+use breccia_store::Engine;
 use breccia_types::ShardId;
 
-use super::{OpenError, Opening};
+use super::{OpenError, Starting};
 use crate::cluster::founding::{Wanted, found_if_new};
 use crate::cluster::join::JoinError;
 use crate::cluster::missed::{check_not_missed, is_known};
 
-impl Opening {
+impl Starting {
     /// Founds a cluster, unless the node belongs to one or is to join one.
-    pub(super) async fn found(&mut self) -> Result<(), OpenError> {
-        let engine = Arc::clone(&self.databases.engine);
+    pub(super) async fn found(&mut self, databases: &Arc<dyn Engine>) -> Result<(), OpenError> {
+        let engine = Arc::clone(databases);
         let (founder, shards, replicas) =
-            (self.member.clone(), self.config.shards, self.config.replicas);
-        let keys = self.config.is_secured.then(|| Arc::clone(&self.keys));
-        let joins = self.config.peering.as_ref().is_some_and(|peering| !peering.join.is_empty());
-        let directory = self.databases.directory.as_ref();
+            (self.member.clone(), self.options.shards, self.options.replicas);
+        let keys = self.options.is_secured.then(|| Arc::clone(&self.keys));
+        let joins = self.options.peering.as_ref().is_some_and(|peering| !peering.join.is_empty());
+        let directory = self.directory.as_ref();
         let begun = directory.and_then(|directory| directory.cluster);
         let never_joined = directory.filter(|directory| directory.is_joining && begun.is_none());
         let never_joined = never_joined.map(|directory| directory.path.clone());
@@ -30,7 +31,7 @@ impl Opening {
             });
             read.await.map_err(|error| OpenError::Thread(error.into()))??.is_none()
         };
-        if let Some(peering) = &self.config.peering
+        if let Some(peering) = &self.options.peering
             && is_known(peering)
             && is_new
             && !joins
@@ -60,9 +61,9 @@ impl Opening {
             }
         });
         founding.await.map_err(|error| OpenError::Thread(error.into()))??;
-        let meta = self.databases.engine.open_shard(ShardId::META)?;
+        let meta = databases.open_shard(ShardId::META)?;
         self.cluster.publish_from(meta.as_ref());
-        if let Some(directory) = &mut self.databases.directory {
+        if let Some(directory) = &mut self.directory {
             if self.cluster.state().is_none() {
                 directory.set_joining()?;
             }

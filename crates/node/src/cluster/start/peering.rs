@@ -10,38 +10,36 @@ use breccia_transport::tcp::Listener;
 use breccia_transport::{Access, MethodTable, TcpTransport};
 use breccia_types::ShardId;
 
-use super::{OpenError, Opening};
+use super::{OpenError, Starting};
 use crate::cluster::clocks::Clocks;
 use crate::cluster::control::{ASK, Control, ENTER, JOIN};
-use crate::cluster::join;
-use crate::cluster::members;
-use crate::cluster::membership;
-use crate::cluster::membership::Watching;
+use crate::cluster::membership::{self, FailureDetector};
 use crate::cluster::missed::{is_known, watch_while_alone};
+use crate::cluster::{join, members};
 use crate::config::Peering;
-use crate::storage::replicas::Holdings;
-
-use super::parts::{Requests, Shared};
+use crate::requests;
+use crate::shared::Shared;
+use crate::storage::replicas::LocalReplicas;
 
 /// How long a new node waits for what its cluster has agreed on.
 const STATE_WITHIN: Duration = Duration::from_secs(60);
 
-impl Opening {
+impl Starting {
     /// Listens to other nodes, joins them if it is new, and goes by their time; or stands alone.
     pub(super) async fn meet_cluster(
         &mut self,
         shared: &Shared,
-        holdings: &Arc<Holdings>,
-        requests: &Requests,
+        replicas: &Arc<LocalReplicas>,
+        requests: &requests::Handle,
         control: &Control,
-    ) -> Result<Option<Watching>, OpenError> {
+    ) -> Result<Option<FailureDetector>, OpenError> {
         let Shared { network, clock, health, tasks, .. } = shared;
-        let (Some(tcp), Some(peering)) = (&network.tcp, self.config.peering.clone()) else {
-            holdings.clean_up().await?;
+        let (Some(tcp), Some(peering)) = (network, self.options.peering.clone()) else {
+            replicas.clean_up().await?;
             return Ok(None);
         };
         let methods = MethodTable::new()
-            .serve(Replicas::METHODS, Access::Members, holdings.replicas.handler())?
+            .serve(Replicas::METHODS, Access::Members, replicas.groups.handler())?
             .serve(FORWARDED.0..=FORWARDED.0, Access::Members, Arc::new(requests.router.clone()))?
             .serve(REDUCE.0..=REDUCE.0, Access::Members, Arc::new(requests.reducer.clone()))?
             .serve(JOIN.0..=JOIN.0, Access::Anyone, Arc::new(control.clone()))?
@@ -56,8 +54,8 @@ impl Opening {
             let _ = stop.run_until_cancelled(listener.run()).await;
         };
         tasks.spawn(listening);
-        holdings.clean_up().await?;
-        self.enter(tcp, &peering, holdings).await?;
+        replicas.clean_up().await?;
+        self.enter(tcp, &peering, replicas).await?;
         let mut watching = None;
         if let Some(state) = self.cluster.state() {
             let (kind, join) = (peering.membership, &peering.join);
@@ -69,8 +67,8 @@ impl Opening {
             node: self.member.node,
             clock: Arc::clone(clock),
             cluster: Arc::clone(&self.cluster),
-            transport: Arc::clone(&network.transport),
-            holdings: Arc::clone(holdings),
+            transport: Arc::clone(&shared.transport),
+            replicas: Arc::clone(replicas),
         };
         // Mostly that is all it takes.
         clock.unsettle();
@@ -90,7 +88,7 @@ impl Opening {
         &mut self,
         tcp: &TcpTransport,
         peering: &Peering,
-        holdings: &Holdings,
+        replicas: &LocalReplicas,
     ) -> Result<(), OpenError> {
         self.get_keys(tcp).await?;
         if let Some(state) = self.cluster.state() {
@@ -103,10 +101,10 @@ impl Opening {
             join::check(tcp, &peering.join, state.id).await?;
             return Ok(join::check_not_replaced(tcp, self.member.node, &state).await?);
         }
-        let begun = self.databases.directory.as_ref().and_then(|directory| directory.cluster);
+        let begun = self.directory.as_ref().and_then(|directory| directory.cluster);
         let joined = join::join(tcp, &peering.join, &self.member, begun).await?;
         let cluster = joined.cluster;
-        if let Some(directory) = &mut self.databases.directory {
+        if let Some(directory) = &mut self.directory {
             directory.set_cluster(cluster)?;
         }
         // It can only be the cluster that the transport knows already, or its first one.
@@ -117,7 +115,7 @@ impl Opening {
             tcp.peers().set(member.node, &member.peer);
         }
         tracing::info!(%cluster, "joined; waits for what the cluster has agreed on");
-        holdings.take_up(ShardId::META, joined.meta_replica).await?;
+        replicas.open(ShardId::META, joined.meta_replica).await?;
         if !self.cluster.wait_until(STATE_WITHIN, |_| true).await {
             return Err(OpenError::Silence { cluster });
         }

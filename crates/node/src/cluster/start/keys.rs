@@ -6,11 +6,11 @@ use std::time::Duration;
 use breccia_tls::Invitation;
 use breccia_transport::TcpTransport;
 
-use super::{OpenError, Opening};
+use super::{OpenError, Starting};
 use crate::cluster::invited::ask_for_first_keys;
 use crate::cluster::join::{JOIN_WITHIN, JoinError};
 
-impl Opening {
+impl Starting {
     /// Goes by the keys that the node has kept, before it speaks with anybody.
     pub(super) fn use_kept_keys(&self, tcp: Option<&TcpTransport>) -> Result<(), OpenError> {
         let state = self.cluster.state();
@@ -24,11 +24,11 @@ impl Opening {
             None => self.joining.invitation.is_some() || self.keys.used().is_some(),
         };
         let is_alone = state.as_ref().is_some_and(|state| state.members.len() == 1);
-        if self.config.is_secured && !is_required && !is_alone {
+        if self.options.is_secured && !is_required && !is_alone {
             let error = if state.is_some() { JoinError::OpenCluster } else { JoinError::NoToken };
             return Err(error.into());
         }
-        Ok(self.keys.secure(tcp, is_required || self.config.is_secured, Duration::ZERO)?)
+        Ok(self.keys.secure(tcp, is_required || self.options.is_secured, Duration::ZERO)?)
     }
 
     /// Has the nodes that a join token names give this one the keys of their cluster, unless it has them.
@@ -53,7 +53,7 @@ impl Opening {
             Err(_) if can_do_without => return Ok(()),
             given => given?,
         };
-        let begun = self.databases.directory.as_ref().and_then(|directory| directory.cluster);
+        let begun = self.directory.as_ref().and_then(|directory| directory.cluster);
         if let Some(ours) = state.map(|state| state.id).or(begun)
             && ours != given.cluster()
         {

@@ -1,0 +1,181 @@
+//! Starts a node's part in its cluster, in two steps. Before the other components it founds a cluster, if that is
+//! to be, and makes the transport; after them it listens, and joins. The steps of joining are in `join.rs`.
+
+mod founding;
+mod keys;
+mod peering;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use breccia_transport::TcpTransport;
+use breccia_transport::tcp::{Config as TransportConfig, Timing};
+use breccia_types::{Member, MemberStatus};
+use rustix::system::uname;
+use tokio::sync::watch;
+
+use super::control::Control;
+use super::driver::{DriverWaker, StuckShards};
+use super::invited::{Joining, KeyIssuer};
+use super::join::{Admission, JoinError};
+use super::keys::Keys;
+use super::membership::{FailureDetector, Views};
+use super::meta::MetaLog;
+use super::upgrade::require_level_of;
+use super::users::Passwords;
+use super::view::ClusterView;
+use crate::config::Peering;
+use crate::open::OpenError;
+use crate::report::audit::Audit;
+use crate::report::status::Reporter;
+use crate::shared::Shared;
+use crate::storage::databases::Databases;
+use crate::storage::directory::Directory;
+use crate::{requests, storage};
+
+pub(crate) struct Options {
+    pub(crate) peering: Option<Peering>,
+    pub(crate) shards: Option<u32>,
+    pub(crate) replicas: Option<u8>,
+    pub(crate) replace_after: Duration,
+    pub(crate) is_secured: bool,
+    pub(crate) tls_names: Vec<String>,
+}
+
+pub(crate) struct Handle {
+    pub(super) options: Options,
+    /// This node as it tells the others.
+    pub(crate) member: watch::Sender<Member>,
+    pub(crate) meta: MetaLog,
+    pub(super) control: Control,
+    pub(crate) keys: Arc<Keys>,
+    pub(crate) audit: Arc<Audit>,
+    pub(super) passwords: Passwords,
+    pub(crate) stuck_shards: StuckShards,
+    /// Until its tasks run: they close its socket when they end.
+    pub(super) watching: parking_lot::Mutex<Option<FailureDetector>>,
+    /// What there is to know of other nodes, if they are watched.
+    pub(crate) views: Option<Views>,
+    /// When it was last asked who leads what; held by the one who asks.
+    pub(super) finding: tokio::sync::Mutex<Option<tokio::time::Instant>>,
+}
+
+/// Between the two steps.
+pub(crate) struct Starting {
+    options: Options,
+    directory: Option<Directory>,
+    cluster: Arc<ClusterView>,
+    member: Member,
+    joining: Joining,
+    keys: Arc<Keys>,
+    audit: Arc<Audit>,
+}
+
+impl Starting {
+    /// Takes over the directory, which records the cluster that it belongs to.
+    pub(crate) async fn new(
+        databases: &mut Databases,
+        cluster: Arc<ClusterView>,
+        mut options: Options,
+    ) -> Result<Self, OpenError> {
+        let peering = options.peering.as_ref();
+        let member = Member {
+            node: databases.id,
+            incarnation: databases.incarnation,
+            // Known once it listens.
+            peer: String::new(),
+            http: String::new(),
+            resp: String::new(),
+            zone: peering.map(|peering| peering.zone.clone()).unwrap_or_default(),
+            status: MemberStatus::Active,
+        };
+        let joining = Joining::read(peering.map_or(&[], |peering| &peering.join));
+        let joining = joining.map_err(JoinError::from)?;
+        let names = peering.and_then(|peering| peering.advertise.clone()).into_iter();
+        let names = names.chain(options.tls_names.iter().cloned());
+        let names = names.chain([uname().nodename().to_string_lossy().into_owned()]).collect();
+        if let Some(peering) = &mut options.peering {
+            peering.join.clone_from(&joining.addresses);
+        }
+        let folder = databases.directory.as_ref().map(|directory| directory.path.clone());
+        let audit = Arc::new(Audit::new(folder.as_deref()));
+        let keys = Arc::new(Keys::open(databases.id, folder, names)?);
+        let directory = databases.directory.take();
+        let mut starting = Self { options, directory, cluster, member, joining, keys, audit };
+        starting.found(&databases.engine).await?;
+        Ok(starting)
+    }
+
+    /// The transport, with nobody listening yet; `None` if the node stands alone.
+    pub(crate) fn network(&self) -> Result<Option<TcpTransport>, OpenError> {
+        let network = self.options.peering.as_ref().map(|peering| self.transport(peering));
+        self.use_kept_keys(network.as_ref())?;
+        Ok(network)
+    }
+
+    fn transport(&self, peering: &Peering) -> TcpTransport {
+        let begun = self.directory.as_ref().and_then(|directory| directory.cluster);
+        let port = peering.listen.rsplit_once(':').map(|(_, port)| port);
+        let address = peering.advertise.as_ref().zip(port.filter(|port| *port != "0"));
+        let tcp = TcpTransport::new(TransportConfig {
+            node: self.member.node,
+            incarnation: self.member.incarnation,
+            cluster: self.cluster.state().map(|state| state.id).or(begun),
+            address: address.map(|(host, port)| format!("{host}:{port}")).unwrap_or_default(),
+            timing: Timing::default(),
+        });
+        if let Some(state) = self.cluster.state() {
+            require_level_of(&tcp, state.level);
+        }
+        tcp
+    }
+
+    /// Meets the other nodes, and opens the replicas that the placement gives this one.
+    pub(crate) async fn start(
+        mut self,
+        shared: &Shared,
+        storage: &storage::Handle,
+        requests: &requests::Handle,
+    ) -> Result<Handle, OpenError> {
+        let meta = MetaLog { router: requests.router.clone(), cluster: Arc::clone(&self.cluster) };
+        let control = self.control(shared, &meta);
+        let watching = self.meet_cluster(shared, &storage.replicas, requests, &control).await?;
+        storage.replicas.follow_placement().await?;
+        Ok(Handle {
+            options: self.options,
+            member: watch::Sender::new(self.member),
+            meta,
+            control,
+            keys: self.keys,
+            audit: self.audit,
+            passwords: Passwords::default(),
+            stuck_shards: StuckShards::default(),
+            views: watching.as_ref().map(|watching| watching.membership.watch()),
+            watching: watching.into(),
+            finding: tokio::sync::Mutex::default(),
+        })
+    }
+
+    /// What other nodes ask of this one, beside requests.
+    fn control(&self, shared: &Shared, meta: &MetaLog) -> Control {
+        let cluster = Arc::clone(&self.cluster);
+        let key_issuer = KeyIssuer {
+            audit: Arc::clone(&self.audit),
+            keys: Arc::clone(&self.keys),
+            cluster: Arc::clone(&cluster),
+            clock: Arc::clone(&shared.clock),
+        };
+        Control {
+            shards: Arc::clone(&shared.shards),
+            health: Arc::clone(&shared.health),
+            admission: Arc::new(Admission {
+                cluster,
+                meta: meta.clone(),
+                waker: DriverWaker::default(),
+            }),
+            reporter: Arc::new(Reporter::default()),
+            clock: Arc::clone(&shared.clock),
+            key_issuer: Arc::new(key_issuer),
+        }
+    }
+}

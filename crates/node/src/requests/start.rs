@@ -1,0 +1,52 @@
+//! Starts what answers requests: the router, and this node's own shards behind it.
+
+use std::sync::Arc;
+
+use breccia_router::{Reducer, Router};
+use breccia_service::{RowFormats, Services};
+
+use super::local::{Local, readers};
+use super::reduce::LocalReducer;
+use super::route::{Routes, Routing};
+use crate::config::ReduceConfig;
+use crate::shared::Shared;
+
+pub(crate) struct Options {
+    pub(crate) threads: usize,
+    pub(crate) services: Services,
+    pub(crate) routes: Routes,
+    pub(crate) reduce: ReduceConfig,
+}
+
+pub(crate) struct Handle {
+    pub(crate) router: Router,
+    pub(crate) local: Local,
+    pub(crate) reducer: Reducer,
+    pub(crate) local_reducer: LocalReducer,
+    /// Held by the one request that finishes drops for a table that takes an old name.
+    pub(super) fencing: tokio::sync::Mutex<()>,
+}
+
+pub(crate) fn start(shared: &Shared, options: Options) -> Handle {
+    let local = Local {
+        shards: Arc::clone(&shared.shards),
+        health: Arc::clone(&shared.health),
+        clock: Arc::clone(&shared.clock),
+        services: options.services,
+        forms: RowFormats::default(),
+        routing: Arc::new(Routing::new(options.routes)),
+        readers: readers(options.threads),
+    };
+    let router = Router::new(
+        shared.id,
+        Arc::new(local.clone()),
+        Arc::clone(&shared.transport),
+        shared.view.placements(),
+        rand::random(),
+    );
+    let ReduceConfig { reductions, threads, fan_in } = options.reduce;
+    let threads = threads.unwrap_or(options.threads);
+    let local_reducer = LocalReducer::new(local.clone(), reductions, threads);
+    let reducer = Reducer::new(router.clone(), Arc::new(local_reducer.clone()), fan_in);
+    Handle { router, local, reducer, local_reducer, fencing: tokio::sync::Mutex::default() }
+}

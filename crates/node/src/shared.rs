@@ -1,0 +1,82 @@
+//! What the components of a node share.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use breccia_transport::{TcpTransport, Transport};
+use breccia_types::{NodeClock, NodeId};
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+use crate::cluster::alone::Alone;
+use crate::cluster::view::ClusterView;
+use crate::report::health::NodeHealth;
+use crate::storage::replicas::ShardMap;
+
+pub(crate) struct Shared {
+    pub(crate) id: NodeId,
+    pub(crate) clock: Arc<NodeClock>,
+    /// What the cluster has agreed on, as far as this node has applied it.
+    pub(crate) view: Arc<ClusterView>,
+    /// The replicas on this node, the meta shard's included.
+    pub(crate) shards: ShardMap,
+    pub(crate) health: Arc<NodeHealth>,
+    pub(crate) transport: Arc<dyn Transport>,
+    /// The transport, unless the node stands alone.
+    pub(crate) network: Option<TcpTransport>,
+    pub(crate) tasks: Tasks,
+}
+
+impl Shared {
+    pub(crate) fn new(
+        id: NodeId,
+        clock: NodeClock,
+        view: Arc<ClusterView>,
+        network: Option<TcpTransport>,
+    ) -> Self {
+        let transport: Arc<dyn Transport> = match &network {
+            Some(network) => Arc::new(network.clone()),
+            None => Arc::new(Alone),
+        };
+        let (shards, health, stop, running) = Default::default();
+        let tasks = Tasks { stop, running, network: network.clone() };
+        Self { id, clock: Arc::new(clock), view, shards, health, transport, network, tasks }
+    }
+}
+
+/// What runs beside the node, until it ends, or until it turns out that it cannot be opened.
+pub(crate) struct Tasks {
+    pub(crate) stop: CancellationToken,
+    running: parking_lot::Mutex<Vec<JoinHandle<()>>>,
+    /// What other nodes are connected to, unless the node stands alone.
+    network: Option<TcpTransport>,
+}
+
+impl Tasks {
+    /// Runs what ends by itself once `stop` is cancelled.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.running.lock().push(tokio::spawn(task));
+    }
+
+    pub(crate) async fn end(&self) {
+        self.stop.cancel();
+        let running = std::mem::take(&mut *self.running.lock());
+        for task in running {
+            if task.await.is_err() {
+                tracing::error!("a task of the node panicked");
+            }
+        }
+    }
+}
+
+impl Drop for Tasks {
+    fn drop(&mut self) {
+        self.stop.cancel();
+        // Connections hold what they serve.
+        if let (Some(network), Ok(runtime)) =
+            (self.network.take(), tokio::runtime::Handle::try_current())
+        {
+            runtime.spawn(async move { network.shutdown(Duration::ZERO).await });
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! Starts the log, the replicas that it drives, and their maintenance.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use breccia_replication::raft::{LogLimits, Replicas, ReplicasConfig, Timing, TrafficLimits};
+use breccia_replication::{FsyncPolicy, LogEvent, SharedLog, SharedLogOptions};
+use breccia_service::Services;
+use breccia_store::{Engine, StoreError};
+
+use super::databases::Databases;
+use super::maintenance::{Maintenance, Watch};
+use super::replica::Machines;
+use super::replicas::LocalReplicas;
+use crate::open::OpenError;
+use crate::shared::Shared;
+
+/// How long the logs may get before they are cut.
+const LOG_LIMITS: LogLimits = LogLimits { shard_bytes_max: 64 << 20, node_bytes_max: 4 << 30 };
+
+pub(crate) struct Options {
+    /// `None` for a node in memory.
+    pub(crate) data_dir: Option<PathBuf>,
+    pub(crate) memory_bytes: usize,
+    pub(crate) threads: usize,
+    pub(crate) fsync: FsyncPolicy,
+    pub(crate) disk_reserve_bytes: Option<u64>,
+    pub(crate) services: Services,
+}
+
+pub(crate) struct Handle {
+    pub(crate) options: Options,
+    pub(crate) replicas: Arc<LocalReplicas>,
+    pub(crate) log: Arc<SharedLog>,
+    pub(crate) engine: Arc<dyn Engine>,
+    pub(crate) commands_applied: Arc<AtomicU64>,
+    maintenance: Maintenance,
+    /// Goes with the node.
+    _temporary: Option<tempfile::TempDir>,
+}
+
+/// No replica is open yet: the placement says which belong here.
+pub(crate) fn start(
+    shared: &Shared,
+    databases: Databases,
+    options: Options,
+) -> Result<Handle, OpenError> {
+    let log = Arc::new(open_log(shared, &databases, &options)?);
+    let Databases { engine, snapshots, temporary: _temporary, .. } = databases;
+    let commands_applied = Arc::default();
+    let machines = Arc::new(Machines {
+        engine: Arc::clone(&engine),
+        services: options.services.clone(),
+        health: Arc::clone(&shared.health),
+        cluster: Arc::clone(&shared.view),
+        commands_applied: Arc::clone(&commands_applied),
+        shards: parking_lot::RwLock::default(),
+    });
+    let config = ReplicasConfig {
+        transport: Arc::clone(&shared.transport),
+        machines: Arc::clone(&machines) as _,
+        clock: Arc::clone(&shared.clock),
+        apply_threads: options.threads,
+        timing: Timing::default(),
+        traffic: TrafficLimits::default(),
+        snapshots,
+        log_limits: LOG_LIMITS,
+    };
+    let replicas = Arc::new(LocalReplicas {
+        node: shared.id,
+        cluster: Arc::clone(&shared.view),
+        engine: Arc::clone(&engine),
+        groups: Replicas::new(Arc::clone(&log), config)?,
+        log: Arc::clone(&log),
+        machines,
+        shards: Arc::clone(&shared.shards),
+        changing: tokio::sync::Mutex::default(),
+    });
+    let watch = Watch {
+        data_dir: options.data_dir.clone(),
+        disk_reserve_bytes: options.disk_reserve_bytes,
+        engine: Arc::clone(&engine),
+        log: Arc::clone(&log),
+        shards: Arc::clone(&shared.shards),
+        health: Arc::clone(&shared.health),
+        clock: Arc::clone(&shared.clock),
+    };
+    let maintenance = Maintenance::start(watch).map_err(OpenError::Thread)?;
+    Ok(Handle { options, replicas, log, engine, commands_applied, maintenance, _temporary })
+}
+
+fn open_log(
+    shared: &Shared,
+    databases: &Databases,
+    options: &Options,
+) -> Result<SharedLog, OpenError> {
+    let options = SharedLogOptions {
+        fsync: options.fsync,
+        tail_bytes_max: (options.memory_bytes / 20).clamp(4 << 20, 64 << 20),
+    };
+    let failing = Arc::clone(&shared.health);
+    let log = SharedLog::open(Arc::clone(&databases.log), &options, move |event| {
+        match event {
+            LogEvent::DiskFull { reason } => failing.set_read_only(reason.to_owned()),
+            LogEvent::Failed { error } => {
+                failing.fail(format!("{error}; restart the node when the cause is mended"));
+            }
+            // Maintenance takes writes again when the data has room, too.
+            _ => {}
+        }
+    });
+    log.map_err(OpenError::Thread)
+}
+
+impl Handle {
+    /// Writes everything to files, once the replicas are closed. Waits for the disk.
+    pub(crate) fn close(&self) -> Result<(), StoreError> {
+        self.maintenance.stop();
+        self.log.close();
+        self.engine.flush()
+    }
+}
