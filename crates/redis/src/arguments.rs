@@ -4,35 +4,34 @@ use bytes::Bytes;
 
 /// Where an argument lies: from the first byte up to, not including, the second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Place {
+pub(crate) struct Place {
     /// Its first byte.
-    pub start: usize,
+    pub(crate) start: usize,
     /// The byte behind its last.
-    pub end: usize,
+    pub(crate) end: usize,
 }
 
 /// The arguments of one command, its name first. Nothing is copied: [`Arguments::bytes`]
 /// shares the memory that was read into.
 #[derive(Clone, Copy)]
-pub struct Arguments<'a> {
+pub(crate) struct Arguments<'a> {
     chunk: &'a Bytes,
     places: &'a [Place],
 }
 
-#[expect(clippy::len_without_is_empty, reason = "a command has a name")]
 impl<'a> Arguments<'a> {
     /// The arguments at these places of a chunk.
-    pub const fn new(chunk: &'a Bytes, places: &'a [Place]) -> Self {
+    pub(crate) const fn new(chunk: &'a Bytes, places: &'a [Place]) -> Self {
         Self { chunk, places }
     }
 
     /// How many there are, the name included.
-    pub const fn len(&self) -> usize {
+    pub(crate) const fn len(&self) -> usize {
         self.places.len()
     }
 
     /// The argument at a position; empty beyond the last.
-    pub fn get(&self, at: usize) -> &'a [u8] {
+    pub(crate) fn get(&self, at: usize) -> &'a [u8] {
         match self.places.get(at) {
             Some(place) => self.chunk.get(place.start..place.end).unwrap_or_default(),
             None => &[],
@@ -40,7 +39,7 @@ impl<'a> Arguments<'a> {
     }
 
     /// The argument at a position, to be kept; empty beyond the last.
-    pub fn bytes(&self, at: usize) -> Bytes {
+    pub(crate) fn bytes(&self, at: usize) -> Bytes {
         match self.places.get(at) {
             Some(place) if place.start < place.end && place.end <= self.chunk.len() => {
                 self.chunk.slice(place.start..place.end)
@@ -50,32 +49,34 @@ impl<'a> Arguments<'a> {
     }
 
     /// The arguments from a position on.
-    pub fn from(&self, first: usize) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    pub(crate) fn from(&self, first: usize) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let all = *self;
         (first..self.len()).map(move |at| all.get(at))
     }
 
     /// The arguments from a position on, to be kept.
-    pub fn bytes_from(&self, first: usize) -> impl Iterator<Item = Bytes> + use<'a> {
+    pub(crate) fn bytes_from(&self, first: usize) -> impl Iterator<Item = Bytes> + use<'a> {
         let all = *self;
         (first..self.len()).map(move |at| all.bytes(at))
     }
 
     /// Whether the argument at a position is this word, in any case.
-    pub fn is(&self, at: usize, word: &str) -> bool {
+    pub(crate) fn is(&self, at: usize, word: &str) -> bool {
         self.get(at).eq_ignore_ascii_case(word.as_bytes())
     }
 }
 
 /// Arguments made of words, as tests have them.
-pub struct Words {
+#[cfg(test)]
+pub(crate) struct Words {
     chunk: Bytes,
     places: Vec<Place>,
 }
 
+#[cfg(test)]
 impl Words {
     /// Those of these words, the name first.
-    pub fn new<W: AsRef<[u8]>>(words: &[W]) -> Self {
+    pub(crate) fn new<W: AsRef<[u8]>>(words: &[W]) -> Self {
         let mut chunk = Vec::new();
         let mut places = Vec::new();
         for word in words {
@@ -87,8 +88,7 @@ impl Words {
     }
 
     /// The arguments.
-    #[must_use]
-    pub fn arguments(&self) -> Arguments<'_> {
+    pub(crate) fn arguments(&self) -> Arguments<'_> {
         Arguments::new(&self.chunk, &self.places)
     }
 }

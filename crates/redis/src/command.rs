@@ -1,8 +1,8 @@
 //! What clients can ask, read: every command is one of these values before anything is done about it.
 
+use breccia_types::NodeClock;
 use breccia_types::kv::Row;
 use breccia_types::strings::StringWrite;
-use breccia_types::{NodeClock, RequestId};
 use bytes::Bytes;
 
 use crate::connection::ConnectionCommand;
@@ -11,12 +11,13 @@ use crate::error::ReplyError;
 use crate::keys::keyspace::KeyspaceQuery;
 use crate::server::ServerCommand;
 use crate::strings::lcs::LcsShown;
+use crate::tables::TableCommand;
 
 /// A command, or why it is none.
-pub type Parsed = Result<Command, ReplyError>;
+pub(crate) type Parsed = Result<Command, ReplyError>;
 
 /// A command, checked as far as its words tell.
-pub enum Command {
+pub(crate) enum Command {
     /// Writes rows of one slot.
     Write(StringWrite, WriteReply),
     /// Writes rows of several slots, not atomically together; the replies are added up.
@@ -38,11 +39,11 @@ pub enum Command {
 }
 
 /// Encodes what a command shows of a row, if there is one.
-pub type Show =
+pub(crate) type Show =
     Box<dyn FnOnce(Option<&Row>, &NodeClock, &mut Encoder) -> Result<(), ReplyError> + Send>;
 
 /// Encodes an answer that depends on nothing.
-pub type Answer = Box<dyn FnOnce(&mut Encoder) + Send>;
+pub(crate) type Answer = Box<dyn FnOnce(&mut Encoder) + Send>;
 
 /// A command that shows something of a row, if there is one.
 pub(crate) fn read(
@@ -68,7 +69,7 @@ pub(crate) const fn write(write: StringWrite) -> Parsed {
 
 /// How a write's reply is shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum WriteReply {
+pub(crate) enum WriteReply {
     /// As it is.
     Plain,
     /// `OK` whatever it is.
@@ -81,7 +82,7 @@ pub enum WriteReply {
 
 /// A read of several rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ReadMany {
+pub(crate) enum ReadMany {
     /// Their values.
     Values {
         /// Their keys.
@@ -110,7 +111,7 @@ pub enum ReadMany {
 
 impl ReadMany {
     /// The keys of the rows that are read.
-    pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
         let (few, many): (_, &[Bytes]) = match self {
             Self::CommonSubsequence { first, second, .. } => ([Some(first), Some(second)], &[]),
             Self::Values { keys } | Self::Existing { keys } | Self::Distinct { keys } => {
@@ -119,45 +120,4 @@ impl ReadMany {
         };
         few.into_iter().flatten().chain(many)
     }
-}
-
-/// A command that is not about the rows of the table `redis` alone.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum TableCommand {
-    /// A call of a function on keys of one slot.
-    Call {
-        /// Its name.
-        function: String,
-        /// Whether only a read function will do.
-        reads: bool,
-        /// The keys.
-        keys: Vec<Bytes>,
-        /// What else it gets.
-        args: Vec<Bytes>,
-    },
-    /// The functions.
-    Functions {
-        /// What their names match, if not all are asked for.
-        pattern: Option<Bytes>,
-    },
-    /// That there are no functions.
-    NoFunctions,
-    /// An operand for a row of a monoid table.
-    Merge {
-        /// The table.
-        table: String,
-        /// The row's key.
-        key: Bytes,
-        /// The operand, as text.
-        operand: Bytes,
-        /// By which a repetition is known.
-        request_id: Option<RequestId>,
-    },
-    /// A row of any table.
-    Get {
-        /// The table.
-        table: String,
-        /// The row's key.
-        key: Bytes,
-    },
 }

@@ -6,7 +6,7 @@ use bytes::{BufMut, BytesMut};
 
 /// Which version of the protocol a client speaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Protocol {
+pub(crate) enum Protocol {
     /// What every client speaks at first.
     #[default]
     Resp2,
@@ -16,7 +16,7 @@ pub enum Protocol {
 
 impl Protocol {
     /// Its number.
-    pub const fn number(self) -> i64 {
+    pub(crate) const fn number(self) -> i64 {
         match self {
             Self::Resp2 => 2,
             Self::Resp3 => 3,
@@ -26,38 +26,35 @@ impl Protocol {
 
 /// Replies, encoded one after the other.
 #[derive(Debug, Default)]
-pub struct Encoder {
+pub(crate) struct Encoder {
     bytes: BytesMut,
     /// Which version of the protocol is spoken.
-    pub protocol: Protocol,
+    pub(crate) protocol: Protocol,
 }
 
 impl Encoder {
     /// What was encoded.
-    #[must_use]
-    pub const fn bytes(&self) -> &BytesMut {
+    pub(crate) const fn bytes(&self) -> &BytesMut {
         &self.bytes
     }
 
     /// How many bytes that are.
-    #[must_use]
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.bytes.len()
     }
 
     /// Whether nothing was encoded.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
 
     /// Takes back everything after a length that was measured before.
-    pub fn truncate(&mut self, length: usize) {
+    pub(crate) fn truncate(&mut self, length: usize) {
         self.bytes.truncate(length);
     }
 
     /// Forgets what was encoded, and gives back memory beyond `most` bytes.
-    pub fn clear(&mut self, most: usize) {
+    pub(crate) fn clear(&mut self, most: usize) {
         if self.bytes.capacity() > most {
             self.bytes = BytesMut::new();
         }
@@ -65,17 +62,17 @@ impl Encoder {
     }
 
     /// Something that is encoded already.
-    pub fn raw(&mut self, encoded: &[u8]) {
+    pub(crate) fn raw(&mut self, encoded: &[u8]) {
         self.bytes.extend_from_slice(encoded);
     }
 
     /// `OK`.
-    pub fn ok(&mut self) {
+    pub(crate) fn ok(&mut self) {
         self.raw(b"+OK\r\n");
     }
 
     /// A short text without line breaks.
-    pub fn simple(&mut self, text: &str) {
+    pub(crate) fn simple(&mut self, text: &str) {
         self.bytes.reserve(text.len() + 3);
         self.raw(b"+");
         self.raw(text.as_bytes());
@@ -83,7 +80,7 @@ impl Encoder {
     }
 
     /// An error: its text starts with its code. Line breaks in it become blanks.
-    pub fn error(&mut self, error: &dyn fmt::Display) {
+    pub(crate) fn error(&mut self, error: &dyn fmt::Display) {
         self.raw(b"-");
         // Writing to memory does not fail.
         let _ = write!(OneLine(&mut self.bytes), "{error}");
@@ -91,17 +88,17 @@ impl Encoder {
     }
 
     /// A whole number.
-    pub fn integer(&mut self, number: i64) {
+    pub(crate) fn integer(&mut self, number: i64) {
         self.header(b':', number);
     }
 
     /// A count, which is shown as an integer.
-    pub fn count(&mut self, count: usize) {
+    pub(crate) fn count(&mut self, count: usize) {
         self.header(b':', i64::try_from(count).unwrap_or(i64::MAX));
     }
 
     /// A value.
-    pub fn bulk(&mut self, value: &[u8]) {
+    pub(crate) fn bulk(&mut self, value: &[u8]) {
         self.bytes.reserve(value.len() + 24);
         self.sized(b'$', value.len());
         self.raw(value);
@@ -109,7 +106,7 @@ impl Encoder {
     }
 
     /// Several lines for people.
-    pub fn verbatim(&mut self, text: &str) {
+    pub(crate) fn verbatim(&mut self, text: &str) {
         match self.protocol {
             Protocol::Resp2 => self.bulk(text.as_bytes()),
             Protocol::Resp3 => {
@@ -122,7 +119,7 @@ impl Encoder {
     }
 
     /// Nothing.
-    pub fn null(&mut self) {
+    pub(crate) fn null(&mut self) {
         match self.protocol {
             Protocol::Resp2 => self.raw(b"$-1\r\n"),
             Protocol::Resp3 => self.raw(b"_\r\n"),
@@ -130,12 +127,12 @@ impl Encoder {
     }
 
     /// The head of an array: so many replies follow.
-    pub fn array(&mut self, length: usize) {
+    pub(crate) fn array(&mut self, length: usize) {
         self.sized(b'*', length);
     }
 
     /// The head of a map: so many pairs of replies follow.
-    pub fn map(&mut self, pairs: usize) {
+    pub(crate) fn map(&mut self, pairs: usize) {
         match self.protocol {
             Protocol::Resp2 => self.sized(b'*', pairs.saturating_mul(2)),
             Protocol::Resp3 => self.sized(b'%', pairs),
@@ -143,7 +140,7 @@ impl Encoder {
     }
 
     /// The head of a set: so many replies follow.
-    pub fn set(&mut self, length: usize) {
+    pub(crate) fn set(&mut self, length: usize) {
         match self.protocol {
             Protocol::Resp2 => self.sized(b'*', length),
             Protocol::Resp3 => self.sized(b'~', length),

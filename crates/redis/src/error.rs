@@ -13,9 +13,8 @@ use crate::arguments::Arguments;
 use crate::limits::{CLIENT_NAME_BYTES_MAX, ECHOED_BYTES_MAX, KEYS_REPLY_BYTES_MAX};
 
 /// An error reply, its code included.
-#[expect(missing_docs, reason = "their texts say it")]
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub enum ReplyError {
+pub(crate) enum ReplyError {
     #[error("ERR wrong number of arguments for '{command}' command")]
     Arity { command: &'static str },
     #[error("ERR unknown command '{name}', with args beginning with: {arguments}")]
@@ -192,8 +191,7 @@ pub enum ReplyError {
 
 impl ReplyError {
     /// The error for a command whose name is in no table.
-    #[must_use]
-    pub fn unknown_command(arguments: Arguments<'_>) -> Self {
+    pub(crate) fn unknown_command(arguments: Arguments<'_>) -> Self {
         let mut beginning = String::new();
         for argument in arguments.from(1) {
             let room = ECHOED_BYTES_MAX.saturating_sub(beginning.len());
@@ -220,8 +218,7 @@ impl From<StringRefusal> for ReplyError {
 }
 
 /// Client text as an error repeats it.
-#[must_use]
-pub fn shown(text: &[u8]) -> String {
+pub(crate) fn shown(text: &[u8]) -> String {
     String::from_utf8_lossy(text.get(..ECHOED_BYTES_MAX).unwrap_or(text)).into_owned()
 }
 

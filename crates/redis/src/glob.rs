@@ -5,7 +5,7 @@
 ///
 /// Only the last `*` is ever tried again, so this takes at most `pattern * text` steps
 /// whatever the pattern.
-pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
+pub(crate) fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let (mut pattern, mut text) = (pattern, text);
     let mut again: Option<(&[u8], &[u8])> = None;
     loop {
@@ -34,7 +34,7 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
 }
 
 /// The bytes that every text starts with that fits the pattern.
-pub fn literal_prefix(pattern: &[u8]) -> &[u8] {
+pub(crate) fn literal_prefix(pattern: &[u8]) -> &[u8] {
     let special = |byte: &u8| matches!(byte, b'*' | b'?' | b'[' | b'\\');
     let end = pattern.iter().position(special).unwrap_or(pattern.len());
     pattern.get(..end).unwrap_or_default()

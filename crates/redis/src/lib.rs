@@ -1,13 +1,13 @@
-//! Redis's commands: how they are read, what they do to rows, and what they reply. A Redis key is a
-//! row of the table `redis`.
+//! The Redis protocol, RESP2 and RESP3: its connections, and what its commands do to rows and reply. A Redis
+//! key is a row of the table `redis`.
 //!
 //! A folder is a family of commands. Each of its files begins with its part of the command
-//! [`table`], and has what its commands do: [`parse`](table) makes a [`Command`] of the words that a
+//! table, and has what its commands do: `parse` makes a `Command` of the words that a
 //! client sent, which shows rows that were read, or is carried out in the log of a shard, on every
 //! replica ([`apply`]).
 //!
-//! Nothing here knows a connection or a node: those are in `breccia_server::resp`, which also
-//! answers what is asked of them.
+//! [`front`] has the connections. It reaches the node by a trait, because the node needs this crate to apply
+//! commands. Reads and deletes may span slots; a write that must be atomic may not.
 //!
 //! # A new command
 //!
@@ -22,37 +22,39 @@
 //!
 //! `docs/redis.md` lists it. `parse_tests.rs` tests what it reads and shows, and `crates/server/tests/resp.rs` calls it.
 
-pub mod arguments;
-pub mod encoder;
-pub mod glob;
+pub mod front;
 pub mod limits;
-pub mod parser;
 
-pub mod command;
-pub mod error;
-pub mod reply;
-pub mod slots;
-pub mod table;
+mod arguments;
+mod encoder;
+mod inline;
+mod parser;
 
-pub mod bits;
-pub mod connection;
+mod command;
+mod error;
+mod reply;
+mod slots;
+mod table;
+
+mod bits;
+mod connection;
 pub mod hyperloglog;
-pub mod keys;
-pub mod server;
-pub mod strings;
-pub mod tables;
+mod keys;
+mod server;
+mod strings;
+mod tables;
 
 mod apply;
 pub mod codec;
-pub mod number;
-
-mod float;
-mod inline;
 mod rows;
 
+mod float;
+mod glob;
+pub mod number;
+
 pub use apply::apply;
-pub use command::{Command, Parsed};
-pub use error::ReplyError;
+use command::{Command, Parsed};
+use error::ReplyError;
 
 #[cfg(test)]
 mod parse_tests;

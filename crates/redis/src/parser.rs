@@ -14,8 +14,7 @@ use crate::inline::{self, UnbalancedQuotes};
 
 /// Why a connection's bytes are no commands. The connection ends with it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[expect(missing_docs, reason = "their texts say it")]
-pub enum ProtocolError {
+pub(crate) enum ProtocolError {
     #[error("ERR Protocol error: too big mbulk count string")]
     CountTooLong,
     #[error("ERR Protocol error: too big bulk count string")]
@@ -36,7 +35,7 @@ pub enum ProtocolError {
 
 /// Turns a connection's bytes into commands.
 #[derive(Debug, Default)]
-pub struct Parser {
+pub(crate) struct Parser {
     /// How far the buffer is read.
     position: usize,
     /// The arguments of the complete commands, and after them those of the one that is
@@ -63,7 +62,7 @@ enum State {
 
 /// Complete commands, one after the other.
 #[derive(Debug, Default)]
-pub struct Batch {
+pub(crate) struct Batch {
     chunk: Bytes,
     places: Vec<Place>,
     ends: Vec<usize>,
@@ -71,7 +70,7 @@ pub struct Batch {
 
 impl Batch {
     /// The commands in order.
-    pub fn commands(&self) -> impl Iterator<Item = Arguments<'_>> {
+    pub(crate) fn commands(&self) -> impl Iterator<Item = Arguments<'_>> {
         let mut start = 0;
         self.ends.iter().map(move |end| {
             let places = self.places.get(start..*end).unwrap_or_default();
@@ -81,7 +80,7 @@ impl Batch {
     }
 
     /// Gives the commands' memory back; what was kept of it lives on.
-    pub fn release(&mut self) {
+    pub(crate) fn release(&mut self) {
         self.chunk = Bytes::new();
     }
 }
@@ -94,7 +93,11 @@ impl Parser {
     ///
     /// # Errors
     /// [`ProtocolError`]; the commands before it are complete and can be taken.
-    pub fn parse(&mut self, buffer: &mut BytesMut, most: usize) -> Result<(), ProtocolError> {
+    pub(crate) fn parse(
+        &mut self,
+        buffer: &mut BytesMut,
+        most: usize,
+    ) -> Result<(), ProtocolError> {
         while self.ends.len() < most {
             let went_on = match self.state {
                 State::Start => self.start(buffer)?,
@@ -109,12 +112,12 @@ impl Parser {
     }
 
     /// Whether commands can be taken.
-    pub const fn has_commands(&self) -> bool {
+    pub(crate) const fn has_commands(&self) -> bool {
         !self.ends.is_empty()
     }
 
     /// How many more bytes the argument needs that is being received; 0 if that is unknown.
-    pub fn wanted(&self, buffer: &BytesMut) -> usize {
+    pub(crate) fn wanted(&self, buffer: &BytesMut) -> usize {
         match self.state {
             State::Argument { length, .. } => {
                 (self.position + length + 2).saturating_sub(buffer.len())
@@ -124,7 +127,7 @@ impl Parser {
     }
 
     /// Cuts the complete commands off the buffer.
-    pub fn take(&mut self, buffer: &mut BytesMut, spent: Batch) -> Batch {
+    pub(crate) fn take(&mut self, buffer: &mut BytesMut, spent: Batch) -> Batch {
         let Batch { mut places, mut ends, .. } = spent;
         places.clear();
         ends.clear();

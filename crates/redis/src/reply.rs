@@ -14,7 +14,7 @@ type WriteResult = Result<StringReply, RequestError>;
 ///
 /// # Errors
 /// What the node reported, or why the write was refused.
-pub fn encode(
+pub(crate) fn encode(
     encoder: &mut Encoder,
     outcome: WriteResult,
     shown: WriteReply,
@@ -46,7 +46,7 @@ pub fn encode(
 ///
 /// # Errors
 /// As [`join_parts`]: that nothing was done is said only if that is so of every write.
-pub fn encode_sum(
+pub(crate) fn encode_sum(
     encoder: &mut Encoder,
     outcomes: impl Iterator<Item = WriteResult>,
 ) -> Result<(), ReplyError> {

@@ -10,12 +10,12 @@ use bytes::Bytes;
 use crate::error::ReplyError;
 
 /// The slot of a key.
-pub fn of(key: &[u8]) -> Slot {
+pub(crate) fn of(key: &[u8]) -> Slot {
     slot_of(Partition::HashTag, key)
 }
 
 /// Checks that the keys of a command that is atomic share a slot.
-pub fn check_one<'k>(keys: impl Iterator<Item = &'k [u8]>) -> Result<(), ReplyError> {
+pub(crate) fn check_one<'k>(keys: impl Iterator<Item = &'k [u8]>) -> Result<(), ReplyError> {
     let mut slots = keys.map(of);
     let first = slots.next();
     match slots.all(|slot| Some(slot) == first) {
@@ -25,7 +25,7 @@ pub fn check_one<'k>(keys: impl Iterator<Item = &'k [u8]>) -> Result<(), ReplyEr
 }
 
 /// The keys of each slot.
-pub fn grouped(keys: impl Iterator<Item = Bytes>) -> BTreeMap<Slot, Vec<Bytes>> {
+pub(crate) fn grouped(keys: impl Iterator<Item = Bytes>) -> BTreeMap<Slot, Vec<Bytes>> {
     let mut groups: BTreeMap<Slot, Vec<Bytes>> = BTreeMap::new();
     for key in keys {
         groups.entry(of(&key)).or_default().push(key);

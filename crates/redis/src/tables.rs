@@ -1,15 +1,19 @@
 //! Commands beyond the table `redis`: calls of functions, and rows of other tables, which Redis does
 //! not have.
 
-use breccia_types::{NodeClock, RequestId};
+use breccia_types::{Function, FunctionKind, NodeClock, RequestId};
+use bytes::Bytes;
 
 use crate::arguments::Arguments;
-use crate::command::{Command, Parsed, TableCommand};
+use crate::command::{Command, Parsed};
+use crate::encoder::Encoder;
 use crate::error::ReplyError;
+use crate::front::read::in_time;
+use crate::front::{Backend, Call, Merge};
 use crate::number::integer;
 use crate::server::help;
-use crate::slots;
 use crate::table::{Spec, commands, contain, parse};
+use crate::{glob, slots};
 
 /// The keys of other tables are told to no client: they have slots by their tables' own rules.
 /// Any node forwards them.
@@ -39,6 +43,24 @@ const FUNCTION: &[Spec] = commands! { Scripting
         "7.0.0" "O(1)" "Lists the subcommands.";
 };
 
+/// A command that is not about the rows of the table `redis` alone.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum TableCommand {
+    Call(Call),
+    /// Lists the functions whose names match, or all.
+    Functions {
+        pattern: Option<Bytes>,
+    },
+    /// Succeeds if there are no functions.
+    NoFunctions,
+    Merge(Merge),
+    /// Reads a row of any table.
+    Get {
+        table: String,
+        key: Bytes,
+    },
+}
+
 /// `FCALL function numkeys [key ...] [arg ...]`.
 fn call(arguments: Arguments<'_>, reads: bool) -> Parsed {
     let count = integer(arguments.get(2)).map_err(|_| ReplyError::BadKeyCount)?;
@@ -50,7 +72,7 @@ fn call(arguments: Arguments<'_>, reads: bool) -> Parsed {
     let keys: Vec<_> = arguments.bytes_from(3).take(count).collect();
     slots::check_one(keys.iter().map(AsRef::as_ref))?;
     let args = arguments.bytes_from(3 + count).collect();
-    Ok(Command::Tables(TableCommand::Call { function, reads, keys, args }))
+    Ok(Command::Tables(TableCommand::Call(Call { function, reads, keys, args })))
 }
 
 /// `FUNCTION FLUSH [ASYNC | SYNC]`. Functions are not deleted all at once.
@@ -89,16 +111,76 @@ fn merge(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
         6 if arguments.is(4, REQUEST) => Some(RequestId::named(arguments.get(5))),
         _ => return Err(ReplyError::Syntax),
     };
-    Ok(Command::Tables(TableCommand::Merge {
+    Ok(Command::Tables(TableCommand::Merge(Merge {
         table: String::from_utf8_lossy(arguments.get(1)).into_owned(),
         key: arguments.bytes(2),
         operand: arguments.bytes(3),
         request_id,
-    }))
+    })))
 }
 
 /// `BRECCIA.GET table key`.
 fn get(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
     let table = String::from_utf8_lossy(arguments.get(1)).into_owned();
     Ok(Command::Tables(TableCommand::Get { table, key: arguments.bytes(2) }))
+}
+
+/// Answers a command, as this node handle reads.
+///
+/// # Errors
+/// What the node reports. Nothing is encoded then.
+pub(crate) async fn execute(
+    node: &dyn Backend,
+    command: TableCommand,
+    encoder: &mut Encoder,
+) -> Result<(), ReplyError> {
+    match command {
+        TableCommand::Call(call) => {
+            let calling = node.call(call).ok_or(ReplyError::FunctionsMissing)?;
+            encoder.bulk(&in_time(calling).await?);
+        }
+        TableCommand::Functions { pattern } => {
+            let mut known = in_time(node.functions()).await?;
+            if let Some(pattern) = pattern {
+                known.retain(|function| glob::matches(&pattern, function.name.as_bytes()));
+            }
+            encoder.array(known.len());
+            known.iter().for_each(|function| encode_function(encoder, function));
+        }
+        TableCommand::NoFunctions => {
+            if let [function, ..] = in_time(node.functions()).await?.as_slice() {
+                return Err(ReplyError::Functions { name: function.name.clone() });
+            }
+            encoder.ok();
+        }
+        TableCommand::Merge(merge) => {
+            in_time(node.merge(merge)).await?;
+            encoder.ok();
+        }
+        TableCommand::Get { table, key } => match in_time(node.value_of(table, key)).await? {
+            Some(value) => encoder.bulk(&value),
+            None => encoder.null(),
+        },
+    }
+    Ok(())
+}
+
+/// As a library of the one function that a module is.
+fn encode_function(encoder: &mut Encoder, function: &Function) {
+    encoder.map(3);
+    encoder.bulk(b"library_name");
+    encoder.bulk(function.name.as_bytes());
+    encoder.bulk(b"engine");
+    encoder.bulk(b"WASM");
+    encoder.bulk(b"functions");
+    encoder.array(1);
+    encoder.map(3);
+    encoder.bulk(b"name");
+    encoder.bulk(function.name.as_bytes());
+    encoder.bulk(b"description");
+    encoder.bulk(format!("{} function, version {}", function.kind, function.version).as_bytes());
+    encoder.bulk(b"flags");
+    let flags: &[&str] = if function.kind == FunctionKind::Write { &[] } else { &["no-writes"] };
+    encoder.set(flags.len());
+    flags.iter().for_each(|flag| encoder.simple(flag));
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use breccia_node::Node;
 use breccia_types::AccessMode;
+use breccia_types::limits::STRANGER_SILENCE_MAX;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Sleep, Timeout, sleep, timeout};
@@ -21,8 +22,6 @@ const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
 /// The first byte of TLS: a record of a handshake. No command of Redis and no request of HTTP begins so.
 const HANDSHAKE: u8 = 0x16;
 
-/// How long a client may say nothing before it has signed in, where it must.
-pub(crate) const STRANGER_SILENCE_MAX: Duration = Duration::from_secs(10);
 /// A fatal alert of TLS, "handshake failure": the answer of a node that has no certificate.
 const NO_CERTIFICATE: &[u8] = &[0x15, 3, 3, 0, 2, 2, 40];
 
@@ -85,20 +84,6 @@ impl Stream {
         Self { state: State::New(stream, Arc::clone(tls)), silence }
     }
 
-    /// Sends what fits at once; nothing if that is not known before.
-    ///
-    /// # Errors
-    /// If the connection broke.
-    pub(crate) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
-        match &self.state {
-            State::Plain(stream) => match stream.try_write(bytes) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(0),
-                sent => sent,
-            },
-            _ => Ok(0),
-        }
-    }
-
     /// Waits until it is known what the client speaks.
     fn poll_begun(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
@@ -133,6 +118,18 @@ impl Stream {
             let _sent = stream.try_write(if is_tls { NO_CERTIFICATE } else { tls.refusal });
         } else {
             self.state = State::Plain(stream);
+        }
+    }
+}
+
+impl breccia_redis::front::Stream for Stream {
+    fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
+        match &self.state {
+            State::Plain(stream) => match stream.try_write(bytes) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(0),
+                sent => sent,
+            },
+            _ => Ok(0),
         }
     }
 }

@@ -82,6 +82,8 @@ pub const REPLICAS_MAX: u8 = 9;
 
 /// Connections per front end.
 pub const CONNECTIONS_MAX: usize = 10_000;
+/// How long a client may say nothing before it has signed in, where it must.
+pub const STRANGER_SILENCE_MAX: Duration = Duration::from_secs(10);
 /// Arguments of one RESP command.
 pub const RESP_ARGUMENTS_MAX: usize = 1_048_576;
 /// The longest argument of a RESP command, in bytes (Redis's `proto-max-bulk-len`).

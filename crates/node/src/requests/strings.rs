@@ -138,6 +138,12 @@ impl StringsInFlight {
     }
 }
 
+impl breccia_redis::front::InFlight for StringsInFlight {
+    fn let_follow(&mut self) -> bool {
+        self.is_queued.then(|| self.on_followed()).is_some()
+    }
+}
+
 /// The outcomes of one shard's commands, in their order.
 type OfShard = (ShardId, Result<vec::IntoIter<Outcome>, RequestError>);
 

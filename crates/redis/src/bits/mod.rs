@@ -1,7 +1,7 @@
 //! The commands on the bits of values. The first bit is the most significant of the first byte.
 
-pub mod combine;
-pub mod field;
+pub(crate) mod combine;
+pub(crate) mod field;
 
 use std::ops::Range;
 

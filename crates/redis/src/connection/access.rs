@@ -1,13 +1,18 @@
-//! AUTH: who a client is.
+//! AUTH: who a client is, and which commands it may call.
 
-use breccia_types::NodeClock;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use breccia_types::{NodeClock, RequestError};
 use bytes::Bytes;
 
 use super::{ConnectionCommand, connection};
 use crate::arguments::Arguments;
-use crate::command::Parsed;
+use crate::command::{Command, Parsed};
 use crate::error::ReplyError;
-use crate::table::{Spec, commands, parse};
+use crate::front::Backend;
+use crate::limits::VALUES_READ_TOGETHER_MAX;
+use crate::table::{Spec, commands, flags, parse};
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Connection
     "auth" -2 [NO_SCRIPT LOADING STALE FAST NO_AUTH ALLOW_BUSY] NO_KEYS parse(auth),
@@ -16,11 +21,11 @@ pub(crate) const COMMANDS: &[Spec] = commands! { Connection
 
 /// What a client signs in with.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Credentials {
+pub(crate) struct Credentials {
     /// The user; a token does without.
-    pub user: Option<Bytes>,
+    pub(crate) user: Option<Bytes>,
     /// A password or a token.
-    pub secret: Bytes,
+    pub(crate) secret: Bytes,
 }
 
 /// Secrets are not for logs.
@@ -37,4 +42,74 @@ fn auth(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
         _ => return Err(ReplyError::Syntax),
     };
     connection(ConnectionCommand::Auth(credentials))
+}
+
+/// Who clients are that do not sign in, as Redis calls them.
+pub(crate) const DEFAULT_USER: &str = "default";
+
+/// Refuses a command that its client may call on no key at all.
+///
+/// # Errors
+/// In Redis's words.
+pub(crate) fn check(node: &dyn Backend, spec: &Spec) -> Result<(), ReplyError> {
+    if spec.flags.has(flags::NO_AUTH) {
+        return Ok(());
+    }
+    node.check(spec.right()).map_err(|error| match error {
+        RequestError::NotPermitted { .. } => ReplyError::NotPermitted { command: spec.name },
+        error => error.into(),
+    })
+}
+
+/// Refuses a command as a whole whose parts take effect one by one, if one of them would be refused.
+///
+/// # Errors
+/// In Redis's words.
+pub(crate) fn check_all(node: &dyn Backend, command: &Command) -> Result<(), ReplyError> {
+    match command {
+        Command::WriteScattered(writes) => {
+            writes.iter().try_for_each(|write| node.check_write(write))?;
+        }
+        Command::ReadMany(read) if read.keys().count() > VALUES_READ_TOGETHER_MAX => {
+            read.keys().try_for_each(|key| node.check_read(key))?;
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Signs a client in, or out, if that is what its command is about.
+///
+/// # Errors
+/// In Redis's words. The client stays who it was.
+pub(crate) async fn sign_in(
+    node: &dyn Backend,
+    command: &ConnectionCommand,
+    from: IpAddr,
+) -> Result<Option<Arc<dyn Backend>>, ReplyError> {
+    let Credentials { user, secret } = match command {
+        ConnectionCommand::Auth(given) => given,
+        ConnectionCommand::Hello { credentials: Some(given), .. } => given,
+        ConnectionCommand::Hello { credentials: None, .. } => {
+            let signed_out = |_| ReplyError::HelloSignedOut;
+            return node.check(None).map(|()| None).map_err(signed_out);
+        }
+        ConnectionCommand::Reset => return Ok(Some(node.signed_out())),
+        _ => return Ok(None),
+    };
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    let user = user.as_deref().map(text);
+    // Libraries name it if they are given a password alone.
+    let is_default = user.as_deref() == Some(DEFAULT_USER);
+    match node.sign_in(user.clone().filter(|_| !is_default), text(secret), from).await {
+        Ok(node) => Ok(Some(node)),
+        Err(RequestError::Unauthenticated { .. }) if node.is_open() => match user {
+            // Nobody needs a password, so every one will do.
+            Some(_) if is_default => Ok(Some(node.signed_out())),
+            Some(_) => Err(ReplyError::WrongPassword),
+            None => Err(ReplyError::NoPasswordSet),
+        },
+        Err(RequestError::Unauthenticated { .. }) => Err(ReplyError::WrongPassword),
+        Err(error) => Err(error.into()),
+    }
 }

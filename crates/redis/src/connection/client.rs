@@ -3,11 +3,14 @@
 use breccia_types::NodeClock;
 use bytes::Bytes;
 
-use super::{ConnectionCommand, connection};
+use super::access::DEFAULT_USER;
+use super::clients::Client;
+use super::{ConnectionCommand, Next, connection};
 use crate::arguments::Arguments;
 use crate::command::{Parsed, answer};
 use crate::encoder::Encoder;
 use crate::error::{ReplyError, shown};
+use crate::front::Front;
 use crate::limits::CLIENT_NAME_BYTES_MAX;
 use crate::number::integer;
 use crate::server::help;
@@ -51,7 +54,7 @@ const SUBCOMMANDS: &[Spec] = commands! { Connection
 
 /// Which clients CLIENT LIST shows.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ClientList {
+pub(crate) enum ClientList {
     /// All.
     All,
     /// None is of that type.
@@ -62,24 +65,26 @@ pub enum ClientList {
 
 /// Which clients CLIENT KILL ends: those to which everything that is given applies.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Kill {
+pub(crate) struct Kill {
     /// The one with this id.
-    pub id: Option<u64>,
+    pub(crate) id: Option<u64>,
     /// Those that connected from here.
-    pub address: Option<Bytes>,
+    pub(crate) address: Option<Bytes>,
     /// Those that connected to here.
-    pub local_address: Option<Bytes>,
+    pub(crate) local_address: Option<Bytes>,
+    /// Those that are signed in as this user.
+    pub(crate) user: Option<Bytes>,
     /// No client is of the type asked for.
-    pub nobody: bool,
+    pub(crate) nobody: bool,
     /// The client that asks is spared.
-    pub skip_me: bool,
+    pub(crate) skip_me: bool,
     /// CLIENT KILL with just an address: it answers OK or an error instead of a count.
-    pub old_style: bool,
+    pub(crate) old_style: bool,
 }
 
 /// What a client library tells of itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LibraryAttribute {
+pub(crate) enum LibraryAttribute {
     /// Its name.
     Name,
     /// Its version.
@@ -88,7 +93,7 @@ pub enum LibraryAttribute {
 
 /// Which commands are replied to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum ReplyMode {
+pub(crate) enum ReplyMode {
     /// All.
     #[default]
     On,
@@ -213,9 +218,7 @@ fn kill(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
         } else if arguments.is(at, "LADDR") {
             kill.local_address = Some(arguments.bytes(value_at));
         } else if arguments.is(at, "USER") {
-            if value != b"default" {
-                return Err(ReplyError::NoSuchUser { name: shown(value) });
-            }
+            kill.user = Some(arguments.bytes(value_at));
         } else if arguments.is(at, "SKIPME") {
             kill.skip_me = arguments.is(value_at, "YES");
             if !kill.skip_me && !arguments.is(value_at, "NO") {
@@ -226,4 +229,39 @@ fn kill(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
         }
     }
     connection(ConnectionCommand::Kill(kill))
+}
+
+pub(super) fn lines(front: &Front, list: &ClientList) -> String {
+    let clients = match list {
+        ClientList::All => front.shared.clients.all(),
+        ClientList::Nobody => Vec::new(),
+        ClientList::Ids(ids) => ids.iter().filter_map(|id| front.shared.clients.get(*id)).collect(),
+    };
+    let now = front.node.clock().now();
+    clients.iter().map(|client| client.line(now)).collect()
+}
+
+pub(super) async fn kill_clients(
+    front: &Front,
+    client: &Client,
+    kill: &Kill,
+    encoder: &mut Encoder,
+) -> Result<Next, ReplyError> {
+    let killed = front.shared.clients.kill(kill, client.id);
+    // Only those who may list the users learn that there is no such one.
+    if killed == 0
+        && let Some(name) = kill.user.as_ref().filter(|name| *name != DEFAULT_USER)
+        && front.node.users().await.is_ok_and(|all| all.iter().all(|user| user.name != *name))
+    {
+        return Err(ReplyError::NoSuchUser { name: shown(name) });
+    }
+    match (kill.old_style, killed) {
+        (true, 0) => return Err(ReplyError::NoSuchClient),
+        (true, _) => encoder.ok(),
+        (false, killed) => encoder.count(killed),
+    }
+    match client.stop.is_cancelled() {
+        true => Ok(Next::Ends),
+        false => Ok(Next::GoesOn),
+    }
 }

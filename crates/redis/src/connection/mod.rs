@@ -1,18 +1,27 @@
 //! The commands of a connection.
 
-pub mod access;
-pub mod client;
+pub(crate) mod access;
+pub(crate) mod client;
+pub(crate) mod clients;
+pub(crate) mod transaction;
+
+use std::sync::Arc;
 
 use breccia_types::NodeClock;
 use bytes::Bytes;
 
-use self::access::Credentials;
-use self::client::{ClientList, Kill, LibraryAttribute, ReplyMode, checked_name};
+use self::access::{Credentials, DEFAULT_USER};
+use self::client::{
+    ClientList, Kill, LibraryAttribute, ReplyMode, checked_name, kill_clients, lines,
+};
+use self::clients::{Client, Labels};
 use crate::arguments::Arguments;
 use crate::command::{Command, Parsed, answer};
 use crate::encoder::{Encoder, Protocol};
 use crate::error::{ReplyError, shown};
+use crate::front::Front;
 use crate::number::integer;
+use crate::server::info::REDIS_VERSION;
 use crate::table::{Spec, commands, parse};
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Connection
@@ -40,7 +49,7 @@ pub(crate) const OF_CLUSTER: &[Spec] = commands! { Cluster
 
 /// A question about, or a change of, the connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ConnectionCommand {
+pub(crate) enum ConnectionCommand {
     /// HELLO.
     Hello {
         /// The version of the protocol from now on, if it changes.
@@ -85,7 +94,7 @@ pub enum ConnectionCommand {
 
 /// Which replicas may answer the reads of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ReadFrom {
+pub(crate) enum ReadFrom {
     /// The leader of each shard, which has seen everything acknowledged.
     Leaders,
     /// Any that lacks nothing but what was acknowledged of late.
@@ -143,4 +152,103 @@ fn select(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
         0 => answer(Encoder::ok),
         _ => Err(ReplyError::NotInClusterMode { what: "SELECT" }),
     }
+}
+
+/// What becomes of the connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Next {
+    /// It goes on.
+    GoesOn,
+    /// It goes on, with its replies in this mode.
+    Replies(ReplyMode),
+    /// It ends after the reply.
+    Ends,
+}
+
+/// Answers.
+///
+/// # Errors
+/// [`ReplyError::NoSuchClient`].
+pub(crate) async fn execute(
+    front: &Front,
+    client: &Arc<Client>,
+    command: &ConnectionCommand,
+    encoder: &mut Encoder,
+) -> Result<Next, ReplyError> {
+    match command {
+        ConnectionCommand::Hello { protocol, name, .. } => {
+            if let Some(name) = name {
+                client.label(|labels| labels.name = name.clone());
+            }
+            if let Some(protocol) = *protocol {
+                speak(protocol, client, encoder);
+            }
+            encode_hello(client, encoder);
+        }
+        ConnectionCommand::Reset => {
+            client.label(|labels| labels.name = Bytes::new());
+            speak(Protocol::default(), client, encoder);
+            encoder.simple("RESET");
+            return Ok(Next::Replies(ReplyMode::On));
+        }
+        ConnectionCommand::ReadFrom(_) | ConnectionCommand::Auth(_) => encoder.ok(),
+        ConnectionCommand::WhoAmI => {
+            encoder.bulk(front.node.user().unwrap_or(DEFAULT_USER).as_bytes());
+        }
+        ConnectionCommand::Quit => {
+            encoder.ok();
+            return Ok(Next::Ends);
+        }
+        ConnectionCommand::Id => encoder.integer(i64::try_from(client.id).unwrap_or(i64::MAX)),
+        ConnectionCommand::Info => encoder.verbatim(&client.line(front.node.clock().now())),
+        ConnectionCommand::List(list) => encoder.verbatim(&lines(front, list)),
+        ConnectionCommand::Kill(kill) => return kill_clients(front, client, kill, encoder).await,
+        ConnectionCommand::GetName => match client.labels() {
+            Labels { name, .. } if name.is_empty() => encoder.null(),
+            Labels { name, .. } => encoder.bulk(&name),
+        },
+        ConnectionCommand::SetName(name) => {
+            client.label(|labels| labels.name = name.clone());
+            encoder.ok();
+        }
+        ConnectionCommand::SetLibrary { attribute, value } => {
+            client.label(|labels| match attribute {
+                LibraryAttribute::Name => labels.library = value.clone(),
+                LibraryAttribute::Version => labels.library_version = value.clone(),
+            });
+            encoder.ok();
+        }
+        ConnectionCommand::Reply(mode) => {
+            if *mode == ReplyMode::On {
+                encoder.ok();
+            }
+            return Ok(Next::Replies(*mode));
+        }
+    }
+    Ok(Next::GoesOn)
+}
+
+fn speak(protocol: Protocol, client: &Client, encoder: &mut Encoder) {
+    encoder.protocol = protocol;
+    client.on_protocol(protocol);
+}
+
+/// `server` is `redis`: that is the protocol's name for what answers here, and clients
+/// check `version` against Redis's. INFO tells Breccia's own version.
+fn encode_hello(client: &Client, encoder: &mut Encoder) {
+    encoder.map(7);
+    for (name, value) in [("server", "redis"), ("version", REDIS_VERSION)] {
+        encoder.bulk(name.as_bytes());
+        encoder.bulk(value.as_bytes());
+    }
+    encoder.bulk(b"proto");
+    encoder.integer(encoder.protocol.number());
+    encoder.bulk(b"id");
+    encoder.integer(i64::try_from(client.id).unwrap_or(i64::MAX));
+    for (name, value) in [("mode", "cluster"), ("role", "master")] {
+        encoder.bulk(name.as_bytes());
+        encoder.bulk(value.as_bytes());
+    }
+    encoder.bulk(b"modules");
+    encoder.array(0);
 }

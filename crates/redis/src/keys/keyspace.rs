@@ -1,14 +1,21 @@
 //! SCAN, KEYS, DBSIZE and what else is about all keys together.
 
-use breccia_types::NodeClock;
+use breccia_types::kv::{Cursor, Scan};
+use breccia_types::limits::PAGE_ROWS_MAX;
 use breccia_types::strings::StringWrite;
+use breccia_types::{NodeClock, Slot};
 use bytes::Bytes;
 
 use crate::arguments::Arguments;
 use crate::command::{Command, Parsed, WriteReply};
+use crate::encoder::Encoder;
 use crate::error::ReplyError;
+use crate::front::Front;
+use crate::front::read::in_time;
+use crate::limits::{KEYS_PAGE_ROWS, KEYS_REPLY_BYTES_MAX};
 use crate::number::integer;
 use crate::table::{Spec, commands, parse};
+use crate::{glob, slots};
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Generic
     "keys" 2 [READ KEYSPACE DANGEROUS] NO_KEYS parse(keys),
@@ -29,7 +36,7 @@ pub(crate) const OF_SERVER: &[Spec] = commands! { Server
 
 /// A question about all keys together.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum KeyspaceQuery {
+pub(crate) enum KeyspaceQuery {
     /// A page of keys.
     Scan(ScanPage),
     /// Every key that fits a pattern.
@@ -57,15 +64,15 @@ pub enum KeyspaceQuery {
 
 /// Which page of keys SCAN shows.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ScanPage {
+pub(crate) struct ScanPage {
     /// Where the page before ended; 0 for the first.
-    pub cursor: u64,
+    pub(crate) cursor: u64,
     /// What keys must fit, unless every key does.
-    pub pattern: Option<Bytes>,
+    pub(crate) pattern: Option<Bytes>,
     /// How many keys are visited.
-    pub count: usize,
+    pub(crate) count: usize,
     /// Whether strings are asked for, the one type there is.
-    pub strings: bool,
+    pub(crate) strings: bool,
 }
 
 /// Keys visited if the client does not say.
@@ -131,4 +138,116 @@ fn flush(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
         _ => return Err(ReplyError::Syntax),
     }
     Ok(Command::Write(StringWrite::Flush, WriteReply::Ok))
+}
+
+/// Answers a question about all keys together.
+///
+/// # Errors
+/// What the node reports. Nothing is encoded then.
+pub(crate) async fn execute(
+    front: &Front,
+    query: &KeyspaceQuery,
+    encoder: &mut Encoder,
+) -> Result<(), ReplyError> {
+    match query {
+        KeyspaceQuery::Scan(page) => return scan_page(front, page, encoder).await,
+        KeyspaceQuery::Keys { pattern } => {
+            let keys = fitting(front, pattern, |key| glob::matches(pattern, key)).await?;
+            encode_keys(encoder, &keys);
+        }
+        KeyspaceQuery::Size => {
+            let count = in_time(front.node.count(front.shared.options.keys_of)).await?;
+            encoder.integer(i64::try_from(count).unwrap_or(i64::MAX));
+        }
+        KeyspaceQuery::RandomKey => match in_time(front.node.random_key()).await? {
+            Some(key) => encoder.bulk(&key),
+            None => encoder.null(),
+        },
+        KeyspaceQuery::CountInSlot { slot } => {
+            let slot = Slot::new(*slot).ok_or(ReplyError::InvalidSlot)?;
+            let count = in_time(front.node.count_slot(slot)).await?;
+            encoder.integer(i64::try_from(count).unwrap_or(i64::MAX));
+        }
+        KeyspaceQuery::KeysInSlot { slot, most } => {
+            let mut left = *most;
+            let chosen = |key: &[u8]| {
+                let is_chosen = left > 0 && slots::of(key).get() == *slot;
+                left -= usize::from(is_chosen);
+                is_chosen
+            };
+            let keys = fitting(front, b"", chosen).await?;
+            encode_keys(encoder, &keys);
+        }
+    }
+    Ok(())
+}
+
+async fn scan_page(
+    front: &Front,
+    page: &ScanPage,
+    encoder: &mut Encoder,
+) -> Result<(), ReplyError> {
+    let after = match page.cursor {
+        0 => None,
+        cursor => Some(front.shared.cursors.look_up(cursor).ok_or(ReplyError::ForgottenCursor)?),
+    };
+    let mut keys = Vec::new();
+    let mut next = 0;
+    // Only strings exist: a scan for another type is done at once.
+    if page.strings {
+        let pattern = page.pattern.as_ref();
+        let scan = Scan {
+            prefix: pattern.map(prefix_of).unwrap_or_default(),
+            limit: page.count.min(PAGE_ROWS_MAX),
+            cursor: after.map(Cursor::behind),
+            ..Scan::default()
+        };
+        let found = in_time(front.node.scan(scan, front.shared.options.keys_of)).await?;
+        let fits = |key: &Bytes| pattern.is_none_or(|pattern| glob::matches(pattern, key));
+        keys = found.rows.into_iter().map(|row| row.key).filter(fits).collect();
+        next = found.cursor.map_or(0, |cursor| front.shared.cursors.give_out(cursor.after));
+    }
+    encoder.array(2);
+    encoder.bulk(next.to_string().as_bytes());
+    encode_keys(encoder, &keys);
+    Ok(())
+}
+
+fn prefix_of(pattern: &Bytes) -> Bytes {
+    pattern.slice(..glob::literal_prefix(pattern).len())
+}
+
+/// The keys that fit, visited page by page from the pattern's literal start.
+async fn fitting(
+    front: &Front,
+    pattern: &[u8],
+    mut fits: impl FnMut(&[u8]) -> bool,
+) -> Result<Vec<Bytes>, ReplyError> {
+    let prefix = Bytes::copy_from_slice(glob::literal_prefix(pattern));
+    let mut keys = Vec::new();
+    let mut bytes = 0;
+    let mut cursor = None;
+    loop {
+        let scan =
+            Scan { prefix: prefix.clone(), limit: KEYS_PAGE_ROWS, cursor, ..Scan::default() };
+        let page = in_time(front.node.scan(scan, front.shared.options.keys_of)).await?;
+        for row in page.rows {
+            if fits(&row.key) {
+                bytes += row.key.len() + size_of::<Bytes>();
+                keys.push(row.key);
+            }
+        }
+        if bytes > KEYS_REPLY_BYTES_MAX {
+            return Err(ReplyError::TooManyKeys);
+        }
+        if page.cursor.is_none() {
+            return Ok(keys);
+        }
+        cursor = page.cursor;
+    }
+}
+
+fn encode_keys(encoder: &mut Encoder, keys: &[Bytes]) {
+    encoder.array(keys.len());
+    keys.iter().for_each(|key| encoder.bulk(key));
 }

@@ -1,10 +1,11 @@
 //! The commands on keys, whatever their values.
 
-pub mod dump;
-pub mod expire;
-pub mod keyspace;
-pub mod object;
-pub mod rename;
+pub(crate) mod cursors;
+pub(crate) mod dump;
+pub(crate) mod expire;
+pub(crate) mod keyspace;
+pub(crate) mod object;
+pub(crate) mod rename;
 
 use breccia_types::strings::{StringRefusal, StringReply, StringWrite};
 use breccia_types::{Level, NodeClock};

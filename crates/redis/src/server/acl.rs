@@ -12,6 +12,7 @@ use crate::command::{Command, Parsed, answer};
 use crate::connection::ConnectionCommand;
 use crate::encoder::Encoder;
 use crate::error::{ReplyError, shown};
+use crate::front::Backend;
 use crate::number::integer;
 use crate::table::{self, Spec, commands, contain, parse};
 
@@ -47,7 +48,7 @@ const SPECIAL: [char; 4] = ['*', '?', '[', '\\'];
 
 /// A question about users, or a change of one.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum AclCommand {
+pub(crate) enum AclCommand {
     /// Their names.
     Names,
     /// All with their rules.
@@ -64,11 +65,11 @@ pub enum AclCommand {
 
 /// What the rules of one SETUSER come to.
 #[derive(Clone, PartialEq, Eq, Default)]
-pub struct Rules {
+pub(crate) struct Rules {
     /// The password that is given.
-    pub password: Option<String>,
+    pub(crate) password: Option<String>,
     /// Whether the password from before ends, and all tokens.
-    pub resets_password: bool,
+    pub(crate) resets_password: bool,
     is_on: Option<bool>,
     resets_all: bool,
     resets_keys: bool,
@@ -138,7 +139,7 @@ impl Rules {
     ///
     /// # Errors
     /// If the user could then do more or less than they say.
-    pub fn changes(&self, user: Option<&User>) -> Result<Vec<UserChange>, ReplyError> {
+    pub(crate) fn changes(&self, user: Option<&User>) -> Result<Vec<UserChange>, ReplyError> {
         let grants = user.map_or(&[][..], |user| &user.grants);
         let (before, wanted) = (keys_of(grants), self.keys_after(grants)?);
         let is_of_redis =
@@ -235,14 +236,13 @@ fn rules_of(user: &User) -> [String; 3] {
 }
 
 /// A user as ACL LIST shows them.
-#[must_use]
-pub fn line_of(user: &User) -> String {
+pub(crate) fn line_of(user: &User) -> String {
     let rules = rules_of(user).into_iter().filter(|rules| !rules.is_empty());
     format!("user {} {}", user.name, rules.collect::<Vec<_>>().join(" "))
 }
 
 /// Encodes a user as ACL GETUSER does, but without the hash of the password.
-pub fn describe(user: &User, reply: &mut Encoder) {
+pub(crate) fn describe(user: &User, reply: &mut Encoder) {
     let [state, keys, commands] = rules_of(user);
     reply.map(6);
     reply.bulk(b"flags");
@@ -314,6 +314,64 @@ fn cat(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
         reply.array(listed.len());
         listed.iter().for_each(|name| reply.bulk(name.as_bytes()));
     })
+}
+
+/// Answers.
+///
+/// # Errors
+/// Why it cannot be answered. Nothing is encoded then.
+pub(crate) async fn execute(
+    node: &dyn Backend,
+    command: &AclCommand,
+    reply: &mut Encoder,
+) -> Result<(), ReplyError> {
+    match command {
+        AclCommand::Names | AclCommand::List => {
+            let users = node.users().await?;
+            reply.array(users.len());
+            for user in users {
+                let is_list = *command == AclCommand::List;
+                reply.bulk(if is_list { line_of(&user) } else { user.name.clone() }.as_bytes());
+            }
+        }
+        AclCommand::Get(name) => match node.users().await?.iter().find(|user| user.name == *name) {
+            Some(user) => describe(user, reply),
+            None => reply.null(),
+        },
+        AclCommand::Set(name, rules) => {
+            set(node, name, rules).await?;
+            reply.ok();
+        }
+        AclCommand::Delete(names) => {
+            let mut users = node.users().await?;
+            users.retain(|user| names.contains(&user.name));
+            for user in &users {
+                node.remove_user(&user.name).await?;
+            }
+            reply.count(users.len());
+        }
+        AclCommand::NewPassword(digits) => {
+            let digit = |_| char::from_digit(rand::random_range(0..16), 16);
+            reply.bulk((0..*digits).filter_map(digit).collect::<String>().as_bytes());
+        }
+    }
+    Ok(())
+}
+
+async fn set(node: &dyn Backend, name: &str, rules: &Rules) -> Result<(), ReplyError> {
+    let user = node.users().await?.into_iter().find(|user| user.name == name);
+    let mut changes = rules.changes(user.as_deref())?;
+    if let Some(password) = &rules.password {
+        let hash = node.hash_password(name, password.clone()).await?;
+        let before = user.as_ref().and_then(|user| user.password.as_ref());
+        // In Redis both would count: clients with the old one must not be locked out unawares.
+        if !rules.resets_password && before.is_some_and(|before| *before != hash) {
+            let reason = "a user has one password: put resetpass before the new one";
+            return Err(ReplyError::AclRules { reason });
+        }
+        changes.push(UserChange::SetPassword { password: Some(hash) });
+    }
+    Ok(node.set_user(name, changes).await?)
 }
 
 #[cfg(test)]

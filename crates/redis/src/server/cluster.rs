@@ -1,13 +1,24 @@
 //! CLUSTER: which node leads which slots, as cluster-aware clients ask for it.
+//!
+//! Of itself the node announces the address that the client connected to, so that a client
+//! which came through a forwarded port comes back the same way, unless another was advertised; of
+//! others, where they say that clients reach them.
 
-use breccia_types::NodeClock;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use breccia_ring::Placement;
 use breccia_types::id::SLOT_COUNT;
+use breccia_types::{Member, NodeClock, NodeId, ShardId};
 use bytes::Bytes;
 
 use super::{ServerCommand, help, server};
 use crate::arguments::Arguments;
 use crate::command::{Command, Parsed, answer};
-use crate::error::ReplyError;
+use crate::connection::clients::Client;
+use crate::encoder::Encoder;
+use crate::error::{ReplyError, shown};
+use crate::front::{Front, KeysOf, Options, Topology};
 use crate::keys::keyspace::KeyspaceQuery;
 use crate::number::integer;
 use crate::slots;
@@ -44,7 +55,7 @@ const SUBCOMMANDS: &[Spec] = commands! { Cluster
 
 /// A question about where slots are.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ClusterQuery {
+pub(crate) enum ClusterQuery {
     /// How the cluster is.
     Info,
     /// The id of the node that is asked.
@@ -91,4 +102,292 @@ fn slot(text: &[u8]) -> Result<u16, ReplyError> {
     let slot = integer(text)?;
     let slot = u16::try_from(slot).ok().filter(|slot| *slot < SLOT_COUNT);
     slot.ok_or(ReplyError::InvalidSlot)
+}
+
+/// Answers a question about the cluster. Whoever asks where slots are is told from now on
+/// when they move, instead of having commands forwarded.
+///
+/// # Errors
+/// [`ReplyError::UnknownNode`]. Nothing is encoded then.
+pub(crate) async fn execute(
+    front: &Front,
+    client: &Client,
+    query: &ClusterQuery,
+    encoder: &mut Encoder,
+) -> Result<(), ReplyError> {
+    let map = SlotMap::new(front.node.topology().await, &front.shared.options, client);
+    if let ClusterQuery::Slots | ClusterQuery::Shards | ClusterQuery::Nodes = query {
+        client.set_follows_slots();
+    }
+    match query {
+        ClusterQuery::Info => encoder.verbatim(&map.info()),
+        ClusterQuery::MyId => encoder.bulk(map.own.to_cluster_name().as_bytes()),
+        ClusterQuery::Slots => map.encode_slots(encoder),
+        ClusterQuery::Shards => map.encode_shards(encoder),
+        ClusterQuery::Nodes => encoder.verbatim(&map.nodes()),
+        ClusterQuery::Replicas { node } => {
+            let replicas = map.replicas_of(node)?;
+            encoder.array(replicas.len());
+            replicas.iter().for_each(|line| encoder.bulk(line.as_bytes()));
+        }
+    }
+    Ok(())
+}
+
+/// Where slots are, at one moment.
+struct SlotMap {
+    own: NodeId,
+    placement: Arc<Placement>,
+    nodes: BTreeMap<NodeId, Endpoint>,
+    leaders: BTreeMap<ShardId, NodeId>,
+    keys_of: KeysOf,
+    answers: bool,
+}
+
+/// Where clients reach a node.
+struct Endpoint {
+    ip: String,
+    port: u16,
+    /// Where other nodes reach it.
+    bus_port: u16,
+}
+
+/// Some slots and the nodes that hold them, their leader first.
+struct Range {
+    first: u16,
+    last: u16,
+    nodes: Vec<NodeId>,
+}
+
+/// What one node leads: a shard to Redis.
+#[derive(Default)]
+struct Led {
+    ranges: Vec<Range>,
+    /// In Redis a node is a master or the replica of one. So these lead nothing, have all of it,
+    /// and stand by for no other leader.
+    replicas: Vec<NodeId>,
+}
+
+impl SlotMap {
+    fn new(topology: Topology, options: &Options, client: &Client) -> Self {
+        let Topology { own, placement, members, leaders, answers } = topology;
+        let known = members.into_iter();
+        let mut nodes: BTreeMap<_, _> =
+            known.filter_map(|member| Some((member.node, Endpoint::of(&member)?))).collect();
+        let endpoint = Endpoint {
+            ip: client.local_address.ip().to_string(),
+            port: client.local_address.port(),
+            bus_port: nodes.get(&own).map_or(0, |endpoint| endpoint.bus_port),
+        };
+        if !options.is_advertised || !nodes.contains_key(&own) {
+            nodes.insert(own, endpoint);
+        }
+        let leaders = placement.shards().map(|(shard, _)| {
+            let leader = leaders.get(&shard).copied().filter(|leader| nodes.contains_key(leader));
+            // This node forwards until it knows better, and then says so with MOVED.
+            (shard, leader.unwrap_or(own))
+        });
+        let leaders = leaders.collect();
+        Self { own, placement, nodes, leaders, keys_of: options.keys_of, answers }
+    }
+
+    /// All slots in order, those of neighbouring shards on the same nodes together.
+    fn ranges(&self) -> Vec<Range> {
+        let mut ranges: Vec<Range> = Vec::new();
+        for (shard, slots) in self.placement.shards() {
+            let leader = self.leaders.get(&shard).copied();
+            let holders = self.placement.replicas(shard).iter().map(|place| place.node);
+            let others = holders.filter(|node| Some(*node) != leader);
+            let mut others: Vec<_> = others.filter(|node| self.may_be_replica(*node)).collect();
+            others.sort_unstable();
+            let nodes = leader.into_iter().chain(others);
+            let nodes: Vec<_> = nodes.filter(|node| self.nodes.contains_key(node)).collect();
+            match ranges.last_mut() {
+                Some(last) if last.nodes == nodes => last.last = *slots.end(),
+                _ => ranges.push(Range { first: *slots.start(), last: *slots.end(), nodes }),
+            }
+        }
+        ranges
+    }
+
+    /// Some libraries know a node as a master or as a replica, not as both, and ask the masters for keys:
+    /// where each tells of its own, none that leads slots may be missed.
+    fn may_be_replica(&self, node: NodeId) -> bool {
+        self.keys_of == KeysOf::Cluster || !self.leaders.values().any(|leader| *leader == node)
+    }
+
+    fn info(&self) -> String {
+        let epoch = self.placement.epoch().get();
+        // Clients take `fail` for a cluster that answers nothing, and do not connect.
+        let state = if self.answers { "ok" } else { "fail" };
+        let mut leading: Vec<_> = self.leaders.values().collect();
+        leading.sort_unstable();
+        leading.dedup();
+        [
+            format!("cluster_state:{state}"),
+            format!("cluster_slots_assigned:{SLOT_COUNT}"),
+            format!("cluster_slots_ok:{SLOT_COUNT}"),
+            "cluster_slots_pfail:0".to_owned(),
+            "cluster_slots_fail:0".to_owned(),
+            format!("cluster_known_nodes:{}", self.nodes.len()),
+            format!("cluster_size:{}", leading.len()),
+            format!("cluster_current_epoch:{epoch}"),
+            format!("cluster_my_epoch:{epoch}"),
+            "cluster_stats_messages_sent:0".to_owned(),
+            "cluster_stats_messages_received:0".to_owned(),
+            "total_cluster_links_buffer_limit_exceeded:0".to_owned(),
+            String::new(),
+        ]
+        .join("\r\n")
+    }
+
+    /// A line for each node.
+    fn nodes(&self) -> String {
+        let all = by_leader(self.ranges());
+        self.nodes.keys().filter_map(|node| Some(self.line(*node, &all)? + "\n")).collect()
+    }
+
+    /// The lines of a node's replicas.
+    fn replicas_of(&self, master: &[u8]) -> Result<Vec<String>, ReplyError> {
+        let master = master.to_ascii_lowercase();
+        let found = self.nodes.keys().find(|node| node.to_cluster_name().as_bytes() == master);
+        let node = found.ok_or_else(|| ReplyError::UnknownNode { name: shown(&master) })?;
+        let all = by_leader(self.ranges());
+        let replicas = all.get(node).map(|led| led.replicas.as_slice()).unwrap_or_default();
+        Ok(replicas.iter().filter_map(|replica| self.line(*replica, &all)).collect())
+    }
+
+    /// What there is to tell of a node, and all slots that it leads.
+    fn line(&self, node: NodeId, all: &BTreeMap<NodeId, Led>) -> Option<String> {
+        let Endpoint { ip, port, bus_port } = self.nodes.get(&node)?;
+        let (id, epoch) = (node.to_cluster_name(), self.placement.epoch().get());
+        let myself = if node == self.own { "myself," } else { "" };
+        let master = all.iter().find(|(_, led)| led.replicas.contains(&node));
+        let role = match master {
+            Some((master, _)) => format!("slave {}", master.to_cluster_name()),
+            None => "master -".to_owned(),
+        };
+        let ranges = all.get(&node).into_iter().flat_map(|led| &led.ranges);
+        let slots: String =
+            ranges.map(|range| format!(" {}-{}", range.first, range.last)).collect();
+        let state = format!("{myself}{role} 0 0 {epoch} connected{slots}");
+        Some(format!("{id} {ip}:{port}@{bus_port} {state}"))
+    }
+
+    fn encode_slots(&self, encoder: &mut Encoder) {
+        let ranges = self.ranges();
+        encoder.array(ranges.len());
+        for range in ranges {
+            encoder.array(2 + range.nodes.len());
+            encoder.integer(i64::from(range.first));
+            encoder.integer(i64::from(range.last));
+            for node in &range.nodes {
+                let Some(endpoint) = self.nodes.get(node) else { continue };
+                encoder.array(4);
+                encoder.bulk(endpoint.ip.as_bytes());
+                encoder.integer(i64::from(endpoint.port));
+                encoder.bulk(node.to_cluster_name().as_bytes());
+                encoder.array(0);
+            }
+        }
+    }
+
+    fn encode_shards(&self, encoder: &mut Encoder) {
+        let shards = by_leader(self.ranges());
+        encoder.array(shards.len());
+        for (leader, Led { ranges, replicas }) in shards {
+            encoder.map(2);
+            encoder.bulk(b"slots");
+            encoder.array(2 * ranges.len());
+            for range in &ranges {
+                encoder.integer(i64::from(range.first));
+                encoder.integer(i64::from(range.last));
+            }
+            encoder.bulk(b"nodes");
+            encoder.array(1 + replicas.len());
+            let replicas = replicas.into_iter().map(|node| (node, "replica"));
+            for (node, role) in [(leader, "master")].into_iter().chain(replicas) {
+                let Some(Endpoint { ip, port, .. }) = self.nodes.get(&node) else { continue };
+                let id = node.to_cluster_name();
+                encoder.map(7);
+                for (name, value) in
+                    [("id", id.as_str()), ("ip", ip), ("endpoint", ip), ("role", role)]
+                {
+                    encoder.bulk(name.as_bytes());
+                    encoder.bulk(value.as_bytes());
+                }
+                encoder.bulk(b"port");
+                encoder.integer(i64::from(*port));
+                encoder.bulk(b"replication-offset");
+                encoder.integer(0);
+                encoder.bulk(b"health");
+                encoder.bulk(b"online");
+            }
+        }
+    }
+}
+
+/// What each node leads, and the nodes that stand by for it.
+fn by_leader(ranges: Vec<Range>) -> BTreeMap<NodeId, Led> {
+    let holders: BTreeSet<_> = ranges.iter().flat_map(|range| &range.nodes).copied().collect();
+    let mut all: BTreeMap<NodeId, Led> = BTreeMap::new();
+    for range in ranges {
+        if let Some(leader) = range.nodes.first().copied() {
+            all.entry(leader).or_default().ranges.push(range);
+        }
+    }
+    for node in holders {
+        if all.contains_key(&node) {
+            continue;
+        }
+        let fitting = all
+            .values_mut()
+            .filter(|led| led.ranges.iter().all(|range| range.nodes.contains(&node)));
+        if let Some(led) = fitting.min_by_key(|led| led.replicas.len()) {
+            led.replicas.push(node);
+        }
+    }
+    all
+}
+
+impl Endpoint {
+    /// `None` if the node has not said yet where clients reach it.
+    fn of(member: &Member) -> Option<Self> {
+        let (ip, port) = member.resp.rsplit_once(':')?;
+        let bus_port = member.peer.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
+        let ip = ip.trim_matches(['[', ']']).to_owned();
+        Some(Self { ip, port: port.parse().ok()?, bus_port: bus_port.unwrap_or(0) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Who stands by for each leader, given the nodes that have each range, its leader first.
+    fn standing_by(ranges: &str) -> String {
+        let range = |nodes: &str| {
+            let nodes = nodes.split(' ').map(|node| NodeId::new(node.parse().expect("a number")));
+            Range { first: 0, last: 0, nodes: nodes.collect() }
+        };
+        let all = by_leader(ranges.split(", ").map(range).collect());
+        let shown = all.iter().map(|(leader, led)| {
+            let replicas = led.replicas.iter().map(|node| format!(" {}", node.get()));
+            format!("{}:{}", leader.get(), replicas.collect::<String>())
+        });
+        shown.collect::<Vec<_>>().join(", ")
+    }
+
+    #[test]
+    fn a_node_is_a_master_or_the_replica_of_one_that_it_can_replace() {
+        for (ranges, expected) in [
+            ("1 2 3", "1: 2 3"),
+            ("1 2 3, 2 1 3, 3 1 2", "1:, 2:, 3:"),
+            ("1 2 3, 2 1 3", "1: 3, 2:"),
+            ("1 3 4, 2 3 4", "1: 3, 2: 4"),
+            ("1 2 3, 1 2 4", "1: 2"),
+        ] {
+            assert_eq!(standing_by(ranges), expected, "{ranges}");
+        }
+    }
 }

@@ -1,16 +1,23 @@
 //! The commands about the server.
 
-pub mod acl;
-pub mod cluster;
-pub mod command;
+pub(crate) mod acl;
+pub(crate) mod cluster;
+pub(crate) mod command;
+pub(crate) mod info;
+pub(crate) mod key_count;
+pub(crate) mod settings;
 
+use breccia_ring::Role;
 use breccia_types::NodeClock;
 use bytes::Bytes;
 
 use self::cluster::ClusterQuery;
 use crate::arguments::Arguments;
 use crate::command::{Command, Parsed, answer};
+use crate::connection::clients::Client;
+use crate::encoder::Encoder;
 use crate::error::ReplyError;
+use crate::front::Front;
 use crate::number::integer;
 use crate::table::{self, Spec, commands, contain, parse};
 
@@ -43,7 +50,7 @@ pub(crate) const WAIT: &[Spec] = commands! { Generic
 
 /// A question about the server, or a change of its settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ServerCommand {
+pub(crate) enum ServerCommand {
     /// ACL.
     Acl(Box<acl::AclCommand>),
     /// What time it is.
@@ -118,4 +125,61 @@ pub(crate) fn help(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
             reply.simple(&format!("    {}", subcommand.summary));
         }
     })
+}
+
+/// Answers.
+///
+/// # Errors
+/// Why it cannot be answered. Nothing is encoded then.
+pub(crate) async fn execute(
+    front: &Front,
+    client: &Client,
+    command: &ServerCommand,
+    encoder: &mut Encoder,
+) -> Result<(), ReplyError> {
+    match command {
+        ServerCommand::Acl(command) => {
+            return Box::pin(acl::execute(&*front.node, command, encoder)).await;
+        }
+        ServerCommand::Time => {
+            let micros = front.node.clock().now().as_micros();
+            encoder.array(2);
+            encoder.bulk(micros.div_euclid(1_000_000).to_string().as_bytes());
+            encoder.bulk(micros.rem_euclid(1_000_000).to_string().as_bytes());
+        }
+        ServerCommand::Info { sections } => {
+            encoder.verbatim(&info::text(front, client, sections).await?);
+        }
+        ServerCommand::GetSettings { patterns } => {
+            let settings = front.shared.settings.get(patterns);
+            encoder.map(settings.len());
+            for (name, value) in settings {
+                encoder.bulk(name.as_bytes());
+                encoder.bulk(value.as_bytes());
+            }
+        }
+        ServerCommand::ChangeSettings { changes } => {
+            front.shared.settings.change(changes)?;
+            encoder.ok();
+        }
+        ServerCommand::ResetStatistics => {
+            front.metrics().reset();
+            encoder.ok();
+        }
+        ServerCommand::Copies => encoder.count(copies(front)),
+        ServerCommand::Cluster(query) => {
+            return cluster::execute(front, client, query, encoder).await;
+        }
+    }
+    Ok(())
+}
+
+/// How many nodes beside the leader hold a write, at least, when it is acknowledged: a majority has it.
+fn copies(front: &Front) -> usize {
+    let placement = front.node.placement();
+    let voters = placement.shards().map(|(shard, _)| {
+        let replicas = placement.replicas(shard).iter();
+        replicas.filter(|replica| replica.role == Role::Voter).count()
+    });
+    voters.min().unwrap_or(1) / 2
 }

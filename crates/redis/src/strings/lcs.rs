@@ -19,7 +19,7 @@ pub(crate) const COMMANDS: &[Spec] = commands! { String
 
 /// What LCS shows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LcsShown {
+pub(crate) enum LcsShown {
     /// The subsequence.
     Subsequence,
     /// Its length.
@@ -63,7 +63,7 @@ fn lcs(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
 }
 
 /// The longest common subsequence of two values.
-pub struct Lcs {
+pub(crate) struct Lcs {
     subsequence: Vec<u8>,
     /// From the end of the values to their start.
     matches: Vec<Match>,
@@ -82,7 +82,7 @@ impl Lcs {
     ///
     /// # Errors
     /// [`ReplyError::LcsTooLarge`].
-    pub fn find(first: &[u8], second: &[u8]) -> Result<Self, ReplyError> {
+    pub(crate) fn find(first: &[u8], second: &[u8]) -> Result<Self, ReplyError> {
         let table = Table::fill(first, second)?;
         let mut found = Self { subsequence: Vec::new(), matches: Vec::new() };
         let (mut i, mut j) = (first.len(), second.len());
@@ -116,7 +116,7 @@ impl Lcs {
     }
 
     /// Encodes what was asked for.
-    pub fn encode(&self, encoder: &mut Encoder, shown: LcsShown) {
+    pub(crate) fn encode(&self, encoder: &mut Encoder, shown: LcsShown) {
         match shown {
             LcsShown::Subsequence => encoder.bulk(&self.subsequence),
             LcsShown::Length => encoder.count(self.subsequence.len()),

@@ -1,7 +1,7 @@
 //! The commands on values.
 
-pub mod edit;
-pub mod get;
-pub mod increment;
-pub mod lcs;
-pub mod set;
+pub(crate) mod edit;
+pub(crate) mod get;
+pub(crate) mod increment;
+pub(crate) mod lcs;
+pub(crate) mod set;

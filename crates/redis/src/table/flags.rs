@@ -2,37 +2,37 @@
 
 /// A set of flags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Flags(u16);
+pub(crate) struct Flags(u16);
 
 /// One flag, or several joined by `|`.
 type Bits = u16;
 
 /// Writes.
-pub const WRITE: Bits = 1;
+pub(crate) const WRITE: Bits = 1;
 /// Reads, and writes nothing.
-pub const READ: Bits = 1 << 1;
+pub(crate) const READ: Bits = 1 << 1;
 /// May take disk space.
-pub const DENY_OOM: Bits = 1 << 2;
+pub(crate) const DENY_OOM: Bits = 1 << 2;
 /// For operators.
-pub const ADMIN: Bits = 1 << 3;
+pub(crate) const ADMIN: Bits = 1 << 3;
 /// Not for scripts.
-pub const NO_SCRIPT: Bits = 1 << 4;
+pub(crate) const NO_SCRIPT: Bits = 1 << 4;
 /// Also while data is loaded.
-pub const LOADING: Bits = 1 << 5;
+pub(crate) const LOADING: Bits = 1 << 5;
 /// Also where data is old.
-pub const STALE: Bits = 1 << 6;
+pub(crate) const STALE: Bits = 1 << 6;
 /// Takes no time to speak of.
-pub const FAST: Bits = 1 << 7;
+pub(crate) const FAST: Bits = 1 << 7;
 /// Also before a client has signed in.
-pub const NO_AUTH: Bits = 1 << 8;
+pub(crate) const NO_AUTH: Bits = 1 << 8;
 /// Also while a script runs.
-pub const ALLOW_BUSY: Bits = 1 << 9;
+pub(crate) const ALLOW_BUSY: Bits = 1 << 9;
 /// Where its keys are depends on its arguments.
-pub const MOVABLE_KEYS: Bits = 1 << 12;
+pub(crate) const MOVABLE_KEYS: Bits = 1 << 12;
 /// Of the ACL category `keyspace`. Not told as a flag.
-pub const KEYSPACE: Bits = 1 << 10;
+pub(crate) const KEYSPACE: Bits = 1 << 10;
 /// Of the ACL category `dangerous`, which admin commands are anyway. Not told as a flag.
-pub const DANGEROUS: Bits = 1 << 11;
+pub(crate) const DANGEROUS: Bits = 1 << 11;
 
 const NAMES: [(Bits, &str); 11] = [
     (WRITE, "write"),
@@ -55,13 +55,12 @@ impl Flags {
     }
 
     /// Whether the flags are among these.
-    #[must_use]
-    pub const fn has(self, bits: Bits) -> bool {
+    pub(crate) const fn has(self, bits: Bits) -> bool {
         self.0 & bits == bits
     }
 
     /// What Redis calls them.
-    pub fn names(self) -> impl Iterator<Item = &'static str> + Clone {
+    pub(crate) fn names(self) -> impl Iterator<Item = &'static str> + Clone {
         NAMES.iter().filter(move |(flag, _)| self.has(*flag)).map(|(_, name)| *name)
     }
 }

@@ -4,33 +4,33 @@ use bytes::Bytes;
 
 /// The positions of the keys: from the first to the last, each so many after the one before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct KeyRange {
+pub(crate) struct KeyRange {
     /// The first; 0 if the command has no keys.
-    pub first: usize,
+    pub(crate) first: usize,
     /// The last; negative positions count from the end.
-    pub last: i64,
+    pub(crate) last: i64,
     /// How far each is from the one before.
-    pub step: usize,
+    pub(crate) step: usize,
     /// The argument that says how many keys follow it, instead; 0 if none does.
-    pub count_at: usize,
+    pub(crate) count_at: usize,
 }
 
 /// None.
-pub const NO_KEYS: KeyRange = range(0, 0, 0);
+pub(crate) const NO_KEYS: KeyRange = range(0, 0, 0);
 /// The first argument.
-pub const FIRST: KeyRange = range(1, 1, 1);
+pub(crate) const FIRST: KeyRange = range(1, 1, 1);
 /// The first two arguments.
-pub const FIRST_TWO: KeyRange = range(1, 2, 1);
+pub(crate) const FIRST_TWO: KeyRange = range(1, 2, 1);
 /// The second argument: of subcommands.
-pub const SECOND: KeyRange = range(2, 2, 1);
+pub(crate) const SECOND: KeyRange = range(2, 2, 1);
 /// All arguments but the first.
-pub const FROM_SECOND: KeyRange = range(2, -1, 1);
+pub(crate) const FROM_SECOND: KeyRange = range(2, -1, 1);
 /// All arguments.
-pub const ALL: KeyRange = range(1, -1, 1);
+pub(crate) const ALL: KeyRange = range(1, -1, 1);
 /// Every other argument, from the first on.
-pub const EVERY_OTHER: KeyRange = range(1, -1, 2);
+pub(crate) const EVERY_OTHER: KeyRange = range(1, -1, 2);
 /// As many as the second argument says, behind it.
-pub const COUNTED: KeyRange = KeyRange { count_at: 2, ..NO_KEYS };
+pub(crate) const COUNTED: KeyRange = KeyRange { count_at: 2, ..NO_KEYS };
 
 const fn range(first: usize, last: i64, step: usize) -> KeyRange {
     KeyRange { first, last, step, count_at: 0 }
@@ -38,15 +38,13 @@ const fn range(first: usize, last: i64, step: usize) -> KeyRange {
 
 impl KeyRange {
     /// Whether there may be keys.
-    #[must_use]
-    pub const fn may_have(self) -> bool {
+    pub(crate) const fn may_have(self) -> bool {
         self.first > 0 || self.count_at > 0
     }
 
     /// The positions in a command, its name included. None if it does not say how many, or has
     /// fewer.
-    #[must_use]
-    pub fn positions(self, words: &[Bytes]) -> Option<impl Iterator<Item = usize>> {
+    pub(crate) fn positions(self, words: &[Bytes]) -> Option<impl Iterator<Item = usize>> {
         let (first, end) = if self.count_at > 0 {
             let count = std::str::from_utf8(words.get(self.count_at)?).ok()?;
             let first = self.count_at + 1;

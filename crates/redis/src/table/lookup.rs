@@ -37,13 +37,12 @@ const PARTS: &[&[Spec]] = &[
 ];
 
 /// The commands in the order in which they are told.
-pub fn all() -> impl Iterator<Item = &'static Spec> {
+pub(crate) fn all() -> impl Iterator<Item = &'static Spec> {
     PARTS.iter().copied().flatten()
 }
 
 /// The command of this name, in any case, and its position among all. Nothing is allocated.
-#[must_use]
-pub fn find(name: &[u8]) -> Option<(usize, &'static Spec)> {
+pub(crate) fn find(name: &[u8]) -> Option<(usize, &'static Spec)> {
     let mut place = hash(name);
     // Half of the buckets are empty, so this ends.
     loop {
@@ -56,8 +55,7 @@ pub fn find(name: &[u8]) -> Option<(usize, &'static Spec)> {
 }
 
 /// The name of the command at a position.
-#[must_use]
-pub fn name_at(position: usize) -> Option<&'static str> {
+pub(crate) fn name_at(position: usize) -> Option<&'static str> {
     all().nth(position).map(|spec| spec.name)
 }
 

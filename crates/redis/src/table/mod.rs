@@ -3,8 +3,8 @@
 //! COMMAND tells clients what is here. Arity, flags and key positions are those of Redis
 //! 7.0, because cluster-aware clients route by them.
 
-pub mod flags;
-pub mod key_range;
+pub(crate) mod flags;
+pub(crate) mod key_range;
 mod lookup;
 
 use breccia_types::strings::{StringReply, StringWrite};
@@ -19,7 +19,7 @@ use crate::error::{ReplyError, shown};
 use crate::rows::{Rows, Stop};
 use crate::slots;
 
-pub use self::lookup::{all, find, name_at};
+pub(crate) use self::lookup::{all, find, name_at};
 
 /// Makes a command of its words.
 pub(crate) type Parse = fn(Arguments<'_>, &NodeClock) -> Parsed;
@@ -33,23 +33,23 @@ pub(crate) struct Words<'w> {
 }
 
 /// A command, or one of the subcommands of a container such as CLIENT.
-pub struct Spec {
+pub(crate) struct Spec {
     /// Its name in lower case; of a subcommand with its container's: `client|id`.
-    pub name: &'static str,
+    pub(crate) name: &'static str,
     /// How many arguments it has, its name included; negative: at least so many.
-    pub arity: i64,
+    pub(crate) arity: i64,
     /// What kind of command it is.
-    pub flags: Flags,
+    pub(crate) flags: Flags,
     /// Where its keys are.
-    pub keys: KeyRange,
+    pub(crate) keys: KeyRange,
     /// What it is about.
-    pub group: Group,
+    pub(crate) group: Group,
     /// The version of Redis that first had it; empty if none has.
-    pub since: &'static str,
+    pub(crate) since: &'static str,
     /// What it costs.
-    pub complexity: &'static str,
+    pub(crate) complexity: &'static str,
     /// What it does.
-    pub summary: &'static str,
+    pub(crate) summary: &'static str,
     pub(crate) run: Run,
 }
 
@@ -108,7 +108,7 @@ pub(crate) fn applied(command: &[u8]) -> Option<(Level, Apply)> {
 
 /// What a command is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Group {
+pub(crate) enum Group {
     /// Values.
     String,
     /// Bits of values.
@@ -129,8 +129,7 @@ pub enum Group {
 
 impl Group {
     /// What Redis calls it.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::String => "string",
             Self::Bitmap => "bitmap",
@@ -149,7 +148,7 @@ impl Spec {
     ///
     /// # Errors
     /// What Redis would answer to a command that it cannot read.
-    pub fn parse(&self, arguments: Arguments<'_>, clock: &NodeClock) -> Parsed {
+    pub(crate) fn parse(&self, arguments: Arguments<'_>, clock: &NodeClock) -> Parsed {
         match &self.run {
             Run::Parse(parse) | Run::Contain(parse, _) => parse(arguments, clock),
             Run::Apply(..) => self.to_the_log(arguments),
@@ -171,8 +170,7 @@ impl Spec {
     }
 
     /// The right that whoever calls it must have somewhere; `None` if it is enough to be signed in.
-    #[must_use]
-    pub const fn right(&self) -> Option<Right> {
+    pub(crate) const fn right(&self) -> Option<Right> {
         if self.flags.has(flags::ADMIN) {
             Some(Right::Operate)
         } else if self.flags.has(flags::WRITE) {
@@ -188,7 +186,10 @@ impl Spec {
     ///
     /// # Errors
     /// [`ReplyError::UnknownSubcommand`], or [`ReplyError::Arity`].
-    pub fn called(&'static self, arguments: Arguments<'_>) -> Result<&'static Self, ReplyError> {
+    pub(crate) fn called(
+        &'static self,
+        arguments: Arguments<'_>,
+    ) -> Result<&'static Self, ReplyError> {
         let is_itself = self.subcommands().is_empty() || arguments.len() < 2;
         let named = if is_itself { Some(self) } else { self.subcommand(arguments.get(1)) };
         let spec = named.ok_or_else(|| ReplyError::UnknownSubcommand {
@@ -202,8 +203,7 @@ impl Spec {
     }
 
     /// Its subcommands, if it is a container.
-    #[must_use]
-    pub const fn subcommands(&self) -> &'static [Self] {
+    pub(crate) const fn subcommands(&self) -> &'static [Self] {
         match self.run {
             Run::Contain(_, subcommands) => subcommands,
             _ => &[],
@@ -211,27 +211,23 @@ impl Spec {
     }
 
     /// The subcommand of this name, in any case.
-    #[must_use]
-    pub fn subcommand(&self, name: &[u8]) -> Option<&'static Self> {
+    pub(crate) fn subcommand(&self, name: &[u8]) -> Option<&'static Self> {
         self.subcommands().iter().find(|sub| sub.own_name().as_bytes().eq_ignore_ascii_case(name))
     }
 
     /// Its name without that of its container.
-    #[must_use]
-    pub fn own_name(&self) -> &'static str {
+    pub(crate) fn own_name(&self) -> &'static str {
         self.name.split_once('|').map_or(self.name, |(_, own)| own)
     }
 
     /// Whether it takes so many arguments, its name included.
-    #[must_use]
-    pub fn takes(&self, count: usize) -> bool {
+    pub(crate) fn takes(&self, count: usize) -> bool {
         let count = i64::try_from(count).unwrap_or(i64::MAX);
         if self.arity < 0 { count >= -self.arity } else { count == self.arity }
     }
 
     /// Its ACL categories, in the order in which Redis tells them.
-    #[must_use]
-    pub fn categories(&self) -> Vec<&'static str> {
+    pub(crate) fn categories(&self) -> Vec<&'static str> {
         let is = |flag| self.flags.has(flag);
         let of = |group| self.group == group;
         [

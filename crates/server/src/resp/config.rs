@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use breccia_redis::front::KeysOf;
 use breccia_types::limits::CONNECTIONS_MAX;
 
 use crate::{Certificate, Extensions};
@@ -21,17 +22,6 @@ pub struct Config {
     pub is_advertised: bool,
     /// Of which keys SCAN, KEYS and DBSIZE tell.
     pub keys_of: KeysOf,
-}
-
-/// Of which keys a node tells.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum KeysOf {
-    /// All: whichever node is asked, the answer is the same.
-    #[default]
-    Cluster,
-    /// Those in shards that the node leads, for libraries that ask every master and join the answers. For
-    /// them a node that leads slots is nobody's replica.
-    Node,
 }
 
 impl Config {

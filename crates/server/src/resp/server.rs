@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_node::Node;
+use breccia_redis::front::metrics::Metrics;
+use breccia_redis::front::{Front, Options};
 use breccia_types::limits::SHUTDOWN_GRACE;
 use futures::future::BoxFuture;
 use tokio::net::{TcpListener, TcpStream};
@@ -13,10 +15,8 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use super::backend::NodeBackend;
 use super::config::Config;
-use super::connection::Connection;
-use super::front::Front;
-use super::metrics::Metrics;
 use crate::sockets;
 use crate::stream::{Stream, Tls};
 
@@ -66,7 +66,10 @@ impl Server {
         let address = listener.local_addr()?;
         let connections_max = config.connections_max;
         let tls = Arc::new(Tls::new(config.tls.clone(), &[], node.clone(), NO_TLS));
-        Ok(Self { front: Front::new(node, &config), listener, tls, address, connections_max })
+        let Config { is_advertised, keys_of, extensions, .. } = config;
+        let options = Options { fsync: node.status().fsync, is_advertised, keys_of };
+        let front = Front::new(NodeBackend::for_strangers(node, &extensions), options);
+        Ok(Self { front, listener, tls, address, connections_max })
     }
 
     /// Where it listens.
@@ -78,7 +81,7 @@ impl Server {
     /// What it has done, to be read at any time.
     #[must_use]
     pub fn metrics(&self) -> Metrics {
-        self.front.metrics.clone()
+        self.front.metrics().clone()
     }
 
     /// Serves until the token is cancelled. Then it takes no more connections, lets each
@@ -103,7 +106,7 @@ impl Server {
                     }
                     Ok((stream, peer)) => match self.connection(stream, peer, &stop) {
                         Ok(connection) => {
-                            connections.spawn(connection.run());
+                            connections.spawn(connection);
                         }
                         Err(error) => tracing::debug!(%peer, %error, "connection broke"),
                     },
@@ -128,19 +131,15 @@ impl Server {
         stream: TcpStream,
         peer: SocketAddr,
         stop: &CancellationToken,
-    ) -> io::Result<Connection> {
+    ) -> io::Result<BoxFuture<'static, ()>> {
         sockets::set_up(&stream)?;
         let addresses = (peer, stream.local_addr()?);
-        let clients = &self.front.clients;
-        let now = self.front.node.clock().now();
-        let registration = Arc::clone(clients).register(addresses, now, stop.child_token());
-        let stream = Stream::new(stream, &self.tls);
-        Ok(Connection::new(self.front.clone(), stream, registration))
+        Ok(self.front.serve(Box::new(Stream::new(stream, &self.tls)), addresses, stop))
     }
 
     /// A new socket takes so few bytes at once; if not, the client learns nothing.
     fn refuse(&self, stream: &TcpStream) {
-        self.front.metrics.on_refused();
+        self.front.metrics().on_refused();
         let _ = stream.try_write(TOO_MANY_CLIENTS);
     }
 }

@@ -509,3 +509,26 @@ async fn after_ten_wrong_passwords_not_even_the_right_one_is_tried() {
     let elsewhere = breccia_node::Credentials { user, secret, from: Some([10, 0, 0, 9].into()) };
     server.node.sign_in(elsewhere).await.expect("a stranger locks nobody else out");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn client_kill_ends_the_connections_of_the_user_that_it_names_and_no_others() {
+    let secured = Secured::start().await;
+    let config = resp::Config::new(([127, 0, 0, 1], 0).into());
+    let front = resp::Server::bind(secured.server.node.clone(), config).await.expect("a free port");
+    let address = front.local_addr();
+    tokio::spawn(front.run(CancellationToken::new()));
+    let signed_in = async |token: &str| {
+        let mut connection = Connection::open(address).await.expect("a connection");
+        assert_eq!(code_of(&mut connection, &["AUTH", token]).await, "OK");
+        connection
+    };
+    let mut admin = signed_in(&secured.admin).await;
+    let mut reader = signed_in(&secured.reader).await;
+    let _shops = (signed_in(&secured.shop).await, signed_in(&secured.shop).await);
+    for (user, count) in [("default", 0), ("idler", 0), ("shop", 2)] {
+        let killed = admin.ask(&["CLIENT", "KILL", "USER", user]).await.expect("a reply");
+        assert_eq!(killed, [Reply::Number(count)], "{user}");
+    }
+    assert_eq!(code_of(&mut admin, &["CLIENT", "KILL", "USER", "nobody"]).await, "ERR");
+    assert_eq!(code_of(&mut reader, &["PING"]).await, "OK");
+}

@@ -11,7 +11,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
-use breccia_redis::table;
+use crate::table;
 
 /// Counters of this front end. Cheap to clone: all clones count together.
 #[derive(Clone)]
@@ -142,7 +142,8 @@ impl Metrics {
         self.0.connected.fetch_sub(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn on_refused(&self) {
+    /// Counts a connection beyond the limit.
+    pub fn on_refused(&self) {
         add(&self.0.refused, 1);
     }
 

@@ -7,13 +7,12 @@ use breccia_types::limits::RESP_PIPELINE_COMMANDS_MAX;
 use bytes::BytesMut;
 use tokio::time::timeout;
 
-use super::clients::Registration;
-use super::front::{Front, QueryShare};
 use super::pipeline::Pipeline;
-use super::socket::Socket;
-use crate::stream::Stream;
-use breccia_redis::limits::{QUERY_BYTES_MAX, READ_BYTES_MAX};
-use breccia_redis::parser::{Batch, Parser, ProtocolError};
+use super::socket::{Socket, Stream};
+use crate::connection::clients::Registration;
+use crate::front::{Front, QueryShare};
+use crate::limits::{QUERY_BYTES_MAX, READ_BYTES_MAX};
+use crate::parser::{Batch, Parser, ProtocolError};
 
 /// Room for one read of a client that sends little.
 const READ_BYTES_MIN: usize = 8 << 10;
@@ -32,10 +31,10 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    pub(crate) fn new(front: Front, stream: Stream, registration: Registration) -> Self {
+    pub(crate) fn new(front: Front, stream: Box<dyn Stream>, registration: Registration) -> Self {
         let client = &registration.client;
         Self {
-            socket: Socket::new(stream, Arc::clone(&front.unread), client.stop.clone()),
+            socket: Socket::new(stream, Arc::clone(&front.shared.unread), client.stop.clone()),
             buffer: BytesMut::new(),
             parser: Parser::default(),
             batch: Batch::default(),
@@ -49,12 +48,12 @@ impl Connection {
     /// Serves the client until it ends, or is ended.
     pub(crate) async fn run(mut self) {
         let client = self.registration.client.id;
-        self.front.metrics.on_connect();
+        self.front.metrics().on_connect();
         match self.serve().await {
             Ok(()) => tracing::debug!(client, "connection ended"),
             Err(error) => tracing::debug!(client, %error, "connection broke"),
         }
-        self.front.metrics.on_disconnect();
+        self.front.metrics().on_disconnect();
     }
 
     async fn serve(&mut self) -> io::Result<()> {
@@ -64,7 +63,7 @@ impl Connection {
             if received == 0 {
                 return Ok(());
             }
-            self.front.metrics.on_received(received);
+            self.front.metrics().on_received(received);
             let parsed = self.execute().await?;
             if self.pipeline.ends() {
                 return Ok(());

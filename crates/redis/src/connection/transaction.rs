@@ -7,8 +7,8 @@
 
 use std::time::{Duration, Instant};
 
-use breccia_redis::ReplyError;
-use breccia_redis::arguments::Arguments;
+use crate::ReplyError;
+use crate::arguments::Arguments;
 
 /// The connection ends when the client sends nothing for this long and no command is on its way,
 const SILENCE_MAX: Duration = Duration::from_secs(1);
@@ -51,7 +51,7 @@ impl Transaction {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use breccia_redis::arguments::Words;
+    use crate::arguments::Words;
 
     fn refused(transaction: &mut Transaction, command: &str) -> Option<ReplyError> {
         let words: Vec<_> = command.split(' ').collect();

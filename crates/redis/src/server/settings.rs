@@ -10,8 +10,8 @@ use breccia_types::limits::{CONNECTIONS_MAX, VALUE_BYTES_MAX};
 use bytes::Bytes;
 use parking_lot::RwLock;
 
-use breccia_redis::error::{ReplyError, shown};
-use breccia_redis::{glob, limits};
+use crate::error::{ReplyError, shown};
+use crate::{glob, limits};
 
 /// The settings.
 #[derive(Debug)]

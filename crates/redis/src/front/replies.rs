@@ -4,9 +4,9 @@ use breccia_types::RequestError;
 use breccia_types::strings::StringReply;
 
 use super::metrics::Metrics;
-use breccia_redis::command::WriteReply;
-use breccia_redis::encoder::Encoder;
-use breccia_redis::reply;
+use crate::command::WriteReply;
+use crate::encoder::Encoder;
+use crate::reply;
 
 /// The replies of one batch. Those after a write that is in flight are held back.
 pub(crate) struct Replies {

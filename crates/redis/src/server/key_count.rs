@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use breccia_node::Node;
-use breccia_types::Table;
 use parking_lot::Mutex;
 use tokio::time::timeout;
+
+use crate::front::Backend;
 
 /// How long somebody who asks waits for a new count; the last one must do if that takes longer.
 const PATIENCE: Duration = Duration::from_millis(250);
@@ -32,12 +32,12 @@ struct Known {
 
 impl KeyCount {
     /// The number of keys, as it is or was of late; `None` if it is not known yet.
-    pub(crate) async fn of(&self, node: &Node, table: &Arc<Table>) -> Option<u64> {
+    pub(crate) async fn of(&self, node: &Arc<dyn Backend>) -> Option<u64> {
         if self.is_due() {
-            let (known, node, table) = (Arc::clone(&self.0), node.clone(), Arc::clone(table));
+            let (known, node) = (Arc::clone(&self.0), Arc::clone(node));
             let counting = tokio::spawn(async move {
                 let start = Instant::now();
-                let counted = node.count_within(&table, COUNT_WITHIN).await;
+                let counted = node.count_within(COUNT_WITHIN).await;
                 let mut known = known.lock();
                 known.is_counting = false;
                 known.keys = counted.ok().or(known.keys);

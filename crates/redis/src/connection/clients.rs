@@ -11,11 +11,10 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use breccia_redis::connection::client::Kill;
-use breccia_redis::encoder::Protocol;
-use breccia_redis::table;
-
-use super::answer::access::DEFAULT_USER;
+use crate::connection::access::DEFAULT_USER;
+use crate::connection::client::Kill;
+use crate::encoder::Protocol;
+use crate::table;
 
 /// The clients that are connected, by id.
 #[derive(Debug, Default)]
@@ -110,7 +109,9 @@ impl Clients {
             let is = |address: SocketAddr, asked: &Option<Bytes>| {
                 asked.as_ref().is_none_or(|asked| address.to_string().as_bytes() == asked.as_ref())
             };
+            let user = || client.labels().user.unwrap_or_else(|| DEFAULT_USER.to_owned());
             !kill.nobody
+                && kill.user.as_ref().is_none_or(|asked| *asked == user())
                 && kill.id.is_none_or(|id| id == client.id)
                 && is(client.address, &kill.address)
                 && is(client.local_address, &kill.local_address)

@@ -4,10 +4,6 @@ use std::future::Future;
 use std::pin::pin;
 use std::task::Poll;
 
-use breccia_node::Node;
-use breccia_redis::command::ReadMany;
-use breccia_redis::hyperloglog::sketch;
-use breccia_redis::strings::lcs::Lcs;
 use breccia_types::RequestError;
 use breccia_types::kv::Row;
 use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
@@ -15,10 +11,13 @@ use bytes::Bytes;
 use futures::poll;
 use tokio::time::timeout;
 
-use super::super::front::Front;
-use breccia_redis::encoder::Encoder;
-use breccia_redis::error::ReplyError;
-use breccia_redis::limits::SKETCHES_TOGETHER_MAX;
+use crate::command::ReadMany;
+use crate::encoder::Encoder;
+use crate::error::ReplyError;
+use crate::front::{Backend, Front};
+use crate::hyperloglog::sketch;
+use crate::limits::SKETCHES_TOGETHER_MAX;
+use crate::strings::lcs::Lcs;
 
 /// Answers a read of several rows, but that of their values, whose replies may take more than fits in
 /// memory.
@@ -27,7 +26,7 @@ use breccia_redis::limits::SKETCHES_TOGETHER_MAX;
 /// What the node reports. Nothing is encoded then.
 pub(crate) async fn several(
     front: &Front,
-    node: &Node,
+    node: &dyn Backend,
     read: &ReadMany,
     encoder: &mut Encoder,
 ) -> Result<(), ReplyError> {
@@ -35,12 +34,12 @@ pub(crate) async fn several(
         ReadMany::Existing { keys } => {
             let mut count = 0;
             for key in keys {
-                count += usize::from(get(front, node, key).await?.is_some());
+                count += usize::from(get(node, key).await?.is_some());
             }
             encoder.count(count);
         }
         ReadMany::Distinct { keys } => {
-            let count = distinct(front, node, keys).await?;
+            let count = distinct(node, keys).await?;
             encoder.integer(i64::try_from(count).unwrap_or(i64::MAX));
         }
         ReadMany::CommonSubsequence { first, second, shown } => {
@@ -56,27 +55,11 @@ pub(crate) async fn several(
 ///
 /// # Errors
 /// What the node reports, or [`RequestError::DeadlineExceeded`].
-pub(crate) async fn get(
-    front: &Front,
-    node: &Node,
-    key: &Bytes,
-) -> Result<Option<Row>, RequestError> {
-    match node.get_at_once(&front.table, key)? {
+pub(crate) async fn get(node: &dyn Backend, key: &Bytes) -> Result<Option<Row>, RequestError> {
+    match node.get_at_once(key)? {
         Some(row) => Ok(row),
-        None => in_time(node.get(&front.table, key)).await,
+        None => in_time(node.get(key)).await,
     }
-}
-
-/// The first of many rows, see [`Node::multi_get`].
-///
-/// # Errors
-/// What the node reports, or [`RequestError::DeadlineExceeded`].
-pub(crate) async fn multi_get(
-    front: &Front,
-    node: &Node,
-    keys: &[Bytes],
-) -> Result<Vec<Option<Row>>, RequestError> {
-    in_time(node.multi_get(&front.table, keys)).await
 }
 
 /// Gives a request its deadline, unless it is answered on the spot.
@@ -94,12 +77,12 @@ pub(crate) async fn in_time<T>(
 
 /// The distinct elements in the union of some sketches. Of many sketches no more than a few
 /// are in memory at a time.
-async fn distinct(front: &Front, node: &Node, keys: &[Bytes]) -> Result<u64, ReplyError> {
+async fn distinct(node: &dyn Backend, keys: &[Bytes]) -> Result<u64, ReplyError> {
     let mut union: Option<Vec<u8>> = None;
     for some in keys.chunks(SKETCHES_TOGETHER_MAX) {
         let mut values = Vec::with_capacity(some.len());
         for key in some {
-            values.extend(get(front, node, key).await?.map(|row| row.value));
+            values.extend(get(node, key).await?.map(|row| row.value));
         }
         let values: Vec<&[u8]> = values.iter().map(AsRef::as_ref).collect();
         if keys.len() <= SKETCHES_TOGETHER_MAX {
@@ -112,15 +95,15 @@ async fn distinct(front: &Front, node: &Node, keys: &[Bytes]) -> Result<u64, Rep
 
 async fn common_subsequence(
     front: &Front,
-    node: &Node,
+    node: &dyn Backend,
     first: &Bytes,
     second: &Bytes,
 ) -> Result<Lcs, ReplyError> {
     let value = |row: Option<Row>| row.map(|row| row.value).unwrap_or_default();
-    let first = value(get(front, node, first).await?);
-    let second = value(get(front, node, second).await?);
+    let first = value(get(node, first).await?);
+    let second = value(get(node, second).await?);
     let shut_down = |_| ReplyError::from(RequestError::ShuttingDown);
-    let _permit = front.lcs.acquire().await.map_err(shut_down)?;
+    let _permit = front.shared.lcs.acquire().await.map_err(shut_down)?;
     let found = tokio::task::spawn_blocking(move || Lcs::find(&first, &second)).await;
     found.unwrap_or_else(|error| Err(RequestError::Internal { reason: error.to_string() }.into()))
 }

@@ -10,30 +10,28 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use breccia_node::{Consistency, Node, StringsInFlight};
 use breccia_types::RequestError;
+use breccia_types::limits::STRANGER_SILENCE_MAX;
 use breccia_types::strings::{StringReply, StringWrite};
 use bytes::Bytes;
 
-use breccia_redis::arguments::Arguments;
-use breccia_redis::command::{ReadMany, TableCommand};
-use breccia_redis::connection::client::ReplyMode;
-use breccia_redis::connection::{ConnectionCommand, ReadFrom};
-use breccia_redis::limits::{
-    REPLY_BYTES_HELD_MAX, STALENESS_MAX, VALUES_READ_TOGETHER_MAX, WRITE_BYTES_GATHERED_MAX,
-};
-use breccia_redis::parser::{Batch, ProtocolError};
-use breccia_redis::server::ServerCommand;
-use breccia_redis::{Command, Parsed, ReplyError, slots, table};
-
-use super::answer::connection::Next;
-use super::answer::{access, connection, keyspace, read, server, tables};
-use super::clients::Client;
-use super::front::Front;
 use super::replies::Replies;
 use super::socket::Socket;
-use super::transaction::Transaction;
-use crate::stream::STRANGER_SILENCE_MAX;
+use crate::arguments::Arguments;
+use crate::command::ReadMany;
+use crate::connection::client::ReplyMode;
+use crate::connection::clients::Client;
+use crate::connection::transaction::Transaction;
+use crate::connection::{self, ConnectionCommand, Next, ReadFrom, access};
+use crate::front::{Backend, Front, InFlight, read};
+use crate::keys::keyspace;
+use crate::limits::{
+    REPLY_BYTES_HELD_MAX, STALENESS_MAX, VALUES_READ_TOGETHER_MAX, WRITE_BYTES_GATHERED_MAX,
+};
+use crate::parser::{Batch, ProtocolError};
+use crate::server::{self, ServerCommand};
+use crate::tables::{self, TableCommand};
+use crate::{Command, Parsed, ReplyError, slots, table};
 
 /// The commands of one connection in flight.
 pub(crate) struct Pipeline {
@@ -47,7 +45,7 @@ pub(crate) struct Pipeline {
     calls: Calls,
     mode: ReplyMode,
     /// The node as this connection reads it.
-    reader: Node,
+    reader: Arc<dyn Backend>,
     read_from: ReadFrom,
     transaction: Transaction,
     ends: bool,
@@ -55,7 +53,7 @@ pub(crate) struct Pipeline {
 
 /// Writes that were handed to the node together.
 enum Launched {
-    Going(StringsInFlight),
+    Going(Box<dyn InFlight>),
     Done(Vec<Result<StringReply, RequestError>>),
 }
 
@@ -80,8 +78,8 @@ struct Calls {
 impl Pipeline {
     pub(crate) fn new(front: Front, client: Arc<Client>) -> Self {
         Self {
-            replies: Replies::new(front.metrics.clone()),
-            reader: front.node.clone(),
+            replies: Replies::new(front.metrics().clone()),
+            reader: Arc::clone(&front.node),
             read_from: ReadFrom::Leaders,
             front,
             client,
@@ -108,7 +106,7 @@ impl Pipeline {
 
     /// Whether the client has to sign in, and never has.
     pub(crate) fn is_stranger(&self) -> bool {
-        self.front.node.identity().user().is_none() && self.front.node.check_signed_in().is_err()
+        self.front.node.user().is_none() && self.front.node.check(None).is_err()
     }
 
     /// Executes a batch, and sends all its replies.
@@ -160,9 +158,9 @@ impl Pipeline {
         let parsed = match found {
             _ if refused.is_some() => refused.map_or(Err(ReplyError::InTransaction), Err),
             Some((_, spec)) => spec.called(arguments).and_then(|spec| {
-                access::check(&self.front.node, spec)?;
+                access::check(&*self.front.node, spec)?;
                 let command = spec.parse(arguments, self.front.node.clock())?;
-                access::check_all(&self.front.node, &command)?;
+                access::check_all(&*self.front.node, &command)?;
                 Ok(command)
             }),
             None if is_http(arguments) => {
@@ -199,7 +197,7 @@ impl Pipeline {
             _ if muted => {}
             Ok(Command::Read(key, show)) => {
                 self.before_read([&key].into_iter()).await;
-                let result = match read::get(&self.front, &self.reader, &key).await {
+                let result = match read::get(&*self.reader, &key).await {
                     Ok(row) => show(row.as_ref(), self.front.node.clock(), self.replies.place()),
                     Err(error) => Err(error.into()),
                 };
@@ -208,7 +206,7 @@ impl Pipeline {
             Ok(Command::ReadMany(read)) => return self.read_many(&read, socket).await,
             Ok(Command::Keyspace(query)) => {
                 self.await_writes().await;
-                let result = keyspace::answer(&self.front, &query, self.replies.place()).await;
+                let result = keyspace::execute(&self.front, &query, self.replies.place()).await;
                 self.placed(result);
             }
             Ok(Command::Answer(answer)) => self.replies.encode(answer),
@@ -226,15 +224,21 @@ impl Pipeline {
             Command::Write(write, _) => write.first_key(),
             Command::Read(key, _) => Some(key),
             Command::ReadMany(read) => read.keys().next(),
-            Command::Tables(TableCommand::Call { keys, .. }) => keys.first(),
+            Command::Tables(TableCommand::Call(call)) => call.keys.first(),
             _ => None,
         };
         let Some(key) = key else { return Ok(command) };
         let slot = slots::of(key);
         let is_read = matches!(command, Command::Read(..) | Command::ReadMany(_));
         let or_replica = is_read && self.read_from == ReadFrom::Replicas;
-        match self.front.elsewhere(slot, or_replica).await {
-            Some(address) => Err(ReplyError::Moved { slot: slot.get(), address }),
+        if self.front.node.serves(slot, or_replica) {
+            return Ok(command);
+        }
+        match self.front.node.other_leader(slot).await {
+            // Clients split it at the last colon, and know no brackets around an IPv6 address.
+            Some(at) => {
+                Err(ReplyError::Moved { slot: slot.get(), address: at.replace(['[', ']'], "") })
+            }
             None => Ok(command),
         }
     }
@@ -243,10 +247,8 @@ impl Pipeline {
     fn read_from(&mut self, from: ReadFrom) {
         self.read_from = from;
         self.reader = match from {
-            ReadFrom::Leaders => self.front.node.clone(),
-            ReadFrom::Replicas => {
-                self.front.node.reading(Consistency::Stale { max: STALENESS_MAX })
-            }
+            ReadFrom::Leaders => Arc::clone(&self.front.node),
+            ReadFrom::Replicas => self.front.node.reading_stale(STALENESS_MAX),
         };
     }
 
@@ -289,15 +291,12 @@ impl Pipeline {
         }
         if let Some(last) = self.in_flight.last_mut()
             && let Launched::Going(before) = last
+            && !before.let_follow()
         {
-            if before.is_queued() {
-                before.on_followed();
-            } else {
-                *last = Launched::Done(before.await);
-            }
+            *last = Launched::Done(before.await);
         }
         let writes = std::mem::take(&mut self.gathered);
-        self.in_flight.push(Launched::Going(self.front.node.write_strings(writes)));
+        self.in_flight.push(Launched::Going(self.front.node.write(writes)));
         self.gathered_bytes = 0;
         self.written.noted = 0;
     }
@@ -331,7 +330,7 @@ impl Pipeline {
         }
         let encoder = self.replies.place();
         let start = encoder.len();
-        let result = server::answer(&self.front, &self.client, command, encoder).await;
+        let result = server::execute(&self.front, &self.client, command, encoder).await;
         self.placed(result);
         if muted {
             self.replies.place().truncate(start);
@@ -343,7 +342,7 @@ impl Pipeline {
         self.await_writes().await;
         let encoder = self.replies.place();
         let start = encoder.len();
-        let result = tables::answer(&self.front, &self.reader, command, encoder).await;
+        let result = tables::execute(&*self.reader, command, encoder).await;
         self.placed(result);
         if muted {
             self.replies.place().truncate(start);
@@ -367,7 +366,7 @@ impl Pipeline {
         }
         self.before_read(read.keys()).await;
         let encoder = self.replies.place();
-        let result = read::several(&self.front, &self.reader, read, encoder).await;
+        let result = read::several(&self.front, &*self.reader, read, encoder).await;
         self.placed(result);
         Ok(())
     }
@@ -381,7 +380,7 @@ impl Pipeline {
         let mut rest = keys;
         while !rest.is_empty() {
             let some = rest.get(..VALUES_READ_TOGETHER_MAX).unwrap_or(rest);
-            match read::multi_get(&self.front, &self.reader, some).await {
+            match read::in_time(self.reader.multi_get(some)).await {
                 Ok(rows) => {
                     for row in &rows {
                         self.replies.encode(|encoder| match row {
@@ -412,11 +411,11 @@ impl Pipeline {
         self.await_writes().await;
         self.client.on_command(self.calls.position, self.front.node.clock().now());
         let from = self.client.address.ip().to_canonical();
-        let signed_in = access::sign_in(&self.front.node, command, from).await;
-        if let Ok(Some(identity)) = &signed_in {
-            self.front.node = self.front.node.asked_by(identity.clone());
+        let signed_in = access::sign_in(&*self.front.node, command, from).await;
+        if let Ok(Some(node)) = &signed_in {
+            self.front.node = Arc::clone(node);
             self.read_from(self.read_from);
-            let user = identity.user().map(str::to_owned);
+            let user = node.user().map(str::to_owned);
             self.client.label(|labels| labels.user = user);
         }
         match command {
@@ -433,8 +432,10 @@ impl Pipeline {
             _ => false,
         };
         let muted = muted && !begins;
-        let answered =
-            signed_in.and_then(|_| connection::answer(&self.front, &self.client, command, encoder));
+        let answered = match signed_in {
+            Ok(_) => connection::execute(&self.front, &self.client, command, encoder).await,
+            Err(error) => Err(error),
+        };
         match answered {
             Ok(Next::GoesOn) => {}
             Ok(Next::Replies(ReplyMode::SkipNext)) if self.mode == ReplyMode::Off => {}
@@ -461,7 +462,7 @@ impl Pipeline {
         let now = Instant::now();
         let Calls { position, count, since } = self.calls;
         if count > 0 {
-            self.front.metrics.on_commands(position, count, now.duration_since(since));
+            self.front.metrics().on_commands(position, count, now.duration_since(since));
         }
         self.calls = Calls { position: next, count: 0, since: now };
     }

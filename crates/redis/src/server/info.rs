@@ -2,11 +2,10 @@
 
 use std::fmt::Write;
 
-use breccia_node::NodeStatus;
-use breccia_types::{RequestError, Right};
+use breccia_types::RequestError;
 
-use super::super::clients::Client;
-use super::super::front::Front;
+use crate::connection::clients::Client;
+use crate::front::{Front, Status};
 
 /// The version of Redis whose behaviour this front end has. Clients decide by it what they
 /// may send.
@@ -36,9 +35,7 @@ pub(crate) async fn text(
     client: &Client,
     asked: &[String],
 ) -> Result<String, RequestError> {
-    let node = front.node.clone();
-    let status = tokio::task::spawn_blocking(move || node.status()).await;
-    let status = status.map_err(|error| RequestError::Internal { reason: error.to_string() })?;
+    let status = front.node.status().await?;
     let is_asked = |word: &str| asked.iter().any(|asked| asked == word);
     let everything = is_asked("all") || is_asked("everything");
     let usual = asked.is_empty() || is_asked("default") || everything;
@@ -48,9 +45,8 @@ pub(crate) async fn text(
         .chain(MORE.into_iter().filter(|section| everything || is_asked(section)));
     let chosen: Vec<_> = chosen.collect();
     // The count is everybody's, so it is only for those who may read all keys.
-    let may_count = || front.node.check_right_on(Right::Read, &front.table.name).is_ok();
-    let keys = match chosen.contains(&"keyspace") && may_count() {
-        true => front.key_count.of(&front.node, &front.table).await,
+    let keys = match chosen.contains(&"keyspace") && front.node.may_read_all() {
+        true => front.shared.key_count.of(&front.node).await,
         false => None,
     };
     let sections: Vec<_> =
@@ -62,14 +58,14 @@ fn section(
     name: &str,
     front: &Front,
     client: &Client,
-    status: &NodeStatus,
+    status: &Status,
     keys: Option<u64>,
 ) -> String {
     let (title, fields) = match name {
         "server" => ("Server", server(front, client, status)),
         "clients" => ("Clients", clients(front)),
         "memory" => ("Memory", memory(status)),
-        "persistence" => ("Persistence", persistence(status)),
+        "persistence" => ("Persistence", persistence(front, status)),
         "stats" => ("Stats", stats(front)),
         "replication" => ("Replication", replication()),
         "cpu" => ("CPU", Vec::new()),
@@ -88,11 +84,11 @@ fn section(
 
 type Fields = Vec<(&'static str, String)>;
 
-fn server(front: &Front, client: &Client, status: &NodeStatus) -> Fields {
+fn server(front: &Front, client: &Client, status: &Status) -> Fields {
     vec![
         ("redis_version", REDIS_VERSION.to_owned()),
         ("redis_mode", "cluster".to_owned()),
-        ("breccia_version", status.version.to_owned()),
+        ("breccia_version", status.version.clone()),
         ("os", std::env::consts::OS.to_owned()),
         ("arch_bits", usize::BITS.to_string()),
         ("process_id", std::process::id().to_string()),
@@ -106,39 +102,38 @@ fn server(front: &Front, client: &Client, status: &NodeStatus) -> Fields {
 
 fn clients(front: &Front) -> Fields {
     vec![
-        ("connected_clients", front.clients.count().to_string()),
+        ("connected_clients", front.shared.clients.count().to_string()),
         ("cluster_connections", "0".to_owned()),
         ("maxclients", breccia_types::limits::CONNECTIONS_MAX.to_string()),
         ("blocked_clients", "0".to_owned()),
     ]
 }
 
-fn memory(status: &NodeStatus) -> Fields {
+fn memory(status: &Status) -> Fields {
     vec![
-        ("used_memory", status.memory.cache_bytes.to_string()),
-        ("breccia_memory_budget", status.memory.budget_bytes.to_string()),
-        ("breccia_cache_bytes", status.memory.cache_bytes.to_string()),
-        ("breccia_write_buffer_bytes", status.memory.write_buffer_bytes.to_string()),
+        ("used_memory", status.cache_bytes.to_string()),
+        ("breccia_memory_budget", status.budget_bytes.to_string()),
+        ("breccia_cache_bytes", status.cache_bytes.to_string()),
+        ("breccia_write_buffer_bytes", status.write_buffer_bytes.to_string()),
         ("maxmemory", "0".to_owned()),
         ("maxmemory_policy", "noeviction".to_owned()),
     ]
 }
 
-fn persistence(status: &NodeStatus) -> Fields {
-    let disk_bytes: u64 = status.shards.iter().map(|shard| shard.disk_bytes).sum();
+fn persistence(front: &Front, status: &Status) -> Fields {
     vec![
         ("loading", "0".to_owned()),
         ("rdb_bgsave_in_progress", "0".to_owned()),
         ("aof_enabled", "1".to_owned()),
         ("aof_rewrite_in_progress", "0".to_owned()),
-        ("breccia_fsync", status.fsync.clone()),
-        ("breccia_disk_bytes", disk_bytes.to_string()),
-        ("breccia_read_only", u8::from(status.read_only.is_some()).to_string()),
+        ("breccia_fsync", front.shared.options.fsync.clone()),
+        ("breccia_disk_bytes", status.disk_bytes.to_string()),
+        ("breccia_read_only", u8::from(status.is_read_only).to_string()),
     ]
 }
 
 fn stats(front: &Front) -> Fields {
-    let metrics = &front.metrics;
+    let metrics = front.metrics();
     vec![
         ("total_connections_received", metrics.connections().to_string()),
         ("total_commands_processed", metrics.commands_total().to_string()),
@@ -164,7 +159,7 @@ fn keyspace(keys: Option<u64>) -> Fields {
 
 fn commandstats(front: &Front) -> String {
     let mut text = "# Commandstats\r\n".to_owned();
-    for (name, calls, took) in front.metrics.times() {
+    for (name, calls, took) in front.metrics().times() {
         let micros = took.as_micros();
         // Hundredths, as calls may be shorter than a microsecond.
         let each = took.as_nanos() / 10 / u128::from(calls);

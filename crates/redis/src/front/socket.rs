@@ -7,15 +7,23 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
-use crate::stream::Stream;
-use breccia_redis::limits::{UNREAD_BYTES_TOTAL_MAX, UNREAD_PATIENCE};
+use crate::limits::{UNREAD_BYTES_TOTAL_MAX, UNREAD_PATIENCE};
 
 /// How long a client that was told to end may take to read its last replies.
 const LAST_REPLIES_GRACE: Duration = Duration::from_secs(1);
+
+/// The bytes of a connection, with or without TLS below them.
+pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + Sync {
+    /// Sends what fits at once, which may be nothing.
+    ///
+    /// # Errors
+    /// If the connection broke.
+    fn try_write(&self, bytes: &[u8]) -> io::Result<usize>;
+}
 
 /// Bytes of replies that wait for clients to read them.
 #[derive(Debug, Default)]
@@ -46,14 +54,18 @@ impl Drop for Waiting<'_> {
 
 /// A client's socket, and the token that ends it.
 pub(crate) struct Socket {
-    stream: Stream,
+    stream: Box<dyn Stream>,
     unread: Arc<Unread>,
     stop: CancellationToken,
     stopped: Pin<Box<WaitForCancellationFutureOwned>>,
 }
 
 impl Socket {
-    pub(crate) fn new(stream: Stream, unread: Arc<Unread>, stop: CancellationToken) -> Self {
+    pub(crate) fn new(
+        stream: Box<dyn Stream>,
+        unread: Arc<Unread>,
+        stop: CancellationToken,
+    ) -> Self {
         let stopped = Box::pin(stop.clone().cancelled_owned());
         Self { stream, unread, stop, stopped }
     }
@@ -83,7 +95,7 @@ impl Socket {
                 let _waiting = self.unread.wait(rest.len())?;
                 let too_late = too_late(self.stop.clone());
                 tokio::select! {
-                    written = write_while_read(&mut self.stream, rest) => written,
+                    written = write_while_read(&mut *self.stream, rest) => written,
                     () = too_late => Err(io::ErrorKind::TimedOut.into()),
                 }
             }
@@ -91,7 +103,7 @@ impl Socket {
     }
 }
 
-async fn write_while_read(stream: &mut Stream, mut rest: &[u8]) -> io::Result<()> {
+async fn write_while_read(stream: &mut dyn Stream, mut rest: &[u8]) -> io::Result<()> {
     while !rest.is_empty() {
         let written = timeout(UNREAD_PATIENCE, stream.write(rest)).await??;
         if written == 0 {

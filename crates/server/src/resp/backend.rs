@@ -1,0 +1,263 @@
+//! The node, as the front end of the Redis protocol asks for it.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use breccia_node::{Consistency, Credentials, Identity, Named, Node, Placement};
+use breccia_redis::front::{Backend, Call, InFlight, KeysOf, Merge, Pending, Status, Topology};
+use breccia_types::access::PasswordHash;
+use breccia_types::kv::{Page, Row, Scan};
+use breccia_types::strings::StringWrite;
+use breccia_types::{
+    AccessMode, Function, NodeClock, RequestError, Right, Slot, Table, TableKind, User, UserChange,
+};
+use bytes::Bytes;
+use futures::future::BoxFuture;
+
+use crate::Extensions;
+
+#[cfg(feature = "functions")]
+use breccia_functions::{Asked, Functions};
+
+pub(super) struct NodeBackend {
+    node: Node,
+    #[cfg(feature = "functions")]
+    functions: Functions,
+}
+
+impl NodeBackend {
+    /// For clients that have not signed in.
+    #[cfg_attr(not(feature = "functions"), expect(unused_variables))]
+    pub(super) fn for_strangers(node: Node, extensions: &Extensions) -> Arc<dyn Backend> {
+        let own = Self {
+            #[cfg(feature = "functions")]
+            functions: extensions.functions(node.clone()),
+            node,
+        };
+        own.signed_out()
+    }
+
+    fn at(&self, node: Node) -> Arc<dyn Backend> {
+        Arc::new(Self {
+            #[cfg(feature = "functions")]
+            functions: self.functions.at(node.clone()),
+            node,
+        })
+    }
+
+    fn table(&self) -> &Arc<Table> {
+        self.node.redis_table()
+    }
+}
+
+impl Backend for NodeBackend {
+    fn clock(&self) -> &NodeClock {
+        self.node.clock()
+    }
+
+    fn write(&self, writes: Vec<StringWrite>) -> Box<dyn InFlight> {
+        Box::new(self.node.write_strings(writes))
+    }
+
+    fn get_at_once(&self, key: &Bytes) -> Result<Option<Option<Row>>, RequestError> {
+        self.node.get_at_once(self.table(), key)
+    }
+
+    fn get<'a>(&'a self, key: &'a [u8]) -> Pending<'a, Option<Row>> {
+        Box::pin(self.node.get(self.table(), key))
+    }
+
+    fn multi_get<'a>(&'a self, keys: &'a [Bytes]) -> Pending<'a, Vec<Option<Row>>> {
+        Box::pin(self.node.multi_get(self.table(), keys))
+    }
+
+    fn scan(&self, scan: Scan, of: KeysOf) -> Pending<'_, Page> {
+        let (node, table) = (&self.node, self.table());
+        match of {
+            KeysOf::Cluster => node.scan(table, scan),
+            KeysOf::Node => Box::pin(async { node.scan_in(table, scan, &node.led_shards()).await }),
+        }
+    }
+
+    fn count(&self, of: KeysOf) -> Pending<'_, u64> {
+        let (node, table) = (&self.node, self.table());
+        match of {
+            KeysOf::Cluster => node.count(table),
+            KeysOf::Node => Box::pin(async { node.count_in(table, &node.led_shards()).await }),
+        }
+    }
+
+    fn count_within(&self, within: Duration) -> Pending<'_, u64> {
+        self.node.count_within(self.table(), within)
+    }
+
+    fn count_slot(&self, slot: Slot) -> Pending<'_, u64> {
+        self.node.count_slot(self.table(), slot)
+    }
+
+    fn random_key(&self) -> Pending<'_, Option<Bytes>> {
+        self.node.random_key(self.table())
+    }
+
+    fn reading_stale(&self, max: Duration) -> Arc<dyn Backend> {
+        self.at(self.node.reading(Consistency::Stale { max }))
+    }
+
+    fn value_of(&self, table: String, key: Bytes) -> Pending<'_, Option<Bytes>> {
+        Box::pin(async move {
+            let reading = self.node.on_table(&table, async |on: Named| {
+                let Some(row) = self.node.get(&on.table, &key).await? else { return Ok(None) };
+                let presented = on.table.options.kind.presented(&row.value)?;
+                Ok(Some(presented.map_or(row.value, |value| value.to_string().into())))
+            });
+            reading.await
+        })
+    }
+
+    fn merge(&self, Merge { table, key, operand, request_id }: Merge) -> Pending<'_, ()> {
+        Box::pin(async move {
+            let merging = self.node.on_table(&table, async |on: Named| {
+                let TableKind::Monoid(monoid) = &on.table.options.kind else {
+                    return Err(RequestError::WrongKind {
+                        table: on.table.name.clone(),
+                        kind: on.table.options.kind.name(),
+                        operation: "merge",
+                        needed: "monoid",
+                    });
+                };
+                let operand = monoid
+                    .parse_operand(&operand)
+                    .map_err(|error| RequestError::InvalidOperand { reason: error.to_string() })?;
+                let merge = on.table.merge(key.clone(), operand.into());
+                self.node.write(&on.table, merge, on.request_id(request_id)).await
+            });
+            merging.await.map(drop)
+        })
+    }
+
+    #[cfg(feature = "functions")]
+    fn call(&self, Call { function, reads, keys, args }: Call) -> Option<Pending<'_, Bytes>> {
+        // A write function may do more than read, so only a read may be FCALL_RO.
+        let kind = reads.then_some(breccia_types::FunctionKind::Read);
+        let asked = Asked { function, kind, keys, args, request_id: None };
+        Some(Box::pin(self.functions.call(self.table(), asked)))
+    }
+
+    #[cfg(not(feature = "functions"))]
+    fn call(&self, _: Call) -> Option<Pending<'_, Bytes>> {
+        None
+    }
+
+    fn functions(&self) -> Pending<'_, Vec<Arc<Function>>> {
+        #[cfg(feature = "functions")]
+        return Box::pin(self.functions.list());
+        #[cfg(not(feature = "functions"))]
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
+    fn serves(&self, slot: Slot, or_replica: bool) -> bool {
+        let (node, placement) = (&self.node, self.node.placement());
+        let shard = placement.shard_of(slot);
+        node.leads(shard) || (or_replica && placement.replica_on(shard, node.id()).is_some())
+    }
+
+    fn other_leader(&self, slot: Slot) -> BoxFuture<'_, Option<String>> {
+        let (node, shard) = (&self.node, self.node.placement().shard_of(slot));
+        Box::pin(async move {
+            if node.certain_leader(shard).is_none() {
+                node.find_leaders().await;
+            }
+            let leader = node.certain_leader(shard).filter(|leader| *leader != node.id())?;
+            Some(node.member(leader)?.resp).filter(|address| !address.is_empty())
+        })
+    }
+
+    fn placement(&self) -> Arc<Placement> {
+        self.node.placement()
+    }
+
+    fn topology(&self) -> BoxFuture<'_, Topology> {
+        let node = &self.node;
+        Box::pin(async move {
+            node.find_leaders().await;
+            let (placement, members) = (node.placement(), node.members());
+            let led = |(shard, _)| Some((shard, node.certain_leader(shard)?));
+            let leaders = placement.shards().filter_map(led).collect();
+            Topology { own: node.id(), placement, members, leaders, answers: node.answers() }
+        })
+    }
+
+    fn status(&self) -> Pending<'_, Status> {
+        let node = self.node.clone();
+        Box::pin(async move {
+            let status = tokio::task::spawn_blocking(move || node.status()).await;
+            let status =
+                status.map_err(|error| RequestError::Internal { reason: error.to_string() })?;
+            Ok(Status {
+                id: status.id,
+                version: status.version,
+                uptime_seconds: status.uptime_seconds,
+                budget_bytes: status.memory.budget_bytes,
+                cache_bytes: status.memory.cache_bytes,
+                write_buffer_bytes: status.memory.write_buffer_bytes,
+                disk_bytes: status.shards.iter().map(|shard| shard.disk_bytes).sum(),
+                is_read_only: status.read_only.is_some(),
+            })
+        })
+    }
+
+    fn user(&self) -> Option<&str> {
+        self.node.identity().user()
+    }
+
+    fn is_open(&self) -> bool {
+        self.node.access_mode() == AccessMode::Open
+    }
+
+    fn sign_in(
+        &self,
+        user: Option<String>,
+        secret: String,
+        from: IpAddr,
+    ) -> Pending<'_, Arc<dyn Backend>> {
+        let identity = self.node.sign_in(Credentials { user, secret, from: Some(from) });
+        Box::pin(async { Ok(self.at(self.node.asked_by(identity.await?))) })
+    }
+
+    fn signed_out(&self) -> Arc<dyn Backend> {
+        self.at(self.node.asked_by(Identity::Anonymous))
+    }
+
+    fn check(&self, right: Option<Right>) -> Result<(), RequestError> {
+        right.map_or_else(|| self.node.check_signed_in(), |right| self.node.check_right(right))
+    }
+
+    fn check_read(&self, key: &[u8]) -> Result<(), RequestError> {
+        self.node.check_string(key)
+    }
+
+    fn check_write(&self, write: &StringWrite) -> Result<(), RequestError> {
+        self.node.check_strings(write)
+    }
+
+    fn may_read_all(&self) -> bool {
+        self.node.check_right_on(Right::Read, &self.table().name).is_ok()
+    }
+
+    fn users(&self) -> Pending<'_, Vec<Arc<User>>> {
+        self.node.users()
+    }
+
+    fn set_user<'a>(&'a self, name: &'a str, changes: Vec<UserChange>) -> Pending<'a, ()> {
+        self.node.set_user(name, changes)
+    }
+
+    fn remove_user<'a>(&'a self, name: &'a str) -> Pending<'a, ()> {
+        self.node.remove_user(name)
+    }
+
+    fn hash_password<'a>(&'a self, name: &'a str, password: String) -> Pending<'a, PasswordHash> {
+        self.node.hash_password(name, password)
+    }
+}
