@@ -3,11 +3,10 @@
 
 use std::time::Duration;
 
-use breccia_api::v1::sql_client::SqlClient;
-use breccia_api::v1::{QueryFormat, QueryRequest, QueryResponse, query_response};
+use breccia_client::{QueryEvent, QueryFormat};
 use breccia_toolkit::{AnyService, AsFirst, Partition, Result, Status};
-use futures::FutureExt;
 use futures::future::join_all;
+use futures::{FutureExt, TryStreamExt};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 use tonic::transport::{Channel, Endpoint};
@@ -83,12 +82,10 @@ impl Cluster {
     /// # Errors
     /// What is wrong with the query, or with the nodes.
     pub async fn sql(&self, sql: &str) -> Result<Vec<String>> {
-        let (sql, format) = (sql.to_owned(), QueryFormat::Ndjson.into());
-        let query = QueryRequest { sql, format, ..QueryRequest::default() };
-        let mut events = SqlClient::new(self.channel(0)?).query(query).await?.into_inner();
+        let mut events = self.client().await?.sql(sql).events(QueryFormat::Ndjson);
         let mut rows = Vec::new();
-        while let Some(QueryResponse { event }) = events.message().await? {
-            if let Some(query_response::Event::Rows(some)) = event {
+        while let Some(event) = events.try_next().await? {
+            if let QueryEvent::Rows(some) = event {
                 rows.extend_from_slice(&some);
             }
         }
@@ -148,7 +145,7 @@ mod tests {
     use breccia_toolkit::{Combine, PartitionError, Plain, Service, Snapshot, Tables, Transaction};
     use breccia_types::{AccessMode, Grant, Right};
     use futures::channel::mpsc::unbounded;
-    use futures::{TryStreamExt, stream};
+    use futures::stream;
     use prost::Message;
     use tokio::time::timeout;
     use tonic::client::Grpc;

@@ -7,35 +7,26 @@
 
 mod code;
 mod grpc;
-mod http;
 mod resp;
 mod rest;
 pub mod service;
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+pub use breccia_testkit::faults::Address;
+use breccia_testkit::faults::Cluster;
+pub use breccia_testkit::http::{HttpConnection, HttpError, Reply};
 use tokio::time::timeout;
 
 pub use self::grpc::GrpcDriver;
-pub use self::http::{HttpConnection, HttpError, Reply};
 pub use self::resp::RespDriver;
 pub use self::rest::RestDriver;
 use crate::history::{Call, Outcome, Protocol};
 
 /// The table that all protocols see.
 const TABLE: &str = "redis";
-
-/// Where a node serves clients.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Address {
-    /// gRPC and REST.
-    pub http: SocketAddr,
-    /// The Redis protocol.
-    pub resp: SocketAddr,
-}
 
 /// Names a request, so that it is applied once however often it is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,6 +65,13 @@ pub struct Targets {
 }
 
 impl Targets {
+    /// The nodes of a cluster.
+    #[must_use]
+    pub fn of(cluster: &Cluster, deadline: Duration) -> Self {
+        let has_service = cluster.config().has_service;
+        Self { nodes: cluster.addresses(), deadline, staleness: None, has_service }
+    }
+
     /// A new driver of a protocol.
     #[must_use]
     pub fn driver(&self, protocol: Protocol) -> Box<dyn Driver> {

@@ -12,9 +12,9 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result};
-use breccia_testkit::process::Namespace;
 
 use super::disk::run;
+use crate::process::Namespace;
 
 /// Where the clients are.
 const CLIENTS: Ipv4Addr = Ipv4Addr::new(10, 77, 1, 254);

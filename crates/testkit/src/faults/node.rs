@@ -8,12 +8,12 @@ use std::process::{Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use breccia_testkit::process::{Process, Signal, in_folder, preload};
 use tokio::time::sleep;
 
 use super::network::Network;
-use super::{HTTP_PORT, PEER_PORT, POLL_EVERY, RESP_PORT};
-use crate::clients::{Address, HttpConnection};
+use super::{Address, HTTP_PORT, PEER_PORT, POLL_EVERY, RESP_PORT};
+use crate::http::HttpConnection;
+use crate::process::{Process, Signal, in_folder, preload};
 
 /// How long the system may take to end a process that was killed.
 const KILLED_WITHIN: Duration = Duration::from_secs(60);

@@ -1,4 +1,6 @@
-//! Nodes that are real processes, and what can be done to them.
+//! A cluster of processes at fixed addresses, whose links, disks and clocks can be made to fail.
+//!
+//! It returns errors where [`process`](crate::process) panics, so that a run can keep logs and data.
 
 mod authority;
 mod disk;
@@ -12,7 +14,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use breccia_testkit::process::Signal;
 use futures::future::OptionFuture;
 use tempfile::TempDir;
 
@@ -22,7 +23,7 @@ use self::disk::SmallDisk;
 use self::network::Network;
 use self::node::{Launch, Node};
 pub use self::overview::ShardLeader;
-use crate::clients::{Address, Targets};
+use crate::process::Signal;
 
 const HTTP_PORT: u16 = 7400;
 const RESP_PORT: u16 = 7379;
@@ -33,6 +34,15 @@ const POLL_EVERY: Duration = Duration::from_millis(25);
 const OVERVIEW_DEADLINE: Duration = Duration::from_secs(2);
 /// The disk that a node gets if disks are to be filled.
 const SMALL_DISK_MEBIBYTES: u32 = 512;
+
+/// Where a node serves clients.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Address {
+    /// gRPC and REST.
+    pub http: SocketAddr,
+    /// The Redis protocol.
+    pub resp: SocketAddr,
+}
 
 /// What a cluster is to be.
 #[derive(Debug, Clone)]
@@ -131,12 +141,10 @@ impl Cluster {
         rotating.one_more(within).await.map(Some)
     }
 
-    /// What clients need to know.
+    /// What it was started with.
     #[must_use]
-    pub fn targets(&self, deadline: Duration) -> Targets {
-        let nodes = self.nodes.iter().map(|node| node.address).collect();
-        let has_service = self.config.has_service;
-        Targets { nodes, deadline, staleness: None, has_service }
+    pub const fn config(&self) -> &ClusterConfig {
+        &self.config
     }
 
     /// How many nodes there are.
@@ -378,7 +386,9 @@ impl Cluster {
         self.disks.get(number).context("the nodes have no disks of their own")
     }
 
-    fn addresses(&self) -> Arc<[Address]> {
+    /// Where the nodes serve clients, by their number.
+    #[must_use]
+    pub fn addresses(&self) -> Arc<[Address]> {
         self.nodes.iter().map(|node| node.address).collect()
     }
 }

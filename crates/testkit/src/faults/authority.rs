@@ -12,8 +12,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
 
-use super::{OVERVIEW_DEADLINE, POLL_EVERY};
-use crate::clients::Address;
+use super::{Address, OVERVIEW_DEADLINE, POLL_EVERY};
 
 const ASKED_EVERY: Duration = Duration::from_secs(1);
 

@@ -3,9 +3,11 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use serde_json::Value as Json;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
-use crate::clients::{Address, HttpConnection};
+use super::Address;
+use crate::http::HttpConnection;
 
 /// How many entries a replica may be behind its leader while clients write.
 const LAG_MAX: u64 = 1_000;
@@ -15,13 +17,48 @@ const BEHIND_MILLIS_MAX: u64 = 2_000;
 /// A shard and the node that leads it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShardLeader {
-    /// The shard's name, or number.
+    /// The shard's name.
     pub shard: String,
     /// The node's number.
     pub node: usize,
 }
 
-async fn ask(address: &Address, path: &str, deadline: Duration) -> Option<Json> {
+#[derive(Deserialize)]
+struct Status {
+    id: String,
+}
+
+#[derive(Deserialize)]
+struct Shards {
+    shards: Vec<Shard>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Shard {
+    name: String,
+    leader: Option<String>,
+    replicas: Vec<Replica>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+struct Replica {
+    role: Option<Role>,
+    votes: bool,
+    lag: Option<u64>,
+    behind_millis: Option<u64>,
+    trouble: Option<String>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Role {
+    Leader,
+    Follower,
+    #[serde(other)]
+    Other,
+}
+
+async fn ask<T: DeserializeOwned>(address: &Address, path: &str, deadline: Duration) -> Option<T> {
     let reply = HttpConnection::get(address.http, path, deadline).await.ok()?;
     if reply.status != 200 {
         return None;
@@ -29,19 +66,11 @@ async fn ask(address: &Address, path: &str, deadline: Duration) -> Option<Json> 
     serde_json::from_slice(&reply.body).ok()
 }
 
-fn text<'a>(of: &'a Json, member: &str) -> &'a str {
-    of.get(member).and_then(Json::as_str).unwrap_or_default()
-}
-
-fn list<'a>(of: &'a Json, member: &str) -> &'a [Json] {
-    of.get(member).and_then(Json::as_array).map(Vec::as_slice).unwrap_or_default()
-}
-
 /// The shards, as the first node tells that answers.
-async fn shards(nodes: &[Address], deadline: Duration) -> Option<Vec<Json>> {
+async fn shards(nodes: &[Address], deadline: Duration) -> Option<Vec<Shard>> {
     for node in nodes {
-        if let Some(answer) = ask(node, "/v1/shards", deadline).await {
-            return Some(list(&answer, "shards").to_vec());
+        if let Some(Shards { shards }) = ask(node, "/v1/shards", deadline).await {
+            return Some(shards);
         }
     }
     None
@@ -51,23 +80,16 @@ async fn shards(nodes: &[Address], deadline: Duration) -> Option<Vec<Json>> {
 pub(super) async fn leaders(nodes: &[Address], deadline: Duration) -> Vec<ShardLeader> {
     let mut numbers = HashMap::new();
     for (number, node) in nodes.iter().enumerate() {
-        if let Some(status) = ask(node, "/v1/status", deadline).await {
-            numbers.insert(text(&status, "id").to_owned(), number);
+        if let Some(Status { id }) = ask(node, "/v1/status", deadline).await {
+            numbers.insert(id, number);
         }
     }
     let shards = shards(nodes, deadline).await.unwrap_or_default();
-    let led = shards.iter().filter_map(|shard| {
-        let node = *numbers.get(text(shard, "leader"))?;
-        Some(ShardLeader { shard: name(shard), node })
+    let led = shards.into_iter().filter_map(|shard| {
+        let node = *numbers.get(&shard.leader?)?;
+        Some(ShardLeader { shard: shard.name, node })
     });
     led.collect()
-}
-
-fn name(shard: &Json) -> String {
-    match text(shard, "name") {
-        "" => shard.get("shard").map(Json::to_string).unwrap_or_default(),
-        name => name.to_owned(),
-    }
 }
 
 /// What the cluster lacks of being whole, if anything. A lone node tells nothing of replicas,
@@ -84,33 +106,37 @@ pub(super) async fn missing(nodes: &[Address], deadline: Duration) -> Option<Str
     (!lacking.is_empty()).then(|| lacking.join("; "))
 }
 
-fn lacks(shard: &Json, replicas: usize) -> Option<String> {
-    let name = name(shard);
-    if text(shard, "leader").is_empty() {
+fn lacks(shard: &Shard, replicas: usize) -> Option<String> {
+    let name = &shard.name;
+    if shard.leader.is_none() {
         return Some(format!("{name} has no leader"));
     }
-    let sound = |replica: &&Json| {
-        let votes = replica.get("votes").and_then(Json::as_bool) == Some(true);
-        let lag = replica.get("lag").and_then(Json::as_u64).unwrap_or(0);
-        let behind = replica.get("behind_millis").and_then(Json::as_u64).unwrap_or(0);
-        let keeps_up = lag <= LAG_MAX && behind <= BEHIND_MILLIS_MAX;
-        let works = matches!(text(replica, "role"), "leader" | "follower");
-        votes && works && keeps_up && text(replica, "trouble").is_empty()
+    let sound = |replica: &&Replica| {
+        let keeps_up =
+            replica.lag <= Some(LAG_MAX) && replica.behind_millis <= Some(BEHIND_MILLIS_MAX);
+        let works = matches!(replica.role, Some(Role::Leader | Role::Follower));
+        replica.votes && works && keeps_up && replica.trouble.is_none()
     };
-    let count = list(shard, "replicas").iter().filter(sound).count();
+    let count = shard.replicas.iter().filter(sound).count();
     (count < replicas).then(|| format!("{name} has {count} sound replicas"))
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{from_value, json};
 
     use super::*;
 
     #[test]
     fn a_shard_is_whole_with_a_leader_and_enough_replicas_that_keep_up() {
-        let replica = |role: &str, lag: u64| json!({ "node": "a", "role": role, "votes": true, "lag": lag, "trouble": null });
-        let shard = |leader: &str, replicas: Vec<Json>| json!({ "name": "s1", "leader": leader, "replicas": replicas });
+        let replica = |role: &str, lag: u64| {
+            let role = from_value(json!(role)).expect("a role");
+            Replica { role, votes: true, lag: Some(lag), ..Replica::default() }
+        };
+        let shard = |leader: &str, replicas| {
+            let leader = (!leader.is_empty()).then(|| leader.to_owned());
+            Shard { name: "s1".to_owned(), leader, replicas }
+        };
         let sound = || vec![replica("leader", 0), replica("follower", 3)];
         assert_eq!(lacks(&shard("a", sound()), 2), None);
         for lacking in [
@@ -120,7 +146,7 @@ mod tests {
             shard("a", vec![replica("leader", 0), replica("learner", 0)]),
             shard("a", vec![replica("leader", 0), replica("", 0)]),
         ] {
-            assert!(lacks(&lacking, 2).is_some(), "{lacking}");
+            assert!(lacks(&lacking, 2).is_some(), "{lacking:?}");
         }
     }
 }
