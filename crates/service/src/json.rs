@@ -116,8 +116,11 @@ impl<'j> Scanner<'j> {
     ///
     /// # Errors
     /// [`Malformed`]: it is not UTF-8.
+    #[inline]
     pub fn new(json: &'j [u8]) -> Result<Self, Malformed> {
-        std::str::from_utf8(json).map_err(|_| Malformed)?;
+        if !is_long_ascii(json) {
+            std::str::from_utf8(json).map_err(|_| Malformed)?;
+        }
         Ok(Self { json, at: 0, depth: 0 })
     }
 
@@ -125,6 +128,7 @@ impl<'j> Scanner<'j> {
     ///
     /// # Errors
     /// [`Malformed`]: something follows.
+    #[inline]
     pub fn end(&mut self) -> Result<(), Malformed> {
         match self.peek() {
             None => Ok(()),
@@ -148,6 +152,7 @@ impl<'j> Scanner<'j> {
     ///
     /// # Errors
     /// [`Malformed`]: something else comes.
+    #[inline]
     pub fn open_object(&mut self) -> Result<Rest, Malformed> {
         self.open(b'{', b'}')
     }
@@ -326,6 +331,7 @@ impl<'j> Scanner<'j> {
         }
     }
 
+    #[inline]
     fn open(&mut self, open: u8, close: u8) -> Result<Rest, Malformed> {
         self.expect(open)?;
         self.depth += 1;
@@ -586,4 +592,14 @@ const fn first_of_note(bytes: [u8; 8]) -> Option<usize> {
         0 => None,
         found => Some(found.trailing_zeros() as usize / 8),
     }
+}
+
+/// Whether these are 16 bytes or more, all ASCII. Unlike `is_ascii` it has no loop over the last single bytes.
+#[inline]
+fn is_long_ascii(bytes: &[u8]) -> bool {
+    const HIGHS: u128 = u128::from_ne_bytes([0x80; 16]);
+    let with = |all: u128, more: &[u8; 16]| all | u128::from_ne_bytes(*more);
+    bytes
+        .last_chunk()
+        .is_some_and(|last| bytes.as_chunks().0.iter().fold(with(0, last), with) & HIGHS == 0)
 }

@@ -10,8 +10,8 @@ use breccia_service::reduce::{ReduceError, Rows};
 use breccia_store::{Patch, Piece, RowRef, Segment, SegmentScan};
 use bytes::Bytes;
 use datafusion::arrow::array::{
-    Array, ArrayRef, ArrowPrimitiveType, AsArray, Int64Array, NullArray, RecordBatch,
-    RecordBatchOptions, StringDictionaryBuilder,
+    Array, ArrayRef, ArrowPrimitiveType, AsArray, Int64Array, RecordBatch, RecordBatchOptions,
+    StringDictionaryBuilder,
 };
 use datafusion::arrow::compute::{cast, concat, max, min};
 use datafusion::arrow::datatypes::{
@@ -26,7 +26,7 @@ use crate::stage::refused;
 /// Gives a batch for each segment of a shard's rows.
 pub(crate) struct Columns<'a> {
     segments: SegmentScan<'a>,
-    /// Under which the columns are kept. A query without any keeps one of nulls: it counts.
+    /// Under which the columns are kept.
     names: Vec<Arc<str>>,
     schema: SchemaRef,
     decoder: Decoder,
@@ -45,11 +45,8 @@ enum Column {
 impl<'a> Columns<'a> {
     pub(crate) fn new(rows: &Rows<'a>, scan: &Scan, schema: SchemaRef, decoder: Decoder) -> Self {
         let has_form = rows.form().is_some();
-        let name = |source: Option<&Source>| format!("sql {has_form} {source:?}").into();
-        let mut names: Vec<_> = scan.sources.iter().map(Some).map(name).collect();
-        if names.is_empty() {
-            names.push(name(None));
-        }
+        let name = |source: &Source| format!("sql {has_form} {source:?}").into();
+        let names = scan.sources.iter().map(name).collect();
         Self { segments: rows.segments(), names, schema, decoder }
     }
 
@@ -68,6 +65,10 @@ impl<'a> Columns<'a> {
     }
 
     fn next_segment(&mut self, rows: &mut Rows<'a>) -> Result<(Segment, RecordBatch), ReduceError> {
+        if self.names.is_empty() {
+            let segment = rows.count_segment(&mut self.segments)?;
+            return self.batch(&segment, Vec::new()).map(|batch| (segment, batch)).map_err(refused);
+        }
         if let Some((segment, columns)) = rows.find_segment(&mut self.segments, &self.names)? {
             let batch = self.batch_of(&segment, &columns).map_err(refused)?;
             return Ok((segment, batch));
@@ -110,8 +111,7 @@ impl<'a> Columns<'a> {
     fn keep_new(&self, segment: &Segment, batch: &RecordBatch) {
         // Which rows do not fit depends on the columns that are asked for together.
         if batch.num_rows() as u64 == segment.rows {
-            let nulls: ArrayRef = Arc::new(NullArray::new(0));
-            for (name, values) in self.names.iter().zip(batch.columns().iter().chain([&nulls])) {
+            for (name, values) in self.names.iter().zip(batch.columns()) {
                 self.keep(segment, name, Column::New(Arc::clone(values)));
             }
         }

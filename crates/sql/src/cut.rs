@@ -6,18 +6,21 @@
 //! for scans with several partitions; the exchange that it puts above them is where the plan
 //! is cut.
 
+use std::iter::successors;
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::arrow::datatypes::{DataType, SchemaRef};
 use datafusion::common::Result;
 use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
 use datafusion::physical_plan::coop::CooperativeExec;
-use datafusion::physical_plan::displayable;
+use datafusion::physical_plan::expressions::Column;
 use datafusion::physical_plan::filter::FilterExec;
 use datafusion::physical_plan::limit::LocalLimitExec;
 use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
-use datafusion::physical_plan::{ChildrenPropertiesMode, ExecutionPlan, ReplaceChildrenOptions};
+use datafusion::physical_plan::{
+    ChildrenPropertiesMode, ExecutionPlan, ReplaceChildrenOptions, displayable,
+};
 
 use crate::leaf::Leaf;
 use crate::limits::ROWS_AT_ONCE_MAX;
@@ -32,6 +35,10 @@ pub(crate) struct StagePlan {
     /// The columns that the scan reads.
     scanned: SchemaRef,
     pub(crate) kind: Kind,
+    /// What tells this stage from that of another plan.
+    pub(crate) digest: u32,
+    /// The length of the plan as text, with all of its constants.
+    pub(crate) text_bytes: usize,
 }
 
 /// How what the parts of the rows come to is combined.
@@ -57,9 +64,17 @@ impl StagePlan {
         }
     }
 
-    /// What tells this stage from that of another plan.
-    pub(crate) fn digest(&self) -> u32 {
-        crc32c::crc32c(displayable(self.plan.as_ref()).indent(true).to_string().as_bytes())
+    /// Whether it computes texts, or other values of any length.
+    pub(crate) fn may_lengthen_rows(&self) -> bool {
+        let operators = successors(Some(&self.plan), |plan| plan.children().pop());
+        operators.filter_map(|plan| plan.downcast_ref::<ProjectionExec>()).any(|projection| {
+            let schema = projection.schema();
+            let mut columns = projection.expr().iter().zip(schema.fields());
+            let is_short = |of: &DataType| {
+                of.is_primitive() || matches!(of, DataType::Boolean | DataType::Null)
+            };
+            columns.any(|(made, field)| !made.expr.is::<Column>() && !is_short(field.data_type()))
+        })
     }
 
     /// The columns that the scan reads.
@@ -110,7 +125,9 @@ fn stage_of(plan: &Arc<dyn ExecutionPlan>) -> Option<StagePlan> {
     };
     let leaf = scan_below(rows)?;
     let (scan, scanned) = (leaf.origin.clone(), leaf.schema());
-    Some(StagePlan { plan: Arc::clone(plan), scan, scanned, kind })
+    let text = displayable(plan.as_ref()).indent(true).to_string();
+    let (digest, text_bytes) = (crc32c::crc32c(text.as_bytes()), text.len());
+    Some(StagePlan { plan: Arc::clone(plan), scan, scanned, kind, digest, text_bytes })
 }
 
 /// The scan below operators that look at one row at a time.

@@ -302,6 +302,7 @@ impl Builder {
     }
 
     /// A cell is of the column's type, or null.
+    #[inline(always)]
     fn append(&mut self, cell: Cell, texts: &[u8]) {
         match (self, cell) {
             (Self::Boolean(to), Cell::Boolean(value)) => to.append_value(value),

@@ -23,6 +23,8 @@ pub(crate) const FUNCTION_STEPS_MAX: f64 = 1e10;
 pub(crate) const QUERY_BYTES_MAX: usize = 256 << 10;
 /// Plans that a node keeps, so that it need not plan a query anew for each of its shards.
 pub(crate) const PLANS_KEPT: usize = 64;
+/// A plan that is longer as text is kept only until the next query.
+pub(crate) const PLAN_TEXT_BYTES_MAX: usize = 16 << 10;
 
 /// What queries may take at the node that was asked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

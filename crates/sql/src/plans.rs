@@ -8,7 +8,7 @@ use datafusion::prelude::SessionConfig;
 use parking_lot::Mutex;
 
 use crate::cut::StagePlan;
-use crate::limits::{BATCH_ROWS, PLANS_KEPT};
+use crate::limits::{BATCH_ROWS, PLAN_TEXT_BYTES_MAX, PLANS_KEPT};
 
 /// A query as this node has planned it.
 pub(crate) struct QueryPlan {
@@ -35,8 +35,11 @@ pub(crate) fn place_of(query: Vec<u8>, modules: &Arc<Modules>) -> Place {
         return Arc::clone(&known.place);
     }
     let place = Place::default();
-    // A plan has short batches if its constants are long, up to many megabytes.
-    let is_long = |plan: &QueryPlan| plan.config.batch_size() < BATCH_ROWS;
+    let is_long = |plan: &QueryPlan| {
+        let text_bytes: usize = plan.stages.iter().map(|stage| stage.text_bytes).sum();
+        // The text shows only the start of binary constants, but those make batches short.
+        text_bytes > PLAN_TEXT_BYTES_MAX || plan.config.batch_size() < BATCH_ROWS
+    };
     kept.retain(|it| !it.place.try_lock().is_some_and(|plan| plan.as_ref().is_some_and(is_long)));
     kept.truncate(PLANS_KEPT - 1);
     kept.push_front(Kept { query, modules, place: Arc::clone(&place) });

@@ -27,7 +27,7 @@ use crate::decode::Decoder;
 use crate::error::words;
 use crate::function::aggregate;
 use crate::leaf::Leaf;
-use crate::limits::{BATCH_ROWS, PAGE_BYTES, STAGE_MEMORY_BYTES};
+use crate::limits::{PAGE_BYTES, STAGE_MEMORY_BYTES};
 use crate::nesting::on_large_stack;
 use crate::plans::{QueryPlan, place_of};
 use crate::pump::{Feed, Pump};
@@ -117,7 +117,7 @@ impl Stage {
             let request = Request {
                 query: query.clone(),
                 stage: stages.len(),
-                digest: stage.digest(),
+                digest: stage.digest,
                 is_paged: stage.may_be_many_rows(),
             };
             stages.push(stage.clone());
@@ -162,7 +162,7 @@ fn prepare(request: &Request, modules: &Arc<Modules>) -> Result<Arc<Prepared>> {
         none => none.insert(on_large_stack(|| QueryPlan::new(&request.query, modules))?),
     };
     let stage = plan.stages.get(request.stage);
-    let Some(stage) = stage.filter(|stage| stage.digest() == request.digest) else {
+    let Some(stage) = stage.filter(|stage| stage.digest == request.digest) else {
         return exec_err!(
             "this node plans the query in another way than the node that was asked: they are of \
              different versions"
@@ -220,8 +220,8 @@ impl Prepared {
         let batch_rows = self.config.batch_size();
         let decoder = Decoder::new(scan, form, self.stage.scanned(), batch_rows);
         rows.see(scan.view.sight());
-        // A plan with short batches may make more than a page of one segment.
-        let is_wide = batch_rows < BATCH_ROWS && bytes_wanted < usize::MAX;
+        // A page cannot end within a segment.
+        let is_wide = bytes_wanted < usize::MAX && self.stage.may_lengthen_rows();
         let after = if scan.view == View::Versions || scan.limit.is_some() || is_wide {
             self.feed_rows(rows, decoder, &mut pump, bytes_wanted)?
         } else {

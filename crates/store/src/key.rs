@@ -72,14 +72,6 @@ pub fn position(table: TableId, kind: RowKind, key: &[u8]) -> Vec<u8> {
     }
 }
 
-/// The key that has this [`position`].
-pub(crate) fn key_at(kind: RowKind, position: &[u8]) -> Option<Vec<u8>> {
-    match kind {
-        RowKind::Plain | RowKind::Monoid => key_of_row(position).map(<[u8]>::to_vec),
-        RowKind::Versioned => key_of_versions(position),
-    }
-}
-
 /// The smallest raw key greater than every raw key of this row.
 #[must_use]
 pub fn after(table: TableId, kind: RowKind, key: &[u8]) -> Vec<u8> {

@@ -12,7 +12,7 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use quick_cache::sync::{Cache, DefaultLifecycle};
@@ -22,8 +22,10 @@ use crate::batch::ShardBatch;
 use crate::engine::Bounds;
 use crate::table::Segment;
 use blocks::Blocks;
+use budget::Budget;
 
 mod blocks;
+mod budget;
 
 pub(crate) use blocks::Starts;
 
@@ -37,9 +39,8 @@ pub(crate) struct SegmentCache {
     /// By the id of a segment, and a name.
     kept: Cache<(u64, Arc<str>), Kept, Weight>,
     ids: AtomicU64,
-    /// Bytes that more cuts may take.
-    room: AtomicUsize,
-    room_for_blocks: Arc<AtomicUsize>,
+    for_cuts: Budget,
+    for_blocks: Budget,
 }
 
 /// The segments of one shard.
@@ -118,8 +119,8 @@ impl SegmentCache {
             OptionsBuilder::new().shards(1).weight_capacity((bytes - 2 * room) as u64).build();
         let (hasher, lifecycle) = (DefaultHashBuilder::default(), DefaultLifecycle::default());
         let kept = Cache::with_options(options.expect("a capacity"), Weight, hasher, lifecycle);
-        let (room, room_for_blocks) = (room.into(), Arc::new(room.into()));
-        Self { kept, ids: AtomicU64::default(), room, room_for_blocks }
+        let (for_cuts, for_blocks) = (Budget::new(room), Budget::new(room));
+        Self { kept, ids: AtomicU64::default(), for_cuts, for_blocks }
     }
 
     /// What is kept, in bytes.
@@ -133,12 +134,11 @@ impl SegmentCache {
     }
 
     fn take_room(&self, key: &[u8]) -> bool {
-        let less = |room: usize| room.checked_sub(key.len() + OVERHEAD_BYTES);
-        self.room.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less).is_ok()
+        self.for_cuts.take(key.len() + OVERHEAD_BYTES)
     }
 
     fn give_room(&self, key: &[u8]) {
-        self.room.fetch_add(key.len() + OVERHEAD_BYTES, Ordering::Relaxed);
+        self.for_cuts.give(key.len() + OVERHEAD_BYTES);
     }
 }
 
@@ -249,8 +249,7 @@ impl Segments<'_> {
             && (lower, upper) == (&range.lower, &range.upper)
             && cut.blocks.is_none()
         {
-            cut.blocks =
-                Blocks::new(starts, cut.version.written, &self.shard.cache.room_for_blocks);
+            cut.blocks = Blocks::new(starts, cut.version.written, &self.shard.cache.for_blocks);
         }
     }
 

@@ -275,3 +275,15 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_byte_that_is_no_utf_8_is_found_at_any_place_of_any_length() {
+    for length in 1..70 {
+        for at in 0..length {
+            let mut json = vec![b'1'; length];
+            assert!(Scanner::new(&json).is_ok());
+            json[at] = 0x80;
+            assert!(Scanner::new(&json).is_err(), "{at} of {length}");
+        }
+    }
+}

@@ -25,18 +25,9 @@ impl Reduce for Count {
     }
 
     fn partial(&self, rows: &mut Rows<'_>) -> Result<u64, ReduceError> {
-        let (mut count, mut scan, names) = (0, rows.segments(), [Self::NAME.into()]);
+        let (mut count, mut scan) = (0, rows.segments());
         while !scan.is_over() {
-            if let Some((segment, _)) = rows.find_segment::<()>(&mut scan, &names)? {
-                count += segment.rows;
-                continue;
-            }
-            let segment = match rows.patch_segment::<()>(&mut scan, &names, |_| true)? {
-                Some(patch) => patch.segment,
-                None => rows.read_segment(&mut scan, |_| Ok(()))?,
-            };
-            scan.keep(&segment, &names[0], (), 0);
-            count += segment.rows;
+            count += rows.count_segment(&mut scan)?.rows;
         }
         Ok(count)
     }

@@ -3,8 +3,8 @@
 use std::any::Any;
 use std::borrow::Cow;
 use std::ops::ControlFlow;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
 use breccia_store::{Patch, Reader, RowRef, ScanRange, Segment, SegmentScan, TableReader};
@@ -19,6 +19,9 @@ use crate::row_format::{RowFormat, shown};
 const ROWS_PER_CHECK: u64 = 256;
 /// Bytes of keys and values after which there is one, too.
 const BYTES_PER_CHECK: u64 = 1 << 20;
+
+/// The name under which every segment that was read is kept, for the number of its rows.
+static COUNTED: LazyLock<Arc<str>> = LazyLock::new(|| "count".into());
 
 /// When a scan is to end before its last row.
 #[derive(Debug, Clone)]
@@ -165,8 +168,25 @@ impl<'a> Rows<'a> {
         takes: impl FnMut(RowRef<'_>) -> bool,
     ) -> Result<Option<Patch<T>>, ReduceError> {
         let Some(patch) = scan.patch(names, takes)? else { return Ok(None) };
+        scan.keep(&patch.segment, &COUNTED, (), 0);
         self.pass(&patch.segment)?;
         Ok(Some(patch))
+    }
+
+    /// Passes over the next segment, for the number of its rows. Reads only what has changed since any scan by
+    /// segments did.
+    ///
+    /// # Errors
+    /// As [`Rows::patch_segment`].
+    pub fn count_segment(&mut self, scan: &mut SegmentScan<'_>) -> Result<Segment, ReduceError> {
+        let names = std::slice::from_ref(&*COUNTED);
+        if let Some((segment, _)) = self.find_segment::<()>(scan, names)? {
+            return Ok(segment);
+        }
+        match self.patch_segment::<()>(scan, names, |_| true)? {
+            Some(patch) => Ok(patch.segment),
+            None => self.read_segment(scan, |_| Ok(())),
+        }
     }
 
     fn pass(&mut self, segment: &Segment) -> Result<(), ReduceError> {
@@ -195,7 +215,10 @@ impl<'a> Rows<'a> {
         });
         pulse.tell(*read);
         match ended? {
-            ControlFlow::Continue(segment) => Ok(segment),
+            ControlFlow::Continue(segment) => {
+                scan.keep(&segment, &COUNTED, (), 0);
+                Ok(segment)
+            }
             ControlFlow::Break(error) => Err(error),
         }
     }
@@ -251,7 +274,7 @@ struct Pulse<'p> {
 
 impl Pulse<'_> {
     /// Counts a row, and says by what the reduction made of it whether the scan goes on.
-    #[inline]
+    #[inline(always)]
     fn after_row(
         &mut self,
         read: &mut Read,
@@ -273,7 +296,7 @@ impl Pulse<'_> {
         self.beat(*read).map(ControlFlow::Continue)
     }
 
-    #[inline]
+    #[inline(always)]
     fn beat(&mut self, read: Read) -> Result<(), ReduceError> {
         if self.stop.is_given_up.load(Ordering::Relaxed) {
             return Err(ReduceError::Stopped);

@@ -49,3 +49,18 @@ async fn writes_rows_that_do_not_fit_and_other_types_are_seen() {
     assert_thrice("select max(length(n)) as a from t", json!(5)).await;
     node.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn long_rows_of_a_segment_that_has_grown_come_in_pages() {
+    let (node, _data) = on_disk(1).await;
+    let (table, sql) = (filled(&node, "t", TableOptions::default(), &[]).await, sql(&node));
+    for half in [0..8_000, 8_000..16_000] {
+        for key in half.clone() {
+            put(&node, &table, &format!("{key:05}"), "").await;
+        }
+        assert_eq!(node.count(&table).await, Ok(half.end));
+    }
+    let found = batches(&sql, "select repeat(_key, 1000) from t").await.unwrap();
+    assert_eq!(found.iter().map(|batch| batch.num_rows()).sum::<usize>(), 16_000);
+    node.shutdown().await;
+}

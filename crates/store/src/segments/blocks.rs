@@ -1,7 +1,8 @@
 //! Where in a segment rows were written.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+
+use super::budget::Budget;
 
 /// What a block takes beside its first key, roughly.
 const OVERHEAD_BYTES: usize = 48;
@@ -14,16 +15,18 @@ pub(super) struct Blocks {
     pub(super) starts: Starts,
     /// Of each block the last write that touched it, or a later one.
     pub(super) written: Vec<u64>,
-    room: Arc<AtomicUsize>,
+    budget: Budget,
 }
 
 impl Blocks {
-    /// Takes their bytes from `room` until they are dropped; `None` if it has too few.
-    pub(super) fn new(starts: &Starts, written: u64, room: &Arc<AtomicUsize>) -> Option<Self> {
-        let less = |room: usize| room.checked_sub(bytes_of(starts));
-        room.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less).ok()?;
+    /// Takes their bytes from `budget` until they are dropped; `None` if it has too few.
+    pub(super) fn new(starts: &Starts, written: u64, budget: &Budget) -> Option<Self> {
         let written = vec![written; starts.len() + 1];
-        Some(Self { starts: Arc::clone(starts), written, room: Arc::clone(room) })
+        budget.take(bytes_of(starts)).then(|| Self {
+            starts: Arc::clone(starts),
+            written,
+            budget: budget.clone(),
+        })
     }
 
     pub(super) fn on_written(&mut self, key: &[u8], number: u64) {
@@ -34,7 +37,7 @@ impl Blocks {
 
 impl Drop for Blocks {
     fn drop(&mut self) {
-        self.room.fetch_add(bytes_of(&self.starts), Ordering::Relaxed);
+        self.budget.give(bytes_of(&self.starts));
     }
 }
 

@@ -88,7 +88,10 @@ impl<'a> TableReader<'a> {
         let ages = self.kind == RowKind::Versioned && self.retention.keep_for.is_some();
         SegmentScan {
             table: TableReader { ..*self },
-            walk: Walk::new(self.rows_within(left.clone(), Direction::Forward, range.as_of)),
+            walk: Walk::new(
+                self.rows_within(left.clone(), Direction::Forward, range.as_of),
+                left.upper.clone(),
+            ),
             segments: self.reader.segments().filter(|_| !ages && range.as_of.is_none()),
             whole: Some(self.scan_bounds(&ScanRange::default())).filter(|whole| *whole == left),
             left,
@@ -142,28 +145,35 @@ impl SegmentScan<'_> {
     ) -> Result<ControlFlow<B, Segment>, StoreError> {
         let Ahead { upper, is_sized, starts, .. } = self.ahead();
         let was_divided = starts.is_some();
-        let mut tally = Tally::new((self.table.table, self.table.kind), starts, self.rows_wanted);
+        let mut tally = Tally::new(
+            (self.table.table, self.table.kind),
+            (!was_divided).then_some(self.rows_wanted),
+        );
         let times = if is_sized { 2 } else { 1 };
         let (rows_max, bytes_max) = (times * self.rows_wanted, times * SEGMENT_BYTES);
         let mut range = Bounds { lower: self.left.lower.clone(), upper };
-        let (mut rows, mut bytes, mut last_key) = (0, 0, Vec::new());
-        let ended = self.walk.visit(&range, |row, expires_at| {
-            if rows >= rows_max || bytes >= bytes_max {
-                return ControlFlow::Break(None);
+        let mut is_full = false;
+        for block in blocks_of(&range.lower, starts.as_deref().unwrap_or_default(), &range.upper) {
+            let ended = self.walk.visit(block, |row, expires_at| {
+                if tally.rows >= rows_max || tally.bytes >= bytes_max {
+                    return ControlFlow::Break(None);
+                }
+                tally.add(row, expires_at);
+                on_row(row).map_break(Some)
+            })?;
+            tally.end_block();
+            is_full = ended.is_some();
+            match ended {
+                Some(Some(end)) => return Ok(ControlFlow::Break(end)),
+                Some(None) => break,
+                None => {}
             }
-            rows += 1;
-            bytes += tally.block_of(row.key).add(row, expires_at);
-            row.key.clone_into(&mut last_key);
-            on_row(row).map_break(Some)
-        })?;
-        let is_full = match ended {
-            Some(Some(end)) => return Ok(ControlFlow::Break(end)),
-            ended => ended.is_some(),
-        };
+        }
+        let Tally { blocks, last_key, .. } = tally;
+        let starts = starts.unwrap_or_else(|| tally.starts.into());
         if is_full {
             range.upper = key::after(self.table.table, self.table.kind, &last_key);
         }
-        let (starts, blocks) = tally.finish();
         let now = self.segments.and_then(|segments| {
             // Reads of a few keys leave no cuts behind.
             if is_full || self.whole.is_some() {
@@ -213,4 +223,14 @@ impl SegmentScan<'_> {
             segments.join(whole);
         }
     }
+}
+
+/// The raw keys of each block of a segment.
+fn blocks_of<'k>(
+    lower: &'k [u8],
+    starts: &'k [Vec<u8>],
+    upper: &'k [u8],
+) -> impl Iterator<Item = Range<&'k [u8]>> {
+    let starts = starts.iter().map(Vec::as_slice);
+    [lower].into_iter().chain(starts.clone()).zip(starts.chain([upper])).map(|(from, to)| from..to)
 }

@@ -5,8 +5,7 @@ use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use super::tally::Block;
-use super::{SEGMENT_BYTES, Segment, SegmentScan};
-use crate::engine::Bounds;
+use super::{SEGMENT_BYTES, Segment, SegmentScan, blocks_of};
 use crate::error::StoreError;
 use crate::segments::{Ahead, Kept};
 use crate::table::RowRef;
@@ -82,16 +81,14 @@ impl SegmentScan<'_> {
         mut takes: impl FnMut(RowRef<'_>) -> bool,
     ) -> Result<Option<Segment>, StoreError> {
         let Some(starts) = &ahead.starts else { return Ok(None) };
-        let lowers = [&self.left.lower].into_iter().chain(starts.iter());
-        let ranges = lowers.zip(starts.iter().chain([&ahead.upper]));
+        let ranges = blocks_of(&self.left.lower, starts, &ahead.upper);
         let (mut blocks, mut last_key) = (before.blocks.to_vec(), before.last_key.to_vec());
         let (mut rows, mut bytes) = (before.rows, before.bytes);
         let to_read = blocks.iter_mut().zip(ranges).zip(changed).filter(|(_, is_so)| **is_so);
-        for ((block, (lower, upper)), _) in to_read {
+        for ((block, range), _) in to_read {
             (rows, bytes) = (rows - u64::from(block.rows), bytes - u64::from(block.bytes));
             *block = Block::EMPTY;
-            let range = Bounds { lower: lower.clone(), upper: upper.clone() };
-            let ended = self.walk.visit(&range, |row, expires_at| {
+            let ended = self.walk.visit(range, |row, expires_at| {
                 if rows >= 2 * self.rows_wanted || bytes >= 2 * SEGMENT_BYTES || !takes(row) {
                     return ControlFlow::Break(());
                 }
