@@ -12,7 +12,7 @@ pub mod checker;
 
 pub mod clients;
 
-pub use breccia_testkit::faults as cluster;
+pub mod cluster;
 
 pub mod workload;
 

@@ -8,7 +8,6 @@ use anyhow::Result;
 use tokio::time::sleep;
 
 use crate::checker::{Counterexample, Verdict, check};
-use crate::clients::Targets;
 use crate::cluster::{Cluster, ClusterConfig};
 use crate::history::{Key, Operation, Protocol};
 use crate::nemesis::{Fault, Happened, Patience, Planner, Step, check_room, inject};
@@ -113,7 +112,7 @@ pub async fn run(config: RunConfig, mut say: impl FnMut(&str)) -> Result<Report>
         cluster.folder().display(),
         start.elapsed().as_secs_f64()
     ));
-    let targets = Arc::new(Targets::of(&cluster, config.workload.deadline));
+    let targets = Arc::new(cluster.targets(config.workload.deadline));
     let workload = Workload::start(targets, config.workload.clone());
     let mut running = Running {
         config: &config,

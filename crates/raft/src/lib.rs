@@ -58,3 +58,7 @@ pub use progress::{LONG_MESSAGE_BYTES, PeerProgress};
 pub use raft::{Entries, Output, Raft, Restored, Role};
 pub use reading::ReadMode;
 pub use writes::{Change, Write, WriteNumber};
+
+mod former;
+#[doc(hidden)]
+pub use former::{Trust, Why};

@@ -66,6 +66,14 @@ pub fn add_floats(value: Option<&[u8]>, by: &[u8]) -> Result<String, StringRefus
     float::to_text((value + by).value).ok_or(StringRefusal::NotFinite)
 }
 
+/// Checks the text of a decimal number that is to be added, without adding it.
+///
+/// # Errors
+/// [`StringRefusal::NotAFloat`]; infinity is one that only an addition refuses.
+pub fn check_float(text: &[u8]) -> Result<(), StringRefusal> {
+    float::parse(text).map(drop).ok_or(StringRefusal::NotAFloat)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

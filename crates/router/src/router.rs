@@ -1,5 +1,7 @@
 //! The router of a node: carries out what `route` decides, until the deadline.
 
+mod rounds;
+
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,17 +12,16 @@ use breccia_types::limits::FORWARD_BYTES_WAITING_MAX;
 use breccia_types::{Command, Epoch, NodeId, Outcome, RequestError, ShardId};
 use bytes::Bytes;
 use futures::FutureExt;
-use futures::future::BoxFuture;
-use tokio::sync::{Semaphore, SemaphorePermit, watch};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::sync::{Semaphore, watch};
+use tokio::time::Instant;
 
-use crate::attempt::{Answer, End, Obstacle, Progress};
-use crate::backoff::backoff;
+use self::rounds::Running;
+use crate::attempt::{Answer, Progress};
 use crate::draws::Draws;
 use crate::knowledge::{Leaders, Suspects};
-use crate::local::{LocalError, LocalShards, Queued, ShardRead, ShardRoute};
-use crate::metrics::{Counters, RouterMetrics, count};
-use crate::route::{Consistency, Hint, Journey, Reason, Route, View, decide, serves};
+use crate::local::{LocalShards, ShardRead, ShardRoute};
+use crate::metrics::{Counters, RouterMetrics};
+use crate::route::{Consistency, Hint, serves};
 use crate::wire::{Body, Repetition};
 
 /// The placements as this node knows them, and their changes.
@@ -34,6 +35,10 @@ pub struct Placements {
     /// The meta shard: the one shard of its placement.
     pub meta: Arc<Placement>,
 }
+
+/// The former name of [`Placements`].
+#[doc(hidden)]
+pub type Placed = Placements;
 
 impl Placements {
     /// The replicas of a shard.
@@ -49,16 +54,6 @@ impl Placements {
         if shard == ShardId::META { self.meta.epoch() } else { self.shards.epoch() }
     }
 }
-
-/// Nodes that are asked at most in one round by the node that a request starts at.
-const ROUND_ATTEMPTS_MAX: u32 = 8;
-/// Nodes that are asked at most by one that passes a request on: whom it believes to lead,
-/// and whom that one names.
-const ONWARD_ATTEMPTS_MAX: u32 = 2;
-/// Rounds of one request at most, however far away its deadline is.
-const ROUNDS_MAX: u32 = 256;
-/// What a waiting request counts beside its own bytes.
-const WAITING_OVERHEAD_BYTES: usize = 1 << 10;
 
 /// Runs requests where they belong. A handle: clones share everything.
 #[derive(Clone)]
@@ -336,161 +331,6 @@ impl Followed {
 
     fn is_set(&self) -> bool {
         self.0.as_ref().is_some_and(|is_set| is_set.load(Ordering::Relaxed))
-    }
-}
-
-/// Work of this node's own replica under way.
-pub(crate) enum Running {
-    Outcomes(Queued),
-    Refused(LocalError),
-    Bytes(BoxFuture<'static, Result<Bytes, LocalError>>),
-}
-
-impl Inner {
-    async fn try_until_the_deadline(
-        &self,
-        asked: &Asked,
-        mut progress: Progress,
-    ) -> Result<Answer, RequestError> {
-        let Some(_waiting) = self.admit(&asked.body) else {
-            let busy = End::Failed(RequestError::Busy { shard: asked.shard });
-            return progress.after(busy).unwrap_or_else(|| Err(progress.give_up()));
-        };
-        for round in 1..=ROUNDS_MAX {
-            let end = self.round(asked, &Journey::Starts).await;
-            if let Some(result) = progress.after(end) {
-                return result;
-            }
-            let pause = backoff(round, self.draws.next());
-            if asked.deadline.saturating_duration_since(Instant::now()) <= pause {
-                break;
-            }
-            let mut placements = self.placements.clone();
-            placements.mark_unchanged();
-            let changed = async {
-                if placements.changed().await.is_err() {
-                    std::future::pending::<()>().await;
-                }
-            };
-            // Either way it is time for another round.
-            let _ = timeout(pause, changed).await;
-            // Timers may be late.
-            if Instant::now() >= asked.deadline {
-                break;
-            }
-            count(&self.counters.retries);
-        }
-        Err(progress.give_up())
-    }
-
-    /// Asks one node after the other until one has something to say, each at most once.
-    pub(crate) async fn round(&self, asked: &Asked, journey: &Journey) -> End {
-        let mut tried = Vec::new();
-        let mut obstacle = Obstacle::Unplaced;
-        let attempts_max = match journey {
-            Journey::Starts => ROUND_ATTEMPTS_MAX,
-            Journey::Forwarded { .. } => ONWARD_ATTEMPTS_MAX,
-        };
-        for _ in 0..attempts_max {
-            let wanted = asked.body.consistency();
-            let decided = self.view(asked.shard, &tried, |view| decide(&view, journey, wanted));
-            let (node, end) = match decided {
-                Route::Here => (self.node, self.finish_here(asked, self.start_here(asked)).await),
-                Route::Forward { to, hops_left } => {
-                    (to, self.forward(to, hops_left, asked, journey).await)
-                }
-                Route::Refuse(Reason::Exhausted) if tried.is_empty() => {
-                    return End::NotDone(Obstacle::Leaderless);
-                }
-                Route::Refuse(_) => break,
-            };
-            let End::NotDone(met) = end else {
-                return end;
-            };
-            tracing::trace!(shard = %asked.shard, %node, obstacle = %met, "nothing was done");
-            obstacle = met;
-            tried.push(node);
-        }
-        End::NotDone(obstacle)
-    }
-
-    /// Room for a request while it waits for other nodes; `None` if there is none.
-    pub(crate) fn admit(&self, body: &Body) -> Option<SemaphorePermit<'_>> {
-        let bytes = u32::try_from(body.bytes() + WAITING_OVERHEAD_BYTES).unwrap_or(u32::MAX);
-        let permit = self.waiting.try_acquire_many(bytes).ok();
-        if permit.is_none() {
-            count(&self.counters.refused_busy);
-        }
-        permit
-    }
-
-    /// Shows what is known of a shard.
-    pub(crate) fn view<T>(
-        &self,
-        shard: ShardId,
-        tried: &[NodeId],
-        show: impl FnOnce(View<'_>) -> T,
-    ) -> T {
-        let suspects = self.suspects.list();
-        let placed = self.placements.borrow().clone();
-        show(View {
-            node: self.node,
-            role: self.local.role(shard),
-            epoch: placed.epoch(shard),
-            replicas: placed.replicas(shard),
-            hint: self.leaders.get(shard),
-            suspects: &suspects,
-            tried,
-            draw: usize::from(self.draws.next()),
-        })
-    }
-
-    fn start_here(&self, asked: &Asked) -> Running {
-        count(&self.counters.here);
-        match &asked.body {
-            Body::Write { commands } => {
-                let queued = self.local.write(asked.shard, commands.clone());
-                queued.map_or_else(Running::Refused, Running::Outcomes)
-            }
-            Body::Read(read) => Running::Bytes(self.local.read(asked.shard, read.clone())),
-            Body::Route(request) => Running::Bytes(self.local.route(asked.shard, request.clone())),
-        }
-    }
-
-    async fn finish_here(&self, asked: &Asked, running: Running) -> End {
-        let late = Err(LocalError::Failed(RequestError::DeadlineExceeded));
-        let result = match running {
-            Running::Refused(error) => Err(error),
-            Running::Outcomes(running) => {
-                let result = timeout_at(asked.deadline, running).await;
-                result.map_or_else(|_| late, |result| result.map(Answer::Outcomes))
-            }
-            Running::Bytes(running) => {
-                let result = timeout_at(asked.deadline, running).await;
-                result.map_or_else(|_| late, |result| result.map(Answer::Bytes))
-            }
-        };
-        match result {
-            Ok(answer) => End::Answered { by: self.node, answer },
-            Err(LocalError::NotLeader { leader }) => {
-                let epoch = self.placements.borrow().epoch(asked.shard);
-                let hint = leader.map(|leader| Hint { leader, epoch });
-                self.on_wrong_owner(self.node, asked.shard, hint);
-                End::NotDone(Obstacle::NotLeader { node: self.node })
-            }
-            Err(LocalError::NotNow { reason }) => {
-                End::NotDone(Obstacle::NotNow { node: self.node, reason })
-            }
-            Err(LocalError::Unknown) => End::Unknown,
-            Err(LocalError::Failed(error)) => End::Failed(error),
-        }
-    }
-
-    fn counted(&self, result: Result<Answer, RequestError>) -> Result<Answer, RequestError> {
-        if let Err(RequestError::OutcomeUnknown { .. }) = result {
-            count(&self.counters.outcomes_unknown);
-        }
-        result
     }
 }
 

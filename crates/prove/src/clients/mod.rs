@@ -16,7 +16,6 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 pub use breccia_testkit::faults::Address;
-use breccia_testkit::faults::Cluster;
 pub use breccia_testkit::http::{HttpConnection, HttpError, Reply};
 use tokio::time::timeout;
 
@@ -65,13 +64,6 @@ pub struct Targets {
 }
 
 impl Targets {
-    /// The nodes of a cluster.
-    #[must_use]
-    pub fn of(cluster: &Cluster, deadline: Duration) -> Self {
-        let has_service = cluster.config().has_service;
-        Self { nodes: cluster.addresses(), deadline, staleness: None, has_service }
-    }
-
     /// A new driver of a protocol.
     #[must_use]
     pub fn driver(&self, protocol: Protocol) -> Box<dyn Driver> {

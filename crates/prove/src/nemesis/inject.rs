@@ -8,7 +8,6 @@ use tokio::time::sleep;
 use super::fault::Fault;
 use super::plan::{Step, Victim};
 use super::rows::{BALLAST_WITHIN, ROWS_WITHIN, Rows, exhaust};
-use crate::clients::Targets;
 use crate::cluster::{Cluster, Fill};
 use crate::workload::{Gap, Workload};
 
@@ -162,7 +161,7 @@ impl Injection<'_> {
 
     /// A node comes back with a wrong clock, and later with the right one.
     async fn set_clock_wrong(&mut self) -> Result<()> {
-        let targets = Targets::of(self.cluster, self.patience.writable);
+        let targets = self.cluster.targets(self.patience.writable);
         LASTING.write(&targets, ROWS_WITHIN).await?;
         let form = usize::try_from(self.step.form).unwrap_or(0);
         let off = CLOCKS_OFF.get(form % CLOCKS_OFF.len()).copied().unwrap_or(0);
@@ -187,7 +186,7 @@ impl Injection<'_> {
             false => bytes,
         };
         let big = Rows { name: "big", count: 2, bytes, lives: None };
-        let targets = Targets::of(self.cluster, BIG_DEADLINE);
+        let targets = self.cluster.targets(BIG_DEADLINE);
         self.cluster.kill(self.node).await?;
         let written = big.write(&targets, ROWS_WITHIN).await;
         self.cluster.start_node(self.node)?;
@@ -244,7 +243,7 @@ impl Injection<'_> {
             self.cluster.fill_disk(*node, fill)?;
         }
         if self.step.fault == Fault::Disks && fill == Fill::Full {
-            exhaust(&Targets::of(self.cluster, BALLAST_WITHIN)).await?;
+            exhaust(&self.cluster.targets(BALLAST_WITHIN)).await?;
         }
         sleep(self.step.hold / 2).await;
         if self.step.form.is_multiple_of(3) {

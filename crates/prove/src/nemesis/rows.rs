@@ -137,7 +137,7 @@ impl Rows {
 /// If one still has too much after two minutes, or rows cannot be written.
 pub async fn check_room(cluster: &Cluster) -> Result<()> {
     let gone = Rows { name: "gone", count: GONE_ROWS, bytes: GONE_BYTES, lives: None };
-    let targets = Targets::of(cluster, ROWS_WITHIN);
+    let targets = cluster.targets(ROWS_WITHIN);
     gone.write(&targets, ROWS_WITHIN).await?;
     gone.delete(&targets, ROWS_WITHIN).await?;
     let start = Instant::now();

@@ -1,4 +1,6 @@
-use breccia_types::strings::{BitField, BitFieldAction, BitFieldStep, BitOperator, BitOverflow};
+use breccia_types::strings::{
+    BitField, BitFieldAction, BitFieldStep, BitOperator, BitOverflow, StringRefusal, StringReply,
+};
 use proptest::prelude::*;
 
 use super::*;
@@ -170,7 +172,7 @@ fn what_this_build_does_not_know_is_refused_by_name() {
     assert_eq!(write(&[1, SET, 0, 0, 0, 4, 0]), unknown(5, "expiry", 4));
     assert_eq!(write(&[1, SET, 0, 0, 0, 0, 2]), unknown(6, "flag", 2));
     assert_eq!(reply(&[1, 7]), unknown(1, "reply", 7));
-    assert_eq!(reply(&[1, REFUSED, 10]), unknown(2, "refusal", 10));
+    assert_eq!(reply(&[1, reply::REFUSED, 10]), unknown(2, "refusal", 10));
     // RENAME is a command, and not one that is read where it is applied.
     assert_eq!(write(b"\x01\x15\x06rename\0\0"), DecodeError::OutOfRange { at: 2 });
 }

@@ -21,6 +21,9 @@ mod records;
 mod state;
 mod users;
 
+/// The former name of [`PlacementOf`].
+#[doc(hidden)]
+pub use messages::PlacementOf as Placed;
 pub use messages::{MetaRefusal, MetaReply, MetaWrite, PlacementOf};
 pub use state::{ClusterState, Founding, MetaError, Settings, read_module};
 pub(crate) use state::{digest_of_members, members_in};

@@ -163,6 +163,13 @@ impl SharedLog {
         Ok(self.shared.store.tidy(live_bytes)?)
     }
 
+    /// The former name of [`Self::disk_full`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn no_room(&self) -> Option<String> {
+        self.disk_full()
+    }
+
     /// Why the log waits for room on the disk, if it does.
     #[must_use]
     pub fn disk_full(&self) -> Option<String> {

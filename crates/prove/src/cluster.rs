@@ -1,0 +1,52 @@
+//! The test bed's cluster, with the clients that ask it.
+
+use std::ops::{Deref, DerefMut};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::Result;
+use breccia_testkit::faults;
+pub use breccia_testkit::faults::{ClusterConfig, Fill, ShardLeader};
+
+use crate::clients::Targets;
+
+/// A running cluster. Its processes end with it.
+pub struct Cluster(faults::Cluster);
+
+impl Cluster {
+    /// See [`faults::Cluster::start`].
+    pub async fn start(config: ClusterConfig, ready_within: Duration) -> Result<Self> {
+        faults::Cluster::start(config, ready_within).await.map(Self)
+    }
+
+    /// What clients need to know.
+    #[must_use]
+    pub fn targets(&self, deadline: Duration) -> Targets {
+        let has_service = self.config().has_service;
+        Targets { nodes: self.addresses(), deadline, staleness: None, has_service }
+    }
+
+    /// See [`faults::Cluster::discard`].
+    pub async fn discard(self) -> Result<()> {
+        self.0.discard().await
+    }
+
+    /// See [`faults::Cluster::keep`].
+    pub async fn keep(self) -> Result<PathBuf> {
+        self.0.keep().await
+    }
+}
+
+impl Deref for Cluster {
+    type Target = faults::Cluster;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl DerefMut for Cluster {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.0
+    }
+}
