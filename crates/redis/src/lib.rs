@@ -11,14 +11,14 @@
 //!
 //! # A new command
 //!
-//! It is a line in the table of its family, and a function:
+//! It is a line in the table of its family (with the version `""` if Redis lacks it), and a function:
 //!
-//! * `parse(f)` for a read: `f` checks the words, and says what is shown of a row. `STRLEN` is a
-//!   small one.
+//! * `parse(f)` for a read: `f` checks the words, and says what is shown of a row. `STRLEN`, in
+//!   `strings/get.rs`, is a small one.
 //! * `apply(level, f)` for a write: `f` has the rows, the keys and the other words, and runs on every
 //!   replica. It must do the same on all, so the command's timestamp is its only clock. The level is a
 //!   new one ([`breccia_types::Level`]): until all nodes have it, the command is refused.
-//!   Without the flag `DENY_OOM` it is taken on a full disk, too. `DELIFEQ` is a small one.
+//!   Without the flag `DENY_OOM` it is taken on a full disk, too. `DELIFEQ`, in `keys/mod.rs`, is a small one.
 //!
 //! `docs/redis.md` lists it. `parse_tests.rs` tests what it reads and shows, and `crates/server/tests/resp.rs` calls it.
 

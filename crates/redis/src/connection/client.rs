@@ -248,10 +248,9 @@ pub(super) async fn kill_clients(
     encoder: &mut Encoder,
 ) -> Result<Next, ReplyError> {
     let killed = front.shared.clients.kill(kill, client.id);
-    // Only those who may list the users learn that there is no such one.
     if killed == 0
         && let Some(name) = kill.user.as_ref().filter(|name| *name != DEFAULT_USER)
-        && front.node.users().await.is_ok_and(|all| all.iter().all(|user| user.name != *name))
+        && !front.node.has_user(name).await?
     {
         return Err(ReplyError::NoSuchUser { name: shown(name) });
     }

@@ -168,7 +168,7 @@ pub(crate) enum Next {
 /// Answers.
 ///
 /// # Errors
-/// [`ReplyError::NoSuchClient`].
+/// [`ReplyError::NoSuchClient`] or [`ReplyError::NoSuchUser`].
 pub(crate) async fn execute(
     front: &Front,
     client: &Arc<Client>,

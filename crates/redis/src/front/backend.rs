@@ -92,6 +92,8 @@ pub trait Backend: Send + Sync {
 
     /// The users of the cluster.
     fn users(&self) -> Pending<'_, Vec<Arc<User>>>;
+    /// Whether there is such a user. Checks no right.
+    fn has_user<'a>(&'a self, name: &'a [u8]) -> Pending<'a, bool>;
     /// Adds or changes a user, in one step.
     fn set_user<'a>(&'a self, name: &'a str, changes: Vec<UserChange>) -> Pending<'a, ()>;
     /// Removes a user.

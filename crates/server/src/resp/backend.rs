@@ -249,6 +249,13 @@ impl Backend for NodeBackend {
         self.node.users()
     }
 
+    fn has_user<'a>(&'a self, name: &'a [u8]) -> Pending<'a, bool> {
+        let node = self.node.asked_by(Identity::Internal);
+        Box::pin(
+            async move { Ok(node.users().await?.iter().any(|user| user.name.as_bytes() == name)) },
+        )
+    }
+
     fn set_user<'a>(&'a self, name: &'a str, changes: Vec<UserChange>) -> Pending<'a, ()> {
         self.node.set_user(name, changes)
     }

@@ -36,11 +36,12 @@ struct Shards {
 #[derive(Debug, Deserialize)]
 struct Shard {
     name: String,
-    leader: Option<String>,
+    /// Empty if there is none.
+    leader: String,
     replicas: Vec<Replica>,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Deserialize)]
 struct Replica {
     role: Option<Role>,
     votes: bool,
@@ -86,7 +87,7 @@ pub(super) async fn leaders(nodes: &[Address], deadline: Duration) -> Vec<ShardL
     }
     let shards = shards(nodes, deadline).await.unwrap_or_default();
     let led = shards.into_iter().filter_map(|shard| {
-        let node = *numbers.get(&shard.leader?)?;
+        let node = *numbers.get(&shard.leader)?;
         Some(ShardLeader { shard: shard.name, node })
     });
     led.collect()
@@ -108,7 +109,7 @@ pub(super) async fn missing(nodes: &[Address], deadline: Duration) -> Option<Str
 
 fn lacks(shard: &Shard, replicas: usize) -> Option<String> {
     let name = &shard.name;
-    if shard.leader.is_none() {
+    if shard.leader.is_empty() {
         return Some(format!("{name} has no leader"));
     }
     let sound = |replica: &&Replica| {
@@ -129,13 +130,10 @@ mod tests {
 
     #[test]
     fn a_shard_is_whole_with_a_leader_and_enough_replicas_that_keep_up() {
-        let replica = |role: &str, lag: u64| {
-            let role = from_value(json!(role)).expect("a role");
-            Replica { role, votes: true, lag: Some(lag), ..Replica::default() }
-        };
-        let shard = |leader: &str, replicas| {
-            let leader = (!leader.is_empty()).then(|| leader.to_owned());
-            Shard { name: "s1".to_owned(), leader, replicas }
+        let replica = |role: &str, lag: u64| json!({ "role": role, "votes": true, "lag": lag });
+        let shard = |leader: &str, replicas: Vec<_>| -> Shard {
+            from_value(json!({ "name": "s1", "leader": leader, "replicas": replicas }))
+                .expect("a shard")
         };
         let sound = || vec![replica("leader", 0), replica("follower", 3)];
         assert_eq!(lacks(&shard("a", sound()), 2), None);
