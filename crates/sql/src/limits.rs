@@ -2,6 +2,8 @@
 
 /// Rows in a batch that is handed from one operator to the next.
 pub(crate) const BATCH_ROWS: usize = 8_192;
+/// The same where they are read for a page, and the query may make each of them longer.
+pub(crate) const WIDE_BATCH_ROWS: usize = 512;
 /// Bytes of rows after which a batch is full, however few they are.
 pub(crate) const BATCH_BYTES: usize = 4 << 20;
 /// Bytes that a stage may take in one shard, its result included.

@@ -27,7 +27,7 @@ use crate::decode::Decoder;
 use crate::error::words;
 use crate::function::aggregate;
 use crate::leaf::Leaf;
-use crate::limits::{PAGE_BYTES, STAGE_MEMORY_BYTES};
+use crate::limits::{PAGE_BYTES, STAGE_MEMORY_BYTES, WIDE_BATCH_ROWS};
 use crate::nesting::on_large_stack;
 use crate::plans::{QueryPlan, place_of};
 use crate::pump::{Feed, Pump};
@@ -217,11 +217,12 @@ impl Prepared {
         let plan = self.stage.over(&leaf).map_err(refused)?;
         let mut pump = self.start(&plan, feed).map_err(refused)?;
         let form = rows.form().cloned();
+        // A page cannot end within a segment or a batch.
+        let is_wide = bytes_wanted < usize::MAX && self.stage.may_lengthen_rows();
         let batch_rows = self.config.batch_size();
+        let batch_rows = if is_wide { batch_rows.min(WIDE_BATCH_ROWS) } else { batch_rows };
         let decoder = Decoder::new(scan, form, self.stage.scanned(), batch_rows);
         rows.see(scan.view.sight());
-        // A page cannot end within a segment.
-        let is_wide = bytes_wanted < usize::MAX && self.stage.may_lengthen_rows();
         let after = if scan.view == View::Versions || scan.limit.is_some() || is_wide {
             self.feed_rows(rows, decoder, &mut pump, bytes_wanted)?
         } else {

@@ -107,6 +107,8 @@ async fn clients_speak_tls_or_plain_text_on_one_port() {
         .write_all(format!("*2\r\n$4\r\nECHO\r\n${}\r\n{value}\r\n", value.len()).as_bytes())
         .await
         .expect("sent");
+    // TLS keeps back what the socket did not take at once.
+    large.flush().await.expect("sent");
     let mut echo = vec![0; value.len() + 12];
     timeout(PATIENCE, large.read_exact(&mut echo)).await.expect("in time").expect("an echo");
     assert!(echo.ends_with(b"vvv\r\n"));
