@@ -34,12 +34,15 @@ impl Driver {
         let avoided: BTreeSet<_> = look.draining.union(&look.passed_over).copied().collect();
         let choices: BTreeMap<_, _> = data
             .map(|(shard, (leader, led))| {
+                // A try that failed earlier must not keep a shard on a full disk.
+                let is_paused =
+                    watch.unmoved.contains_key(shard) && !look.passed_over.contains(leader);
                 let can_lead = |(replica, node): &&(ReplicaId, NodeId)| {
                     *node == *leader
                         || (led.answers(*replica)
                             && look.answering.contains(node)
                             && !avoided.contains(node)
-                            && !watch.unmoved.contains_key(shard))
+                            && !is_paused)
                 };
                 let voters = led.members.voters.iter().filter(can_lead).map(|(_, n)| *n).collect();
                 (*shard, LeaderChoice { voters, leader: Some(*leader) })
