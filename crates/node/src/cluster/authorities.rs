@@ -66,6 +66,8 @@ impl Node {
         Box::pin(async move {
             self.check_right(Right::Admin)?;
             self.refresh().await?;
+            // A token counts only if it is by the newest key. One that no node can give is as good as lost.
+            self.inner.cluster.follow_keys.catch_up().await;
             let own = self.peer_address();
             let agreed = self.cluster_keys().map(|keys| keys.agreed).filter(|it| it.is_required);
             let Some((agreed, used)) = agreed.zip(self.inner.cluster.keys.used()) else {

@@ -12,6 +12,7 @@ use breccia_tls::{Invitation, InvitationError, Keyring, PeerTls};
 use breccia_transport::TcpTransport;
 use breccia_transport::tcp::{Config, DialError, HandshakeError, RENEWED_WITHIN, Security, Timing};
 use breccia_types::{Authorities, AuthorityId, Member, NodeClock, NodeId};
+use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -169,41 +170,50 @@ impl KeyIssuer {
     }
 }
 
-/// Speaks with others by the keys that the cluster agrees on, until stopped. What this node lacks of
-/// them it has the others give.
+/// Speaks with others by the keys that the cluster agrees on. What this node lacks of them it has the
+/// others give.
 pub(crate) struct FollowKeys {
     pub(crate) own: Member,
     pub(crate) keys: Arc<Keys>,
     pub(crate) cluster: Arc<ClusterView>,
     pub(crate) network: Option<TcpTransport>,
+    /// What the node goes by. Held while it takes a step, so that no earlier step follows a later one.
+    pub(crate) followed: Mutex<Option<Authorities>>,
 }
 
 impl FollowKeys {
-    pub(crate) async fn run(self, stop: CancellationToken) {
-        let (mut changes, mut last) = (self.cluster.changes(), None);
+    /// Follows every change, until stopped.
+    pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
+        let mut changes = self.cluster.changes();
         let following = async {
             loop {
-                let state = self.cluster.state();
-                let agreed = state.as_ref().and_then(|state| state.authorities.clone());
-                if let (Some(state), Some(agreed)) = (state, agreed)
-                    && last.as_ref() != Some(&agreed)
-                {
-                    let followed = self.follow(&state, &agreed).await;
-                    if let Err(error) = &followed {
-                        tracing::error!(%error, "the keys of the cluster cannot be used");
-                    }
-                    if !followed.unwrap_or(false) {
-                        let _ = tokio::time::timeout(ASKED_EVERY, changes.changed()).await;
-                        continue;
-                    }
-                    last = Some(agreed);
-                }
-                if changes.changed().await.is_err() {
+                if !self.catch_up().await {
+                    let _ = tokio::time::timeout(ASKED_EVERY, changes.changed()).await;
+                } else if changes.changed().await.is_err() {
                     return;
                 }
             }
         };
         stop.run_until_cancelled(following).await;
+    }
+
+    /// Takes over what is agreed on now; whether that was possible.
+    pub(crate) async fn catch_up(&self) -> bool {
+        let mut followed = self.followed.lock().await;
+        let Some(state) = self.cluster.state() else { return true };
+        if let Some(agreed) = &state.authorities
+            && followed.as_ref() != Some(agreed)
+        {
+            match self.follow(&state, agreed).await {
+                Ok(true) => *followed = Some(agreed.clone()),
+                Ok(false) => return false,
+                Err(error) => {
+                    tracing::error!(%error, "the keys of the cluster cannot be used");
+                    return false;
+                }
+            }
+        }
+        true
     }
 
     async fn follow(&self, state: &ClusterState, agreed: &Authorities) -> Result<bool, KeysError> {

@@ -16,7 +16,7 @@ use tokio::sync::watch;
 
 use super::control::Control;
 use super::driver::{DriverWaker, StuckShards};
-use super::invited::{Joining, KeyIssuer};
+use super::invited::{FollowKeys, Joining, KeyIssuer};
 use super::join::{Admission, JoinError};
 use super::keys::Keys;
 use super::membership::{FailureDetector, Views};
@@ -49,6 +49,7 @@ pub(crate) struct Handle {
     pub(crate) meta: MetaLog,
     pub(super) control: Control,
     pub(crate) keys: Arc<Keys>,
+    pub(super) follow_keys: Arc<FollowKeys>,
     pub(crate) audit: Arc<Audit>,
     pub(super) passwords: Passwords,
     pub(crate) stuck_shards: StuckShards,
@@ -141,12 +142,20 @@ impl Starting {
         let control = self.control(shared, &meta);
         let watching = self.meet_cluster(shared, &storage.replicas, requests, &control).await?;
         storage.replicas.follow_placement().await?;
+        let follow_keys = Arc::new(FollowKeys {
+            own: self.member.clone(),
+            keys: Arc::clone(&self.keys),
+            cluster: self.cluster,
+            network: shared.network.clone(),
+            followed: tokio::sync::Mutex::default(),
+        });
         Ok(Handle {
             options: self.options,
             member: watch::Sender::new(self.member),
             meta,
             control,
             keys: self.keys,
+            follow_keys,
             audit: self.audit,
             passwords: Passwords::default(),
             stuck_shards: StuckShards::default(),

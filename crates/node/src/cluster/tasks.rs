@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use crate::cluster::driver::Driver;
-use crate::cluster::invited::FollowKeys;
 use crate::cluster::join::Rejoin;
 use crate::cluster::upgrade::follow_level;
 use crate::cluster::{Handle, members, membership, rights};
@@ -31,9 +30,7 @@ pub(crate) fn run(inner: &Arc<Inner>) {
     };
     tasks.spawn(driver.run(stop()));
     tasks.spawn(follow_level(shards(), cluster(), shared.network.clone(), stop()));
-    let (keys, network) = (Arc::clone(&own.keys), shared.network.clone());
-    let keys = FollowKeys { own: member.borrow().clone(), keys, cluster: cluster(), network };
-    tasks.spawn(keys.run(stop()));
+    tasks.spawn(Arc::clone(&own.follow_keys).run(stop()));
     tasks.spawn(rights::keep_current(meta.clone(), shards(), stop()));
     let health = Arc::clone(&shared.health);
     tasks.spawn(members::register(member.subscribe(), meta.clone(), health, stop()));
