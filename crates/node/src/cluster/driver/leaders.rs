@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::look::{Look, Watch};
 use super::{CHANGE_WITHIN, CHANGES_AT_ONCE, Driver};
-use crate::cluster::control::Ask;
+use crate::cluster::control::{Ask, LedShard};
 
 /// How long a leader is left where it is after it could not be moved.
 const TRANSFER_PAUSE: Duration = Duration::from_secs(30);
@@ -30,34 +30,10 @@ impl Driver {
     pub(super) async fn spread_leaders(&self, look: &Look, watch: &mut Watch) -> bool {
         let now = Instant::now();
         watch.unmoved.retain(|_, since| now.duration_since(*since) < TRANSFER_PAUSE);
-        let data = look.led.iter().filter(|(shard, _)| **shard != ShardId::META);
         let avoided: BTreeSet<_> = look.draining.union(&look.passed_over).copied().collect();
-        let choices: BTreeMap<_, _> = data
-            .map(|(shard, (leader, led))| {
-                // A try that failed earlier must not keep a shard on a full disk.
-                let is_paused =
-                    watch.unmoved.contains_key(shard) && !look.passed_over.contains(leader);
-                let can_lead = |(replica, node): &&(ReplicaId, NodeId)| {
-                    *node == *leader
-                        || (led.answers(*replica)
-                            && look.answering.contains(node)
-                            && !avoided.contains(node)
-                            && !is_paused)
-                };
-                let voters = led.members.voters.iter().filter(can_lead).map(|(_, n)| *n).collect();
-                (*shard, LeaderChoice { voters, leader: Some(*leader) })
-            })
-            .collect();
-        let weights = look.answering.difference(&avoided);
-        let weights = weights.map(|node| (*node, Weight::default())).collect();
         self.move_meta_off(&avoided, look).await;
-        let moves = spread_leaders(&choices, &weights).into_iter().filter_map(|(shard, node)| {
-            let (leader, led) = look.led.get(&shard)?;
-            let to = led.members.voters.iter().find(|(_, of)| *of == node);
-            let (to, _) = to.filter(|_| node != *leader)?;
-            Some(Transfer { leader: *leader, shard, to: *to })
-        });
-        let moves: Vec<_> = moves.take(TRANSFERS_PER_LOOK).collect();
+        let fit = look.answering.difference(&avoided).copied().collect();
+        let moves = transfers(&look.led, &fit, &look.read_only, &watch.unmoved);
         let is_full = moves.len() == TRANSFERS_PER_LOOK;
         for (Transfer { shard, to, .. }, answer) in self.transfer_all(moves).await {
             match answer {
@@ -100,6 +76,67 @@ impl Driver {
                 tracing::info!(%to, "leads the meta shard now, which its leader is not to lead")
             }
             Err(reason) => tracing::info!(%to, %reason, "does not lead the meta shard yet"),
+        }
+    }
+}
+
+/// The next transfers that spread the leaders of the shards of rows over the `fit` nodes. A shard whose last transfer
+/// has failed stays where it is, unless it takes no writes there.
+fn transfers(
+    led: &BTreeMap<ShardId, (NodeId, LedShard)>,
+    fit: &BTreeSet<NodeId>,
+    read_only: &BTreeSet<NodeId>,
+    unmoved: &BTreeMap<ShardId, Instant>,
+) -> Vec<Transfer> {
+    let data = led.iter().filter(|(shard, _)| **shard != ShardId::META);
+    let choices = data.map(|(shard, (leader, led))| {
+        let stays = unmoved.contains_key(shard) && !read_only.contains(leader);
+        let can_lead = |(replica, node): &&(ReplicaId, NodeId)| {
+            node == leader || (!stays && led.answers(*replica) && fit.contains(node))
+        };
+        let voters = led.members.voters.iter().filter(can_lead).map(|(_, node)| *node).collect();
+        (*shard, LeaderChoice { voters, leader: Some(*leader) })
+    });
+    let weights = fit.iter().map(|node| (*node, Weight::default())).collect();
+    let spread = spread_leaders(&choices.collect(), &weights);
+    let moves = spread.into_iter().filter_map(|(shard, node)| {
+        let (leader, led) = led.get(&shard)?;
+        let to = led.members.voters.iter().find(|(_, of)| *of == node);
+        let (to, _) = to.filter(|_| node != *leader)?;
+        Some(Transfer { leader: *leader, shard, to: *to })
+    });
+    moves.take(TRANSFERS_PER_LOOK).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::control::MembersSeen;
+
+    #[test]
+    fn after_a_failed_transfer_only_a_leader_that_takes_no_writes_is_moved() {
+        let shard = ShardId::new(0);
+        let [own, other] = [1, 2].map(|id| (ReplicaId::new(id), NodeId::new(id)));
+        let members = MembersSeen { version: (1, 1), voters: vec![own, other], learners: vec![] };
+        let answering = vec![(other.0, 0)];
+        let seen =
+            LedShard { shard, replica: own.0, term: 1, members, is_changing: false, answering };
+        let led = BTreeMap::from([(shard, (own.1, seen))]);
+        for (is_fit, is_read_only, has_failed, is_moved) in [
+            (true, false, false, false),
+            // Drained, or its clock is wrong.
+            (false, false, false, true),
+            (false, false, true, false),
+            (false, true, false, true),
+            (false, true, true, true),
+        ] {
+            let fit = is_fit.then_some(own.1).into_iter().chain([other.1]).collect();
+            let read_only = is_read_only.then_some(own.1).into_iter().collect();
+            let unmoved = has_failed.then(|| (shard, Instant::now())).into_iter().collect();
+            let moves = transfers(&led, &fit, &read_only, &unmoved);
+            let to: Vec<_> = moves.iter().map(|transfer| transfer.to).collect();
+            let case = (is_fit, is_read_only, has_failed);
+            assert_eq!(to, Vec::from_iter(is_moved.then_some(other.0)), "{case:?}");
         }
     }
 }

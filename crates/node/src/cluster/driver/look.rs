@@ -54,6 +54,8 @@ pub(super) struct Look {
     pub(super) left: BTreeSet<NodeId>,
     /// The nodes that take no writes, and those whose clock is wrong: no shard is to be led there.
     pub(super) passed_over: BTreeSet<NodeId>,
+    /// Those of them that take no writes.
+    pub(super) read_only: BTreeSet<NodeId>,
     pub(super) damaged: BTreeSet<(ShardId, ReplicaId)>,
     /// What those that answered have of the cluster's keys.
     pub(super) keys: BTreeMap<NodeId, KeysHeld>,
@@ -67,6 +69,7 @@ struct Answers {
     /// They answer, and keep nothing that they are given.
     failed: BTreeSet<NodeId>,
     passed_over: BTreeSet<NodeId>,
+    read_only: BTreeSet<NodeId>,
     damaged: BTreeSet<(ShardId, ReplicaId)>,
     keys: BTreeMap<NodeId, KeysHeld>,
 }
@@ -104,6 +107,7 @@ impl Answers {
         };
         self.damaged.extend(damaged);
         self.passed_over.extend((is_read_only || is_off_time).then_some(node));
+        self.read_only.extend(is_read_only.then_some(node));
         for shard in shards {
             let known = self.led.get(&shard.shard);
             if known.is_none_or(|(_, known)| known.term < shard.term) {
@@ -140,7 +144,7 @@ impl Look {
         watch: &Watch,
         (now, replace_after, heard): (Instant, Duration, &BTreeSet<NodeId>),
     ) -> Self {
-        let Answers { led, answering, passed_over, damaged, keys, .. } = answers;
+        let Answers { led, answering, passed_over, read_only, damaged, keys, .. } = answers;
         let is_since = |of: &BTreeMap<NodeId, Instant>, node: NodeId, longest: Duration| {
             of.get(&node).is_some_and(|at| now.duration_since(*at) > longest)
         };
@@ -187,6 +191,7 @@ impl Look {
             left,
             damaged,
             passed_over,
+            read_only,
             keys,
             state,
         }
