@@ -82,9 +82,13 @@ impl StagePlan {
         Arc::clone(&self.scanned)
     }
 
-    /// The same operators over another leaf.
-    pub(crate) fn over(&self, leaf: &Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
-        with_leaf(&self.plan, leaf)
+    /// The same operators over another leaf, with batches of so many rows at most.
+    pub(crate) fn over(
+        &self,
+        leaf: &Arc<dyn ExecutionPlan>,
+        batch_rows: usize,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        with_leaf(&self.plan, leaf, batch_rows)
     }
 
     /// The topmost operator over another leaf.
@@ -146,12 +150,16 @@ fn scan_below(plan: &Arc<dyn ExecutionPlan>) -> Option<&Leaf<Scan>> {
 fn with_leaf(
     plan: &Arc<dyn ExecutionPlan>,
     leaf: &Arc<dyn ExecutionPlan>,
+    batch_rows: usize,
 ) -> Result<Arc<dyn ExecutionPlan>> {
-    match plan.children().as_slice() {
-        // A sort keeps what it has found out about the best rows, and would leave out those of
-        // another shard.
-        [child] => with_children(plan, vec![with_leaf(child, leaf)?])?.reset_state(),
-        _ => Ok(Arc::clone(leaf)),
+    let Some(child) = plan.children().pop() else { return Ok(Arc::clone(leaf)) };
+    // A sort keeps what it has found out about the best rows, and would leave out those of
+    // another shard.
+    let plan = with_children(plan, vec![with_leaf(child, leaf, batch_rows)?])?.reset_state()?;
+    // A filter gathers the rows that pass it into batches of its own.
+    match plan.downcast_ref::<FilterExec>().filter(|filter| filter.batch_size() > batch_rows) {
+        Some(filter) => Ok(Arc::new(filter.with_batch_size(batch_rows)?)),
+        None => Ok(plan),
     }
 }
 

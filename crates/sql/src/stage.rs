@@ -214,13 +214,13 @@ impl Prepared {
         let scan = &self.stage.scan;
         let feed = Feed::default();
         let leaf = Leaf::of(feed.clone(), self.stage.scanned(), 1);
-        let plan = self.stage.over(&leaf).map_err(refused)?;
-        let mut pump = self.start(&plan, feed).map_err(refused)?;
         let form = rows.form().cloned();
         // A page cannot end within a segment or a batch.
         let is_wide = bytes_wanted < usize::MAX && self.stage.may_lengthen_rows();
         let batch_rows = self.config.batch_size();
         let batch_rows = if is_wide { batch_rows.min(WIDE_BATCH_ROWS) } else { batch_rows };
+        let plan = self.stage.over(&leaf, batch_rows).map_err(refused)?;
+        let mut pump = self.start(&plan, feed).map_err(refused)?;
         let decoder = Decoder::new(scan, form, self.stage.scanned(), batch_rows);
         rows.see(scan.view.sight());
         let after = if scan.view == View::Versions || scan.limit.is_some() || is_wide {

@@ -60,7 +60,12 @@ async fn long_rows_of_a_segment_that_has_grown_come_in_pages() {
         }
         assert_eq!(node.count(&table).await, Ok(half.end));
     }
-    let found = batches(&sql, "select repeat(_key, 1000) from t").await.unwrap();
-    assert_eq!(found.iter().map(|batch| batch.num_rows()).sum::<usize>(), 16_000);
+    for (query, count) in [
+        ("select repeat(_key, 1000) from t", 16_000),
+        ("select repeat(_key, 2000) from t where _key not like '%7'", 14_400),
+    ] {
+        let found = batches(&sql, query).await.unwrap();
+        assert_eq!(found.iter().map(|batch| batch.num_rows()).sum::<usize>(), count, "{query}");
+    }
     node.shutdown().await;
 }
