@@ -4,12 +4,9 @@
 //! The types of CSV and TSV columns depend on every row, so such a file is read to its end first
 //! and then once more; a pipe is kept for that. All else tells its types itself and is read once.
 
-use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-
 use anyhow::{Context, Result};
 use breccia_types::Column;
+use indicatif::ProgressBar;
 
 use super::delimited::{Records, split_line};
 use super::dialect::{DELIMITERS, Dialect};
@@ -67,15 +64,15 @@ enum Rest {
     Exported(Records, Header),
 }
 
-/// Begins to read; `consumed` counts the bytes.
+/// Begins to read; `bar` counts the bytes.
 ///
 /// # Errors
 /// If nothing tells the format, or the file cannot be read, or has no valid header or not the
 /// columns that keys and versions are made of.
-pub(crate) fn begin(source: Source, hints: &Hints, consumed: &Arc<AtomicU64>) -> Result<Begun> {
+pub(crate) fn begin(source: Source, hints: &Hints, bar: &ProgressBar) -> Result<Begun> {
     let shown = source.shown();
     let cannot = || format!("{shown} cannot be read");
-    let text = source.read(Arc::clone(consumed)).with_context(cannot)?;
+    let text = source.read(bar).with_context(cannot)?;
     let text = readable(text, source.encoding()).with_context(cannot)?;
     let (format, text) = match hints.format {
         Some(format) => (format, text),
@@ -102,8 +99,8 @@ pub(crate) fn begin(source: Source, hints: &Hints, consumed: &Arc<AtomicU64>) ->
     let ((survey, dialect), source) = match bytes {
         Some(_) => (survey(text)?, source),
         None => {
-            let name = source.name().to_owned();
-            kept(&name, text, survey)?
+            let spool = Spool::new()?;
+            (survey(spool.keep(text)?)?, spool.into_source(source.name())?)
         }
     };
     if dialect.above > hints.lines_skipped {
@@ -187,25 +184,18 @@ fn tell(survey: &Survey) {
     }
 }
 
-/// Surveys a pipe, and keeps what comes from it.
-fn kept<T>(name: &Path, text: Text, survey: impl Fn(Text) -> Result<T>) -> Result<(T, Source)> {
-    let spool = Spool::new()?;
-    let survey = survey(spool.keep(text)?)?;
-    Ok((survey, spool.into_source(name)?))
-}
-
 impl Begun {
     /// The rows; without a layout they are as an export writes them.
     ///
     /// # Errors
     /// If the file cannot be read again, or was changed.
-    pub(crate) fn rows(self, layout: Option<Layout>, consumed: &Arc<AtomicU64>) -> Result<Rows> {
+    pub(crate) fn rows(self, layout: Option<Layout>, bar: &ProgressBar) -> Result<Rows> {
         let (lines, dialect) = match self.rest {
             Rest::Exported(records, header) => return Ok(Rows::exported_records(records, header)),
             Rest::Lines(lines) => (lines, None),
             Rest::Whole(source, dialect, left_out) => {
-                consumed.store(0, Ordering::Relaxed);
-                let text = readable(source.read(Arc::clone(consumed))?, source.encoding())?;
+                bar.reset();
+                let text = readable(source.read(bar)?, source.encoding())?;
                 (Lines::new(text), Some((dialect, left_out)))
             }
         };

@@ -1,12 +1,9 @@
 //! Reads the elements of a JSON array as lines, as NDJSON has them.
 
-use std::io::{self, BufReader, Read};
+use std::io::{self, Read};
 
 use super::format::peek;
-use super::source::Text;
-
-/// Bytes that are read at a time.
-const BUFFER_BYTES: usize = 64 << 10;
+use super::source::{Text, buffered};
 
 /// The text, or if it is an array, its elements, one a line.
 ///
@@ -15,10 +12,7 @@ const BUFFER_BYTES: usize = 64 << 10;
 pub(crate) fn elements(text: Text) -> io::Result<Text> {
     let (first, text) = peek(text)?;
     Ok(match first.first() {
-        Some(b'[') => {
-            let elements = Elements { text, depth: 0, is_text: false, is_escaped: false };
-            Box::new(BufReader::with_capacity(BUFFER_BYTES, elements))
-        }
+        Some(b'[') => buffered(Elements { text, depth: 0, is_text: false, is_escaped: false }),
         _ => text,
     })
 }

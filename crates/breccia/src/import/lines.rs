@@ -73,7 +73,7 @@ impl Lines {
             bytes.pop();
         }
         if !complete {
-            self.skip_to_line_end()?;
+            self.reader.skip_until(b'\n')?;
             bytes.truncate(self.line_bytes_max);
         }
         if self.last == 1 && bytes.starts_with(BYTE_ORDER_MARK) {
@@ -108,20 +108,6 @@ impl Lines {
     /// The number of the last line read from the file.
     pub(crate) const fn last_number(&self) -> u64 {
         self.last
-    }
-
-    fn skip_to_line_end(&mut self) -> io::Result<()> {
-        loop {
-            let chunk = self.reader.fill_buf()?;
-            let (skip, done) = match chunk.iter().position(|byte| *byte == b'\n') {
-                Some(at) => (at + 1, true),
-                None => (chunk.len(), chunk.is_empty()),
-            };
-            self.reader.consume(skip);
-            if done {
-                return Ok(());
-            }
-        }
     }
 }
 

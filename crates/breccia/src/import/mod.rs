@@ -22,8 +22,6 @@ mod spool;
 mod survey;
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
@@ -32,7 +30,7 @@ use clap::Args;
 use encoding_rs::Encoding;
 use serde_json::{Map, Value, json};
 
-use self::begin::{Begun, Hints, begin};
+use self::begin::{Hints, begin};
 use self::format::Format;
 use self::members::COLUMNS_MAX;
 use self::plan::{Recipe, Wish, decide};
@@ -45,8 +43,6 @@ use crate::progress;
 use crate::rows::write_line;
 use crate::table::type_name;
 
-/// How often the bar of the first reading is redrawn.
-const BEGINNING_TICK: Duration = Duration::from_millis(100);
 /// What the caller wants to know of any failure before rows are sent.
 const NOTHING: &str = "nothing was written";
 
@@ -165,22 +161,24 @@ impl Import {
         // A mistake of the command line is found before the file is read.
         recipe.names()?;
         let started = Instant::now();
-        let consumed = Arc::new(AtomicU64::new(0));
         let existing = existing(server, &table).await?;
         let declared = existing.as_ref().map(|table| table.options.columns.clone());
         let declared = declared.unwrap_or_default();
         let hints =
             Hints { format, lines_skipped, recipe: recipe.clone(), declared: declared.clone() };
-        let begun = begun(source, hints, &consumed).await.context(NOTHING)?;
+        let bar = progress::bytes(source.bytes(), "reading columns");
+        let counting = bar.clone();
+        let begun = tokio::task::spawn_blocking(move || begin(source, &hints, &counting)).await;
+        let begun = begun.context("the thread that reads the file failed")?.context(NOTHING)?;
         let wish = Wish { table: &table, format: begun.format, recipe: &recipe };
         let plan = decide(wish, &begun.survey, existing.as_ref()).context(NOTHING)?;
-        let bar = progress::bytes(begun.bytes, &format!("importing {table}"));
-        let rows = begun.rows(plan.layout, &consumed)?;
+        progress::go_on(&bar, begun.bytes, &format!("importing {table}"));
+        let rows = begun.rows(plan.layout, &bar)?;
         let is_new = plan.create.is_some();
         if let Some(options) = plan.create {
             server.ask(server.create_table(&table, options)).await?;
         }
-        let sent = send(server, &table, rows, consumed, &bar).await;
+        let sent = send(server, &table, rows, &bar).await;
         bar.finish_and_clear();
         let is_empty = sent.as_ref().is_ok_and(|sent| sent.summary.rows_written == 0);
         if is_new && (sent.is_err() || is_empty) {
@@ -214,23 +212,6 @@ impl Import {
             elapsed: started.elapsed(),
         })
     }
-}
-
-/// Begins to read, on a thread of its own, and shows how far it has come.
-async fn begun(source: Source, hints: Hints, consumed: &Arc<AtomicU64>) -> Result<Begun> {
-    let bar = progress::bytes(source.bytes(), "reading columns");
-    let counted = Arc::clone(consumed);
-    let mut beginning = tokio::task::spawn_blocking(move || begin(source, &hints, &counted));
-    let begun = loop {
-        tokio::select! {
-            begun = &mut beginning => break begun,
-            () = tokio::time::sleep(BEGINNING_TICK) => {
-                bar.set_position(consumed.load(Ordering::Relaxed));
-            }
-        }
-    };
-    bar.finish_and_clear();
-    begun.context("the thread that reads the file failed")?
 }
 
 /// The table, if it is there.

@@ -1,16 +1,15 @@
 //! Makes UTF-8 with line feeds of a text as programs save it, or says why it is no text.
 
-use std::io::{self, BufRead, BufReader, Cursor, Read};
+use std::io::{self, Cursor, Read};
 
-use encoding_rs::{CoderResult, Decoder, Encoding, UTF_16BE, UTF_16LE};
+use encoding_rs::{Encoding, UTF_16BE, UTF_16LE};
+use encoding_rs_io::DecodeReaderBytesBuilder;
 
-use super::source::Text;
+use super::source::{Text, buffered};
 use crate::exit::Failure;
 
 /// How many bytes are looked at.
 const SAMPLE_BYTES: u64 = 64 << 10;
-/// Bytes that are decoded at a time.
-const BUFFER_BYTES: usize = 64 << 10;
 
 /// What files begin with that hold tables, and no text.
 const NO_TEXT: [(&[u8], &str); 6] = [
@@ -32,73 +31,39 @@ const NO_TEXT: [(&[u8], &str); 6] = [
 ///
 /// # Errors
 /// [`Failure`] if it is no text, or it cannot be read.
-pub(crate) fn readable(
-    mut text: Text,
-    encoding: Option<&'static Encoding>,
-) -> anyhow::Result<Text> {
-    let mut sample = Vec::new();
-    text.by_ref().take(SAMPLE_BYTES).read_to_end(&mut sample)?;
-    if let Some((_, reason)) = NO_TEXT.iter().find(|(magic, _)| sample.starts_with(magic)) {
+pub(crate) fn readable(text: Text, encoding: Option<&'static Encoding>) -> anyhow::Result<Text> {
+    let (first, text) = sample(text)?;
+    if let Some((_, reason)) = NO_TEXT.iter().find(|(magic, _)| first.starts_with(magic)) {
         return Err(Failure::fix(*reason).into());
     }
-    let encoding = encoding.or_else(|| marked(&sample));
-    if encoding.is_none() && sample.contains(&0) {
+    let encoding = encoding.or_else(|| marked(&first));
+    if encoding.is_none() && first.contains(&0) {
         return Err(Failure::fix(
             "it has zero bytes, so it is no text in UTF-8: if it is UTF-16, say --encoding utf-16le",
         )
         .into());
     }
-    let whole: Text = Box::new(Cursor::new(sample).chain(text));
-    let mut text = match encoding {
-        Some(encoding) => decoded(whole, encoding),
-        None => whole,
+    let text = match encoding {
+        Some(_) => buffered(DecodeReaderBytesBuilder::new().encoding(encoding).build(text)),
+        None => text,
     };
     // Programs of old Macs end lines with a carriage return alone.
-    let mut sample = Vec::new();
-    text.by_ref().take(SAMPLE_BYTES).read_to_end(&mut sample)?;
-    let has = |byte| sample.contains(&byte);
-    let is_old = has(b'\r') && !has(b'\n');
-    let whole: Text = Box::new(Cursor::new(sample).chain(text));
-    Ok(if is_old {
-        Box::new(BufReader::with_capacity(BUFFER_BYTES, OldLines(whole)))
-    } else {
-        whole
-    })
+    let (first, text) = sample(text)?;
+    let is_old = first.contains(&b'\r') && !first.contains(&b'\n');
+    Ok(if is_old { buffered(OldLines(text)) } else { text })
+}
+
+/// The first bytes, and the whole text.
+fn sample(mut text: Text) -> io::Result<(Vec<u8>, Text)> {
+    let mut first = Vec::new();
+    text.by_ref().take(SAMPLE_BYTES).read_to_end(&mut first)?;
+    Ok((first.clone(), Box::new(Cursor::new(first).chain(text))))
 }
 
 /// The encoding that a byte-order mark tells, but for UTF-8.
 fn marked(sample: &[u8]) -> Option<&'static Encoding> {
     let marked = Encoding::for_bom(sample).map(|(encoding, _)| encoding);
     marked.filter(|encoding| [UTF_16LE, UTF_16BE].contains(encoding))
-}
-
-fn decoded(text: Text, encoding: &'static Encoding) -> Text {
-    let decoding =
-        Decoding { text, decoder: encoding.new_decoder_with_bom_removal(), is_over: false };
-    Box::new(BufReader::with_capacity(BUFFER_BYTES, decoding))
-}
-
-/// Reads as UTF-8 what is written in another encoding, into buffers of some size.
-struct Decoding {
-    text: Text,
-    decoder: Decoder,
-    is_over: bool,
-}
-
-impl Read for Decoding {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while !self.is_over {
-            let encoded = self.text.fill_buf()?;
-            let is_last = encoded.is_empty();
-            let (result, taken, written, _) = self.decoder.decode_to_utf8(encoded, buffer, is_last);
-            self.text.consume(taken);
-            self.is_over = is_last && result == CoderResult::InputEmpty;
-            if written > 0 {
-                return Ok(written);
-            }
-        }
-        Ok(0)
-    }
 }
 
 /// Ends lines with line feeds in the place of carriage returns.

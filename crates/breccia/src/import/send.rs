@@ -4,7 +4,6 @@
 use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -88,20 +87,11 @@ pub(crate) async fn send(
     server: &Server,
     table: &str,
     rows: Rows,
-    consumed: Arc<AtomicU64>,
     bar: &ProgressBar,
 ) -> Result<Sent> {
     let (sender, receiver) = mpsc::channel(MESSAGES_WAITING_MAX);
-    let draft = Arc::new(Mutex::default());
-    let reader = Reader {
-        rows,
-        sender,
-        draft: Arc::clone(&draft),
-        consumed,
-        bar: bar.clone(),
-        bad: BadLines::default(),
-        keys: Keys::default(),
-    };
+    let (draft, (bad, keys)) = (Arc::default(), Default::default());
+    let reader = Reader { rows, sender, draft: Arc::clone(&draft), bar: bar.clone(), bad, keys };
     let reading = tokio::task::spawn_blocking(move || reader.run());
     let messages = Messages { receiver, draft, sent_at: Instant::now() };
     let summary = server.ask(server.rows_of(table).import(messages.stream())).await;
@@ -163,7 +153,6 @@ struct Reader {
     rows: Rows,
     sender: mpsc::Sender<Vec<ImportRow>>,
     draft: Arc<Mutex<Draft>>,
-    consumed: Arc<AtomicU64>,
     bar: ProgressBar,
     bad: BadLines,
     keys: Keys,
@@ -214,8 +203,7 @@ impl Reader {
     }
 
     /// Whether somebody still listens.
-    fn send(&mut self, message: Draft) -> bool {
-        self.bar.set_position(self.consumed.load(Ordering::Relaxed));
+    fn send(&self, message: Draft) -> bool {
         self.sender.blocking_send(message.rows).is_ok()
     }
 

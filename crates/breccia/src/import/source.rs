@@ -4,11 +4,10 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Cursor, Read, Seek, SeekFrom};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::Result;
 use encoding_rs::Encoding;
+use indicatif::ProgressBar;
 
 use crate::exit::Failure;
 
@@ -91,17 +90,17 @@ impl Source {
         self.extent.map(|(_, bytes)| bytes)
     }
 
-    /// Its text from the start, or what comes next from a pipe; `consumed` counts the bytes read
+    /// Its text from the start, or what comes next from a pipe; `bar` counts the bytes read
     /// as they are stored. Must not be called while another text of it is read.
     ///
     /// # Errors
     /// If it cannot be read.
-    pub(crate) fn read(&self, consumed: Arc<AtomicU64>) -> io::Result<Text> {
+    pub(crate) fn read(&self, bar: &ProgressBar) -> io::Result<Text> {
         let mut file = self.file.try_clone()?;
         if let Some((start, _)) = self.extent {
             file.seek(SeekFrom::Start(start))?;
         }
-        decompressed(Counting { file, consumed })
+        decompressed(bar.wrap_read(file))
     }
 }
 
@@ -116,34 +115,20 @@ fn shown(name: &Path) -> String {
 fn decompressed(mut raw: impl Read + Send + 'static) -> io::Result<Text> {
     let mut magic = Vec::new();
     raw.by_ref().take(MAGIC_BYTES).read_to_end(&mut magic)?;
-    let buffered = |raw| BufReader::with_capacity(BUFFER_BYTES, raw);
     let whole = buffered(Cursor::new(magic.clone()).chain(raw));
     Ok(match magic.as_slice() {
-        [0x1f, 0x8b, ..] => {
-            let decoder = flate2::bufread::MultiGzDecoder::new(whole);
-            Box::new(BufReader::with_capacity(BUFFER_BYTES, decoder))
-        }
+        [0x1f, 0x8b, ..] => buffered(flate2::bufread::MultiGzDecoder::new(whole)),
         // A frame, or one to be skipped, with which parallel compressors begin.
         [0x28, 0xb5, 0x2f, 0xfd] | [0x50..=0x5f, 0x2a, 0x4d, 0x18] => {
-            let decoder = zstd::stream::read::Decoder::with_buffer(whole)?;
-            Box::new(BufReader::with_capacity(BUFFER_BYTES, decoder))
+            buffered(zstd::stream::read::Decoder::with_buffer(whole)?)
         }
-        _ => Box::new(whole),
+        _ => whole,
     })
 }
 
-struct Counting {
-    file: File,
-    consumed: Arc<AtomicU64>,
-}
-
-impl Read for Counting {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.file.read(buffer)?;
-        let count_u64 = u64::try_from(count).unwrap_or(u64::MAX);
-        self.consumed.fetch_add(count_u64, Ordering::Relaxed);
-        Ok(count)
-    }
+/// The text of what is read.
+pub(crate) fn buffered(read: impl Read + Send + 'static) -> Text {
+    Box::new(BufReader::with_capacity(BUFFER_BYTES, read))
 }
 
 #[cfg(test)]
@@ -158,11 +143,11 @@ mod tests {
         std::fs::write(&path, bytes).expect("write");
         let source = Source::open(&path).expect("a file");
         let read = || {
-            let consumed = Arc::new(AtomicU64::new(0));
+            let bar = ProgressBar::hidden();
             let mut text = String::new();
-            let mut reader = source.read(Arc::clone(&consumed)).expect("opens");
+            let mut reader = source.read(&bar).expect("opens");
             reader.read_to_string(&mut text).expect("reads");
-            assert_eq!(Some(consumed.load(Ordering::Relaxed)), source.bytes());
+            assert_eq!(Some(bar.position()), source.bytes());
             text
         };
         let first = read();

@@ -1,10 +1,10 @@
 //! Keeps what comes from a pipe, so that it can be read again.
 
 use std::fs::File;
-use std::io::{self, BufReader, Read, Write};
+use std::io::{self, Read, Write};
 use std::path::Path;
 
-use super::source::{Source, Text};
+use super::source::{Source, Text, buffered};
 
 /// The most bytes of a pipe that are kept, compressed.
 pub(crate) const SPOOL_BYTES_MAX: u64 = 16 << 30;
@@ -37,7 +37,7 @@ impl Spool {
     fn keep_up_to(&self, text: Text, bytes_max: u64) -> io::Result<Text> {
         let kept = Kept { file: self.file.try_clone()?, bytes_max, bytes_left: bytes_max };
         let kept = zstd::stream::write::Encoder::new(kept, COMPRESSION_LEVEL)?;
-        Ok(Box::new(BufReader::new(Keeping { text, kept: Some(kept) })))
+        Ok(buffered(Keeping { text, kept: Some(kept) }))
     }
 
     /// What was kept, once the text has been read to its end.
@@ -109,8 +109,7 @@ fn in_folder(error: &io::Error) -> io::Error {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-    use std::sync::atomic::AtomicU64;
+    use indicatif::ProgressBar;
 
     use super::*;
 
@@ -125,7 +124,7 @@ mod tests {
         let source = spool.into_source(Path::new("-")).expect("a source");
         assert!(source.bytes().expect("a length") < 10_000, "it is compressed");
         let mut again = String::new();
-        let mut reader = source.read(Arc::new(AtomicU64::new(0))).expect("opens");
+        let mut reader = source.read(&ProgressBar::hidden()).expect("opens");
         reader.read_to_string(&mut again).expect("reads");
         assert!(again == text);
     }
