@@ -15,13 +15,13 @@ use std::time::{Duration, Instant};
 
 use breccia_functions::{Asked, FunctionService, Functions, Modules, with_functions};
 use breccia_node::{Consistency, Node};
-use breccia_store::{Bounds, Engine, IfMissing, RocksEngine, RocksOptions, key};
 use breccia_testkit::cluster::{self, SHARDS, config, open_again};
+use breccia_testkit::stored;
 use breccia_testkit::waiting::{PATIENCE, wait_until};
 use breccia_types::limits::FUNCTION_FUEL_MAX;
 use breccia_types::reduce::Scope;
 use breccia_types::{
-    Actor, FunctionKind, FunctionLimits, RequestError, RequestId, ShardId, Table, TableOptions,
+    Actor, FunctionKind, FunctionLimits, RequestError, RequestId, Table, TableOptions,
 };
 use bytes::Bytes;
 
@@ -276,22 +276,6 @@ async fn an_update_is_a_version_and_no_call_is_done_by_two() {
     shut_down(members).await;
 }
 
-/// What lies in a shard on a disk, but for the note of how far its log was applied.
-fn content(engine: &RocksEngine, shard: ShardId) -> Vec<(Bytes, Bytes)> {
-    let shard = engine.open_shard(shard).expect("opens");
-    let mut content = Vec::new();
-    let mut cursor = shard.cursor(Bounds { lower: Vec::new(), upper: vec![0xff; 8] });
-    cursor.seek_to_first();
-    while let Some((key, stored)) = cursor.item() {
-        if key != key::own(b"position") {
-            content.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(stored)));
-        }
-        cursor.next();
-    }
-    cursor.status().expect("reads");
-    content
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replicas_hold_the_same_bytes_after_calls_that_were_repeated_failed_and_updated() {
     let mut members = start(3).await;
@@ -348,17 +332,13 @@ async fn replicas_hold_the_same_bytes_after_calls_that_were_repeated_failed_and_
     let mut contents = Vec::new();
     for Member { node, functions, directory } in members {
         drop((node, functions));
-        let options =
-            RocksOptions { memory_bytes: 64 << 20, background_jobs: 2, new: IfMissing::Refuse };
-        let path = directory.path().join("db");
-        let engine = RocksEngine::open(&path, &options, Arc::default()).expect("opens");
-        contents.push((0..SHARDS).map(|shard| content(&engine, ShardId::new(shard))).collect());
+        let mut content = stored::read(directory.path());
+        content.retain(|(shard, _), _| *shard < SHARDS);
+        contents.push(content);
     }
-    let first: &Vec<_> = &contents[0];
-    assert!(first.iter().all(|rows| rows.len() > 1), "every shard holds something");
-    for other in &contents[1..] {
-        assert!(first == other, "the replicas differ");
-    }
+    let held = stored::assert_equal(contents);
+    let rows_of = |shard| held.keys().filter(|(of, _)| *of == shard).count();
+    assert!((0..SHARDS).all(|shard| rows_of(shard) > 1), "every shard holds something");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -10,6 +10,7 @@
 //! The key-value service ([`kv`]) and the string service ([`strings`]) are written on it.
 //! A [`ShardMachine`] applies the entries of one shard's log by them.
 
+pub mod applied;
 pub mod json;
 pub mod machine;
 pub mod reduce;

@@ -4,19 +4,17 @@ use std::sync::Arc;
 
 use breccia_store::{Applied, Reader, ShardBatch, ShardEngine, StoreError, Transaction};
 use breccia_types::limits::{ENTRY_FUEL_MAX, ENTRY_REPLY_BYTES_MAX, ENTRY_WRITTEN_BYTES_MAX};
-use breccia_types::{Command, Entry, Level, LogIndex, Outcome, Rejected, TableId, Timestamp};
+use breccia_types::{Command, Entry, Level, Outcome, Rejected, TableId, Timestamp};
 
 use bytes::Bytes;
 
+use crate::applied;
+pub use crate::applied::{read_applied, read_durable_applied};
 use crate::commit::CommitCounts;
 use crate::requests::{self, Request};
 use crate::service::{DroppedTables, ServiceContext, Services, WriteError};
 use crate::upgrade;
 
-/// The name of the record that says how far the log is applied:
-/// `format u8 | index u64 BE | timestamp i64 BE`. It is written in the same batch as the data.
-const APPLIED: &[u8] = b"applied";
-const APPLIED_FORMAT: u8 = 1;
 /// The names of the records of dropped tables: this, then the table's id as u32 BE.
 pub(crate) const DROPPED: &[u8] = b"d";
 
@@ -68,9 +66,10 @@ impl ShardMachine {
     /// What reading the shard's own records reports; [`StoreError::TooOld`] if the shard has a level
     /// that this build does not know.
     pub fn open(shard: Arc<dyn ShardEngine>, services: Services) -> Result<Self, StoreError> {
+        // First, as it tells best why the other records of a newer version cannot be read.
+        let level = upgrade::level_of(shard.as_ref())?;
         let applied = read_applied(shard.as_ref())?;
         let dropped = DroppedTables::read(shard.as_ref())?;
-        let level = upgrade::level_of(shard.as_ref())?;
         let commits = CommitCounts::read(shard.as_ref())?;
         Ok(Self { shard, services, applied, dropped, commits, level })
     }
@@ -107,6 +106,18 @@ impl ShardMachine {
     /// command. The shard must then be taken out of service: other replicas may have applied the
     /// entries.
     pub fn prepare(&self, entries: &[Entry]) -> Result<Prepared, StoreError> {
+        self.prepare_up_to(entries, None)
+    }
+
+    /// The same for a shard with a log, whose position after the entries is kept with their effects.
+    ///
+    /// # Errors
+    /// As those of [`ShardMachine::prepare`].
+    pub fn prepare_up_to(
+        &self,
+        entries: &[Entry],
+        position: Option<&[u8]>,
+    ) -> Result<Prepared, StoreError> {
         let mut transaction = Transaction::new(self.shard.as_ref());
         let (mut dropped, mut commits) = (self.dropped.clone(), self.commits.clone());
         let (mut applied, mut level) = (self.applied, self.level);
@@ -116,13 +127,12 @@ impl ShardMachine {
             let known = Known { dropped: &mut dropped, commits: &mut commits, level: &mut level };
             let done = self.run_entry(&mut transaction, known, entry)?;
             outcomes.push(done.outcomes);
-            applied =
-                Applied { index: entry.index, timestamp: applied.timestamp.max(done.timestamp) };
+            applied = Applied { index: entry.index, stamp: applied.stamp.max(done.timestamp) };
             fuel_used += done.fuel_used;
         }
-        transaction.put_own(APPLIED, encode_applied(applied));
         let dropped = dropped.has_grown_since(&self.dropped).then_some(dropped);
-        let batch = transaction.into_batch();
+        let mut batch = transaction.into_batch();
+        applied::put(&mut batch, applied, position, [self.level, level]);
         Ok(Prepared { batch, outcomes, applied, dropped, commits, level, fuel_used })
     }
 
@@ -134,7 +144,7 @@ impl ShardMachine {
         entry: &Entry,
     ) -> Result<DoneEntry, StoreError> {
         let mut outcomes = Vec::with_capacity(entry.commands.len());
-        let mut timestamp = entry.timestamp;
+        let mut timestamp = entry.stamp;
         let (mut new_requests, mut remembered_bytes) = (0, 0);
         let written_before = transaction.bytes_written();
         let mut reply_bytes = 0;
@@ -281,49 +291,4 @@ fn raise(
 /// Others may apply a command that this build cannot read: it must not go on.
 fn unknown(command: &Command) -> StoreError {
     StoreError::TooOld { detail: format!("a command of {} is not known", command.service) }
-}
-
-/// How far the log of a shard is applied, as its record says.
-///
-/// # Errors
-/// [`StoreError::UnknownFormat`], or what reading reports.
-pub fn read_applied(shard: &dyn Reader) -> Result<Applied, StoreError> {
-    applied_of(shard.get(&breccia_store::key::own(APPLIED))?)
-}
-
-/// How far the log of a shard is applied so that a crash cannot take it away: at least what
-/// was applied before the shard's last flush.
-///
-/// # Errors
-/// As those of [`read_applied`].
-pub fn read_durable_applied(shard: &dyn ShardEngine) -> Result<Applied, StoreError> {
-    applied_of(shard.get_durable(&breccia_store::key::own(APPLIED))?)
-}
-
-fn applied_of(stored: Option<Bytes>) -> Result<Applied, StoreError> {
-    let Some(stored) = stored else {
-        return Ok(Applied { index: LogIndex::default(), timestamp: Timestamp::MIN });
-    };
-    decode_applied(&stored).ok_or_else(|| StoreError::UnknownFormat {
-        what: "the applied position",
-        found: stored.first().copied().unwrap_or(0),
-        known: APPLIED_FORMAT,
-    })
-}
-
-fn encode_applied(applied: Applied) -> Vec<u8> {
-    let mut stored = vec![APPLIED_FORMAT];
-    stored.extend_from_slice(&applied.index.get().to_be_bytes());
-    stored.extend_from_slice(&applied.timestamp.as_micros().to_be_bytes());
-    stored
-}
-
-fn decode_applied(stored: &[u8]) -> Option<Applied> {
-    let (&format, rest) = stored.split_first()?;
-    let (index, rest) = rest.split_first_chunk::<8>()?;
-    let timestamp = rest.first_chunk::<8>()?;
-    (format == APPLIED_FORMAT).then(|| Applied {
-        index: LogIndex::new(u64::from_be_bytes(*index)),
-        timestamp: Timestamp::from_micros(i64::from_be_bytes(*timestamp)),
-    })
 }

@@ -5,10 +5,11 @@
 
 use std::sync::Arc;
 
+use breccia_service::applied::{read_applied, read_position};
 use breccia_service::kv::{self, KvService};
 use breccia_service::upgrade::{level_of, raise_to};
 use breccia_service::{Service, Services, ShardMachine};
-use breccia_store::{Durability, Engine, MemoryEngine, StoreError};
+use breccia_store::{Durability, Engine, MemoryEngine, StoreError, key};
 use breccia_types::kv::{Expiry, KvWrite};
 use breccia_types::table::{RowKind, TableRef};
 use breccia_types::{
@@ -41,8 +42,9 @@ impl Replica {
     fn apply(&mut self, command: Command) -> Result<Outcome, StoreError> {
         let index = LogIndex::new(self.applied + 1);
         let timestamp = Timestamp::from_micros(i64::try_from(index.get()).expect("small") * 1_000);
-        let entry = Entry { index, timestamp, commands: vec![command] };
-        let mut prepared = self.machine.prepare(&[entry])?;
+        let entry = Entry { index, stamp: timestamp, commands: vec![command] };
+        let mut prepared =
+            self.machine.prepare_up_to(&[entry], Some(format!("at {}", index.get()).as_bytes()))?;
         let batch = std::mem::take(&mut prepared.batch);
         self.engine.write(&[(SHARD, batch)], Durability::Buffered).expect("writes");
         self.applied += 1;
@@ -97,6 +99,29 @@ fn a_level_is_raised_at_an_entry_and_stays_and_an_unknown_one_is_never_touched()
     assert!(matches!(replica.apply(newer), Err(StoreError::TooOld { .. })));
     let shard = replica.engine.open_shard(SHARD).expect("a shard");
     assert_eq!(level_of(shard.as_ref()), Ok(Level::SECOND));
+}
+
+#[test]
+fn the_position_moves_into_the_other_record_with_the_entry_that_raises_the_level() {
+    let mut replica = Replica::new();
+    let shard = replica.engine.open_shard(SHARD).expect("a shard");
+    assert_eq!(read_position(shard.as_ref()), Ok(None));
+    let steps = [
+        (raise_to(Level::FIFTH), "01 0000000000000001 00000000000003e9", Some("at 1")),
+        (put("v", None), "01 0000000000000002 00000000000007d1", Some("at 2")),
+        (raise_to(Level::SIXTH), "02 0000000000000003 0000000000000bb9 61742033", None),
+        (put("w", None), "02 0000000000000004 0000000000000fa1 61742034", None),
+    ];
+    for (index, (command, applied, apart)) in (1..).zip(steps) {
+        assert!(replica.apply(command).expect("applies").is_ok());
+        let record = |name| shard.get(&key::own(name)).expect("reads");
+        let stored = record(b"applied").expect("it is there");
+        assert_eq!(format!("{stored:x}"), applied.replace(' ', ""));
+        assert_eq!(record(b"position"), apart.map(Bytes::from));
+        assert_eq!(read_position(shard.as_ref()), Ok(Some(format!("at {index}").into())));
+        assert_eq!(read_applied(shard.as_ref()), Ok(replica.machine.applied()));
+        replica.machine = Replica::open(&replica.engine).expect("opens");
+    }
 }
 
 #[test]

@@ -107,7 +107,7 @@ pub struct Applied {
     /// The last entry whose effects the shard holds.
     pub index: LogIndex,
     /// The latest timestamp among the commands applied.
-    pub timestamp: Timestamp,
+    pub stamp: Timestamp,
 }
 
 /// What a shard takes, as estimated by the engine.

@@ -17,4 +17,7 @@ pub mod process;
 
 pub mod redis;
 
+#[cfg(feature = "node")]
+pub mod stored;
+
 pub mod waiting;

@@ -50,7 +50,7 @@ pub struct Entry {
     pub index: LogIndex,
     /// When the leader took it in: the instant of its first command. Each further command's
     /// instant is one microsecond later, and the next entry's timestamp later than all of them.
-    pub timestamp: Timestamp,
+    pub stamp: Timestamp,
     /// The commands.
     pub commands: Vec<Command>,
 }

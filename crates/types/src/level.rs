@@ -26,8 +26,10 @@ impl Level {
     pub const FOURTH: Self = Self(4);
     /// From here on there are users, a CA of the cluster, and DELIFEQ.
     pub const FIFTH: Self = Self(5);
+    /// From here on one record says how far a shard has applied its log.
+    pub const SIXTH: Self = Self(6);
     /// The highest level that this build knows.
-    pub const KNOWN: Self = Self::FIFTH;
+    pub const KNOWN: Self = Self::SIXTH;
 
     /// Wraps a number.
     #[must_use]

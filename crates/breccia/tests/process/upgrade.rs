@@ -10,19 +10,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use breccia_store::{
-    Bounds, Engine, IfMissing, RetentionRules, RocksEngine, RocksOptions, key as raw,
-};
+use breccia_store::key as raw;
 use breccia_testkit::process::{
-    Cluster, Node, Process, Signal, in_folder, serve, wait_until_whole,
+    Cluster, Node, Process, Signal, in_folder, run, serve, wait_until_whole,
 };
 use breccia_testkit::redis::blocking::Connection;
+use breccia_testkit::stored;
 use breccia_testkit::waiting::wait_for;
 use serde_json::Value;
 
 const NODES: usize = 3;
 /// The level of this version.
-const LEVEL: u8 = 5;
+const LEVEL: u8 = 6;
 const ARGS: [&str; 4] = ["--memory", "64MiB", "--log", "warn"];
 
 /// Adds one to counters, through any node, until told to stop.
@@ -85,32 +84,6 @@ impl Load {
     }
 }
 
-/// Values by shard and raw key.
-type Content = BTreeMap<(u32, Vec<u8>), Vec<u8>>;
-
-/// Everything in each shard of a stopped node but the note of how far its log is applied.
-fn content(folder: &Path) -> Content {
-    let options =
-        RocksOptions { memory_bytes: 64 << 20, background_jobs: 2, new: IfMissing::Refuse };
-    let engine =
-        RocksEngine::open(&folder.join("data/db"), &options, Arc::new(RetentionRules::default()));
-    let engine = engine.expect("opens");
-    let mut content = BTreeMap::new();
-    for id in engine.shards() {
-        let shard = engine.open_shard(id).expect("opens");
-        let mut cursor = shard.cursor(Bounds { lower: Vec::new(), upper: vec![0xff; 8] });
-        cursor.seek_to_first();
-        while let Some((key, value)) = cursor.item() {
-            if key != raw::own(b"position") {
-                content.insert((id.get(), key.to_vec()), value.to_vec());
-            }
-            cursor.next();
-        }
-        cursor.status().expect("reads");
-    }
-    content
-}
-
 fn level(node: &Node) -> Value {
     serde_json::from_str(&node.run(&["upgrade", "--json"]).ok()).expect("JSON")
 }
@@ -126,10 +99,13 @@ fn released_node(released: &Path, folder: &Path, more: &[&str]) -> Command {
     serve(in_folder(Command::new(released), folder), more)
 }
 
-/// Starts the old version once more on a node's folder. The others will have nothing to do with it,
-/// and say why.
+/// Starts the old version once more. It does not open a node's folder; and with a new one the others will
+/// have nothing to do with it, and say why.
 fn go_back(released: &Path, folder: &Path, other: &Node) {
-    let mut command = released_node(released, folder, &ARGS);
+    let said = run(&mut released_node(released, folder, &ARGS), b"");
+    assert!(said.err.contains("the applied position"), "{}", said.err);
+    let new = tempfile::tempdir().expect("a folder");
+    let mut command = released_node(released, new.path(), &["--join", &other.peer]);
     let _old = Process::start(command.stdout(Stdio::null())).expect("the binary starts");
     wait_for("the old version is refused by name", || {
         let said = other.run(&["doctor", "--json"]).out;
@@ -195,21 +171,9 @@ fn upgrade_in(order: [usize; NODES], released: &Path) {
     for node in std::mem::take(&mut nodes).into_values() {
         node.end_by(Signal::TERM);
     }
-    assert_equal(folders.iter().map(|folder| content(folder.path())));
-}
-
-/// Compares what stopped nodes hold.
-fn assert_equal(mut contents: impl Iterator<Item = Content>) {
-    let first = contents.next().expect("a node");
-    let level = (0, raw::own(b"level"));
-    assert_eq!(first.get(&level), Some(&vec![0, LEVEL]), "the shard has followed");
-    for other in contents {
-        for (key, value) in first.iter().chain(&other) {
-            let shown = String::from_utf8_lossy(&key.1);
-            assert_eq!(first.get(key), Some(value), "shard {} differs at {shown:?}", key.0);
-            assert_eq!(other.get(key), Some(value), "shard {} differs at {shown:?}", key.0);
-        }
-    }
+    let held = stored::assert_equal(folders.iter().map(|it| stored::read(&it.path().join("data"))));
+    assert_eq!(held.get(&(0, raw::own(b"level"))), Some(&vec![0, LEVEL]), "the shard has followed");
+    assert_eq!(held.get(&(0, raw::own(b"position"))), None, "one record says how far it is");
 }
 
 #[test]

@@ -5,10 +5,10 @@
 
 use breccia_replication::raft::bootstrap_position;
 use breccia_ring::{Placement, PlacementError};
-use breccia_service::machine::read_applied;
+use breccia_service::applied::{self, read_applied, read_position};
 use breccia_service::meta::{ClusterState, Founding, MetaError, Settings};
 use breccia_service::upgrade::put_level;
-use breccia_store::{Durability, Engine, ShardBatch, StoreError};
+use breccia_store::{Applied, Durability, Engine, ShardBatch, StoreError};
 use breccia_types::limits::{REPLICAS_DEFAULT, SHARDS_DEFAULT};
 use breccia_types::table::{FIRST_USER_TABLE_ID, REDIS_TABLE, REDIS_TABLE_ID};
 use breccia_types::{
@@ -18,7 +18,6 @@ use breccia_types::{
 use thiserror::Error;
 
 use crate::cluster::keys::{Keys, KeysError};
-use crate::storage::replica::{put_position, read_position};
 
 /// Why a cluster cannot be founded on a data directory, or what is there be used.
 #[derive(Debug, Error)]
@@ -30,6 +29,10 @@ pub enum FoundingError {
     /// What all nodes agree on cannot be read.
     #[error(transparent)]
     Meta(#[from] MetaError),
+    /// Never reported; programs of 0.1.0 may name it.
+    #[doc(hidden)]
+    #[error("the catalog cannot be read: {reason}")]
+    Catalog { reason: String },
     /// Its keys cannot be made.
     #[error(transparent)]
     Keys(#[from] KeysError),
@@ -96,9 +99,7 @@ pub(crate) fn found_if_new(
         meta_placement,
     };
     let mut batch = founding.into_batch();
-    let applied = read_applied(meta.as_ref())?;
-    put_position(&mut batch, &bootstrap_position(replica, node, applied.index));
-    put_level(&mut batch, Level::KNOWN);
+    begin_log(&mut batch, read_applied(meta.as_ref())?, replica, node);
     Ok(engine.write(&[(ShardId::META, batch)], Durability::Synced)?)
 }
 
@@ -117,12 +118,17 @@ fn found_shard(
     };
     if position.is_none() {
         let mut batch = ShardBatch::default();
-        put_position(&mut batch, &bootstrap_position(replica, node, applied.index));
-        // Nobody of an older version is there.
-        put_level(&mut batch, Level::KNOWN);
+        begin_log(&mut batch, applied, replica, node);
         engine.write(&[(shard, batch)], Durability::Synced)?;
     }
     Ok(())
+}
+
+fn begin_log(batch: &mut ShardBatch, after: Applied, replica: ReplicaId, node: NodeId) {
+    let position = bootstrap_position(replica, node, after.index);
+    // Nobody of an older version is there.
+    applied::put(batch, after, Some(&position), [Level::KNOWN; 2]);
+    put_level(batch, Level::KNOWN);
 }
 
 fn redis_table() -> Table {

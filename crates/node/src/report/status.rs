@@ -308,7 +308,7 @@ fn role_of(group: &GroupStatus) -> ShardRole {
 fn trouble_of(health: &GroupHealth) -> Option<String> {
     match health {
         GroupHealth::Running | GroupHealth::Closed => None,
-        GroupHealth::DiskFull { reason } => Some(format!("waits for room: {reason}")),
+        GroupHealth::NoRoom { reason } => Some(format!("waits for room: {reason}")),
         GroupHealth::Stalled => Some("does not apply what a majority has".to_owned()),
         GroupHealth::Restarting { reason, failures } => {
             Some(format!("is started again after {failures} failures: {reason}"))

@@ -219,7 +219,7 @@ fn reclaim(shard: &dyn ShardEngine, ranges: &[Bounds]) -> Result<(), StoreError>
 
 /// Lets compactions drop what had expired when the last flush began.
 fn advance_horizon(shard: &dyn ShardEngine) -> Result<(), StoreError> {
-    shard.advance_horizon(read_durable_applied(shard)?.timestamp);
+    shard.advance_horizon(read_durable_applied(shard)?.stamp);
     Ok(())
 }
 

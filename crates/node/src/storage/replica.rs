@@ -8,9 +8,10 @@ use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 use arc_swap::ArcSwap;
 use breccia_replication::ApplyError;
 use breccia_replication::raft::{MachineSource, ReplicaMachine, ReplicaStore};
+use breccia_service::applied::{read_durable_position, read_position};
 use breccia_service::commit::CommitCounts;
 use breccia_service::{DroppedTables, Services, ShardMachine};
-use breccia_store::{Durability, Engine, ShardBatch, ShardEngine, StoreError, key};
+use breccia_store::{Durability, Engine, ShardEngine, StoreError};
 use breccia_types::{Entry, Level, Outcome, ReplicaId, RequestError, ShardId, TableId};
 use bytes::Bytes;
 use parking_lot::RwLock;
@@ -18,9 +19,6 @@ use parking_lot::RwLock;
 use crate::cluster::view::ClusterView;
 use crate::report::health::{NodeHealth, ShardHealth};
 
-/// The name of the shard's own record that says how far its log is applied, as the log
-/// itself encodes it.
-const POSITION: &[u8] = b"position";
 /// Fuel that may be used once more after a crash: about half a second.
 const FUEL_AT_RISK_MAX: u64 = 200_000_000;
 
@@ -204,10 +202,9 @@ impl ReplicaMachine for Replica {
         if let Some(reason) = data.health.quarantined() {
             return Err(ApplyError::Quarantined { reason });
         }
-        let prepared = self.machine.prepare(&entries);
+        let prepared = self.machine.prepare_up_to(&entries, Some(&position));
         let mut prepared = prepared.map_err(|error| on_read_error(data, &error))?;
-        let mut batch = std::mem::take(&mut prepared.batch);
-        put_position(&mut batch, &position);
+        let batch = std::mem::take(&mut prepared.batch);
         // Before the rows are gone, so that no read takes them for rows that never were.
         if let Some(dropped) = prepared.dropped() {
             data.dropped.store(Arc::new(dropped.clone()));
@@ -274,8 +271,7 @@ impl ReplicaStore for Store {
     fn durable_position(&self) -> Result<Option<Bytes>, ApplyError> {
         let engine = self.data.engine();
         engine.flush().map_err(|error| self.on_write_error(&error))?;
-        let durable = engine.get_durable(&key::own(POSITION));
-        durable.map_err(|error| on_read_error(&self.data, &error))
+        read_durable_position(engine.as_ref()).map_err(|error| on_read_error(&self.data, &error))
     }
 
     fn export(&self, into: &Path, on_settled: &mut dyn FnMut(Bytes)) -> Result<(), ApplyError> {
@@ -296,16 +292,6 @@ impl ReplicaStore for Store {
         let checked = self.engine.check_export(self.data.id, from);
         checked.map_err(|error| storage_failed(&error))
     }
-}
-
-/// How far a shard's log is applied, as the log encodes it.
-pub(crate) fn read_position(shard: &dyn ShardEngine) -> Result<Option<Bytes>, StoreError> {
-    shard.get(&key::own(POSITION))
-}
-
-/// Notes how far a shard's log is applied.
-pub(crate) fn put_position(batch: &mut ShardBatch, position: &Bytes) {
-    batch.put(key::own(POSITION), position.to_vec());
 }
 
 fn on_read_error(data: &ShardData, error: &StoreError) -> ApplyError {

@@ -102,7 +102,7 @@ fn open_log(
     let failing = Arc::clone(&shared.health);
     let log = SharedLog::open(Arc::clone(&databases.log), &options, move |event| {
         match event {
-            LogEvent::DiskFull { reason } => failing.set_read_only(reason.to_owned()),
+            LogEvent::NoRoom { reason } => failing.set_read_only(reason.to_owned()),
             LogEvent::Failed { error } => {
                 failing.fail(format!("{error}; restart the node when the cause is mended"));
             }

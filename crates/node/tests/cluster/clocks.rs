@@ -1,16 +1,14 @@
 //! Nodes whose clocks are apart, and rows that expire.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_monoid::Monoid;
 use breccia_node::{Consistency, Node, NodeConfig};
-use breccia_store::{
-    Bounds, Engine, IfMissing, RetentionRules, RocksEngine, RocksOptions, key as raw, row,
-};
+use breccia_store::{key as raw, row};
 use breccia_testkit::cluster::{Cluster, SHARDS, config, open_again, shut_down};
+use breccia_testkit::stored::{self, Stored};
 use breccia_testkit::waiting::wait_until;
 use breccia_types::kv::{Expiry, KvWrite, Row, Scan};
 use breccia_types::strings::{ExpireCondition, ExpiryChange, SetCondition, StringWrite};
@@ -252,32 +250,15 @@ async fn a_node_that_comes_back_with_a_wrong_clock_goes_by_the_others_and_leads_
     cluster.shut_down().await;
 }
 
-/// What lies in a shard on a disk, without the rows that had expired at an instant and the
-/// note of how far its log was applied.
-fn content(engine: &dyn Engine, shard: ShardId, at: Timestamp) -> BTreeMap<Vec<u8>, Bytes> {
-    let shard = engine.open_shard(shard).expect("opens");
-    let mut content = BTreeMap::new();
-    let bounds = Bounds { lower: Vec::new(), upper: vec![0xff; 8] };
-    let mut cursor = shard.cursor(bounds);
-    cursor.seek_to_first();
-    while let Some((raw_key, stored)) = cursor.item() {
-        let stored = Bytes::copy_from_slice(stored);
+/// What a node has of the shards of rows, without the rows that had expired at an instant.
+fn content(data: &Path, at: Timestamp) -> Stored {
+    let mut content = stored::read(data);
+    content.retain(|(shard, raw_key), stored| {
         let is_own = raw::table_of(raw_key) == Some(TableId::new(0));
-        let is_live = || row::decode_head(&stored).is_ok_and(|head| !head.is_expired(at));
-        if is_own && raw_key != raw::own(b"position") || !is_own && is_live() {
-            content.insert(raw_key.to_vec(), stored);
-        }
-        cursor.next();
-    }
-    cursor.status().expect("reads");
+        let is_live = || row::decode_head(stored).is_ok_and(|head| !head.is_expired(at));
+        *shard < SHARDS && (is_own || is_live())
+    });
     content
-}
-
-fn open(data: &Path) -> RocksEngine {
-    let options =
-        RocksOptions { memory_bytes: 64 << 20, background_jobs: 2, new: IfMissing::Refuse };
-    RocksEngine::open(&data.join("db"), &options, Arc::new(RetentionRules::default()))
-        .expect("opens")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -307,20 +288,10 @@ async fn replicas_whose_clocks_are_apart_hold_the_same_bytes_when_rows_have_expi
     bed.assert_expired().await;
     let directories = std::mem::take(&mut bed.cluster.directories);
     bed.cluster.shut_down().await;
-    let engines: Vec<_> = directories.iter().map(|directory| open(directory.path())).collect();
-    for (at, shard) in [before, after].into_iter().flat_map(|at| {
-        let shards = (0..SHARDS).map(ShardId::new);
-        shards.map(move |shard| (at, shard))
-    }) {
-        let mut contents = engines.iter().map(|engine| content(engine, shard, at));
-        let first = contents.next().expect("a node");
-        assert!(!first.is_empty(), "{shard} holds something");
-        for other in contents {
-            for (key, value) in first.iter().chain(&other) {
-                let shown = String::from_utf8_lossy(key);
-                assert_eq!(first.get(key), Some(value), "{shard} differs at {shown:?}");
-                assert_eq!(other.get(key), Some(value), "{shard} differs at {shown:?}");
-            }
+    for at in [before, after] {
+        let held = stored::assert_equal(directories.iter().map(|data| content(data.path(), at)));
+        for shard in 0..SHARDS {
+            assert!(held.keys().any(|(of, _)| *of == shard), "{shard} holds something");
         }
     }
 }

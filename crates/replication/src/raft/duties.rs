@@ -39,7 +39,7 @@ impl Duties {
         let shared = &replica.shared;
         let is_stalled = self.stall.is_stalled(replica, disk_full.is_some());
         shared.set_health(match disk_full.or_else(|| replica.progress.disk_full()) {
-            Some(reason) => GroupHealth::DiskFull { reason },
+            Some(reason) => GroupHealth::NoRoom { reason },
             None if is_stalled => GroupHealth::Stalled,
             None => GroupHealth::Running,
         });

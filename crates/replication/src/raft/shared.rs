@@ -19,7 +19,7 @@ pub enum GroupHealth {
     /// It runs.
     Running,
     /// It runs, but entries wait for room, in the log or to be applied.
-    DiskFull {
+    NoRoom {
         /// What the storage says.
         reason: String,
     },
@@ -52,7 +52,7 @@ pub(crate) struct Shared {
     pub(crate) changing: tokio::sync::Mutex<()>,
     replica: RwLock<Option<Arc<Replica>>>,
     health: Mutex<GroupHealth>,
-    /// Whether the health is [`GroupHealth::DiskFull`]: asked for every proposal.
+    /// Whether the health is [`GroupHealth::NoRoom`]: asked for every proposal.
     is_disk_full: AtomicBool,
     closing: watch::Sender<bool>,
 }
@@ -94,7 +94,7 @@ impl Shared {
 
     pub(crate) fn set_health(&self, health: GroupHealth) {
         let mut current = self.health.lock();
-        let is_disk_full = matches!(health, GroupHealth::DiskFull { .. });
+        let is_disk_full = matches!(health, GroupHealth::NoRoom { .. });
         self.is_disk_full.store(is_disk_full, Ordering::Release);
         if *current != health {
             tracing::info!(shard = %self.shard, replica = %self.id, ?health, "health");
@@ -119,7 +119,7 @@ impl Shared {
             return None;
         }
         match &*self.health.lock() {
-            GroupHealth::DiskFull { reason } => Some(reason.clone()),
+            GroupHealth::NoRoom { reason } => Some(reason.clone()),
             _ => None,
         }
     }

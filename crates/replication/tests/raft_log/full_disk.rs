@@ -23,7 +23,7 @@ fn watched(store: &Arc<MemoryLog>, options: &SharedLogOptions) -> (SharedLog, Ar
     let kept = Arc::clone(&events);
     let log = SharedLog::open(Arc::clone(store) as Arc<dyn LogStore>, options, move |event| {
         kept.lock().push(match event {
-            LogEvent::DiskFull { reason } => {
+            LogEvent::NoRoom { reason } => {
                 assert!(reason.contains("told to; free some space"), "{reason}");
                 'n'
             }

@@ -118,6 +118,12 @@ pub trait LogStore: Send + Sync + 'static {
     /// written, until [`LogStore::recover`] succeeds.
     fn is_disk_full(&self) -> bool;
 
+    /// The name that version 0.1.0 had.
+    #[doc(hidden)]
+    fn lacks_room(&self) -> bool {
+        self.is_disk_full()
+    }
+
     /// What the whole log takes.
     fn usage(&self) -> Usage;
 

@@ -27,7 +27,7 @@ const DISK_FULL_PAUSE: Duration = Duration::from_millis(250);
 pub enum LogEvent<'a> {
     /// The disk is full. What waits is written when there is room, and nothing of it is lost
     /// or reported as done before. Comes again for every write that meets a full disk.
-    DiskFull {
+    NoRoom {
         /// What was found, and what to do.
         reason: &'a str,
     },
@@ -231,7 +231,7 @@ impl Writer {
     fn on_disk_full(&mut self, reason: &str) {
         tracing::error!(%reason, "the log waits for room");
         *self.shared.disk_full.lock() = Some(reason.to_owned());
-        self.tell(LogEvent::DiskFull { reason });
+        self.tell(LogEvent::NoRoom { reason });
     }
 
     fn on_disk_free(&mut self) {

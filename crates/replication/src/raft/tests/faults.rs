@@ -133,7 +133,7 @@ async fn a_replica_without_room_waits_and_goes_on_when_there_is_some() {
     cluster.write("one").await;
     wait_for("it says so", async || {
         let health = cluster.status(full).map(|status| status.health);
-        matches!(health, Some(GroupHealth::DiskFull { .. }))
+        matches!(health, Some(GroupHealth::NoRoom { .. }))
     })
     .await;
     assert_eq!(cluster.status(full).map(|status| status.role), Some(Role::Follower));

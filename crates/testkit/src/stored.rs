@@ -1,0 +1,50 @@
+//! What a stopped node has stored, to compare replicas byte for byte.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use breccia_store::{Bounds, Engine, IfMissing, RocksEngine, RocksOptions, key};
+
+/// Values by shard and raw key.
+pub type Stored = BTreeMap<(u32, Vec<u8>), Vec<u8>>;
+
+/// Format, index and timestamp: what the record `applied` has before the position of the log.
+const APPLIED_BYTES: usize = 17;
+
+/// All that the shards in a data directory hold, but for the positions of their logs. Those also count entries
+/// without commands, which a node may have missed as it stopped.
+pub fn read(data: &Path) -> Stored {
+    let options =
+        RocksOptions { memory_bytes: 64 << 20, background_jobs: 2, new: IfMissing::Refuse };
+    let engine = RocksEngine::open(&data.join("db"), &options, Arc::default()).expect("opens");
+    let mut stored = Stored::new();
+    for id in engine.shards() {
+        let shard = engine.open_shard(id).expect("opens");
+        let mut cursor = shard.cursor(Bounds { lower: Vec::new(), upper: vec![0xff; 8] });
+        cursor.seek_to_first();
+        while let Some((key, value)) = cursor.item() {
+            stored.insert((id.get(), key.to_vec()), value.to_vec());
+            cursor.next();
+        }
+        cursor.status().expect("reads");
+        if let Some(applied) = stored.get_mut(&(id.get(), key::own(b"applied"))) {
+            applied.truncate(APPLIED_BYTES);
+        }
+    }
+    stored
+}
+
+/// Makes sure that all nodes hold the same, and returns it.
+#[track_caller]
+pub fn assert_equal(nodes: impl IntoIterator<Item = Stored>) -> Stored {
+    let mut nodes = nodes.into_iter();
+    let first = nodes.next().expect("a node");
+    for other in nodes {
+        for key in first.keys().chain(other.keys()) {
+            let shown = String::from_utf8_lossy(&key.1);
+            assert_eq!(first.get(key), other.get(key), "shard {} differs at {shown:?}", key.0);
+        }
+    }
+    first
+}
