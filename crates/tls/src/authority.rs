@@ -42,6 +42,8 @@ pub(crate) struct Authority {
     pub(crate) certificate: CertificateDer<'static>,
     /// Its key, certified by the authority before: whoever trusts only that one trusts this one.
     bridge: Option<CertificateDer<'static>>,
+    /// The certificate of the authority before, which a join token may name.
+    pub(crate) before: Option<CertificateDer<'static>>,
     issuer: Issuer<'static, KeyPair>,
 }
 
@@ -52,6 +54,8 @@ pub(crate) struct Stored {
     key: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     bridge: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    before: Option<String>,
 }
 
 /// From when to when a certificate counts, in seconds since 1970.
@@ -74,16 +78,17 @@ impl Authority {
         let bridge = before.map(|before| params.signed_by(&key, &before.issuer)).transpose()?;
         let certificate = params.self_signed(&key)?.der().clone();
         let bridge = bridge.map(|bridge| bridge.der().clone());
-        Ok(Self::of(certificate, bridge, key))
+        let before = before.map(|before| before.certificate.clone());
+        Ok(Self::of(certificate, [bridge, before], key))
     }
 
     fn of(
         certificate: CertificateDer<'static>,
-        bridge: Option<CertificateDer<'static>>,
+        [bridge, before]: [Option<CertificateDer<'static>>; 2],
         key: KeyPair,
     ) -> Self {
         let id = id_of(&certificate);
-        Self { id, certificate, bridge, issuer: Issuer::new(params(&key), key) }
+        Self { id, certificate, bridge, before, issuer: Issuer::new(params(&key), key) }
     }
 
     /// A certificate for these names, with a key of its own.
@@ -122,6 +127,7 @@ impl Authority {
             certificate: STANDARD.encode(&self.certificate),
             key: STANDARD.encode(self.issuer.key().serialized_der()),
             bridge: self.bridge.as_ref().map(|bridge| STANDARD.encode(bridge)),
+            before: self.before.as_ref().map(|before| STANDARD.encode(before)),
         }
     }
 
@@ -144,8 +150,9 @@ impl TryFrom<Stored> for Authority {
         };
         let certificate = CertificateDer::from(decoded(&stored.certificate)?);
         let bridge = stored.bridge.as_deref().map(decoded).transpose()?.map(CertificateDer::from);
+        let before = stored.before.as_deref().map(decoded).transpose()?.map(CertificateDer::from);
         let key = KeyPair::try_from(decoded(&stored.key)?)?;
-        Ok(Self::of(certificate, bridge, key))
+        Ok(Self::of(certificate, [bridge, before], key))
     }
 }
 

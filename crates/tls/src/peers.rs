@@ -53,7 +53,11 @@ impl PeerTls {
         let names = [name_of((keyring.cluster(), node)), ANY_NODE.to_owned()];
         let names = names.map(|name| name.try_into().map(SanType::DnsName));
         let names = names.into_iter().collect::<Result<_, _>>()?;
-        let own = Arc::new(keyring.signer()?.certify(names, Validity::ALWAYS)?);
+        let signer = keyring.signer()?;
+        let mut own = signer.certify(names, Validity::ALWAYS)?;
+        // A join token from the first step of a rotation names the authority that signed then.
+        own.cert.extend(signer.before.clone());
+        let own = Arc::new(own);
         let mut trusted = RootCertStore::empty();
         for authority in keyring.authorities() {
             trusted.add(authority.certificate.clone()).map_err(|error| unusable(&error))?;

@@ -112,7 +112,11 @@ impl Node {
                 .change_audited(&MetaWrite::SetAuthorities { from: Some(present), to })
                 .await?
             {
-                MetaReply::Done => Ok(()),
+                MetaReply::Done => {
+                    // From now on it gives the new key to the others.
+                    self.inner.cluster.follow_keys.catch_up().await;
+                    Ok(())
+                }
                 MetaReply::Refused { .. } => Err(refused("somebody else is replacing it")),
                 other => Err(unexpected(&other)),
             }

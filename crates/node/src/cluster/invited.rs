@@ -57,7 +57,8 @@ enum Setback {
     ForNow(String),
     /// Whoever is there has other keys.
     Foreign(String),
-    ForGood(JoinError),
+    /// It does not take the token.
+    Refused(String),
 }
 
 /// Asks the nodes that a token names for the keys of their cluster, one after the other, each at least once.
@@ -70,22 +71,22 @@ pub(crate) async fn ask_for_first_keys(
     let deadline = Instant::now() + within;
     let question = Ask::Keys { invitation: Some(invitation.clone()) };
     loop {
-        let (mut last, mut foreign) = (String::from("nobody was asked"), 0);
+        let (mut last, mut refusal) = (String::from("nobody was asked"), None);
         for address in &joining.addresses {
-            match ask_for_keys(own, address, invitation.authority, &question).await {
+            last = match ask_for_keys(own, address, invitation.authority, &question).await {
                 Ok(given) => return Ok(given),
-                Err(Setback::ForGood(error)) => return Err(error),
-                Err(Setback::ForNow(reason)) => last = reason,
+                Err(Setback::ForNow(reason)) => reason,
                 Err(Setback::Foreign(reason)) => {
-                    foreign += 1;
-                    last = reason;
+                    refusal.get_or_insert_with(|| InvitationError::Foreign.to_string());
+                    reason
                 }
-            }
+                // It may not have the newest key yet, which the next one has.
+                Err(Setback::Refused(reason)) => refusal.insert(reason).clone(),
+            };
             tracing::info!(%address, reason = last, "the keys of the cluster are not here yet");
         }
         // The others that it names may be gone for good, or be this very node.
-        if foreign > 0 {
-            let reason = InvitationError::Foreign.to_string();
+        if let Some(reason) = refusal {
             return Err(JoinError::NotInvited { reason });
         }
         if Instant::now() + PAUSE > deadline {
@@ -122,9 +123,7 @@ async fn ask_for_keys(
         guest.peers().set(dialed.peer.node, address);
         match ask(&guest, dialed.peer.node, question, ANSWER_WITHIN).await {
             Ok(Answer::Keys { keys }) => Ok(*keys),
-            Ok(Answer::NotInvited { reason }) => {
-                Err(Setback::ForGood(JoinError::NotInvited { reason }))
-            }
+            Ok(Answer::NotInvited { reason }) => Err(Setback::Refused(reason)),
             Ok(_) => Err(Setback::ForNow(format!("{address} answered something else"))),
             Err(error) => Err(Setback::ForNow(error.to_string())),
         }
@@ -245,11 +244,8 @@ impl FollowKeys {
                 // That node lacks some, too.
                 Ok(_) => {}
                 Err(
-                    Setback::ForNow(reason)
-                    | Setback::Foreign(reason)
-                    | Setback::ForGood(JoinError::NotInvited { reason }),
+                    Setback::ForNow(reason) | Setback::Foreign(reason) | Setback::Refused(reason),
                 ) => tracing::debug!(node = %other.node, reason, "gave no keys"),
-                Err(Setback::ForGood(error)) => tracing::debug!(%error, "gave no keys"),
             }
         }
         None

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use breccia_node::{Heard, JoinError, Node, NodeConfig, OpenError, Peering};
 use breccia_testkit::cluster::{self, Cluster, open_again, settled, shut_down};
 use breccia_testkit::waiting::wait_until;
-use breccia_tls::{Invitation, Keyring};
 use breccia_types::{AccessMode, AuthorityId, Grant, Right, Table};
 
 use crate::support::{assert_rows, put};
@@ -191,21 +190,18 @@ async fn a_running_cluster_gets_keys_and_replaces_them_without_a_failed_write() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_token_from_any_node_counts_although_a_rotation_has_just_begun() {
-    let cluster = Cluster::start_with(1, secured).await;
-    let (founder, data) = (&cluster.nodes[0], cluster.directories[0].path());
-    let directory = tempfile::tempdir().expect("a directory");
-    let other = Node::open(joining(directory.path(), &token(founder).await)).await.expect("joins");
-    settled(founder, 1, 1).await;
-    for (begins, invites) in [(founder, &other), (&other, founder), (founder, founder)] {
-        let before = founder.cluster_keys().expect("keys").agreed.signing;
-        begins.replace_cluster_keys().await.expect("begins");
-        let invitation: Invitation = token(invites).await.parse().expect("a token");
-        have_only(&[founder, &other], |signing| signing != before).await;
-        let kept = std::fs::read(data.join("cluster-keys.json")).expect("reads");
-        let keyring: Keyring = serde_json::from_slice(&kept).expect("keys");
-        assert_eq!(invitation.check(&keyring, founder.clock().now()), Ok(()));
+    let mut cluster = Cluster::start_with(1, secured).await;
+    for (begins, invites) in [(0, 0), (0, 1), (2, 1)] {
+        let nodes: Vec<_> = cluster.nodes.iter().collect();
+        let before = nodes[0].cluster_keys().expect("keys").agreed.signing;
+        nodes[begins].replace_cluster_keys().await.expect("begins");
+        let token = token(nodes[invites]).await;
+        have_only(&nodes, |signing| signing != before).await;
+        let directory = tempfile::tempdir().expect("a directory");
+        cluster.nodes.push(Node::open(joining(directory.path(), &token)).await.expect("joins"));
+        cluster.directories.push(directory);
     }
-    shut_down([founder, &other]).await;
+    cluster.shut_down().await;
 }
 
 /// Why a node does not open whose directory is let go shortly.
