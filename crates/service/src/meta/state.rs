@@ -169,6 +169,8 @@ impl ClusterState {
     /// # Errors
     /// [`MetaError`].
     pub fn load(shard: &dyn Reader) -> Result<Option<Self>, MetaError> {
+        // Before anything is read that an older version may take for something else.
+        let level = upgrade::level_of(shard)?;
         let Some(stored) = shard.get(&key::own(records::CLUSTER))? else {
             return Ok(None);
         };
@@ -191,8 +193,8 @@ impl ClusterState {
         let access = shard.get(&key::own(records::ACCESS))?;
         let authorities = shard.get(&key::own(records::AUTHORITIES))?;
         Ok(Some(Self {
+            level,
             applied: read_applied(shard)?.index,
-            level: upgrade::level_of(shard)?,
             id: cluster.id,
             settings: cluster.settings,
             members_digest: digest_of_members(&stored),

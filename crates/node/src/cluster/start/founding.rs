@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use breccia_service::meta::ClusterState;
-use breccia_service::upgrade::level_of;
 use breccia_store::Engine;
 use breccia_types::ShardId;
 
@@ -43,8 +42,6 @@ impl Starting {
         }
         let founding = tokio::task::spawn_blocking(move || {
             let meta = engine.open_shard(ShardId::META)?;
-            // Before anything is read that an older version may take for something else.
-            level_of(meta.as_ref())?;
             let is_member = ClusterState::load(meta.as_ref())?.is_some();
             match (is_member, joins, begun, never_joined) {
                 (false, true, ..) => Ok(()),
