@@ -1,7 +1,10 @@
-//! From the log to the state machine, on the machine's own thread.
+//! From the log to the state machine, on the threads that apply.
 //!
 //! What is committed is drained into batches, decoded, and applied. Proposers hear of an entry as
 //! soon as its batch is visible.
+//!
+//! What is committed while a replica waits for a thread goes to the end of the queue. So no shard keeps a thread to
+//! itself, and the clients of one round of the log have all their replies, and write again, while the next is applied.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
@@ -46,15 +49,15 @@ enum HasCommands {
 }
 
 impl Replica {
-    /// Has the machine's thread apply what is committed, unless it is at it.
+    /// Has the machine apply what is committed, unless it is at it.
     pub(crate) fn apply_what_is_committed(&self, state: &mut State) {
         let now = clock::now();
         if !state.is_applying && now >= state.apply_from && self.is_applying_due(state, now) {
-            let me = self.me.clone();
-            // If the thread has no room for it, the next event tries again.
-            state.is_applying = self.machine.start(move |machine| {
+            let (me, upto) = (self.me.clone(), state.raft.to_apply());
+            state.is_applying = true;
+            self.machine.start(move |machine| {
                 let Some(replica) = me.upgrade() else { return };
-                if catch_unwind(AssertUnwindSafe(|| replica.apply(machine))).is_err() {
+                if catch_unwind(AssertUnwindSafe(|| replica.apply(machine, upto))).is_err() {
                     let reason = "the state machine panicked".to_owned();
                     replica.fail(&ApplyError::Quarantined { reason });
                 }
@@ -73,11 +76,9 @@ impl Replica {
         is_due(ahead, is_awaited, now.since(state.applied_at))
     }
 
-    /// Applies entries until there are none left, or few that may wait.
-    fn apply(&self, machine: &mut dyn ReplicaMachine) {
-        let mut begun = LogIndex::default();
-        while let Some((position, upto)) = self.next_entries(begun) {
-            begun = upto;
+    /// Applies the entries up to one, in as many batches as that takes.
+    fn apply(&self, machine: &mut dyn ReplicaMachine, upto: LogIndex) {
+        while let Some(position) = self.position_before(upto) {
             let batch = match self.gather(position, upto) {
                 Ok(batch) => batch,
                 Err(error) => {
@@ -100,17 +101,17 @@ impl Replica {
         }
     }
 
-    /// Where the machine is, and up to where it is to go now; `None` if it is to rest. What was
-    /// `begun` is done to its end, in as many batches as that takes.
-    fn next_entries(&self, begun: LogIndex) -> Option<(Position, LogIndex)> {
+    /// Where the machine is; `None` if it has reached this entry, and so its turn is over.
+    fn position_before(&self, upto: LogIndex) -> Option<Position> {
         let mut state = self.state.lock();
-        let is_begun = state.position.log_id.index < begun;
-        if !self.published.is_stopped() && (is_begun || self.is_applying_due(&state, clock::now()))
-        {
-            let upto = if is_begun { begun } else { state.raft.to_apply() };
-            return Some((state.position.clone(), upto));
+        let is_stopped = self.published.is_stopped();
+        if !is_stopped && state.position.log_id.index < upto {
+            return Some(state.position.clone());
         }
         state.is_applying = false;
+        if !is_stopped {
+            self.apply_what_is_committed(&mut state);
+        }
         None
     }
 

@@ -117,7 +117,7 @@ impl Replica {
             let (me, incoming) = (self.me.clone(), Arc::clone(&incoming));
             let installing = self.machine.with(move |machine| {
                 let installed = machine.install(incoming.folder(), incoming.position());
-                // On the machine's thread, so that no entry is applied in between.
+                // As a job of the machine, so that no entry is applied in between.
                 if installed.is_ok()
                     && let Some(replica) = me.upgrade()
                 {

@@ -39,6 +39,7 @@ mod duties;
 mod progress;
 mod published;
 mod supervise;
+mod threads;
 mod ticker;
 
 mod peers;

@@ -1,25 +1,26 @@
 //! The threads on which state machines run, so that a stalled write never holds up the
 //! runtime that carries heartbeats and votes.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::fmt;
 use std::sync::Arc;
 
 use breccia_types::{ReplicaId, ShardId};
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
 use super::machine::{MachineSource, ReplicaMachine, ReplicaStore};
+use super::threads::Threads;
 use crate::consensus::ApplyError;
 
-/// Jobs that may wait for one thread; a shard has few at a time, and tries again when it is full.
-const JOBS_WAITING_MAX: usize = 4_096;
-
-type Job = Box<dyn FnOnce() + Send>;
-
-/// A few threads that apply entries; each shard always runs on the same one.
-#[derive(Debug)]
+/// A few threads that apply entries, of each shard on one at a time.
 pub struct ApplyPool {
-    threads: Vec<mpsc::Sender<Job>>,
+    threads: Arc<Threads>,
+}
+
+impl fmt::Debug for ApplyPool {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ApplyPool").finish_non_exhaustive()
+    }
 }
 
 impl ApplyPool {
@@ -29,38 +30,34 @@ impl ApplyPool {
     /// # Errors
     /// The operating system's, if a thread cannot be started.
     pub fn start(threads: usize) -> std::io::Result<Self> {
-        let start = |number: usize| {
-            let (sender, mut jobs) = mpsc::channel::<Job>(JOBS_WAITING_MAX);
-            std::thread::Builder::new().name(format!("apply-{number}")).spawn(move || {
-                while let Some(job) = jobs.blocking_recv() {
-                    // Whoever waits for the job learns of a panic by its missing reply.
-                    let _ = catch_unwind(AssertUnwindSafe(job));
-                }
-            })?;
-            Ok(sender)
-        };
-        Ok(Self { threads: (0..threads.max(1)).map(start).collect::<std::io::Result<_>>()? })
+        Ok(Self { threads: Arc::new(Threads::start(threads)?) })
     }
 
-    /// Opens a replica's machine on the shard's thread.
+    /// Opens a replica's machine, after all jobs of the shard's last one.
     pub(crate) async fn open(
         &self,
         source: Arc<dyn MachineSource>,
         shard: ShardId,
         replica: ReplicaId,
     ) -> Result<MachineHandle, ApplyError> {
-        let at = usize::try_from(shard.get()).unwrap_or(0) % self.threads.len();
-        let jobs = self.threads.get(at).ok_or_else(lost)?.clone();
+        let jobs = Jobs { threads: Arc::clone(&self.threads), shard };
         let machine = run(&jobs, move || source.open(shard, replica)).await??;
         Ok(MachineHandle { jobs, machine: Arc::new(Mutex::new(Some(machine))) })
     }
 }
 
-/// A replica's machine and the thread it runs on.
+/// Where the jobs of a shard go.
+#[derive(Clone)]
+struct Jobs {
+    threads: Arc<Threads>,
+    shard: ShardId,
+}
+
+/// A replica's machine and the threads it runs on.
 #[derive(Clone)]
 pub(crate) struct MachineHandle {
-    jobs: mpsc::Sender<Job>,
-    /// Locked on that thread, and by whoever wants the machine to stand still for a moment. Empty
+    jobs: Jobs,
+    /// Locked by its jobs, and by whoever wants the machine to stand still for a moment. Empty
     /// once it is retired.
     machine: Arc<Mutex<Option<Box<dyn ReplicaMachine>>>>,
 }
@@ -103,16 +100,14 @@ impl MachineHandle {
         tokio::task::spawn_blocking(move || job(store.as_ref())).await.map_err(|_| lost())?
     }
 
-    /// Has a job run on the machine, after all that were given before. `false` if too much waits for
-    /// the thread.
-    pub(crate) fn start(&self, job: impl FnOnce(&mut dyn ReplicaMachine) + Send + 'static) -> bool {
+    /// Has a job run on the machine, after all that were given before.
+    pub(crate) fn start(&self, job: impl FnOnce(&mut dyn ReplicaMachine) + Send + 'static) {
         let machine = Arc::clone(&self.machine);
-        let job = move || {
+        self.jobs.threads.push(self.jobs.shard, move || {
             if let Some(machine) = machine.lock().as_mut() {
                 job(machine.as_mut());
             }
-        };
-        self.jobs.try_send(Box::new(job)).is_ok()
+        });
     }
 
     /// Drops the machine, after all jobs that were given before. When this returns, nothing
@@ -125,15 +120,14 @@ impl MachineHandle {
 }
 
 async fn run<T: Send + 'static>(
-    jobs: &mpsc::Sender<Job>,
+    jobs: &Jobs,
     job: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ApplyError> {
     let (reply, result) = oneshot::channel();
-    let job = Box::new(move || {
+    jobs.threads.push(jobs.shard, move || {
         // The replica may have been closed meanwhile.
         let _ = reply.send(job());
     });
-    jobs.send(job).await.map_err(|_| lost())?;
     result.await.map_err(|_| lost())
 }
 

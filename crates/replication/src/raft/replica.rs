@@ -59,7 +59,7 @@ pub(crate) struct State {
     pub(crate) raft: Raft,
     /// How far the machine is.
     pub(crate) position: Position,
-    /// Whether the machine's thread is about to apply entries.
+    /// Whether a job that applies entries waits or runs.
     pub(crate) is_applying: bool,
     /// When it last did.
     pub(crate) applied_at: Moment,
