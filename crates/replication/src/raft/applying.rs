@@ -20,8 +20,8 @@ use super::replica::{Replica, State};
 use super::{clock, codec};
 use crate::consensus::ApplyError;
 
-/// The most entries that are applied together.
-const BATCH_ENTRIES_MAX: usize = 256;
+/// The most entries that a replica applies before others have their turn.
+const TURN_ENTRIES_MAX: u64 = 256;
 /// Bytes of entries after which a batch is closed.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 /// How long after it applied entries a replica lets others gather for which nobody waits. Applied
@@ -53,7 +53,8 @@ impl Replica {
     pub(crate) fn apply_what_is_committed(&self, state: &mut State) {
         let now = clock::now();
         if !state.is_applying && now >= state.apply_from && self.is_applying_due(state, now) {
-            let (me, upto) = (self.me.clone(), state.raft.to_apply());
+            let furthest = state.position.log_id.index.get().saturating_add(TURN_ENTRIES_MAX);
+            let (me, upto) = (self.me.clone(), state.raft.to_apply().min(LogIndex::new(furthest)));
             state.is_applying = true;
             self.machine.start(move |machine| {
                 let Some(replica) = me.upgrade() else { return };
@@ -123,7 +124,7 @@ impl Replica {
         };
         let mut batch = Batch { entries: Vec::new(), ids: Vec::new(), position, bytes: 0 };
         let wanted = found.into_iter().take_while(|entry| entry.id.index <= upto);
-        for entry in wanted.take(BATCH_ENTRIES_MAX) {
+        for entry in wanted {
             let (group, record) = (self.log.key(), Record::Entry(entry.id.index.get()));
             let corrupt =
                 |error| LogError::Corrupt { group, record, damage: Damage::Fields(error) };

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use breccia_raft::Role;
 use breccia_types::LogIndex;
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::machine::{Position, unreadable};
@@ -93,7 +94,8 @@ pub(crate) struct Compaction {
     share: LogShare,
     /// Positions and the bytes applied until then, oldest first.
     marks: VecDeque<(u64, u64)>,
-    flushed: Option<Instant>,
+    /// When the last flush began, and its task.
+    flushed: Option<(Instant, JoinHandle<()>)>,
     rest: Rest,
 }
 
@@ -142,14 +144,19 @@ impl Compaction {
         self.watch_rest(&situation, Instant::now());
         match self.decide(&situation) {
             Step::Nothing => {}
-            Step::Flush if self.flushed.is_some_and(|at| at.elapsed() < FLUSH_PAUSE) => {}
+            Step::Flush if self.has_just_flushed() => {}
             Step::Flush => {
-                self.flushed = Some(Instant::now());
                 let replica = Arc::clone(replica);
-                tokio::spawn(async move { replica.flush().await });
+                let task = tokio::spawn(async move { replica.flush().await });
+                self.flushed = Some((Instant::now(), task));
             }
             Step::Purge { upto } => replica.purge(LogIndex::new(upto)),
         }
+    }
+
+    fn has_just_flushed(&self) -> bool {
+        let last = self.flushed.as_ref();
+        last.is_some_and(|(at, task)| at.elapsed() < FLUSH_PAUSE || !task.is_finished())
     }
 
     fn decide(&mut self, now: &Situation) -> Step {

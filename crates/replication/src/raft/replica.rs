@@ -1,9 +1,9 @@
 //! One run of a replica: from opening its log and its machine until it is closed or fails.
 //!
 //! Whatever happens to the replica happens under one short lock: [`Replica::on`] tells the
-//! consensus of the event, and then [carries out](Replica::settle) what that says. Nothing waits in
+//! consensus of the event, and then [carries out](Replica::handle_ready) what that says. Nothing waits in
 //! there. What is to be written goes to the node's log, which says when it is durable; what is to be
-//! sent goes to the [`Peers`]; entries are applied on the machine's own thread.
+//! sent goes to the [`Peers`]; entries are applied on threads of their own.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -119,7 +119,7 @@ impl Shared {
         let _ = MutexGuard::unlocked(queue, || catch_unwind(AssertUnwindSafe(work)));
         queue.running.remove(&shard);
         // Other threads may have passed over the shard's next job.
-        if queue.waiting.iter().any(|job| job.shard == shard) {
+        if !queue.waiting.is_empty() {
             self.for_eager.notify_one();
         }
     }

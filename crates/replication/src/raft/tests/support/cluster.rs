@@ -164,7 +164,7 @@ impl Cluster {
             transport: Arc::new(self.net.transport(id)),
             machines: Arc::new(node.machines),
             clock: Arc::new(NodeClock::new(Box::new(Skewed(skew)), Timestamp::MIN)),
-            apply_threads: 1,
+            apply_threads: 3,
             timing: self.options.timing,
             traffic: TrafficLimits::default(),
             snapshots: node.folder.path().to_owned(),
