@@ -172,8 +172,8 @@ impl Import {
         let begun = begun.context("the thread that reads the file failed")?.context(NOTHING)?;
         let wish = Wish { table: &table, format: begun.format, recipe: &recipe };
         let plan = decide(wish, &begun.survey, existing.as_ref()).context(NOTHING)?;
-        progress::go_on(&bar, begun.bytes, &format!("importing {table}"));
-        let rows = begun.rows(plan.layout, &bar)?;
+        let (bytes, rows) = (begun.bytes, begun.rows(plan.layout, &bar)?);
+        progress::go_on(&bar, bytes, &format!("importing {table}"));
         let is_new = plan.create.is_some();
         if let Some(options) = plan.create {
             server.ask(server.create_table(&table, options)).await?;
