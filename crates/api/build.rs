@@ -14,6 +14,23 @@ const FILES: [&str; 8] = [
     "breccia/v1/access.proto",
 ];
 
+/// The messages that REST and `--json` write as JSON, with the names of their fields.
+const AS_JSON: [&str; 13] = [
+    "NodeStatus",
+    "MemoryStatus",
+    "ShardStatus",
+    "NodeMetrics",
+    "NodesResponse",
+    "NodeSummary",
+    "ShardsResponse",
+    "Shard",
+    "Replica",
+    "DoctorResponse",
+    "Finding",
+    "UpgradeResponse",
+    "NodeVersion",
+];
+
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=proto");
     let mut compiler = protox::Compiler::new(["proto"])?;
@@ -21,8 +38,15 @@ fn main() -> Result<(), Box<dyn Error>> {
 
     let set = PathBuf::from(std::env::var("OUT_DIR")?).join("breccia.bin");
     std::fs::write(set, compiler.encode_file_descriptor_set())?;
-    tonic_prost_build::configure()
-        .bytes(".breccia.v1")
-        .compile_fds(compiler.file_descriptor_set())?;
+    let mut build = tonic_prost_build::configure().bytes(".breccia.v1");
+    for message in AS_JSON {
+        let message = format!(".breccia.v1.{message}");
+        build = build.type_attribute(message, "#[derive(serde::Serialize)]");
+    }
+    for (field, with) in [("Replica.role", "null_if_empty"), ("Finding.severity", "severity")] {
+        let attribute = format!(r#"#[serde(serialize_with = "crate::json::{with}")]"#);
+        build = build.field_attribute(format!(".breccia.v1.{field}"), attribute);
+    }
+    build.compile_fds(compiler.file_descriptor_set())?;
     Ok(())
 }

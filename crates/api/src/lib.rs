@@ -2,6 +2,7 @@
 //! `breccia.v1`. The `.proto` files say what each of them means.
 
 mod convert;
+mod json;
 
 /// Package `breccia.v1`, as generated from the `.proto` files.
 pub mod v1 {

@@ -24,90 +24,53 @@ pub const BUSY_CODE: &str = "busy";
 /// What this error is called in each protocol.
 #[must_use]
 pub fn codes_of(error: &RequestError) -> Codes {
-    let (grpc, http) = statuses_of(error);
-    let title = title_of(error);
-    Codes { grpc, http, title }
-}
-
-const fn statuses_of(error: &RequestError) -> (Code, StatusCode) {
-    use RequestError as E;
-    match error {
-        E::UnknownTable { .. } | E::TableDropped { .. } => (Code::NotFound, StatusCode::NOT_FOUND),
-        E::TableExists { .. } => (Code::AlreadyExists, StatusCode::CONFLICT),
-        E::TableProtected { .. } => (Code::FailedPrecondition, StatusCode::FORBIDDEN),
-        E::UnknownFunction { .. } => (Code::NotFound, StatusCode::NOT_FOUND),
-        E::WrongFunctionKind { .. } => (Code::FailedPrecondition, StatusCode::BAD_REQUEST),
-        E::InvalidModule { .. } => (Code::InvalidArgument, StatusCode::UNPROCESSABLE_ENTITY),
-        E::FunctionFailed { .. } => (Code::FailedPrecondition, StatusCode::UNPROCESSABLE_ENTITY),
-        E::TooManyTables { .. } | E::TooManyFunctions { .. } => {
-            (Code::ResourceExhausted, StatusCode::CONFLICT)
+    use Code::{
+        Aborted, AlreadyExists, DeadlineExceeded, FailedPrecondition, Internal, InvalidArgument,
+        NotFound, PermissionDenied, ResourceExhausted, Unauthenticated, Unavailable, Unknown,
+    };
+    use {RequestError as E, StatusCode as Http};
+    let (grpc, http, title) = match error {
+        E::UnknownTable { .. } => (NotFound, Http::NOT_FOUND, "No such table"),
+        E::TableDropped { .. } => (NotFound, Http::NOT_FOUND, "Table dropped"),
+        E::TableExists { .. } => (AlreadyExists, Http::CONFLICT, "Table exists"),
+        E::TableProtected { .. } => (FailedPrecondition, Http::FORBIDDEN, "Table protected"),
+        E::TooManyTables { .. } => (ResourceExhausted, Http::CONFLICT, "Too many tables"),
+        E::InvalidTable(_) => (InvalidArgument, Http::BAD_REQUEST, "Invalid table"),
+        E::WrongKind { .. } => (FailedPrecondition, Http::BAD_REQUEST, "Wrong kind of table"),
+        E::KeyTooLong { .. } => (InvalidArgument, Http::BAD_REQUEST, "Key too long"),
+        E::ValueTooLong { .. } => (InvalidArgument, Http::PAYLOAD_TOO_LARGE, "Value too long"),
+        E::BatchTooLarge { .. } => (InvalidArgument, Http::PAYLOAD_TOO_LARGE, "Batch too large"),
+        E::TooManyKeys { .. } => (InvalidArgument, Http::BAD_REQUEST, "Too many keys"),
+        E::CrossSlot => (InvalidArgument, Http::BAD_REQUEST, "Keys of several slots"),
+        E::InvalidOperand { .. } => (InvalidArgument, Http::BAD_REQUEST, "Invalid operand"),
+        E::InvalidCursor => (InvalidArgument, Http::BAD_REQUEST, "Invalid cursor"),
+        E::InvalidArgument { .. } => (InvalidArgument, Http::BAD_REQUEST, "Invalid argument"),
+        E::InvalidQuery { .. } => (InvalidArgument, Http::UNPROCESSABLE_ENTITY, "Invalid query"),
+        E::UnfitRow { .. } => (FailedPrecondition, Http::UNPROCESSABLE_ENTITY, "Unfit row"),
+        E::UnknownFunction { .. } => (NotFound, Http::NOT_FOUND, "No such function"),
+        E::WrongFunctionKind { .. } => {
+            (FailedPrecondition, Http::BAD_REQUEST, "Wrong kind of function")
         }
-        E::WrongKind { .. } => (Code::FailedPrecondition, StatusCode::BAD_REQUEST),
-        E::ValueTooLong { .. } | E::BatchTooLarge { .. } => {
-            (Code::InvalidArgument, StatusCode::PAYLOAD_TOO_LARGE)
+        E::TooManyFunctions { .. } => (ResourceExhausted, Http::CONFLICT, "Too many functions"),
+        E::InvalidModule { .. } => (InvalidArgument, Http::UNPROCESSABLE_ENTITY, "Invalid module"),
+        E::FunctionFailed { .. } => {
+            (FailedPrecondition, Http::UNPROCESSABLE_ENTITY, "Function failed")
         }
-        E::InvalidTable(_)
-        | E::KeyTooLong { .. }
-        | E::TooManyKeys { .. }
-        | E::CrossSlot
-        | E::InvalidOperand { .. }
-        | E::InvalidCursor
-        | E::InvalidArgument { .. } => (Code::InvalidArgument, StatusCode::BAD_REQUEST),
-        E::InvalidQuery { .. } => (Code::InvalidArgument, StatusCode::UNPROCESSABLE_ENTITY),
-        E::UnfitRow { .. } => (Code::FailedPrecondition, StatusCode::UNPROCESSABLE_ENTITY),
-        E::RequestIdReused => (Code::InvalidArgument, StatusCode::UNPROCESSABLE_ENTITY),
-        E::GuardFailed { .. } => (Code::Aborted, StatusCode::CONFLICT),
-        E::Unauthenticated { .. } => (Code::Unauthenticated, StatusCode::UNAUTHORIZED),
-        E::NotPermitted { .. } => (Code::PermissionDenied, StatusCode::FORBIDDEN),
-        E::Busy { .. } => (BUSY.grpc, BUSY.http),
-        E::ReadOnly { .. } | E::ShardUnavailable { .. } | E::ShuttingDown => {
-            (Code::Unavailable, StatusCode::SERVICE_UNAVAILABLE)
-        }
-        E::DeadlineExceeded => (Code::DeadlineExceeded, StatusCode::GATEWAY_TIMEOUT),
+        E::RequestIdReused => (InvalidArgument, Http::UNPROCESSABLE_ENTITY, "Request id reused"),
+        E::GuardFailed { .. } => (Aborted, Http::CONFLICT, "Guard failed"),
+        E::Unauthenticated { .. } => (Unauthenticated, Http::UNAUTHORIZED, "Not signed in"),
+        E::NotPermitted { .. } => (PermissionDenied, Http::FORBIDDEN, "Not permitted"),
+        E::Busy { .. } => return BUSY,
+        E::ReadOnly { .. } => (Unavailable, Http::SERVICE_UNAVAILABLE, "Read-only"),
+        E::ShardUnavailable { .. } => (Unavailable, Http::SERVICE_UNAVAILABLE, "Shard unavailable"),
+        E::ShuttingDown => (Unavailable, Http::SERVICE_UNAVAILABLE, "Shutting down"),
+        E::DeadlineExceeded => (DeadlineExceeded, Http::GATEWAY_TIMEOUT, "Deadline exceeded"),
         // Not `Unavailable` or 503: libraries send those again by themselves.
-        E::OutcomeUnknown { .. } => (Code::Unknown, StatusCode::BAD_GATEWAY),
-        _ => (Code::Internal, StatusCode::INTERNAL_SERVER_ERROR),
-    }
-}
-
-const fn title_of(error: &RequestError) -> &'static str {
-    use RequestError as E;
-    match error {
-        E::UnknownTable { .. } => "No such table",
-        E::TableDropped { .. } => "Table dropped",
-        E::TableExists { .. } => "Table exists",
-        E::TableProtected { .. } => "Table protected",
-        E::TooManyTables { .. } => "Too many tables",
-        E::InvalidTable(_) => "Invalid table",
-        E::WrongKind { .. } => "Wrong kind of table",
-        E::KeyTooLong { .. } => "Key too long",
-        E::ValueTooLong { .. } => "Value too long",
-        E::BatchTooLarge { .. } => "Batch too large",
-        E::TooManyKeys { .. } => "Too many keys",
-        E::CrossSlot => "Keys of several slots",
-        E::InvalidOperand { .. } => "Invalid operand",
-        E::InvalidCursor => "Invalid cursor",
-        E::InvalidArgument { .. } => "Invalid argument",
-        E::InvalidQuery { .. } => "Invalid query",
-        E::UnfitRow { .. } => "Unfit row",
-        E::UnknownFunction { .. } => "No such function",
-        E::WrongFunctionKind { .. } => "Wrong kind of function",
-        E::TooManyFunctions { .. } => "Too many functions",
-        E::InvalidModule { .. } => "Invalid module",
-        E::FunctionFailed { .. } => "Function failed",
-        E::RequestIdReused => "Request id reused",
-        E::GuardFailed { .. } => "Guard failed",
-        E::Unauthenticated { .. } => "Not signed in",
-        E::NotPermitted { .. } => "Not permitted",
-        E::Busy { .. } => BUSY.title,
-        E::ReadOnly { .. } => "Read-only",
-        E::ShardUnavailable { .. } => "Shard unavailable",
-        E::ShuttingDown => "Shutting down",
-        E::DeadlineExceeded => "Deadline exceeded",
-        E::OutcomeUnknown { .. } => "Outcome unknown",
-        E::Storage { .. } => "Storage failed",
-        _ => "Internal error",
-    }
+        E::OutcomeUnknown { .. } => (Unknown, Http::BAD_GATEWAY, "Outcome unknown"),
+        E::Storage { .. } => (Internal, Http::INTERNAL_SERVER_ERROR, "Storage failed"),
+        _ => (Internal, Http::INTERNAL_SERVER_ERROR, "Internal error"),
+    };
+    Codes { grpc, http, title }
 }
 
 /// Who must act, as programs read it.

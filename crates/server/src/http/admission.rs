@@ -77,6 +77,11 @@ impl Held {
         extensions.get().cloned().unwrap_or_default()
     }
 
+    /// How many bytes it holds.
+    pub(crate) fn bytes(&self) -> usize {
+        self.0.lock().permit.as_ref().map_or(0, OwnedSemaphorePermit::num_permits)
+    }
+
     /// Says that the handler has done with the bytes that it read.
     pub(crate) fn release(&self) {
         self.0.lock().permit = None;

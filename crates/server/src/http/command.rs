@@ -1,6 +1,6 @@
 //! A write command as gRPC and REST bring it, before it is one of the request vocabulary.
 
-use breccia_node::Node;
+use breccia_node::{Named, Node};
 use breccia_types::kv::{Expiry, KvReply, KvWrite};
 use breccia_types::{RequestError, RequestId, Table, TableKind, Timestamp};
 use bytes::Bytes;
@@ -92,6 +92,23 @@ impl Content {
             (Self::EncodedState(_), _) => Err(needs_monoid(table, "an encoded state")),
         }
     }
+}
+
+/// Writes to the table of a name, and reads the reply. An unknown table is reported before an
+/// invalid command.
+pub(crate) async fn write_row<T>(
+    node: &Node,
+    table: &str,
+    command: Result<RowCommand, RequestError>,
+    request_id: Option<RequestId>,
+    reply: fn(KvReply, &Table) -> Result<T, RequestError>,
+) -> Result<T, RequestError> {
+    let command = &command;
+    let writing = node.on_table(table, async |on: Named| {
+        let write = command.clone()?.into_write(&on.table)?;
+        reply(node.write(&on.table, write, on.request_id(request_id)).await?, &on.table)
+    });
+    writing.await
 }
 
 /// The outcome of a compare-and-set.

@@ -3,7 +3,7 @@
 use std::future::Future;
 use std::time::Duration;
 
-use axum::extract::Request;
+use axum::extract::{MatchedPath, Request};
 use axum::http::{HeaderMap, Uri};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -60,8 +60,11 @@ pub(crate) async fn enforce(mut request: Request, next: Next) -> Response {
         Ok(asked) => asked.and_then(|timeout| Instant::now().checked_add(timeout)),
         Err(error) => return refuse(error),
     };
+    let route = request.extensions().get::<MatchedPath>();
     let deadline = match asked {
-        None if request.uri().path().ends_with(UPLOAD_SUFFIX) => Deadline(None),
+        None if route.is_some_and(|route| route.as_str().ends_with(UPLOAD_SUFFIX)) => {
+            Deadline(None)
+        }
         None => Deadline(Instant::now().checked_add(REQUEST_DEADLINE_DEFAULT)),
         asked => Deadline(asked),
     };
@@ -120,6 +123,20 @@ fn parse_grpc_timeout(text: &str) -> Option<Duration> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_an_import_has_no_default_deadline_and_not_a_row_of_that_name() {
+        let slow =
+            axum::routing::get(async || tokio::time::sleep(2 * REQUEST_DEADLINE_DEFAULT).await);
+        let routes =
+            axum::Router::new().route("/t/import", slow.clone()).route("/rows/{key}", slow);
+        let mut routes = routes.layer(axum::middleware::from_fn(enforce));
+        for (path, status) in [("/t/import", 200), ("/rows/import", 504), ("/rows/a", 504)] {
+            let request = Request::get(path).body(axum::body::Body::empty()).expect("a request");
+            let Ok(response) = tonic::codegen::Service::call(&mut routes, request).await;
+            assert_eq!(response.status(), status, "{path}");
+        }
+    }
 
     #[test]
     fn grpc_timeouts_have_digits_and_a_unit() {

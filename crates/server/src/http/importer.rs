@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use breccia_node::Node;
 use breccia_types::kv::KvWrite;
+use breccia_types::limits::HTTP_BODY_BYTES_MAX;
 use breccia_types::table::RowKind;
 use breccia_types::{Actor, RequestError, Table};
 use bytes::Bytes;
@@ -86,9 +87,9 @@ impl Importer {
         &mut self,
         origin: Origin,
         key: Bytes,
-        command: RowCommand,
+        command: Result<RowCommand, RequestError>,
     ) -> Result<(), RequestError> {
-        match command.into_write(&self.table) {
+        match command.and_then(|command| command.into_write(&self.table)) {
             Ok(write) => {
                 self.held_rows += 1;
                 self.held_bytes += write.bytes();
@@ -102,7 +103,7 @@ impl Importer {
     }
 
     /// Notes a row that cannot be written.
-    pub(crate) fn refuse(&mut self, origin: Origin, key: Bytes, error: RequestError) {
+    fn refuse(&mut self, origin: Origin, key: Bytes, error: RequestError) {
         let summary = &mut self.summary;
         summary.rows_failed = summary.rows_failed.saturating_add(1);
         if summary.failures.len() < IMPORT_FAILURES_REPORTED_MAX {
@@ -147,6 +148,10 @@ impl Importer {
         &mut self,
         next: impl Future<Output = T>,
     ) -> Result<T, RequestError> {
+        // Refused and blank lines fill no batch, and hold memory all the same.
+        if self.body.bytes() > HTTP_BODY_BYTES_MAX {
+            self.flush().await?;
+        }
         let mut next = pin!(next);
         if let Ok(next) = timeout(IMPORT_PAUSE, next.as_mut()).await {
             return Ok(next);

@@ -13,11 +13,11 @@ mod app;
 mod deadline;
 mod listener;
 
+mod admin;
 mod command;
 mod consistency;
 mod importer;
 mod multi_get;
-mod nodes;
 mod reduction;
 mod scanner;
 mod services;

@@ -1,41 +1,23 @@
 //! A scan that goes on from page to page until its limit or its end.
 
-use std::marker::PhantomData;
 use std::sync::Arc;
 
 use breccia_node::Node;
 use breccia_service::RowFormats;
-use breccia_types::kv::{Page, Row, RowVersion, Scan};
+use breccia_types::kv::{Page, Row, Scan};
 use breccia_types::{RequestError, Table};
+use futures::future::BoxFuture;
 
 use super::admission::ScanPermit;
 use super::deadline::Deadline;
 
-/// What a scan can be of.
-pub(crate) trait Scannable: Sized {
-    /// A page of it.
-    fn page(
-        node: &Node,
-        table: &Table,
-        scan: Scan,
-    ) -> impl Future<Output = Result<Page<Self>, RequestError>> + Send;
-}
-
-impl Scannable for Row {
-    async fn page(node: &Node, table: &Table, scan: Scan) -> Result<Page, RequestError> {
-        node.scan(table, scan).await
-    }
-}
-
-impl Scannable for RowVersion {
-    async fn page(node: &Node, table: &Table, scan: Scan) -> Result<Page<Self>, RequestError> {
-        node.scan_versions(table, scan).await
-    }
-}
+/// Reads a page: [`Node::scan`] or [`Node::scan_versions`].
+type Pager<R> =
+    for<'a> fn(&'a Node, &'a Table, Scan) -> BoxFuture<'a, Result<Page<R>, RequestError>>;
 
 /// Reads one page at a time; holds no more than one.
 pub(crate) struct Scanner<R = Row> {
-    found: PhantomData<fn() -> R>,
+    pager: Pager<R>,
     node: Node,
     table: Arc<Table>,
     next: Option<Scan>,
@@ -54,10 +36,16 @@ pub(crate) struct ScanBounds {
     pub(crate) permit: ScanPermit,
 }
 
-impl<R: Scannable> Scanner<R> {
+impl<R> Scanner<R> {
     /// A scan of pages of `scan.limit` rows.
-    pub(crate) const fn new(node: Node, table: Arc<Table>, scan: Scan, bounds: ScanBounds) -> Self {
-        Self { found: PhantomData, node, table, next: Some(scan), has_begun: false, bounds }
+    pub(crate) const fn new(
+        node: Node,
+        pager: Pager<R>,
+        table: Arc<Table>,
+        scan: Scan,
+        bounds: ScanBounds,
+    ) -> Self {
+        Self { pager, node, table, next: Some(scan), has_begun: false, bounds }
     }
 
     /// The table that is read.
@@ -97,10 +85,10 @@ impl<R: Scannable> Scanner<R> {
     /// A page. Before the first there is time to learn that the table was dropped and another
     /// has its name; after that no page must be of another table than those before.
     async fn page(&mut self, scan: Scan) -> Result<Page<R>, RequestError> {
-        match R::page(&self.node, &self.table, scan.clone()).await {
+        match (self.pager)(&self.node, &self.table, scan.clone()).await {
             Err(RequestError::TableDropped { .. }) if !self.has_begun => {
                 self.table = self.node.table_now(&self.table.name).await?;
-                R::page(&self.node, &self.table, scan).await
+                (self.pager)(&self.node, &self.table, scan).await
             }
             page => page,
         }

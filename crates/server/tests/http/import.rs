@@ -93,3 +93,14 @@ async fn an_import_ends_at_the_deadline_its_client_set() {
     // Rows may have been written: clients send an import again by themselves at 504.
     Answer::read(&mut stream).await.problem(409, "deadline-exceeded");
 }
+
+#[tokio::test]
+async fn refused_lines_give_their_memory_back_however_many_they_are() {
+    use breccia_server::http::limits::BODY_BYTES_IN_FLIGHT_MAX;
+    let server = Running::start().await;
+    server.create("t", "plain").await;
+    let line = [vec![b'x'; 1 << 20], b"\n".to_vec()].concat();
+    let lines = BODY_BYTES_IN_FLIGHT_MAX / line.len() + 2;
+    let answer = server.send("POST", "/v1/tables/t/import", &[NDJSON], &line.repeat(lines)).await;
+    assert_eq!(answer.ok()["rows_failed"], lines);
+}

@@ -459,3 +459,26 @@ async fn a_query_that_cannot_be_answered_is_a_problem_before_anything_is_sent() 
     let unknown = server.post("/v1/sql", &json!({ "query": "select 1" })).await;
     unknown.problem(400, "invalid-argument");
 }
+
+#[tokio::test]
+async fn names_that_clients_make_up_are_no_labels_of_metrics() {
+    let server = Running::start().await;
+    let grpc = ("content-type", "application/grpc");
+    server.send("GET", "/v1/tables/redis/rows/made-up", &[grpc], b"").await;
+    server.send("POST", "/breccia.v1.KeyValue/made-up", &[grpc, ("grpc-timeout", "x")], b"").await;
+    server.send("POST", "/breccia.v1.KeyValue/Get", &[grpc, ("grpc-timeout", "x")], b"").await;
+    server.send("made-up", "/v1/tables", &[], b"").await;
+    let metrics = server.get("/metrics").await;
+    assert!(!metrics.text().contains("made-up"), "{}", metrics.text());
+    assert!(metrics.text().contains(r#"method="breccia.v1.KeyValue/Get""#), "{}", metrics.text());
+}
+
+#[tokio::test]
+async fn a_count_takes_the_consistency_of_other_reads() {
+    let server = Running::start().await;
+    let count = async |asked| {
+        server.send("GET", "/v1/tables/redis/count", &[("breccia-consistency", asked)], b"").await
+    };
+    assert_eq!(count("stale:5000").await.ok()["rows"], 0);
+    count("soon").await.problem(400, "invalid-argument");
+}

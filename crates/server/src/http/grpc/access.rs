@@ -9,16 +9,12 @@ use breccia_types::access::TokenId;
 use breccia_types::{Grant, RequestError, Timestamp};
 use tonic::Request;
 
-use super::{Answering, answer, wire};
+use super::wire;
 use crate::http::app::App;
 
-/// Tells and changes who may do what.
-#[derive(Clone)]
-pub(super) struct AccessService {
-    app: App,
-}
+type Result<T> = std::result::Result<T, RequestError>;
 
-impl Access for AccessService {
+impl Access for App {
     methods! {
         who_am_i []: v1::WhoAmIRequest => v1::WhoAmIResponse,
         users [Admin]: v1::UsersRequest => v1::UsersResponse,
@@ -31,110 +27,80 @@ impl Access for AccessService {
     }
 }
 
-impl AccessService {
-    pub(super) const fn new(app: App) -> Self {
-        Self { app }
-    }
+async fn who_am_i(app: App, _: Request<v1::WhoAmIRequest>) -> Result<v1::WhoAmIResponse> {
+    let user = app.node.signed_in().map(|user| v1::User::from(&user));
+    Ok(v1::WhoAmIResponse { user, access: app.node.access_mode().to_string() })
+}
 
-    fn who_am_i(self, _: Request<v1::WhoAmIRequest>) -> Answering<v1::WhoAmIResponse> {
-        let user = self.app.node.signed_in().map(|user| v1::User::from(&user));
-        let access = self.app.node.access_mode().to_string();
-        Box::pin(async move { answer(Ok(v1::WhoAmIResponse { user, access })) })
-    }
+async fn users(app: App, _: Request<v1::UsersRequest>) -> Result<v1::UsersResponse> {
+    let users = app.node.users().await?.iter().map(|user| v1::User::from(&**user)).collect();
+    Ok(v1::UsersResponse { access: app.node.access_mode().to_string(), users })
+}
 
-    fn users(self, _: Request<v1::UsersRequest>) -> Answering<v1::UsersResponse> {
-        Box::pin(async move {
-            answer(self.app.node.users().await.map(|users| v1::UsersResponse {
-                access: self.app.node.access_mode().to_string(),
-                users: users.iter().map(|user| v1::User::from(&**user)).collect(),
-            }))
-        })
-    }
-
-    fn change_user(
-        self,
-        request: Request<v1::ChangeUserRequest>,
-    ) -> Answering<v1::ChangeUserResponse> {
-        Box::pin(async move {
-            answer(self.on_change(request.into_inner()).await.map(|()| v1::ChangeUserResponse {}))
-        })
-    }
-
-    fn create_token(
-        self,
-        request: Request<v1::CreateTokenRequest>,
-    ) -> Answering<v1::CreateTokenResponse> {
-        Box::pin(async move {
-            let v1::CreateTokenRequest { user, lasts_seconds } = request.into_inner();
-            let lasts = lasts_seconds.map(Duration::from_secs);
-            answer(self.app.node.create_token(&user, lasts).await.map(|made| {
-                v1::CreateTokenResponse {
-                    id: made.id.to_string(),
-                    token: made.secret,
-                    expires_at_micros: made.expires_at.map(Timestamp::as_micros),
-                }
-            }))
-        })
-    }
-
-    fn secure(self, request: Request<v1::SecureRequest>) -> Answering<v1::SecureResponse> {
-        Box::pin(async move { answer(self.on_secure(&request.into_inner().access).await) })
-    }
-
-    fn authority(self, _: Request<v1::AuthorityRequest>) -> Answering<v1::AuthorityResponse> {
-        let told = self.app.node.cluster_keys().map(|keys| v1::AuthorityResponse {
-            fingerprint: keys.agreed.signing.to_string(),
-            certificates: keys.certificates,
-            nodes_speak_tls: keys.agreed.is_required,
-            is_rotating: keys.agreed.trusted.len() > 1,
-        });
-        Box::pin(async move { answer(Ok(told.unwrap_or_default())) })
-    }
-
-    fn rotate_authority(
-        self,
-        _: Request<v1::RotateAuthorityRequest>,
-    ) -> Answering<v1::RotateAuthorityResponse> {
-        Box::pin(async move {
-            let begun = self.app.node.replace_cluster_keys().await;
-            answer(begun.map(|()| v1::RotateAuthorityResponse {}))
-        })
-    }
-
-    fn create_join_token(
-        self,
-        request: Request<v1::CreateJoinTokenRequest>,
-    ) -> Answering<v1::CreateJoinTokenResponse> {
-        Box::pin(async move {
-            let lasts = Duration::from_secs(request.into_inner().lasts_seconds);
-            let made = self.app.node.create_join_token(lasts).await;
-            answer(made.map(|made| v1::CreateJoinTokenResponse {
-                token: made.token,
-                addresses: made.addresses,
-                expires_at_micros: made.expires_at.as_micros(),
-            }))
-        })
-    }
-
-    async fn on_secure(&self, access: &str) -> Result<v1::SecureResponse, RequestError> {
-        self.app.node.set_access_mode(access.parse()?).await?;
-        Ok(v1::SecureResponse {})
-    }
-
-    async fn on_change(&self, request: v1::ChangeUserRequest) -> Result<(), RequestError> {
-        let (node, name) = (&self.app.node, &request.name);
-        match request.change.ok_or_else(|| wire::missing("change"))? {
-            Change::Create(_) => node.create_user(name).await,
-            Change::Remove(_) => node.remove_user(name).await,
-            Change::Grant(grant) => node.set_grant(name, Grant::try_from(grant)?, true).await,
-            Change::Revoke(grant) => node.set_grant(name, Grant::try_from(grant)?, false).await,
-            Change::Password(password) => node.set_password(name, Some(password)).await,
-            Change::RemovePassword(_) => node.set_password(name, None).await,
-            Change::RevokeToken(id) => {
-                let reason = "it is no token's id, which has 16 hexadecimal digits";
-                let id = TokenId::parse(&id).ok_or_else(|| wire::invalid("token", reason))?;
-                node.remove_token(name, id).await
-            }
+async fn change_user(
+    app: App,
+    request: Request<v1::ChangeUserRequest>,
+) -> Result<v1::ChangeUserResponse> {
+    let request = request.into_inner();
+    let (node, name) = (&app.node, &request.name);
+    match request.change.ok_or_else(|| wire::missing("change"))? {
+        Change::Create(_) => node.create_user(name).await,
+        Change::Remove(_) => node.remove_user(name).await,
+        Change::Grant(grant) => node.set_grant(name, Grant::try_from(grant)?, true).await,
+        Change::Revoke(grant) => node.set_grant(name, Grant::try_from(grant)?, false).await,
+        Change::Password(password) => node.set_password(name, Some(password)).await,
+        Change::RemovePassword(_) => node.set_password(name, None).await,
+        Change::RevokeToken(id) => {
+            let reason = "it is no token's id, which has 16 hexadecimal digits";
+            let id = TokenId::parse(&id).ok_or_else(|| wire::invalid("token", reason))?;
+            node.remove_token(name, id).await
         }
-    }
+    }?;
+    Ok(v1::ChangeUserResponse {})
+}
+
+async fn create_token(
+    app: App,
+    request: Request<v1::CreateTokenRequest>,
+) -> Result<v1::CreateTokenResponse> {
+    let v1::CreateTokenRequest { user, lasts_seconds } = request.into_inner();
+    let made = app.node.create_token(&user, lasts_seconds.map(Duration::from_secs)).await?;
+    let expires_at_micros = made.expires_at.map(Timestamp::as_micros);
+    Ok(v1::CreateTokenResponse { id: made.id.to_string(), token: made.secret, expires_at_micros })
+}
+
+async fn secure(app: App, request: Request<v1::SecureRequest>) -> Result<v1::SecureResponse> {
+    app.node.set_access_mode(request.get_ref().access.parse()?).await?;
+    Ok(v1::SecureResponse {})
+}
+
+async fn authority(app: App, _: Request<v1::AuthorityRequest>) -> Result<v1::AuthorityResponse> {
+    let told = app.node.cluster_keys().map(|keys| v1::AuthorityResponse {
+        fingerprint: keys.agreed.signing.to_string(),
+        certificates: keys.certificates,
+        nodes_speak_tls: keys.agreed.is_required,
+        is_rotating: keys.agreed.trusted.len() > 1,
+    });
+    Ok(told.unwrap_or_default())
+}
+
+async fn rotate_authority(
+    app: App,
+    _: Request<v1::RotateAuthorityRequest>,
+) -> Result<v1::RotateAuthorityResponse> {
+    app.node.replace_cluster_keys().await.map(|()| v1::RotateAuthorityResponse {})
+}
+
+async fn create_join_token(
+    app: App,
+    request: Request<v1::CreateJoinTokenRequest>,
+) -> Result<v1::CreateJoinTokenResponse> {
+    let lasts = Duration::from_secs(request.get_ref().lasts_seconds);
+    let made = app.node.create_join_token(lasts).await?;
+    let (token, addresses) = (made.token, made.addresses);
+    Ok(v1::CreateJoinTokenResponse {
+        token,
+        addresses,
+        expires_at_micros: made.expires_at.as_micros(),
+    })
 }

@@ -35,15 +35,11 @@ const SERVICES: &[&str] = &[
     breccia_api::v1::sql_server::SERVICE_NAME,
 ];
 
-/// Whether the node takes reads and writes. The empty name stands for all services.
-pub(super) struct HealthService {
-    app: App,
-}
-
 type WatchStream = Pin<Box<dyn Stream<Item = Result<HealthCheckResponse, Status>> + Send>>;
 
+/// Whether the node takes reads and writes. The empty name stands for all services.
 #[tonic::async_trait]
-impl Health for HealthService {
+impl Health for App {
     type WatchStream = WatchStream;
 
     async fn check(
@@ -51,7 +47,7 @@ impl Health for HealthService {
         request: Request<HealthCheckRequest>,
     ) -> Result<Response<HealthCheckResponse>, Status> {
         let service = request.into_inner().service;
-        match status(&self.app, &service) {
+        match status(self, &service) {
             ServingStatus::ServiceUnknown => {
                 Err(Status::not_found(format!("no service {service:?} runs here")))
             }
@@ -64,8 +60,8 @@ impl Health for HealthService {
         request: Request<HealthCheckRequest>,
     ) -> Result<Response<WatchStream>, Status> {
         let service = request.into_inner().service;
-        let app = self.app.clone();
-        let closing = self.app.closing.clone().cancelled_owned();
+        let app = self.clone();
+        let closing = self.closing.clone().cancelled_owned();
         let mut last = None;
         let changes = IntervalStream::new(interval(HEALTH_WATCH_INTERVAL)).filter_map(move |_| {
             let now = status(&app, &service);
@@ -74,12 +70,6 @@ impl Health for HealthService {
             std::future::ready(changed.then_some(Ok(response)))
         });
         Ok(Response::new(Box::pin(changes.take_until(closing))))
-    }
-}
-
-impl HealthService {
-    pub(super) const fn new(app: App) -> Self {
-        Self { app }
     }
 }
 

@@ -11,9 +11,9 @@ use breccia_types::{RequestError, Table, Timestamp};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Status, Streaming};
 
-use super::{Answering, busy, status_of, wire};
+use super::{Messages, busy, status_of, wire};
 use crate::http::admission::Held;
 use crate::http::app::App;
 use crate::http::command::{Content, RowCommand};
@@ -23,51 +23,37 @@ use crate::http::limits::{
     IMPORT_PROGRESS_INTERVAL, IMPORT_SILENCE_MAX, STREAM_MESSAGES_WAITING_MAX,
 };
 
-/// Writes many rows to a node.
-#[derive(Clone)]
-pub(super) struct ImportService {
-    app: App,
-}
-
 type Events = mpsc::Sender<Result<v1::ImportResponse, Status>>;
 
-impl Import for ImportService {
-    type ImportStream = ReceiverStream<Result<v1::ImportResponse, Status>>;
+impl Import for App {
+    type ImportStream = Messages<v1::ImportResponse>;
 
     methods! {
-        import [Write]: Streaming<v1::ImportRequest> => ReceiverStream<Result<v1::ImportResponse, Status>>,
+        import [Write]: Streaming<v1::ImportRequest> => Messages<v1::ImportResponse>,
     }
 }
 
-impl ImportService {
-    pub(super) const fn new(app: App) -> Self {
-        Self { app }
-    }
-
-    fn import(
-        self,
-        request: Request<Streaming<v1::ImportRequest>>,
-    ) -> Answering<ReceiverStream<Result<v1::ImportResponse, Status>>> {
-        Box::pin(async move {
-            let deadline = Deadline::of(request.extensions());
-            let body = Held::of(request.extensions());
-            let (events, receiver) = mpsc::channel(STREAM_MESSAGES_WAITING_MAX);
-            let node = self.app.node.clone();
-            let messages = request.into_inner();
-            tokio::spawn(async move {
-                let import = deadline.limit(run(node, messages, body.clone(), &events));
-                let result = tokio::select! {
-                    result = import => result.map_err(|error| status_of(&error)).flatten(),
-                    // The client is gone.
-                    () = events.closed() => return,
-                };
-                let result = result.map_err(|status| body.overload().map_or(status, busy));
-                let last = result.map(|summary| event(Event::Summary(summary)));
-                let _gone = events.send(last).await;
-            });
-            Ok(Response::new(ReceiverStream::new(receiver)))
-        })
-    }
+async fn import(
+    app: App,
+    request: Request<Streaming<v1::ImportRequest>>,
+) -> Result<Messages<v1::ImportResponse>, RequestError> {
+    let deadline = Deadline::of(request.extensions());
+    let body = Held::of(request.extensions());
+    let (events, receiver) = mpsc::channel(STREAM_MESSAGES_WAITING_MAX);
+    let node = app.node.clone();
+    let messages = request.into_inner();
+    tokio::spawn(async move {
+        let import = deadline.limit(run(node, messages, body.clone(), &events));
+        let result = tokio::select! {
+            result = import => result.map_err(|error| status_of(&error)).flatten(),
+            // The client is gone.
+            () = events.closed() => return,
+        };
+        let result = result.map_err(|status| body.overload().map_or(status, busy));
+        let last = result.map(|summary| event(Event::Summary(summary)));
+        let _gone = events.send(last).await;
+    });
+    Ok(Box::pin(ReceiverStream::new(receiver)))
 }
 
 async fn run(
@@ -119,10 +105,7 @@ impl Intake {
             let origin = Origin { position: self.rows, line: row.line };
             self.rows += 1;
             let key = row.key.clone();
-            match command(row, self.mode) {
-                Ok(command) => self.importer.add(origin, key, command).await?,
-                Err(error) => self.importer.refuse(origin, key, error),
-            }
+            self.importer.add(origin, key, command(row, self.mode)).await?;
         }
         Ok(())
     }

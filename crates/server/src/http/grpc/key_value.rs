@@ -1,44 +1,29 @@
 //! The service `KeyValue`.
 
-use std::pin::Pin;
-
 use breccia_api::v1;
 use breccia_api::v1::key_value_server::KeyValue;
-use breccia_node::Named;
+use breccia_node::{Named, Node};
 use breccia_service::RowFormats;
 use breccia_types::kv::{KvWrite, Page};
 use breccia_types::limits::MULTI_GET_KEYS_MAX;
 use breccia_types::{RequestError, Table, Timestamp};
-use futures::stream::{self, Stream, StreamExt, TryStreamExt, try_unfold};
-use tonic::{Request, Status};
+use futures::stream::{self, StreamExt, TryStreamExt, try_unfold};
+use tonic::Request;
 
-use super::{Answering, answer, busy, status_of, wire};
-use crate::http::admission::ScanPermit;
+use super::{Messages, Refusal, status_of, wire};
 use crate::http::app::App;
-use crate::http::command::{self, RowCommand};
-use crate::http::consistency;
+use crate::http::command::{self, RowCommand, write_row};
 use crate::http::deadline::Deadline;
-use crate::http::multi_get::multi_get;
-use crate::http::reduction::{self, Asked};
-use crate::http::scanner::{ScanBounds, Scannable, Scanner};
+use crate::http::scanner::{ScanBounds, Scanner};
 use crate::http::versions::version_page;
+use crate::http::{multi_get, reduction};
 
-/// Reads and writes the rows of a node.
-#[derive(Clone)]
-pub(super) struct KeyValueService {
-    app: App,
-}
+type Result<T, E = RequestError> = std::result::Result<T, E>;
 
-type ScanStream = Pin<Box<dyn Stream<Item = Result<v1::ScanPage, Status>> + Send>>;
-
-type ScanVersionsStream = Pin<Box<dyn Stream<Item = Result<v1::ScanVersionsPage, Status>> + Send>>;
-
-type ReduceStream = Pin<Box<dyn Stream<Item = Result<v1::ReduceResponse, Status>> + Send>>;
-
-impl KeyValue for KeyValueService {
-    type ScanStream = ScanStream;
-    type ScanVersionsStream = ScanVersionsStream;
-    type ReduceStream = ReduceStream;
+impl KeyValue for App {
+    type ScanStream = Messages<v1::ScanPage>;
+    type ScanVersionsStream = Messages<v1::ScanVersionsPage>;
+    type ReduceStream = Messages<v1::ReduceResponse>;
 
     methods! {
         get [Read]: v1::GetRequest => v1::GetResponse,
@@ -48,343 +33,173 @@ impl KeyValue for KeyValueService {
         compare_and_set [Write]: v1::CompareAndSetRequest => v1::CompareAndSetResponse,
         merge [Write]: v1::MergeRequest => v1::MergeResponse,
         batch [Write]: v1::BatchRequest => v1::BatchResponse,
-        scan [Read]: v1::ScanRequest => ScanStream,
-        scan_versions [Read]: v1::ScanVersionsRequest => ScanVersionsStream,
-        reduce [Read]: v1::ReduceRequest => ReduceStream,
+        scan [Read]: v1::ScanRequest => Messages<v1::ScanPage>,
+        scan_versions [Read]: v1::ScanVersionsRequest => Messages<v1::ScanVersionsPage>,
+        reduce [Read]: v1::ReduceRequest => Messages<v1::ReduceResponse>,
         history [Read]: v1::HistoryRequest => v1::HistoryResponse,
         delete_range [Write]: v1::DeleteRangeRequest => v1::DeleteRangeResponse,
         count [Read]: v1::CountRequest => v1::CountResponse,
     }
 }
 
-impl KeyValueService {
-    pub(super) const fn new(app: App) -> Self {
-        Self { app }
-    }
-
-    fn get(self, request: Request<v1::GetRequest>) -> Answering<v1::GetResponse> {
-        Box::pin(async move {
-            let reading = self.reading(&request)?;
-            let request = request.into_inner();
-            let node = &reading.app.node;
-            answer(node.on_table(&request.table, |on| reading.on_get(request.clone(), on)).await)
-        })
-    }
-
-    fn multi_get(self, request: Request<v1::MultiGetRequest>) -> Answering<v1::MultiGetResponse> {
-        Box::pin(async move {
-            let reading = self.reading(&request)?;
-            let request = request.into_inner();
-            let node = &reading.app.node;
-            answer(node.on_table(&request.table, |on| reading.on_multi_get(&request, on)).await)
-        })
-    }
-
-    fn put(self, request: Request<v1::PutRequest>) -> Answering<v1::PutResponse> {
-        Box::pin(async move {
-            let request = request.into_inner();
-            let node = &self.app.node;
-            answer(node.on_table(&request.table, |on| self.on_put(request.clone(), on)).await)
-        })
-    }
-
-    fn delete(self, request: Request<v1::DeleteRequest>) -> Answering<v1::DeleteResponse> {
-        Box::pin(async move {
-            let request = request.into_inner();
-            let node = &self.app.node;
-            answer(node.on_table(&request.table, |on| self.on_delete(request.clone(), on)).await)
-        })
-    }
-
-    fn compare_and_set(
-        self,
-        request: Request<v1::CompareAndSetRequest>,
-    ) -> Answering<v1::CompareAndSetResponse> {
-        Box::pin(async move {
-            let request = request.into_inner();
-            let node = &self.app.node;
-            answer(
-                node.on_table(&request.table, |on| self.on_compare_and_set(request.clone(), on))
-                    .await,
-            )
-        })
-    }
-
-    fn merge(self, request: Request<v1::MergeRequest>) -> Answering<v1::MergeResponse> {
-        Box::pin(async move {
-            let request = request.into_inner();
-            let node = &self.app.node;
-            answer(node.on_table(&request.table, |on| self.on_merge(request.clone(), on)).await)
-        })
-    }
-
-    fn batch(self, request: Request<v1::BatchRequest>) -> Answering<v1::BatchResponse> {
-        Box::pin(async move {
-            let request = request.into_inner();
-            let node = &self.app.node;
-            answer(node.on_table(&request.table, |on| self.on_batch(&request, on)).await)
-        })
-    }
-
-    fn scan(self, request: Request<v1::ScanRequest>) -> Answering<ScanStream> {
-        Box::pin(async move {
-            let message = request.get_ref();
-            let bounds = ScanBounds {
-                rows_max: (message.limit > 0).then_some(message.limit),
-                deadline: Deadline::of(request.extensions()),
-                permit: self.app.admission.open_scan().map_err(busy)?,
-            };
-            let reading = self.reading(&request)?;
-            answer(reading.on_scan(request.into_inner(), bounds).await)
-        })
-    }
-
-    fn scan_versions(
-        self,
-        request: Request<v1::ScanVersionsRequest>,
-    ) -> Answering<ScanVersionsStream> {
-        Box::pin(async move {
-            let bounds = ScanBounds {
-                rows_max: None,
-                deadline: Deadline::of(request.extensions()),
-                permit: self.app.admission.open_scan().map_err(busy)?,
-            };
-            let reading = self.reading(&request)?;
-            answer(reading.on_scan_versions(request.into_inner(), bounds).await)
-        })
-    }
-
-    fn reduce(self, request: Request<v1::ReduceRequest>) -> Answering<ReduceStream> {
-        Box::pin(async move {
-            let permit = self.app.admission.open_scan().map_err(busy)?;
-            let within = reduction::within(Deadline::of(request.extensions()));
-            let reading = self.reading(&request)?;
-            let asked = wire::reduction(request.into_inner(), within);
-            answer(asked.map(|asked| reading.on_reduce(asked, permit)))
-        })
-    }
-
-    fn history(self, request: Request<v1::HistoryRequest>) -> Answering<v1::HistoryResponse> {
-        Box::pin(async move {
-            let reading = self.reading(&request)?;
-            let request = request.into_inner();
-            let node = &reading.app.node;
-            answer(
-                node.on_table(&request.table, |on| reading.on_history(request.clone(), on)).await,
-            )
-        })
-    }
-
-    fn delete_range(
-        self,
-        request: Request<v1::DeleteRangeRequest>,
-    ) -> Answering<v1::DeleteRangeResponse> {
-        Box::pin(async move {
-            let request = request.into_inner();
-            let node = &self.app.node;
-            answer(
-                node.on_table(&request.table, |on| self.on_delete_range(request.clone(), on)).await,
-            )
-        })
-    }
-
-    fn count(self, request: Request<v1::CountRequest>) -> Answering<v1::CountResponse> {
-        Box::pin(async move {
-            let reading = self.reading(&request)?;
-            let request = request.into_inner();
-            let node = &reading.app.node;
-            answer(node.on_table(&request.table, |on| reading.on_count(on)).await)
-        })
-    }
-
-    /// The same, whose reads see what this request's metadata asks for.
-    fn reading<T>(&self, request: &Request<T>) -> Result<Self, Status> {
-        let asked = request.metadata().get(consistency::HEADER);
-        let app = self.app.reading(asked.map(|value| value.as_bytes()));
-        app.map(Self::new).map_err(|error| status_of(&error))
-    }
-
-    async fn on_get(
-        &self,
-        request: v1::GetRequest,
-        on: Named,
-    ) -> Result<v1::GetResponse, RequestError> {
-        let table = &on.table;
-        let found = match request.as_of_micros.map(Timestamp::from_micros) {
-            None => self.app.node.get(table, &request.key).await?,
-            Some(as_of) => self.app.node.get_as_of(table, &request.key, as_of).await?,
+async fn get(app: App, request: Request<v1::GetRequest>) -> Result<v1::GetResponse> {
+    let (node, asked) = (&app.node, request.get_ref());
+    let reading = node.on_table(&asked.table, async |Named { table, .. }| {
+        let found = match asked.as_of_micros.map(Timestamp::from_micros) {
+            None => node.get(&table, &asked.key).await?,
+            Some(as_of) => node.get_as_of(&table, &asked.key, as_of).await?,
         };
-        let on = (self.app.node.row_formats(), table.as_ref());
-        let row = found.map(|row| wire::row(on, row)).transpose()?;
-        Ok(v1::GetResponse { row })
-    }
+        found.map(|row| wire::row((node.row_formats(), &table), row)).transpose()
+    });
+    Ok(v1::GetResponse { row: reading.await? })
+}
 
-    async fn on_multi_get(
-        &self,
-        request: &v1::MultiGetRequest,
-        on: Named,
-    ) -> Result<v1::MultiGetResponse, RequestError> {
-        if request.keys.len() > MULTI_GET_KEYS_MAX {
-            return Err(RequestError::TooManyKeys { keys: request.keys.len() });
+async fn multi_get(
+    app: App,
+    request: Request<v1::MultiGetRequest>,
+) -> Result<v1::MultiGetResponse> {
+    let (node, asked) = (&app.node, request.get_ref());
+    let reading = node.on_table(&asked.table, async |Named { table, .. }| {
+        if asked.keys.len() > MULTI_GET_KEYS_MAX {
+            return Err(RequestError::TooManyKeys { keys: asked.keys.len() });
         }
-        let table = &on.table;
-        let found = multi_get(&self.app.node, table, &request.keys).await?;
-        let mut entries = Vec::with_capacity(found.len());
-        let on = (self.app.node.row_formats(), table.as_ref());
-        for row in found {
-            let row = row.map(|row| wire::row(on, row)).transpose()?;
-            entries.push(v1::GetResponse { row });
-        }
-        Ok(v1::MultiGetResponse { entries })
-    }
+        let found = multi_get::multi_get(node, &table, &asked.keys).await?.into_iter();
+        let rows = found.map(|row| row.map(|row| wire::row((node.row_formats(), &table), row)));
+        rows.map(|row| Ok(v1::GetResponse { row: row.transpose()? })).collect()
+    });
+    Ok(v1::MultiGetResponse { entries: reading.await? })
+}
 
-    async fn on_put(
-        &self,
-        request: v1::PutRequest,
-        on: Named,
-    ) -> Result<v1::PutResponse, RequestError> {
-        let request_id = on.request_id(wire::request_id(&request.request_id));
-        let table = &on.table;
-        let put = RowCommand::Put {
-            key: request.key,
-            content: wire::put_content(request.content)?,
-            expiry: wire::expiry(request.expiry)?,
-            version: request.version_micros.map(Timestamp::from_micros),
-        };
-        let reply = self.app.node.write(table, put.into_write(table)?, request_id).await?;
-        Ok(wire::put_response(command::done(reply, table)?))
-    }
+async fn put(app: App, request: Request<v1::PutRequest>) -> Result<v1::PutResponse> {
+    let asked = request.into_inner();
+    let (key, version) = (asked.key, asked.version_micros.map(Timestamp::from_micros));
+    let put = wire::put_content(asked.content).and_then(|content| {
+        Ok(RowCommand::Put { key, content, expiry: wire::expiry(asked.expiry)?, version })
+    });
+    let id = wire::request_id(&asked.request_id);
+    write_row(&app.node, &asked.table, put, id, command::done).await.map(wire::put_response)
+}
 
-    async fn on_delete(
-        &self,
-        request: v1::DeleteRequest,
-        on: Named,
-    ) -> Result<v1::DeleteResponse, RequestError> {
-        let request_id = on.request_id(wire::request_id(&request.request_id));
-        let table = &on.table;
-        let version = request.version_micros.map(Timestamp::from_micros);
-        let delete = RowCommand::Delete { key: request.key, version };
-        let reply = self.app.node.write(table, delete.into_write(table)?, request_id).await?;
-        Ok(v1::DeleteResponse { existed: command::deleted(reply, table)? })
-    }
+async fn delete(app: App, request: Request<v1::DeleteRequest>) -> Result<v1::DeleteResponse> {
+    let asked = request.into_inner();
+    let version = asked.version_micros.map(Timestamp::from_micros);
+    let delete = Ok(RowCommand::Delete { key: asked.key, version });
+    let id = wire::request_id(&asked.request_id);
+    let existed = write_row(&app.node, &asked.table, delete, id, command::deleted).await?;
+    Ok(v1::DeleteResponse { existed })
+}
 
-    async fn on_compare_and_set(
-        &self,
-        request: v1::CompareAndSetRequest,
-        on: Named,
-    ) -> Result<v1::CompareAndSetResponse, RequestError> {
-        let request_id = on.request_id(wire::request_id(&request.request_id));
-        let table = &on.table;
-        let swap = RowCommand::CompareAndSet {
-            key: request.key,
-            expected: request.expected,
-            new: request.new,
-            expiry: wire::expiry(request.expiry)?,
-        };
-        let reply = self.app.node.write(table, swap.into_write(table)?, request_id).await?;
-        Ok(wire::swap_response(command::swapped(reply, table)?))
-    }
+async fn compare_and_set(
+    app: App,
+    request: Request<v1::CompareAndSetRequest>,
+) -> Result<v1::CompareAndSetResponse> {
+    let v1::CompareAndSetRequest { table, key, expected, new, expiry, request_id } =
+        request.into_inner();
+    let swap =
+        wire::expiry(expiry).map(|expiry| RowCommand::CompareAndSet { key, expected, new, expiry });
+    let id = wire::request_id(&request_id);
+    write_row(&app.node, &table, swap, id, command::swapped).await.map(wire::swap_response)
+}
 
-    async fn on_merge(
-        &self,
-        request: v1::MergeRequest,
-        on: Named,
-    ) -> Result<v1::MergeResponse, RequestError> {
-        let request_id = on.request_id(wire::request_id(&request.request_id));
-        let table = &on.table;
-        let content = wire::merge_content(request.content)?;
-        let merge = RowCommand::Merge { key: request.key, content };
-        let reply = self.app.node.write(table, merge.into_write(table)?, request_id).await?;
-        Ok(wire::merge_response(command::done(reply, table)?))
-    }
+async fn merge(app: App, request: Request<v1::MergeRequest>) -> Result<v1::MergeResponse> {
+    let v1::MergeRequest { table, key, content, request_id } = request.into_inner();
+    let merge = wire::merge_content(content).map(|content| RowCommand::Merge { key, content });
+    let id = wire::request_id(&request_id);
+    write_row(&app.node, &table, merge, id, command::done).await.map(wire::merge_response)
+}
 
-    async fn on_batch(
-        &self,
-        request: &v1::BatchRequest,
-        on: Named,
-    ) -> Result<v1::BatchResponse, RequestError> {
-        let request_id = on.request_id(wire::request_id(&request.request_id));
-        let table = &on.table;
-        let mut writes = Vec::with_capacity(request.commands.len());
-        for command in &request.commands {
-            writes.push(wire::command(command.clone())?.into_write(table)?);
-        }
-        let reply = self.app.node.write(table, KvWrite::Batch(writes), request_id).await?;
-        let replies = command::batch(reply, table, request.commands.len())?;
-        let pairs = request.commands.iter().zip(replies);
-        let replies = pairs
-            .map(|(command, reply)| wire::command_reply(command, reply, table))
-            .collect::<Result<_, _>>()?;
-        Ok(v1::BatchResponse { replies })
-    }
+async fn batch(app: App, request: Request<v1::BatchRequest>) -> Result<v1::BatchResponse> {
+    let (node, asked) = (&app.node, request.get_ref());
+    let writing = node.on_table(&asked.table, async |on: Named| {
+        let (table, id) = (&on.table, on.request_id(wire::request_id(&asked.request_id)));
+        let writes = asked.commands.iter().map(|one| wire::command(one.clone())?.into_write(table));
+        let batch = KvWrite::Batch(writes.collect::<Result<_>>()?);
+        let reply = node.write(table, batch, id).await?;
+        let pairs = asked.commands.iter().zip(command::batch(reply, table, asked.commands.len())?);
+        pairs.map(|(command, reply)| wire::command_reply(command, reply, table)).collect()
+    });
+    Ok(v1::BatchResponse { replies: writing.await? })
+}
 
-    async fn on_scan(
-        &self,
-        request: v1::ScanRequest,
-        bounds: ScanBounds,
-    ) -> Result<ScanStream, RequestError> {
-        let table = self.app.node.table(&request.table).await?;
-        let scan = wire::scan(request)?;
-        let scanner = Scanner::new(self.app.node.clone(), table, scan, bounds);
-        Ok(Box::pin(messages_of(scanner, wire::scan_pages)))
-    }
+async fn scan(
+    app: App,
+    request: Request<v1::ScanRequest>,
+) -> Result<Messages<v1::ScanPage>, Refusal> {
+    let bounds = bounds(&app, &request, Some(request.get_ref().limit).filter(|limit| *limit > 0))?;
+    let table = app.node.table(&request.get_ref().table).await?;
+    let scan = wire::scan(request.into_inner())?;
+    let scanner = Scanner::new(app.node.clone(), Node::scan, table, scan, bounds);
+    Ok(messages_of(scanner, wire::scan_pages))
+}
 
-    async fn on_scan_versions(
-        &self,
-        request: v1::ScanVersionsRequest,
-        bounds: ScanBounds,
-    ) -> Result<ScanVersionsStream, RequestError> {
-        let table = self.app.node.table(&request.table).await?;
-        let scan = wire::version_scan(request)?;
-        let scanner = Scanner::new(self.app.node.clone(), table, scan, bounds);
-        Ok(Box::pin(messages_of(scanner, wire::version_pages)))
-    }
+async fn scan_versions(
+    app: App,
+    request: Request<v1::ScanVersionsRequest>,
+) -> Result<Messages<v1::ScanVersionsPage>, Refusal> {
+    let bounds = bounds(&app, &request, None)?;
+    let table = app.node.table(&request.get_ref().table).await?;
+    let scan = wire::version_scan(request.into_inner())?;
+    let scanner = Scanner::new(app.node.clone(), Node::scan_versions, table, scan, bounds);
+    Ok(messages_of(scanner, wire::version_pages))
+}
 
-    fn on_reduce(&self, asked: Asked, permit: ScanPermit) -> ReduceStream {
-        let shards = self.app.node.placement().shards().count();
-        let events = reduction::run(self.app.clone(), asked, permit);
-        let messages = events
-            .map_ok(move |event| wire::reduce_response(event, shards))
-            .map_err(|error| status_of(&error));
-        Box::pin(messages)
-    }
+async fn reduce(
+    app: App,
+    request: Request<v1::ReduceRequest>,
+) -> Result<Messages<v1::ReduceResponse>, Refusal> {
+    let permit = app.admission.open_scan().map_err(Refusal::Busy)?;
+    let within = reduction::within(Deadline::of(request.extensions()));
+    let asked = wire::reduction(request.into_inner(), within)?;
+    let shards = app.node.placement().shards().count();
+    let events = reduction::run(app, asked, permit);
+    let messages = events.map_ok(move |event| wire::reduce_response(event, shards));
+    Ok(messages.map_err(|error| status_of(&error)).boxed())
+}
 
-    async fn on_history(
-        &self,
-        request: v1::HistoryRequest,
-        on: Named,
-    ) -> Result<v1::HistoryResponse, RequestError> {
-        let table = &on.table;
-        let page = version_page(&self.app.node, table, wire::history(request)).await?;
-        Ok(v1::HistoryResponse {
-            versions: page.versions.into_iter().map(wire::version).collect(),
-            next_to_micros: page.next_to.map(Timestamp::as_micros),
-        })
-    }
+async fn history(app: App, request: Request<v1::HistoryRequest>) -> Result<v1::HistoryResponse> {
+    let (node, asked) = (&app.node, request.get_ref());
+    let reading = node.on_table(&asked.table, async |on: Named| {
+        version_page(node, &on.table, wire::history(asked.clone())).await
+    });
+    let page = reading.await?;
+    Ok(v1::HistoryResponse {
+        versions: page.versions.into_iter().map(wire::version).collect(),
+        next_to_micros: page.next_to.map(Timestamp::as_micros),
+    })
+}
 
-    async fn on_delete_range(
-        &self,
-        request: v1::DeleteRangeRequest,
-        on: Named,
-    ) -> Result<v1::DeleteRangeResponse, RequestError> {
-        let request_id = on.request_id(wire::request_id(&request.request_id));
-        let table = &on.table;
-        let range = (request.from, request.to);
-        command::delete_range(&self.app.node, table, range, request_id).await?;
-        Ok(v1::DeleteRangeResponse {})
-    }
+async fn delete_range(
+    app: App,
+    request: Request<v1::DeleteRangeRequest>,
+) -> Result<v1::DeleteRangeResponse> {
+    let (node, asked) = (&app.node, request.get_ref());
+    let deleting = node.on_table(&asked.table, async |on: Named| {
+        let id = on.request_id(wire::request_id(&asked.request_id));
+        command::delete_range(node, &on.table, (asked.from.clone(), asked.to.clone()), id).await
+    });
+    deleting.await.map(|()| v1::DeleteRangeResponse {})
+}
 
-    async fn on_count(&self, on: Named) -> Result<v1::CountResponse, RequestError> {
-        let table = &on.table;
-        Ok(v1::CountResponse { rows: self.app.node.count(table).await? })
-    }
+async fn count(app: App, request: Request<v1::CountRequest>) -> Result<v1::CountResponse> {
+    let (node, table) = (&app.node, &request.get_ref().table);
+    let rows = node.on_table(table, async |on: Named| node.count(&on.table).await).await?;
+    Ok(v1::CountResponse { rows })
+}
+
+fn bounds<T>(
+    app: &App,
+    request: &Request<T>,
+    rows_max: Option<u64>,
+) -> Result<ScanBounds, Refusal> {
+    let permit = app.admission.open_scan().map_err(Refusal::Busy)?;
+    Ok(ScanBounds { rows_max, deadline: Deadline::of(request.extensions()), permit })
 }
 
 /// The pages of a scan, each as the messages that `to_wire` makes of it.
-fn messages_of<R: Scannable + Send + 'static, W: Send + 'static>(
+fn messages_of<R: Send + 'static, W: Send + 'static>(
     scanner: Scanner<R>,
-    to_wire: impl Fn((&RowFormats, &Table), Page<R>) -> Result<Vec<W>, RequestError> + Copy + Send,
-) -> impl Stream<Item = Result<W, Status>> + Send {
+    to_wire: impl Fn((&RowFormats, &Table), Page<R>) -> Result<Vec<W>> + Copy + Send + 'static,
+) -> Messages<W> {
     let pages = try_unfold(scanner, move |mut scanner| async move {
         let page = scanner.next_page().await?;
         let on = (scanner.row_formats(), scanner.table().as_ref());
@@ -392,5 +207,5 @@ fn messages_of<R: Scannable + Send + 'static, W: Send + 'static>(
         Ok::<_, RequestError>(page.transpose()?.map(|pages| (pages, scanner)))
     });
     let messages = pages.map_ok(|pages| stream::iter(pages).map(Ok)).try_flatten();
-    messages.map_err(|error| status_of(&error))
+    messages.map_err(|error| status_of(&error)).boxed()
 }

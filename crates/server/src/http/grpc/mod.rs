@@ -1,27 +1,24 @@
 //! gRPC: package `breccia.v1`, server reflection, and the standard health service.
 
-/// The methods of a service, each of which is a function of its own over a copy of the service. In an
-/// `async fn` of a trait the compiler would prove for each one anew that its future can be sent,
-/// through all that a node consists of, which takes most of a minute.
+/// The methods of a service, each of which calls the free function of its name. In an `async fn` of a
+/// trait the compiler would prove for each one anew that its future can be sent, through all that a
+/// node consists of, which takes most of a minute.
 ///
-/// Each names the right that whoever calls it must have somewhere, if it is not enough to be signed in. What it does
-/// then is judged by the node, of which the copy has a handle for its caller.
+/// Each names the right that its caller must have somewhere, if it is not enough to be signed in.
+/// What the caller does then is judged by the node.
 macro_rules! methods {
     ($($name:ident [$($right:ident)?]: $request:ty => $reply:ty),* $(,)?) => {$(
-        fn $name<'a, 'b>(
-            &'a self,
-            request: tonic::Request<$request>,
-        ) -> futures::future::BoxFuture<'b, Result<tonic::Response<$reply>, tonic::Status>>
+        fn $name<'a, 'b>(&'a self, request: tonic::Request<$request>) -> super::Answering<'b, $reply>
         where
             'a: 'b,
             Self: 'b,
         {
-            let app = self.app.of(request.extensions());
-            $(if let Err(error) = app.node.check_right(breccia_types::Right::$right) {
-                let refused = Err(super::status_of(&error));
-                return Box::pin(std::future::ready(refused));
-            })?
-            Self::$name(Self { app }, request)
+            fn start(app: &App, request: tonic::Request<$request>) -> super::Answering<'static, $reply> {
+                let right = None$(.or(Some(breccia_types::Right::$right)))?;
+                let app = super::admit(app, (request.extensions(), request.metadata()), right);
+                Box::pin(async move { super::answer($name(app?, request).await) })
+            }
+            start(self, request)
         }
     )*};
 }
@@ -33,15 +30,16 @@ mod functions;
 mod health;
 mod import;
 mod key_value;
-mod operations;
 mod services;
 #[cfg(feature = "sql")]
 mod sql;
 mod tables;
 mod wire;
 
+use std::collections::HashSet;
+
 use axum::Router;
-use axum::http::{HeaderMap, header};
+use axum::http::{Extensions, HeaderMap, header};
 use breccia_api::v1::access_server::AccessServer;
 use breccia_api::v1::admin_server::AdminServer;
 #[cfg(feature = "functions")]
@@ -53,33 +51,42 @@ use breccia_api::v1::operations_server::OperationsServer;
 use breccia_api::v1::sql_server::SqlServer;
 use breccia_api::v1::tables_server::TablesServer;
 use breccia_api::{ACTOR_METADATA, CODE_METADATA, FILE_DESCRIPTOR_SET};
+use breccia_toolkit::Calls;
 use breccia_types::limits::HTTP_BODY_BYTES_MAX;
-use breccia_types::{Actor, RequestError};
+use breccia_types::{Actor, RequestError, Right};
 use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use prost::Message;
+use prost_types::{FileDescriptorSet, MethodDescriptorProto};
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::service::Routes;
 use tonic::{Response, Status};
 use tonic_health::pb::FILE_DESCRIPTOR_SET as HEALTH_DESCRIPTOR_SET;
 use tonic_health::pb::health_server::HealthServer;
 
-use self::access::AccessService;
-use self::admin::AdminService;
-#[cfg(feature = "functions")]
-use self::functions::FunctionsService;
-use self::health::HealthService;
-use self::import::ImportService;
-use self::key_value::KeyValueService;
-use self::operations::OperationsService;
 pub(crate) use self::services::answer as answer_service;
-#[cfg(feature = "sql")]
-use self::sql::SqlService;
-use self::tables::TablesService;
 use super::admission::Overload;
 use super::app::App;
+use super::consistency;
 use crate::status::{BUSY, BUSY_CODE, actor_name, codes_of};
 
 /// What a method gives.
-type Answering<T> = BoxFuture<'static, Result<Response<T>, Status>>;
+type Answering<'a, T> = BoxFuture<'a, Result<Response<T>, Status>>;
+
+/// The messages of a method that answers with a stream.
+type Messages<T> = BoxStream<'static, Result<T, Status>>;
+
+/// Why a call is refused.
+enum Refusal {
+    Request(RequestError),
+    Busy(Overload),
+}
+
+impl From<RequestError> for Refusal {
+    fn from(error: RequestError) -> Self {
+        Self::Request(error)
+    }
+}
 
 const CONTENT_TYPE: &str = "application/grpc";
 
@@ -94,17 +101,17 @@ pub(crate) fn router(app: &App) -> Router {
     }
     let mut routes = Routes::builder();
     routes
-        .add_service(bounded!(KeyValueServer::new(KeyValueService::new(app.clone()))))
-        .add_service(bounded!(TablesServer::new(TablesService::new(app.clone()))))
-        .add_service(bounded!(ImportServer::new(ImportService::new(app.clone()))))
-        .add_service(bounded!(AccessServer::new(AccessService::new(app.clone()))))
-        .add_service(bounded!(AdminServer::new(AdminService::new(app.clone()))))
-        .add_service(bounded!(OperationsServer::new(OperationsService::new(app.clone()))))
-        .add_service(HealthServer::new(HealthService::new(app.clone())));
+        .add_service(bounded!(KeyValueServer::new(app.clone())))
+        .add_service(bounded!(TablesServer::new(app.clone())))
+        .add_service(bounded!(ImportServer::new(app.clone())))
+        .add_service(bounded!(AccessServer::new(app.clone())))
+        .add_service(bounded!(AdminServer::new(app.clone())))
+        .add_service(bounded!(OperationsServer::new(app.clone())))
+        .add_service(HealthServer::new(app.clone()));
     #[cfg(feature = "functions")]
-    routes.add_service(bounded!(FunctionsServer::new(FunctionsService::new(app.clone()))));
+    routes.add_service(bounded!(FunctionsServer::new(app.clone())));
     #[cfg(feature = "sql")]
-    routes.add_service(bounded!(SqlServer::new(SqlService::new(app.clone()))));
+    routes.add_service(bounded!(SqlServer::new(app.clone())));
     let reflection = || {
         let own = tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)
@@ -122,6 +129,28 @@ pub(crate) fn router(app: &App) -> Router {
         }
     }
     routes.routes().into_axum_router().reset_fallback()
+}
+
+/// Every method that there is, as `package.Service/Method`.
+pub(crate) fn method_names(services: &Calls) -> HashSet<String> {
+    use tonic_reflection::pb::{v1, v1alpha};
+    let own = [
+        FILE_DESCRIPTOR_SET,
+        HEALTH_DESCRIPTOR_SET,
+        v1::FILE_DESCRIPTOR_SET,
+        v1alpha::FILE_DESCRIPTOR_SET,
+    ];
+    let mut names: HashSet<_> =
+        services.methods().map(|(service, method)| format!("{service}/{method}")).collect();
+    for file in own.into_iter().flat_map(FileDescriptorSet::decode).flat_map(|set| set.file) {
+        for service in &file.service {
+            let name = |method: &MethodDescriptorProto| {
+                format!("{}.{}/{}", file.package(), service.name(), method.name())
+            };
+            names.extend(service.method.iter().map(name));
+        }
+    }
+    names
 }
 
 /// Whether a request speaks gRPC.
@@ -150,7 +179,23 @@ fn metadata(code: &'static str, actor: Actor) -> MetadataMap {
     metadata
 }
 
+/// The app as the caller of a method has it. A read sees what the metadata asks for.
+fn admit(
+    app: &App,
+    (extensions, metadata): (&Extensions, &MetadataMap),
+    right: Option<Right>,
+) -> Result<App, Status> {
+    let app = app.of(extensions);
+    let asked = metadata.get(consistency::HEADER).filter(|_| right == Some(Right::Read));
+    let checked = right.map_or(Ok(()), |right| app.node.check_right(right));
+    let reading = checked.and_then(|()| app.reading(asked.map(|value| value.as_bytes())));
+    reading.map_err(|error| status_of(&error))
+}
+
 /// What a call returns, as tonic wants it.
-fn answer<T>(result: Result<T, RequestError>) -> Result<Response<T>, Status> {
-    result.map(Response::new).map_err(|error| status_of(&error))
+fn answer<T>(result: Result<T, impl Into<Refusal>>) -> Result<Response<T>, Status> {
+    result.map(Response::new).map_err(|refusal| match refusal.into() {
+        Refusal::Request(error) => status_of(&error),
+        Refusal::Busy(overload) => busy(overload),
+    })
 }

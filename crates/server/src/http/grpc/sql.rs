@@ -1,73 +1,52 @@
 //! The service `Sql`.
 
-use std::pin::Pin;
-
 use breccia_api::v1;
 use breccia_api::v1::sql_server::Sql;
 use breccia_sql::Asked;
 use breccia_sql::format::Format;
 use breccia_types::reduce::{Gaps, Misfits, Progress};
-use futures::stream::{Stream, TryStreamExt};
-use tonic::{Request, Response, Status};
+use futures::stream::{StreamExt, TryStreamExt};
+use tonic::Request;
 
-use super::{Answering, busy, status_of, wire};
+use super::{Messages, Refusal, status_of, wire};
 use crate::http::app::App;
 use crate::http::deadline::Deadline;
+use crate::http::reduction;
 use crate::http::sql::{Column, End, Event, Query, run};
-use crate::http::{consistency, reduction};
 
-/// Answers queries over the tables of a cluster.
-#[derive(Clone)]
-pub(super) struct SqlService {
-    app: App,
-}
-
-type QueryStream = Pin<Box<dyn Stream<Item = Result<v1::QueryResponse, Status>> + Send>>;
-
-impl SqlService {
-    pub(super) const fn new(app: App) -> Self {
-        Self { app }
-    }
-
-    fn query(self, request: Request<v1::QueryRequest>) -> Answering<QueryStream> {
-        Box::pin(async move {
-            let permit = self.app.admission.open_scan().map_err(busy)?;
-            let consistency =
-                request.metadata().get(consistency::HEADER).map(|value| value.as_bytes());
-            let app = self.app.reading(consistency).map_err(|error| status_of(&error))?;
-            let deadline = Deadline::of(request.extensions());
-            let shards = app.node.placement().shards().count();
-            let request = request.into_inner();
-            let query = Query {
-                format: match request.format() {
-                    v1::QueryFormat::Unspecified | v1::QueryFormat::Ndjson => Format::Ndjson,
-                    v1::QueryFormat::Csv => Format::Csv,
-                    v1::QueryFormat::Arrow => Format::Arrow,
-                },
-                asked: Asked {
-                    misfits: if request.strict { Misfits::Refuse } else { Misfits::Count },
-                    gaps: if request.allow_partial { Gaps::Allow } else { Gaps::Refuse },
-                    within: reduction::within(deadline),
-                },
-                deadline,
-                sql: request.sql,
-            };
-            let events = run(&app.sql, app.node.clone(), query, permit);
-            let messages = events
-                .map_ok(move |event| response(event, shards))
-                .map_err(|error| status_of(&error));
-            let messages: QueryStream = Box::pin(messages);
-            Ok(Response::new(messages))
-        })
-    }
-}
-
-impl Sql for SqlService {
-    type QueryStream = QueryStream;
+impl Sql for App {
+    type QueryStream = Messages<v1::QueryResponse>;
 
     methods! {
-        query [Read]: v1::QueryRequest => QueryStream,
+        query [Read]: v1::QueryRequest => Messages<v1::QueryResponse>,
     }
+}
+
+async fn query(
+    app: App,
+    request: Request<v1::QueryRequest>,
+) -> Result<Messages<v1::QueryResponse>, Refusal> {
+    let permit = app.admission.open_scan().map_err(Refusal::Busy)?;
+    let deadline = Deadline::of(request.extensions());
+    let shards = app.node.placement().shards().count();
+    let request = request.into_inner();
+    let query = Query {
+        format: match request.format() {
+            v1::QueryFormat::Unspecified | v1::QueryFormat::Ndjson => Format::Ndjson,
+            v1::QueryFormat::Csv => Format::Csv,
+            v1::QueryFormat::Arrow => Format::Arrow,
+        },
+        asked: Asked {
+            misfits: if request.strict { Misfits::Refuse } else { Misfits::Count },
+            gaps: if request.allow_partial { Gaps::Allow } else { Gaps::Refuse },
+            within: reduction::within(deadline),
+        },
+        deadline,
+        sql: request.sql,
+    };
+    let events = run(&app.sql, app.node.clone(), query, permit);
+    let messages = events.map_ok(move |event| response(event, shards));
+    Ok(messages.map_err(|error| status_of(&error)).boxed())
 }
 
 fn response(event: Event, shards: usize) -> v1::QueryResponse {

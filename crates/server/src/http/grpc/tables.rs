@@ -5,16 +5,11 @@ use breccia_api::v1::tables_server::Tables;
 use breccia_types::{Column, RequestError};
 use tonic::Request;
 
-use super::{Answering, answer};
 use crate::http::app::App;
 
-/// Creates, describes and drops the tables of a node.
-#[derive(Clone)]
-pub(super) struct TablesService {
-    app: App,
-}
+type Result<T> = std::result::Result<T, RequestError>;
 
-impl Tables for TablesService {
+impl Tables for App {
     methods! {
         create [Manage]: v1::CreateTableRequest => v1::Table,
         list []: v1::ListTablesRequest => v1::ListTablesResponse,
@@ -24,60 +19,27 @@ impl Tables for TablesService {
     }
 }
 
-impl TablesService {
-    pub(super) const fn new(app: App) -> Self {
-        Self { app }
-    }
+async fn create(app: App, request: Request<v1::CreateTableRequest>) -> Result<v1::Table> {
+    let v1::CreateTableRequest { name, options } = request.into_inner();
+    let table = app.node.create_table(&name, options.unwrap_or_default().try_into()?).await?;
+    Ok(v1::Table::from(&*table))
+}
 
-    fn create(self, request: Request<v1::CreateTableRequest>) -> Answering<v1::Table> {
-        Box::pin(async move { answer(self.on_create(request.into_inner()).await) })
-    }
+async fn list(app: App, _: Request<v1::ListTablesRequest>) -> Result<v1::ListTablesResponse> {
+    let tables = app.node.tables().await?.iter().map(|table| v1::Table::from(&**table)).collect();
+    Ok(v1::ListTablesResponse { tables })
+}
 
-    fn list(self, _: Request<v1::ListTablesRequest>) -> Answering<v1::ListTablesResponse> {
-        Box::pin(async move {
-            answer(self.app.node.tables().await.map(|tables| v1::ListTablesResponse {
-                tables: tables.iter().map(|table| v1::Table::from(&**table)).collect(),
-            }))
-        })
-    }
+async fn describe(app: App, request: Request<v1::DescribeTableRequest>) -> Result<v1::Table> {
+    Ok(v1::Table::from(&*app.node.table_now(&request.get_ref().name).await?))
+}
 
-    fn describe(self, request: Request<v1::DescribeTableRequest>) -> Answering<v1::Table> {
-        Box::pin(async move {
-            answer(
-                self.app
-                    .node
-                    .table_now(&request.into_inner().name)
-                    .await
-                    .map(|table| v1::Table::from(&*table)),
-            )
-        })
-    }
+async fn drop(app: App, request: Request<v1::DropTableRequest>) -> Result<v1::DropTableResponse> {
+    app.node.drop_table(&request.get_ref().name).await.map(|()| v1::DropTableResponse {})
+}
 
-    fn drop(self, request: Request<v1::DropTableRequest>) -> Answering<v1::DropTableResponse> {
-        Box::pin(async move {
-            let name = request.into_inner().name;
-            answer(self.app.node.drop_table(&name).await.map(|()| v1::DropTableResponse {}))
-        })
-    }
-
-    fn set_columns(self, request: Request<v1::SetColumnsRequest>) -> Answering<v1::Table> {
-        Box::pin(async move { answer(self.on_set_columns(request.into_inner()).await) })
-    }
-
-    async fn on_create(&self, request: v1::CreateTableRequest) -> Result<v1::Table, RequestError> {
-        let options = request.options.unwrap_or_default().try_into()?;
-        let table = self.app.node.create_table(&request.name, options).await?;
-        Ok(v1::Table::from(&*table))
-    }
-
-    async fn on_set_columns(
-        &self,
-        request: v1::SetColumnsRequest,
-    ) -> Result<v1::Table, RequestError> {
-        let columns =
-            request.columns.into_iter().map(Column::try_from).collect::<Result<_, _>>()?;
-        let described =
-            self.app.node.describe_columns(&request.name, columns, request.key_template).await?;
-        Ok(v1::Table::from(&*described))
-    }
+async fn set_columns(app: App, request: Request<v1::SetColumnsRequest>) -> Result<v1::Table> {
+    let v1::SetColumnsRequest { name, columns, key_template } = request.into_inner();
+    let columns = columns.into_iter().map(Column::try_from).collect::<Result<_>>()?;
+    Ok(v1::Table::from(&*app.node.describe_columns(&name, columns, key_template).await?))
 }

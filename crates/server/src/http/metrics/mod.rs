@@ -39,7 +39,7 @@ impl Metrics {
         others: Vec<Box<dyn Collector>>,
     ) -> Self {
         let mut registry = Registry::with_prefix("breccia");
-        let requests = Requests::register(&mut registry);
+        let requests = Requests::register(&mut registry, super::grpc::method_names(&services));
         registry.register_collector(Box::new(connections));
         registry.register_collector(Box::new(NodeCollector::new(node.clone())));
         registry.register_collector(Box::new(ServicesCollector(services)));

@@ -100,8 +100,7 @@ fn encode_disk(encoder: &mut DescriptorEncoder<'_>, space: Option<DiskSpace>) ->
 }
 
 fn encode_watched(encoder: &mut DescriptorEncoder<'_>, watched: &[Watched]) -> fmt::Result {
-    type Tells = fn(&Watched) -> u64;
-    let families: [(&str, &str, Option<Unit>, Tells); 4] = [
+    let gauges: [Gauge<Watched>; 4] = [
         ("member_heard", "1 if another node is heard of", None, |member| {
             u64::from(member.heard == Heard::Lately)
         }),
@@ -113,15 +112,7 @@ fn encode_watched(encoder: &mut DescriptorEncoder<'_>, watched: &[Watched]) -> f
             member.load.disk_bytes
         }),
     ];
-    for (name, help, unit, tells) in families {
-        let mut family = encoder.encode_descriptor(name, help, unit.as_ref(), MetricType::Gauge)?;
-        for member in watched {
-            let node = member.node.to_cluster_name();
-            let gauge = ConstGauge::new(tells(member));
-            gauge.encode(family.encode_family(&[("node", node.as_str())])?)?;
-        }
-    }
-    Ok(())
+    encode_each(encoder, &gauges, watched, |member| ("node", member.node.to_cluster_name()))
 }
 
 fn encode_counters(encoder: &mut DescriptorEncoder<'_>, metrics: NodeMetrics) -> fmt::Result {
@@ -185,78 +176,59 @@ fn encode_routing(encoder: &mut DescriptorEncoder<'_>, metrics: RouterMetrics) -
     Ok(())
 }
 
-/// One gauge of each shard.
-struct ShardGauge {
-    name: &'static str,
-    help: &'static str,
-    unit: Option<Unit>,
-    read: fn(&ShardStatus) -> u64,
+fn encode_shards(encoder: &mut DescriptorEncoder<'_>, shards: &[ShardStatus]) -> fmt::Result {
+    let gauges: [Gauge<ShardStatus>; 9] = [
+        ("shard_leader", "1 if this node orders the shard's writes", None, |shard| {
+            u64::from(shard.role == ShardRole::Leader)
+        }),
+        (
+            "shard_quarantined",
+            "1 if the shard is out of service; an operator must act",
+            None,
+            |shard| u64::from(shard.quarantined.is_some()),
+        ),
+        ("shard_replicas", "How many nodes hold the shard", None, |shard| {
+            count(shard.voters + shard.learners)
+        }),
+        (
+            "shard_applied_index",
+            "Index of the last log entry applied; one that stands still while commands wait \
+               is stuck",
+            None,
+            |shard| shard.applied,
+        ),
+        (
+            "shard_last_index",
+            "Index of the last log entry on this node; what is applied follows it",
+            None,
+            |shard| shard.last_index,
+        ),
+        ("shard_waiting_commands", "Commands that wait for the log", None, |shard| {
+            count(shard.waiting)
+        }),
+        ("shard_rows_estimate", "Rows and versions, roughly", None, |shard| shard.rows_estimate),
+        ("shard_disk", "What the shard's files take", Some(Unit::Bytes), |shard| shard.disk_bytes),
+        ("shard_memory", "What the shard's write buffers take", Some(Unit::Bytes), |shard| {
+            shard.memory_bytes
+        }),
+    ];
+    encode_each(encoder, &gauges, shards, |shard| ("shard", shard.shard.to_string()))
 }
 
-const SHARD_GAUGES: [ShardGauge; 9] = [
-    ShardGauge {
-        name: "shard_leader",
-        help: "1 if this node orders the shard's writes",
-        unit: None,
-        read: |shard| u64::from(shard.role == ShardRole::Leader),
-    },
-    ShardGauge {
-        name: "shard_quarantined",
-        help: "1 if the shard is out of service; an operator must act",
-        unit: None,
-        read: |shard| u64::from(shard.quarantined.is_some()),
-    },
-    ShardGauge {
-        name: "shard_replicas",
-        help: "How many nodes hold the shard",
-        unit: None,
-        read: |shard| count(shard.voters + shard.learners),
-    },
-    ShardGauge {
-        name: "shard_applied_index",
-        help: "Index of the last log entry applied; one that stands still while commands wait \
-               is stuck",
-        unit: None,
-        read: |shard| shard.applied,
-    },
-    ShardGauge {
-        name: "shard_last_index",
-        help: "Index of the last log entry on this node; what is applied follows it",
-        unit: None,
-        read: |shard| shard.last_index,
-    },
-    ShardGauge {
-        name: "shard_waiting_commands",
-        help: "Commands that wait for the log",
-        unit: None,
-        read: |shard| count(shard.waiting),
-    },
-    ShardGauge {
-        name: "shard_rows_estimate",
-        help: "Rows and versions, roughly",
-        unit: None,
-        read: |shard| shard.rows_estimate,
-    },
-    ShardGauge {
-        name: "shard_disk",
-        help: "What the shard's files take",
-        unit: Some(Unit::Bytes),
-        read: |shard| shard.disk_bytes,
-    },
-    ShardGauge {
-        name: "shard_memory",
-        help: "What the shard's write buffers take",
-        unit: Some(Unit::Bytes),
-        read: |shard| shard.memory_bytes,
-    },
-];
+/// A name, its help and unit, and how the value is read.
+type Gauge<T> = (&'static str, &'static str, Option<Unit>, fn(&T) -> u64);
 
-fn encode_shards(encoder: &mut DescriptorEncoder<'_>, shards: &[ShardStatus]) -> fmt::Result {
-    for ShardGauge { name, help, unit, read } in &SHARD_GAUGES {
+/// Each gauge of each item, under the item's label.
+fn encode_each<T>(
+    encoder: &mut DescriptorEncoder<'_>,
+    gauges: &[Gauge<T>],
+    items: &[T],
+    label: fn(&T) -> (&'static str, String),
+) -> fmt::Result {
+    for (name, help, unit, read) in gauges {
         let mut family = encoder.encode_descriptor(name, help, unit.as_ref(), MetricType::Gauge)?;
-        for shard in shards {
-            let labels = [("shard", shard.shard.to_string())];
-            ConstGauge::new(read(shard)).encode(family.encode_family(&labels)?)?;
+        for item in items {
+            ConstGauge::new(read(item)).encode(family.encode_family(&[label(item)])?)?;
         }
     }
     Ok(())

@@ -1,9 +1,9 @@
 //! Counts and times requests.
 
+use std::collections::HashSet;
 use std::time::Instant;
 
 use axum::extract::{MatchedPath, Request, State};
-use axum::http::Extensions;
 use axum::middleware::Next;
 use axum::response::Response;
 use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue};
@@ -12,7 +12,6 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
-use tonic::Code;
 
 use crate::http::app::App;
 use crate::http::grpc;
@@ -49,15 +48,18 @@ pub(crate) struct Requests {
     total: Family<Outcome, Counter>,
     seconds: Family<Method, Histogram, fn() -> Histogram>,
     in_flight: Gauge,
+    /// Other names are no labels: a client could make up any number of them.
+    grpc_methods: HashSet<String>,
 }
 
 impl Requests {
-    pub(super) fn register(registry: &mut Registry) -> Self {
+    pub(super) fn register(registry: &mut Registry, grpc_methods: HashSet<String>) -> Self {
         let new_histogram: fn() -> Histogram = || Histogram::new(LATENCY_BUCKETS);
         let requests = Self {
             total: Family::default(),
             seconds: Family::new_with_constructor(new_histogram),
             in_flight: Gauge::default(),
+            grpc_methods,
         };
         registry.register(
             "http_requests",
@@ -103,9 +105,17 @@ pub(crate) async fn measure(State(app): State<App>, request: Request, next: Next
         true => Protocol::grpc,
         false => Protocol::rest,
     };
-    let verb = request.method().clone();
-    let path = request.uri().path().to_owned();
-    let matched = matched_path(request.extensions());
+    let route = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
+    let method = match (protocol, request.method().as_str(), route) {
+        (Protocol::grpc, ..) => {
+            requests.grpc_methods.get(request.uri().path().trim_start_matches('/')).cloned()
+        }
+        (_, verb @ ("GET" | "HEAD" | "PUT" | "POST" | "DELETE"), Some(route)) => {
+            Some(format!("{verb} {route}"))
+        }
+        _ => None,
+    };
+    let method = method.unwrap_or_else(|| "unknown".to_owned());
     let started = Instant::now();
     let in_flight = InFlight::new(&requests.in_flight);
     let response = next.run(request).await;
@@ -114,28 +124,14 @@ pub(crate) async fn measure(State(app): State<App>, request: Request, next: Next
         Protocol::grpc => grpc_status(&response),
         Protocol::rest => response.status().as_str().to_owned(),
     };
-    let method = match (protocol, matched) {
-        (_, None) => "unknown".to_owned(),
-        (Protocol::grpc, Some(_)) if is_unimplemented(&status) => "unknown".to_owned(),
-        (Protocol::grpc, Some(_)) => path.trim_start_matches('/').to_owned(),
-        (Protocol::rest, Some(route)) => format!("{verb} {route}"),
-    };
     let label = Method { protocol, method: method.clone() };
     requests.seconds.get_or_create(&label).observe(started.elapsed().as_secs_f64());
     requests.total.get_or_create(&Outcome { protocol, method, status }).inc();
     response
 }
 
-fn matched_path(extensions: &Extensions) -> Option<String> {
-    extensions.get::<MatchedPath>().map(|path| path.as_str().to_owned())
-}
-
 /// The status of a call that failed at once is in the headers; else it began well.
 fn grpc_status(response: &Response) -> String {
     let status = response.headers().get("grpc-status").and_then(|value| value.to_str().ok());
     status.unwrap_or("0").to_owned()
-}
-
-fn is_unimplemented(status: &str) -> bool {
-    Code::from_bytes(status.as_bytes()) == Code::Unimplemented
 }

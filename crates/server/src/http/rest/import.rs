@@ -187,31 +187,17 @@ impl Intake {
     async fn take(&mut self, line: Line) -> Result<(), RequestError> {
         self.line += 1;
         let origin = Origin { position: self.line, line: self.line };
-        let text = match line {
+        let row = match line {
             Line::Whole(text) if text.iter().all(u8::is_ascii_whitespace) => return Ok(()),
-            Line::Whole(text) => text,
-            Line::TooLong => {
-                let reason = format!("it has more than {HTTP_BODY_BYTES_MAX} bytes");
-                self.importer.refuse(origin, Bytes::new(), invalid("line", reason));
-                return Ok(());
+            Line::Whole(text) => {
+                serde_json::from_slice::<RowLine>(&text).map_err(|error| error.to_string())
             }
+            Line::TooLong => Err(format!("it has more than {HTTP_BODY_BYTES_MAX} bytes")),
         };
-        match serde_json::from_slice::<RowLine>(&text) {
-            Err(error) => {
-                let error = invalid("line", error.to_string());
-                self.importer.refuse(origin, Bytes::new(), error);
-                Ok(())
-            }
-            Ok(row) => {
-                let key = row.key.0.clone();
-                match row.into_command(self.mode) {
-                    Ok(command) => self.importer.add(origin, key, command).await,
-                    Err(error) => {
-                        self.importer.refuse(origin, key, error);
-                        Ok(())
-                    }
-                }
-            }
-        }
+        let (key, command) = match row {
+            Ok(row) => (row.key.0.clone(), row.into_command(self.mode)),
+            Err(reason) => (Bytes::new(), Err(invalid("line", reason))),
+        };
+        self.importer.add(origin, key, command).await
     }
 }

@@ -5,10 +5,10 @@ use std::time::Duration;
 use axum::Json;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use axum::response::{IntoResponse, Response};
-use breccia_node::{Named, Node};
+use breccia_node::Named;
 use breccia_service::RowFormats;
-use breccia_types::kv::{self, Expiry, KvReply};
-use breccia_types::{RequestError, RequestId, Table, Timestamp};
+use breccia_types::kv::{self, Expiry};
+use breccia_types::{RequestError, Table, Timestamp};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -19,7 +19,7 @@ use super::extract::{
 use super::octets::{KeyEncoding, Octets};
 use super::problem::Problem;
 use crate::http::app::App;
-use crate::http::command::{self, Content, RowCommand};
+use crate::http::command::{self, Content, RowCommand, write_row};
 
 const OCTET_STREAM: &str = "application/octet-stream";
 const VERSION_HEADER: HeaderName = HeaderName::from_static("breccia-version-micros");
@@ -157,7 +157,7 @@ pub(super) async fn put(
         expiry: expiry(params.ttl_ms, params.expires_at_micros)?,
         version: params.version_micros.map(Timestamp::from_micros),
     };
-    let version = written(&app.node, &table, put, request_id, command::done).await?;
+    let version = write_row(&app.node, &table, Ok(put), request_id, command::done).await?;
     Ok(Json(WrittenBody { version_micros: version.as_micros() }))
 }
 
@@ -185,7 +185,7 @@ pub(super) async fn delete(
         key: params.key_encoding.decode(key)?,
         version: params.version_micros.map(Timestamp::from_micros),
     };
-    let existed = written(&app.node, &table, delete, request_id, command::deleted).await?;
+    let existed = write_row(&app.node, &table, Ok(delete), request_id, command::deleted).await?;
     Ok(Json(DeletedBody { existed }))
 }
 
@@ -233,7 +233,7 @@ pub(super) async fn compare_and_set(
     JsonBody(body): JsonBody<SwapBody>,
 ) -> Result<Json<SwappedBody>, Problem> {
     let swap = body.into_command(params.key_encoding.decode(key)?)?;
-    let swap = written(&app.node, &table, swap, request_id, command::swapped).await?;
+    let swap = write_row(&app.node, &table, Ok(swap), request_id, command::swapped).await?;
     Ok(Json(SwappedBody { swapped: swap.swapped, actual: swap.actual.map(Octets) }))
 }
 
@@ -255,24 +255,8 @@ pub(super) async fn merge(
         key: params.key_encoding.decode(key)?,
         content: content("operand", body.operand, body.encoded_state)?,
     };
-    let version = written(&app.node, &table, merge, request_id, command::done).await?;
+    let version = write_row(&app.node, &table, Ok(merge), request_id, command::done).await?;
     Ok(Json(WrittenBody { version_micros: version.as_micros() }))
-}
-
-/// Writes to the table of a name, and reads the reply.
-async fn written<T>(
-    node: &Node,
-    table: &str,
-    command: RowCommand,
-    request_id: Option<RequestId>,
-    reply: fn(KvReply, &Table) -> Result<T, RequestError>,
-) -> Result<T, RequestError> {
-    let command = &command;
-    let writing = node.on_table(table, async |on: Named| {
-        let write = command.clone().into_write(&on.table)?;
-        reply(node.write(&on.table, write, on.request_id(request_id)).await?, &on.table)
-    });
-    writing.await
 }
 
 /// A value or operand, or else an encoded state.

@@ -87,7 +87,13 @@ pub(super) async fn scan(
             permit: app.admission.open_scan()?,
         };
         let table = app.node.table(&table).await?;
-        return Ok(stream(Scanner::new(app.node.clone(), table, scan, bounds)));
+        return Ok(stream(Scanner::new(
+            app.node.clone(),
+            breccia_node::Node::scan,
+            table,
+            scan,
+            bounds,
+        )));
     }
     scan.limit = limit.map_or(0, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
     let (node, scan) = (&app.node, &scan);

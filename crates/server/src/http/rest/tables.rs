@@ -9,7 +9,7 @@ use breccia_node::Named;
 use breccia_types::{Column, RequestError, Retention, Table, TableOptions};
 use serde::{Deserialize, Serialize};
 
-use super::extract::{JsonBody, PathParts};
+use super::extract::{JsonBody, PathParts, Reading};
 use super::problem::Problem;
 use crate::http::app::App;
 
@@ -164,7 +164,7 @@ pub(super) struct CountBody {
 }
 
 pub(super) async fn count(
-    app: App,
+    Reading(app): Reading,
     PathParts(name): PathParts<String>,
 ) -> Result<Json<CountBody>, Problem> {
     let node = &app.node;

@@ -1,0 +1,25 @@
+//! The fields of messages that JSON writes otherwise than protobuf.
+
+use serde::{Serialize, Serializer};
+
+use crate::v1::Severity;
+
+impl Severity {
+    /// Its name in JSON and for people.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Critical => "critical",
+            Self::Warning => "warning",
+            Self::Info | Self::Unspecified => "info",
+        }
+    }
+}
+
+pub(crate) fn severity<S: Serializer>(number: &i32, to: S) -> Result<S::Ok, S::Error> {
+    Severity::try_from(*number).unwrap_or_default().name().serialize(to)
+}
+
+pub(crate) fn null_if_empty<S: Serializer>(text: &str, to: S) -> Result<S::Ok, S::Error> {
+    Some(text).filter(|text| !text.is_empty()).serialize(to)
+}
