@@ -113,13 +113,6 @@ pub(crate) struct SecureArgs {
     server: ServerArgs,
 }
 
-/// Arguments of `whoami`.
-#[derive(Debug, Args)]
-pub(crate) struct WhoamiArgs {
-    #[command(flatten)]
-    server: ServerArgs,
-}
-
 #[derive(Serialize)]
 struct UserDocument {
     name: String,
@@ -292,10 +285,10 @@ fn meaning(access: &str) -> String {
 }
 
 /// Shows who the node takes this command line for.
-pub(crate) async fn whoami(args: WhoamiArgs) -> Result<Exit> {
-    let server = Server::connect(&args.server.server).await?;
+pub(crate) async fn whoami(args: ServerArgs) -> Result<Exit> {
+    let server = Server::connect(&args.server).await?;
     let answer = server.ask(server.who_am_i()).await?;
-    if args.server.json {
+    if args.json {
         let user = answer.user.map(UserDocument::try_from).transpose()?;
         let document = AccessDocument { access: answer.access, user, users: None };
         write_line(&serde_json::to_string(&document)?)?;

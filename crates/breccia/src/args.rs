@@ -2,17 +2,17 @@
 
 use clap::{Parser, Subcommand};
 
-use crate::access::{GrantArgs, SecureArgs, TokenArgs, UserArgs, WhoamiArgs};
+use crate::access::{GrantArgs, SecureArgs, TokenArgs, UserArgs};
 use crate::bench::BenchArgs;
 use crate::cert::{CertArgs, JoinTokenArgs};
-use crate::cluster::ClusterArgs;
+use crate::client::ServerArgs;
 use crate::completions::CompletionsArgs;
 use crate::dev::DevArgs;
 use crate::exit::EXIT_HELP;
 use crate::export::ExportArgs;
 use crate::function::FnArgs;
 use crate::import::ImportArgs;
-use crate::login::{LoginArgs, LogoutArgs};
+use crate::login::LoginArgs;
 use crate::manual::ManArgs;
 use crate::new::NewArgs;
 use crate::operate::{DrainArgs, ReplicasArgs};
@@ -41,13 +41,13 @@ pub(crate) enum Command {
     /// Run one or more nodes in one process, to try Breccia out
     Dev(DevArgs),
     /// Show the state of a node
-    Status(ClusterArgs),
+    Status(ServerArgs),
     /// List the nodes and how many shards each leads
-    Nodes(ClusterArgs),
+    Nodes(ServerArgs),
     /// List the shards, with their leaders and replicas
-    Shards(ClusterArgs),
+    Shards(ServerArgs),
     /// Find problems, and say how to fix each
-    Doctor(ClusterArgs),
+    Doctor(ServerArgs),
     /// Move all shards off a node, so that you can remove it
     Drain(DrainArgs),
     /// Show or change how many replicas each shard has
@@ -71,9 +71,9 @@ pub(crate) enum Command {
     /// Sign in: keep a token for a node
     Login(LoginArgs),
     /// Forget the token for a node
-    Logout(LogoutArgs),
+    Logout(ServerArgs),
     /// Show who you are signed in as, and what you may do
-    Whoami(WhoamiArgs),
+    Whoami(ServerArgs),
     /// Create, list, describe and drop tables
     Table(TableArgs),
     /// Write a row

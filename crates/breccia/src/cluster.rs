@@ -4,30 +4,35 @@ use std::time::Duration;
 
 use anyhow::Result;
 use breccia_client::Timestamp;
-use breccia_client::admin::{NodeStatus, NodeSummary, Replica, Severity, Shard, ShardStatus};
+use breccia_client::admin::{Severity, Shard};
 use breccia_types::NodeId;
-use clap::Args;
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use crate::client::{Server, ServerArgs};
 use crate::exit::Exit;
-use crate::rows::write_line;
+use crate::rows::{write_json, write_line};
 use crate::table_view::TableView;
 use crate::units::{show_duration, show_instant, show_size};
 
-/// Arguments of `status`, `nodes`, `shards` and `doctor`.
-#[derive(Debug, Args)]
-pub(crate) struct ClusterArgs {
-    #[command(flatten)]
-    server: ServerArgs,
+/// A shard as `--json` lists it.
+#[derive(Serialize)]
+struct Placed<'a> {
+    epoch: u64,
+    #[serde(flatten)]
+    shard: &'a Shard,
 }
 
 /// Shows how the node is.
-pub(crate) async fn status(args: ClusterArgs) -> Result<Exit> {
-    let server = Server::connect(&args.server.server).await?;
+pub(crate) async fn status(args: ServerArgs) -> Result<Exit> {
+    let server = Server::connect(&args.server).await?;
     let status = server.ask(server.status()).await?;
-    if args.server.json {
-        write_line(&status_document(&status).to_string())?;
+    if args.json {
+        // The command line has its own name for one member of what REST answers.
+        write_line(&serde_json::to_string(&status)?.replacen(
+            r#""started_at_micros":"#,
+            r#""started_at":"#,
+            1,
+        ))?;
         return Ok(Exit::Done);
     }
     let disk: u64 = status.shards.iter().map(|shard| shard.disk_bytes).sum();
@@ -68,11 +73,11 @@ pub(crate) async fn status(args: ClusterArgs) -> Result<Exit> {
 }
 
 /// Lists the nodes.
-pub(crate) async fn nodes(args: ClusterArgs) -> Result<Exit> {
-    let server = Server::connect(&args.server.server).await?;
+pub(crate) async fn nodes(args: ServerArgs) -> Result<Exit> {
+    let server = Server::connect(&args.server).await?;
     let nodes = server.ask(server.nodes()).await?.nodes;
-    if args.server.json {
-        write_line(&nodes.iter().map(node_document).collect::<Value>().to_string())?;
+    if args.json {
+        write_json(&nodes)?;
         return Ok(Exit::Done);
     }
     let headings =
@@ -107,12 +112,12 @@ pub(crate) async fn nodes(args: ClusterArgs) -> Result<Exit> {
 }
 
 /// Lists the shards.
-pub(crate) async fn shards(args: ClusterArgs) -> Result<Exit> {
-    let server = Server::connect(&args.server.server).await?;
+pub(crate) async fn shards(args: ServerArgs) -> Result<Exit> {
+    let server = Server::connect(&args.server).await?;
     let reply = server.ask(server.shards()).await?;
-    if args.server.json {
-        let shards = reply.shards.iter().map(|shard| placed_document(shard, reply.epoch));
-        write_line(&shards.collect::<Value>().to_string())?;
+    if args.json {
+        let shards = reply.shards.iter().map(|shard| Placed { epoch: reply.epoch, shard });
+        write_json(&shards.collect::<Vec<_>>())?;
         return Ok(Exit::Done);
     }
     let headings =
@@ -177,139 +182,24 @@ fn state(shard: &Shard) -> String {
     }
 }
 
-fn node_document(node: &NodeSummary) -> Value {
-    json!({
-        "id": node.id,
-        "version": node.version,
-        "address": node.address,
-        "resp": node.resp,
-        "peer": node.peer,
-        "zone": node.zone,
-        "ready": node.ready,
-        "incarnation": node.incarnation,
-        "uptime_seconds": node.uptime_seconds,
-        "shards": node.shards,
-        "leaders": node.leaders,
-        "disk_bytes": node.disk_bytes,
-        "read_only": node.read_only,
-        "unreachable": node.unreachable,
-        "silent_seconds": node.silent_seconds,
-        "leaving": node.leaving,
-    })
-}
-
-fn placed_document(shard: &Shard, epoch: u64) -> Value {
-    json!({
-        "epoch": epoch,
-        "name": shard.name,
-        "shard": shard.shard,
-        "slot_first": shard.slot_first,
-        "slot_last": shard.slot_last,
-        "leader": shard.leader,
-        "replicas": shard.replicas.iter().map(replica_document).collect::<Value>(),
-        "term": shard.term,
-        "applied": shard.applied,
-        "rows_estimate": shard.rows_estimate,
-        "disk_bytes": shard.disk_bytes,
-        "waiting": shard.waiting,
-    })
-}
-
-fn replica_document(replica: &Replica) -> Value {
-    json!({
-        "node": replica.node,
-        "role": if replica.role.is_empty() { None } else { Some(&replica.role) },
-        "votes": replica.votes,
-        "lag": replica.lag,
-        "behind_millis": replica.behind_millis,
-        "trouble": replica.trouble,
-    })
-}
-
 /// Looks for trouble. The answer is [`Exit::Operator`] if something is out of service.
-pub(crate) async fn doctor(args: ClusterArgs) -> Result<Exit> {
-    let server = Server::connect(&args.server.server).await?;
+pub(crate) async fn doctor(args: ServerArgs) -> Result<Exit> {
+    let server = Server::connect(&args.server).await?;
     let findings = server.ask(server.doctor()).await?.findings;
     let critical = findings.iter().any(|finding| finding.severity() == Severity::Critical);
-    if args.server.json {
-        let documents = findings.iter().map(|finding| {
-            json!({
-                "severity": severity_name(finding.severity()),
-                "subject": finding.subject,
-                "message": finding.message,
-                "what_to_do": finding.what_to_do,
-            })
-        });
-        write_line(&documents.collect::<Value>().to_string())?;
+    if args.json {
+        write_json(&findings)?;
     } else if findings.is_empty() {
         write_line("no problems found")?;
     } else {
         let mut view = TableView::new(&["severity", "subject", "finding", "what to do"]);
         for finding in findings {
-            let severity = severity_name(finding.severity()).to_owned();
+            let severity = finding.severity().name().to_owned();
             view.row([severity, finding.subject, finding.message, finding.what_to_do]);
         }
         write_line(&view.to_string())?;
     }
     Ok(if critical { Exit::Operator } else { Exit::Done })
-}
-
-fn status_document(status: &NodeStatus) -> Value {
-    let memory = status.memory.unwrap_or_default();
-    let metrics = status.metrics.unwrap_or_default();
-    json!({
-        "id": status.id,
-        "version": status.version,
-        "ready": status.ready,
-        "read_only": status.read_only,
-        "started_at": status.started_at_micros,
-        "uptime_seconds": status.uptime_seconds,
-        "data_dir": status.data_dir,
-        "fsync": status.fsync,
-        "tables": status.tables,
-        "memory": {
-            "budget_bytes": memory.budget_bytes,
-            "cache_bytes": memory.cache_bytes,
-            "write_buffer_bytes": memory.write_buffer_bytes,
-        },
-        "metrics": {
-            "entries": metrics.entries,
-            "commands": metrics.commands,
-            "command_bytes": metrics.command_bytes,
-            "writes": metrics.writes,
-            "fsyncs": metrics.fsyncs,
-            "writer_busy_micros": metrics.writer_busy_micros,
-        },
-        "shards": status.shards.iter().map(shard_document).collect::<Value>(),
-    })
-}
-
-fn shard_document(shard: &ShardStatus) -> Value {
-    json!({
-        "shard": shard.shard,
-        "slot_first": shard.slot_first,
-        "slot_last": shard.slot_last,
-        "role": shard.role,
-        "leader": shard.leader,
-        "replicas": shard.replicas,
-        "applied": shard.applied,
-        "rows_estimate": shard.rows_estimate,
-        "disk_bytes": shard.disk_bytes,
-        "memory_bytes": shard.memory_bytes,
-        "waiting": shard.waiting,
-        "quarantined": shard.quarantined,
-        "term": shard.term,
-        "last_index": shard.last_index,
-        "heard_millis_ago": shard.heard_millis_ago,
-    })
-}
-
-const fn severity_name(severity: Severity) -> &'static str {
-    match severity {
-        Severity::Critical => "critical",
-        Severity::Warning => "warning",
-        Severity::Info | Severity::Unspecified => "info",
-    }
 }
 
 /// A node as errors and logs name it, too.

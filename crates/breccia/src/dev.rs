@@ -14,7 +14,7 @@ use tempfile::NamedTempFile;
 use crate::client::Server;
 use crate::config::{Config, HTTP_ADDRESS_DEFAULT, Settings};
 use crate::exit::{Exit, Failure};
-use crate::import::{Import, existing};
+use crate::import::{Import, Source, existing};
 use crate::logging;
 use crate::program::Program;
 use crate::serve::{Running, Signals, cannot_listen, exit_at_once, layered, runtime};
@@ -225,7 +225,7 @@ impl Cluster {
 async fn load_flights(running: &Running, mut sample: PathBuf) -> Result<()> {
     let server = Server::connect(&running.http.to_string()).await?;
     let table = existing(&server, SAMPLE_TABLE).await.context("while looking for the sample")?;
-    if table.is_some_and(|table| !table.options.columns.is_empty()) {
+    if table.is_some_and(|table| !table.columns.is_empty()) {
         return Ok(());
     }
     // It goes when this is dropped.
@@ -235,9 +235,9 @@ async fn load_flights(running: &Running, mut sample: PathBuf) -> Result<()> {
         file.write_all(SAMPLE)?;
         sample = file.path().to_owned();
     }
-    let import = Import::with_key(SAMPLE_TABLE, &sample, SAMPLE_KEY)?;
-    let imported = import.run(&server).await?;
-    eprintln!("{}", imported.to_text());
+    let mut import = Import::default();
+    (import.table, import.key) = (SAMPLE_TABLE.to_owned(), Some(SAMPLE_KEY.to_owned()));
+    eprintln!("{}", import.run(Source::open(&sample, None)?, &server).await?);
     Ok(())
 }
 

@@ -205,24 +205,7 @@ pub(crate) fn number(text: &str) -> Option<f64> {
         let minus_zero = (text == "-0").then_some(-0.0);
         return integer(text).map(|integer| integer as f64).or(minus_zero);
     }
-    let (fraction, exponent) = match rest.strip_prefix('.') {
-        Some(tail) => {
-            let end = tail.find(|c: char| !c.is_ascii_digit()).unwrap_or(tail.len());
-            tail.split_at(end)
-        }
-        None => ("", rest),
-    };
-    let has_digits = !whole.is_empty() || !fraction.is_empty();
-    let is_exponent_valid = match exponent.strip_prefix(['e', 'E']) {
-        Some(power) => {
-            let power = power.strip_prefix(['-', '+']).unwrap_or(power);
-            !power.is_empty() && power.bytes().all(|byte| byte.is_ascii_digit())
-        }
-        None => exponent.is_empty(),
-    };
-    if !(has_digits && is_exponent_valid) {
-        return None;
-    }
+    // Of the words that Rust takes for numbers, none is finite.
     text.parse::<f64>().ok().filter(|number| number.is_finite())
 }
 

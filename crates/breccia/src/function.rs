@@ -13,7 +13,7 @@ use serde_json::{Map, Value, json};
 use crate::client::{Server, ServerArgs, StalenessArgs};
 use crate::exit::{Exit, Failure};
 use crate::once::OnceArgs;
-use crate::payload::{self, Encoding};
+use crate::payload;
 use crate::rows::write_line;
 use crate::table_view::TableView;
 use crate::units::{parse_duration, parse_size, show_duration, show_instant, show_size};
@@ -178,8 +178,7 @@ impl DeployArgs {
 impl CallArgs {
     fn request(&self, server: &Server) -> Result<Request<CallFunction>, Failure> {
         let read = |texts: &[String], base64: bool| {
-            let encoding = Encoding::from_flag(base64);
-            texts.iter().map(|text| encoding.read(text)).collect::<Result<Vec<_>, _>>()
+            texts.iter().map(|text| payload::read(text, base64)).collect::<Result<Vec<_>, _>>()
         };
         let keys = read(&self.keys, self.key_base64)?;
         let args = read(&self.args, self.arg_base64)?.into_iter();

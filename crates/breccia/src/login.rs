@@ -31,13 +31,6 @@ pub(crate) struct LoginArgs {
     server: ServerArgs,
 }
 
-/// Arguments of `logout`.
-#[derive(Debug, Args)]
-pub(crate) struct LogoutArgs {
-    #[command(flatten)]
-    server: ServerArgs,
-}
-
 /// How a node is asked.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Login {
@@ -116,14 +109,14 @@ pub(crate) fn replace_ca(before: &str, now: &str) -> Result<()> {
 }
 
 /// Forgets the token for an address.
-pub(crate) fn logout(args: &LogoutArgs) -> Result<Exit> {
-    let address = Server::plain(&args.server.server);
+pub(crate) fn logout(args: &ServerArgs) -> Result<Exit> {
+    let address = Server::plain(&args.server);
     let mut tokens = Tokens::read()?;
     if tokens.0.remove(address).is_none() {
-        return done(&args.server, &format!("there was no token for {address}"));
+        return done(args, &format!("there was no token for {address}"));
     }
     tokens.write()?;
-    done(&args.server, &format!("the token for {address} is forgotten here, and stays valid"))
+    done(args, &format!("the token for {address} is forgotten here, and stays valid"))
 }
 
 impl Tokens {

@@ -11,6 +11,7 @@ use anyhow::Result;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use serde::Serialize;
 use serde_json::{Map, Value};
 
 use crate::exit::Failure;
@@ -56,6 +57,22 @@ pub(crate) fn insert(document: &mut Map<String, Value>, name: &str, bytes: &[u8]
     };
 }
 
+/// A key as a member of a JSON document.
+#[derive(Debug, Serialize)]
+pub(crate) enum Key {
+    #[serde(rename = "key")]
+    Text(String),
+    #[serde(rename = "key_base64")]
+    Base64(String),
+}
+
+impl Key {
+    pub(crate) fn of(bytes: &[u8]) -> Self {
+        str::from_utf8(bytes)
+            .map_or_else(|_| Self::Base64(to_base64(bytes)), |text| Self::Text(text.into()))
+    }
+}
+
 /// Base64 of any bytes.
 pub(crate) fn to_base64(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)
@@ -72,31 +89,12 @@ pub(crate) fn from_base64(text: &str) -> Result<Bytes, Failure> {
     }
 }
 
-/// How an argument of the command line stands for bytes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Encoding {
-    /// Literally.
-    Text,
-    /// In base64.
-    Base64,
-}
-
-impl Encoding {
-    /// Base64 if its flag was given.
-    pub(crate) const fn from_flag(base64: bool) -> Self {
-        if base64 { Self::Base64 } else { Self::Text }
-    }
-
-    /// The bytes that the argument stands for.
-    ///
-    /// # Errors
-    /// [`Failure`] if it should be base64 and is not.
-    pub(crate) fn read(self, text: &str) -> Result<Bytes, Failure> {
-        match self {
-            Self::Text => Ok(Bytes::copy_from_slice(text.as_bytes())),
-            Self::Base64 => from_base64(text),
-        }
-    }
+/// The bytes that an argument of the command line stands for.
+///
+/// # Errors
+/// [`Failure`] if it should be base64 and is not.
+pub(crate) fn read(text: &str, is_base64: bool) -> Result<Bytes, Failure> {
+    if is_base64 { from_base64(text) } else { Ok(Bytes::copy_from_slice(text.as_bytes())) }
 }
 
 #[cfg(test)]
@@ -130,8 +128,8 @@ mod tests {
 
     #[test]
     fn arguments_are_literal_unless_a_flag_says_base64() {
-        assert_eq!(Encoding::Text.read("base64:YQ==").expect("text"), "base64:YQ==");
-        assert_eq!(Encoding::Base64.read("YQ==").expect("base64"), "a");
-        assert!(Encoding::Base64.read("?").is_err());
+        assert_eq!(read("base64:YQ==", false).expect("text"), "base64:YQ==");
+        assert_eq!(read("YQ==", true).expect("base64"), "a");
+        assert!(read("?", true).is_err());
     }
 }

@@ -8,12 +8,13 @@ use bytes::Bytes;
 use clap::Args;
 use futures::TryStreamExt;
 use indicatif::{HumanBytes, HumanCount, ProgressBar};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use crate::client::{Server, ServerArgs, StalenessArgs, set};
 use crate::exit::{Exit, Failure};
-use crate::payload::Encoding;
+use crate::payload;
 use crate::progress;
+use crate::rows::{write_json, write_line};
 use crate::units::parse_duration;
 
 /// Arguments of `reduce`.
@@ -105,8 +106,9 @@ impl ReduceArgs {
 
 /// Reduces a table.
 pub(crate) async fn run(args: ReduceArgs) -> Result<Exit> {
-    let encoding = Encoding::from_flag(args.key_base64);
-    let read = |text: &Option<String>| text.as_deref().map(|text| encoding.read(text)).transpose();
+    let read = |text: &Option<String>| {
+        text.as_deref().map(|text| payload::read(text, args.key_base64)).transpose()
+    };
     let range = [read(&args.prefix)?, read(&args.from)?, read(&args.to)?];
     let server = Server::connect(&args.server.server).await?;
     let began = Instant::now();
@@ -140,14 +142,15 @@ fn show_progress(bar: &ProgressBar, table: &str, progress: &ReduceProgress) {
 fn show(result: &ReduceResult, took: Duration, json: bool) -> Result<()> {
     let value: Value = serde_json::from_str(&result.presented)?;
     if json {
-        println!("{}", document(result, value, took));
-        return Ok(());
+        return write_json(&document(result, value, took));
     }
     match &value {
-        Value::Array(items) => items.iter().for_each(|item| println!("{item}")),
-        Value::Object(members) => show_members(members),
-        Value::String(text) => println!("{text}"),
-        value => println!("{value}"),
+        Value::Array(items) => items.iter().try_for_each(write_json)?,
+        Value::Object(members) => {
+            members.iter().try_for_each(|(name, value)| write_line(&format!("{name}\t{value}")))?;
+        }
+        Value::String(text) => write_line(text)?,
+        value => write_json(value)?,
     }
     let (rows, bytes) = (HumanCount(result.rows), HumanBytes(result.bytes));
     eprintln!("{rows} rows, {bytes}, in {took:.3?}");
@@ -158,12 +161,6 @@ fn show(result: &ReduceResult, took: Duration, json: bool) -> Result<()> {
         eprintln!("partial result, without shard s{}: {}", missing.shard, missing.reason);
     }
     Ok(())
-}
-
-fn show_members(members: &Map<String, Value>) {
-    for (name, value) in members {
-        println!("{name}\t{value}");
-    }
 }
 
 fn document(result: &ReduceResult, value: Value, took: Duration) -> Value {

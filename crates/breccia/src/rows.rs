@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 use crate::client::{Server, ServerArgs, StalenessArgs, set};
 use crate::exit::{Exit, Failure};
 use crate::once::OnceArgs;
-use crate::payload::{self, Encoding};
+use crate::payload;
 use crate::units::{parse_duration, parse_instant};
 
 /// A row as it is named on the command line.
@@ -29,7 +29,7 @@ struct KeyArgs {
 
 impl KeyArgs {
     fn bytes(&self) -> Result<Bytes, Failure> {
-        Encoding::from_flag(self.key_base64).read(&self.key)
+        payload::read(&self.key, self.key_base64)
     }
 }
 
@@ -135,7 +135,7 @@ pub(crate) async fn put(args: PutArgs) -> Result<Exit> {
     let key = args.row.bytes()?;
     let value = match args.value.as_str() {
         "-" => read_input()?,
-        text => Encoding::from_flag(args.value_base64).read(text)?,
+        text => payload::read(text, args.value_base64)?,
     };
     let server = Server::connect(&args.server.server).await?;
     let put = set(server.rows_of(&args.row.table).put(key, value), args.ttl, Request::<Put>::ttl);
@@ -214,13 +214,13 @@ pub(crate) async fn cas(args: CasArgs) -> Result<Exit> {
 }
 
 fn expected_and_new(args: &CasArgs) -> Result<(Option<Bytes>, Option<Bytes>), Failure> {
-    let encoding = Encoding::from_flag(args.value_base64);
     match (args.if_absent, args.delete, args.values.as_slice()) {
-        (true, false, [new]) => Ok((None, Some(encoding.read(new)?))),
-        (false, true, [expected]) => Ok((Some(encoding.read(expected)?), None)),
-        (false, false, [expected, new]) => {
-            Ok((Some(encoding.read(expected)?), Some(encoding.read(new)?)))
-        }
+        (true, false, [new]) => Ok((None, Some(payload::read(new, args.value_base64)?))),
+        (false, true, [expected]) => Ok((Some(payload::read(expected, args.value_base64)?), None)),
+        (false, false, [expected, new]) => Ok((
+            Some(payload::read(expected, args.value_base64)?),
+            Some(payload::read(new, args.value_base64)?),
+        )),
         _ => Err(Failure::usage(
             "cas needs EXPECTED and NEW, or --if-absent and NEW, or --delete and EXPECTED",
         )),
@@ -271,6 +271,11 @@ pub(crate) fn shown_value(row: &Row) -> String {
 pub(crate) fn write_line(line: &str) -> Result<()> {
     writeln!(std::io::stdout().lock(), "{line}")?;
     Ok(())
+}
+
+/// Writes a document to standard output, as a line of JSON.
+pub(crate) fn write_json(document: &impl serde::Serialize) -> Result<()> {
+    write_line(&serde_json::to_string(document)?)
 }
 
 /// Says on standard error why the answer is no.

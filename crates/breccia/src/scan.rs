@@ -13,7 +13,7 @@ use serde_json::{Map, Value};
 
 use crate::client::{PAGE_WITHIN, Server, ServerArgs, StalenessArgs, set};
 use crate::exit::{Exit, Failure};
-use crate::payload::{self, Encoding};
+use crate::payload;
 use crate::rows::{document, shown_value};
 use crate::units::{parse_instant, show_instant};
 
@@ -90,8 +90,8 @@ pub(crate) struct HistoryArgs {
 
 /// Reads rows in key order.
 pub(crate) async fn scan(args: ScanArgs) -> Result<Exit> {
-    let encoding = Encoding::from_flag(args.key_base64);
-    let read = |text: Option<String>| text.map(|text| encoding.read(&text)).transpose();
+    let read =
+        |text: Option<String>| text.map(|text| payload::read(&text, args.key_base64)).transpose();
     let (prefix, from, to) = (read(args.prefix)?, read(args.from)?, read(args.to)?);
     let cursor = args.cursor.map(|text| URL_SAFE_NO_PAD.decode(text)).transpose();
     let cursor = cursor.map_err(|_| Failure::usage("--cursor is not one that a scan printed"))?;
@@ -129,7 +129,7 @@ pub(crate) async fn scan(args: ScanArgs) -> Result<Exit> {
 
 /// Reads the versions of a row.
 pub(crate) async fn history(args: HistoryArgs) -> Result<Exit> {
-    let key = Encoding::from_flag(args.key_base64).read(&args.key)?;
+    let key = payload::read(&args.key, args.key_base64)?;
     let server = Server::connect(&args.server.server).await?;
     let table = server.rows_of(&args.table);
     let page_max = u64::try_from(PAGE_ROWS_MAX).unwrap_or(u64::MAX);

@@ -3,11 +3,10 @@
 use anyhow::Result;
 use breccia_client::admin::{NodeVersion, UpgradeResponse};
 use clap::{Args, ValueEnum};
-use serde::Serialize;
 
 use crate::client::{Server, ServerArgs};
 use crate::exit::Exit;
-use crate::rows::write_line;
+use crate::rows::{write_json, write_line};
 use crate::table_view::TableView;
 
 /// Arguments of `upgrade`.
@@ -25,22 +24,6 @@ enum Step {
     Finish,
 }
 
-#[derive(Serialize)]
-struct Document {
-    level: u32,
-    next_level: Option<u32>,
-    nodes: Vec<NodeDocument>,
-}
-
-#[derive(Serialize)]
-struct NodeDocument {
-    node: String,
-    peer: String,
-    version: Option<String>,
-    level_known: Option<u32>,
-    needed_by: Vec<String>,
-}
-
 /// Shows how far the upgrade is, or finishes it.
 pub(crate) async fn run(args: UpgradeArgs) -> Result<Exit> {
     let server = Server::connect(&args.server.server).await?;
@@ -49,7 +32,7 @@ pub(crate) async fn run(args: UpgradeArgs) -> Result<Exit> {
         None => server.ask(server.upgrade()).await?,
     };
     if args.server.json {
-        write_line(&serde_json::to_string(&Document::from(status))?)?;
+        write_json(&status)?;
         return Ok(Exit::Done);
     }
     let mut view = TableView::new(&["node", "version", "supports level", "can be stopped now"]);
@@ -93,18 +76,5 @@ fn what_next(status: &UpgradeResponse) -> String {
             )
         }
         _ => format!("level {level}, the highest that these versions support"),
-    }
-}
-
-impl From<UpgradeResponse> for Document {
-    fn from(status: UpgradeResponse) -> Self {
-        let nodes = status.nodes.into_iter().map(|node| NodeDocument {
-            node: node.node,
-            peer: node.peer,
-            version: node.version,
-            level_known: node.level_known,
-            needed_by: node.needed_by,
-        });
-        Self { level: status.level, next_level: status.next_level, nodes: nodes.collect() }
     }
 }

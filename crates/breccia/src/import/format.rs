@@ -1,20 +1,14 @@
 //! The formats of files that an import reads.
 
-use std::io::{self, Cursor, Read};
 use std::path::Path;
 
 use clap::ValueEnum;
 
-use super::dialect::DELIMITERS;
-use super::lines::BYTE_ORDER_MARK;
-use super::source::Text;
 use crate::exit::Failure;
 use crate::exported::csv::KEY;
 
-/// How many bytes are looked at for what tells the format, after white space.
-const TELLING_BYTES: usize = KEY.len() + 3;
-/// The most bytes of white space before them.
-const BLANK_BYTES_MAX: usize = 4 << 10;
+/// What may separate fields, whatever the format says.
+pub(super) const DELIMITERS: [u8; 4] = *b",;\t|";
 
 /// How rows are written in a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -28,50 +22,26 @@ pub(crate) enum Format {
 }
 
 impl Format {
-    /// The format that a file's name tells, or else its first bytes. Returns the text as it was.
-    ///
-    /// # Errors
-    /// [`Failure`] if nothing tells it, or the text cannot be read.
-    pub(crate) fn of(name: &Path, text: Text) -> anyhow::Result<(Self, Text)> {
-        if let Some(format) = Self::of_name(name) {
-            return Ok((format, text));
-        }
-        let (first, text) = peek(text)?;
-        match Self::of_first_bytes(&first) {
-            Some(format) => Ok((format, text)),
-            None => Err(Failure::usage(
+    /// The format that a file's name tells, or else its first bytes.
+    pub(super) fn of(name: &Path, first: &[u8]) -> Result<Self, Failure> {
+        let name = name.to_string_lossy().to_ascii_lowercase();
+        let stem = name.strip_suffix(".gz").or(name.strip_suffix(".zst")).unwrap_or(&name);
+        match (stem.rsplit_once('.'), export_delimiter(first), first) {
+            (Some((_, "csv")), ..) => Ok(Self::Csv),
+            (Some((_, "tsv" | "tab")), ..) => Ok(Self::Tsv),
+            (Some((_, "ndjson" | "jsonl" | "json")), ..) => Ok(Self::Ndjson),
+            (_, Some(b'\t'), _) => Ok(Self::Tsv),
+            (_, Some(_), _) => Ok(Self::Csv),
+            // An empty file can be read in any format.
+            (.., [] | [b'{' | b'[', ..]) => Ok(Self::Ndjson),
+            _ => Err(Failure::usage(
                 "cannot detect the format of the file: use --format csv, tsv or ndjson",
-            )
-            .into()),
-        }
-    }
-
-    fn of_name(name: &Path) -> Option<Self> {
-        let end = |name: &Path| name.extension()?.to_str().map(str::to_ascii_lowercase);
-        let stem = match end(name).as_deref() {
-            Some("gz" | "zst") => Path::new(name.file_stem()?),
-            _ => name,
-        };
-        match end(stem)?.as_str() {
-            "csv" => Some(Self::Csv),
-            "tsv" | "tab" => Some(Self::Tsv),
-            "ndjson" | "jsonl" | "json" => Some(Self::Ndjson),
-            _ => None,
-        }
-    }
-
-    /// What has nothing in it can be read in any format.
-    fn of_first_bytes(first: &[u8]) -> Option<Self> {
-        let is_json = first.is_empty() || matches!(first, [b'{' | b'[', ..]);
-        match DELIMITERS.into_iter().find(|delimiter| begins_export(first, *delimiter)) {
-            Some(b'\t') => Some(Self::Tsv),
-            Some(_) => Some(Self::Csv),
-            None => is_json.then_some(Self::Ndjson),
+            )),
         }
     }
 
     /// What separates fields; `None` where there are no fields.
-    pub(crate) const fn delimiter(self) -> Option<u8> {
+    pub(super) const fn delimiter(self) -> Option<u8> {
         match self {
             Self::Csv => Some(b','),
             Self::Tsv => Some(b'\t'),
@@ -80,41 +50,24 @@ impl Format {
     }
 }
 
-/// Whether a text that begins so is an export with this delimiter. Programs that write it anew
-/// may put the names in quotes.
-pub(crate) fn begins_export(first: &[u8], delimiter: u8) -> bool {
-    let mut unquoted = first.iter().filter(|byte| **byte != b'"');
-    let is_key = KEY.as_bytes().iter().all(|byte| unquoted.next() == Some(byte));
-    is_key && unquoted.next() == Some(&delimiter)
-}
-
-/// The first bytes that are no white space, and the whole text.
-pub(crate) fn peek(mut text: Text) -> io::Result<(Vec<u8>, Text)> {
-    let mut read = Vec::new();
-    for byte in text.by_ref().take(u64::try_from(BLANK_BYTES_MAX).unwrap_or(u64::MAX)).bytes() {
-        read.push(byte?);
-        if significant(&read).len() >= TELLING_BYTES {
-            break;
-        }
-    }
-    let first = significant(&read).to_vec();
-    Ok((first, Box::new(Cursor::new(read).chain(text))))
-}
-
-fn significant(bytes: &[u8]) -> &[u8] {
-    bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(bytes).trim_ascii_start()
+/// The delimiter of the CSV export that begins so, if it is one. Programs that save it anew may
+/// choose another delimiter, and put the names in quotes.
+pub(super) fn export_delimiter(first: &[u8]) -> Option<u8> {
+    let mut unquoted = first.iter().copied().filter(|byte| *byte != b'"');
+    let is_key = unquoted.by_ref().take(KEY.len()).eq(KEY.bytes());
+    unquoted.next().filter(|next| is_key && DELIMITERS.contains(next))
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::tests::source;
     use super::*;
 
-    fn of(name: &str, text: &'static str) -> Option<Format> {
-        let (format, mut same) = Format::of(Path::new(name), Box::new(text.as_bytes())).ok()?;
-        let mut read = String::new();
-        same.read_to_string(&mut read).expect("reads");
-        assert_eq!(read, text);
-        Some(format)
+    fn of(name: &str, text: &str) -> Option<Format> {
+        let (first, same) = source("any", text).text().expect("reads");
+        let read = std::io::read_to_string(same).expect("reads");
+        assert_eq!(read, text.trim_start_matches('\u{feff}'));
+        Format::of(Path::new(name), &first).ok()
     }
 
     #[test]

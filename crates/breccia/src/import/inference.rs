@@ -5,161 +5,125 @@
 //! would give them back. Empty fields and `NA` are missing values, and say nothing.
 
 use breccia_types::{Column, ColumnType, instant};
-use serde_json::Value;
+use indexmap::IndexMap;
+use serde_json::{Map, Value};
 
-use super::members::Columns;
+use crate::exported::Content;
 use crate::field::{Commas, Marks, boolean, fits, integer, marks, number, whole, with_point};
 
+/// The most columns of a table's description.
+pub(super) const COLUMNS_MAX: usize = 4_096;
 /// Integers up to this size are exact as floating-point numbers.
 const EXACT_FLOAT_MAX: u64 = 1 << 53;
 /// Up to which part of a total the sum of the others may differ from it, as sums of floats do.
 const SUM_ERROR: f64 = 1e-9;
 
 /// What the values of one column have in common.
-#[derive(Debug, Clone, PartialEq, Default)]
-pub(crate) struct Evidence {
+#[derive(Debug, Clone, Default)]
+pub(super) struct Evidence {
     /// The type that the table declares.
-    declared: Option<ColumnType>,
-    /// Whether a value is not of that type.
+    pub(super) declared: Option<ColumnType>,
+    /// How many values were seen.
+    pub(super) present: u64,
+    /// Whether a value is not of the declared type.
     is_misfit: bool,
-    /// Present values.
-    present: u64,
     kinds: Kinds,
-    /// The sum of the values, as long as they are numbers; see [`Sum`].
-    sum: Sum,
+    /// The sum of the values, as long as they are numbers.
+    sum: Readings,
 }
 
-/// Numbers in two readings: a single point may stand before decimals, or between thousands.
-type Sum = [f64; 2];
+/// A number in two readings: a single point may stand before decimals, or between thousands.
+type Readings = [f64; 2];
 
-/// The kinds of value that were seen.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-struct Kinds(u16);
-
-impl Kinds {
-    const BOOLEAN: Self = Self(1);
-    const INTEGER: Self = Self(1 << 1);
-    /// An integer that a floating-point number cannot hold exactly; also an integer.
-    const WIDE: Self = Self(1 << 2);
-    const FLOAT: Self = Self(1 << 3);
-    const ZONED: Self = Self(1 << 4);
-    /// A date with time that says nothing of its zone.
-    const CIVIL: Self = Self(1 << 5);
-    const TEXT: Self = Self(1 << 6);
-    const NESTED: Self = Self(1 << 7);
-    /// `2,50`, where a comma separates no fields.
-    const COMMA: Self = Self(1 << 8);
-    /// `1.250`: a fraction, or thousands among numbers with decimal commas.
-    const GROUPED: Self = Self(1 << 9);
-    /// Commas that separate no thousands: `2,5` and `0,125`, not `1,250`.
-    const DECIMAL: Self = Self(1 << 10);
-    /// Decimals that are not all zeros, or an exponent; beside what else the number is.
-    const FRACTION: Self = Self(1 << 11);
-
-    const fn with(self, other: Self) -> Self {
-        Self(self.0 | other.0)
-    }
-
-    /// Whether nothing but `allowed` was seen.
-    const fn only(self, allowed: Self) -> bool {
-        self.0 & !allowed.0 == 0
-    }
-
-    const fn has(self, other: Self) -> bool {
-        self.0 & other.0 != 0
+bitflags::bitflags! {
+    /// The kinds of value that were seen.
+    #[derive(Debug, Clone, Copy, Default)]
+    struct Kinds: u16 {
+        const BOOLEAN = 1;
+        const INTEGER = 1 << 1;
+        /// An integer that a floating-point number cannot hold exactly; also an integer.
+        const WIDE = 1 << 2;
+        const FLOAT = 1 << 3;
+        const ZONED = 1 << 4;
+        /// A date with time that says nothing of its zone.
+        const CIVIL = 1 << 5;
+        const TEXT = 1 << 6;
+        const NESTED = 1 << 7;
+        /// `2,50`, where a comma separates no fields.
+        const COMMA = 1 << 8;
+        /// `1.250`: a fraction, or thousands among numbers with decimal commas.
+        const GROUPED = 1 << 9;
+        /// Commas that separate no thousands: `2,5` and `0,125`, not `1,250`.
+        const DECIMAL = 1 << 10;
+        /// Decimals that are not all zeros, or an exponent; beside what else the number is.
+        const FRACTION = 1 << 11;
     }
 }
 
 impl Evidence {
     /// None yet, of a column whose type the table may declare.
-    pub(crate) fn of_column(declared: Option<ColumnType>) -> Self {
+    pub(super) fn of_column(declared: Option<ColumnType>) -> Self {
         Self { declared, ..Self::default() }
     }
 
-    /// Whether a text is a value of the type that the table declares, if it does.
-    fn admits(&self, text: &str, has_commas: bool) -> bool {
-        let commas = if has_commas { Commas::Usual } else { Commas::Never };
-        match self.declared {
-            None => true,
-            Some(declared @ (ColumnType::Integer | ColumnType::Float)) => {
-                fits(&with_point(text, commas), declared)
-            }
-            Some(declared) => fits(text, declared),
-        }
-    }
-
-    /// Takes a value of a CSV or TSV file into account; `has_commas` where commas separate no fields.
-    pub(crate) fn observe_text(&mut self, text: &str, has_commas: bool) {
-        use ColumnType::{Boolean, Text, Timestamp};
+    /// Takes a field of CSV or TSV into account; `has_commas` where commas separate no fields.
+    pub(super) fn observe_text(&mut self, text: &str, has_commas: bool) {
+        use ColumnType::{Boolean, Float, Integer, Text, Timestamp};
         self.present += 1;
-        self.is_misfit |= !self.admits(text, has_commas);
-        let is_known = matches!(self.declared, Some(Boolean | Text | Timestamp));
-        if !is_known && !self.kinds.has(Kinds::TEXT) {
+        self.is_misfit |= self.declared.is_some_and(|declared| match declared {
+            Integer | Float if has_commas => !fits(&with_point(text, Commas::Usual), declared),
+            _ => !fits(text, declared),
+        });
+        if !matches!(self.declared, Some(Boolean | Text | Timestamp)) && !self.has(Kinds::TEXT) {
             let (kinds, numbers) = seen_in(text, has_commas);
-            self.kinds = self.kinds.with(kinds);
+            self.kinds |= kinds;
             self.sum.iter_mut().zip(numbers).for_each(|(sum, number)| *sum += number);
         }
     }
 
+    fn observe_json(&mut self, value: &Value) {
+        self.kinds |= match value {
+            Value::Null => return,
+            Value::Bool(_) => Kinds::BOOLEAN,
+            Value::Number(number) => number.as_i64().map_or(Kinds::FLOAT, integer_kinds),
+            Value::String(text) => text_kind(text),
+            Value::Array(_) | Value::Object(_) => Kinds::NESTED,
+        };
+        self.present += 1;
+    }
+
     /// Whether a number is the sum of those that were seen.
-    pub(crate) fn adds_up_to(&self, total: &str, has_commas: bool) -> bool {
+    pub(super) fn adds_up_to(&self, total: &str, has_commas: bool) -> bool {
         let (_, totals) = seen_in(total, has_commas);
         let mut readings = self.sum.iter().zip(totals);
         readings.any(|(sum, total)| total != 0.0 && (sum - total).abs() <= total.abs() * SUM_ERROR)
     }
 
     /// Whether the numbers have decimal commas.
-    pub(crate) const fn has_decimal_commas(&self) -> bool {
-        let commas = Kinds::COMMA.with(Kinds::DECIMAL).with(Kinds::FRACTION);
-        let numbers = Kinds::INTEGER.with(Kinds::GROUPED).with(commas);
-        self.kinds.has(Kinds::COMMA) && self.kinds.only(numbers)
-    }
-
-    /// Whether the table declares whole numbers.
-    pub(crate) fn is_declared_whole(&self) -> bool {
-        self.declared == Some(ColumnType::Integer)
-    }
-
-    /// Whether the numbers are whole if their points stand between thousands.
-    pub(crate) const fn may_have_thousands(&self) -> bool {
-        self.kinds.has(Kinds::GROUPED) && self.kinds.only(Kinds::INTEGER.with(Kinds::GROUPED))
+    pub(super) fn has_decimal_commas(&self) -> bool {
+        let marks = Kinds::GROUPED | Kinds::COMMA | Kinds::DECIMAL | Kinds::FRACTION;
+        self.has(Kinds::COMMA) && self.has_only(Kinds::INTEGER | marks)
     }
 
     /// Whether these commas may separate thousands as well.
-    pub(crate) const fn has_unclear_commas(&self) -> bool {
-        self.has_decimal_commas() && !self.kinds.has(Kinds::DECIMAL.with(Kinds::GROUPED))
+    pub(super) fn has_unclear_commas(&self) -> bool {
+        self.has_decimal_commas() && !self.has(Kinds::DECIMAL | Kinds::GROUPED)
     }
 
-    /// Takes a member of a JSON document into account.
-    pub(crate) fn observe_json(&mut self, value: &Value) {
-        let kinds = match value {
-            Value::Null => return,
-            Value::Bool(_) => Kinds::BOOLEAN,
-            Value::Number(number) => match number.as_i64() {
-                Some(integer) => integer_kinds(integer),
-                None => Kinds::FLOAT,
-            },
-            Value::String(text) => time_kind(text).unwrap_or(Kinds::TEXT),
-            Value::Array(_) | Value::Object(_) => Kinds::NESTED,
-        };
-        self.present += 1;
-        self.kinds = self.kinds.with(kinds);
+    /// Whether the numbers are whole if their points stand between thousands.
+    pub(super) fn may_have_thousands(&self) -> bool {
+        self.has(Kinds::GROUPED) && self.has_only(Kinds::INTEGER | Kinds::GROUPED)
     }
 
-    /// How many values are present.
-    pub(crate) const fn present(&self) -> u64 {
-        self.present
-    }
-
-    /// The type of a column of text fields: what the table declares, if it holds them or whole numbers are
-    /// followed by fractions. Else what the fields share, which may be no more than that they are text.
-    pub(crate) fn type_of_texts(&self) -> ColumnType {
-        let has_point = self.kinds.has(Kinds::GROUPED) && !self.has_decimal_commas();
+    /// The type of a column of text fields: what the table declares, widened to hold them; else
+    /// what they share, which may be no more than that they are text.
+    pub(super) fn type_of_texts(&self) -> ColumnType {
+        let has_point = self.has(Kinds::GROUPED) && !self.has_decimal_commas();
         match self.declared {
             None | Some(ColumnType::Json) => self.shared().unwrap_or(ColumnType::Text),
             Some(ColumnType::Timestamp) if self.is_misfit => ColumnType::Text,
             Some(_) if self.is_misfit => ColumnType::Json,
-            Some(ColumnType::Integer) if has_point || self.kinds.has(Kinds::FRACTION) => {
+            Some(ColumnType::Integer) if has_point || self.has(Kinds::FRACTION) => {
                 ColumnType::Float
             }
             Some(declared) => declared,
@@ -167,71 +131,88 @@ impl Evidence {
     }
 
     /// The type of a column of JSON members: `Json` if they share nothing else.
-    pub(crate) fn type_of_json(&self) -> ColumnType {
-        let strings = Kinds::TEXT.with(Kinds::ZONED).with(Kinds::CIVIL);
-        match self.shared() {
-            Some(shared) => shared,
-            None if self.present > 0 && self.kinds.only(strings) => ColumnType::Text,
-            None => ColumnType::Json,
-        }
+    fn type_of_json(&self) -> ColumnType {
+        let is_text = self.has_only(Kinds::TEXT | Kinds::ZONED | Kinds::CIVIL);
+        self.shared().unwrap_or(if is_text { ColumnType::Text } else { ColumnType::Json })
+    }
+
+    /// The column among so many rows; `None` if it has no value, and so no type yet.
+    pub(super) fn column(&self, name: &str, column_type: ColumnType, rows: u64) -> Option<Column> {
+        let nullable = self.present < rows;
+        (self.present > 0).then(|| Column { name: name.to_owned(), column_type, nullable })
     }
 
     fn shared(&self) -> Option<ColumnType> {
-        let integer = Kinds::INTEGER.with(Kinds::WIDE);
-        let float = Kinds::INTEGER.with(Kinds::FLOAT).with(Kinds::GROUPED).with(Kinds::FRACTION);
-        if self.present == 0 {
-            None
-        } else if self.kinds.only(Kinds::BOOLEAN) {
+        let float = Kinds::INTEGER | Kinds::FLOAT | Kinds::GROUPED | Kinds::FRACTION;
+        if self.has_only(Kinds::BOOLEAN) {
             Some(ColumnType::Boolean)
-        } else if self.kinds.only(integer) {
+        } else if self.has_only(Kinds::INTEGER | Kinds::WIDE) {
             Some(ColumnType::Integer)
-        } else if self.has_decimal_commas() || self.kinds.only(float) {
+        } else if self.has_decimal_commas() || self.has_only(float) {
             Some(ColumnType::Float)
-        } else if self.kinds.only(Kinds::ZONED) || self.kinds.only(Kinds::CIVIL) {
-            Some(ColumnType::Timestamp)
         } else {
-            None
+            let is_time = self.has_only(Kinds::ZONED) || self.has_only(Kinds::CIVIL);
+            is_time.then_some(ColumnType::Timestamp)
         }
+    }
+
+    fn has(&self, any: Kinds) -> bool {
+        self.kinds.intersects(any)
+    }
+
+    fn has_only(&self, allowed: Kinds) -> bool {
+        self.present > 0 && allowed.contains(self.kinds)
     }
 }
 
-/// The columns of a table in which rows of both descriptions lie: those it had, and those
-/// of the file. A column of which the file has no value keeps its type.
-pub(crate) fn merge_columns(old: &[Column], new: &Columns) -> Vec<Column> {
-    let Columns { all: new, blank, .. } = new;
-    let found = new.iter().filter(|column| !blank.contains(&column.name));
-    let mut merged: Vec<Column> = old
-        .iter()
-        .map(|column| match found.clone().find(|other| other.name == column.name) {
-            None => Column { nullable: true, ..column.clone() },
-            Some(other) => Column {
-                name: column.name.clone(),
-                column_type: merge_types(column.column_type, other.column_type),
-                nullable: column.nullable || other.nullable,
-            },
-        })
-        .collect();
-    // One without a value has no type yet.
-    let added = found.filter(|column| old.iter().all(|other| other.name != column.name));
-    merged.extend(added.map(|column| Column { nullable: true, ..column.clone() }));
-    merged
+/// The members of JSON objects as columns, in the order in which they first appear.
+#[derive(Debug, Default)]
+pub(super) struct Members {
+    evidence: IndexMap<String, Evidence>,
+    objects: u64,
+    /// Whether a row was seen that no columns describe.
+    is_irregular: bool,
 }
 
-/// The narrowest type that holds values of both.
-const fn merge_types(old: ColumnType, new: ColumnType) -> ColumnType {
-    use ColumnType::{Boolean, Float, Integer, Json, Text, Timestamp};
-    match (old, new) {
-        (Boolean, Boolean) => Boolean,
-        (Integer, Integer) => Integer,
-        (Integer | Float, Integer | Float) => Float,
-        (Timestamp, Timestamp) => Timestamp,
-        (Text | Timestamp, Text | Timestamp) => Text,
-        _ => Json,
+impl Members {
+    pub(super) fn observe(&mut self, object: &Map<String, Value>) {
+        self.objects += 1;
+        for (name, value) in object {
+            let is_full = self.evidence.len() >= COLUMNS_MAX;
+            match self.evidence.get_mut(name) {
+                Some(evidence) => evidence.observe_json(value),
+                None if is_full => self.is_irregular = true,
+                None => self.evidence.entry(name.clone()).or_default().observe_json(value),
+            }
+        }
+    }
+
+    pub(super) fn observe_content(&mut self, content: &Content) {
+        match content {
+            _ if self.is_irregular => {}
+            Content::Deleted => {}
+            Content::Value(value) if let Ok(object) = serde_json::from_slice(value) => {
+                self.observe(&object);
+            }
+            _ => self.is_irregular = true,
+        }
+    }
+
+    pub(super) fn names(&self) -> Vec<String> {
+        self.evidence.keys().cloned().collect()
+    }
+
+    /// `None` if columns do not describe all that was seen, or there was nothing.
+    pub(super) fn columns(&self) -> Option<Vec<Column>> {
+        let all = self.evidence.iter();
+        let all =
+            all.filter_map(|(name, seen)| seen.column(name, seen.type_of_json(), self.objects));
+        (!self.is_irregular && self.objects > 0).then(|| all.collect())
     }
 }
 
 /// What a text is, and its number if it is one; `has_commas` where commas separate no fields.
-fn seen_in(text: &str, has_commas: bool) -> (Kinds, Sum) {
+fn seen_in(text: &str, has_commas: bool) -> (Kinds, Readings) {
     let marks = if has_commas { marks(text) } else { None };
     let Some(marks) = marks else {
         let (kinds, number) = kinds_of(text);
@@ -241,8 +222,8 @@ fn seen_in(text: &str, has_commas: bool) -> (Kinds, Sum) {
     let fraction = || fraction_of(&readings[0]);
     let kinds = match marks {
         Marks::Point => Kinds::GROUPED,
-        Marks::Comma => Kinds::COMMA.with(fraction()),
-        Marks::Decimal => Kinds::COMMA.with(Kinds::DECIMAL).with(fraction()),
+        Marks::Comma => Kinds::COMMA | fraction(),
+        Marks::Decimal => Kinds::COMMA | Kinds::DECIMAL | fraction(),
     };
     (kinds, readings.map(|text| number(&text).unwrap_or_default()))
 }
@@ -252,42 +233,37 @@ fn fraction_of(number: &str) -> Kinds {
 }
 
 fn kinds_of(text: &str) -> (Kinds, f64) {
-    let kinds = match text.as_bytes().first() {
-        Some(b'0'..=b'9' | b'-' | b'+' | b'.') => match integer(text) {
-            Some(integer) => return (integer_kinds(integer), integer as f64),
-            None => match number(text) {
-                Some(number) => return (Kinds::FLOAT.with(fraction_of(text)), number),
-                None => time_kind(text).unwrap_or(Kinds::TEXT),
-            },
-        },
-        Some(b't' | b'T' | b'f' | b'F') if boolean(text).is_some() => Kinds::BOOLEAN,
-        _ => Kinds::TEXT,
-    };
-    (kinds, 0.0)
+    let may_be_number = text.starts_with(|c: char| matches!(c, '0'..='9' | '-' | '+' | '.'));
+    if !may_be_number {
+        (boolean(text).map_or(Kinds::TEXT, |_| Kinds::BOOLEAN), 0.0)
+    } else if let Some(integer) = integer(text) {
+        (integer_kinds(integer), integer as f64)
+    } else {
+        let float = number(text).map(|number| (Kinds::FLOAT | fraction_of(text), number));
+        float.unwrap_or_else(|| (text_kind(text), 0.0))
+    }
 }
 
 const fn integer_kinds(value: i64) -> Kinds {
     if value.unsigned_abs() > EXACT_FLOAT_MAX { Kinds::WIDE } else { Kinds::INTEGER }
 }
 
-/// Whether a text is a date with time, and whether it names its zone.
-fn time_kind(text: &str) -> Option<Kinds> {
+/// Tells dates with a time, with and without a zone, from other text.
+fn text_kind(text: &str) -> Kinds {
     // `2013-01-01T10:00` is the shortest; the look at a few bytes spares most texts the parser.
-    let bytes = text.as_bytes();
-    let shaped = bytes.len() >= 16
-        && bytes.get(4) == Some(&b'-')
-        && bytes.get(7) == Some(&b'-')
-        && matches!(bytes.get(10), Some(b'T' | b't' | b' '))
-        && bytes.get(13) == Some(&b':');
-    if !shaped {
-        return None;
-    }
-    let written = instant::parse(text)?;
-    Some(if written.has_offset { Kinds::ZONED } else { Kinds::CIVIL })
+    let [_, _, _, _, b'-', _, _, b'-', _, _, b'T' | b't' | b' ', _, _, b':', _, _, ..] =
+        text.as_bytes()
+    else {
+        return Kinds::TEXT;
+    };
+    let zone = |has_offset| if has_offset { Kinds::ZONED } else { Kinds::CIVIL };
+    instant::parse(text).map_or(Kinds::TEXT, |written| zone(written.has_offset))
 }
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
     use super::*;
     use crate::field::Field;
 
@@ -428,48 +404,34 @@ mod tests {
         assert_eq!(type_of("[]"), ColumnType::Json);
     }
 
-    #[test]
-    fn a_second_file_adds_columns_and_widens_types_to_hold_its_values() {
-        let column = |name: &str, column_type, nullable| Column {
-            name: name.to_owned(),
-            column_type,
-            nullable,
-        };
-        let old = [
-            column("a", ColumnType::Integer, false),
-            column("b", ColumnType::Text, false),
-            column("c", ColumnType::Timestamp, false),
-            column("zip", ColumnType::Text, false),
-        ];
-        let new = [
-            column("a", ColumnType::Float, false),
-            column("c", ColumnType::Text, true),
-            column("d", ColumnType::Text, false),
-            column("zip", ColumnType::Integer, true),
-        ];
-        let new = Columns { all: new.into(), ..Columns::default() };
-        assert_eq!(
-            merge_columns(&old, &new),
-            [
-                column("a", ColumnType::Float, false),
-                column("b", ColumnType::Text, true),
-                column("c", ColumnType::Text, true),
-                column("zip", ColumnType::Json, true),
-                column("d", ColumnType::Text, true),
-            ]
-        );
+    fn columns(values: &[&'static str]) -> Option<Vec<(String, ColumnType, bool)>> {
+        let mut members = Members::default();
+        for value in values {
+            members.observe_content(&Content::Value(Bytes::from_static(value.as_bytes())));
+            members.observe_content(&Content::Deleted);
+        }
+        let columns = members.columns()?.into_iter();
+        Some(columns.map(|column| (column.name, column.column_type, column.nullable)).collect())
     }
 
     #[test]
-    fn a_column_without_any_value_in_a_second_file_keeps_its_type() {
-        let column = |column_type, nullable| {
-            vec![Column { name: "delay".to_owned(), column_type, nullable }]
-        };
-        let old = column(ColumnType::Float, false);
-        for guess in [ColumnType::Text, ColumnType::Json] {
-            let blank = vec!["delay".to_owned()];
-            let new = Columns { all: column(guess, true), blank, ..Columns::default() };
-            assert_eq!(merge_columns(&old, &new), column(ColumnType::Float, true));
+    fn a_later_row_widens_the_type_and_a_value_without_members_ends_it() {
+        let both = columns(&["{\"a\":1}", "{\"b\":\"x\",\"a\":1.5}"]).expect("columns");
+        let want = [("a", ColumnType::Float, false), ("b", ColumnType::Text, true)];
+        assert_eq!(both, want.map(|(name, found, nullable)| (name.to_owned(), found, nullable)));
+        assert_eq!(columns(&["{\"a\":1}", "5", "{\"a\":1}"]), None);
+        assert_eq!(columns(&[]), None);
+    }
+
+    #[test]
+    fn more_members_than_a_description_may_have_are_not_described() {
+        let mut members = Members::default();
+        for name in 0..=COLUMNS_MAX {
+            let object: Map<String, Value> =
+                [(name.to_string(), Value::Null)].into_iter().collect();
+            assert_eq!(members.columns().is_some(), name > 0);
+            members.observe(&object);
         }
+        assert_eq!(members.columns(), None);
     }
 }

@@ -1,47 +1,46 @@
 //! `import`: fills a table from a CSV, TSV or NDJSON file, or from a pipe.
 //!
-//! First as much is read as must be known before rows are written, then the rows are sent. The
-//! table's description is written last, so that a table with columns is one whose import came to
-//! its end.
+//! A [`Source`] gives the text, the reader of its format (`csv`, `json`) makes [`Rows`] of it, and
+//! `send` streams these to the node. The columns are declared last, so that a table with columns
+//! is one whose import came to its end.
 
-mod begin;
-mod delimited;
-mod dialect;
-mod elements;
+mod csv;
 mod format;
 mod inference;
-mod key_template;
+mod json;
+mod keys;
 mod lines;
-mod members;
-mod plan;
-mod readable;
-mod rows;
+mod report;
 mod send;
 mod source;
 mod spool;
-mod survey;
+mod table;
+#[cfg(test)]
+mod tests;
 
-use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::path::PathBuf;
+use std::time::Instant;
 
 use anyhow::{Context, Result};
-use breccia_client::{Code, Column, ImportFailure, TableDescription};
+use breccia_client::Column;
 use clap::Args;
 use encoding_rs::Encoding;
-use serde_json::{Map, Value, json};
 
-use self::begin::{Hints, begin};
+#[cfg(test)]
+pub(crate) use self::csv::records_of;
 use self::format::Format;
-use self::members::COLUMNS_MAX;
-use self::plan::{Recipe, Wish, decide};
-use self::send::{BAD_LINES_SHOWN, BadLines, Sent, send};
-use self::source::Source;
+use self::inference::COLUMNS_MAX;
+use self::keys::Keys;
+use self::lines::Numbered;
+use self::report::Report;
+pub(crate) use self::source::Source;
+use self::table::RowKind;
+pub(crate) use self::table::existing;
 use crate::client::{Server, ServerArgs};
 use crate::exit::{Exit, Failure};
-use crate::payload;
+use crate::exported::ExportedRow;
 use crate::progress;
 use crate::rows::write_line;
-use crate::table::type_name;
 
 /// What the caller wants to know of any failure before rows are sent.
 const NOTHING: &str = "nothing was written";
@@ -63,8 +62,16 @@ NDJSON and exports are written as they arrive.
 Invalid lines and refused rows are reported with their line numbers and left out; the other rows are \
 written, and the exit code is 4. Importing the same file again writes the same rows again.")]
 pub(crate) struct ImportArgs {
+    #[command(flatten)]
+    import: Import,
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+#[derive(Debug, Default, Args)]
+pub(crate) struct Import {
     /// The table
-    table: String,
+    pub(crate) table: String,
     /// The file; - is standard input
     file: PathBuf,
     /// The format of the file [default: detected from its name and first bytes]
@@ -72,261 +79,111 @@ pub(crate) struct ImportArgs {
     format: Option<Format>,
     /// The template of the keys, such as '{carrier}/{flight}': column names in braces
     #[arg(long, value_name = "TEMPLATE")]
-    key: Option<String>,
+    pub(crate) key: Option<String>,
     /// The column with the timestamp of each version: RFC 3339, a date, or microseconds since
     /// 1970
     #[arg(long, value_name = "COLUMN")]
     version: Option<String>,
-    /// The encoding of the text, such as windows-1252 or utf-16le [default: that of the
-    /// byte-order mark, or UTF-8]
+    /// The encoding of the text, such as windows-1252 or utf-16le, unless a byte-order mark tells
+    /// it [default: UTF-8]
     #[arg(long, value_name = "NAME", value_parser = encoding_named)]
     encoding: Option<&'static Encoding>,
     /// The number of lines above the header of CSV or TSV [default: up to the first line that has
     /// the columns named by --key]
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
     skip_lines: u64,
-    #[command(flatten)]
-    server: ServerArgs,
 }
 
-fn encoding_named(name: &str) -> Result<&'static Encoding, String> {
+fn encoding_named(name: &str) -> Result<&'static Encoding, &'static str> {
     let found = Encoding::for_label(name.as_bytes());
-    found.ok_or_else(|| {
-        "no such encoding: utf-8, utf-16le, windows-1252 and others are known".into()
-    })
+    found.ok_or("no such encoding: utf-8, utf-16le, windows-1252 and others are known")
 }
 
-/// A file to be imported.
-#[derive(Debug)]
-pub(crate) struct Import {
-    table: String,
-    source: Source,
-    format: Option<Format>,
-    lines_skipped: u64,
-    recipe: Recipe,
-}
+/// A file that is being read.
+trait Rows: Send {
+    /// The next row, or what is wrong with the next line; `None` at the end.
+    fn next(&mut self) -> Result<Option<Numbered<ExportedRow>>>;
 
-/// What became of an import.
-#[derive(Debug)]
-pub(crate) struct Imported {
-    table: String,
-    /// Rows written.
-    pub(crate) rows: u64,
-    /// Lines that were no rows.
-    bad: BadLines,
-    /// Rows that the node refused.
-    refused: u64,
-    /// The first of them.
-    failures: Vec<ImportFailure>,
-    /// Rows that had the key of an earlier one, and replaced it.
-    repeated: u64,
-    /// Whether there should have been rows, and there was none.
-    has_no_rows: bool,
-    elapsed: Duration,
+    /// What the table must be able to hold; `None` if the file is too empty to tell.
+    fn kind(&self) -> Option<RowKind>;
+
+    /// The columns that have values, once all rows are read; `None` if columns do not describe
+    /// every row.
+    fn columns(&self) -> Option<Vec<Column>>;
 }
 
 /// Imports a file, and says what became of it.
-pub(crate) async fn run(args: ImportArgs) -> Result<Exit> {
-    let source = Source::open(&args.file)?.encoded(args.encoding);
-    let ImportArgs { table, format, key, version, skip_lines: lines_skipped, server, .. } = args;
-    let import = Import { table, source, format, lines_skipped, recipe: Recipe { key, version } };
-    let imported = import.run(&Server::connect(&server.server).await?).await?;
-    imported.report_refusals();
-    write_line(&match server.json {
-        true => imported.to_json().to_string(),
-        false => imported.to_text(),
-    })?;
-    let is_done = imported.problems() == 0 && !imported.has_no_rows;
-    Ok(if is_done { Exit::Done } else { Exit::Fix })
+pub(crate) async fn run(ImportArgs { import, server }: ImportArgs) -> Result<Exit> {
+    let source = Source::open(&import.file, import.encoding)?;
+    let report = import.run(source, &Server::connect(&server.server).await?).await?;
+    write_line(&if server.json { serde_json::to_string(&report)? } else { report.to_string() })?;
+    Ok(if report.is_complete() { Exit::Done } else { Exit::Fix })
 }
 
 impl Import {
-    /// An import of a file whose name tells its format, with keys made by this template.
-    ///
-    /// # Errors
-    /// [`Failure`] if there is no such file.
-    pub(crate) fn with_key(table: &str, file: &Path, key: &str) -> Result<Self, Failure> {
-        let recipe = Recipe { key: Some(key.to_owned()), version: None };
-        let (table, source) = (table.to_owned(), Source::open(file)?);
-        Ok(Self { table, source, format: None, lines_skipped: 0, recipe })
-    }
-
-    /// Imports the file.
-    ///
-    /// # Errors
-    /// If the file, the key or the table does not allow it (nothing is written then), or if
-    /// the import ends early.
-    pub(crate) async fn run(self, server: &Server) -> Result<Imported> {
-        let Self { table, source, format, lines_skipped, recipe } = self;
-        // A mistake of the command line is found before the file is read.
-        recipe.names()?;
-        let started = Instant::now();
-        let existing = existing(server, &table).await?;
-        let declared = existing.as_ref().map(|table| table.options.columns.clone());
-        let declared = declared.unwrap_or_default();
-        let hints =
-            Hints { format, lines_skipped, recipe: recipe.clone(), declared: declared.clone() };
-        let bar = progress::bytes(source.bytes(), "reading columns");
-        let counting = bar.clone();
-        let begun = tokio::task::spawn_blocking(move || begin(source, &hints, &counting)).await;
-        let begun = begun.context("the thread that reads the file failed")?.context(NOTHING)?;
-        let wish = Wish { table: &table, format: begun.format, recipe: &recipe };
-        let plan = decide(wish, &begun.survey, existing.as_ref()).context(NOTHING)?;
-        let (bytes, rows) = (begun.bytes, begun.rows(plan.layout, &bar)?);
-        progress::go_on(&bar, bytes, &format!("importing {table}"));
-        let is_new = plan.create.is_some();
-        if let Some(options) = plan.create {
-            server.ask(server.create_table(&table, options)).await?;
+    /// Imports the source. Fails before anything is written if the file, the key or the table does
+    /// not allow it.
+    pub(crate) async fn run(self, mut source: Source, server: &Server) -> Result<Report> {
+        let keys = self.key.as_ref().map(|key| Keys::parse(key, self.version.clone()));
+        let keys = keys.transpose()?;
+        let (name, key, started) = (self.table.clone(), self.key.clone(), Instant::now());
+        let existing = existing(server, &name).await?;
+        let options = existing.clone().unwrap_or_default();
+        let (declared, bar) = (options.columns.clone(), source.bar.clone());
+        let opening = tokio::task::spawn_blocking(move || {
+            let rows = self.open(&mut source, keys, &declared);
+            progress::go_on(&source.bar, source.bytes(), &format!("importing {}", self.table));
+            rows
+        });
+        let rows = opening.await.context(send::THREAD_FAILED)?.context(NOTHING)?;
+        let new = table::to_create(&name, existing.as_ref(), rows.kind()).context(NOTHING)?;
+        if let Some(new) = new {
+            server.ask(server.create_table(&name, new)).await?;
         }
-        let sent = send(server, &table, rows, &bar).await;
-        bar.finish_and_clear();
-        let is_empty = sent.as_ref().is_ok_and(|sent| sent.summary.rows_written == 0);
-        if is_new && (sent.is_err() || is_empty) {
-            let dropped = drop_if_empty(server, &table).await;
-            // What failed first is told.
+        let sent = send::send(server, &name, rows, &bar).await;
+        if existing.is_none() && !sent.as_ref().is_ok_and(|(report, _)| report.rows > 0) {
+            let dropped = table::drop_if_empty(server, &name).await;
+            // The first failure is the one to report.
             dropped.or_else(|error| if sent.is_err() { Ok(()) } else { Err(error) })?;
         }
-        let Sent { summary, bad, columns, repeated } = sent?;
-        match plan.description.columns(columns) {
-            // What is not there describes nothing.
-            _ if is_empty => {}
-            Some(columns) => {
-                tell_changes(&declared, &columns);
-                let key_template = plan.description.key_template;
-                server.ask(server.set_columns(&table, &columns, key_template)).await?;
-            }
-            None if recipe.key.is_some() && summary.rows_written > 0 => eprintln!(
+        let (mut report, columns) = sent?;
+        match columns {
+            // An export of an empty table has no rows, either.
+            _ if report.rows == 0 => report.lacks_rows = existing.is_none() || key.is_some(),
+            Some(columns) => table::declare(server, &name, options, &columns, key).await?,
+            None if key.is_some() => eprintln!(
                 "the rows have more than {COLUMNS_MAX} fields: the table declares no columns",
             ),
             None => {}
         }
-        Ok(Imported {
-            table,
-            rows: summary.rows_written,
-            bad,
-            refused: summary.rows_failed,
-            failures: summary.failures,
-            repeated,
-            // An export of an empty table has none, either.
-            has_no_rows: is_empty && (is_new || recipe.key.is_some()),
-            elapsed: started.elapsed(),
-        })
+        Ok(report.after(started.elapsed()))
     }
-}
 
-/// The table, if it is there.
-pub(crate) async fn existing(server: &Server, table: &str) -> Result<Option<TableDescription>> {
-    match server.table(table).await {
-        Ok(table) => Ok(Some(table.description().clone())),
-        Err(error) if error.code() == Some(Code::UnknownTable) => Ok(None),
-        Err(error) => Err(server.failed(error).into()),
-    }
-}
-
-/// Drops a table that this import has made, unless it has rows: nothing is left of a failure.
-async fn drop_if_empty(server: &Server, table: &str) -> Result<(), Failure> {
-    if server.ask(server.rows_of(table).count()).await? == 0 {
-        server.ask(server.drop_table(table)).await?;
-    }
-    Ok(())
-}
-
-/// Says which columns have another type from now on.
-fn tell_changes(declared: &[Column], columns: &[Column]) {
-    for Column { name, column_type, .. } in declared {
-        let new = columns.iter().find(|new| new.name == *name).map(|new| new.column_type);
-        if let Some(new) = new.filter(|new| new != column_type) {
-            let (old, new) = (type_name(*column_type), type_name(new));
-            eprintln!("the column {name} is {new} from now on: it has values that are not {old}");
+    /// Reads as much as must be known before rows are written. Without keys it must be an export.
+    fn open(
+        &self,
+        source: &mut Source,
+        keys: Option<Keys>,
+        declared: &[Column],
+    ) -> Result<Box<dyn Rows>> {
+        let (first, text) = source.text()?;
+        let format = self.format.map_or_else(|| Format::of(&source.name, &first), Ok)?;
+        let is_export = keys.is_none();
+        let rows = match format.delimiter() {
+            None if self.skip_lines > 0 => Err(Failure::usage("--skip-lines is for CSV and TSV"))?,
+            None => json::open(&first, text, keys)?,
+            Some(_) if is_export && let Some(delimiter) = format::export_delimiter(&first) => {
+                csv::open_export(text, delimiter, declared)?
+            }
+            Some(delimiter) => {
+                let expected = csv::Expected { delimiter, above: self.skip_lines, keys, declared };
+                csv::open(source, text, expected)?
+            }
+        };
+        if is_export && self.version.is_some() && rows.kind().is_some() {
+            let reason = "--version needs --key: the rows of an export contain their versions";
+            return Err(Failure::usage(reason).into());
         }
+        Ok(rows)
     }
-}
-
-impl Imported {
-    /// Bad lines and rows refused.
-    pub(crate) const fn problems(&self) -> u64 {
-        self.bad.count.saturating_add(self.refused)
-    }
-
-    /// Says what was not said while the rows were sent: which of them the node refused.
-    fn report_refusals(&self) {
-        say_more(self.bad.count, self.bad.first.len(), "bad lines");
-        for failure in self.failures.iter().take(BAD_LINES_SHOWN) {
-            let key = payload::show(&failure.key);
-            eprintln!("line {}: key {key}: {}", failure.line, failure.message);
-        }
-        say_more(self.refused, self.failures.len().min(BAD_LINES_SHOWN), "refused rows");
-    }
-
-    fn rate(&self) -> f64 {
-        self.rows as f64 / self.elapsed.as_secs_f64().max(f64::MIN_POSITIVE)
-    }
-
-    /// One line for people.
-    pub(crate) fn to_text(&self) -> String {
-        let seconds = self.elapsed.as_secs_f64();
-        let mut text = format!(
-            "imported {} rows into {} in {seconds:.1} s ({:.0} rows/s)",
-            self.rows,
-            self.table,
-            self.rate()
-        );
-        if self.bad.count > 0 {
-            text.push_str(&format!("; {} bad lines", self.bad.count));
-        }
-        if self.refused > 0 {
-            text.push_str(&format!("; {} rows refused", self.refused));
-        }
-        if self.has_no_rows {
-            text.push_str("; the file has no valid row");
-        }
-        if self.repeated > 0 {
-            text.push_str(&format!("; {} replaced a row of the same key", self.repeated));
-        }
-        text
-    }
-
-    fn to_json(&self) -> Value {
-        let bad = self.bad.first.iter();
-        let bad: Vec<_> =
-            bad.map(|bad| json!({"line": bad.number, "reason": bad.reason})).collect();
-        let refused = self.failures.iter().map(|failure| {
-            let mut row = Map::new();
-            row.insert("line".to_owned(), failure.line.into());
-            payload::insert(&mut row, "key", &failure.key);
-            row.insert("code".to_owned(), failure.code.as_str().into());
-            row.insert("reason".to_owned(), failure.message.as_str().into());
-            Value::Object(row)
-        });
-        json!({
-            "table": self.table,
-            "rows": self.rows,
-            "bad_lines": self.bad.count,
-            "first_bad_lines": bad,
-            "refused_rows": self.refused,
-            "repeated_keys": self.repeated,
-            "first_refused_rows": refused.collect::<Vec<_>>(),
-            "seconds": self.elapsed.as_secs_f64(),
-            "rows_per_second": self.rate(),
-        })
-    }
-}
-
-/// Says how many there are beside those that were shown.
-fn say_more(count: u64, shown: usize, of_what: &str) {
-    let more = count.saturating_sub(u64::try_from(shown).unwrap_or(u64::MAX));
-    if more > 0 {
-        eprintln!("... and {more} more {of_what}");
-    }
-}
-
-/// The header and the records of a CSV text.
-#[cfg(test)]
-pub(crate) fn records_of(text: &str) -> (Vec<String>, Vec<delimited::Record>) {
-    let text = Box::new(std::io::Cursor::new(text.to_owned()));
-    let dialect = dialect::Dialect::plain(b',');
-    let mut records = delimited::Records::new(lines::Lines::new(text), dialect);
-    let names = survey::header(&mut records).expect("a header");
-    let next = || records.next().expect("reads").map(|record| record.expect("a record"));
-    (names, std::iter::from_fn(next).collect())
 }

@@ -2,21 +2,21 @@
 //! holds the thread back when it cannot keep up.
 
 use std::collections::HashSet;
-use std::hash::{BuildHasher, RandomState};
+use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use breccia_client::{Expiry, ImportRow, ImportSummary};
+use breccia_client::{Column, Expiry, ImportRow};
+use breccia_types::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use futures::stream::{Stream, unfold};
 use indicatif::ProgressBar;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
-use super::lines::BadLine;
-use super::members::Columns;
-use super::rows::Rows;
+use super::Rows;
+use super::report::Report;
 use crate::client::{Server, set};
 use crate::exported::{Content, ExportedRow};
 
@@ -31,78 +31,40 @@ const MESSAGES_WAITING_MAX: usize = 4;
 const PAUSE: Duration = Duration::from_secs(1);
 /// How long the node may hear nothing of an import; it gives up after five minutes.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// Bad lines that are shown; the others are counted.
-pub(crate) const BAD_LINES_SHOWN: usize = 20;
-
-/// What the reading thread found.
-#[derive(Debug, Default)]
-pub(crate) struct BadLines {
-    /// The first of them.
-    pub(crate) first: Vec<BadLine>,
-    /// How many there are.
-    pub(crate) count: u64,
-}
-
-/// What became of the rows.
-#[derive(Debug)]
-pub(crate) struct Sent {
-    /// What the node says.
-    pub(crate) summary: ImportSummary,
-    /// Lines that were no rows.
-    pub(crate) bad: BadLines,
-    /// As [`Rows::columns`].
-    pub(crate) columns: Option<Columns>,
-    /// Rows that had the key of an earlier one, as far as these are remembered.
-    pub(crate) repeated: u64,
-}
-
 /// Keys that are remembered, by a digest of each, to count those that come again.
 const KEYS_REMEMBERED_MAX: usize = 4 << 20;
 
-/// Counts keys that come again.
-#[derive(Debug, Default)]
-struct Keys {
-    seen: HashSet<u64>,
-    hasher: RandomState,
-    repeated: u64,
-}
+pub(super) const THREAD_FAILED: &str = "the thread that reads the file failed";
 
-impl Keys {
-    fn take(&mut self, key: &[u8]) {
-        let digest = self.hasher.hash_one(key);
-        let is_known = match self.seen.len() < KEYS_REMEMBERED_MAX {
-            true => !self.seen.insert(digest),
-            false => self.seen.contains(&digest),
-        };
-        self.repeated += u64::from(is_known);
-    }
-}
-
-/// Sends all rows to a table.
-///
-/// # Errors
-/// If the file cannot be read to its end, or the node ends the import early; the rows sent
-/// before may have been written.
-pub(crate) async fn send(
+/// Sends all rows to a table, and returns their columns. If the file cannot be read to its end,
+/// or the node ends the import early, the rows sent before may have been written.
+pub(super) async fn send(
     server: &Server,
     table: &str,
-    rows: Rows,
+    mut rows: Box<dyn Rows>,
     bar: &ProgressBar,
-) -> Result<Sent> {
+) -> Result<(Report, Option<Vec<Column>>)> {
     let (sender, receiver) = mpsc::channel(MESSAGES_WAITING_MAX);
-    let (draft, (bad, keys)) = (Arc::default(), Default::default());
-    let reader = Reader { rows, sender, draft: Arc::clone(&draft), bar: bar.clone(), bad, keys };
-    let reading = tokio::task::spawn_blocking(move || reader.run());
-    let messages = Messages { receiver, draft, sent_at: Instant::now() };
-    let summary = server.ask(server.rows_of(table).import(messages.stream())).await;
-    let (bad, repeated, read) = reading.await.context("the thread that reads the file failed")?;
+    let draft = Arc::<Mutex<Draft>>::default();
+    let (messages, shown) = (messages(receiver, Arc::clone(&draft)), bar.clone());
+    let reading = tokio::task::spawn_blocking(move || {
+        let mut report = Report::default();
+        let read = read(&mut *rows, &draft, &sender, &mut report, &shown);
+        let last = std::mem::take(&mut *draft.lock());
+        // If the node has ended the import, it says why.
+        let _ = sender.blocking_send(last.rows);
+        (report, read.map(|()| rows.columns()))
+    });
+    let summary = server.ask(server.rows_of(table).import(messages)).await;
+    let (report, read) = reading.await.context(THREAD_FAILED)?;
+    bar.finish_and_clear();
     match (summary, read) {
-        (Ok(summary), Ok(columns)) => Ok(Sent { summary, bad, columns, repeated }),
+        (Ok(summary), Ok(columns)) => Ok((report.answered(table, summary), columns)),
         // What the file did is the cause of what the import did.
         (Ok(summary), Err(error)) => Err(error.context(format!(
             "{} rows before that are written, {} lines are refused",
             summary.rows_written,
-            summary.rows_failed + bad.count,
+            summary.rows_failed + report.bad_lines,
         ))),
         (Err(_), Err(error)) => Err(error.context("some of the rows before that are written")),
         (Err(failure), Ok(_)) => Err(failure.into()),
@@ -116,108 +78,53 @@ struct Draft {
     bytes: usize,
 }
 
-/// The messages of an import, in the order of their rows.
-struct Messages {
-    receiver: mpsc::Receiver<Vec<ImportRow>>,
-    draft: Arc<Mutex<Draft>>,
-    sent_at: Instant,
-}
-
-impl Messages {
-    fn stream(self) -> impl Stream<Item = Vec<ImportRow>> {
-        unfold(self, |mut messages| async { Some((messages.next().await?, messages)) })
-    }
-
-    /// The next message: a full one, or after a pause what there is, or after a long one an empty
-    /// one, because a node gives up a silent client.
-    async fn next(&mut self) -> Option<Vec<ImportRow>> {
-        let message = loop {
-            if let Ok(message) = timeout(PAUSE, self.receiver.recv()).await {
-                break message?;
-            }
-            let mut draft = self.draft.lock();
-            // One that was filled since the pause ended has earlier rows.
-            if let Ok(message) = self.receiver.try_recv() {
-                break message;
-            }
-            if !draft.rows.is_empty() || self.sent_at.elapsed() >= SILENCE_MAX {
-                break std::mem::take(&mut *draft).rows;
+/// Fills the draft, and sends it whenever it is full, until the file ends or nobody listens.
+fn read(
+    rows: &mut dyn Rows,
+    draft: &Mutex<Draft>,
+    sender: &mpsc::Sender<Vec<ImportRow>>,
+    report: &mut Report,
+    bar: &ProgressBar,
+) -> Result<()> {
+    let mut keys = HashSet::new();
+    while let Some((line, row)) = rows.next()? {
+        let row = match row.and_then(within_limits) {
+            Ok(row) => row,
+            Err(reason) => {
+                report.note(line, reason, bar);
+                continue;
             }
         };
-        self.sent_at = Instant::now();
-        Some(message)
-    }
-}
-
-struct Reader {
-    rows: Rows,
-    sender: mpsc::Sender<Vec<ImportRow>>,
-    draft: Arc<Mutex<Draft>>,
-    bar: ProgressBar,
-    bad: BadLines,
-    keys: Keys,
-}
-
-impl Reader {
-    /// Sends all rows up to the end, or to where the file cannot be read.
-    fn run(mut self) -> (BadLines, u64, Result<Option<Columns>>) {
-        let columns = self.read();
-        (self.bad, self.keys.repeated, columns)
-    }
-
-    fn read(&mut self) -> Result<Option<Columns>> {
-        loop {
-            let next = match self.rows.next() {
-                Ok(Some(next)) => next,
-                end => {
-                    let last = std::mem::take(&mut *self.draft.lock());
-                    self.send(last);
-                    return end.map(|_| self.rows.columns());
-                }
-            };
-            let full = match next {
-                Err(bad) => {
-                    self.note(bad);
-                    None
-                }
-                Ok((line, row)) => {
-                    // Versions of a row have its key, and replace nothing.
-                    if row.version.is_none() {
-                        self.keys.take(&row.key);
-                    }
-                    let mut draft = self.draft.lock();
-                    draft.bytes += row.key.len() + row.content.bytes().len();
-                    draft.rows.push(to_import(line, row));
-                    let is_full =
-                        draft.rows.len() >= MESSAGE_ROWS_MAX || draft.bytes >= MESSAGE_BYTES;
-                    is_full.then(|| std::mem::take(&mut *draft))
-                }
-            };
-            if let Some(full) = full
-                && !self.send(full)
-            {
-                // The node ended the import, and says why.
-                return Ok(None);
-            }
+        // Versions of a row have its key, and replace nothing.
+        if row.version.is_none() {
+            let digest = keys.hasher().hash_one(&row.key);
+            let has_room = keys.len() < KEYS_REMEMBERED_MAX;
+            let is_known = if has_room { !keys.insert(digest) } else { keys.contains(&digest) };
+            report.repeated_keys += u64::from(is_known);
+        }
+        let mut open = draft.lock();
+        open.bytes += row.key.len() + row.content.bytes().len();
+        open.rows.push(to_import(row).line(line));
+        if open.rows.len() >= MESSAGE_ROWS_MAX || open.bytes >= MESSAGE_BYTES {
+            let full = std::mem::take(&mut *open);
+            drop(open);
+            let Ok(()) = sender.blocking_send(full.rows) else { break };
         }
     }
-
-    /// Whether somebody still listens.
-    fn send(&self, message: Draft) -> bool {
-        self.sender.blocking_send(message.rows).is_ok()
-    }
-
-    fn note(&mut self, bad: BadLine) {
-        self.bad.count += 1;
-        if self.bad.first.len() < BAD_LINES_SHOWN {
-            self.bar.suspend(|| eprintln!("line {}: {}", bad.number, bad.reason));
-            self.bad.first.push(bad);
-        }
-    }
+    Ok(())
 }
 
-fn to_import(line: u64, row: ExportedRow) -> ImportRow {
-    let ExportedRow { key, content, version, expires_at } = row;
+fn within_limits(row: ExportedRow) -> Result<ExportedRow, String> {
+    let key = ("key", row.key.len(), KEY_BYTES_MAX);
+    for (part, bytes, max) in [key, ("value", row.content.bytes().len(), VALUE_BYTES_MAX)] {
+        if bytes > max {
+            return Err(format!("its {part} has {bytes} bytes; at most {max} are allowed"));
+        }
+    }
+    Ok(row)
+}
+
+fn to_import(ExportedRow { key, content, version, expires_at }: ExportedRow) -> ImportRow {
     let (import, has_expiry) = match content {
         // Versions and states expire as their table says, and not by themselves.
         Content::Value(value) => (ImportRow::put(key, value), version.is_none()),
@@ -226,7 +133,32 @@ fn to_import(line: u64, row: ExportedRow) -> ImportRow {
     };
     let expires_at = expires_at.filter(|_| has_expiry).map(Expiry::At);
     let import = set(import, expires_at, ImportRow::expiry);
-    set(import, version, ImportRow::version).line(line)
+    set(import, version, ImportRow::version)
+}
+
+/// The messages of an import, in the order of their rows: a full one, or after a pause what there
+/// is, or after a long one an empty one, because a node gives up a silent client.
+fn messages(
+    full: mpsc::Receiver<Vec<ImportRow>>,
+    draft: Arc<Mutex<Draft>>,
+) -> impl Stream<Item = Vec<ImportRow>> {
+    unfold((full, draft), |(mut full, draft)| async move {
+        let began = Instant::now();
+        let message = loop {
+            if let Ok(message) = timeout(PAUSE, full.recv()).await {
+                break message?;
+            }
+            let mut open = draft.lock();
+            // One that was filled since the pause ended has earlier rows.
+            if let Ok(message) = full.try_recv() {
+                break message;
+            }
+            if !open.rows.is_empty() || began.elapsed() >= SILENCE_MAX {
+                break std::mem::take(&mut *open).rows;
+            }
+        };
+        Some((message, (full, draft)))
+    })
 }
 
 #[cfg(test)]
@@ -239,8 +171,7 @@ mod tests {
     async fn a_pipe_that_pauses_has_its_rows_sent_in_order_and_does_not_silence_the_import() {
         let (sender, receiver) = mpsc::channel(2);
         let draft: Arc<Mutex<Draft>> = Arc::default();
-        let messages = Messages { receiver, draft: Arc::clone(&draft), sent_at: Instant::now() };
-        let mut messages = Box::pin(messages.stream());
+        let mut messages = Box::pin(messages(receiver, Arc::clone(&draft)));
         let rows = |line| vec![ImportRow::put("k", "v").line(line)];
         draft.lock().rows = rows(2);
         sender.send(rows(1)).await.expect("somebody listens");

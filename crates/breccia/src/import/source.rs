@@ -1,106 +1,102 @@
-//! What is imported: a file, or a pipe, which can be read once. Either may be compressed.
+//! The text of a file or a pipe, however it was compressed and encoded.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Cursor, Read, Seek, SeekFrom};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
-use anyhow::Result;
-use encoding_rs::Encoding;
+use anyhow::{Context, Result};
+use encoding_rs::{Encoding, UTF_8};
+use encoding_rs_io::DecodeReaderBytesBuilder;
 use indicatif::ProgressBar;
 
+use super::spool::{SPOOL_BYTES_MAX, spool};
 use crate::exit::Failure;
+use crate::progress;
 
 /// Bytes that are read, or decompressed, at a time.
 const BUFFER_BYTES: usize = 256 << 10;
+/// How many bytes are looked at to tell what the others are.
+const SAMPLE_BYTES: u64 = 64 << 10;
 /// The name that means standard input.
 const STANDARD_INPUT: &str = "-";
-/// How many bytes tell how the others are compressed.
-const MAGIC_BYTES: u64 = 4;
 
-/// Text as it comes from a source.
-pub(crate) type Text = Box<dyn BufRead + Send>;
+/// What files begin with that hold tables, and no text.
+const NO_TEXT: [(&[u8], &str); 6] = [
+    (
+        b"PK\x03\x04",
+        "it is an Excel workbook or a ZIP archive: save the workbook as CSV, or unpack the archive",
+    ),
+    (b"\xd0\xcf\x11\xe0", "it is an Excel workbook: save it as CSV"),
+    (b"PAR1", "it is a Parquet file: write it as CSV, with DuckDB for instance"),
+    (b"ARROW1", "it is an Arrow file: write it as CSV, with DuckDB for instance"),
+    (
+        b"SQLite format 3\0",
+        "it is an SQLite database: write its tables as CSV, with `sqlite3 -csv`",
+    ),
+    (b"%PDF-", "it is a PDF document: tables in it must be copied by hand"),
+];
+
+/// Bytes on their way from a source.
+pub(super) type Text = Box<dyn BufRead + Send>;
 
 /// A file or a pipe.
-#[derive(Debug)]
 pub(crate) struct Source {
-    name: PathBuf,
+    pub(super) name: PathBuf,
+    /// Counts the bytes that are read, as they are stored.
+    pub(super) bar: ProgressBar,
     file: File,
-    /// Where a file starts and how many bytes it has; nobody knows that of a pipe.
-    extent: Option<(u64, u64)>,
-    /// In which encoding the text is, if that was said.
+    /// Where a file starts; `None` for a pipe, which can be read only once.
+    start: Option<u64>,
     encoding: Option<&'static Encoding>,
 }
 
 impl Source {
     /// What is at `path`, or standard input if that is `-`. Opening a pipe waits for its writer.
-    ///
-    /// # Errors
-    /// [`Failure`] if it cannot be opened, or is a folder.
-    pub(crate) fn open(path: &Path) -> Result<Self, Failure> {
-        let file = if path == Path::new(STANDARD_INPUT) {
-            io::stdin().as_fd().try_clone_to_owned().map(File::from)
-        } else {
-            File::open(path)
+    pub(crate) fn open(path: &Path, encoding: Option<&'static Encoding>) -> Result<Self, Failure> {
+        let file = match path == Path::new(STANDARD_INPUT) {
+            true => io::stdin().as_fd().try_clone_to_owned().map(File::from),
+            false => File::open(path),
         };
         let cannot = |error| Failure::fix(format!("cannot read {}: {error}", shown(path)));
-        let file = file.map_err(cannot)?;
-        if file.metadata().map_err(cannot)?.is_dir() {
+        let mut file = file.map_err(cannot)?;
+        let metadata = file.metadata().map_err(cannot)?;
+        if metadata.is_dir() {
             return Err(Failure::fix(format!("{} is a directory, not a file", path.display())));
         }
-        Self::of(path.to_owned(), file).map_err(cannot)
+        let start = metadata.is_file().then(|| file.stream_position());
+        let start = start.transpose().map_err(cannot)?;
+        let bar = progress::bytes(start.map(|start| metadata.len() - start), "reading columns");
+        Ok(Self { name: path.to_owned(), bar, file, start, encoding })
     }
 
-    /// An open file, from where it stands.
-    ///
-    /// # Errors
-    /// If it cannot be asked for its length.
-    pub(crate) fn of(name: PathBuf, mut file: File) -> io::Result<Self> {
-        let metadata = file.metadata()?;
-        let extent = if metadata.is_file() {
-            let start = file.stream_position()?;
-            Some((start, metadata.len().saturating_sub(start)))
-        } else {
-            None
+    /// The length of a file; `None` for a pipe.
+    pub(super) fn bytes(&self) -> Option<u64> {
+        Some(self.file.metadata().ok()?.len().saturating_sub(self.start?))
+    }
+
+    /// The first bytes of the text that are no white space, and all of it: UTF-8 with line feeds.
+    /// A file starts over, so an earlier text of it must be read no further.
+    pub(super) fn text(&self) -> Result<(Vec<u8>, Text)> {
+        let read = || {
+            let mut file = self.file.try_clone()?;
+            if let Some(start) = self.start {
+                file.seek(SeekFrom::Start(start))?;
+            }
+            self.bar.reset();
+            decoded(decompressed(buffered(self.bar.wrap_read(file)))?, self.encoding)
         };
-        Ok(Self { name, file, extent, encoding: None })
+        read().with_context(|| format!("{} cannot be read", shown(&self.name)))
     }
 
-    /// The same, whose text is in an encoding.
-    pub(crate) fn encoded(self, encoding: Option<&'static Encoding>) -> Self {
-        Self { encoding, ..self }
-    }
-
-    pub(crate) const fn encoding(&self) -> Option<&'static Encoding> {
-        self.encoding
-    }
-
-    /// Its name.
-    pub(crate) fn name(&self) -> &Path {
-        &self.name
-    }
-
-    /// Its name for people.
-    pub(crate) fn shown(&self) -> String {
-        shown(&self.name)
-    }
-
-    /// Its length, in bytes, if it is a file. Only then it can be read again.
-    pub(crate) fn bytes(&self) -> Option<u64> {
-        self.extent.map(|(_, bytes)| bytes)
-    }
-
-    /// Its text from the start, or what comes next from a pipe; `bar` counts the bytes read
-    /// as they are stored. Must not be called while another text of it is read.
-    ///
-    /// # Errors
-    /// If it cannot be read.
-    pub(crate) fn read(&self, bar: &ProgressBar) -> io::Result<Text> {
-        let mut file = self.file.try_clone()?;
-        if let Some((start, _)) = self.extent {
-            file.seek(SeekFrom::Start(start))?;
+    /// Sees to it that the text can be had again once it has been read to its end.
+    pub(super) fn keep(&mut self, text: Text) -> io::Result<Text> {
+        if self.start.is_some() {
+            return Ok(text);
         }
-        decompressed(bar.wrap_read(file))
+        let (file, text) = spool(text, SPOOL_BYTES_MAX)?;
+        (self.file, self.start, self.encoding) = (file, Some(0), None);
+        Ok(buffered(text))
     }
 }
 
@@ -111,24 +107,67 @@ fn shown(name: &Path) -> String {
     }
 }
 
-/// The text of bytes that may be compressed: their first ones tell.
-fn decompressed(mut raw: impl Read + Send + 'static) -> io::Result<Text> {
-    let mut magic = Vec::new();
-    raw.by_ref().take(MAGIC_BYTES).read_to_end(&mut magic)?;
-    let whole = buffered(Cursor::new(magic.clone()).chain(raw));
-    Ok(match magic.as_slice() {
-        [0x1f, 0x8b, ..] => buffered(flate2::bufread::MultiGzDecoder::new(whole)),
+fn decompressed(stored: Text) -> io::Result<Text> {
+    let (first, stored) = sample(stored)?;
+    Ok(match first.as_slice() {
+        [0x1f, 0x8b, ..] => buffered(flate2::bufread::MultiGzDecoder::new(stored)),
         // A frame, or one to be skipped, with which parallel compressors begin.
-        [0x28, 0xb5, 0x2f, 0xfd] | [0x50..=0x5f, 0x2a, 0x4d, 0x18] => {
-            buffered(zstd::stream::read::Decoder::with_buffer(whole)?)
+        [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
+            buffered(zstd::stream::read::Decoder::with_buffer(stored)?)
         }
-        _ => whole,
+        _ => stored,
     })
 }
 
-/// The text of what is read.
-pub(crate) fn buffered(read: impl Read + Send + 'static) -> Text {
+fn decoded(saved: Text, encoding: Option<&'static Encoding>) -> Result<(Vec<u8>, Text)> {
+    let (first, saved) = sample(saved)?;
+    if let Some((_, reason)) = NO_TEXT.iter().find(|(magic, _)| first.starts_with(magic)) {
+        return Err(Failure::fix(*reason).into());
+    }
+    // A byte-order mark knows better than the command line.
+    let marked = Encoding::for_bom(&first).map(|(marked, _)| marked);
+    let encoding = marked.map_or(encoding, |marked| (marked != UTF_8).then_some(marked));
+    if encoding.is_none() && first.contains(&0) {
+        return Err(Failure::fix(
+            "it has zero bytes, so it is no text in UTF-8: if it is UTF-16, say --encoding utf-16le",
+        )
+        .into());
+    }
+    // Invalid UTF-8 passes, to become a bad line and not a row with replacement characters.
+    let mut decoder = DecodeReaderBytesBuilder::new();
+    let decoder = decoder.encoding(encoding).utf8_passthru(true).strip_bom(true);
+    let (first, mut text) = sample(buffered(decoder.build(saved)))?;
+    // Programs of old Macs end lines with a carriage return alone.
+    if first.contains(&b'\r') && !first.contains(&b'\n') {
+        text = mapped(text, |byte| if byte == b'\r' { b'\n' } else { byte });
+    }
+    Ok((first.trim_ascii_start().to_vec(), text))
+}
+
+/// The first bytes, and the whole text.
+fn sample(mut text: Text) -> io::Result<(Vec<u8>, Text)> {
+    let mut first = Vec::new();
+    text.by_ref().take(SAMPLE_BYTES).read_to_end(&mut first)?;
+    Ok((first.clone(), Box::new(Cursor::new(first).chain(text))))
+}
+
+fn buffered(read: impl Read + Send + 'static) -> Text {
     Box::new(BufReader::with_capacity(BUFFER_BYTES, read))
+}
+
+/// The text with each byte replaced.
+pub(super) fn mapped(text: Text, map: impl FnMut(u8) -> u8 + Send + 'static) -> Text {
+    buffered(Mapped(text, map))
+}
+
+struct Mapped<F>(Text, F);
+
+impl<F: FnMut(u8) -> u8> Read for Mapped<F> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.0.read(buffer)?;
+        buffer.iter_mut().take(count).for_each(|byte| *byte = self.1(*byte));
+        Ok(count)
+    }
 }
 
 #[cfg(test)]
@@ -141,13 +180,12 @@ mod tests {
         let dir = tempfile::tempdir().expect("dir");
         let path = dir.path().join("any.name");
         std::fs::write(&path, bytes).expect("write");
-        let source = Source::open(&path).expect("a file");
+        let source = Source::open(&path, None).expect("a file");
         let read = || {
-            let bar = ProgressBar::hidden();
             let mut text = String::new();
-            let mut reader = source.read(&bar).expect("opens");
+            let (_, mut reader) = source.text().expect("opens");
             reader.read_to_string(&mut text).expect("reads");
-            assert_eq!(Some(bar.position()), source.bytes());
+            assert_eq!(Some(source.bar.position()), source.bytes());
             text
         };
         let first = read();
@@ -172,5 +210,55 @@ mod tests {
         for plain in ["a,b\n1,2\n", "a", ""] {
             assert_eq!(text_of(plain.as_bytes()), plain);
         }
+    }
+
+    fn read(bytes: &[u8], encoding: Option<&str>) -> Result<String> {
+        let encoding = encoding.and_then(|label| Encoding::for_label(label.as_bytes()));
+        let mut text = String::new();
+        decoded(Box::new(Cursor::new(bytes.to_vec())), encoding)?.1.read_to_string(&mut text)?;
+        Ok(text)
+    }
+
+    fn utf16(text: &str, order: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        text.encode_utf16().flat_map(order).collect()
+    }
+
+    #[test]
+    fn text_reads_the_same_however_it_was_saved() {
+        let text = format!("name,price\nTürkranz,5 €\n{}", "é,1\n".repeat(50_000));
+        let marked = format!("\u{feff}{text}");
+        let windows = text.replace('ü', "\u{1}").replace('€', "\u{2}").replace('é', "\u{3}");
+        let table = |byte: u8| [byte, 0xfc, 0x80, 0xe9][usize::from(byte).min(4) % 4];
+        let windows: Vec<u8> =
+            windows.bytes().map(|byte| if byte < 4 { table(byte) } else { byte }).collect();
+        for (saved, encoding) in [
+            (text.clone().into_bytes(), None),
+            (marked.clone().into_bytes(), None),
+            (marked.clone().into_bytes(), Some("utf-8")),
+            (marked.clone().into_bytes(), Some("windows-1252")),
+            (utf16(&marked, u16::to_be_bytes), Some("windows-1252")),
+            (utf16(&marked, u16::to_le_bytes), None),
+            (utf16(&marked, u16::to_be_bytes), None),
+            (utf16(&text, u16::to_le_bytes), Some("utf-16le")),
+            (windows, Some("windows-1252")),
+            (text.replace('\n', "\r").into_bytes(), None),
+        ] {
+            let read = read(&saved, encoding).expect("text");
+            assert_eq!(read.len(), text.len(), "{encoding:?}");
+            assert_eq!(read, text);
+        }
+    }
+
+    #[test]
+    fn what_is_no_text_is_named() {
+        for (bytes, said) in [
+            (&b"PK\x03\x04xl/workbook"[..], "workbook"),
+            (b"PAR1...", "Parquet"),
+            (b"a\0,\0b\0", "--encoding utf-16le"),
+        ] {
+            let message = read(bytes, None).expect_err("no text").to_string();
+            assert!(message.contains(said), "{message}");
+        }
+        assert_eq!(read(b"", None).expect("empty"), "");
     }
 }

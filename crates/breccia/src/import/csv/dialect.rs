@@ -1,26 +1,24 @@
 //! How a text of separated values is laid out, found from its first lines: people save the same table
 //! in many ways.
 
-use super::delimited::{Record, split_line};
-use super::lines::Line;
-use super::survey::column_name;
+use super::records::{Record, column_name, split_line};
+use crate::import::format::DELIMITERS;
+use crate::import::lines::Line;
 
-/// What may separate fields beside what the file's format says.
-pub(super) const DELIMITERS: [u8; 4] = *b",;\t|";
 /// Of a hundred lines, how many must have the same number of fields for another delimiter.
 const SHARE_PERCENT: usize = 90;
 
 /// The layout of a text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Dialect {
+pub(super) struct Dialect {
     /// What separates fields.
-    pub(crate) delimiter: u8,
+    pub(super) delimiter: u8,
     /// The number of the last line above the header: a title, or a note.
-    pub(crate) above: u64,
+    pub(super) above: u64,
     /// Whether spaces around fields do not count.
-    pub(crate) trims: bool,
+    pub(super) trims: bool,
     /// Whether each line ends with a delimiter behind which there is nothing.
-    pub(crate) ends_empty: bool,
+    pub(super) ends_empty: bool,
 }
 
 /// The lines as one delimiter splits them.
@@ -36,13 +34,13 @@ struct Split {
 
 impl Dialect {
     /// That of a text without peculiarities.
-    pub(crate) const fn plain(delimiter: u8) -> Self {
+    pub(super) const fn plain(delimiter: u8) -> Self {
         Self { delimiter, above: 0, trims: false, ends_empty: false }
     }
 
     /// That of a text which begins with these lines, and should have this delimiter, and these
     /// names in its header if there are any.
-    pub(crate) fn of(first: &[Line], expected: u8, names: &[String]) -> Self {
+    pub(super) fn of(first: &[Line], expected: u8, names: &[String]) -> Self {
         // They tell the header from all that may stand above it.
         let mut delimiters = [expected].into_iter().chain(DELIMITERS);
         let named = delimiters.find_map(|delimiter| {
@@ -69,7 +67,7 @@ impl Dialect {
 
 impl Split {
     fn of(first: &[Line], delimiter: u8) -> Self {
-        let lines = first.iter().filter(|line| !line.bytes.trim_ascii().is_empty());
+        let lines = first.iter().filter(|line| !line.is_blank());
         let start = lines.clone().next().map(|line| line.number);
         let records: Vec<Record> = lines.filter_map(|line| split_line(line, delimiter)).collect();
         let alike = |fields: usize| records.iter().filter(|record| record.len() == fields).count();
@@ -98,7 +96,7 @@ impl Split {
         let is_title = |record: &&Record| {
             let mut rest = record.iter().skip(1);
             rest.all(|field| field.trim().is_empty())
-                && record.get(0).is_some_and(|first| !first.trim().is_empty())
+                && record.iter().next().is_some_and(|first| !first.trim().is_empty())
         };
         // A first line that is no record by itself may be the header, with a line break in quotes.
         let first = self.records.first().filter(|first| self.start == Some(first.line));
@@ -115,8 +113,8 @@ impl Split {
             && table.clone().all(|record| {
                 record.len() < self.fields || record.iter().last().is_some_and(str::is_empty)
             });
-        let mut names =
-            table.next().into_iter().flat_map(|header| header.iter().skip(1)).peekable();
+        let names = table.next().into_iter().flat_map(|header| header.iter().skip(1));
+        let mut names = names.filter(|name| !name.is_empty()).peekable();
         let trims = names.peek().is_some() && names.all(|name| name.starts_with(' '));
         Dialect { delimiter: self.delimiter, above, trims, ends_empty }
     }
@@ -124,8 +122,8 @@ impl Split {
 
 #[cfg(test)]
 mod tests {
-    use super::super::lines::Lines;
     use super::*;
+    use crate::import::lines::Lines;
 
     #[test]
     fn the_layout_is_found_from_the_first_lines() {
@@ -144,6 +142,7 @@ mod tests {
             (",name,price\n0,Tea,2\n", plain(b',')),
             ("a, b, c\n1, 2, 3\n", Dialect { trims: true, ..plain(b',') }),
             ("a,b,\n1,2,\n", Dialect { ends_empty: true, ..plain(b',') }),
+            ("a, b,\n1, 2,\n", Dialect { trims: true, ends_empty: true, ..plain(b',') }),
             ("a,b,\n1,2,\n1,2,3\n", plain(b',')),
             ("", plain(b',')),
         ] {

@@ -1,0 +1,89 @@
+//! Rows of CSV and TSV files.
+//!
+//! The types of columns depend on every row, so a file is read twice: `survey` finds them, and
+//! `rows` writes them. An export tells its types itself, and is read once.
+
+mod dialect;
+mod records;
+mod rows;
+mod survey;
+
+use anyhow::Result;
+use breccia_client::Column;
+
+use self::dialect::Dialect;
+#[cfg(test)]
+pub(crate) use self::records::tests::records_of;
+use self::records::{Records, split_line};
+use self::rows::{Exported, Table};
+use self::survey::survey;
+use super::Rows;
+use super::inference::Members;
+use super::keys::Keys;
+use super::lines::Lines;
+use super::source::{Source, Text};
+use crate::exit::Failure;
+use crate::exported::csv::{Header, KEY};
+
+/// How many lines tell how a file is laid out, unless they have more than so many bytes.
+const DIALECT_LINES: usize = 200;
+const DIALECT_BYTES: usize = 256 << 10;
+
+/// What is known of a file before it is read.
+pub(super) struct Expected<'a> {
+    pub(super) delimiter: u8,
+    /// How many lines stand above its header, at least.
+    pub(super) above: u64,
+    pub(super) keys: Option<Keys>,
+    /// The columns that the table declares.
+    pub(super) declared: &'a [Column],
+}
+
+/// Surveys the text of a source, says what may have been mistaken, and starts over.
+pub(super) fn open(source: &mut Source, text: Text, file: Expected<'_>) -> Result<Box<dyn Rows>> {
+    let mut lines = Lines::new(source.keep(text)?);
+    let below = lines.find(|line| line.number > file.above)?;
+    lines.put_back(Vec::from_iter(below));
+    let first = lines.peek(DIALECT_LINES, DIALECT_BYTES)?;
+    let names = match &file.keys {
+        Some(keys) => keys.columns().chain(&keys.version).cloned().collect(),
+        None => vec![KEY.to_owned()],
+    };
+    let found = Dialect::of(&first, file.delimiter, &names);
+    let dialect = Dialect { above: found.above.max(file.above), ..found };
+    let (names, records) = Records::open(lines, dialect)?;
+    let keys = Keys::require(file.keys, &names).map_err(|failure| {
+        // The first line may be a title, though nothing tells it from a header.
+        let records = first.iter().filter_map(|line| split_line(line, dialect.delimiter));
+        let mut widths = records.filter(|record| !record.is_blank()).map(|record| record.len());
+        let is_odd =
+            found.above == 0 && widths.next().zip(widths.next()).is_some_and(|(a, b)| a != b);
+        let advice =
+            if is_odd { "; if another line is the header, say --skip-lines N" } else { "" };
+        Failure::new(failure.exit(), format!("{failure}{advice}"))
+    })?;
+    let survey = survey(records, &names, &keys, file.declared)?;
+    if dialect.above > file.above {
+        eprintln!("skipped the lines above the table, up to line {}", dialect.above);
+    }
+    survey.left_out.iter().for_each(|(line, what)| eprintln!("skipped line {line}: {what}"));
+    survey.doubts.iter().for_each(|doubt| eprintln!("{doubt}"));
+    let (again, records) = Records::open(Lines::new(source.text()?.1), dialect)?;
+    if again != names {
+        return Err(Failure::fix("the file was changed while it was read").into());
+    }
+    Ok(Box::new(Table { records, keys, survey }))
+}
+
+/// Reads the header of an export.
+pub(super) fn open_export(text: Text, delimiter: u8, declared: &[Column]) -> Result<Box<dyn Rows>> {
+    let mut lines = Lines::new(text);
+    let first = lines.peek(DIALECT_LINES, DIALECT_BYTES)?;
+    let ends_empty = Dialect::of(&first, delimiter, &[KEY.to_owned()]).ends_empty;
+    let (names, records) =
+        Records::open(lines, Dialect { ends_empty, ..Dialect::plain(delimiter) })?;
+    let mut header = Header::read(&names)?.declared_by(declared, delimiter != b',');
+    let first = first.iter().filter_map(|line| split_line(line, delimiter));
+    first.for_each(|record| header.learn(record.fields()));
+    Ok(Box::new(Exported { records: records.of_export(), header, members: Members::default() }))
+}

@@ -1,0 +1,209 @@
+//! Rows of NDJSON files and JSON arrays. Each row has its own types, so the file is read once.
+
+use std::borrow::Cow;
+use std::collections::HashMap;
+
+use anyhow::Result;
+use breccia_client::Column;
+use bytes::Bytes;
+use serde_json::value::RawValue;
+use serde_json::{Map, Value};
+
+use super::Rows;
+use super::inference::Members;
+use super::keys::Keys;
+use super::lines::{Line, Lines, Numbered};
+use super::source::{Text, mapped};
+use super::table::RowKind;
+use crate::exit::Failure;
+use crate::exported::{Content, ExportedRow};
+
+/// How many lines are looked at first, unless they have more than so many bytes.
+const FIRST_LINES: usize = 1_000;
+const FIRST_BYTES: usize = 4 << 20;
+
+struct Documents {
+    lines: Lines,
+    /// `None` for an export, whose rows have their keys.
+    keys: Option<Keys>,
+    kind: Option<RowKind>,
+    members: Members,
+}
+
+/// The rows of a text that begins with `first`. Without keys it must be an export: each of the
+/// first lines that is a JSON object must have the form of one.
+pub(super) fn open(first: &[u8], text: Text, keys: Option<Keys>) -> Result<Box<dyn Rows>> {
+    let mut lines = Lines::new(if first.starts_with(b"[") { elements(text) } else { text });
+    let first = lines.peek(FIRST_LINES, FIRST_BYTES)?;
+    let (mut members, mut objects, mut faults) = (Members::default(), Vec::new(), Vec::new());
+    for line in first.iter().filter(|line| !line.is_blank()) {
+        match object(line) {
+            Ok(object) => {
+                members.observe(&object);
+                objects.push(line);
+            }
+            Err(reason) => faults.push(format!("line {}: {reason}", line.number)),
+        }
+    }
+    if let ([], [fault, ..]) = (objects.as_slice(), faults.as_slice()) {
+        let reason = format!("{fault}; none of the first lines is a JSON object");
+        return Err(Failure::fix(reason).into());
+    }
+    let (keys, kind) = match objects.into_iter().map(exported).collect::<Result<Vec<_>, _>>() {
+        Ok(rows) if keys.is_none() => {
+            let has_versions = rows.iter().any(|row| row.version.is_some());
+            let has_states = rows.iter().any(|row| matches!(row.content, Content::State(_)));
+            (None, rows.first().map(|_| RowKind { has_versions, has_states }))
+        }
+        _ => {
+            let keys = Keys::require(keys, &members.names())?;
+            let kind = RowKind { has_versions: keys.version.is_some(), has_states: false };
+            (Some(keys), Some(kind))
+        }
+    };
+    Ok(Box::new(Documents { lines, keys, kind, members: Members::default() }))
+}
+
+impl Rows for Documents {
+    fn next(&mut self) -> Result<Option<Numbered<ExportedRow>>> {
+        let Some(line) = self.lines.find(|line| !line.is_blank())? else { return Ok(None) };
+        let row = match &self.keys {
+            None => exported(&line).inspect(|row| self.members.observe_content(&row.content)),
+            Some(keys) => object(&line).and_then(|object| {
+                let (key, version) = keys.of(|name| member(&object, &line, name))?;
+                self.members.observe(&object);
+                let content = Content::Value(Bytes::copy_from_slice(line.bytes.trim_ascii()));
+                Ok(ExportedRow { key, content, version, expires_at: None })
+            }),
+        };
+        Ok(Some((line.number, row)))
+    }
+
+    fn kind(&self) -> Option<RowKind> {
+        self.kind
+    }
+
+    fn columns(&self) -> Option<Vec<Column>> {
+        self.members.columns()
+    }
+}
+
+fn exported(line: &Line) -> Result<ExportedRow, String> {
+    ExportedRow::read(str::from_utf8(line.whole()?).map_err(|_| "it is not UTF-8")?)
+}
+
+fn object(line: &Line) -> Result<Map<String, Value>, String> {
+    match serde_json::from_slice(line.whole()?) {
+        Ok(Value::Object(object)) => Ok(object),
+        Ok(_) => Err("it is JSON but no object".to_owned()),
+        // The position in the message counts from the line's start: its line is always 1.
+        Err(error) => Err(error.to_string().replace(" at line 1 column", " at column")),
+    }
+}
+
+/// A member of the object of a line, as a part of a key.
+fn member(object: &Map<String, Value>, line: &Line, name: &str) -> Option<String> {
+    match object.get(name)? {
+        Value::Null | Value::Array(_) | Value::Object(_) => None,
+        Value::String(text) => Some(text.clone()),
+        // A long whole number was read as a float, which would make another key.
+        single if single.is_f64() => digits(line, name).or_else(|| Some(single.to_string())),
+        single => Some(single.to_string()),
+    }
+}
+
+/// The digits of a member that is a whole number, however many they are.
+fn digits(line: &Line, name: &str) -> Option<String> {
+    let members: HashMap<Cow<'_, str>, &RawValue> = serde_json::from_slice(&line.bytes).ok()?;
+    let text = members.get(name)?.get();
+    (!text.contains(['.', 'e', 'E'])).then(|| text.to_owned())
+}
+
+/// The elements of a JSON array, one a line.
+fn elements(array: Text) -> Text {
+    // Open arrays and objects; whether a string is open; whether a backslash in it came last.
+    let (mut depth, mut is_text, mut is_escaped) = (0_usize, false, false);
+    mapped(array, move |byte| {
+        if is_text {
+            is_text = byte != b'"' || is_escaped;
+            is_escaped = byte == b'\\' && !is_escaped;
+            return byte;
+        }
+        match byte {
+            b'"' => is_text = true,
+            b'[' | b'{' => depth += 1,
+            b']' | b'}' => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        match (byte, depth) {
+            (b']' | b'}', 0) | (b',', 1) => b'\n',
+            (b'[' | b'{', 1) | (b'\n' | b'\r', 1..) => b' ',
+            _ => byte,
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use breccia_client::ColumnType;
+
+    use super::super::tests::{Asked, all};
+    use super::*;
+
+    fn read(key: &str, text: &str) -> Vec<Result<(String, String), (u64, String)>> {
+        all(&mut *Asked::key(key).open("a.json", text).expect("valid"))
+    }
+
+    #[test]
+    fn the_elements_of_an_array_are_lines_and_other_text_is_left_alone() {
+        let values = |text| read("{k}", text).into_iter().map(|row| row.expect("a row").1);
+        let array =
+            "\u{feff}[\n {\"k\":1,\"a\": [1,\n2], \"b\": \"],\\\\\"},\r\n {\"k\": \"\\\"}\"} ]\n";
+        let elements = [r#"{"k":1,"a": [1, 2], "b": "],\\"}"#, r#"{"k": "\"}"}"#];
+        assert_eq!(values(array).collect::<Vec<_>>(), elements);
+        let lines = values("{\"k\":1,\"a\":[1]}\n{\"k\":2}\n");
+        assert_eq!(lines.collect::<Vec<_>>(), ["{\"k\":1,\"a\":[1]}", "{\"k\":2}"]);
+        assert_eq!(all(&mut *Asked::default().open("a.json", "[]").expect("valid")), []);
+    }
+
+    #[test]
+    fn members_of_any_line_are_columns() {
+        let open = |text| Asked::default().open("a.json", text).map(|rows| rows.kind());
+        let unkeyed =
+            open("{\"a\":1}\n\nnope\n[1]\n{\"b\":\"x\",\"a\":2}\n").expect_err("no export");
+        assert!(unkeyed.to_string().ends_with("the columns of the file are a, b"), "{unkeyed}");
+        assert!(open("\nnope\n[1]\n").expect_err("no object").to_string().contains("line 2"));
+        assert_eq!(open("\n").expect("empty"), None);
+    }
+
+    #[test]
+    fn an_export_is_recognised_if_every_line_is_of_its_form() {
+        let kind = |text| Asked::default().open("a.json", text).ok()?.kind();
+        let export =
+            "{\"key\":\"a\",\"value\":{\"x\":1}}\n{\"key_base64\":\"YQ==\",\"value\":\"t\"}\n";
+        assert_eq!(kind(export), Some(RowKind::default()));
+        let versions = "{\"key\":\"a\",\"deleted\":true,\"version\":1}\n{\"key\":\"a\"";
+        assert_eq!(kind(versions), Some(RowKind { has_versions: true, has_states: false }));
+        assert_eq!(kind("{\"key\":\"a\",\"value\":1}\n{\"key\":\"a\",\"other\":1}\n"), None);
+    }
+
+    #[test]
+    fn rows_of_an_ndjson_file_keep_their_bytes() {
+        const TEXT: &str = "{\"a\": 1.50}\nnope\n {\"a\":\"x\"} \n{\"a\":null}\n";
+        let mut reader = Asked::key("k{a}").open("a.json", TEXT).expect("valid");
+        let rows = all(&mut *reader);
+        assert_eq!(rows[0], Ok(("k1.5".into(), "{\"a\": 1.50}".into())));
+        assert_eq!(rows[1].as_ref().expect_err("no JSON").0, 2);
+        assert_eq!(rows[2], Ok(("kx".into(), "{\"a\":\"x\"}".into())));
+        assert_eq!(rows[3].as_ref().expect_err("null key").0, 4);
+        let columns = reader.columns().expect("known");
+        assert_eq!(columns[0].column_type, ColumnType::Json, "a number and a text");
+    }
+
+    #[test]
+    fn whole_numbers_of_any_length_are_keys_by_all_their_digits() {
+        let rows = read("{id}", "{\"id\":18446744073709551617}\n{\"id\":-18446744073709551618}\n");
+        let keys: Vec<_> = rows.into_iter().map(|row| row.expect("a row").0).collect();
+        assert_eq!(keys, ["18446744073709551617", "-18446744073709551618"]);
+    }
+}

@@ -1,0 +1,137 @@
+//! Keys and versions made from columns: `--key '{carrier}/{flight}' --version at`.
+
+use breccia_types::Timestamp;
+use bytes::Bytes;
+
+use crate::exit::Failure;
+use crate::exported::csv::KEY;
+use crate::units::parse_instant;
+
+/// How a row gets its key, and its version if it has one.
+#[derive(Debug, Clone)]
+pub(super) struct Keys {
+    /// Each column of the key, with the text before it.
+    parts: Vec<(String, String)>,
+    /// The text after the last column.
+    end: String,
+    pub(super) version: Option<String>,
+}
+
+impl Keys {
+    /// Reads a template: text with names of columns in braces; `{{` and `}}` stand for braces.
+    pub(super) fn parse(template: &str, version: Option<String>) -> Result<Self, Failure> {
+        let refuse = |reason: &str| {
+            Err(Failure::usage(format!(
+                "--key {template:?}: {reason}; write columns in braces, such as \
+                 '{{carrier}}/{{flight}}'"
+            )))
+        };
+        let (mut parts, mut text, mut rest) = (Vec::new(), String::new(), template.chars());
+        while let Some(char) = rest.next() {
+            match char {
+                '{' | '}' if rest.as_str().starts_with(char) => text.extend(rest.next()),
+                '{' => match rest.as_str().split_once('}') {
+                    None => return refuse("a brace is not closed"),
+                    Some(("", _)) => return refuse("a column has no name"),
+                    Some((name, after)) => {
+                        parts.push((std::mem::take(&mut text), name.to_owned()));
+                        rest = after.chars();
+                    }
+                },
+                '}' => return refuse("a brace is closed that was not opened"),
+                other => text.push(other),
+            }
+        }
+        if parts.is_empty() {
+            return refuse("it names no column, so all rows would have the same key");
+        }
+        Ok(Self { parts, end: text, version })
+    }
+
+    /// The columns of the key.
+    pub(super) fn columns(&self) -> impl Iterator<Item = &String> {
+        self.parts.iter().map(|(_, name)| name)
+    }
+
+    /// The keys, if they were given and the file has their columns.
+    pub(super) fn require(keys: Option<Self>, columns: &[String]) -> Result<Self, Failure> {
+        let (all, first) = (columns.join(", "), columns.first().map_or("id", String::as_str));
+        let Some(keys) = keys else {
+            return Err(match first {
+                KEY => Failure::fix(
+                    "there are lines above the header of the export: take them out of the file",
+                ),
+                _ => Failure::usage(format!(
+                    "no keys given: use --key with column names in braces, such as --key \
+                     '{{{first}}}'; the columns of the file are {all}",
+                )),
+            });
+        };
+        let of_version = keys.version.iter().map(|name| ("--version", name));
+        let mut named = keys.columns().map(|name| ("--key", name)).chain(of_version);
+        match named.find(|(_, name)| !columns.contains(name)) {
+            Some((option, name)) => Err(Failure::fix(format!(
+                "{option} names the column {name:?}, which the file does not have; its columns \
+                 are {all}",
+            ))),
+            None => Ok(keys.clone()),
+        }
+    }
+
+    /// The key and version of a row; `field` gives the text of a column, unless it is missing.
+    pub(super) fn of<T: AsRef<str>>(
+        &self,
+        field: impl Fn(&str) -> Option<T>,
+    ) -> Result<(Bytes, Option<Timestamp>), String> {
+        let version = self.version.as_ref().map(|name| {
+            let text = field(name).ok_or_else(|| format!("{name}, the version, is missing"))?;
+            parse_instant(text.as_ref()).map_err(|error| format!("{name}, the version: {error}"))
+        });
+        let (mut key, version) = (String::new(), version.transpose()?);
+        for (before, name) in &self.parts {
+            let text =
+                field(name).ok_or_else(|| format!("{name}, a part of the key, is missing"))?;
+            key.extend([before, text.as_ref()]);
+        }
+        Ok(((key + &self.end).into(), version))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn checked(template: &str) -> Result<Keys, Failure> {
+        Keys::require(Some(Keys::parse(template, None)?), &["a", "b c"].map(str::to_owned))
+    }
+
+    #[test]
+    fn a_template_puts_columns_between_text() {
+        for (template, key) in
+            [("{a}", "1"), ("{a}/{b c}", "1/2"), ("x{{{a}}}-{a}", "x{1}-1"), ("ü{b c}ü", "ü2ü")]
+        {
+            let keys = checked(template).expect(template);
+            let made = keys.of(|name| Some(if name == "a" { "1" } else { "2" }));
+            assert_eq!(made, Ok((key.into(), None)), "{template}");
+        }
+    }
+
+    #[test]
+    fn what_is_no_template_is_refused() {
+        for template in ["", "text", "{a", "a}", "{}", "{{a}}"] {
+            assert!(Keys::parse(template, None).is_err(), "{template}");
+        }
+    }
+
+    #[test]
+    fn a_column_that_is_not_there_is_named_with_those_that_are() {
+        let message = checked("{a}/{d}").expect_err("no d").to_string();
+        assert!(message.contains("\"d\"") && message.contains("a, b c"), "{message}");
+    }
+
+    #[test]
+    fn a_missing_part_of_the_key_is_named() {
+        let reason = checked("{a}").expect("valid").of(|_| None::<&str>).expect_err("missing");
+        assert!(reason.starts_with("a, a part"), "{reason}");
+    }
+}

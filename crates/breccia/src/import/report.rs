@@ -1,0 +1,106 @@
+//! What became of an import, for people and as JSON.
+
+use std::fmt;
+use std::time::Duration;
+
+use breccia_client::{ImportFailure, ImportSummary};
+use indicatif::ProgressBar;
+use serde::Serialize;
+
+use crate::payload::{self, Key};
+
+/// Bad lines, and refused rows, that are shown; the others are counted.
+const SHOWN_MAX: usize = 20;
+
+/// The report of `--json`.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Report {
+    table: String,
+    /// Rows written.
+    pub(super) rows: u64,
+    pub(super) bad_lines: u64,
+    first_bad_lines: Vec<BadLine>,
+    refused_rows: u64,
+    /// Rows that had the key of an earlier one, and replaced it.
+    pub(super) repeated_keys: u64,
+    first_refused_rows: Vec<RefusedRow>,
+    seconds: f64,
+    rows_per_second: f64,
+    /// Whether there should have been rows, and there was none.
+    #[serde(skip)]
+    pub(super) lacks_rows: bool,
+}
+
+#[derive(Debug, Serialize)]
+struct BadLine {
+    line: u64,
+    reason: String,
+}
+
+#[derive(Debug, Serialize)]
+struct RefusedRow {
+    line: u64,
+    #[serde(flatten)]
+    key: Key,
+    code: String,
+    reason: String,
+}
+
+impl Report {
+    /// Counts a line that is no row, and shows it if it is one of the first.
+    pub(super) fn note(&mut self, line: u64, reason: String, bar: &ProgressBar) {
+        self.bad_lines += 1;
+        if self.first_bad_lines.len() < SHOWN_MAX {
+            bar.suspend(|| eprintln!("line {line}: {reason}"));
+            self.first_bad_lines.push(BadLine { line, reason });
+        }
+    }
+
+    /// Adds the answer of the node, and shows the first rows that it refused.
+    pub(super) fn answered(mut self, table: &str, summary: ImportSummary) -> Self {
+        say_more(self.bad_lines, self.first_bad_lines.len(), "bad lines");
+        for ImportFailure { line, key, code, message: reason, .. } in summary.failures {
+            if self.first_refused_rows.len() < SHOWN_MAX {
+                eprintln!("line {line}: key {}: {reason}", payload::show(&key));
+            }
+            let (key, code) = (Key::of(&key), code.as_str().to_owned());
+            self.first_refused_rows.push(RefusedRow { line, key, code, reason });
+        }
+        let (rows, refused_rows) = (summary.rows_written, summary.rows_failed);
+        say_more(refused_rows, self.first_refused_rows.len().min(SHOWN_MAX), "refused rows");
+        Self { table: table.to_owned(), rows, refused_rows, ..self }
+    }
+
+    /// Adds how long the import took.
+    pub(super) fn after(self, elapsed: Duration) -> Self {
+        let seconds = elapsed.as_secs_f64();
+        Self { seconds, rows_per_second: self.rows as f64 / seconds.max(f64::MIN_POSITIVE), ..self }
+    }
+
+    /// Whether every line became a row.
+    pub(crate) const fn is_complete(&self) -> bool {
+        self.bad_lines == 0 && self.refused_rows == 0 && !self.lacks_rows
+    }
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { rows, table, seconds, rows_per_second: rate, .. } = self;
+        write!(out, "imported {rows} rows into {table} in {seconds:.1} s ({rate:.0} rows/s)")?;
+        let counts = [
+            (self.bad_lines, "bad lines"),
+            (self.refused_rows, "rows refused"),
+            (self.repeated_keys, "replaced a row of the same key"),
+        ];
+        for (count, what) in counts.into_iter().filter(|(count, _)| *count > 0) {
+            write!(out, "; {count} {what}")?;
+        }
+        out.write_str(if self.lacks_rows { "; the file has no valid row" } else { "" })
+    }
+}
+
+fn say_more(count: u64, shown: usize, what: &str) {
+    if let more @ 1.. = count.saturating_sub(shown as u64) {
+        eprintln!("... and {more} more {what}");
+    }
+}
