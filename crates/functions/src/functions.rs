@@ -89,6 +89,8 @@ impl Functions {
         module: Bytes,
     ) -> BoxFuture<'a, Result<Arc<Function>, RequestError>> {
         Box::pin(async move {
+            // Compiling takes a core, and a place among the modules that are kept.
+            self.node.check_right_on(Right::Manage, name)?;
             limits.check()?;
             let (modules, bytes) = (Arc::clone(&self.modules), module.clone());
             let compiled = blocking(move || {
@@ -339,5 +341,5 @@ async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, RequestError> {
     let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|error| RequestError::Internal { reason: error.to_string() })
+    done.map_err(RequestError::internal)
 }

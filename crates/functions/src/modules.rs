@@ -1,11 +1,13 @@
 //! The modules that a node keeps compiled.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
+use std::num::NonZeroUsize;
 use std::sync::{Arc, OnceLock};
 
 use breccia_node::{ModuleStore, Node};
 use breccia_types::{FunctionLimits, Level, ModuleDigest, RequestError};
 use bytes::Bytes;
+use lru::LruCache;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
@@ -13,28 +15,22 @@ use crate::service::FunctionVersion;
 use crate::{FunctionError, Module, Reducer};
 
 /// Modules that are kept compiled. The one that was not used for longest goes first.
-const COMPILED_MAX: usize = 64;
+const COMPILED_MAX: NonZeroUsize = NonZeroUsize::new(64).unwrap();
 
 /// The modules of a node: compiled once, and found again by their digests.
-#[derive(Default)]
 pub struct Modules {
     store: OnceLock<ModuleStore>,
-    compiled: Mutex<Compiled>,
+    compiled: Mutex<LruCache<(ModuleDigest, Level), Module>>,
     /// Reduce functions without an argument that were at work, the last one first. They keep nothing
     /// between their calls, so whoever comes next may have them.
     idle: Mutex<VecDeque<(ModuleDigest, Reducer)>>,
 }
 
-#[derive(Default)]
-struct Compiled {
-    modules: HashMap<(ModuleDigest, Level), Kept>,
-    /// Counts uses.
-    clock: u64,
-}
-
-struct Kept {
-    module: Module,
-    used: u64,
+impl Default for Modules {
+    fn default() -> Self {
+        let compiled = Mutex::new(LruCache::new(COMPILED_MAX));
+        Self { store: OnceLock::new(), compiled, idle: Mutex::default() }
+    }
 }
 
 /// Names a module.
@@ -89,16 +85,7 @@ impl Modules {
         }
         // Two may do so at the same time; both come to the same.
         let module = Module::compile_for(bytes, level)?;
-        let mut compiled = self.compiled.lock();
-        compiled.clock += 1;
-        let used = compiled.clock;
-        compiled.modules.insert((digest, level), Kept { module: module.clone(), used });
-        if compiled.modules.len() > COMPILED_MAX {
-            let oldest = compiled.modules.iter().min_by_key(|(_, kept)| kept.used);
-            if let Some(oldest) = oldest.map(|(of, _)| *of) {
-                compiled.modules.remove(&oldest);
-            }
-        }
+        self.compiled.lock().put((digest, level), module.clone());
         Ok(module)
     }
 
@@ -129,11 +116,6 @@ impl Modules {
     }
 
     fn find(&self, of: (ModuleDigest, Level)) -> Option<Module> {
-        let mut compiled = self.compiled.lock();
-        compiled.clock += 1;
-        let now = compiled.clock;
-        let kept = compiled.modules.get_mut(&of)?;
-        kept.used = now;
-        Some(kept.module.clone())
+        self.compiled.lock().get(&of).cloned()
     }
 }

@@ -70,11 +70,7 @@ impl Request {
     }
 
     fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
-        let mut from = Reader::new(bytes);
-        match from.take_u8()? {
-            FORMAT => {}
-            version => return Err(DecodeError::UnknownVersion { version }),
-        }
+        let mut from = Reader::versioned(bytes, FORMAT)?;
         let at = from.position();
         let head = serde_json::from_slice(&from.take_bytes()?)
             .map_err(|_| DecodeError::OutOfRange { at })?;

@@ -72,10 +72,12 @@ fn an_open_loop_keeps_its_rate() {
 #[test]
 fn scans_over_the_redis_protocol_are_refused() {
     let dir = tempfile::tempdir().expect("dir");
-    let args = ["bench", "--target", "resp://127.0.0.1:1", "--workload", "e"];
-    let said = run_with(dir.path(), &args, b"");
-    assert_eq!(said.code, 2, "{said:?}");
-    assert!(said.err.contains("workload e"), "{}", said.err);
+    for scheme in ["resp", "resp+wait", "resp+cluster"] {
+        let args = ["bench", "--target", &format!("{scheme}://127.0.0.1:1"), "--workload", "e"];
+        let said = run_with(dir.path(), &args, b"");
+        assert_eq!(said.code, 2, "{said:?}");
+        assert!(said.err.contains("workload e"), "{}", said.err);
+    }
     let nobody = run_with(dir.path(), &["bench", "--target", "resp://127.0.0.1:1"], b"");
     assert_eq!(nobody.code, 3, "{nobody:?}");
 }

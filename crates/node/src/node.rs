@@ -214,13 +214,8 @@ impl Node {
     /// Whether the node answers at all: it is not about to end, and knows who leads some shard.
     #[must_use]
     pub fn answers(&self) -> bool {
-        let is_led = |shard: &Shard| match shard.group.leadership() {
-            Leadership::Own => true,
-            Leadership::Other(leader) => leader.is_some(),
-            Leadership::Stopped => false,
-        };
         !self.inner.shared.health.is_closing()
-            && self.inner.shared.shards.load().values().any(is_led)
+            && self.inner.shared.shards.load().values().any(Shard::has_leader)
     }
 
     /// Whether the node takes reads and writes: it writes, its own replicas are in service, each of
@@ -229,16 +224,13 @@ impl Node {
     #[must_use]
     pub fn is_ready(&self) -> bool {
         let is_led = |shard: &Shard| {
-            let is_known = match shard.group.leadership() {
-                Leadership::Own => true,
-                Leadership::Other(leader) => leader.is_some(),
-                Leadership::Stopped => false,
-            };
             let heard = shard.group.since_contact();
             // A learner has what it has, and is no reason to send clients elsewhere.
             let has_caught_up = shard.group.staleness().is_some()
                 || shard.group.group_status().role == Role::Learner;
-            is_known && has_caught_up && heard.is_some_and(|since| since < LEADERLESS_AFTER)
+            shard.has_leader()
+                && has_caught_up
+                && heard.is_some_and(|since| since < LEADERLESS_AFTER)
         };
         !self.inner.shared.health.is_closing()
             && self.inner.shared.health.read_only().is_none()
@@ -305,6 +297,10 @@ impl Node {
 impl Shard {
     pub(crate) fn id(&self) -> ShardId {
         self.data.id
+    }
+
+    fn has_leader(&self) -> bool {
+        matches!(self.group.leadership(), Leadership::Own | Leadership::Other(Some(_)))
     }
 
     fn is_led_here(&self) -> bool {

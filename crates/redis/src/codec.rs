@@ -7,8 +7,6 @@
 mod bits;
 mod reply;
 
-use std::time::Duration;
-
 use breccia_types::kv::Expiry;
 use breccia_types::strings::{ExpireCondition, ExpiryChange, SetCondition, StringWrite};
 use breccia_types::wire::{DecodeError, Reader, Writer};
@@ -94,21 +92,13 @@ pub fn frees_space(command: &Bytes) -> bool {
 /// # Errors
 /// [`DecodeError`]; the bytes are no command of a version that this build reads.
 pub fn decode_write(bytes: Bytes) -> Result<StringWrite, DecodeError> {
-    let mut from = versioned(bytes)?;
+    let mut from = Reader::versioned(bytes, VERSION)?;
     let command = match from.take_u8()? {
         operation @ SET..=GET_EXPIRE => take_value_command(&mut from, operation)?,
         operation => take_key_command(&mut from, operation)?,
     };
     from.finish()?;
     Ok(command)
-}
-
-fn versioned(bytes: Bytes) -> Result<Reader, DecodeError> {
-    let mut from = Reader::new(bytes);
-    match from.take_u8()? {
-        VERSION => Ok(from),
-        version => Err(DecodeError::UnknownVersion { version }),
-    }
 }
 
 /// Bytes of keys and values, the lengths of those in lists included.
@@ -220,7 +210,7 @@ fn put_fields(to: &mut Writer<'_>, command: &StringWrite) {
         StringWrite::Increment { by, .. } => to.put_zigzag(*by),
         StringWrite::GetExpire { expiry, .. } => put_expiry(to, *expiry),
         StringWrite::ExpireAfter { after, condition, .. } => {
-            to.put_varint(micros_of(*after));
+            to.put_duration(*after);
             put_expire_condition(to, *condition);
         }
         StringWrite::ExpireAt { at, condition, .. } => {
@@ -298,7 +288,7 @@ fn take_key_command(from: &mut Reader, operation: u8) -> Result<StringWrite, Dec
         },
         EXPIRE_AFTER => StringWrite::ExpireAfter {
             key: from.take_bytes()?,
-            after: Duration::from_micros(from.take_varint()?),
+            after: from.take_duration()?,
             condition: take_expire_condition(from)?,
         },
         PERSIST => StringWrite::Persist { key: from.take_bytes()? },
@@ -375,13 +365,9 @@ fn put_expiry(to: &mut Writer<'_>, expiry: ExpiryChange) {
         }
         ExpiryChange::To(Expiry::After(wait)) => {
             to.put_u8(3);
-            to.put_varint(micros_of(wait));
+            to.put_duration(wait);
         }
     }
-}
-
-fn micros_of(wait: Duration) -> u64 {
-    u64::try_from(wait.as_micros()).unwrap_or(u64::MAX)
 }
 
 fn take_expiry(from: &mut Reader) -> Result<ExpiryChange, DecodeError> {
@@ -389,7 +375,7 @@ fn take_expiry(from: &mut Reader) -> Result<ExpiryChange, DecodeError> {
         0 => Ok(ExpiryChange::To(Expiry::Never)),
         1 => Ok(ExpiryChange::Keep),
         2 => Ok(ExpiryChange::To(Expiry::At(Timestamp::from_micros(from.take_zigzag()?)))),
-        3 => Ok(ExpiryChange::To(Expiry::After(Duration::from_micros(from.take_varint()?)))),
+        3 => Ok(ExpiryChange::To(Expiry::After(from.take_duration()?))),
         expiry => Err(from.unknown("expiry", expiry)),
     }
 }

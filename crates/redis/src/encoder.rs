@@ -153,30 +153,9 @@ impl Encoder {
 
     fn header(&mut self, kind: u8, number: i64) {
         self.bytes.put_u8(kind);
-        put_decimal(&mut self.bytes, number);
+        self.raw(itoa::Buffer::new().format(number).as_bytes());
         self.raw(b"\r\n");
     }
-}
-
-/// The most digits of a 64-bit number, and its sign.
-const DECIMAL_BYTES_MAX: usize = 20;
-
-fn put_decimal(bytes: &mut BytesMut, number: i64) {
-    let mut digits = [0; DECIMAL_BYTES_MAX];
-    let mut first = digits.len();
-    let mut rest = number.unsigned_abs();
-    for (at, digit) in digits.iter_mut().enumerate().rev() {
-        *digit = b'0' + u8::try_from(rest % 10).unwrap_or(0);
-        rest /= 10;
-        first = at;
-        if rest == 0 {
-            break;
-        }
-    }
-    if number < 0 {
-        bytes.put_u8(b'-');
-    }
-    bytes.extend_from_slice(digits.get(first..).unwrap_or_default());
 }
 
 struct OneLine<'a>(&'a mut BytesMut);

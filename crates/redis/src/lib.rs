@@ -32,7 +32,6 @@ mod parser;
 
 mod command;
 mod error;
-mod reply;
 mod slots;
 mod table;
 

@@ -131,7 +131,7 @@ impl ForwardedRequest {
         to.put_varint(u64::from(self.shard.get()));
         to.put_u8(self.hops_left);
         to.put_many(&self.visited, |to, node| put_node(to, *node));
-        put_duration(&mut to, self.time_left);
+        to.put_duration(self.time_left);
         match &self.body {
             Body::Write { commands } => {
                 to.put_u8(WRITE);
@@ -158,13 +158,13 @@ impl ForwardedRequest {
     /// # Errors
     /// [`DecodeError`]; the bytes are no request of a version that this build reads.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
-        let mut from = versioned(bytes)?;
+        let mut from = Reader::versioned(bytes, VERSION)?;
         let request = Self {
             epoch: Epoch::new(from.take_varint()?),
             shard: ShardId::take(&mut from)?,
             hops_left: from.take_u8()?,
             visited: from.take_many(size_of::<u64>(), take_node)?,
-            time_left: take_duration(&mut from)?,
+            time_left: from.take_duration()?,
             body: take_body(&mut from)?,
         };
         from.finish()?;
@@ -213,7 +213,7 @@ impl ForwardedReply {
     /// # Errors
     /// [`DecodeError`]; the bytes are no reply of a version that this build reads.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
-        let mut from = versioned(bytes)?;
+        let mut from = Reader::versioned(bytes, VERSION)?;
         let reply = match from.take_u8()? {
             OUTCOMES => Self::Outcomes {
                 by: take_node(&mut from)?,
@@ -225,7 +225,7 @@ impl ForwardedReply {
                 epoch: Epoch::new(from.take_varint()?),
             },
             NOT_NOW => {
-                let reason = String::from_utf8_lossy(&from.take_bytes()?).into_owned();
+                let reason = from.take_text()?;
                 Self::NotNow { reason }
             }
             UNKNOWN => Self::Unknown,
@@ -280,14 +280,6 @@ impl Body {
     }
 }
 
-fn versioned(bytes: Bytes) -> Result<Reader, DecodeError> {
-    let mut from = Reader::new(bytes);
-    match from.take_u8()? {
-        VERSION => Ok(from),
-        version => Err(DecodeError::UnknownVersion { version }),
-    }
-}
-
 fn take_body(from: &mut Reader) -> Result<Body, DecodeError> {
     Ok(match from.take_u8()? {
         WRITE => Body::Write { commands: from.take_many(Command::BYTES_MIN, Command::take)? },
@@ -311,7 +303,7 @@ pub(crate) fn put_consistency(to: &mut Writer<'_>, consistency: Consistency) {
         Consistency::Strict => to.put_u8(STRICT),
         Consistency::Stale { max } => {
             to.put_u8(STALE);
-            put_duration(to, max);
+            to.put_duration(max);
         }
     }
 }
@@ -320,7 +312,7 @@ pub(crate) fn take_consistency(from: &mut Reader) -> Result<Consistency, DecodeE
     Ok(match from.take_u8()? {
         LINEARIZABLE => Consistency::Linearizable,
         STRICT => Consistency::Strict,
-        STALE => Consistency::Stale { max: take_duration(from)? },
+        STALE => Consistency::Stale { max: from.take_duration()? },
         wanted => return Err(from.unknown("consistency", wanted)),
     })
 }
@@ -343,14 +335,6 @@ pub(crate) fn put_node(to: &mut Writer<'_>, node: NodeId) {
 
 pub(crate) fn take_node(from: &mut Reader) -> Result<NodeId, DecodeError> {
     from.take_array().map(|bytes| NodeId::new(u64::from_be_bytes(bytes)))
-}
-
-pub(crate) fn put_duration(to: &mut Writer<'_>, duration: Duration) {
-    to.put_varint(u64::try_from(duration.as_micros()).unwrap_or(u64::MAX));
-}
-
-pub(crate) fn take_duration(from: &mut Reader) -> Result<Duration, DecodeError> {
-    from.take_varint().map(Duration::from_micros)
 }
 
 #[cfg(test)]

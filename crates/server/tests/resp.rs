@@ -436,6 +436,10 @@ async fn the_node_is_a_cluster_of_one_at_the_address_connected_to() -> Result<()
     client.expect("SET foo 1\r\n", "+OK\r\n").await?;
     client.expect("CLUSTER COUNTKEYSINSLOT 12182\r\n", ":1\r\n").await?;
     client.expect("CLUSTER GETKEYSINSLOT 12182 9\r\n", "*1\r\n$3\r\nfoo\r\n").await?;
+    client.expect("INCR {foo}2\r\n", ":1\r\n").await?;
+    client.expect("CLUSTER GETKEYSINSLOT 12182 1\r\n", "*1\r\n$3\r\nfoo\r\n").await?;
+    client.expect("CLUSTER GETKEYSINSLOT 12182 0\r\n", "*0\r\n").await?;
+    client.expect("DEL {foo}2\r\n", ":1\r\n").await?;
     client.send("INFO cluster\r\n").await?;
     ensure!(client.bulk().await? == "# Cluster\r\ncluster_enabled:1\r\n");
     // Programs that watch Redis read three fields, in this order.

@@ -253,12 +253,7 @@ impl Commit {
 
     fn tables(&self) -> impl Iterator<Item = TableId> {
         let writes = self.calls.iter().flat_map(|call| &call.writes);
-        writes.filter_map(|write| match write {
-            KvWrite::Put { table, .. }
-            | KvWrite::Delete { table, .. }
-            | KvWrite::Merge { table, .. } => Some(table.id),
-            _ => None,
-        })
+        writes.filter_map(|write| Some(write.table()?.id))
     }
 
     /// The command of the log.
@@ -287,7 +282,7 @@ impl Commit {
     /// # Errors
     /// [`DecodeError`].
     pub fn decode(payload: Bytes) -> Result<Self, DecodeError> {
-        let mut from = versioned(payload, COMMIT_VERSION)?;
+        let mut from = Reader::versioned(payload, COMMIT_VERSION)?;
         let lanes = from.take_many(2, |from| {
             let at = from.position();
             let lane = Lane::from_number(from.take_varint()?);
@@ -337,28 +332,15 @@ impl Committed {
     /// # Errors
     /// [`DecodeError`].
     pub fn decode(reply: Bytes) -> Result<Self, DecodeError> {
-        let mut from = versioned(reply, VERSION)?;
+        let mut from = Reader::versioned(reply, VERSION)?;
         let committed = match from.take_u8()? {
             DONE => Self::Done,
             OVERTAKEN => Self::Overtaken,
-            TABLE_DROPPED => {
-                let at = from.position();
-                let table = u32::try_from(from.take_varint()?);
-                let table = table.map_err(|_| DecodeError::OutOfRange { at })?;
-                Self::TableDropped { table: TableId::new(table) }
-            }
+            TABLE_DROPPED => Self::TableDropped { table: TableId::new(from.take_number()?) },
             tag => return Err(from.unknown("reply to a commit", tag)),
         };
         from.finish()?;
         Ok(committed)
-    }
-}
-
-fn versioned(bytes: Bytes, known: u8) -> Result<Reader, DecodeError> {
-    let mut from = Reader::new(bytes);
-    match from.take_u8()? {
-        version if version == known => Ok(from),
-        version => Err(DecodeError::UnknownVersion { version }),
     }
 }
 

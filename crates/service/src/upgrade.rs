@@ -84,18 +84,13 @@ impl Raise {
 }
 
 pub(crate) fn decode(payload: &Bytes) -> Result<Raise, DecodeError> {
-    let mut from = Fields::new(payload.clone());
-    match from.take_u8()? {
-        VERSION => {}
-        version => return Err(DecodeError::UnknownVersion { version }),
-    }
+    let mut from = Fields::versioned(payload.clone(), VERSION)?;
     let is_conditional = match from.take_u8()? {
         RAISE => false,
         RAISE_IF => true,
         tag => return Err(from.unknown("operation", tag)),
     };
-    let at = from.position();
-    let level = u16::try_from(from.take_varint()?).map_err(|_| DecodeError::OutOfRange { at })?;
+    let level = from.take_number()?;
     let members = if is_conditional { Some(from.take_array()?) } else { None };
     from.finish()?;
     Ok(Raise { level: Level::new(level), members })

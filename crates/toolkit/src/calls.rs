@@ -269,7 +269,7 @@ impl Calls {
         let asked = Call::encode_all(calls);
         let answers = self.node.route_until::<Lanes>(slot, asked, deadline).await?;
         let answers = decode_answers(answers);
-        answers.map_err(|error| RequestError::Internal { reason: error.to_string() })
+        answers.map_err(RequestError::internal)
     }
 
     /// The names of the services and their methods.

@@ -84,7 +84,7 @@ impl Route for Lanes {
     const NAME: &'static str = "service";
 
     async fn answer(&self, request: Bytes) -> Result<Bytes, RequestError> {
-        let calls = Call::decode_all(request).map_err(internal)?;
+        let calls = Call::decode_all(request).map_err(RequestError::internal)?;
         // They queue in their order, whatever lanes they are for.
         let begun: Vec<_> =
             calls.into_iter().map(|call| self.begin(call)).collect::<Result<_, _>>()?;
@@ -120,10 +120,6 @@ enum Begun {
 
 /// What the router takes for an answer that was lost: it asks the next leader, who knows the call by name.
 const LOST: RequestError = RequestError::ShuttingDown;
-
-fn internal(error: impl std::fmt::Display) -> RequestError {
-    RequestError::Internal { reason: error.to_string() }
-}
 
 impl Lanes {
     pub(crate) fn new(lead: Lead, registry: Arc<Registry>, room: Arc<Room>) -> Self {
@@ -305,9 +301,9 @@ impl Shared {
     /// Puts a commit into the log; `None` if the entry had no room for it.
     async fn commit(&self, commit: &Commit) -> Result<Option<Committed>, LeadError> {
         match self.lead.propose(commit.command()).await? {
-            Ok(reply) => Ok(Some(Committed::decode(reply).map_err(internal)?)),
+            Ok(reply) => Ok(Some(Committed::decode(reply).map_err(RequestError::internal)?)),
             Err(Rejected::TooMuch { .. }) => Ok(None),
-            Err(rejected) => Err(internal(rejected).into()),
+            Err(rejected) => Err(RequestError::internal(rejected).into()),
         }
     }
 }

@@ -129,7 +129,7 @@ async fn describe(node: &Node, table: &Table, columns: Vec<Column>) -> Result<()
         }
     }
     if all.len() > table.options.columns.len() {
-        node.describe_columns(&table.name, all, None).await?;
+        node.describe_columns(&table.name, all, table.options.key_template.clone()).await?;
     }
     Ok(())
 }

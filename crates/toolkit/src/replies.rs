@@ -33,7 +33,7 @@ use crate::reads::caught;
 use crate::registry::{Method, Place, Registry};
 use crate::snapshot::Snapshot;
 use crate::view::{Failure, Scope};
-use crate::wire::{Answer, Call, versioned};
+use crate::wire::{Answer, Call};
 
 const VERSION: u8 = 1;
 const BEGIN: u8 = 1;
@@ -92,7 +92,7 @@ impl Route for Streams {
     const NAME: &'static str = "service-replies";
 
     async fn answer(&self, request: Bytes) -> Result<Bytes, RequestError> {
-        match decode(request).map_err(internal)? {
+        match decode(request).map_err(RequestError::internal)? {
             (id, Asked::Begin(call)) => {
                 self.begin(id, call)?;
                 self.next(id).await
@@ -109,10 +109,6 @@ impl Route for Streams {
     fn may_repeat(request: &[u8]) -> bool {
         request.get(1) == Some(&BEGIN)
     }
-}
-
-fn internal(error: impl std::fmt::Display) -> RequestError {
-    RequestError::Internal { reason: error.to_string() }
 }
 
 fn lost(shard: ShardId) -> RequestError {
@@ -255,7 +251,7 @@ fn encode(id: Id, asked: &Asked) -> Bytes {
 
 /// Reads what [`encode`] wrote.
 fn decode(request: Bytes) -> Result<(Id, Asked), DecodeError> {
-    let mut from = versioned(request)?;
+    let mut from = Reader::versioned(request, VERSION)?;
     let (kind, id) = (from.take_u8()?, from.take_array()?);
     let asked = match kind {
         BEGIN => Asked::Begin(Call::take(&mut from)?),
@@ -279,7 +275,7 @@ impl Page {
     }
 
     fn decode(page: Bytes) -> Result<Self, DecodeError> {
-        let mut from = versioned(page)?;
+        let mut from = Reader::versioned(page, VERSION)?;
         let replies = from.take_many(1, Reader::take_bytes)?;
         let end = from.take_option(Reader::take_bytes)?;
         from.finish()?;
@@ -321,7 +317,7 @@ impl Pages {
             RequestError::OutcomeUnknown { shard, .. } => lost(shard),
             error => error,
         })?;
-        Ok(Page::decode(page).map_err(internal)?)
+        Ok(Page::decode(page).map_err(RequestError::internal)?)
     }
 
     /// What the client gets of a page, and whether that was the last.

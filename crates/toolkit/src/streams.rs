@@ -129,6 +129,6 @@ async fn join(
     let (known, name) = (Arc::clone(known), method.to_owned());
     let joining = move || caught(|| known.join(&name, replies));
     let joined = tokio::task::spawn_blocking(joining).await;
-    let joined = joined.map_err(|error| RequestError::Internal { reason: error.to_string() })?;
+    let joined = joined.map_err(RequestError::internal)?;
     reply_of(joined.encode(), (service, method))
 }

@@ -95,8 +95,9 @@ impl<'t> Transaction<'t> {
             false => unknown.get(&(table.id, key.to_vec())),
         };
         let value = value.encode_to_vec();
+        let Some(fields) = fields else { return value.into() };
         // Of two values of a field the last counts.
-        fields.map_or_else(|| value.clone().into(), |fields| [&fields[..], &value].concat().into())
+        [&fields[..], &value].concat().into()
     }
 
     /// Writes a row. What is wrong with it fails the call.

@@ -58,7 +58,7 @@ impl Call {
     }
 
     pub(crate) fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
-        let mut from = versioned(bytes)?;
+        let mut from = Reader::versioned(bytes, VERSION)?;
         let call = Self::take(&mut from)?;
         from.finish()?;
         Ok(call)
@@ -74,7 +74,7 @@ impl Call {
     }
 
     pub(crate) fn decode_all(bytes: Bytes) -> Result<Vec<Self>, DecodeError> {
-        let mut from = versioned(bytes)?;
+        let mut from = Reader::versioned(bytes, VERSION)?;
         let calls = from.take_many(4, Self::take)?;
         from.finish()?;
         Ok(calls)
@@ -95,12 +95,12 @@ impl Call {
     }
 
     pub(crate) fn take(from: &mut Reader) -> Result<Self, DecodeError> {
-        let (service, method, request) = (take_text(from)?, take_text(from)?, from.take_bytes()?);
+        let (service, method, request) = (from.take_text()?, from.take_text()?, from.take_bytes()?);
         let flags = from.take_u8()?;
         let name = (flags & NAMED != 0).then(|| CallName::take(from)).transpose()?;
         let by = match flags & !NAMED {
             0 => CalledBy::Anonymous,
-            BY_USER => CalledBy::User(take_text(from)?),
+            BY_USER => CalledBy::User(from.take_text()?),
             BY_SERVICE => CalledBy::Service,
             _ => return Err(from.unknown("flags of a call", flags)),
         };
@@ -137,15 +137,15 @@ impl Answer {
     }
 
     pub(crate) fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
-        let mut from = versioned(bytes)?;
+        let mut from = Reader::versioned(bytes, VERSION)?;
         let answer = match from.take_u8()? {
             REPLY => Self::Reply(from.take_bytes()?),
             REFUSED => {
                 let code = i32::try_from(from.take_varint()?).map_or(Code::Unknown, Code::from_i32);
-                let message = take_text(&mut from)?;
+                let message = from.take_text()?;
                 Self::Refused(Status::with_details(code, message, from.take_bytes()?))
             }
-            FAILED => Self::Failed(take_text(&mut from)?),
+            FAILED => Self::Failed(from.take_text()?),
             tag => return Err(from.unknown("answer of a service", tag)),
         };
         from.finish()?;
@@ -164,22 +164,10 @@ pub(crate) fn encode_answers(answers: &[Bytes]) -> Bytes {
 
 /// Reads what [`encode_answers`] wrote.
 pub(crate) fn decode_answers(bytes: Bytes) -> Result<Vec<Bytes>, DecodeError> {
-    let mut from = versioned(bytes)?;
+    let mut from = Reader::versioned(bytes, VERSION)?;
     let answers = from.take_many(1, Reader::take_bytes)?;
     from.finish()?;
     Ok(answers)
-}
-
-fn take_text(from: &mut Reader) -> Result<String, DecodeError> {
-    Ok(String::from_utf8_lossy(&from.take_bytes()?).into_owned())
-}
-
-pub(crate) fn versioned(bytes: Bytes) -> Result<Reader, DecodeError> {
-    let mut from = Reader::new(bytes);
-    match from.take_u8()? {
-        VERSION => Ok(from),
-        version => Err(DecodeError::UnknownVersion { version }),
-    }
 }
 
 #[cfg(test)]

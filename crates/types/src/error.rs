@@ -312,6 +312,11 @@ pub fn join_parts<T>(
 }
 
 impl RequestError {
+    /// [`RequestError::Internal`] for a reason.
+    pub fn internal(reason: impl std::fmt::Display) -> Self {
+        Self::Internal { reason: reason.to_string() }
+    }
+
     /// Who must act.
     #[must_use]
     pub const fn actor(&self) -> Actor {

@@ -98,9 +98,7 @@ impl ServiceId {
     /// # Errors
     /// [`DecodeError`]; [`DecodeError::OutOfRange`] if it is above 65535.
     pub fn take(from: &mut Reader) -> Result<Self, DecodeError> {
-        let at = from.position();
-        let raw = u16::try_from(from.take_varint()?);
-        raw.map(Self).map_err(|_| DecodeError::OutOfRange { at })
+        from.take_number().map(Self)
     }
 }
 
@@ -110,9 +108,7 @@ impl ReductionId {
     /// # Errors
     /// [`DecodeError`]; [`DecodeError::OutOfRange`] if it is above 65535.
     pub fn take(from: &mut Reader) -> Result<Self, DecodeError> {
-        let at = from.position();
-        let raw = u16::try_from(from.take_varint()?);
-        raw.map(Self).map_err(|_| DecodeError::OutOfRange { at })
+        from.take_number().map(Self)
     }
 }
 
@@ -122,9 +118,7 @@ impl ShardId {
     /// # Errors
     /// [`DecodeError`]; [`DecodeError::OutOfRange`] if it does not fit 32 bits.
     pub fn take(from: &mut Reader) -> Result<Self, DecodeError> {
-        let at = from.position();
-        let raw = u32::try_from(from.take_varint()?);
-        raw.map(Self).map_err(|_| DecodeError::OutOfRange { at })
+        from.take_number().map(Self)
     }
 }
 

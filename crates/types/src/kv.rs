@@ -98,6 +98,20 @@ pub enum KvWrite {
 }
 
 impl KvWrite {
+    /// The table that it writes to; `None` for a batch, whose commands name theirs.
+    #[must_use]
+    pub const fn table(&self) -> Option<TableRef> {
+        match self {
+            Self::Put { table, .. }
+            | Self::Delete { table, .. }
+            | Self::DeleteRange { table, .. }
+            | Self::CompareAndSet { table, .. }
+            | Self::Merge { table, .. }
+            | Self::DropTable { table } => Some(*table),
+            Self::Batch(_) => None,
+        }
+    }
+
     /// This command at another version; no change to commands that write no version.
     #[must_use]
     pub fn at_version(mut self, at: Timestamp) -> Self {

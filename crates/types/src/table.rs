@@ -11,6 +11,7 @@ use thiserror::Error;
 use crate::RequestError;
 use crate::id::TableId;
 use crate::limits::{KEY_BYTES_MAX, TABLE_NAME_BYTES_MAX};
+use crate::wire::{DecodeError, Reader, Writer};
 
 /// The table that the Redis protocol reads and writes. It always exists.
 pub const REDIS_TABLE: &str = "redis";
@@ -130,6 +131,55 @@ pub struct TableView {
     pub kind: RowKind,
     /// Which versions are hidden.
     pub retention: Retention,
+}
+
+impl TableRef {
+    /// Writes it.
+    #[inline]
+    pub fn put(self, to: &mut Writer<'_>) {
+        to.put_varint(u64::from(self.id.get()));
+        to.put_u8(match self.kind {
+            RowKind::Plain => 0,
+            RowKind::Versioned => 1,
+            RowKind::Monoid => 2,
+        });
+    }
+
+    /// Reads what [`TableRef::put`] wrote.
+    ///
+    /// # Errors
+    /// [`DecodeError`].
+    #[inline]
+    pub fn take(from: &mut Reader) -> Result<Self, DecodeError> {
+        let id = TableId::new(from.take_number()?);
+        let kind = match from.take_u8()? {
+            0 => RowKind::Plain,
+            1 => RowKind::Versioned,
+            2 => RowKind::Monoid,
+            tag => return Err(from.unknown("kind of table", tag)),
+        };
+        Ok(Self { id, kind })
+    }
+}
+
+impl TableView {
+    /// Writes it.
+    pub fn put(self, to: &mut Writer<'_>) {
+        TableRef { id: self.id, kind: self.kind }.put(to);
+        to.put_option(self.retention.keep_versions, |to, keep| to.put_varint(u64::from(keep)));
+        to.put_option(self.retention.keep_for, Writer::put_duration);
+    }
+
+    /// Reads what [`TableView::put`] wrote.
+    ///
+    /// # Errors
+    /// [`DecodeError`].
+    pub fn take(from: &mut Reader) -> Result<Self, DecodeError> {
+        let TableRef { id, kind } = TableRef::take(from)?;
+        let keep_versions = from.take_option(Reader::take_number)?;
+        let keep_for = from.take_option(Reader::take_duration)?;
+        Ok(Self { id, kind, retention: Retention { keep_versions, keep_for } })
+    }
 }
 
 impl Table {

@@ -5,6 +5,8 @@
 //! a flag is 0 or 1, and nothing may follow the last field. Hostile bytes are an error,
 //! never a panic, and make no allocation larger than the input warrants.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use thiserror::Error;
 
@@ -104,6 +106,12 @@ impl<'a> Writer<'a> {
         self.put_varint(((value << 1) ^ (value >> 63)).cast_unsigned());
     }
 
+    /// A duration in microseconds, as a varint; the longest that fits if it is longer.
+    #[inline]
+    pub fn put_duration(&mut self, duration: Duration) {
+        self.put_varint(u64::try_from(duration.as_micros()).unwrap_or(u64::MAX));
+    }
+
     /// How many items follow, or the length of what follows.
     #[inline]
     pub fn put_count(&mut self, count: usize) {
@@ -156,6 +164,17 @@ impl Reader {
     #[must_use]
     pub const fn new(bytes: Bytes) -> Self {
         Self { bytes, at: 0 }
+    }
+
+    /// A reader behind the first byte, which is the version of the format.
+    ///
+    /// # Errors
+    /// [`DecodeError::Truncated`] or [`DecodeError::UnknownVersion`].
+    #[inline]
+    pub fn versioned(bytes: Bytes, known: u8) -> Result<Self, DecodeError> {
+        let mut from = Self::new(bytes);
+        let version = from.take_u8()?;
+        if version == known { Ok(from) } else { Err(DecodeError::UnknownVersion { version }) }
     }
 
     /// How many bytes are left.
@@ -229,6 +248,25 @@ impl Reader {
         Err(DecodeError::Varint { at: start })
     }
 
+    /// A varint that must fit a narrower type.
+    ///
+    /// # Errors
+    /// Those of [`Reader::take_varint`], or [`DecodeError::OutOfRange`].
+    #[inline]
+    pub fn take_number<T: TryFrom<u64>>(&mut self) -> Result<T, DecodeError> {
+        let at = self.at;
+        T::try_from(self.take_varint()?).map_err(|_| DecodeError::OutOfRange { at })
+    }
+
+    /// What [`Writer::put_duration`] wrote.
+    ///
+    /// # Errors
+    /// Those of [`Reader::take_varint`].
+    #[inline]
+    pub fn take_duration(&mut self) -> Result<Duration, DecodeError> {
+        self.take_varint().map(Duration::from_micros)
+    }
+
     /// What [`Writer::put_zigzag`] wrote.
     ///
     /// # Errors
@@ -263,6 +301,14 @@ impl Reader {
         let start = self.at;
         self.at += length;
         Ok(self.bytes.slice(start..self.at))
+    }
+
+    /// Bytes as text. What is not UTF-8 is replaced, not refused: an error must get through.
+    ///
+    /// # Errors
+    /// Those of [`Reader::take_bytes`].
+    pub fn take_text(&mut self) -> Result<String, DecodeError> {
+        Ok(String::from_utf8_lossy(&self.take_bytes()?).into_owned())
     }
 
     /// What [`Writer::put_array`] wrote.

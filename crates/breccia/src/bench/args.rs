@@ -95,7 +95,9 @@ impl BenchArgs {
         if self.target.len() > 2 {
             return Err(Failure::usage("at most two targets can be compared"));
         }
-        let resp = self.target.iter().find(|target| matches!(target, Target::Resp(_)));
+        let resp = self.target.iter().find(|target| {
+            matches!(target, Target::Resp(_) | Target::RespWait(_) | Target::RespCluster(_))
+        });
         match resp {
             Some(target) if self.workload == Workload::E => Err(Failure::usage(format!(
                 "workload e scans rows in key order, which the Redis protocol cannot ask for: \

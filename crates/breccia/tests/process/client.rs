@@ -141,3 +141,17 @@ fn the_node_tells_how_it_is() {
     assert_eq!(doctor.code, 0, "{doctor:?}");
     json(&node.run(&["doctor", "--json"]).ok());
 }
+
+#[test]
+fn commands_end_quietly_when_nobody_reads_their_output() {
+    let (folder, node) = Node::alone();
+    node.run(&["put", "redis", "k", "1"]).ok();
+    for args in ["reduce redis count", "reduce redis count --json", "scan redis", "nodes --json"] {
+        let (reader, writer) = std::io::pipe().expect("a pipe");
+        drop(reader);
+        let mut command = breccia_testkit::process::breccia(folder.path());
+        command.args(args.split(' ')).args(["--server", &node.http]).stdout(writer);
+        let ended = command.output().expect("runs");
+        assert_eq!(ended.status.code(), Some(0), "{args}: {ended:?}");
+    }
+}

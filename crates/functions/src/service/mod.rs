@@ -29,7 +29,7 @@ pub(crate) use wire::{Call, Reply, Trial, Write};
 
 use crate::modules::{Modules, digest_of};
 use crate::{Change, FunctionError};
-use rows::{Snapshot, Work};
+use rows::CallRows;
 
 /// The id of this service in log entries.
 pub const SERVICE_ID: ServiceId = ServiceId::new(4);
@@ -61,7 +61,7 @@ impl FunctionService {
             Err(error) => return Ok(Reply::Failed(error.to_string())),
         };
         let now = context.transaction.timestamp();
-        let mut work = Work::new(context.transaction, call.place()?, level);
+        let mut work = CallRows::within(context.transaction, call.place()?, level);
         let written = module.write(&call.function.limits, &mut work, &call.input(now));
         if let Some(error) = work.into_failure() {
             return Err(error.into());
@@ -142,7 +142,7 @@ impl Service for FunctionService {
             return Err(ReadError::Refused(RequestError::TableDropped { id: call.table.id }));
         }
         let module = self.modules.load(&call.function).map_err(ReadError::Refused)?;
-        let mut rows = Snapshot::new(shard, now, call.place()?)?;
+        let mut rows = CallRows::at(shard, now, call.place()?)?;
         let replied = module.read(&call.function.limits, &mut rows, &call.input(now));
         match (rows.into_failure(), replied) {
             (Some(error), _) => Err(error.into()),
@@ -167,7 +167,7 @@ impl FunctionService {
             return Ok(Bytes::new());
         }
         let module = self.modules.load(&call.function).map_err(ReadError::Refused)?;
-        let mut rows = Snapshot::new(shard, now, call.place()?)?;
+        let mut rows = CallRows::at(shard, now, call.place()?)?;
         match module.write(&call.function.limits, &mut rows, &call.input(now)) {
             Err(error @ FunctionError::OutOfFuel { .. }) => {
                 Err(ReadError::Refused(call.function.failed(&error)))

@@ -77,93 +77,61 @@ pub(crate) fn presented<'v>(
     }
 }
 
-/// What a read function sees, or a trial: a shard at one moment.
-pub(super) struct Snapshot<'s> {
-    reader: TableReader<'s>,
+/// What a function sees of a shard.
+pub(super) struct CallRows<'s, 't> {
+    source: Source<'s, 't>,
     place: Place<'s>,
     level: Level,
     failure: Option<StoreError>,
 }
 
-impl<'s> Snapshot<'s> {
-    pub(super) fn new(
+enum Source<'s, 't> {
+    Snapshot(TableReader<'s>),
+    Transaction(&'s Transaction<'t>),
+}
+
+impl<'s, 't> CallRows<'s, 't> {
+    /// For a read function, or a trial: the shard at one moment.
+    pub(super) fn at(
         shard: &'s dyn Reader,
         now: Timestamp,
         place: Place<'s>,
     ) -> Result<Self, StoreError> {
-        let reader = TableReader::new(shard, place.table.view(), now);
-        Ok(Self { reader, place, level: level_of(shard)?, failure: None })
+        let source = Source::Snapshot(TableReader::new(shard, place.table.view(), now));
+        Ok(Self { source, place, level: level_of(shard)?, failure: None })
     }
 
-    /// Why the shard could not be read, if that happened.
-    pub(super) fn into_failure(self) -> Option<StoreError> {
-        self.failure
-    }
-}
-
-impl Shard for Snapshot<'_> {
-    fn get(&mut self, key: &[u8]) -> Result<Option<Bytes>, FunctionError> {
-        let found = self.reader.get(key).map_err(|error| broken(&mut self.failure, error))?;
-        found.map(|row| own(&self.place.table.options.kind, row.value)).transpose()
-    }
-
-    fn scan(
-        &mut self,
-        prefix: &[u8],
-        after: Option<&[u8]>,
-        visit: &mut Visit<'_>,
-    ) -> Result<(), FunctionError> {
-        let range = ScanRange {
-            prefix: Bytes::copy_from_slice(prefix),
-            after: after.map(Bytes::copy_from_slice),
-            ..ScanRange::default()
-        };
-        let kind = &self.place.table.options.kind;
-        let visited = self.reader.visit(&range, |row| step(kind, row.key, row.value, visit));
-        ended(visited.map(|end| end.unwrap_or(Ok(()))), &mut self.failure)
-    }
-
-    fn after_put(&self, value: &Bytes) -> Result<Bytes, FunctionError> {
-        after_put(&self.place, self.level, value)
-    }
-
-    fn check_key(&self, key: &[u8]) -> Result<(), FunctionError> {
-        self.place.check_key(key)
-    }
-
-    fn check_prefix(&self, prefix: &[u8]) -> Result<(), FunctionError> {
-        self.place.check_prefix(prefix)
-    }
-}
-
-/// What a write function sees: a shard with everything that was written before it.
-pub(super) struct Work<'w, 't> {
-    transaction: &'w Transaction<'t>,
-    place: Place<'w>,
-    level: Level,
-    failure: Option<StoreError>,
-}
-
-impl<'w, 't> Work<'w, 't> {
-    pub(super) const fn new(
-        transaction: &'w Transaction<'t>,
-        place: Place<'w>,
+    /// For a write function: the shard with everything that was written before it.
+    pub(super) const fn within(
+        transaction: &'s Transaction<'t>,
+        place: Place<'s>,
         level: Level,
     ) -> Self {
-        Self { transaction, place, level, failure: None }
+        Self { source: Source::Transaction(transaction), place, level, failure: None }
     }
 
     /// Why the shard could not be read, if that happened.
     pub(super) fn into_failure(self) -> Option<StoreError> {
         self.failure
     }
+
+    /// Keeps why the shard cannot be read, for whoever runs the call; the function just ends.
+    fn broken(&mut self, error: StoreError) -> FunctionError {
+        FunctionError::Storage { reason: self.failure.insert(error).to_string() }
+    }
 }
 
-impl Shard for Work<'_, '_> {
+impl Shard for CallRows<'_, '_> {
     fn get(&mut self, key: &[u8]) -> Result<Option<Bytes>, FunctionError> {
-        let found = self.transaction.get(self.place.table.to_ref(), key);
-        let found = found.map_err(|error| broken(&mut self.failure, error))?;
-        found.map(|row| own(&self.place.table.options.kind, row.value)).transpose()
+        let table = self.place.table;
+        let found = match &self.source {
+            Source::Snapshot(reader) => reader.get(key).map(|row| row.map(|row| row.value)),
+            Source::Transaction(work) => {
+                work.get(table.to_ref(), key).map(|row| row.map(|row| row.value))
+            }
+        };
+        let found = found.map_err(|error| self.broken(error))?;
+        found.map(|value| own(&table.options.kind, value)).transpose()
     }
 
     fn scan(
@@ -172,22 +140,37 @@ impl Shard for Work<'_, '_> {
         after: Option<&[u8]>,
         visit: &mut Visit<'_>,
     ) -> Result<(), FunctionError> {
-        let (table, kind) = (self.place.table.to_ref(), &self.place.table.options.kind);
-        let mut end = Ok(());
-        let visited = self.transaction.visit(table, prefix, after, |key, value| {
-            match step(kind, key, value, visit) {
-                ControlFlow::Continue(()) => ControlFlow::Continue(()),
-                ControlFlow::Break(with) => {
-                    end = with;
-                    ControlFlow::Break(())
-                }
+        let (table, mut end) = (self.place.table, Ok(()));
+        let mut step = |key: &[u8], value: &[u8]| match presented(&table.options.kind, value) {
+            Ok(value) => visit(key, &value),
+            Err(error) => {
+                end = Err(error);
+                ControlFlow::Break(())
             }
-        });
-        ended(visited.map(|()| end), &mut self.failure)
+        };
+        let visited = match &self.source {
+            Source::Snapshot(reader) => {
+                let (prefix, after) =
+                    (Bytes::copy_from_slice(prefix), after.map(Bytes::copy_from_slice));
+                let range = ScanRange { prefix, after, ..ScanRange::default() };
+                reader.visit(&range, |row| step(row.key, row.value)).map(drop)
+            }
+            Source::Transaction(work) => work.visit(table.to_ref(), prefix, after, step),
+        };
+        visited.map_err(|error| self.broken(error)).and(end)
     }
 
+    /// Below the third level a function sees what it has put.
     fn after_put(&self, value: &Bytes) -> Result<Bytes, FunctionError> {
-        after_put(&self.place, self.level, value)
+        let kind = &self.place.table.options.kind;
+        match kind {
+            TableKind::Monoid(monoid) if self.level >= Level::THIRD => {
+                // One that does not fit fails the call at its end.
+                let state = monoid.parse_operand(value);
+                state.map_or_else(|_| Ok(value.clone()), |state| own(kind, state.into()))
+            }
+            _ => Ok(value.clone()),
+        }
     }
 
     fn check_key(&self, key: &[u8]) -> Result<(), FunctionError> {
@@ -196,19 +179,6 @@ impl Shard for Work<'_, '_> {
 
     fn check_prefix(&self, prefix: &[u8]) -> Result<(), FunctionError> {
         self.place.check_prefix(prefix)
-    }
-}
-
-/// What a function sees of a row that it has put a value into. Below the third level that is what it put.
-fn after_put(place: &Place<'_>, level: Level, value: &Bytes) -> Result<Bytes, FunctionError> {
-    let kind = &place.table.options.kind;
-    match kind {
-        TableKind::Monoid(monoid) if level >= Level::THIRD => {
-            // One that does not fit fails the call at its end.
-            let state = monoid.parse_operand(value);
-            state.map_or_else(|_| Ok(value.clone()), |state| own(kind, state.into()))
-        }
-        _ => Ok(value.clone()),
     }
 }
 
@@ -217,34 +187,4 @@ fn own(kind: &TableKind, value: Bytes) -> Result<Bytes, FunctionError> {
         Cow::Borrowed(_) => Ok(value),
         Cow::Owned(presented) => Ok(presented.into()),
     }
-}
-
-/// Shows one row of a scan. Breaks off with an error, or because enough was seen.
-fn step(
-    kind: &TableKind,
-    key: &[u8],
-    value: &[u8],
-    visit: &mut Visit<'_>,
-) -> ControlFlow<Result<(), FunctionError>> {
-    match presented(kind, value) {
-        Err(error) => ControlFlow::Break(Err(error)),
-        Ok(value) => match visit(key, &value) {
-            ControlFlow::Continue(()) => ControlFlow::Continue(()),
-            ControlFlow::Break(()) => ControlFlow::Break(Ok(())),
-        },
-    }
-}
-
-fn ended(
-    visited: Result<Result<(), FunctionError>, StoreError>,
-    failure: &mut Option<StoreError>,
-) -> Result<(), FunctionError> {
-    visited.unwrap_or_else(|error| Err(broken(failure, error)))
-}
-
-/// Keeps why the shard cannot be read, for whoever runs the call; the function just ends.
-fn broken(failure: &mut Option<StoreError>, error: StoreError) -> FunctionError {
-    let reason = error.to_string();
-    *failure = Some(error);
-    FunctionError::Storage { reason }
 }

@@ -163,7 +163,7 @@ impl Call {
     }
 
     pub(super) fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
-        let mut from = formatted(bytes)?;
+        let mut from = Reader::versioned(bytes, FORMAT)?;
         let call = Self::take(&mut from)?;
         from.finish()?;
         Ok(call)
@@ -233,7 +233,7 @@ impl Write {
     }
 
     pub(super) fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
-        let mut from = formatted(bytes)?;
+        let mut from = Reader::versioned(bytes, FORMAT)?;
         let write = match from.take_u8()? {
             CALL => Self::Call(Box::new(Call::take(&mut from)?)),
             INSTALL => {
@@ -268,23 +268,15 @@ impl Reply {
     }
 
     pub(crate) fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
-        let mut from = formatted(bytes)?;
+        let mut from = Reader::versioned(bytes, FORMAT)?;
         let reply = match from.take_u8()? {
             RETURNED => Self::Returned(from.take_bytes()?),
-            FAILED => Self::Failed(String::from_utf8_lossy(&from.take_bytes()?).into_owned()),
+            FAILED => Self::Failed(from.take_text()?),
             TABLE_DROPPED => Self::TableDropped,
             DONE => Self::Done,
             tag => return Err(from.unknown("reply on functions", tag)),
         };
         from.finish()?;
         Ok(reply)
-    }
-}
-
-fn formatted(bytes: Bytes) -> Result<Reader, DecodeError> {
-    let mut from = Reader::new(bytes);
-    match from.take_u8()? {
-        FORMAT => Ok(from),
-        version => Err(DecodeError::UnknownVersion { version }),
     }
 }

@@ -80,7 +80,7 @@ impl Node {
             let expires_at = self.inner.shared.clock.now().saturating_add(lasts);
             let newer = used.agreed(None, &agreed);
             let token = Invitation::new(newer.as_ref().unwrap_or(&used), addresses, expires_at);
-            let token = token.map_err(internal)?;
+            let token = token.map_err(RequestError::internal)?;
             self.audit(format!("make a join token for {} s", lasts.as_secs())).await;
             Ok(JoinToken { addresses: token.addresses.clone(), token: token.into(), expires_at })
         })
@@ -107,7 +107,7 @@ impl Node {
             }
             let made =
                 Arc::clone(&self.inner.cluster.keys).on_disk(move |keys| keys.make(cluster)).await;
-            let to = present.with_successor(made.map_err(internal)?);
+            let to = present.with_successor(made.map_err(RequestError::internal)?);
             match self
                 .change_audited(&MetaWrite::SetAuthorities { from: Some(present), to })
                 .await?
@@ -122,8 +122,4 @@ impl Node {
             }
         })
     }
-}
-
-fn internal(error: impl std::fmt::Display) -> RequestError {
-    RequestError::Internal { reason: error.to_string() }
 }

@@ -153,7 +153,7 @@ impl Driver {
         for of in [PlacementOf::Meta, PlacementOf::Shards] {
             let wanted = match of {
                 PlacementOf::Meta => look.wanted_meta(),
-                PlacementOf::Shards => look.wanted().map_err(internal)?,
+                PlacementOf::Shards => look.wanted().map_err(RequestError::internal)?,
             };
             let damaged = look.damaged.iter();
             let damaged =
@@ -208,8 +208,4 @@ impl Driver {
             answer => Ok(answer),
         }
     }
-}
-
-fn internal(error: impl std::fmt::Display) -> RequestError {
-    RequestError::Internal { reason: error.to_string() }
 }

@@ -156,7 +156,7 @@ impl Node {
             drop(turn);
             is_right
         });
-        let is_right = checking.await.map_err(|error| internal(&error))?;
+        let is_right = checking.await.map_err(RequestError::internal)?;
         Ok(is_right.then_some(signed_in))
     }
 
@@ -301,7 +301,7 @@ impl Node {
                 let same = present.filter(|present| verify(present, &password));
                 same.map_or_else(|| hash(&password), Ok)
             });
-            hashing.await.map_err(|error| internal(&error))?
+            hashing.await.map_err(RequestError::internal)?
         })
     }
 
@@ -464,11 +464,8 @@ fn verify(hash: &PasswordHash, password: &str) -> bool {
 }
 
 fn hash(password: &str) -> Result<PasswordHash, RequestError> {
-    let salt = SaltString::encode_b64(&rand::random::<[u8; 16]>()).map_err(|e| internal(&e))?;
+    let salt =
+        SaltString::encode_b64(&rand::random::<[u8; 16]>()).map_err(RequestError::internal)?;
     let hash = Argon2::default().hash_password(password.as_bytes(), &salt);
-    Ok(PasswordHash(hash.map_err(|error| internal(&error))?.to_string()))
-}
-
-fn internal(error: &impl std::fmt::Display) -> RequestError {
-    RequestError::Internal { reason: error.to_string() }
+    Ok(PasswordHash(hash.map_err(RequestError::internal)?.to_string()))
 }

@@ -197,7 +197,7 @@ impl Node {
     pub(crate) async fn blocking_status(&self) -> Result<NodeStatus, RequestError> {
         let node = self.clone();
         let status = tokio::task::spawn_blocking(move || node.status()).await;
-        status.map_err(|error| RequestError::Internal { reason: error.to_string() })
+        status.map_err(RequestError::internal)
     }
 }
 

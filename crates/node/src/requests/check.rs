@@ -5,7 +5,7 @@ use breccia_types::kv::{Expiry, KvWrite};
 use breccia_types::limits::{
     BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX, VERSION_MICROS_MAX,
 };
-use breccia_types::table::{RowKind, TableRef};
+use breccia_types::table::RowKind;
 use breccia_types::{RequestError, Slot, Table, TableKind, Timestamp};
 
 /// Refuses what needs a table of another kind.
@@ -66,7 +66,7 @@ pub(crate) fn check(table: &Table, write: &KvWrite) -> Result<(), RequestError> 
         }
         return writes.iter().try_for_each(|write| check(table, write));
     }
-    if table_of(write).is_some_and(|named| named != table.to_ref()) {
+    if write.table().is_some_and(|named| named != table.to_ref()) {
         let reason = format!("it names another table than {:?}", table.name);
         return Err(RequestError::InvalidArgument { argument: "command", reason });
     }
@@ -111,18 +111,6 @@ pub(crate) fn check(table: &Table, write: &KvWrite) -> Result<(), RequestError> 
             to.as_ref().map_or(Ok(()), |to| check_key(to))
         }
         KvWrite::Batch(_) | KvWrite::DropTable { .. } => Ok(()),
-    }
-}
-
-const fn table_of(write: &KvWrite) -> Option<TableRef> {
-    match write {
-        KvWrite::Put { table, .. }
-        | KvWrite::Delete { table, .. }
-        | KvWrite::DeleteRange { table, .. }
-        | KvWrite::CompareAndSet { table, .. }
-        | KvWrite::Merge { table, .. }
-        | KvWrite::DropTable { table } => Some(*table),
-        KvWrite::Batch(_) => None,
     }
 }
 

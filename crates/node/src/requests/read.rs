@@ -204,8 +204,7 @@ impl Node {
         let request = kv::codec::encode_read(&read);
         let read = ShardRead { service: kv::SERVICE_ID, request, consistency: self.consistency };
         let answer = self.inner.requests.router.read(shard, read, deadline).await?;
-        kv::codec::decode_read_reply(answer)
-            .map_err(|error| RequestError::Internal { reason: error.to_string() })
+        kv::codec::decode_read_reply(answer).map_err(RequestError::internal)
     }
 }
 

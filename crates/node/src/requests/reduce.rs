@@ -106,8 +106,7 @@ impl Node {
         });
         let presented = presenting.await;
         Ok(Reduction {
-            presented: presented
-                .map_err(|error| RequestError::Internal { reason: error.to_string() })??,
+            presented: presented.map_err(RequestError::internal)??,
             partial: reduced.partial,
             coverage: reduced.coverage,
         })
@@ -294,8 +293,7 @@ impl LocalReduce for LocalReducer {
         let combining = tokio::task::spawn_blocking(move || reduction.combine_bytes(left, right));
         async move {
             let combined = combining.await;
-            let combined =
-                combined.map_err(|error| RequestError::Internal { reason: error.to_string() })?;
+            let combined = combined.map_err(RequestError::internal)?;
             Ok(combined?)
         }
         .boxed()

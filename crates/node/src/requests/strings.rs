@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::vec;
 
+use breccia_redis::codec;
 use breccia_ring::slot_of;
 use breccia_router::Followed;
 use breccia_service::strings;
@@ -23,19 +24,58 @@ impl Node {
     /// commands on a key are applied after this one's if this one was awaited, or
     /// [is queued](StringsInFlight::is_queued).
     pub fn write_strings(&self, writes: Vec<StringWrite>) -> StringsInFlight {
-        let mut gathering = Gathering::new(self, writes.len());
-        for write in &writes {
-            gathering.add(write);
-        }
-        gathering.propose()
+        let mut by_shard = BTreeMap::new();
+        let add = |write| self.route_string(write, &mut by_shard).unwrap_or_else(Expected::Refused);
+        let expected = writes.iter().map(add).collect();
+        let followed = Followed::not_yet();
+        let mut is_queued = true;
+        let waiting = by_shard.into_iter().map(|(shard, commands)| {
+            let written = self.write_in_order(shard, commands, followed.clone());
+            is_queued &= written.is_queued;
+            written.outcomes.map(move |outcomes| (shard, outcomes.map(Vec::into_iter)))
+        });
+        let replies = join_all(waiting).map(|shards| replies_of(expected, shards)).boxed();
+        StringsInFlight { is_queued, followed, replies }
     }
-}
 
-/// Collects string commands by shard, and remembers which reply is whose.
-struct Gathering<'n> {
-    node: &'n Node,
-    by_shard: BTreeMap<ShardId, Vec<Command>>,
-    expected: Vec<Expected>,
+    /// Checks a command, and adds it to those of its shard, or of every shard.
+    fn route_string(
+        &self,
+        write: &StringWrite,
+        by_shard: &mut BTreeMap<ShardId, Vec<Command>>,
+    ) -> Result<Expected, RequestError> {
+        check_limits(write)?;
+        self.check_strings(write)?;
+        let payload = codec::encode_write(write);
+        let command = Command { service: strings::SERVICE_ID, request_id: None, payload };
+        let level = self.inner.requests.local.services.level(&command);
+        if level > Level::FIRST && self.cluster_level() < level {
+            let reason = "the cluster's upgrade is not finished: see `breccia upgrade`".to_owned();
+            return Err(RequestError::InvalidArgument { argument: "the command", reason });
+        }
+        match write.first_key() {
+            Some(key) => {
+                let partition = self.redis_table().options.partition;
+                let slot = slot_of(partition, key);
+                if write.keys().any(|other| other != key && slot_of(partition, other) != slot) {
+                    return Err(RequestError::CrossSlot);
+                }
+                let shard = self.shard_of(slot);
+                by_shard.entry(shard).or_default().push(command);
+                Ok(Expected::From(shard))
+            }
+            None => {
+                let shards = self.all_shards();
+                for shard in &shards {
+                    self.check_in_service(*shard)?;
+                }
+                for shard in shards {
+                    by_shard.entry(shard).or_default().push(command.clone());
+                }
+                Ok(Expected::FromAll)
+            }
+        }
+    }
 }
 
 /// Where the reply to one string command comes from.
@@ -47,64 +87,6 @@ enum Expected {
     FromAll,
     /// Nowhere: it was refused.
     Refused(RequestError),
-}
-
-impl<'n> Gathering<'n> {
-    fn new(node: &'n Node, count: usize) -> Self {
-        Self { node, by_shard: BTreeMap::new(), expected: Vec::with_capacity(count) }
-    }
-
-    fn add(&mut self, write: &StringWrite) {
-        let expected = self.try_add(write).unwrap_or_else(Expected::Refused);
-        self.expected.push(expected);
-    }
-
-    fn try_add(&mut self, write: &StringWrite) -> Result<Expected, RequestError> {
-        check_limits(write)?;
-        self.node.check_strings(write)?;
-        let payload = strings::codec::encode_write(write);
-        let command = Command { service: strings::SERVICE_ID, request_id: None, payload };
-        let level = self.node.inner.requests.local.services.level(&command);
-        if level > Level::FIRST && self.node.cluster_level() < level {
-            let reason = "the cluster's upgrade is not finished: see `breccia upgrade`".to_owned();
-            return Err(RequestError::InvalidArgument { argument: "the command", reason });
-        }
-        match write.first_key() {
-            Some(key) => {
-                let partition = self.node.redis_table().options.partition;
-                let slot = slot_of(partition, key);
-                if write.keys().any(|other| other != key && slot_of(partition, other) != slot) {
-                    return Err(RequestError::CrossSlot);
-                }
-                let shard = self.node.shard_of(slot);
-                self.by_shard.entry(shard).or_default().push(command);
-                Ok(Expected::From(shard))
-            }
-            None => {
-                let shards = self.node.all_shards();
-                for shard in &shards {
-                    self.node.check_in_service(*shard)?;
-                }
-                for shard in shards {
-                    self.by_shard.entry(shard).or_default().push(command.clone());
-                }
-                Ok(Expected::FromAll)
-            }
-        }
-    }
-
-    fn propose(self) -> StringsInFlight {
-        let followed = Followed::not_yet();
-        let mut is_queued = true;
-        let waiting = self.by_shard.into_iter().map(|(shard, commands)| {
-            let written = self.node.write_in_order(shard, commands, followed.clone());
-            is_queued &= written.is_queued;
-            written.outcomes.map(move |outcomes| (shard, outcomes.map(Vec::into_iter)))
-        });
-        let expected = self.expected;
-        let replies = join_all(waiting).map(|shards| replies_of(expected, shards)).boxed();
-        StringsInFlight { is_queued, followed, replies }
-    }
 }
 
 /// String commands on their way. The replies come by awaiting it.
@@ -168,8 +150,7 @@ fn replies_of(
 
 fn next((shard, outcomes): &mut OfShard) -> Result<StringReply, RequestError> {
     let outcomes = outcomes.as_mut().map_err(|error| error.clone())?;
-    strings::codec::decode_reply(applied(*shard, outcomes.next())?)
-        .map_err(|error| RequestError::Internal { reason: error.to_string() })
+    codec::decode_reply(applied(*shard, outcomes.next())?).map_err(RequestError::internal)
 }
 
 fn check_limits(write: &StringWrite) -> Result<(), RequestError> {

@@ -3,7 +3,6 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use breccia_replication::raft::Leadership;
 use breccia_service::meta::{MetaRefusal, MetaReply, MetaWrite};
 use breccia_types::kv::KvWrite;
 use breccia_types::limits::{REQUEST_DEADLINE_DEFAULT, TABLES_MAX};
@@ -238,7 +237,7 @@ impl Node {
                 let table = node.change_table(&name, &write).await?;
                 node.remove_rows(&table).await
             });
-            dropping.await.map_err(|error| RequestError::Internal { reason: error.to_string() })?
+            dropping.await.map_err(RequestError::internal)?
         })
     }
 
@@ -301,7 +300,7 @@ impl Node {
             let dropping: Vec<_> = node.dropping().iter().map(|table| table.id).collect();
             let is_late = dropping.iter().any(|table| seen.contains(table));
             let is_left = is_start && !dropping.is_empty();
-            if (is_left || is_late && node.leads_meta())
+            if (is_left || is_late && node.leads(ShardId::META))
                 && stop.run_until_cancelled(node.finish_drops()).await.is_none()
             {
                 return;
@@ -312,12 +311,6 @@ impl Node {
                 return;
             }
         }
-    }
-
-    fn leads_meta(&self) -> bool {
-        let shards = self.inner.shared.shards.load();
-        let meta = shards.get(&ShardId::META);
-        meta.is_some_and(|meta| meta.group.leadership() == Leadership::Own)
     }
 
     async fn remove_rows(&self, table: &Table) -> Result<(), RequestError> {

@@ -95,16 +95,9 @@ impl Node {
         write: &KvWrite,
         request_id: Option<RequestId>,
     ) -> Result<KvReply, RequestError> {
-        let waiting: Vec<_> = self
-            .all_shards()
-            .into_iter()
-            .map(|shard| {
-                let writing = self.write_shard(shard, vec![command(write, request_id)]);
-                async move { (shard, writing.await) }
-            })
-            .collect();
+        let written = self.command_everywhere(&command(write, request_id)).await;
         // A shard that cannot take part does not keep the others from it.
-        let replies = join_all(waiting).await.into_iter().map(|(shard, outcomes)| {
+        let replies = written.into_iter().map(|(shard, outcomes)| {
             let replied = outcomes.and_then(|outcomes| {
                 let outcome = outcomes.into_iter().next();
                 match write {
@@ -174,8 +167,8 @@ fn reply_of(
     table: TableId,
     outcome: Option<Outcome>,
 ) -> Result<KvReply, RequestError> {
-    let reply = kv::codec::decode_reply(applied(shard, outcome)?)
-        .map_err(|error| RequestError::Internal { reason: error.to_string() })?;
+    let reply =
+        kv::codec::decode_reply(applied(shard, outcome)?).map_err(RequestError::internal)?;
     match reply {
         KvReply::TableDropped => Err(RequestError::TableDropped { id: table }),
         KvReply::GuardFailed { index } => {

@@ -223,8 +223,8 @@ impl Injection<'_> {
         match (self.step.fault, self.step.form % 2) {
             (Fault::OneWay, 0) => out.collect(),
             (Fault::OneWay, _) => into.collect(),
-            (Fault::Link, form) => {
-                let position = usize::try_from(form).unwrap_or(0) % others.len().max(1);
+            (Fault::Link, _) => {
+                let position = usize::try_from(self.step.form).unwrap_or(0) % others.len().max(1);
                 let other = others.get(position).copied().unwrap_or(node);
                 vec![(node, other), (other, node)]
             }

@@ -4,7 +4,7 @@ use breccia_types::strings::{StringRefusal, StringReply};
 use breccia_types::wire::{DecodeError, Reader, Writer};
 use bytes::Bytes;
 
-use super::{FIELDS_BYTES, VERSION, versioned};
+use super::{FIELDS_BYTES, VERSION};
 
 const OK: u8 = 1;
 const NIL: u8 = 2;
@@ -54,7 +54,7 @@ pub fn encode_reply(reply: &StringReply) -> Bytes {
 /// # Errors
 /// [`DecodeError`]; the bytes are no reply of a version that this build reads.
 pub fn decode_reply(bytes: Bytes) -> Result<StringReply, DecodeError> {
-    let mut from = versioned(bytes)?;
+    let mut from = Reader::versioned(bytes, VERSION)?;
     let reply = match from.take_u8()? {
         OK => StringReply::Ok,
         NIL => StringReply::Nil,

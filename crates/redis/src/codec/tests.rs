@@ -1,3 +1,5 @@
+use std::time::Duration;
+
 use breccia_types::strings::{
     BitField, BitFieldAction, BitFieldStep, BitOperator, BitOverflow, StringRefusal, StringReply,
 };

@@ -1,16 +1,16 @@
 //! One connection: reads, executes, replies, until its client or the server ends it.
 
 use std::io;
-use std::sync::Arc;
 
 use breccia_types::limits::RESP_PIPELINE_COMMANDS_MAX;
 use bytes::BytesMut;
 use tokio::time::timeout;
 
+use super::budget::Share;
 use super::pipeline::Pipeline;
 use super::socket::{Socket, Stream};
 use crate::connection::clients::Registration;
-use crate::front::{Front, QueryShare};
+use crate::front::Front;
 use crate::limits::{QUERY_BYTES_MAX, READ_BYTES_MAX};
 use crate::parser::{Batch, Parser, ProtocolError};
 
@@ -27,19 +27,19 @@ pub(crate) struct Connection {
     parser: Parser,
     batch: Batch,
     pipeline: Pipeline,
-    share: QueryShare,
+    share: Share,
 }
 
 impl Connection {
     pub(crate) fn new(front: Front, stream: Box<dyn Stream>, registration: Registration) -> Self {
         let client = &registration.client;
         Self {
-            socket: Socket::new(stream, Arc::clone(&front.shared.unread), client.stop.clone()),
+            socket: Socket::new(stream, front.shared.unread.clone(), client.stop.clone()),
             buffer: BytesMut::new(),
             parser: Parser::default(),
             batch: Batch::default(),
             pipeline: Pipeline::new(front.clone(), client.clone()),
-            share: QueryShare::new(front.clone()),
+            share: front.shared.query_bytes.share(),
             registration,
             front,
         }

@@ -5,6 +5,7 @@
 //! The node is behind [`Backend`].
 
 mod backend;
+mod budget;
 mod connection;
 pub mod metrics;
 mod pipeline;
@@ -14,19 +15,18 @@ mod socket;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use breccia_types::limits::RESP_CURSORS_MAX;
 use futures::future::BoxFuture;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
+use self::budget::Budget;
 use self::connection::Connection;
 use self::metrics::Metrics;
-use self::socket::Unread;
 use crate::connection::clients::Clients;
 use crate::keys::cursors::Cursors;
-use crate::limits::QUERY_BYTES_TOTAL_MAX;
+use crate::limits::{QUERY_BYTES_TOTAL_MAX, UNREAD_BYTES_TOTAL_MAX};
 use crate::server::key_count::KeyCount;
 use crate::server::settings::Settings;
 
@@ -73,9 +73,9 @@ pub(crate) struct Shared {
     /// Held by the one LCS that runs.
     pub(crate) lcs: Semaphore,
     /// Bytes of incomplete requests that connections hold.
-    pub(crate) query_bytes: AtomicUsize,
+    pub(crate) query_bytes: Budget,
     /// Replies that wait to be read.
-    pub(crate) unread: Arc<Unread>,
+    pub(crate) unread: Budget,
 }
 
 impl Front {
@@ -89,8 +89,8 @@ impl Front {
             metrics: Metrics::default(),
             settings: Settings::new(&options.fsync),
             lcs: Semaphore::new(1),
-            query_bytes: AtomicUsize::new(0),
-            unread: Arc::default(),
+            query_bytes: Budget::new(QUERY_BYTES_TOTAL_MAX),
+            unread: Budget::new(UNREAD_BYTES_TOTAL_MAX),
             options,
         });
         Self { shared, node }
@@ -113,40 +113,5 @@ impl Front {
     #[must_use]
     pub fn metrics(&self) -> &Metrics {
         &self.shared.metrics
-    }
-}
-
-/// A connection's share of the memory for incomplete requests.
-pub(crate) struct QueryShare {
-    front: Front,
-    bytes: usize,
-}
-
-impl QueryShare {
-    pub(crate) const fn new(front: Front) -> Self {
-        Self { front, bytes: 0 }
-    }
-
-    /// Changes the share to so many bytes; `false` if that is too much with all others.
-    pub(crate) fn resize(&mut self, bytes: usize) -> bool {
-        let all = &self.front.shared.query_bytes;
-        if bytes <= self.bytes {
-            all.fetch_sub(self.bytes - bytes, Ordering::Relaxed);
-        } else {
-            let more = bytes - self.bytes;
-            let before = all.fetch_add(more, Ordering::Relaxed);
-            if before.saturating_add(more) > QUERY_BYTES_TOTAL_MAX {
-                all.fetch_sub(more, Ordering::Relaxed);
-                return false;
-            }
-        }
-        self.bytes = bytes;
-        true
-    }
-}
-
-impl Drop for QueryShare {
-    fn drop(&mut self) {
-        self.resize(0);
     }
 }

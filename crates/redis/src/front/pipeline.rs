@@ -325,7 +325,8 @@ impl Pipeline {
 
     /// Answers what is asked about the server. Without a reply, too, it may change settings.
     async fn server(&mut self, command: &ServerCommand, muted: bool) {
-        if muted {
+        // The writes before a change of rights are judged by the old ones.
+        if muted || matches!(command, ServerCommand::Acl(_)) {
             self.await_writes().await;
         }
         let encoder = self.replies.place();

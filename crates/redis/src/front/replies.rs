@@ -1,12 +1,15 @@
 //! Replies in the order of their commands, although some are known later than others.
 
-use breccia_types::RequestError;
 use breccia_types::strings::StringReply;
+use breccia_types::{RequestError, ShardId, join_parts};
 
 use super::metrics::Metrics;
 use crate::command::WriteReply;
 use crate::encoder::Encoder;
-use crate::reply;
+use crate::error::ReplyError;
+
+/// What became of one write.
+type WriteResult = Result<StringReply, RequestError>;
 
 /// The replies of one batch. Those after a write that is in flight are held back.
 pub(crate) struct Replies {
@@ -87,10 +90,7 @@ impl Replies {
     }
 
     /// Puts the replies to the writes where they belong. Nothing is held back any more.
-    pub(crate) fn fill_in(
-        &mut self,
-        outcomes: impl IntoIterator<Item = Result<StringReply, RequestError>>,
-    ) {
+    pub(crate) fn fill_in(&mut self, outcomes: impl IntoIterator<Item = WriteResult>) {
         let mut outcomes = outcomes.into_iter();
         let mut start = 0;
         for part in std::mem::take(&mut self.order) {
@@ -103,9 +103,9 @@ impl Replies {
                 }
                 Part::Write(shown) => {
                     let outcome = outcomes.next().unwrap_or_else(|| Err(no_outcome()));
-                    reply::encode(&mut self.out, outcome, shown)
+                    encode_reply(&mut self.out, outcome, shown)
                 }
-                Part::Sum(count) => reply::encode_sum(&mut self.out, outcomes.by_ref().take(count)),
+                Part::Sum(count) => encode_sum(&mut self.out, outcomes.by_ref().take(count)),
                 Part::Silent(count) => {
                     outcomes.by_ref().take(count).for_each(drop);
                     Ok(())
@@ -137,6 +137,63 @@ impl Replies {
     /// Lets what is held back speak the protocol that was chosen.
     pub(crate) const fn align_protocols(&mut self) {
         self.held.protocol = self.out.protocol;
+    }
+}
+
+/// Encodes the reply to a write.
+///
+/// # Errors
+/// What the node reported, or why the write was refused.
+fn encode_reply(
+    encoder: &mut Encoder,
+    outcome: WriteResult,
+    shown: WriteReply,
+) -> Result<(), ReplyError> {
+    match (outcome?, shown) {
+        (StringReply::Refused(refusal), _) => return Err(refusal.into()),
+        (_, WriteReply::Ok) => encoder.ok(),
+        (StringReply::Nil, WriteReply::Restored) => return Err(ReplyError::KeyTaken),
+        (StringReply::Ok, WriteReply::OneOrZero) => encoder.integer(1),
+        (StringReply::Nil, WriteReply::OneOrZero) => encoder.integer(0),
+        (StringReply::Ok, _) => encoder.ok(),
+        (StringReply::Nil, WriteReply::Plain) => encoder.null(),
+        (StringReply::Integer(number), _) => encoder.integer(number),
+        (StringReply::Bulk(value), _) => encoder.bulk(&value),
+        (StringReply::Numbers(numbers), _) => {
+            encoder.array(numbers.len());
+            for number in numbers {
+                match number {
+                    Some(number) => encoder.integer(number),
+                    None => encoder.null(),
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Encodes the sum of the replies to several writes, all of which are taken.
+///
+/// # Errors
+/// As [`join_parts`]: that nothing was done is said only if that is so of every write.
+fn encode_sum(
+    encoder: &mut Encoder,
+    outcomes: impl Iterator<Item = WriteResult>,
+) -> Result<(), ReplyError> {
+    let parts = outcomes.map(|outcome| match outcome {
+        Ok(StringReply::Integer(number)) => (ShardId::default(), Ok(number)),
+        Ok(_) => (ShardId::default(), Ok(0)),
+        Err(error) => (shard_of(&error), Err(error)),
+    });
+    encoder.integer(join_parts(parts, i64::saturating_add).unwrap_or(Ok(0))?);
+    Ok(())
+}
+
+/// The shard that an error is about.
+fn shard_of(error: &RequestError) -> ShardId {
+    match error {
+        RequestError::Busy { shard } | RequestError::ShardUnavailable { shard, .. } => *shard,
+        _ => ShardId::default(),
     }
 }
 

@@ -2,8 +2,6 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -11,7 +9,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
-use crate::limits::{UNREAD_BYTES_TOTAL_MAX, UNREAD_PATIENCE};
+use super::budget::Budget;
+use crate::limits::UNREAD_PATIENCE;
 
 /// How long a client that was told to end may take to read its last replies.
 const LAST_REPLIES_GRACE: Duration = Duration::from_secs(1);
@@ -25,47 +24,16 @@ pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + Sync {
     fn try_write(&self, bytes: &[u8]) -> io::Result<usize>;
 }
 
-/// Bytes of replies that wait for clients to read them.
-#[derive(Debug, Default)]
-pub(crate) struct Unread(AtomicUsize);
-
-/// A part of them, until it is read.
-struct Waiting<'a> {
-    unread: &'a Unread,
-    bytes: usize,
-}
-
-impl Unread {
-    fn wait(&self, bytes: usize) -> io::Result<Waiting<'_>> {
-        let before = self.0.fetch_add(bytes, Ordering::Relaxed);
-        let waiting = Waiting { unread: self, bytes };
-        if before.saturating_add(bytes) > UNREAD_BYTES_TOTAL_MAX {
-            return Err(io::Error::other("too many bytes wait for clients that do not read them"));
-        }
-        Ok(waiting)
-    }
-}
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        self.unread.0.fetch_sub(self.bytes, Ordering::Relaxed);
-    }
-}
-
 /// A client's socket, and the token that ends it.
 pub(crate) struct Socket {
     stream: Box<dyn Stream>,
-    unread: Arc<Unread>,
+    unread: Budget,
     stop: CancellationToken,
     stopped: Pin<Box<WaitForCancellationFutureOwned>>,
 }
 
 impl Socket {
-    pub(crate) fn new(
-        stream: Box<dyn Stream>,
-        unread: Arc<Unread>,
-        stop: CancellationToken,
-    ) -> Self {
+    pub(crate) fn new(stream: Box<dyn Stream>, unread: Budget, stop: CancellationToken) -> Self {
         let stopped = Box::pin(stop.clone().cancelled_owned());
         Self { stream, unread, stop, stopped }
     }
@@ -92,7 +60,12 @@ impl Socket {
         match bytes.get(sent..) {
             None | Some([]) => Ok(()),
             Some(rest) => {
-                let _waiting = self.unread.wait(rest.len())?;
+                let mut waiting = self.unread.share();
+                if !waiting.resize(rest.len()) {
+                    return Err(io::Error::other(
+                        "too many bytes wait for clients that do not read them",
+                    ));
+                }
                 let too_late = too_late(self.stop.clone());
                 tokio::select! {
                     written = write_while_read(&mut *self.stream, rest) => written,
@@ -118,22 +91,4 @@ async fn write_while_read(stream: &mut dyn Stream, mut rest: &[u8]) -> io::Resul
 async fn too_late(stop: CancellationToken) {
     stop.cancelled().await;
     tokio::time::sleep(LAST_REPLIES_GRACE).await;
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_clients_do_not_read_is_bounded_together() {
-        let unread = Unread::default();
-        let half = UNREAD_BYTES_TOTAL_MAX / 2;
-        let first = unread.wait(half).expect("fits");
-        let second = unread.wait(half).expect("fits");
-        assert!(unread.wait(1).is_err());
-        drop(first);
-        assert!(unread.wait(half).is_ok());
-        drop(second);
-        assert_eq!(unread.0.into_inner(), 0);
-    }
 }

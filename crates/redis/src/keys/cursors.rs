@@ -10,9 +10,8 @@
 //! say "done" would let a client believe that it saw every key, and to start again would
 //! let it turn in circles.
 
-use std::collections::{BTreeMap, HashMap};
-
 use bytes::Bytes;
+use lru::LruCache;
 use parking_lot::Mutex;
 
 /// Some clients read a cursor as a floating-point number, which is exact up to here.
@@ -22,65 +21,34 @@ const CURSOR_END: u64 = 1 << 53;
 #[derive(Debug)]
 pub(crate) struct Cursors {
     most: usize,
-    known: Mutex<Known>,
-}
-
-#[derive(Debug, Default)]
-struct Known {
-    entries: HashMap<u64, Entry>,
-    /// The cursors by when they were used.
-    by_use: BTreeMap<u64, u64>,
-    uses: u64,
-}
-
-#[derive(Debug)]
-struct Entry {
-    after: Bytes,
-    used: u64,
+    /// The key after which each goes on.
+    known: Mutex<LruCache<u64, Bytes>>,
 }
 
 impl Cursors {
     pub(crate) fn new(most: usize) -> Self {
-        Self { most, known: Mutex::default() }
+        // A bounded one would take all its memory at once.
+        Self { most, known: Mutex::new(LruCache::unbounded()) }
     }
 
     /// A cursor that goes on after a key. Never 0.
     pub(crate) fn give_out(&self, after: Bytes) -> u64 {
         let mut known = self.known.lock();
-        if known.entries.len() >= self.most
-            && let Some((_, cursor)) = known.by_use.pop_first()
-        {
-            known.entries.remove(&cursor);
+        if known.len() >= self.most {
+            known.pop_lru();
         }
-        let cursor = loop {
+        loop {
             let cursor = rand::random_range(1..CURSOR_END);
-            if !known.entries.contains_key(&cursor) {
-                break cursor;
+            if !known.contains(&cursor) {
+                known.put(cursor, after);
+                return cursor;
             }
-        };
-        let used = known.next_use();
-        known.by_use.insert(used, cursor);
-        known.entries.insert(cursor, Entry { after, used });
-        cursor
+        }
     }
 
     /// The key after which a cursor goes on; `None` if it is not known.
     pub(crate) fn look_up(&self, cursor: u64) -> Option<Bytes> {
-        let mut known = self.known.lock();
-        let used = known.next_use();
-        let entry = known.entries.get_mut(&cursor)?;
-        let after = entry.after.clone();
-        let before = std::mem::replace(&mut entry.used, used);
-        known.by_use.remove(&before);
-        known.by_use.insert(used, cursor);
-        Some(after)
-    }
-}
-
-impl Known {
-    fn next_use(&mut self) -> u64 {
-        self.uses += 1;
-        self.uses
+        self.known.lock().get(&cursor).cloned()
     }
 }
 

@@ -152,7 +152,8 @@ pub(crate) async fn execute(
     match query {
         KeyspaceQuery::Scan(page) => return scan_page(front, page, encoder).await,
         KeyspaceQuery::Keys { pattern } => {
-            let keys = fitting(front, pattern, |key| glob::matches(pattern, key)).await?;
+            let keys =
+                fitting(front, pattern, usize::MAX, |key| glob::matches(pattern, key)).await?;
             encode_keys(encoder, &keys);
         }
         KeyspaceQuery::Size => {
@@ -169,13 +170,7 @@ pub(crate) async fn execute(
             encoder.integer(i64::try_from(count).unwrap_or(i64::MAX));
         }
         KeyspaceQuery::KeysInSlot { slot, most } => {
-            let mut left = *most;
-            let chosen = |key: &[u8]| {
-                let is_chosen = left > 0 && slots::of(key).get() == *slot;
-                left -= usize::from(is_chosen);
-                is_chosen
-            };
-            let keys = fitting(front, b"", chosen).await?;
+            let keys = fitting(front, b"", *most, |key| slots::of(key).get() == *slot).await?;
             encode_keys(encoder, &keys);
         }
     }
@@ -217,11 +212,12 @@ fn prefix_of(pattern: &Bytes) -> Bytes {
     pattern.slice(..glob::literal_prefix(pattern).len())
 }
 
-/// The keys that fit, visited page by page from the pattern's literal start.
+/// The first keys that fit, visited page by page from the pattern's literal start.
 async fn fitting(
     front: &Front,
     pattern: &[u8],
-    mut fits: impl FnMut(&[u8]) -> bool,
+    most: usize,
+    fits: impl Fn(&[u8]) -> bool,
 ) -> Result<Vec<Bytes>, ReplyError> {
     let prefix = Bytes::copy_from_slice(glob::literal_prefix(pattern));
     let mut keys = Vec::new();
@@ -232,7 +228,7 @@ async fn fitting(
             Scan { prefix: prefix.clone(), limit: KEYS_PAGE_ROWS, cursor, ..Scan::default() };
         let page = in_time(front.node.scan(scan, front.shared.options.keys_of)).await?;
         for row in page.rows {
-            if fits(&row.key) {
+            if keys.len() < most && fits(&row.key) {
                 bytes += row.key.len() + size_of::<Bytes>();
                 keys.push(row.key);
             }
@@ -240,7 +236,7 @@ async fn fitting(
         if bytes > KEYS_REPLY_BYTES_MAX {
             return Err(ReplyError::TooManyKeys);
         }
-        if page.cursor.is_none() {
+        if page.cursor.is_none() || keys.len() == most {
             return Ok(keys);
         }
         cursor = page.cursor;

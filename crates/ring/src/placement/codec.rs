@@ -53,11 +53,7 @@ impl Placement {
     /// [`DecodeError`], any of them. Slots, nodes and replica ids that no placement can have
     /// together are [`DecodeError::OutOfRange`].
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
-        let mut from = Reader::new(bytes);
-        match from.take_u8()? {
-            VERSION => {}
-            version => return Err(DecodeError::UnknownVersion { version }),
-        }
+        let mut from = Reader::versioned(bytes, VERSION)?;
         let epoch = Epoch::new(from.take_varint()?);
         let last_replica = ReplicaId::new(from.take_varint()?);
         let at = from.position();

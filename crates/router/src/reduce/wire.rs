@@ -25,9 +25,7 @@ use bytes::Bytes;
 use super::gathered::{Gathered, Missed};
 use super::plan::Task;
 use crate::route::Consistency;
-use crate::wire::{
-    put_consistency, put_duration, put_node, take_consistency, take_duration, take_node,
-};
+use crate::wire::{put_consistency, put_node, take_consistency, take_node};
 
 const VERSION: u8 = 1;
 
@@ -60,7 +58,7 @@ impl Request {
         let mut out = Vec::with_capacity(128);
         let mut to = Writer::new(&mut out);
         to.put_u8(VERSION);
-        put_duration(&mut to, self.time_left);
+        to.put_duration(self.time_left);
         put_consistency(&mut to, self.consistency);
         self.order.put(&mut to);
         put_shards(&mut to, &self.own);
@@ -72,9 +70,9 @@ impl Request {
     }
 
     pub(crate) fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
-        let mut from = versioned(bytes)?;
+        let mut from = Reader::versioned(bytes, VERSION)?;
         let request = Self {
-            time_left: take_duration(&mut from)?,
+            time_left: from.take_duration()?,
             consistency: take_consistency(&mut from)?,
             order: Order::take(&mut from)?,
             own: take_shards(&mut from)?,
@@ -120,7 +118,7 @@ impl Message {
     }
 
     pub(crate) fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
-        let mut from = versioned(bytes)?;
+        let mut from = Reader::versioned(bytes, VERSION)?;
         let message = match from.take_u8()? {
             PROGRESS => Self::Progress(Progress {
                 shards: from.take_varint()?,
@@ -145,7 +143,7 @@ fn take_missed(from: &mut Reader) -> Result<Missed, DecodeError> {
         shard: ShardId::take(from)?,
         asked: from.take_option(take_node)?,
         leader: from.take_option(take_node)?,
-        reason: String::from_utf8_lossy(&from.take_bytes()?).into_owned(),
+        reason: from.take_text()?,
     })
 }
 
@@ -155,14 +153,6 @@ fn take_covered(from: &mut Reader) -> Result<BTreeSet<ShardId>, DecodeError> {
     let shards = take_shards(from)?;
     let covered: BTreeSet<ShardId> = shards.iter().copied().collect();
     if covered.len() == shards.len() { Ok(covered) } else { Err(DecodeError::OutOfRange { at }) }
-}
-
-fn versioned(bytes: Bytes) -> Result<Reader, DecodeError> {
-    let mut from = Reader::new(bytes);
-    match from.take_u8()? {
-        VERSION => Ok(from),
-        version => Err(DecodeError::UnknownVersion { version }),
-    }
 }
 
 fn put_shards(to: &mut Writer<'_>, shards: &[ShardId]) {

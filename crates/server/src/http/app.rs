@@ -68,7 +68,5 @@ impl App {
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, RequestError> {
-    tokio::task::spawn_blocking(work)
-        .await
-        .map_err(|error| RequestError::Internal { reason: error.to_string() })
+    tokio::task::spawn_blocking(work).await.map_err(RequestError::internal)
 }

@@ -192,8 +192,7 @@ impl Backend for NodeBackend {
         let node = self.node.clone();
         Box::pin(async move {
             let status = tokio::task::spawn_blocking(move || node.status()).await;
-            let status =
-                status.map_err(|error| RequestError::Internal { reason: error.to_string() })?;
+            let status = status.map_err(RequestError::internal)?;
             Ok(Status {
                 id: status.id,
                 version: status.version,

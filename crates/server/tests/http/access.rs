@@ -532,3 +532,31 @@ async fn client_kill_ends_the_connections_of_the_user_that_it_names_and_no_other
     assert_eq!(code_of(&mut admin, &["CLIENT", "KILL", "USER", "nobody"]).await, "ERR");
     assert_eq!(code_of(&mut reader, &["PING"]).await, "OK");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_is_judged_by_the_rights_from_before_the_next_command_of_its_pipeline() {
+    let secured = Secured::start().await;
+    let node = &secured.server.node;
+    node.set_grant("idler", Grant::everywhere(Right::Admin), true).await.expect("granted");
+    let config = resp::Config::new(([127, 0, 0, 1], 0).into());
+    let front = resp::Server::bind(node.clone(), config).await.expect("a free port");
+    let mut connection = Connection::open(front.local_addr()).await.expect("a connection");
+    tokio::spawn(front.run(CancellationToken::new()));
+    assert_eq!(code_of(&mut connection, &["AUTH", &secured.idler]).await, "OK");
+    connection.add(&["SET", "k", "v"]);
+    connection.ask(&["ACL", "DELUSER", "idler"]).await.expect("replies");
+    assert!(node.get(node.redis_table(), b"k").await.expect("reads").is_some());
+}
+
+#[cfg(feature = "functions")]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_module_is_not_compiled_for_a_user_who_may_not_deploy_it() {
+    let secured = Secured::start().await;
+    let deploy = async |token: &str| {
+        let bearer = format!("Bearer {token}");
+        let headers = [("authorization", bearer.as_str()), ("content-type", "application/wasm")];
+        secured.server.send("PUT", "/v1/functions/f", &headers, b"no module").await
+    };
+    deploy(&secured.admin).await.problem(422, "invalid-module");
+    deploy(&secured.neighbour).await.problem(403, "not-permitted");
+}

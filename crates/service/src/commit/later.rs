@@ -13,8 +13,6 @@ use breccia_types::Timestamp;
 use breccia_types::wire::{DecodeError, Reader, Writer};
 use bytes::Bytes;
 
-use super::versioned;
-
 const VERSION: u8 = 1;
 const RECORD: u8 = b't';
 const COUNT: &[u8] = b"later";
@@ -133,7 +131,8 @@ impl LaterCall {
 
     fn of_record(id: LaterId, stored: Bytes) -> Result<Self, StoreError> {
         let found = stored.first().copied().unwrap_or_default();
-        let call = versioned(stored, VERSION).and_then(|mut from| Self::take_call(id, &mut from));
+        let call =
+            Reader::versioned(stored, VERSION).and_then(|mut from| Self::take_call(id, &mut from));
         call.map_err(|_| StoreError::UnknownFormat {
             what: "a call for later",
             found,

@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
+use breccia_types::Timestamp;
 use breccia_types::kv::{Expiry, KvReply, KvWrite};
-use breccia_types::table::{RowKind, TableRef};
+use breccia_types::table::TableRef;
 use breccia_types::wire::{DecodeError, Reader, Writer};
-use breccia_types::{TableId, Timestamp};
 use bytes::Bytes;
 
 mod read;
@@ -49,7 +49,7 @@ pub fn encode_write(command: &KvWrite) -> Bytes {
 /// # Errors
 /// [`DecodeError`]; the bytes are no command of a version that this build reads.
 pub fn decode_write(bytes: Bytes) -> Result<KvWrite, DecodeError> {
-    let mut from = versioned(bytes)?;
+    let mut from = Reader::versioned(bytes, VERSION)?;
     let operation = from.take_u8()?;
     let command = if operation == BATCH {
         KvWrite::Batch(from.take_many(COMMAND_BYTES_MIN, |from| {
@@ -81,7 +81,7 @@ pub fn encode_reply(reply: &KvReply) -> Bytes {
 /// # Errors
 /// [`DecodeError`]; the bytes are no reply of a version that this build reads.
 pub fn decode_reply(bytes: Bytes) -> Result<KvReply, DecodeError> {
-    let mut from = versioned(bytes)?;
+    let mut from = Reader::versioned(bytes, VERSION)?;
     let kind = from.take_u8()?;
     let reply = if kind == BATCH_DONE {
         KvReply::Batch(from.take_many(1, |from| {
@@ -93,14 +93,6 @@ pub fn decode_reply(bytes: Bytes) -> Result<KvReply, DecodeError> {
     };
     from.finish()?;
     Ok(reply)
-}
-
-fn versioned(bytes: Bytes) -> Result<Reader, DecodeError> {
-    let mut from = Reader::new(bytes);
-    match from.take_u8()? {
-        VERSION => Ok(from),
-        version => Err(DecodeError::UnknownVersion { version }),
-    }
 }
 
 pub(crate) fn put_write(to: &mut Writer<'_>, command: &KvWrite) {
@@ -156,7 +148,7 @@ fn take_single(from: &mut Reader, operation: u8) -> Result<KvWrite, DecodeError>
     if !(PUT..=DROP_TABLE).contains(&operation) || operation == BATCH {
         return Err(from.unknown("operation", operation));
     }
-    let table = take_table(from)?;
+    let table = TableRef::take(from)?;
     Ok(match operation {
         PUT => KvWrite::Put {
             table,
@@ -195,24 +187,7 @@ fn take_single(from: &mut Reader, operation: u8) -> Result<KvWrite, DecodeError>
 
 fn put_head(to: &mut Writer<'_>, operation: u8, table: TableRef) {
     to.put_u8(operation);
-    to.put_varint(u64::from(table.id.get()));
-    to.put_u8(match table.kind {
-        RowKind::Plain => 0,
-        RowKind::Versioned => 1,
-        RowKind::Monoid => 2,
-    });
-}
-
-fn take_table(from: &mut Reader) -> Result<TableRef, DecodeError> {
-    let at = from.position();
-    let id = u32::try_from(from.take_varint()?).map_err(|_| DecodeError::OutOfRange { at })?;
-    let kind = match from.take_u8()? {
-        0 => RowKind::Plain,
-        1 => RowKind::Versioned,
-        2 => RowKind::Monoid,
-        kind => return Err(from.unknown("kind of table", kind)),
-    };
-    Ok(TableRef { id: TableId::new(id), kind })
+    table.put(to);
 }
 
 fn put_expiry(to: &mut Writer<'_>, expiry: Expiry) {
@@ -281,11 +256,7 @@ fn take_single_reply(from: &mut Reader, kind: u8) -> Result<KvReply, DecodeError
             swapped: from.take_bool()?,
             actual: from.take_option(Reader::take_bytes)?,
         }),
-        GUARD_FAILED => {
-            let at = from.position();
-            let index = u32::try_from(from.take_varint()?);
-            Ok(KvReply::GuardFailed { index: index.map_err(|_| DecodeError::OutOfRange { at })? })
-        }
+        GUARD_FAILED => Ok(KvReply::GuardFailed { index: from.take_number()? }),
         TABLE_DROPPED => Ok(KvReply::TableDropped),
         kind => Err(from.unknown("reply", kind)),
     }

@@ -254,13 +254,5 @@ fn tables_of(command: &KvWrite) -> impl Iterator<Item = TableRef> {
         KvWrite::Batch(commands) => commands.as_slice(),
         command => std::slice::from_ref(command),
     };
-    commands.iter().filter_map(|command| match command {
-        KvWrite::Put { table, .. }
-        | KvWrite::Delete { table, .. }
-        | KvWrite::DeleteRange { table, .. }
-        | KvWrite::CompareAndSet { table, .. }
-        | KvWrite::Merge { table, .. }
-        | KvWrite::DropTable { table } => Some(*table),
-        KvWrite::Batch(_) => None,
-    })
+    commands.iter().filter_map(KvWrite::table)
 }

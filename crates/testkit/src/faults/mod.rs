@@ -21,7 +21,7 @@ use self::authority::Rotating;
 pub use self::disk::Fill;
 use self::disk::SmallDisk;
 use self::network::Network;
-use self::node::{Launch, Node};
+use self::node::Node;
 pub use self::overview::ShardLeader;
 use crate::process::Signal;
 
@@ -98,7 +98,8 @@ impl Cluster {
                 Some(_) => Network::address(number),
                 None => loopback(number),
             };
-            nodes.push(Node::new(number, home, at));
+            let data = home.join(if config.has_small_disks { "disk/data" } else { "data" });
+            nodes.push(Node::new(number, home, data, at));
         }
         let mut cluster = Self { config, nodes, network, disks, folder, rotating: None };
         for number in 0..cluster.nodes.len() {
@@ -167,16 +168,12 @@ impl Cluster {
         let all = self.nodes.iter();
         let peers: Vec<SocketAddr> =
             all.filter(|node| node.number != number).map(|node| node.peer).collect();
-        let launch = Launch {
-            binary: &self.config.binary,
-            shards: self.config.shards,
-            peers: &peers,
-            network: self.network.as_ref(),
-            has_small_disk: self.config.has_small_disks,
-            more: &self.config.more,
-        };
         let node = self.nodes.get_mut(number);
-        node.with_context(|| format!("there is no node {number}"))?.start(&launch)
+        node.with_context(|| format!("there is no node {number}"))?.start(
+            &self.config,
+            &peers,
+            self.network.as_ref(),
+        )
     }
 
     /// Ends a node at once, by SIGKILL, and waits until it has ended.
@@ -221,8 +218,7 @@ impl Cluster {
     /// # Errors
     /// If the directory cannot be removed.
     pub fn wipe(&mut self, number: usize) -> Result<()> {
-        let has_small_disk = self.config.has_small_disks;
-        self.node(number)?.wipe(has_small_disk)
+        self.node(number)?.wipe()
     }
 
     /// Has the clock of a node be so many seconds ahead from its next start on.
@@ -237,15 +233,13 @@ impl Cluster {
     /// What the data of each node takes on its disk.
     #[must_use]
     pub fn disk_bytes(&self) -> Vec<u64> {
-        let has_small_disk = self.config.has_small_disks;
-        self.nodes.iter().map(|node| node.disk_bytes(has_small_disk)).collect()
+        self.nodes.iter().map(Node::disk_bytes).collect()
     }
 
     /// What the rows of each node take of that.
     #[must_use]
     pub fn row_bytes(&self) -> Vec<u64> {
-        let has_small_disk = self.config.has_small_disks;
-        self.nodes.iter().map(|node| node.row_bytes(has_small_disk)).collect()
+        self.nodes.iter().map(Node::row_bytes).collect()
     }
 
     /// Whether the nodes have small disks.

@@ -11,23 +11,12 @@ use anyhow::{Context, Result, bail};
 use tokio::time::sleep;
 
 use super::network::Network;
-use super::{Address, HTTP_PORT, PEER_PORT, POLL_EVERY, RESP_PORT};
+use super::{Address, ClusterConfig, HTTP_PORT, PEER_PORT, POLL_EVERY, RESP_PORT};
 use crate::http::HttpConnection;
 use crate::process::{Process, Signal, in_folder, preload};
 
 /// How long the system may take to end a process that was killed.
 const KILLED_WITHIN: Duration = Duration::from_secs(60);
-
-/// How a node is started.
-pub(super) struct Launch<'a> {
-    pub(super) binary: &'a Path,
-    pub(super) shards: u32,
-    /// Where the other nodes are. With none, the node stands alone.
-    pub(super) peers: &'a [SocketAddr],
-    pub(super) network: Option<&'a Network>,
-    pub(super) has_small_disk: bool,
-    pub(super) more: &'a [String],
-}
 
 /// Makes the library that changes what time a process sees, if it is not there yet.
 fn wrong_clock(folder: &Path) -> Result<PathBuf> {
@@ -56,6 +45,7 @@ pub(super) struct Node {
     pub(super) address: Address,
     pub(super) peer: SocketAddr,
     home: PathBuf,
+    data: PathBuf,
     /// How far its clock is ahead, in seconds.
     pub(super) clock_ahead: i64,
     /// Whether it joins others when it has no data. The first node founds the cluster, but
@@ -67,7 +57,7 @@ pub(super) struct Node {
 }
 
 impl Node {
-    pub(super) fn new(number: usize, home: PathBuf, at: IpAddr) -> Self {
+    pub(super) fn new(number: usize, home: PathBuf, data: PathBuf, at: IpAddr) -> Self {
         Self {
             number,
             address: Address {
@@ -76,6 +66,7 @@ impl Node {
             },
             peer: SocketAddr::new(at, PEER_PORT),
             home,
+            data,
             clock_ahead: 0,
             joins: number > 0,
             token: None,
@@ -83,14 +74,20 @@ impl Node {
         }
     }
 
-    pub(super) fn start(&mut self, launch: &Launch<'_>) -> Result<()> {
+    /// Starts it. Without peers it stands alone.
+    pub(super) fn start(
+        &mut self,
+        config: &ClusterConfig,
+        peers: &[SocketAddr],
+        network: Option<&Network>,
+    ) -> Result<()> {
         if self.process.is_some() {
             bail!("node {} runs already", self.number);
         }
         let log = File::options().create(true).append(true).open(self.log())?;
-        let command = match launch.network {
-            Some(network) => network.command_in(self.number, launch.binary)?,
-            None => Command::new(launch.binary),
+        let command = match network {
+            Some(network) => network.command_in(self.number, &config.binary)?,
+            None => Command::new(&config.binary),
         };
         let mut command = in_folder(command, &self.home);
         if self.clock_ahead != 0 {
@@ -99,19 +96,19 @@ impl Node {
                 .env("CLOCK_AHEAD", self.clock_ahead.to_string());
         }
         command
-            .args(self.arguments(launch))
+            .args(self.arguments(config, peers))
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log);
         let started = Process::start(&mut command);
         let process =
-            started.with_context(|| format!("cannot start {}", launch.binary.display()))?;
+            started.with_context(|| format!("cannot start {}", config.binary.display()))?;
         self.process = Some(process);
         Ok(())
     }
 
-    fn arguments(&self, launch: &Launch<'_>) -> Vec<String> {
-        let data = self.data(launch.has_small_disk).display().to_string();
+    fn arguments(&self, config: &ClusterConfig, peers: &[SocketAddr]) -> Vec<String> {
+        let data = self.data.display().to_string();
         let mut arguments: Vec<String> =
             ["serve", "--memory", "64MiB", "--fsync", "always", "--data", &data]
                 .map(str::to_owned)
@@ -119,38 +116,31 @@ impl Node {
         let mut add = |name: &str, value: String| arguments.extend([name.to_owned(), value]);
         add("--http", self.address.http.to_string());
         add("--resp", self.address.resp.to_string());
-        add("--shards", launch.shards.to_string());
+        add("--shards", config.shards.to_string());
         add("--peer", self.peer.to_string());
-        if !launch.peers.is_empty() {
-            add("--replicas", (launch.peers.len() + 1).to_string());
+        if !peers.is_empty() {
+            add("--replicas", (peers.len() + 1).to_string());
             self.token.iter().for_each(|token| add("--join", token.clone()));
-            for peer in launch.peers.iter().filter(|_| self.joins && self.token.is_none()) {
+            for peer in peers.iter().filter(|_| self.joins && self.token.is_none()) {
                 add("--join", peer.to_string());
             }
         }
-        if launch.network.is_some() {
+        if config.has_network {
             arguments.push("--allow-remote".to_owned());
         }
-        arguments.extend_from_slice(launch.more);
+        arguments.extend_from_slice(&config.more);
         arguments
     }
 
-    fn data(&self, has_small_disk: bool) -> PathBuf {
-        match has_small_disk {
-            true => self.home.join("disk").join("data"),
-            false => self.home.join("data"),
-        }
-    }
-
     /// What its data takes on the disk.
-    pub(super) fn disk_bytes(&self, has_small_disk: bool) -> u64 {
-        bytes_in(&self.data(has_small_disk), |_| true)
+    pub(super) fn disk_bytes(&self) -> u64 {
+        bytes_in(&self.data, |_| true)
     }
 
     /// What the files take that hold its rows: those of its database, without any log.
-    pub(super) fn row_bytes(&self, has_small_disk: bool) -> u64 {
+    pub(super) fn row_bytes(&self) -> u64 {
         let holds_rows = |file: &Path| file.extension().is_some_and(|end| end == "sst");
-        bytes_in(&self.data(has_small_disk).join("db"), holds_rows)
+        bytes_in(&self.data.join("db"), holds_rows)
     }
 
     fn log(&self) -> PathBuf {
@@ -192,10 +182,10 @@ impl Node {
         Ok(process.signal(signal)?)
     }
 
-    pub(super) fn wipe(&mut self, has_small_disk: bool) -> Result<()> {
+    pub(super) fn wipe(&mut self) -> Result<()> {
         self.joins = true;
-        let data = self.data(has_small_disk);
-        fs::remove_dir_all(&data).with_context(|| format!("cannot remove {}", data.display()))
+        let data = &self.data;
+        fs::remove_dir_all(data).with_context(|| format!("cannot remove {}", data.display()))
     }
 
     pub(super) async fn is_ready(&self, deadline: Duration) -> bool {

@@ -49,12 +49,7 @@ impl Decision {
 
     /// The calls that write to a table.
     pub(super) fn writers_of(&self, table: TableId) -> impl Iterator<Item = usize> {
-        let writes = move |write: &KvWrite| match write {
-            KvWrite::Put { table: of, .. }
-            | KvWrite::Delete { table: of, .. }
-            | KvWrite::Merge { table: of, .. } => of.id == table,
-            _ => false,
-        };
+        let writes = move |write: &KvWrite| write.table().is_some_and(|of| of.id == table);
         let calls = self.positions.iter().zip(&self.calls);
         calls.filter(move |(_, call)| call.writes.iter().any(writes)).map(|(at, _)| *at)
     }

@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::{LOST, Lanes, PAUSE, Placed, Shared, internal};
+use super::{LOST, Lanes, PAUSE, Placed, Shared};
 use crate::called_by::CalledBy;
 use crate::limits::{LATER_CALLS_AT_ONCE, LATER_RETRIED_AFTER, LATER_RETRIED_AFTER_MAX};
 use crate::wire::{Answer, Call, decode_answers};
@@ -228,7 +228,7 @@ impl Shared {
             let snapshot = rows.snapshot();
             read(&Work::new(snapshot.as_ref())).map_err(|error| lead.on_read_error(&error))
         };
-        Ok(tokio::task::spawn_blocking(reading).await.map_err(internal)??)
+        Ok(tokio::task::spawn_blocking(reading).await.map_err(RequestError::internal)??)
     }
 
     /// Makes a call. It has its place in its lane when this returns.
@@ -272,7 +272,10 @@ impl Shared {
         let asked = Call::encode_all(&[Call { name: Some(name), by, ..call }]);
         let deadline = Instant::now() + REQUEST_DEADLINE_DEFAULT;
         let answers = self.lead.node()?.route_until::<Lanes>(slot, asked, deadline).await?;
-        decode_answers(answers).map_err(internal)?.pop().ok_or_else(|| internal("no answer"))
+        decode_answers(answers)
+            .map_err(RequestError::internal)?
+            .pop()
+            .ok_or_else(|| RequestError::internal("no answer"))
     }
 
     /// Removes the record of a call that another shard has answered.

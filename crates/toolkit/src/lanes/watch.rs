@@ -11,9 +11,9 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
+use super::Shared;
 use super::decide::{Decision, decide};
 use super::queues::{Group, Queues, Turn};
-use super::{Shared, internal};
 use crate::limits::{GROUP_TIME, WRITE_TIME_MAX};
 
 /// How often it is looked whether a group gets on.
@@ -97,22 +97,22 @@ impl Shared {
         let progress = Arc::new(Progress::new());
         let mut deciding = self.spawn(group, most, Arc::clone(&progress), permit)?;
         if let Ok(ended) = timeout(BRIEF, &mut deciding).await {
-            return ended.map_err(internal)?.map(Ended::Decided);
+            return ended.map_err(RequestError::internal)?.map(Ended::Decided);
         }
         self.with_queues(|queues| queues.give_turn(turn));
         if let Ok(ended) = timeout(GROUP_TIME, &mut deciding).await {
-            return ended.map_err(internal)?.map(Ended::Decided);
+            return ended.map_err(RequestError::internal)?.map(Ended::Decided);
         }
         // The calls of other lanes do not wait for it. Some have run, and run again.
         let slow = progress.last();
         let Some(lane) = group.calls.get(slow).map(|waiting| waiting.lane) else {
-            return Err(internal("no such call").into());
+            return Err(RequestError::internal("no such call").into());
         };
         let places = self.with_queues(|queues| queues.take_back(group, lane));
         loop {
             match timeout(LOOKED_EVERY, &mut deciding).await {
                 Ok(ended) => {
-                    let decision = ended.map_err(internal)??;
+                    let decision = ended.map_err(RequestError::internal)??;
                     return Ok(Ended::Decided(decision.only(lane, &places)));
                 }
                 Err(_) if progress.is_stuck() => {

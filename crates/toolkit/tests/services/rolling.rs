@@ -211,3 +211,17 @@ async fn a_release_that_gives_a_stored_field_another_type_is_refused_by_name() {
     assert!(refused.contains(expected), "{refused}");
     first.node.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_release_with_another_field_keeps_the_key_template() {
+    let open = |tables: &mut Tables| First { levels: tables.plain("levels") };
+    let of = |file| Service::new(NAME, file, open).write("Add", article, First::add);
+    let folder = || tempfile::tempdir().expect("a folder");
+    let first = Member::open(of(&[]), folder(), &[]).await;
+    let template = Some("{article}".to_owned());
+    first.node.describe_columns("levels", Vec::new(), template.clone()).await.expect("set");
+    let second = Member::open(of(described(Type::Uint64)), folder(), &[&first.node]).await;
+    let table = second.node.table_now("levels").await.expect("the table");
+    assert_eq!((table.options.columns.len(), &table.options.key_template), (1, &template));
+    shut_down(&[first, second]).await;
+}

@@ -282,7 +282,7 @@ fn take_identity(from: &mut Reader) -> Result<Identity, DecodeError> {
     let cluster = from.take_option(take_cluster)?;
     let peer = Peer { node: take_node(from)?, incarnation: from.take_varint()? };
     let run = u64::from_be_bytes(from.take_array()?);
-    Ok(Identity { cluster, peer, run, address: take_text(from)? })
+    Ok(Identity { cluster, peer, run, address: from.take_text()? })
 }
 
 fn put_rejection(to: &mut Writer<'_>, rejection: &Rejection) {
@@ -341,13 +341,13 @@ fn take_rejection(from: &mut Reader) -> Result<Rejection, DecodeError> {
             node: take_node(from)?,
             incarnation: from.take_varint()?,
             seen: from.take_varint()?,
-            seen_at: take_text(from)?,
+            seen_at: from.take_text()?,
         },
         5 => Rejection::Twin {
             node: take_node(from)?,
             incarnation: from.take_varint()?,
-            seen_at: take_text(from)?,
-            found_at: take_text(from)?,
+            seen_at: from.take_text()?,
+            found_at: from.take_text()?,
         },
         6 => Rejection::Closing,
         7 => Rejection::Unproved { node: take_node(from)? },
@@ -374,11 +374,6 @@ fn take_cluster(from: &mut Reader) -> Result<ClusterId, DecodeError> {
 fn put_text(to: &mut Writer<'_>, text: &str) {
     let end = text.floor_char_boundary(ADDRESS_BYTES_MAX);
     to.put_bytes(text.get(..end).unwrap_or_default().as_bytes());
-}
-
-fn take_text(from: &mut Reader) -> Result<String, DecodeError> {
-    let bytes = from.take_bytes()?;
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 #[cfg(test)]

@@ -35,8 +35,8 @@ impl RequestError {
     /// # Errors
     /// [`DecodeError`]; the bytes are no error.
     pub fn take(from: &mut Reader) -> Result<Self, DecodeError> {
-        let code = take_text(from)?;
-        let text = take_text(from)?;
+        let code = from.take_text()?;
+        let text = from.take_text()?;
         let mut fields = Reader::new(from.take_bytes()?);
         let Some(error) = Self::take_fields(&code, &mut fields)? else {
             return Ok(Self::Internal { reason: text });
@@ -104,14 +104,14 @@ impl RequestError {
     /// `None`: there is no such error in this build.
     fn take_fields(code: &str, from: &mut Reader) -> Result<Option<Self>, DecodeError> {
         Ok(Some(match code {
-            "unknown-table" => Self::UnknownTable { name: take_text(from)? },
-            "table-exists" => Self::TableExists { name: take_text(from)? },
-            "table-protected" => Self::TableProtected { name: take_text(from)? },
-            "table-dropped" => Self::TableDropped { id: take_table(from)? },
+            "unknown-table" => Self::UnknownTable { name: from.take_text()? },
+            "table-exists" => Self::TableExists { name: from.take_text()? },
+            "table-protected" => Self::TableProtected { name: from.take_text()? },
+            "table-dropped" => Self::TableDropped { id: TableId::new(from.take_number()?) },
             "too-many-tables" => Self::TooManyTables { max: take_number(from)? },
             "invalid-table" => return Ok(take_table_error(from)?.map(Self::InvalidTable)),
             "wrong-kind" => Self::WrongKind {
-                table: take_text(from)?,
+                table: from.take_text()?,
                 kind: take_word(from)?,
                 operation: take_word(from)?,
                 needed: take_word(from)?,
@@ -124,44 +124,45 @@ impl RequestError {
             "too-many-keys" => Self::TooManyKeys { keys: take_number(from)? },
             "cross-slot" => Self::CrossSlot,
             "request-id-reused" => Self::RequestIdReused,
-            "invalid-operand" => Self::InvalidOperand { reason: take_text(from)? },
+            "invalid-operand" => Self::InvalidOperand { reason: from.take_text()? },
             "invalid-cursor" => Self::InvalidCursor,
             "invalid-argument" => {
-                Self::InvalidArgument { argument: take_word(from)?, reason: take_text(from)? }
+                Self::InvalidArgument { argument: take_word(from)?, reason: from.take_text()? }
             }
-            "unfit-row" => Self::UnfitRow { key: take_text(from)?, reason: take_text(from)? },
-            "unknown-function" => Self::UnknownFunction { name: take_text(from)? },
+            "unfit-row" => Self::UnfitRow { key: from.take_text()?, reason: from.take_text()? },
+            "unknown-function" => Self::UnknownFunction { name: from.take_text()? },
             "wrong-function-kind" => {
-                let (name, kind, needed) = (take_text(from)?, take_text(from)?, take_text(from)?);
+                let (name, kind, needed) =
+                    (from.take_text()?, from.take_text()?, from.take_text()?);
                 let (Ok(kind), Ok(needed)) = (kind.parse(), needed.parse()) else {
                     return Ok(None);
                 };
                 Self::WrongFunctionKind { name, kind, needed }
             }
             "too-many-functions" => Self::TooManyFunctions { max: take_number(from)? },
-            "invalid-module" => Self::InvalidModule { reason: take_text(from)? },
+            "invalid-module" => Self::InvalidModule { reason: from.take_text()? },
             "function-failed" => {
-                Self::FunctionFailed { name: take_text(from)?, reason: take_text(from)? }
+                Self::FunctionFailed { name: from.take_text()?, reason: from.take_text()? }
             }
-            "invalid-query" => Self::InvalidQuery { reason: take_text(from)? },
-            "unauthenticated" => Self::Unauthenticated { reason: take_text(from)? },
+            "invalid-query" => Self::InvalidQuery { reason: from.take_text()? },
+            "unauthenticated" => Self::Unauthenticated { reason: from.take_text()? },
             "not-permitted" => {
-                let (user, right) = (take_text(from)?, take_text(from)?);
-                let table = Some(take_text(from)?).filter(|table| !table.is_empty());
+                let (user, right) = (from.take_text()?, from.take_text()?);
+                let table = Some(from.take_text()?).filter(|table| !table.is_empty());
                 let Ok(right) = right.parse() else { return Ok(None) };
                 Self::NotPermitted { user, right, table }
             }
             "guard-failed" => Self::GuardFailed { index: take_number(from)? },
             "busy" => Self::Busy { shard: ShardId::take(from)? },
-            "read-only" => Self::ReadOnly { reason: take_text(from)? },
+            "read-only" => Self::ReadOnly { reason: from.take_text()? },
             "shard-unavailable" => {
-                Self::ShardUnavailable { shard: ShardId::take(from)?, reason: take_text(from)? }
+                Self::ShardUnavailable { shard: ShardId::take(from)?, reason: from.take_text()? }
             }
             "deadline-exceeded" => Self::DeadlineExceeded,
             "outcome-unknown" => Self::OutcomeUnknown { shard: ShardId::take(from)? },
             "shutting-down" => Self::ShuttingDown,
-            "storage" => Self::Storage { reason: take_text(from)? },
-            "internal" => Self::Internal { reason: take_text(from)? },
+            "storage" => Self::Storage { reason: from.take_text()? },
+            "internal" => Self::Internal { reason: from.take_text()? },
             _ => return Ok(None),
         }))
     }
@@ -178,10 +179,10 @@ fn put_table_error(to: &mut Writer<'_>, error: &TableError) {
 }
 
 fn take_table_error(from: &mut Reader) -> Result<Option<TableError>, DecodeError> {
-    Ok(Some(match take_text(from)?.as_str() {
-        NAME => TableError::Name { name: take_text(from)? },
-        KIND => TableError::Kind { text: take_text(from)?, reason: take_text(from)? },
-        PARTITION => TableError::Partition { text: take_text(from)? },
+    Ok(Some(match from.take_text()?.as_str() {
+        NAME => TableError::Name { name: from.take_text()? },
+        KIND => TableError::Kind { text: from.take_text()?, reason: from.take_text()? },
+        PARTITION => TableError::Partition { text: from.take_text()? },
         RETENTION => TableError::RetentionWithoutVersions { kind: take_word(from)? },
         ZERO => TableError::Zero { option: take_word(from)? },
         _ => return Ok(None),
@@ -202,23 +203,12 @@ fn put_shard(to: &mut Writer<'_>, shard: ShardId) {
     to.put_varint(u64::from(shard.get()));
 }
 
-/// Bytes that are not UTF-8 are shown as such, not refused: an error must get through.
-fn take_text(from: &mut Reader) -> Result<String, DecodeError> {
-    Ok(String::from_utf8_lossy(&from.take_bytes()?).into_owned())
-}
-
 fn take_word(from: &mut Reader) -> Result<&'static str, DecodeError> {
-    Ok(words::kept(&take_text(from)?))
+    Ok(words::kept(&from.take_text()?))
 }
 
 fn take_number(from: &mut Reader) -> Result<usize, DecodeError> {
     Ok(usize::try_from(from.take_varint()?).unwrap_or(usize::MAX))
-}
-
-fn take_table(from: &mut Reader) -> Result<TableId, DecodeError> {
-    let at = from.position();
-    let raw = u32::try_from(from.take_varint()?);
-    raw.map(TableId::new).map_err(|_| DecodeError::OutOfRange { at })
 }
 
 #[cfg(test)]

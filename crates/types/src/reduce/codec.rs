@@ -7,11 +7,9 @@
 //! part    flag [partial bytes] | rows varint | bytes varint | skipped varint
 //! ```
 
-use std::time::Duration;
-
 use super::{KeyRange, Misfits, Order, Part, Read};
-use crate::id::{ReductionId, TableId};
-use crate::table::{Retention, RowKind, TableView};
+use crate::id::ReductionId;
+use crate::table::TableView;
 use crate::wire::{DecodeError, Reader, Writer};
 
 impl Order {
@@ -19,17 +17,7 @@ impl Order {
     pub fn put(&self, to: &mut Writer<'_>) {
         to.put_varint(u64::from(self.reduction.get()));
         to.put_bytes(&self.request);
-        to.put_varint(u64::from(self.table.id.get()));
-        to.put_u8(match self.table.kind {
-            RowKind::Plain => 0,
-            RowKind::Versioned => 1,
-            RowKind::Monoid => 2,
-        });
-        let Retention { keep_versions, keep_for } = self.table.retention;
-        to.put_option(keep_versions, |to, keep| to.put_varint(u64::from(keep)));
-        to.put_option(keep_for, |to, keep| {
-            to.put_varint(u64::try_from(keep.as_micros()).unwrap_or(u64::MAX));
-        });
+        self.table.put(to);
         to.put_bytes(&self.keys.prefix);
         to.put_option(self.keys.from.as_ref(), |to, key| to.put_bytes(key));
         to.put_option(self.keys.to.as_ref(), |to, key| to.put_bytes(key));
@@ -46,16 +34,7 @@ impl Order {
     pub fn take(from: &mut Reader) -> Result<Self, DecodeError> {
         let reduction = ReductionId::take(from)?;
         let request = from.take_bytes()?;
-        let id = TableId::new(take_u32(from)?);
-        let kind = match from.take_u8()? {
-            0 => RowKind::Plain,
-            1 => RowKind::Versioned,
-            2 => RowKind::Monoid,
-            tag => return Err(from.unknown("kind of table", tag)),
-        };
-        let keep_versions = from.take_option(take_u32)?;
-        let keep_for = from.take_option(Reader::take_varint)?.map(Duration::from_micros);
-        let table = TableView { id, kind, retention: Retention { keep_versions, keep_for } };
+        let table = TableView::take(from)?;
         let keys = KeyRange {
             prefix: from.take_bytes()?,
             from: from.take_option(Reader::take_bytes)?,
@@ -88,9 +67,4 @@ impl Part {
         let (rows, bytes) = (from.take_varint()?, from.take_varint()?);
         Ok(Self { partial, read: Read { rows, bytes, skipped: from.take_varint()? } })
     }
-}
-
-fn take_u32(from: &mut Reader) -> Result<u32, DecodeError> {
-    let at = from.position();
-    u32::try_from(from.take_varint()?).map_err(|_| DecodeError::OutOfRange { at })
 }

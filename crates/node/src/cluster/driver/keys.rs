@@ -8,8 +8,8 @@ use std::sync::Arc;
 use breccia_service::meta::{MetaReply, MetaWrite};
 use breccia_types::{AccessMode, Authorities, Level, RequestError};
 
+use super::Driver;
 use super::look::Look;
-use super::{Driver, internal};
 
 impl Driver {
     /// Takes the next step; whether there was one.
@@ -21,7 +21,7 @@ impl Driver {
         let (cluster, is_alone) = (state.id, state.members.len() == 1);
         let make = async |is_required| {
             let made = Arc::clone(&self.keys).on_disk(move |keys| keys.make(cluster)).await;
-            let made = made.map_err(internal)?;
+            let made = made.map_err(RequestError::internal)?;
             Ok::<_, RequestError>(Authorities::new(made, is_required))
         };
         let next = match &state.authorities {

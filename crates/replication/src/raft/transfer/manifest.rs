@@ -127,7 +127,7 @@ impl Verdict {
         let mut from = Reader::new(message);
         let verdict = match from.take_u8()? {
             0 => Self::Done,
-            1 => Self::Refused(String::from_utf8_lossy(&from.take_bytes()?).into_owned()),
+            1 => Self::Refused(from.take_text()?),
             tag => return Err(DecodeError::UnknownTag { at: 0, field: "verdict", tag }),
         };
         from.finish()?;

@@ -63,7 +63,7 @@ pub(super) async fn ready(app: App) -> Result<Json<HealthBody>, Problem> {
 pub(super) async fn metrics(app: App) -> Result<impl IntoResponse, Problem> {
     let registered = std::sync::Arc::clone(&app.metrics);
     let text = blocking(move || registered.text()).await?;
-    let text = text.map_err(|error| RequestError::Internal { reason: error.to_string() })?;
+    let text = text.map_err(RequestError::internal)?;
     let content_type = HeaderValue::from_static(metrics::CONTENT_TYPE);
     Ok(([(header::CONTENT_TYPE, content_type)], text))
 }

@@ -104,8 +104,7 @@ impl ReduceBody {
 
 impl ReducedBody {
     fn new(reduced: Reduction) -> Result<Self, RequestError> {
-        let result = serde_json::from_str(&reduced.presented)
-            .map_err(|error| RequestError::Internal { reason: error.to_string() })?;
+        let result = serde_json::from_str(&reduced.presented).map_err(RequestError::internal)?;
         Ok(Self { result, coverage: CoverageBody::new(&reduced.coverage) })
     }
 }

@@ -162,8 +162,7 @@ fn page_lines(on: (&RowFormats, &Table), page: Page) -> Result<Bytes, RequestErr
 
 /// A value as one line.
 pub(super) fn line<T: Serialize>(value: &T) -> Result<Vec<u8>, RequestError> {
-    let mut line = serde_json::to_vec(value)
-        .map_err(|error| RequestError::Internal { reason: error.to_string() })?;
+    let mut line = serde_json::to_vec(value).map_err(RequestError::internal)?;
     line.push(b'\n');
     Ok(line)
 }

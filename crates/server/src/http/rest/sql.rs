@@ -111,8 +111,7 @@ async fn document(mut events: Events) -> Result<AnswerBody, RequestError> {
             Event::End(End { coverage, bytes_gathered, .. }) => {
                 let rows = lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
                 let rows = rows.map(serde_json::from_slice).collect::<Result<_, _>>();
-                let rows =
-                    rows.map_err(|error| RequestError::Internal { reason: error.to_string() })?;
+                let rows = rows.map_err(RequestError::internal)?;
                 let coverage = CoverageBody::new(&coverage);
                 return Ok(AnswerBody { columns, rows, coverage, bytes_gathered });
             }

@@ -1,15 +1,13 @@
 //! The byte format of the key-value service's reads and their replies, between nodes.
 
-use std::time::Duration;
-
 use breccia_types::kv::{Cursor, Direction, History, Page, Row, RowVersion, Scan, Version};
 use breccia_types::read::{KvRead, KvReadReply, ReadOperation};
-use breccia_types::table::{Retention, TableRef, TableView};
+use breccia_types::table::TableView;
 use breccia_types::wire::{DecodeError, Reader, Writer};
 use breccia_types::{Partition, Slot, Timestamp};
 use bytes::Bytes;
 
-use super::{VERSION, put_head, put_version, take_table, take_version, versioned};
+use super::{VERSION, put_version, take_version};
 
 const GET: u8 = 1;
 const MULTI_GET: u8 = 2;
@@ -34,10 +32,8 @@ pub fn encode_read(read: &KvRead) -> Bytes {
     let mut out = Vec::with_capacity(64);
     let mut to = Writer::new(&mut out);
     to.put_u8(VERSION);
-    let TableView { id, kind, retention } = read.table;
-    put_head(&mut to, operation(&read.operation), TableRef { id, kind });
-    to.put_option(retention.keep_versions, |to, keep| to.put_varint(u64::from(keep)));
-    to.put_option(retention.keep_for, |to, keep| to.put_varint(micros(keep)));
+    to.put_u8(operation(&read.operation));
+    read.table.put(&mut to);
     put_operation(&mut to, &read.operation);
     out.into()
 }
@@ -47,14 +43,9 @@ pub fn encode_read(read: &KvRead) -> Bytes {
 /// # Errors
 /// [`DecodeError`]; the bytes are no read of a version that this build reads.
 pub fn decode_read(bytes: Bytes) -> Result<KvRead, DecodeError> {
-    let mut from = versioned(bytes)?;
+    let mut from = Reader::versioned(bytes, VERSION)?;
     let operation = from.take_u8()?;
-    let TableRef { id, kind } = take_table(&mut from)?;
-    let at = from.position();
-    let keep_versions = from.take_option(Reader::take_varint)?.map(u32::try_from).transpose();
-    let keep_versions = keep_versions.map_err(|_| DecodeError::OutOfRange { at })?;
-    let keep_for = from.take_option(Reader::take_varint)?.map(Duration::from_micros);
-    let table = TableView { id, kind, retention: Retention { keep_versions, keep_for } };
+    let table = TableView::take(&mut from)?;
     let operation = take_operation(&mut from, operation)?;
     from.finish()?;
     Ok(KvRead { table, operation })
@@ -113,7 +104,7 @@ pub fn encode_read_reply(reply: &KvReadReply) -> Bytes {
 /// # Errors
 /// [`DecodeError`]; the bytes are no reply of a version that this build reads.
 pub fn decode_read_reply(bytes: Bytes) -> Result<KvReadReply, DecodeError> {
-    let mut from = versioned(bytes)?;
+    let mut from = Reader::versioned(bytes, VERSION)?;
     let reply = match from.take_u8()? {
         ROW => KvReadReply::Row(from.take_option(take_row)?),
         ROWS => KvReadReply::Rows(from.take_many(1, |from| from.take_option(take_row))?),
@@ -193,19 +184,19 @@ fn take_operation(from: &mut Reader, operation: u8) -> Result<ReadOperation, Dec
             key: from.take_bytes()?,
             from: Timestamp::from_micros(from.take_zigzag()?),
             to: Timestamp::from_micros(from.take_zigzag()?),
-            limit: take_limit(from)?,
+            limit: from.take_number()?,
         }),
-        SCAN => ReadOperation::Scan { scan: take_scan(from)?, bytes_max: take_number(from)? },
+        SCAN => ReadOperation::Scan { scan: take_scan(from)?, bytes_max: from.take_number()? },
         SCAN_VERSIONS => {
             let mut scan = take_scan(from)?;
             let version = take_version(from)?;
             scan.cursor = scan.cursor.map(|cursor| Cursor { version, ..cursor });
-            ReadOperation::ScanVersions { scan, bytes_max: take_number(from)? }
+            ReadOperation::ScanVersions { scan, bytes_max: from.take_number()? }
         }
         COUNT => ReadOperation::Count,
         COUNT_SLOT => ReadOperation::CountSlot {
             partition: take_partition(from)?,
-            slot: Slot::new(take_number(from)?)
+            slot: Slot::new(from.take_number()?)
                 .ok_or(DecodeError::OutOfRange { at: from.position() })?,
         },
         RANDOM_KEY => ReadOperation::RandomKey { seed: from.take_varint()? },
@@ -230,7 +221,7 @@ fn take_scan(from: &mut Reader) -> Result<Scan, DecodeError> {
         to: from.take_option(Reader::take_bytes)?,
         direction: if from.take_bool()? { Direction::Reverse } else { Direction::Forward },
         as_of: take_version(from)?,
-        limit: take_limit(from)?,
+        limit: from.take_number()?,
         cursor: take_cursor(from)?,
         goes_on_in: None,
     })
@@ -252,16 +243,6 @@ fn take_place(from: &mut Reader) -> Result<Option<Cursor>, DecodeError> {
     from.take_option(|from| Ok(Cursor { after: from.take_bytes()?, version: take_version(from)? }))
 }
 
-fn take_limit(from: &mut Reader) -> Result<usize, DecodeError> {
-    let at = from.position();
-    usize::try_from(from.take_varint()?).map_err(|_| DecodeError::OutOfRange { at })
-}
-
-fn take_number<T: TryFrom<u64>>(from: &mut Reader) -> Result<T, DecodeError> {
-    let at = from.position();
-    T::try_from(from.take_varint()?).map_err(|_| DecodeError::OutOfRange { at })
-}
-
 fn put_partition(to: &mut Writer<'_>, partition: Partition) {
     match partition {
         Partition::WholeKey => to.put_u8(0),
@@ -281,7 +262,7 @@ fn take_partition(from: &mut Reader) -> Result<Partition, DecodeError> {
     match from.take_u8()? {
         0 => Ok(Partition::WholeKey),
         1 => Ok(Partition::Before(from.take_u8()?)),
-        2 => Ok(Partition::FirstBytes(take_number(from)?)),
+        2 => Ok(Partition::FirstBytes(from.take_number()?)),
         3 => Ok(Partition::HashTag),
         rule => Err(from.unknown("partition rule", rule)),
     }
@@ -303,13 +284,12 @@ fn take_row(from: &mut Reader) -> Result<Row, DecodeError> {
     })
 }
 
-fn micros(duration: Duration) -> u64 {
-    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
-}
-
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use breccia_types::TableId;
+    use breccia_types::table::Retention;
     use breccia_types::table::RowKind;
 
     use super::*;

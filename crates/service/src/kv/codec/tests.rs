@@ -1,3 +1,5 @@
+use breccia_types::TableId;
+use breccia_types::table::RowKind;
 use proptest::prelude::*;
 
 use super::*;
