@@ -56,7 +56,7 @@ impl LogStore for Interrupted {
         self.inner.recover()
     }
 
-    fn is_disk_full(&self) -> bool {
+    fn lacks_room(&self) -> bool {
         self.inner.is_disk_full()
     }
 

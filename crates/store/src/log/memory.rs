@@ -168,7 +168,7 @@ impl LogStore for MemoryLog {
         Ok(())
     }
 
-    fn is_disk_full(&self) -> bool {
+    fn lacks_room(&self) -> bool {
         self.state.lock().is_disk_full
     }
 

@@ -116,13 +116,12 @@ pub trait LogStore: Send + Sync + 'static {
 
     /// Whether there is so little room that only what keeps the log in service should be
     /// written, until [`LogStore::recover`] succeeds.
-    fn is_disk_full(&self) -> bool;
-
-    /// The name that version 0.1.0 had.
-    #[doc(hidden)]
-    fn lacks_room(&self) -> bool {
-        self.is_disk_full()
+    fn is_disk_full(&self) -> bool {
+        self.lacks_room()
     }
+
+    /// [`LogStore::is_disk_full`], by the name under which version 0.1.0 has it implemented.
+    fn lacks_room(&self) -> bool;
 
     /// What the whole log takes.
     fn usage(&self) -> Usage;

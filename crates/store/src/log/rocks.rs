@@ -294,7 +294,7 @@ impl LogStore for RocksLog {
         self.reserve.take()
     }
 
-    fn is_disk_full(&self) -> bool {
+    fn lacks_room(&self) -> bool {
         !self.reserve.is_held()
     }
 
