@@ -290,6 +290,10 @@ impl<'a> Transaction<'a> {
         cursor.seek_to_first();
         loop {
             let stored = cursor.item();
+            if stored.is_none() {
+                // Pending rows must not be shown in the place of stored ones that cannot be read.
+                cursor.status()?;
+            }
             let flow = match (pending.peek(), stored) {
                 (Some((raw, _)), stored) if stored.is_none_or(|(other, _)| *raw <= other) => {
                     let raw = *raw;
@@ -308,10 +312,12 @@ impl<'a> Transaction<'a> {
                 }
                 (_, Some((raw, stored))) => {
                     let flow = on_raw(raw, Bytes::copy_from_slice(stored))?;
-                    cursor.next();
+                    if flow.is_continue() {
+                        cursor.next();
+                    }
                     flow
                 }
-                (_, None) => return cursor.status(),
+                (_, None) => return Ok(()),
             };
             if flow.is_break() {
                 return Ok(());
@@ -363,33 +369,17 @@ impl<'a> Transaction<'a> {
     ) -> Result<Vec<(Vec<u8>, Bytes)>, StoreError> {
         let mut bounds = key::bounds_of_prefix(TableId::default(), RowKind::Plain, prefix);
         bounds.lower = bounds.lower.max(key::own(from));
-        let name = |raw: &[u8]| key::key_of_row(raw).unwrap_or_default().to_vec();
-        let pending = self
-            .batch
-            .rows_from(&bounds.lower)
-            .map_while(|(raw, pending)| (raw < bounds.upper.as_slice()).then_some((raw, pending)));
-        let mut found: Vec<_> = pending
-            .filter_map(|(raw, pending)| match pending {
-                Pending::Put(stored) => Some((name(raw), Bytes::copy_from_slice(stored))),
-                Pending::Delete | Pending::Merge(_) => None,
-            })
-            .take(limit)
-            .collect();
-        let mut cursor = self.shard.cursor(bounds.clone());
-        cursor.seek_to_first();
-        let mut untouched = 0;
-        while untouched < limit
-            && let Some((raw, stored)) = cursor.item()
-        {
-            if self.batch.pending(raw).is_none() {
-                found.push((name(raw), Bytes::copy_from_slice(stored)));
-                untouched += 1;
-            }
-            cursor.next();
+        let mut found = Vec::new();
+        if limit > 0 {
+            self.visit_raw(&bounds, |raw, stored| {
+                found.push((key::key_of_row(raw).unwrap_or_default().to_vec(), stored));
+                Ok(if found.len() < limit {
+                    ControlFlow::Continue(())
+                } else {
+                    ControlFlow::Break(())
+                })
+            })?;
         }
-        cursor.status()?;
-        found.sort_unstable_by(|(left, _), (right, _)| left.cmp(right));
-        found.truncate(limit);
         Ok(found)
     }
 
@@ -408,29 +398,12 @@ impl<'a> Transaction<'a> {
 
     /// The first raw key in a range, pending writes included, and its value.
     fn first_raw(&self, bounds: &Bounds) -> Result<Option<(Vec<u8>, Bytes)>, StoreError> {
-        let pending = self
-            .batch
-            .rows_from(&bounds.lower)
-            .take_while(|(raw, _)| *raw < bounds.upper.as_slice())
-            .find_map(|(raw, pending)| match pending {
-                Pending::Put(stored) => Some((raw, stored)),
-                Pending::Delete | Pending::Merge(_) => None,
-            });
-        let mut cursor = self.shard.cursor(bounds.clone());
-        cursor.seek_to_first();
-        while let Some((raw, stored)) = cursor.item() {
-            if let Some((pending_raw, pending_stored)) = pending
-                && pending_raw <= raw
-            {
-                return Ok(Some((pending_raw.to_vec(), Bytes::copy_from_slice(pending_stored))));
-            }
-            if self.batch.pending(raw).is_none() {
-                return Ok(Some((raw.to_vec(), Bytes::copy_from_slice(stored))));
-            }
-            cursor.next();
-        }
-        cursor.status()?;
-        Ok(pending.map(|(raw, stored)| (raw.to_vec(), Bytes::copy_from_slice(stored))))
+        let mut first = None;
+        self.visit_raw(bounds, |raw, stored| {
+            first = Some((raw.to_vec(), stored));
+            Ok(ControlFlow::Break(()))
+        })?;
+        Ok(first)
     }
 }
 
@@ -443,20 +416,7 @@ pub fn own_records(
     prefix: &[u8],
     limit: usize,
 ) -> Result<Vec<(Vec<u8>, Bytes)>, StoreError> {
-    let bounds = key::bounds_of_prefix(TableId::default(), RowKind::Plain, prefix);
-    let mut cursor = shard.cursor(bounds);
-    cursor.seek_to_first();
-    let mut found = Vec::new();
-    while let Some((raw, value)) = cursor.item() {
-        if found.len() >= limit {
-            return Ok(found);
-        }
-        let name = key::key_of_row(raw).unwrap_or_default().to_vec();
-        found.push((name, Bytes::copy_from_slice(value)));
-        cursor.next();
-    }
-    cursor.status()?;
-    Ok(found)
+    Transaction::new(shard).own_first(prefix, limit)
 }
 
 fn merged<'s>(states: impl Iterator<Item = &'s [u8]>) -> Result<Vec<u8>, StoreError> {
@@ -465,4 +425,56 @@ fn merged<'s>(states: impl Iterator<Item = &'s [u8]>) -> Result<Vec<u8>, StoreEr
 
 fn misfit(reason: &dyn std::fmt::Display) -> StoreError {
     StoreError::Io { operation: "merge", detail: reason.to_string() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::Cursor;
+
+    /// A shard whose files cannot be read, and the cursor over it.
+    struct Damaged;
+
+    impl Reader for Damaged {
+        fn get(&self, _: &[u8]) -> Result<Option<Bytes>, StoreError> {
+            self.status().map(|()| None)
+        }
+
+        fn multi_get(&self, _: &[Vec<u8>]) -> Result<Vec<Option<Bytes>>, StoreError> {
+            self.status().map(|()| Vec::new())
+        }
+
+        fn cursor(&self, _: Bounds) -> Box<dyn Cursor + '_> {
+            Box::new(Self)
+        }
+    }
+
+    impl Cursor for Damaged {
+        fn seek(&mut self, _: &[u8]) {}
+        fn seek_for_prev(&mut self, _: &[u8]) {}
+        fn seek_to_first(&mut self) {}
+        fn seek_to_last(&mut self) {}
+        fn next(&mut self) {}
+        fn prev(&mut self) {}
+
+        fn item(&self) -> Option<(&[u8], &[u8])> {
+            None
+        }
+
+        fn status(&self) -> Result<(), StoreError> {
+            Err(misfit(&"a bad block"))
+        }
+    }
+
+    #[test]
+    fn pending_rows_do_not_hide_that_stored_ones_cannot_be_read() {
+        let table = TableRef { id: TableId::new(16), kind: RowKind::Plain };
+        let mut transaction = Transaction::new(&Damaged);
+        transaction.batch.put(key::row(table.id, b"k"), Vec::new());
+        transaction.put_own(b"name", Vec::new());
+        let bounds = key::bounds_of_prefix(table.id, table.kind, b"");
+        assert!(transaction.visit_raw(&bounds, |_, _| Ok(ControlFlow::Break(()))).is_err());
+        assert!(transaction.first_raw(&bounds).is_err());
+        assert!(transaction.own_first(b"", 1).is_err());
+    }
 }

@@ -1,6 +1,7 @@
 //! The bytes of an export's manifest.
 
 use breccia_types::ShardId;
+use bytes::Buf;
 
 use crate::error::StoreError;
 
@@ -74,10 +75,10 @@ struct Fields<'a>(&'a [u8]);
 
 impl Fields<'_> {
     fn manifest(mut self) -> Option<Manifest> {
-        let kind = ExportKind::from_byte(self.u8()?)?;
-        let shard = ShardId::new(self.u32()?);
+        let kind = ExportKind::from_byte(self.0.try_get_u8().ok()?)?;
+        let shard = ShardId::new(self.0.try_get_u32().ok()?);
         let comparator = self.name()?;
-        let count = self.u32()?;
+        let count = self.0.try_get_u32().ok()?;
         // Not allocated ahead: the count has not proven itself yet.
         let files = (0..count).map(|_| self.file()).collect::<Option<_>>()?;
         self.0.is_empty().then_some(Manifest { kind, shard, comparator, files })
@@ -85,10 +86,12 @@ impl Fields<'_> {
 
     fn file(&mut self) -> Option<ExportedFile> {
         let name = self.name()?;
-        let (bytes, crc32c, level) = (self.u64()?, self.u32()?, self.u8()?);
+        let (bytes, crc32c, level) =
+            (self.0.try_get_u64().ok()?, self.0.try_get_u32().ok()?, self.0.try_get_u8().ok()?);
         let (smallest_key, largest_key) = (self.bytes()?.to_vec(), self.bytes()?.to_vec());
-        let (smallest_sequence, largest_sequence) = (self.u64()?, self.u64()?);
-        let (entries, deletions) = (self.u64()?, self.u64()?);
+        let (smallest_sequence, largest_sequence) =
+            (self.0.try_get_u64().ok()?, self.0.try_get_u64().ok()?);
+        let (entries, deletions) = (self.0.try_get_u64().ok()?, self.0.try_get_u64().ok()?);
         let placement = FilePlacement {
             name,
             level,
@@ -111,28 +114,10 @@ impl Fields<'_> {
     }
 
     fn bytes(&mut self) -> Option<&[u8]> {
-        let count = usize::try_from(self.u32()?).ok()?;
+        let count = usize::try_from(self.0.try_get_u32().ok()?).ok()?;
         let (bytes, rest) = self.0.split_at_checked(count)?;
         self.0 = rest;
         Some(bytes)
-    }
-
-    fn u8(&mut self) -> Option<u8> {
-        self.array::<1>().map(|[byte]| byte)
-    }
-
-    fn u32(&mut self) -> Option<u32> {
-        self.array().map(u32::from_be_bytes)
-    }
-
-    fn u64(&mut self) -> Option<u64> {
-        self.array().map(u64::from_be_bytes)
-    }
-
-    fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
-        let (array, rest) = self.0.split_first_chunk::<N>()?;
-        self.0 = rest;
-        Some(*array)
     }
 }
 

@@ -22,71 +22,44 @@ impl MemoryCursor {
         Self { rows, bounds, at: None }
     }
 
-    fn place(&mut self, lower: Bound<&[u8]>, upper: Bound<&[u8]>, first: bool) {
-        let within_lower = match lower {
-            Bound::Unbounded => Bound::Included(self.bounds.lower.as_slice()),
-            bound => bound,
+    /// The first row behind a bound, or the last before it, if that is within the cursor's bounds.
+    fn find(&self, bound: Bound<&[u8]>, is_forward: bool) -> Option<(Vec<u8>, Bytes)> {
+        let found = match is_forward {
+            true => self.rows.range::<[u8], _>((bound, Bound::Unbounded)).next(),
+            false => self.rows.range::<[u8], _>((Bound::Unbounded, bound)).next_back(),
         };
-        let within_upper = match upper {
-            Bound::Unbounded => Bound::Excluded(self.bounds.upper.as_slice()),
-            bound => bound,
-        };
-        self.at = if is_empty(within_lower, within_upper) {
-            None
-        } else {
-            let mut range = self.rows.range::<[u8], _>((within_lower, within_upper));
-            let found = if first { range.next() } else { range.next_back() };
-            found
-                .filter(|(key, _)| self.bounds.lower <= **key && **key < self.bounds.upper)
-                .map(|(key, value)| (key.clone(), value.clone()))
-        };
-    }
-}
-
-/// Whether `BTreeMap::range` would panic on these bounds, or find nothing anyway.
-fn is_empty(lower: Bound<&[u8]>, upper: Bound<&[u8]>) -> bool {
-    match (lower, upper) {
-        (Bound::Included(low), Bound::Included(high)) => low > high,
-        (
-            Bound::Included(low) | Bound::Excluded(low),
-            Bound::Included(high) | Bound::Excluded(high),
-        ) => low >= high,
-        _ => false,
+        let found =
+            found.filter(|(key, _)| self.bounds.lower <= **key && **key < self.bounds.upper);
+        found.map(|(key, value)| (key.clone(), value.clone()))
     }
 }
 
 impl Cursor for MemoryCursor {
     fn seek(&mut self, key: &[u8]) {
-        let key = key.max(self.bounds.lower.as_slice()).to_vec();
-        self.place(Bound::Included(&key), Bound::Unbounded, true);
+        self.at = self.find(Bound::Included(key.max(&self.bounds.lower)), true);
     }
 
     fn seek_for_prev(&mut self, key: &[u8]) {
         if key >= self.bounds.upper.as_slice() {
             return self.seek_to_last();
         }
-        let key = key.to_vec();
-        self.place(Bound::Unbounded, Bound::Included(&key), false);
+        self.at = self.find(Bound::Included(key), false);
     }
 
     fn seek_to_first(&mut self) {
-        self.place(Bound::Unbounded, Bound::Unbounded, true);
+        self.seek(&[]);
     }
 
     fn seek_to_last(&mut self) {
-        self.place(Bound::Unbounded, Bound::Unbounded, false);
+        self.at = self.find(Bound::Excluded(&self.bounds.upper), false);
     }
 
     fn next(&mut self) {
-        if let Some((key, _)) = self.at.take() {
-            self.place(Bound::Excluded(&key), Bound::Unbounded, true);
-        }
+        self.at = self.at.take().and_then(|(key, _)| self.find(Bound::Excluded(&key), true));
     }
 
     fn prev(&mut self) {
-        if let Some((key, _)) = self.at.take() {
-            self.place(Bound::Unbounded, Bound::Excluded(&key), false);
-        }
+        self.at = self.at.take().and_then(|(key, _)| self.find(Bound::Excluded(&key), false));
     }
 
     fn item(&self) -> Option<(&[u8], &[u8])> {

@@ -84,7 +84,8 @@ pub struct RocksEngine {
     tuning: Arc<Tuning>,
     rules: Arc<RetentionRules>,
     path: PathBuf,
-    log: Arc<WriteAheadLog>,
+    /// Every write to the database goes through it, with or without RocksDB's write-ahead log.
+    writer: Arc<WriteAheadLog>,
     /// The last generation of each shard. Held while shards come and go.
     generations: Mutex<BTreeMap<ShardId, Generation>>,
 }
@@ -156,7 +157,7 @@ impl RocksEngine {
             tuning,
             rules,
             path: path.to_owned(),
-            log: Arc::new(WriteAheadLog::new(Arc::clone(&database), path, checks)),
+            writer: Arc::new(WriteAheadLog::new(Arc::clone(&database), path, checks)),
             database,
             generations: Mutex::default(),
         };
@@ -221,7 +222,7 @@ impl RocksEngine {
         if records.is_empty() {
             return Ok(());
         }
-        self.log.write(&records, Durability::Buffered)
+        self.writer.write(&records, Durability::Buffered)
     }
 }
 
@@ -271,7 +272,7 @@ impl Engine for RocksEngine {
         let writes: Vec<_> = opened()
             .map(|(shard, batch)| (shard.rows().begin(batch), shard.segments.begin(batch)))
             .collect();
-        let written = self.log.write(&filled, durability);
+        let written = self.writer.write(&filled, durability);
         writes.into_iter().for_each(|(rows, _segments)| rows.end(&written));
         if durability == Durability::Volatile {
             opened().for_each(|(shard, _)| shard.note_volatile());
@@ -286,7 +287,7 @@ impl Engine for RocksEngine {
     }
 
     fn recover(&self) -> Result<(), StoreError> {
-        self.log.check()?;
+        self.writer.check()?;
         self.database
             .resume()
             .map_err(|error| StoreError::from_rocks(&error, "resume", ShardId::default()))
@@ -315,7 +316,7 @@ impl Engine for RocksEngine {
     fn put_node_record(&self, name: &str, value: &[u8]) -> Result<(), StoreError> {
         let mut batch = WriteBatch::default();
         batch.put_cf(&self.node_family()?, name, value);
-        self.log.write(&batch, Durability::Synced)
+        self.writer.write(&batch, Durability::Synced)
     }
 }
 
