@@ -11,7 +11,7 @@ use crate::state::{State, StateError};
 const PRESENT: u8 = 1;
 
 /// A type of values that compare.
-pub(crate) trait Comparable: Ord + Clone {
+pub(crate) trait Comparable: PartialOrd + Clone {
     fn parse(text: &[u8]) -> Result<Self, OperandError>;
     fn decode(cursor: Cursor<'_>) -> Result<Self, StateError>;
     fn encode(&self, out: &mut Vec<u8>);
@@ -36,7 +36,7 @@ impl<T: Comparable> Extreme<T> {
     }
 
     fn offer(&mut self, value: T) {
-        if self.best.as_ref().is_none_or(|best| value.cmp(best) == self.better) {
+        if self.best.as_ref().is_none_or(|best| value.partial_cmp(best) == Some(self.better)) {
             self.best = Some(value);
         }
     }
@@ -91,47 +91,24 @@ impl Comparable for i64 {
     }
 }
 
-/// A number that is neither NaN nor `-0`, so that its order is total and equal numbers have
+/// Parsing and decoding leave neither NaN nor `-0`, so the order is total and equal numbers have
 /// equal bytes.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Float(f64);
-
-impl Ord for Float {
-    fn cmp(&self, other: &Self) -> Ordering {
-        self.0.total_cmp(&other.0)
-    }
-}
-
-impl PartialOrd for Float {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl PartialEq for Float {
-    fn eq(&self, other: &Self) -> bool {
-        self.cmp(other) == Ordering::Equal
-    }
-}
-
-impl Eq for Float {}
-
-impl Comparable for Float {
+impl Comparable for f64 {
     fn parse(text: &[u8]) -> Result<Self, OperandError> {
-        parse_f64(text).map(Self)
+        parse_f64(text)
     }
 
     fn decode(mut cursor: Cursor<'_>) -> Result<Self, StateError> {
         let value = cursor.f64()?;
-        cursor.finish().map(|()| Self(value))
+        cursor.finish().map(|()| value)
     }
 
     fn encode(&self, out: &mut Vec<u8>) {
-        out.extend(self.0.to_le_bytes());
+        out.extend(self.to_le_bytes());
     }
 
     fn scalar(&self) -> Scalar {
-        Scalar::Float(self.0)
+        Scalar::Float(*self)
     }
 }
 

@@ -4,7 +4,7 @@ use crate::accumulator::Accumulator;
 use crate::bitmap::Bitmap;
 use crate::count::Count;
 use crate::distinct::{DistinctItems, LgK};
-use crate::extreme::{Extreme, Float};
+use crate::extreme::Extreme;
 use crate::last::Last;
 use crate::limits::STATE_BYTES_MAX;
 use crate::mean::{FloatMean, IntegerMean};
@@ -187,10 +187,10 @@ impl Monoid {
             Self::Mean(NumberType::I64) => Box::new(IntegerMean::default()),
             Self::Mean(NumberType::F64) => Box::new(FloatMean::default()),
             Self::Min(ScalarType::I64) => Box::new(Extreme::<i64>::min()),
-            Self::Min(ScalarType::F64) => Box::new(Extreme::<Float>::min()),
+            Self::Min(ScalarType::F64) => Box::new(Extreme::<f64>::min()),
             Self::Min(ScalarType::Bytes) => Box::new(Extreme::<Vec<u8>>::min()),
             Self::Max(ScalarType::I64) => Box::new(Extreme::<i64>::max()),
-            Self::Max(ScalarType::F64) => Box::new(Extreme::<Float>::max()),
+            Self::Max(ScalarType::F64) => Box::new(Extreme::<f64>::max()),
             Self::Max(ScalarType::Bytes) => Box::new(Extreme::<Vec<u8>>::max()),
             Self::Last => Box::new(Last::default()),
             Self::Moments => Box::new(Moments::default()),

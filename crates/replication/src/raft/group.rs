@@ -62,8 +62,8 @@ impl RaftGroup {
     /// Whether this replica leads, or else who does. Cheap: for every request.
     #[must_use]
     pub fn leadership(&self) -> Leadership {
-        let run = self.shared.replica();
-        run.map_or(Leadership::Stopped, |run| run.published.leadership())
+        let replica = self.shared.replica();
+        replica.map_or(Leadership::Stopped, |replica| replica.published.leadership())
     }
 
     /// The term in which this replica leads, if it does.
@@ -91,14 +91,14 @@ impl RaftGroup {
     /// that it need not wait for [`ShardConsensus::read_barrier`].
     #[must_use]
     pub fn may_read(&self) -> bool {
-        self.shared.replica().is_some_and(|run| run.published.may_read())
+        self.shared.replica().is_some_and(|replica| replica.published.may_read())
     }
 
     /// Waits until a read of this replica sees everything that was acknowledged before this
     /// call. [`ShardConsensus::read_barrier`] is this with [`ReadMode::Lease`].
     pub fn read_barrier_in(&self, mode: ReadMode) -> ReadBarrier {
         match self.shared.replica() {
-            Some(run) => run.read_barrier(mode),
+            Some(replica) => replica.read_barrier(mode),
             None => ReadBarrier::refused(ReadError::from(self.shared.not_running())),
         }
     }
@@ -149,8 +149,8 @@ impl RaftGroup {
 
     /// Whether proposals are on their way.
     fn is_busy(&self) -> bool {
-        let run = self.shared.replica();
-        run.is_some_and(|run| self.shared.queue.waiting() > 0 || run.has_proposed())
+        let replica = self.shared.replica();
+        replica.is_some_and(|replica| self.shared.queue.waiting() > 0 || replica.has_proposed())
     }
 }
 
@@ -163,7 +163,7 @@ impl Drop for RaftGroup {
 impl ShardConsensus for RaftGroup {
     fn propose(&self, commands: Vec<Command>) -> Proposal {
         match self.shared.replica() {
-            Some(run) => run.propose(commands),
+            Some(replica) => replica.propose(commands),
             None => Proposal::refused(self.shared.not_running()),
         }
     }

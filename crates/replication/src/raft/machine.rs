@@ -140,11 +140,7 @@ impl Position {
     }
 
     pub(crate) fn decode(encoded: Bytes) -> Result<Self, DecodeError> {
-        let mut from = Reader::new(encoded);
-        let version = from.take_u8()?;
-        if version != POSITION_VERSION {
-            return Err(DecodeError::UnknownVersion { version });
-        }
+        let mut from = Reader::versioned(encoded, POSITION_VERSION)?;
         let timestamp = Timestamp::from_micros(from.take_zigzag()?);
         let log_id = codec::take_log_id(&mut from)?;
         let membership = codec::take_stored_membership(&mut from)?;

@@ -32,7 +32,6 @@ mod installing;
 mod proposing;
 
 mod proposals;
-mod waiting;
 
 mod clock;
 mod duties;

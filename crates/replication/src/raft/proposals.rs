@@ -1,14 +1,17 @@
 //! What waits for a shard's log: bounded in commands per shard and in bytes per node.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use breccia_types::Command;
-use breccia_types::limits::{PROPOSAL_BYTES_MAX, PROPOSAL_BYTES_WAITING_MAX};
+use breccia_types::limits::{
+    ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX, PROPOSAL_BYTES_MAX, PROPOSAL_BYTES_WAITING_MAX,
+    PROPOSALS_WAITING_MAX,
+};
+use breccia_types::{Command, Outcome};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use super::waiting::{Entry, ShardQueue, Waiting, bytes_of};
 use crate::consensus::{Proposal, ProposeError};
 
 /// Bytes of commands that wait or are on their way to a majority, in all shards of the node.
@@ -17,7 +20,7 @@ pub(crate) struct ByteBudget(AtomicUsize);
 
 /// What the commands of an entry take of the budget; given back when dropped.
 #[derive(Debug)]
-pub(crate) struct Charge {
+struct Charge {
     budget: Arc<ByteBudget>,
     bytes: usize,
 }
@@ -46,8 +49,26 @@ pub(crate) struct ProposalQueue {
 
 #[derive(Default)]
 struct State {
-    queue: ShardQueue,
+    waiting: VecDeque<Waiting>,
+    /// How many commands these have.
+    commands: usize,
     is_closed: bool,
+}
+
+/// Commands that were proposed together, and where their outcomes go.
+struct Waiting {
+    commands: Vec<Command>,
+    reply: Reply,
+}
+
+/// Where the outcomes of a proposal go.
+type Reply = oneshot::Sender<Result<Vec<Outcome>, ProposeError>>;
+
+/// Who expects to hear of an entry.
+pub(crate) struct Expecting {
+    /// How many outcomes each proposal has, and where they go.
+    proposals: Vec<(usize, Reply)>,
+    _charge: Charge,
 }
 
 impl ProposalQueue {
@@ -66,31 +87,34 @@ impl ProposalQueue {
         if bytes > PROPOSAL_BYTES_MAX {
             return Proposal::refused(ProposeError::TooLarge { commands: commands.len(), bytes });
         }
-        let has_room = state.queue.has_room(commands.len());
+        // However many commands they are, they may wait alone.
+        let has_room =
+            state.commands == 0 || state.commands + commands.len() <= PROPOSALS_WAITING_MAX;
         if !has_room || !self.budget.take(bytes) {
             return Proposal::refused(ProposeError::Busy);
         }
-        state.queue.push(Waiting { commands, reply });
+        state.commands += commands.len();
+        state.waiting.push_back(Waiting { commands, reply });
         Proposal::waiting(receiver)
     }
 
-    /// Takes what the next entry holds: whole proposals, in order. Its bytes count until it
-    /// is answered.
-    pub(crate) fn take_entry(&self) -> Entry {
-        let (waiting, bytes) = self.state.lock().queue.take_entry();
-        Entry { waiting, charge: Charge { budget: Arc::clone(&self.budget), bytes } }
+    /// Takes the commands of the next entry, if any wait: whole proposals, in order. Their bytes
+    /// count until they are answered.
+    pub(crate) fn take_entry(&self) -> Option<(Vec<Command>, Expecting)> {
+        let (taken, bytes) = self.state.lock().take_entry();
+        let (mut all, mut proposals) = (Vec::new(), Vec::with_capacity(taken.len()));
+        for Waiting { commands, reply } in taken {
+            proposals.push((commands.len(), reply));
+            all.extend(commands);
+        }
+        let charge = Charge { budget: Arc::clone(&self.budget), bytes };
+        (!proposals.is_empty()).then_some((all, Expecting { proposals, _charge: charge }))
     }
 
     /// Answers everything that waits with an error.
     pub(crate) fn refuse_all(&self, error: &ProposeError) {
-        loop {
-            let entry = self.take_entry();
-            if entry.waiting.is_empty() {
-                return;
-            }
-            for waiting in entry.waiting {
-                let _ = waiting.reply.send(Err(error.clone()));
-            }
+        while let Some((_, expecting)) = self.take_entry() {
+            expecting.answer(Err(error.clone()));
         }
     }
 
@@ -101,14 +125,58 @@ impl ProposalQueue {
 
     /// How many commands wait.
     pub(crate) fn waiting(&self) -> usize {
-        self.state.lock().queue.commands()
+        self.state.lock().commands
     }
+}
+
+impl State {
+    /// Takes what the next entry holds, and the bytes that leave the queue with it.
+    fn take_entry(&mut self) -> (Vec<Waiting>, usize) {
+        let (mut taken, mut commands, mut bytes) = (Vec::new(), 0, 0);
+        while let Some(next) = self.waiting.front() {
+            let next_bytes = bytes_of(&next.commands);
+            let fits = commands + next.commands.len() <= ENTRY_COMMANDS_MAX
+                && bytes + next_bytes <= ENTRY_BYTES_MAX;
+            if !fits && !taken.is_empty() {
+                break;
+            }
+            commands += next.commands.len();
+            bytes += next_bytes;
+            taken.extend(self.waiting.pop_front());
+        }
+        self.commands = self.commands.saturating_sub(commands);
+        (taken, bytes)
+    }
+}
+
+impl Expecting {
+    /// How many proposals the entry has.
+    pub(crate) const fn proposals(&self) -> usize {
+        self.proposals.len()
+    }
+
+    /// Gives each proposal its outcomes, or all of them the error.
+    pub(crate) fn answer(self, result: Result<Vec<Outcome>, ProposeError>) {
+        let mut outcomes = result.map(Vec::into_iter);
+        for (commands, reply) in self.proposals {
+            let answer = match &mut outcomes {
+                Ok(outcomes) => Ok(outcomes.by_ref().take(commands).collect()),
+                Err(error) => Err(error.clone()),
+            };
+            // A client that went away no longer wants its answer.
+            let _ = reply.send(answer);
+        }
+    }
+}
+
+/// Bytes that commands take while they wait; never 0, so that a queue without bytes is empty.
+fn bytes_of(commands: &[Command]) -> usize {
+    commands.iter().map(|command| command.payload.len() + size_of::<Command>()).sum::<usize>() + 1
 }
 
 #[cfg(test)]
 mod tests {
     use breccia_types::ServiceId;
-    use breccia_types::limits::PROPOSALS_WAITING_MAX;
     use bytes::Bytes;
 
     use super::*;
@@ -118,12 +186,25 @@ mod tests {
         vec![Command { service: ServiceId::new(1), request_id: None, payload }; count]
     }
 
+    #[test]
+    fn entries_are_bounded_in_bytes_but_never_split_a_proposal() {
+        let queue = ProposalQueue::new(Arc::default());
+        let half = ENTRY_BYTES_MAX / 2 + 1;
+        let _kept = [(1, half), (1, half), (3, ENTRY_BYTES_MAX)]
+            .map(|(count, bytes)| queue.push(commands(count, bytes)));
+        for commands in [1, 1, 3] {
+            let (taken, expecting) = queue.take_entry().expect("an entry");
+            assert_eq!((taken.len(), expecting.proposals()), (commands, 1));
+        }
+        assert_eq!(queue.waiting(), 0);
+    }
+
     #[tokio::test]
     async fn a_full_queue_refuses_at_once_and_takes_again_when_drained() {
         let queue = ProposalQueue::new(Arc::default());
         let _kept = queue.push(commands(PROPOSALS_WAITING_MAX, 0));
         assert_eq!(queue.push(commands(1, 0)).await, Err(ProposeError::Busy));
-        assert_eq!(queue.take_entry().waiting.len(), 1);
+        assert_eq!(queue.take_entry().expect("an entry").1.proposals(), 1);
         let proposal = queue.push(commands(1, 0));
         queue.close();
         queue.refuse_all(&ProposeError::NoQuorum);
@@ -138,7 +219,7 @@ mod tests {
         let refused = queue.push(commands(2, half)).await;
         assert!(matches!(refused, Err(ProposeError::TooLarge { commands: 2, .. })), "{refused:?}");
         let _small = queue.push(commands(1, half));
-        assert_eq!(queue.take_entry().waiting.len(), 1);
+        assert_eq!(queue.take_entry().expect("an entry").1.proposals(), 1);
     }
 
     #[tokio::test]

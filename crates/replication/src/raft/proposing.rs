@@ -17,9 +17,9 @@ use breccia_types::{Command, Outcome};
 
 use super::codec;
 use super::log::Supplied;
+use super::proposals::Expecting;
 use super::replica::{Replica, State};
 use super::status::Leadership;
-use super::waiting::Expecting;
 use crate::consensus::{ApplyError, LeaderHint, Proposal, ProposeError};
 
 /// Entries of a shard that may be in its log without being committed. What comes then waits, and
@@ -82,12 +82,10 @@ impl Replica {
         if !self.takes_proposals(state) {
             return Supplied::default();
         }
-        let entry = self.shared.queue.take_entry();
-        if entry.waiting.is_empty() {
+        let Some((commands, expecting)) = self.shared.queue.take_entry() else {
             return Supplied::default();
-        }
-        let proposals = entry.waiting.len();
-        let (commands, expecting) = entry.join();
+        };
+        let proposals = expecting.proposals();
         let reserved = u32::try_from(commands.len()).unwrap_or(u32::MAX);
         let payload = codec::encode_payload(self.shared.clock.timestamp(reserved), &commands);
         match state.raft.propose(now, payload) {

@@ -3,7 +3,8 @@
 //! A leader whose lease is beyond doubt reads at once. Otherwise a read waits until a majority has
 //! answered a message that was sent after it came; all reads that wait share that round.
 
-use breccia_raft::{Moment, ReadMode, Role};
+pub use breccia_raft::ReadMode;
+use breccia_raft::{Moment, Role};
 use breccia_types::LogIndex;
 use tokio::sync::oneshot;
 

@@ -62,8 +62,7 @@ impl Address {
     }
 
     pub(crate) fn decode(message: Bytes) -> Result<Self, DecodeError> {
-        let mut from = Reader::new(message);
-        take_version(&mut from)?;
+        let mut from = Reader::versioned(message, VERSION)?;
         let address = Self::take(&mut from)?;
         from.finish()?;
         Ok(address)
@@ -107,8 +106,7 @@ pub(crate) fn encode_frame(parcels: &[Parcel]) -> Bytes {
 /// # Errors
 /// [`DecodeError`], and nothing of the frame is to be used then.
 pub(crate) fn decode_frame(frame: Bytes) -> Result<Vec<Parcel>, DecodeError> {
-    let mut from = Reader::new(frame);
-    take_version(&mut from)?;
+    let mut from = Reader::versioned(frame, VERSION)?;
     let mut parcels = Vec::new();
     while from.remaining() > 0 {
         let mut message = Reader::new(from.take_bytes()?);
@@ -116,13 +114,6 @@ pub(crate) fn decode_frame(frame: Bytes) -> Result<Vec<Parcel>, DecodeError> {
         message.finish()?;
     }
     Ok(parcels)
-}
-
-fn take_version(from: &mut Reader) -> Result<(), DecodeError> {
-    match from.take_u8()? {
-        VERSION => Ok(()),
-        version => Err(DecodeError::UnknownVersion { version }),
-    }
 }
 
 fn put_parcel(to: &mut Writer<'_>, parcel: &Parcel) {

@@ -2,9 +2,9 @@
 
 use breccia_types::NodeId;
 use bytes::Bytes;
-use tokio::task::JoinHandle;
+use tokio_util::task::AbortOnDropHandle;
 
-use crate::transport::{Access, Call, Refusal, TransportError};
+use crate::transport::{Access, Call, TransportError};
 
 use super::network::{MemoryTransport, Path};
 
@@ -48,8 +48,7 @@ impl Path {
         }
         let (handler, from) = (self.to.handler.clone(), self.from.peer);
         let answering = async move { handler.on_call(from, method, body).await };
-        let mut task = Served(tokio::spawn(answering));
-        match (&mut task.0).await {
+        match AbortOnDropHandle::new(tokio::spawn(answering)).await {
             Ok(Ok(reply)) => Ok(reply),
             Ok(Err(refusal)) => Err(TransportError::Refused { node, refusal }),
             // The handler panicked.
@@ -68,14 +67,5 @@ impl Path {
             return Err(TransportError::Lost { node: self.to.peer.node });
         }
         Ok(())
-    }
-}
-
-/// A call that is answered; not any longer when its caller has given up.
-struct Served(JoinHandle<Result<Bytes, Refusal>>);
-
-impl Drop for Served {
-    fn drop(&mut self) {
-        self.0.abort();
     }
 }

@@ -40,7 +40,7 @@
 //! whatever goes wrong below us.
 
 use breccia_types::NodeId;
-use bytes::Bytes;
+use bytes::{Buf, BufMut, Bytes};
 use thiserror::Error;
 
 use crate::transport::{Method, Refusal, TransportError};
@@ -137,15 +137,15 @@ impl Frame {
         let (fields, body) = self.into_fields();
         let mut head = [0; HEAD_BYTES];
         let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
-        let mut put = Put { head: &mut head, at: 0 };
-        put.bytes([FRAME_VERSION, fields.kind, fields.method, fields.verdict]);
-        put.bytes(epoch.to_be_bytes());
-        put.bytes(fields.id.to_be_bytes());
-        put.bytes(length.to_be_bytes());
-        put.bytes(fields.amount.to_be_bytes());
-        put.bytes(crc32c::crc32c(&body).to_be_bytes());
-        let crc = crc32c::crc32c(put.written());
-        put.bytes(crc.to_be_bytes());
+        let (covered, mut last) = head.split_at_mut(HEAD_BYTES - 4);
+        let mut to = &mut *covered;
+        to.put_slice(&[FRAME_VERSION, fields.kind, fields.method, fields.verdict]);
+        to.put_u32(epoch);
+        to.put_u64(fields.id);
+        to.put_u32(length);
+        to.put_u32(fields.amount);
+        to.put_u32(crc32c::crc32c(&body));
+        last.put_u32(crc32c::crc32c(covered));
         Encoded { head, body }
     }
 
@@ -208,14 +208,10 @@ impl Head {
         epoch: u32,
         body_bytes_max: usize,
     ) -> Result<Self, FrameError> {
-        let mut take = Take { rest: bytes };
-        let [version, kind, method, verdict] = take.bytes()?;
-        let theirs = u32::from_be_bytes(take.bytes()?);
-        let id = u64::from_be_bytes(take.bytes()?);
-        let length = u32::from_be_bytes(take.bytes()?);
-        let amount = u32::from_be_bytes(take.bytes()?);
-        let body_crc = u32::from_be_bytes(take.bytes()?);
-        let crc = u32::from_be_bytes(take.bytes()?);
+        let mut from = bytes.as_slice();
+        let [version, kind, method, verdict] = from.get_u32().to_be_bytes();
+        let (theirs, id, length) = (from.get_u32(), from.get_u64(), from.get_u32());
+        let (amount, body_crc, crc) = (from.get_u32(), from.get_u32(), from.get_u32());
         let covered = bytes.first_chunk::<{ HEAD_BYTES - 4 }>().ok_or(FrameError::Head)?;
         if crc32c::crc32c(covered) != crc {
             return Err(FrameError::Head);
@@ -282,38 +278,6 @@ impl Verdict {
                 TransportError::Unreachable { node, reason: "it is shutting down".to_owned() }
             }
         })
-    }
-}
-
-/// Writes fields of a head from its start.
-struct Put<'a> {
-    head: &'a mut [u8; HEAD_BYTES],
-    at: usize,
-}
-
-impl Put<'_> {
-    fn bytes<const N: usize>(&mut self, bytes: [u8; N]) {
-        if let Some(field) = self.head.get_mut(self.at..self.at + N) {
-            field.copy_from_slice(&bytes);
-        }
-        self.at += N;
-    }
-
-    fn written(&self) -> &[u8] {
-        self.head.get(..self.at).unwrap_or_default()
-    }
-}
-
-/// Reads fields of a head from its start.
-struct Take<'a> {
-    rest: &'a [u8],
-}
-
-impl Take<'_> {
-    fn bytes<const N: usize>(&mut self) -> Result<[u8; N], FrameError> {
-        let (field, rest) = self.rest.split_first_chunk::<N>().ok_or(FrameError::Head)?;
-        self.rest = rest;
-        Ok(*field)
     }
 }
 

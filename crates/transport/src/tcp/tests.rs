@@ -265,9 +265,10 @@ async fn greetings_that_were_recorded_cannot_be_played_back() {
 #[tokio::test]
 async fn versions_without_overlap_are_refused_by_name() {
     let honest = honest().await;
+    let dialing = (greeting::PROTOCOL_VERSION_MAX + 1, greeting::PROTOCOL_VERSION_MAX + 2);
     let hello = Hello {
-        version_min: 8,
-        version_max: 9,
+        version_min: dialing.0,
+        version_max: dialing.1,
         purpose: Purpose::Control,
         identity: hostile(Some(CLUSTER)),
         expects: None,
@@ -277,7 +278,7 @@ async fn versions_without_overlap_are_refused_by_name() {
     handshake::write(&mut socket, &hello.encode()).await.unwrap();
     let welcome = Welcome::decode(handshake::read(&mut socket).await.unwrap()).unwrap();
     let accepting = (greeting::PROTOCOL_VERSION_MIN, greeting::PROTOCOL_VERSION_MAX);
-    let rejection = Rejection::NoCommonVersion { dialing: (8, 9), accepting };
+    let rejection = Rejection::NoCommonVersion { dialing, accepting };
     assert_eq!(welcome.rejection, Some(rejection));
 }
 
