@@ -10,30 +10,26 @@ use datafusion::arrow::array::{
     ArrayRef, AsArray, BooleanArray, Float64Array, Int64Array, StringBuilder,
 };
 use datafusion::arrow::datatypes::DataType;
-use datafusion::common::{Result, ScalarValue, exec_err, plan_err};
-use datafusion::logical_expr::{
-    ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
-};
-
-/// All of them.
-pub(crate) fn functions() -> impl Iterator<Item = Arc<ScalarUDF>> {
-    [Kind::Text, Kind::Integer, Kind::Float, Kind::Boolean].into_iter().map(|kind| {
-        let signature =
-            Signature::exact(vec![DataType::Utf8, DataType::Utf8], Volatility::Immutable);
-        Arc::new(ScalarUDF::new_from_impl(JsonGet { kind, signature }))
-    })
-}
+use datafusion::common::{Result, ScalarValue, exec_datafusion_err, exec_err};
+use datafusion::logical_expr::{ColumnarValue, ScalarUDF, Volatility, create_udf};
 
 /// `json_text(value, path)` and its like: the scalar at a path of a JSON document, null if
 /// there is none or it is of another type. The path is names with dots between them, or a JSON
 /// pointer.
-#[derive(Debug, PartialEq, Eq, Hash)]
-struct JsonGet {
-    kind: Kind,
-    signature: Signature,
+pub(crate) fn functions() -> impl Iterator<Item = Arc<ScalarUDF>> {
+    let all = [
+        ("json_text", DataType::Utf8, Kind::Text),
+        ("json_int", DataType::Int64, Kind::Integer),
+        ("json_float", DataType::Float64, Kind::Float),
+        ("json_bool", DataType::Boolean, Kind::Boolean),
+    ];
+    all.into_iter().map(|(name, gives, kind)| {
+        let run = Arc::new(move |args: &[ColumnarValue]| kind.invoke(name, args));
+        Arc::new(create_udf(name, vec![DataType::Utf8; 2], gives, Volatility::Immutable, run))
+    })
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy)]
 enum Kind {
     Text,
     Integer,
@@ -41,46 +37,15 @@ enum Kind {
     Boolean,
 }
 
-impl ScalarUDFImpl for JsonGet {
-    fn name(&self) -> &str {
-        match self.kind {
-            Kind::Text => "json_text",
-            Kind::Integer => "json_int",
-            Kind::Float => "json_float",
-            Kind::Boolean => "json_bool",
-        }
-    }
-
-    fn signature(&self) -> &Signature {
-        &self.signature
-    }
-
-    fn return_type(&self, _: &[DataType]) -> Result<DataType> {
-        Ok(match self.kind {
-            Kind::Text => DataType::Utf8,
-            Kind::Integer => DataType::Int64,
-            Kind::Float => DataType::Float64,
-            Kind::Boolean => DataType::Boolean,
-        })
-    }
-
-    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let [value, path] = args.args.as_slice() else {
-            return plan_err!("{} takes a document and a path", self.name());
-        };
-        let ColumnarValue::Scalar(ScalarValue::Utf8(Some(path))) = path else {
-            return exec_err!("the path of {} must be a constant", self.name());
-        };
-        let path: FieldPath = match path.parse() {
-            Ok(path) => path,
-            Err(error) => return exec_err!("{error}"),
-        };
-        let documents = value.to_array(args.number_rows)?;
-        Ok(ColumnarValue::Array(self.kind.get(&documents, &path)))
-    }
-}
-
 impl Kind {
+    fn invoke(self, name: &str, args: &[ColumnarValue]) -> Result<ColumnarValue> {
+        let [documents, ColumnarValue::Scalar(ScalarValue::Utf8(Some(path)))] = args else {
+            return exec_err!("the path of {name} must be a constant");
+        };
+        let path: FieldPath = path.parse().map_err(|error| exec_datafusion_err!("{error}"))?;
+        Ok(ColumnarValue::Array(self.get(&documents.to_array(1)?, &path)))
+    }
+
     fn get(self, documents: &ArrayRef, path: &FieldPath) -> ArrayRef {
         let found = documents
             .as_string::<i32>()

@@ -237,14 +237,15 @@ impl Size {
                 let (left, right) = (lengths(0)?, lengths(1)?);
                 Box::new(move |row| left.at(row) * right.at(row))
             }
-            Self::Repeat => {
-                let (item, times) = (lengths(0)?, numbers(1)?);
+            Self::Repeat | Self::Resize => {
+                let item = args.get(if self == Self::Repeat { 0 } else { 2 });
+                let item = item.map_or_else(|| Ok(Column::default()), sizes)?;
+                let times = numbers(1)?;
                 Box::new(move |row| (item.at(row) + ITEM_BYTES) * times.at(row))
             }
-            Self::Pad | Self::Resize => {
+            Self::Pad => {
                 let length = numbers(1)?;
-                let each = if self == Self::Pad { 1.0 } else { ITEM_BYTES };
-                Box::new(move |row| length.at(row) * each)
+                Box::new(move |row| length.at(row))
             }
             Self::Replace => {
                 // An empty pattern is found between all letters.
@@ -407,6 +408,15 @@ fn lengths(arg: &ColumnarValue) -> Result<Column> {
         Ok(lengths) => numbers(&ColumnarValue::Array(lengths)),
         Err(_) => Ok(Column::default()),
     }
+}
+
+/// Bytes of texts; of lists and structs, those of an average row.
+fn sizes(arg: &ColumnarValue) -> Result<Column> {
+    if !arg.data_type().is_nested() {
+        return lengths(arg);
+    }
+    let array = array_of(arg)?;
+    Ok(Column(Some(vec![bytes_of_rows(&array) as f64 / array.len().max(1) as f64].into())))
 }
 
 /// An argument as it is for all rows: a scalar is not repeated for each.

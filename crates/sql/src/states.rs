@@ -9,8 +9,8 @@ use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::{Result, ScalarValue, exec_datafusion_err, internal_err, plan_err};
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::{
-    Accumulator, AggregateUDF, AggregateUDFImpl, ColumnarValue, ScalarFunctionArgs, ScalarUDF,
-    ScalarUDFImpl, Signature, Volatility,
+    Accumulator, AggregateUDF, AggregateUDFImpl, ColumnarValue, ScalarUDF, Signature, Volatility,
+    create_udf,
 };
 
 /// The aggregate `merge`.
@@ -21,8 +21,13 @@ pub(crate) fn merge() -> AggregateUDF {
 
 /// The function `present`.
 pub(crate) fn present() -> ScalarUDF {
-    let signature = Signature::exact(vec![DataType::Binary], Volatility::Immutable);
-    ScalarUDF::new_from_impl(Present { signature })
+    create_udf(
+        "present",
+        vec![DataType::Binary],
+        DataType::Utf8,
+        Volatility::Immutable,
+        Arc::new(presented),
+    )
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -99,35 +104,16 @@ impl Accumulator for Merging {
     }
 }
 
-#[derive(Debug, PartialEq, Eq, Hash)]
-struct Present {
-    signature: Signature,
-}
-
-impl ScalarUDFImpl for Present {
-    fn name(&self) -> &str {
-        "present"
+fn presented(args: &[ColumnarValue]) -> Result<ColumnarValue> {
+    let [states] = args else { return plan_err!("present takes a state") };
+    let states = states.to_array(1)?;
+    let mut shown = StringBuilder::with_capacity(states.len(), 0);
+    for state in states.as_binary::<i32>() {
+        let text = state.map(|state| {
+            let presented = breccia_monoid::present(state);
+            presented.map(|presented| presented.to_json().to_string())
+        });
+        shown.append_option(text.transpose().map_err(|error| exec_datafusion_err!("{error}"))?);
     }
-
-    fn signature(&self) -> &Signature {
-        &self.signature
-    }
-
-    fn return_type(&self, _: &[DataType]) -> Result<DataType> {
-        Ok(DataType::Utf8)
-    }
-
-    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let [states] = args.args.as_slice() else { return plan_err!("present takes a state") };
-        let states = states.to_array(args.number_rows)?;
-        let mut shown = StringBuilder::with_capacity(states.len(), 0);
-        for state in states.as_binary::<i32>() {
-            let text = state.map(|state| {
-                let presented = breccia_monoid::present(state);
-                presented.map(|presented| presented.to_json().to_string())
-            });
-            shown.append_option(text.transpose().map_err(|error| exec_datafusion_err!("{error}"))?);
-        }
-        Ok(ColumnarValue::Array(Arc::new(shown.finish())))
-    }
+    Ok(ColumnarValue::Array(Arc::new(shown.finish())))
 }

@@ -6,10 +6,8 @@ use std::sync::Arc;
 use chrono::{DateTime, Datelike, NaiveDate};
 use datafusion::arrow::array::{AsArray, TimestampMicrosecondArray};
 use datafusion::arrow::datatypes::{DataType, TimestampMicrosecondType};
-use datafusion::common::{Result, ScalarValue, exec_err, plan_err};
-use datafusion::logical_expr::{
-    ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
-};
+use datafusion::common::{Result, ScalarValue, exec_err};
+use datafusion::logical_expr::{ColumnarValue, ScalarUDF, Volatility, create_udf};
 
 use crate::instants::INSTANT;
 
@@ -20,46 +18,24 @@ const TO_MONDAY: i64 = 3 * DAY;
 
 /// The function, for instants in microseconds.
 pub(crate) fn date_trunc() -> Arc<ScalarUDF> {
-    let signature = Signature::exact(vec![DataType::Utf8, INSTANT], Volatility::Immutable);
-    Arc::new(ScalarUDF::new_from_impl(DateTrunc { signature }))
+    let takes = vec![DataType::Utf8, INSTANT];
+    Arc::new(create_udf("date_trunc", takes, INSTANT, Volatility::Immutable, Arc::new(invoke)))
 }
 
-#[derive(Debug, PartialEq, Eq, Hash)]
-struct DateTrunc {
-    signature: Signature,
-}
-
-impl ScalarUDFImpl for DateTrunc {
-    fn name(&self) -> &str {
-        "date_trunc"
+fn invoke(args: &[ColumnarValue]) -> Result<ColumnarValue> {
+    let [ColumnarValue::Scalar(ScalarValue::Utf8(Some(unit))), instants] = args else {
+        return exec_err!("the unit of date_trunc must be a constant");
+    };
+    let unit = unit.to_lowercase();
+    if truncated(&unit, 0).is_none() {
+        return exec_err!(
+            "date_trunc knows no {unit:?}: it takes year, month, day, hour and others"
+        );
     }
-
-    fn signature(&self) -> &Signature {
-        &self.signature
-    }
-
-    fn return_type(&self, _: &[DataType]) -> Result<DataType> {
-        Ok(INSTANT)
-    }
-
-    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let [unit, instants] = args.args.as_slice() else {
-            return plan_err!("date_trunc takes a unit and an instant");
-        };
-        let ColumnarValue::Scalar(ScalarValue::Utf8(Some(unit))) = unit else {
-            return exec_err!("the unit of date_trunc must be a constant");
-        };
-        let unit = unit.to_lowercase();
-        if truncated(&unit, 0).is_none() {
-            return exec_err!(
-                "date_trunc knows no {unit:?}: it takes year, month, day, hour and others"
-            );
-        }
-        let instants = instants.to_array(args.number_rows)?;
-        let instants = instants.as_primitive::<TimestampMicrosecondType>().iter();
-        let truncated = instants.map(|micros| truncated(&unit, micros?));
-        Ok(ColumnarValue::Array(Arc::new(TimestampMicrosecondArray::from_iter(truncated))))
-    }
+    let instants = instants.to_array(1)?;
+    let instants = instants.as_primitive::<TimestampMicrosecondType>().iter();
+    let truncated = instants.map(|micros| truncated(&unit, micros?));
+    Ok(ColumnarValue::Array(Arc::new(TimestampMicrosecondArray::from_iter(truncated))))
 }
 
 /// The beginning of the unit that an instant lies in; `None` if there is no such unit.

@@ -156,6 +156,9 @@ async fn a_function_that_would_give_gigabytes_is_refused_before_it_does() {
     let node = with_flights(10).await;
     for query in [
         "select length(repeat('x', 2000000000))",
+        "select cardinality(array_resize(['a'], 2000, repeat('x', 1000000)))",
+        "select cardinality(array_repeat([repeat('x', 1000000)], 2000))",
+        "select cardinality(array_repeat(struct(repeat('x', 1000000)), 2000))",
         "select length(rpad(origin, 2000000000, 'x')) from flights",
         "select length(replace(repeat('x', 10000000), 'x', repeat('y', 10000000)))",
         "select cardinality(range(0, 10000000000))",
