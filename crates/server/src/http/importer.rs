@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use breccia_node::Node;
 use breccia_types::kv::KvWrite;
-use breccia_types::limits::HTTP_BODY_BYTES_MAX;
 use breccia_types::table::RowKind;
 use breccia_types::{Actor, RequestError, Table};
 use bytes::Bytes;
@@ -102,6 +101,15 @@ impl Importer {
         if is_full { self.flush().await } else { Ok(()) }
     }
 
+    /// To be called at the end of a line or message, where no part of a row is held. Refused and
+    /// blank ones fill no batch, and their bytes must be given back all the same.
+    ///
+    /// # Errors
+    /// As [`Importer::flush`].
+    pub(crate) async fn make_room(&mut self) -> Result<(), RequestError> {
+        if self.body.bytes() >= IMPORT_BATCH_BYTES { self.flush().await } else { Ok(()) }
+    }
+
     /// Notes a row that cannot be written.
     fn refuse(&mut self, origin: Origin, key: Bytes, error: RequestError) {
         let summary = &mut self.summary;
@@ -148,10 +156,6 @@ impl Importer {
         &mut self,
         next: impl Future<Output = T>,
     ) -> Result<T, RequestError> {
-        // Refused and blank lines fill no batch, and hold memory all the same.
-        if self.body.bytes() > HTTP_BODY_BYTES_MAX {
-            self.flush().await?;
-        }
         let mut next = pin!(next);
         if let Ok(next) = timeout(IMPORT_PAUSE, next.as_mut()).await {
             return Ok(next);

@@ -104,3 +104,25 @@ async fn refused_lines_give_their_memory_back_however_many_they_are() {
     let answer = server.send("POST", "/v1/tables/t/import", &[NDJSON], &line.repeat(lines)).await;
     assert_eq!(answer.ok()["rows_failed"], lines);
 }
+
+#[tokio::test]
+async fn lines_that_have_not_ended_stay_counted() {
+    use breccia_server::http::limits::BODY_BYTES_IN_FLIGHT_MAX;
+    use breccia_types::limits::HTTP_BODY_BYTES_MAX;
+    use tokio::io::AsyncWriteExt;
+
+    use crate::support::{PATIENCE, head};
+    let server = Running::start().await;
+    let head = head("POST", "/v1/tables/redis/import", &[NDJSON, ("content-length", "999999999")]);
+    let request = [head.as_bytes(), b"\r\n\n\n\n\n", &vec![b'x'; HTTP_BODY_BYTES_MAX - 1]].concat();
+    let mut streams = Vec::new();
+    for _ in 0..=BODY_BYTES_IN_FLIGHT_MAX / HTTP_BODY_BYTES_MAX {
+        let mut stream =
+            tokio::net::TcpStream::connect(server.address).await.expect("a connection");
+        let _may_be_cut_off = stream.write_all(&request).await;
+        streams.push(stream);
+    }
+    let ended = streams.iter().map(|stream| Box::pin(async { stream.peek(&mut [0]).await }));
+    let first = tokio::time::timeout(PATIENCE, futures::future::select_all(ended)).await;
+    assert!(first.is_ok(), "all were taken, beyond the limit of all bodies");
+}

@@ -107,7 +107,7 @@ impl Intake {
             let key = row.key.clone();
             self.importer.add(origin, key, command(row, self.mode)).await?;
         }
-        Ok(())
+        self.importer.make_room().await
     }
 }
 

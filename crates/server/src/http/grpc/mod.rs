@@ -14,8 +14,8 @@ macro_rules! methods {
             Self: 'b,
         {
             fn start(app: &App, request: tonic::Request<$request>) -> super::Answering<'static, $reply> {
-                let right = None$(.or(Some(breccia_types::Right::$right)))?;
-                let app = super::admit(app, (request.extensions(), request.metadata()), right);
+                let rights: &[breccia_types::Right] = &[$(breccia_types::Right::$right)?];
+                let app = super::admit(app, (request.extensions(), request.metadata()), rights.first().copied());
                 Box::pin(async move { super::answer($name(app?, request).await) })
             }
             start(self, request)
@@ -179,7 +179,8 @@ fn metadata(code: &'static str, actor: Actor) -> MetadataMap {
     metadata
 }
 
-/// The app as the caller of a method has it. A read sees what the metadata asks for.
+/// The app as the caller of a method has it. Methods that need the right to read are the reads: they
+/// see what the metadata asks for.
 fn admit(
     app: &App,
     (extensions, metadata): (&Extensions, &MetadataMap),

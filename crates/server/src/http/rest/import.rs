@@ -176,6 +176,7 @@ impl Intake {
             lines.push(&piece.map_err(broken)?);
             while let Some(line) = lines.next_line() {
                 self.take(line).await?;
+                self.importer.make_room().await?;
             }
         }
         if let Some(line) = lines.finish() {
