@@ -11,7 +11,7 @@ use crate::hyperloglog;
 use crate::keys::{self, expire, rename};
 use crate::rows::{ApplyResult, Rows, Stop};
 use crate::strings::{edit, get, increment, set};
-use crate::table::{self, Words};
+use crate::table::{self, Operands};
 
 /// Applies one command. A refused one has written nothing.
 ///
@@ -70,7 +70,7 @@ fn run(rows: &mut Rows<'_, '_>, command: &StringWrite) -> ApplyResult {
         }
         StringWrite::BitFields { key, steps } => field::apply(rows, key, steps),
         StringWrite::Run { command, keys, others } => match table::applied(command) {
-            Some((_, apply)) => apply(rows, &Words { keys, others }),
+            Some((_, apply)) => apply(rows, &Operands { keys, others }),
             // Such a command is not decoded.
             None => Err(StringRefusal::Syntax.into()),
         },

@@ -15,12 +15,18 @@
 //!
 //! * `parse(f)` for a read: `f` checks the words, and says what is shown of a row. `STRLEN`, in
 //!   `strings/get.rs`, is a small one.
-//! * `apply(level, f)` for a write: `f` has the rows, the keys and the other words, and runs on every
-//!   replica. It must do the same on all, so the command's timestamp is its only clock. The level is a
-//!   new one ([`breccia_types::Level`]): until all nodes have it, the command is refused.
-//!   Without the flag `DENY_OOM` it is taken on a full disk, too. `DELIFEQ`, in `keys/mod.rs`, is a small one.
+//! * `logged(level, f)` for a write: `f` has the rows, the keys and the other words, and runs on every
+//!   replica. `DELIFEQ`, in `keys/mod.rs`, is a small one.
+//!   - It must do the same on all, so the command's timestamp is its only clock.
+//!   - A refusal undoes nothing: it checks everything before it writes.
+//!   - Its level is [a new one](breccia_types::Level#a-new-level): until all nodes have it, the command is refused.
+//!   - Its caller needs the rights to read and to write its keys. Without the flag `DENY_OOM` it is taken on a
+//!     full disk, too.
 //!
-//! `docs/redis.md` lists it. `parse_tests.rs` tests what it reads and shows, and `crates/server/tests/resp.rs` calls it.
+//! Writes such as SET and INCRBY have a variant of `StringWrite` and their own bytes in the log. A new one needs
+//! neither.
+//!
+//! `docs/redis.md` lists the command, and `crates/server/tests/resp.rs` tests it with a table of lines and replies.
 
 pub mod front;
 pub mod limits;

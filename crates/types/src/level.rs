@@ -9,6 +9,12 @@ use serde::{Deserialize, Serialize};
 /// Nodes of two versions may serve side by side, and must make the same of every entry of a log.
 /// So what is new in a version counts in a shard only from the entry on that raises the shard's
 /// level, and that is written once every node knows the new level.
+///
+/// # A new level
+///
+/// Add a constant that says what begins with it, and make it [`Level::KNOWN`], which is also the highest
+/// version of the protocol between nodes. A level that is on the main branch takes nothing more in: a node
+/// of an earlier build would claim to know it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Level(u16);

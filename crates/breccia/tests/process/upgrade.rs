@@ -21,7 +21,7 @@ use serde_json::Value;
 
 const NODES: usize = 3;
 /// The level of this version.
-const LEVEL: u8 = 6;
+const LEVEL: u8 = breccia_types::Level::KNOWN.get().to_le_bytes()[0];
 const ARGS: [&str; 4] = ["--memory", "64MiB", "--log", "warn"];
 
 /// Adds one to counters, through any node, until told to stop.

@@ -138,7 +138,7 @@ impl MachineSource for Machines {
         let machine = opened.map_err(|error| on_read_error(&data, &error))?;
         data.publish(&machine);
         let (engine, health) = (Arc::clone(&self.engine), Arc::clone(&self.health));
-        let replica = Replica {
+        let replica = Machine {
             store: Arc::new(Store { data, engine, health }),
             services: self.services.clone(),
             cluster: Arc::clone(&self.cluster),
@@ -151,7 +151,7 @@ impl MachineSource for Machines {
 }
 
 /// A replica's state machine: applies entries to the data.
-struct Replica {
+struct Machine {
     store: Arc<Store>,
     services: Services,
     cluster: Arc<ClusterView>,
@@ -166,7 +166,7 @@ struct Store {
     health: Arc<NodeHealth>,
 }
 
-impl Replica {
+impl Machine {
     /// Tells the node what all nodes agree on, if this is where it is kept.
     fn publish(&self) {
         let data = &self.store.data;
@@ -188,7 +188,7 @@ impl Store {
     }
 }
 
-impl ReplicaMachine for Replica {
+impl ReplicaMachine for Machine {
     fn position(&self) -> Result<Option<Bytes>, ApplyError> {
         self.store.position()
     }
@@ -243,7 +243,7 @@ impl ReplicaMachine for Replica {
     }
 }
 
-impl Replica {
+impl Machine {
     /// The state machine of data that came as a snapshot.
     fn open(
         &self,

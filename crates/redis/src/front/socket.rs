@@ -92,3 +92,29 @@ async fn too_late(stop: CancellationToken) {
     stop.cancelled().await;
     tokio::time::sleep(LAST_REPLIES_GRACE).await;
 }
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::DuplexStream;
+
+    use super::*;
+
+    impl Stream for DuplexStream {
+        fn try_write(&self, _: &[u8]) -> io::Result<usize> {
+            Ok(0)
+        }
+    }
+
+    #[tokio::test]
+    async fn what_clients_do_not_read_is_bounded_together() {
+        let unread = Budget::new(10);
+        let (stream, _client) = tokio::io::duplex(100);
+        let mut socket = Socket::new(Box::new(stream), unread.clone(), CancellationToken::new());
+        let mut others = unread.share();
+        assert!(others.resize(5));
+        socket.write_all(&[0; 5]).await.expect("fits");
+        assert!(socket.write_all(&[0; 6]).await.is_err());
+        drop(others);
+        socket.write_all(&[0; 10]).await.expect("fits");
+    }
+}

@@ -15,12 +15,12 @@ use crate::arguments::Arguments;
 use crate::command::{Command, Parsed, ReadMany, read, write};
 use crate::rows::{ApplyResult, Rows};
 use crate::slots;
-use crate::table::{Spec, Words, apply, commands, parse};
+use crate::table::{Operands, Spec, commands, logged, parse};
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Generic
     "del" -2 [WRITE KEYSPACE] ALL parse(del), "1.0.0" "O(N)" "Deletes keys.";
     "unlink" -2 [WRITE FAST KEYSPACE] ALL parse(del), "4.0.0" "O(1)" "Deletes keys.";
-    "delifeq" 3 [WRITE FAST KEYSPACE] FIRST apply(Level::FIFTH, apply_delifeq),
+    "delifeq" 3 [WRITE FAST KEYSPACE] FIRST logged(Level::FIFTH, apply_delifeq),
         "" "O(1)" "Deletes a key that has this value, as to release a lock.";
     "exists" -2 [READ FAST KEYSPACE] ALL parse(exists),
         "1.0.0" "O(N)" "Counts the keys that exist.";
@@ -54,8 +54,8 @@ pub(crate) fn apply_del(rows: &mut Rows<'_, '_>, keys: &[Bytes]) -> ApplyResult 
 }
 
 /// The lock of another owner is left alone.
-fn apply_delifeq(rows: &mut Rows<'_, '_>, words: &Words<'_>) -> ApplyResult {
-    let ([key], [value]) = (words.keys, words.others) else {
+fn apply_delifeq(rows: &mut Rows<'_, '_>, operands: &Operands<'_>) -> ApplyResult {
+    let ([key], [value]) = (operands.keys, operands.others) else {
         return Err(StringRefusal::Syntax.into());
     };
     let is_equal = rows.get(key)?.is_some_and(|row| row.value == value);

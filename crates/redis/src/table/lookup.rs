@@ -116,6 +116,19 @@ mod tests {
             }
         }
     }
+
+    #[test]
+    fn no_command_waits_for_a_level_that_this_build_does_not_know() {
+        for spec in all() {
+            let level = crate::table::applied(spec.name.as_bytes()).map(|(level, _)| level);
+            assert!(
+                level <= Some(breccia_types::Level::KNOWN),
+                "{}: raise Level::KNOWN",
+                spec.name
+            );
+        }
+    }
+
     /// In the table of its first section.
     #[test]
     fn the_manual_names_every_command_and_no_other() {

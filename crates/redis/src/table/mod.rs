@@ -24,10 +24,10 @@ pub(crate) use self::lookup::{all, find, name_at};
 /// Makes a command of its words.
 pub(crate) type Parse = fn(Arguments<'_>, &NodeClock) -> Parsed;
 /// Carries a command out, on every replica.
-pub(crate) type Apply = fn(&mut Rows<'_, '_>, &Words<'_>) -> Result<StringReply, Stop>;
+pub(crate) type Apply = fn(&mut Rows<'_, '_>, &Operands<'_>) -> Result<StringReply, Stop>;
 
 /// The words of a command behind its name.
-pub(crate) struct Words<'w> {
+pub(crate) struct Operands<'w> {
     pub(crate) keys: &'w [Bytes],
     pub(crate) others: &'w [Bytes],
 }
@@ -67,7 +67,7 @@ pub(crate) const fn parse(parse: Parse) -> Run {
     Run::Parse(parse)
 }
 
-pub(crate) const fn apply(since: Level, apply: Apply) -> Run {
+pub(crate) const fn logged(since: Level, apply: Apply) -> Run {
     Run::Apply(since, apply)
 }
 
