@@ -19,7 +19,12 @@ impl AdminSocket {
     /// If the file system knows no sockets, or the path is too long for one.
     pub(crate) fn listen(data: &Path) -> io::Result<(Self, UnixListener)> {
         // Nobody else can look into the folder, until the socket itself is closed to others.
-        let folder = tempfile::Builder::new().prefix(".").rand_bytes(4).tempdir_in(data)?;
+        let private = Permissions::from_mode(0o700);
+        let folder = tempfile::Builder::new()
+            .prefix(".")
+            .rand_bytes(4)
+            .permissions(private)
+            .tempdir_in(data)?;
         // Its path must be no longer than the last one: sockets allow a hundred bytes.
         let hidden = folder.path().join("new");
         let listener = UnixListener::bind(&hidden)?;

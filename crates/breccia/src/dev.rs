@@ -14,7 +14,7 @@ use tempfile::NamedTempFile;
 use crate::client::Server;
 use crate::config::{Config, HTTP_ADDRESS_DEFAULT, Settings};
 use crate::exit::{Exit, Failure};
-use crate::import::{Import, Source, existing};
+use crate::import::{self, existing};
 use crate::logging;
 use crate::program::Program;
 use crate::serve::{Running, Signals, cannot_listen, exit_at_once, layered, runtime};
@@ -235,9 +235,7 @@ async fn load_flights(running: &Running, mut sample: PathBuf) -> Result<()> {
         file.write_all(SAMPLE)?;
         sample = file.path().to_owned();
     }
-    let mut import = Import::default();
-    (import.table, import.key) = (SAMPLE_TABLE.to_owned(), Some(SAMPLE_KEY.to_owned()));
-    eprintln!("{}", import.run(Source::open(&sample, None)?, &server).await?);
+    eprintln!("{}", import::with_key(&server, SAMPLE_TABLE, &sample, SAMPLE_KEY).await?);
     Ok(())
 }
 

@@ -134,6 +134,9 @@ pub(crate) struct MergeArgs {
 pub(crate) async fn put(args: PutArgs) -> Result<Exit> {
     let key = args.row.bytes()?;
     let value = match args.value.as_str() {
+        "-" if args.value_base64 => payload::from_base64(
+            &String::from_utf8_lossy(&read_input()?).replace(['\r', '\n'], ""),
+        )?,
         "-" => read_input()?,
         text => payload::read(text, args.value_base64)?,
     };

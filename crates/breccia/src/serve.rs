@@ -386,6 +386,9 @@ const SECOND_SIGNAL_EXIT: i32 = 130;
 /// An address as others are told of it.
 fn advertised(config: &Config, listening: SocketAddr) -> String {
     match &config.advertise {
+        Some(host) if let Ok(ip) = host.parse() => {
+            SocketAddr::new(ip, listening.port()).to_string()
+        }
         Some(host) => format!("{host}:{}", listening.port()),
         // Whoever listens everywhere listens at the address for other nodes, too.
         None if listening.ip().is_unspecified() => {

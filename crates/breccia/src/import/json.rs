@@ -184,7 +184,9 @@ mod tests {
         assert_eq!(kind(export), Some(RowKind::default()));
         let versions = "{\"key\":\"a\",\"deleted\":true,\"version\":1}\n{\"key\":\"a\"";
         assert_eq!(kind(versions), Some(RowKind { has_versions: true, has_states: false }));
-        assert_eq!(kind("{\"key\":\"a\",\"value\":1}\n{\"key\":\"a\",\"other\":1}\n"), None);
+        let mixed = "{\"key\":\"a\",\"value\":1}\n{\"key\":\"a\",\"other\":1}\n";
+        let refused = Asked::default().open("a.json", mixed).err().expect("no export");
+        assert!(refused.to_string().starts_with("no keys given"), "{refused}");
     }
 
     #[test]

@@ -18,7 +18,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::{Context, Result};
@@ -33,7 +33,7 @@ use self::inference::COLUMNS_MAX;
 use self::keys::Keys;
 use self::lines::Numbered;
 use self::report::Report;
-pub(crate) use self::source::Source;
+use self::source::Source;
 use self::table::RowKind;
 pub(crate) use self::table::existing;
 use crate::client::{Server, ServerArgs};
@@ -69,9 +69,9 @@ pub(crate) struct ImportArgs {
 }
 
 #[derive(Debug, Default, Args)]
-pub(crate) struct Import {
+struct Import {
     /// The table
-    pub(crate) table: String,
+    table: String,
     /// The file; - is standard input
     file: PathBuf,
     /// The format of the file [default: detected from its name and first bytes]
@@ -79,7 +79,7 @@ pub(crate) struct Import {
     format: Option<Format>,
     /// The template of the keys, such as '{carrier}/{flight}': column names in braces
     #[arg(long, value_name = "TEMPLATE")]
-    pub(crate) key: Option<String>,
+    key: Option<String>,
     /// The column with the timestamp of each version: RFC 3339, a date, or microseconds since
     /// 1970
     #[arg(long, value_name = "COLUMN")]
@@ -120,10 +120,21 @@ pub(crate) async fn run(ImportArgs { import, server }: ImportArgs) -> Result<Exi
     Ok(if report.is_complete() { Exit::Done } else { Exit::Fix })
 }
 
+/// Imports a file whose name tells its format, with keys made by a template.
+pub(crate) async fn with_key(
+    server: &Server,
+    table: &str,
+    file: &Path,
+    key: &str,
+) -> Result<Report> {
+    let import = Import { table: table.to_owned(), key: Some(key.to_owned()), ..Import::default() };
+    import.run(Source::open(file, None)?, server).await
+}
+
 impl Import {
-    /// Imports the source. Fails before anything is written if the file, the key or the table does
+    /// Imports the opened file. Fails before anything is written if the file, the key or the table does
     /// not allow it.
-    pub(crate) async fn run(self, mut source: Source, server: &Server) -> Result<Report> {
+    async fn run(self, mut source: Source, server: &Server) -> Result<Report> {
         let keys = self.key.as_ref().map(|key| Keys::parse(key, self.version.clone()));
         let keys = keys.transpose()?;
         let (name, key, started) = (self.table.clone(), self.key.clone(), Instant::now());
@@ -131,9 +142,9 @@ impl Import {
         let options = existing.clone().unwrap_or_default();
         let (declared, bar) = (options.columns.clone(), source.bar.clone());
         let opening = tokio::task::spawn_blocking(move || {
-            let rows = self.open(&mut source, keys, &declared);
+            let rows = self.open(&mut source, keys, &declared)?;
             progress::go_on(&source.bar, source.bytes(), &format!("importing {}", self.table));
-            rows
+            anyhow::Ok(rows)
         });
         let rows = opening.await.context(send::THREAD_FAILED)?.context(NOTHING)?;
         let new = table::to_create(&name, existing.as_ref(), rows.kind()).context(NOTHING)?;

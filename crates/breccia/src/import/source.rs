@@ -18,6 +18,8 @@ use crate::progress;
 const BUFFER_BYTES: usize = 256 << 10;
 /// How many bytes are looked at to tell what the others are.
 const SAMPLE_BYTES: u64 = 64 << 10;
+/// How many tell the compression. A slow pipe may take long for more of them.
+const MAGIC_BYTES: u64 = 4;
 /// The name that means standard input.
 const STANDARD_INPUT: &str = "-";
 
@@ -41,7 +43,7 @@ const NO_TEXT: [(&[u8], &str); 6] = [
 pub(super) type Text = Box<dyn BufRead + Send>;
 
 /// A file or a pipe.
-pub(crate) struct Source {
+pub(super) struct Source {
     pub(super) name: PathBuf,
     /// Counts the bytes that are read, as they are stored.
     pub(super) bar: ProgressBar,
@@ -53,7 +55,7 @@ pub(crate) struct Source {
 
 impl Source {
     /// What is at `path`, or standard input if that is `-`. Opening a pipe waits for its writer.
-    pub(crate) fn open(path: &Path, encoding: Option<&'static Encoding>) -> Result<Self, Failure> {
+    pub(super) fn open(path: &Path, encoding: Option<&'static Encoding>) -> Result<Self, Failure> {
         let file = match path == Path::new(STANDARD_INPUT) {
             true => io::stdin().as_fd().try_clone_to_owned().map(File::from),
             false => File::open(path),
@@ -66,7 +68,10 @@ impl Source {
         }
         let start = metadata.is_file().then(|| file.stream_position());
         let start = start.transpose().map_err(cannot)?;
-        let bar = progress::bytes(start.map(|start| metadata.len() - start), "reading columns");
+        let bar = progress::bytes(
+            start.map(|start| metadata.len().saturating_sub(start)),
+            "reading columns",
+        );
         Ok(Self { name: path.to_owned(), bar, file, start, encoding })
     }
 
@@ -108,11 +113,11 @@ fn shown(name: &Path) -> String {
 }
 
 fn decompressed(stored: Text) -> io::Result<Text> {
-    let (first, stored) = sample(stored)?;
+    let (first, stored) = sample(stored, MAGIC_BYTES)?;
     Ok(match first.as_slice() {
         [0x1f, 0x8b, ..] => buffered(flate2::bufread::MultiGzDecoder::new(stored)),
         // A frame, or one to be skipped, with which parallel compressors begin.
-        [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
+        [0x28, 0xb5, 0x2f, 0xfd] | [0x50..=0x5f, 0x2a, 0x4d, 0x18] => {
             buffered(zstd::stream::read::Decoder::with_buffer(stored)?)
         }
         _ => stored,
@@ -120,23 +125,23 @@ fn decompressed(stored: Text) -> io::Result<Text> {
 }
 
 fn decoded(saved: Text, encoding: Option<&'static Encoding>) -> Result<(Vec<u8>, Text)> {
-    let (first, saved) = sample(saved)?;
+    let (first, saved) = sample(saved, SAMPLE_BYTES)?;
     if let Some((_, reason)) = NO_TEXT.iter().find(|(magic, _)| first.starts_with(magic)) {
         return Err(Failure::fix(*reason).into());
     }
-    // A byte-order mark knows better than the command line.
     let marked = Encoding::for_bom(&first).map(|(marked, _)| marked);
-    let encoding = marked.map_or(encoding, |marked| (marked != UTF_8).then_some(marked));
-    if encoding.is_none() && first.contains(&0) {
+    if encoding.is_none() && marked.is_none_or(|marked| marked == UTF_8) && first.contains(&0) {
         return Err(Failure::fix(
             "it has zero bytes, so it is no text in UTF-8: if it is UTF-16, say --encoding utf-16le",
         )
         .into());
     }
-    // Invalid UTF-8 passes, to become a bad line and not a row with replacement characters.
+    // A byte-order mark knows better than the command line. Invalid UTF-8 passes, to become a bad
+    // line and not a row with replacement characters.
+    let encoding = encoding.filter(|_| marked.is_none());
     let mut decoder = DecodeReaderBytesBuilder::new();
     let decoder = decoder.encoding(encoding).utf8_passthru(true).strip_bom(true);
-    let (first, mut text) = sample(buffered(decoder.build(saved)))?;
+    let (first, mut text) = sample(buffered(decoder.build(saved)), SAMPLE_BYTES)?;
     // Programs of old Macs end lines with a carriage return alone.
     if first.contains(&b'\r') && !first.contains(&b'\n') {
         text = mapped(text, |byte| if byte == b'\r' { b'\n' } else { byte });
@@ -145,9 +150,9 @@ fn decoded(saved: Text, encoding: Option<&'static Encoding>) -> Result<(Vec<u8>,
 }
 
 /// The first bytes, and the whole text.
-fn sample(mut text: Text) -> io::Result<(Vec<u8>, Text)> {
+fn sample(mut text: Text, bytes: u64) -> io::Result<(Vec<u8>, Text)> {
     let mut first = Vec::new();
-    text.by_ref().take(SAMPLE_BYTES).read_to_end(&mut first)?;
+    text.by_ref().take(bytes).read_to_end(&mut first)?;
     Ok((first.clone(), Box::new(Cursor::new(first).chain(text))))
 }
 
@@ -210,6 +215,20 @@ mod tests {
         for plain in ["a,b\n1,2\n", "a", ""] {
             assert_eq!(text_of(plain.as_bytes()), plain);
         }
+    }
+
+    #[test]
+    fn a_compressed_pipe_is_read_as_far_as_it_has_come() {
+        let (open_end, mut writer) = io::pipe().expect("a pipe");
+        let text = "{}\n".repeat(100_000);
+        writer.write_all(&zstd::encode_all(text.as_bytes(), 1).expect("zstd")).expect("fits");
+        let (sender, read) = std::sync::mpsc::channel();
+        std::thread::spawn(move || {
+            let text = decompressed(buffered(open_end)).expect("reads");
+            sender.send(decoded(text, None).expect("text").0)
+        });
+        let first = read.recv_timeout(std::time::Duration::from_secs(20)).expect("needs no more");
+        assert!(first.starts_with(b"{}\n"));
     }
 
     fn read(bytes: &[u8], encoding: Option<&str>) -> Result<String> {

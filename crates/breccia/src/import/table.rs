@@ -29,33 +29,36 @@ pub(super) fn to_create(
     existing: Option<&TableOptions>,
     rows: Option<RowKind>,
 ) -> Result<Option<TableOptions>, Failure> {
+    let refuse = |reason: String| Err(Failure::fix(reason));
     let is_monoid = |kind: &TableKind| matches!(kind, TableKind::Monoid(_));
-    Err(Failure::fix(match (existing.map(|options| &options.kind), rows) {
-        (None, None) => format!(
+    match (existing.map(|options| &options.kind), rows) {
+        (None, None) => refuse(format!(
             "there are no rows, so nothing tells what table {name:?} is to be: create it with \
              `breccia table create {name}`",
-        ),
-        (None, Some(rows)) if rows.has_states => format!(
+        )),
+        (None, Some(rows)) if rows.has_states => refuse(format!(
             "the file holds states of a monoid table: create it first, with `breccia table \
              create {name} --monoid M`",
-        ),
+        )),
         (None, Some(rows)) => {
             let kind = if rows.has_versions { TableKind::Versioned } else { TableKind::Plain };
-            return Ok(Some(TableOptions { kind, ..TableOptions::default() }));
+            Ok(Some(TableOptions { kind, ..TableOptions::default() }))
         }
-        (Some(kind), Some(rows)) if rows.has_versions && *kind != TableKind::Versioned => format!(
-            "the rows have versions, and table {name:?} is {kind}: import them into a versioned \
+        (Some(kind), Some(rows)) if rows.has_versions && *kind != TableKind::Versioned => {
+            refuse(format!(
+                "the rows have versions, and table {name:?} is {kind}: import them into a versioned \
              table",
-        ),
-        (Some(kind), Some(rows)) if is_monoid(kind) && !rows.has_states => format!(
+            ))
+        }
+        (Some(kind), Some(rows)) if is_monoid(kind) && !rows.has_states => refuse(format!(
             "table {name:?} is {kind}, and the file holds documents: import an export of a monoid \
              table, or merge rows with `breccia merge`",
-        ),
+        )),
         (Some(kind), Some(rows)) if rows.has_states && !is_monoid(kind) => {
-            format!("the file holds states of a monoid table, and table {name:?} is {kind}")
+            refuse(format!("the file holds states of a monoid table, and table {name:?} is {kind}"))
         }
-        (Some(_), _) => return Ok(None),
-    }))
+        (Some(_), _) => Ok(None),
+    }
 }
 
 /// Drops a table that this import has made, unless it has rows: nothing is left of a failure.
@@ -150,6 +153,9 @@ mod tests {
         assert!(message.to_string().contains("a, b"), "{message}");
         let export = created(Asked::default(), r#"{"key":"a","value":1}"#, None);
         assert_eq!(export.expect("an export"), Some(TableKind::Plain));
+        let mut rows = Asked::default().open("a.json", r#"{"key":"a","value":1}"#).expect("valid");
+        all(&mut *rows);
+        assert_eq!(rows.columns(), None, "a value without members describes nothing");
     }
 
     #[test]

@@ -33,6 +33,8 @@ fn any_bytes_go_in_and_come_out() {
     node.run_with(&["put", "t", "a", "-"], b"line\nbreak").ok();
     assert_eq!(node.run(&["get", "t", "a", "--raw"]).ok(), "line\nbreak");
     node.run(&["put", "t", "/wA=", "//4=", "--key-base64", "--value-base64"]).ok();
+    node.run_with(&["put", "redis", "piped", "-", "--value-base64"], b"aGVs\nbG8=\n").ok();
+    assert_eq!(node.run(&["get", "redis", "piped", "--raw"]).ok(), "hello");
     assert_eq!(node.run(&["get", "t", "/wA=", "--key-base64"]).ok(), "base64://4=\n");
     let row = json(&node.run(&["get", "t", "/wA=", "--key-base64", "--json"]).ok());
     assert_eq!((&row["key_base64"], &row["value_base64"]), (&"/wA=".into(), &"//4=".into()));
@@ -154,4 +156,11 @@ fn commands_end_quietly_when_nobody_reads_their_output() {
         let ended = command.output().expect("runs");
         assert_eq!(ended.status.code(), Some(0), "{args}: {ended:?}");
     }
+}
+
+#[test]
+fn the_status_tells_since_when_the_node_runs() {
+    let (_folder, node) = Node::alone();
+    let status = node.run(&["status", "--json"]).ok();
+    assert!(status.contains(r#""started_at":1"#), "{status}");
 }

@@ -572,3 +572,12 @@ fn a_total_without_a_gap_is_left_out_if_it_is_one_and_lines_can_be_skipped_by_nu
     let said = import(&node, "u", "Report, 2026\nno,name,price\n1,Tea,2\n", &["--key", "{id}"]);
     assert!(said.code == 4 && said.err.contains("say --skip-lines N"), "{said:?}");
 }
+
+#[test]
+fn restoring_an_export_keeps_the_key_template() {
+    let (_folder, node) = Node::alone();
+    import(&node, "t", "id,n\n1,2\n", &["--key", "{id}"]).ok();
+    node.run_with(&["import", "t", "-"], br#"{"key":"2","value":{"id":2,"n":2.5}}"#).ok();
+    let table = node.run(&["table", "describe", "t", "--json"]).ok();
+    assert!(table.contains(r#""key_template":"{id}""#) && table.contains("float"), "{table}");
+}

@@ -189,3 +189,13 @@ fn the_allocator_has_its_settings() {
         assert!(said.contains(&format!("opt.{setting}")), "{setting}: {said}");
     }
 }
+
+#[test]
+fn an_advertised_ipv6_address_is_told_in_brackets() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let node = Node::start_with(folder.path(), &["--advertise", "::1"]);
+    let nodes = node.run(&["nodes", "--json"]).ok();
+    for member in ["address", "resp", "peer"] {
+        assert!(nodes.contains(&format!(r#""{member}":"[::1]:"#)), "{nodes}");
+    }
+}

@@ -113,8 +113,9 @@ impl Split {
             && table.clone().all(|record| {
                 record.len() < self.fields || record.iter().last().is_some_and(str::is_empty)
             });
-        let names = table.next().into_iter().flat_map(|header| header.iter().skip(1));
-        let mut names = names.filter(|name| !name.is_empty()).peekable();
+        let width = |header: &Record| header.len() - usize::from(ends_empty);
+        let names = table.next().into_iter().flat_map(|header| header.iter().take(width(header)));
+        let mut names = names.skip(1).peekable();
         let trims = names.peek().is_some() && names.all(|name| name.starts_with(' '));
         Dialect { delimiter: self.delimiter, above, trims, ends_empty }
     }

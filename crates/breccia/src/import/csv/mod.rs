@@ -42,14 +42,15 @@ pub(super) struct Expected<'a> {
 /// Surveys the text of a source, says what may have been mistaken, and starts over.
 pub(super) fn open(source: &mut Source, text: Text, file: Expected<'_>) -> Result<Box<dyn Rows>> {
     let mut lines = Lines::new(source.keep(text)?);
-    let below = lines.find(|line| line.number > file.above)?;
-    lines.put_back(Vec::from_iter(below));
+    for _ in 0..file.above {
+        let Some(_skipped) = lines.find(|_| true)? else { break };
+    }
     let first = lines.peek(DIALECT_LINES, DIALECT_BYTES)?;
-    let names = match &file.keys {
+    let wanted = match &file.keys {
         Some(keys) => keys.columns().chain(&keys.version).cloned().collect(),
         None => vec![KEY.to_owned()],
     };
-    let found = Dialect::of(&first, file.delimiter, &names);
+    let found = Dialect::of(&first, file.delimiter, &wanted);
     let dialect = Dialect { above: found.above.max(file.above), ..found };
     let (names, records) = Records::open(lines, dialect)?;
     let keys = Keys::require(file.keys, &names).map_err(|failure| {

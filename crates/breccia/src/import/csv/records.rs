@@ -26,14 +26,14 @@ pub(crate) struct Record {
     /// The number of its first line, from 1.
     pub(super) line: u64,
     text: String,
-    /// Where each field starts and ends in `text`, and whether it was in quotes.
-    spans: Vec<(usize, usize, bool)>,
+    /// Where each field ends in `text`, and whether it was in quotes.
+    ends: Vec<(u32, bool)>,
 }
 
 impl Record {
     /// The number of fields.
     pub(super) fn len(&self) -> usize {
-        self.spans.len()
+        self.ends.len()
     }
 
     /// Whether there is nothing in it, as in the rows that spreadsheets write below a table.
@@ -42,8 +42,9 @@ impl Record {
     }
 
     fn get(&self, index: usize) -> Option<Field<'_>> {
-        let (start, end, quoted) = *self.spans.get(index)?;
-        Some(Field { text: self.text.get(start..end)?, quoted })
+        let (end, quoted) = *self.ends.get(index)?;
+        let start = self.ends.get(..index)?.last().map_or(0, |(end, _)| *end);
+        Some(Field { text: self.text.get(start as usize..end as usize)?, quoted })
     }
 
     /// The text of a field that has a value.
@@ -146,7 +147,7 @@ impl Records {
         // A delimiter at the end of the line, behind the last column.
         if record.len() == width + 1 && record.get(width) == Some(Field { text: "", quoted: false })
         {
-            record.spans.pop();
+            record.ends.pop();
         }
         if record.len() != width {
             return Err(format!("it has {} fields, and the header has {width}", record.len()));
@@ -159,7 +160,7 @@ impl Records {
 #[derive(Default)]
 struct Parser {
     bytes: Vec<u8>,
-    spans: Vec<(usize, usize, bool)>,
+    ends: Vec<(u32, bool)>,
     /// Whether the last line ended within quotes.
     is_open: bool,
 }
@@ -202,15 +203,14 @@ impl Parser {
                 return Err("text follows a closing quote");
             }
             self.bytes.extend_from_slice(bare);
-            let start = self.spans.last().map_or(0, |(_, end, _)| *end);
-            self.spans.push((start, self.bytes.len(), is_quoted));
+            self.ends.push((u32::try_from(self.bytes.len()).unwrap_or(u32::MAX), is_quoted));
         }
         Ok(())
     }
 
     fn record(self, line: u64) -> Result<Record, &'static str> {
         let text = String::from_utf8(self.bytes).map_err(|_| NO_UTF8)?;
-        Ok(Record { line, text, spans: self.spans })
+        Ok(Record { line, text, ends: self.ends })
     }
 }
 

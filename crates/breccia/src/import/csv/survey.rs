@@ -10,8 +10,20 @@ use crate::import::inference::Evidence;
 use crate::import::keys::Keys;
 
 /// What the last line of a table begins with that sums up the others.
-const TOTALS: &str =
-    "total,totals,grand total,sum,summe,gesamt,gesamtsumme,somme,totale,totaal,suma,soma";
+const TOTALS: [&str; 12] = [
+    "total",
+    "totals",
+    "grand total",
+    "sum",
+    "summe",
+    "gesamt",
+    "gesamtsumme",
+    "somme",
+    "totale",
+    "totaal",
+    "suma",
+    "soma",
+];
 
 /// What a file holds.
 #[derive(Debug, Default)]
@@ -77,8 +89,9 @@ pub(super) fn survey(
         let has_key = keys.columns().all(|name| survey.field(first, name).is_some());
         if !has_key && survey.is_measured_in(first) {
             survey.left_out.push((first.line, "units"));
+        } else {
+            survey.take(first, keys, has_commas);
         }
-        survey.take(first, keys, has_commas);
     }
     survey.decide(has_commas);
     Ok(survey)
@@ -172,7 +185,7 @@ fn has_no_text(column: &Evidence) -> bool {
 fn is_called_total(record: &Record) -> bool {
     let mut present = (0..record.len()).filter_map(|index| record.present(index));
     let first = present.next().unwrap_or_default().trim_end_matches(':').to_lowercase();
-    TOTALS.split(',').any(|total| total == first) && present.next().is_some()
+    TOTALS.contains(&first.as_str()) && present.next().is_some()
 }
 
 #[cfg(test)]

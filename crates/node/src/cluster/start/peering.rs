@@ -127,6 +127,9 @@ impl Starting {
 fn advertised(peering: &Peering, listener: &Listener) -> String {
     let listening = listener.local_addr();
     match &peering.advertise {
+        Some(host) if let Ok(ip) = host.parse() => {
+            std::net::SocketAddr::new(ip, listening.port()).to_string()
+        }
         Some(host) => format!("{host}:{}", listening.port()),
         None => listening.to_string(),
     }
