@@ -14,7 +14,7 @@ use super::inference::Members;
 use super::keys::Keys;
 use super::lines::{Line, Lines, Numbered};
 use super::source::{Text, mapped};
-use super::table::RowKind;
+use super::table::RowForm;
 use crate::exit::Failure;
 use crate::exported::{Content, ExportedRow};
 
@@ -26,7 +26,7 @@ struct Documents {
     lines: Lines,
     /// `None` for an export, whose rows have their keys.
     keys: Option<Keys>,
-    kind: Option<RowKind>,
+    kind: Option<RowForm>,
     members: Members,
 }
 
@@ -53,11 +53,11 @@ pub(super) fn open(first: &[u8], text: Text, keys: Option<Keys>) -> Result<Box<d
         Ok(rows) if keys.is_none() => {
             let has_versions = rows.iter().any(|row| row.version.is_some());
             let has_states = rows.iter().any(|row| matches!(row.content, Content::State(_)));
-            (None, rows.first().map(|_| RowKind { has_versions, has_states }))
+            (None, rows.first().map(|_| RowForm { has_versions, has_states }))
         }
         _ => {
             let keys = Keys::require(keys, &members.names())?;
-            let kind = RowKind { has_versions: keys.version.is_some(), has_states: false };
+            let kind = RowForm { has_versions: keys.version.is_some(), has_states: false };
             (Some(keys), Some(kind))
         }
     };
@@ -79,7 +79,7 @@ impl Rows for Documents {
         Ok(Some((line.number, row)))
     }
 
-    fn kind(&self) -> Option<RowKind> {
+    fn kind(&self) -> Option<RowForm> {
         self.kind
     }
 
@@ -181,9 +181,9 @@ mod tests {
         let kind = |text| Asked::default().open("a.json", text).ok()?.kind();
         let export =
             "{\"key\":\"a\",\"value\":{\"x\":1}}\n{\"key_base64\":\"YQ==\",\"value\":\"t\"}\n";
-        assert_eq!(kind(export), Some(RowKind::default()));
+        assert_eq!(kind(export), Some(RowForm::default()));
         let versions = "{\"key\":\"a\",\"deleted\":true,\"version\":1}\n{\"key\":\"a\"";
-        assert_eq!(kind(versions), Some(RowKind { has_versions: true, has_states: false }));
+        assert_eq!(kind(versions), Some(RowForm { has_versions: true, has_states: false }));
         let mixed = "{\"key\":\"a\",\"value\":1}\n{\"key\":\"a\",\"other\":1}\n";
         let refused = Asked::default().open("a.json", mixed).err().expect("no export");
         assert!(refused.to_string().starts_with("no keys given"), "{refused}");

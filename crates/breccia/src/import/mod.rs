@@ -34,7 +34,7 @@ use self::keys::Keys;
 use self::lines::Numbered;
 use self::report::Report;
 use self::source::Source;
-use self::table::RowKind;
+use self::table::RowForm;
 pub(crate) use self::table::existing;
 use crate::client::{Server, ServerArgs};
 use crate::exit::{Exit, Failure};
@@ -105,7 +105,7 @@ trait Rows: Send {
     fn next(&mut self) -> Result<Option<Numbered<ExportedRow>>>;
 
     /// What the table must be able to hold; `None` if the file is too empty to tell.
-    fn kind(&self) -> Option<RowKind>;
+    fn kind(&self) -> Option<RowForm>;
 
     /// The columns that have values, once all rows are read; `None` if columns do not describe
     /// every row.

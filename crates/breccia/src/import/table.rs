@@ -8,7 +8,7 @@ use crate::table::type_name;
 
 /// What rows are, beside keys with values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct RowKind {
+pub(super) struct RowForm {
     pub(super) has_versions: bool,
     /// Whether they are states of a monoid.
     pub(super) has_states: bool,
@@ -27,7 +27,7 @@ pub(crate) async fn existing(server: &Server, name: &str) -> Result<Option<Table
 pub(super) fn to_create(
     name: &str,
     existing: Option<&TableOptions>,
-    rows: Option<RowKind>,
+    rows: Option<RowForm>,
 ) -> Result<Option<TableOptions>, Failure> {
     let refuse = |reason: String| Err(Failure::fix(reason));
     let is_monoid = |kind: &TableKind| matches!(kind, TableKind::Monoid(_));
@@ -46,8 +46,8 @@ pub(super) fn to_create(
         }
         (Some(kind), Some(rows)) if rows.has_versions && *kind != TableKind::Versioned => {
             refuse(format!(
-                "the rows have versions, and table {name:?} is {kind}: import them into a versioned \
-             table",
+                "the rows have versions, and table {name:?} is {kind}: import them into a \
+                 versioned table",
             ))
         }
         (Some(kind), Some(rows)) if is_monoid(kind) && !rows.has_states => refuse(format!(

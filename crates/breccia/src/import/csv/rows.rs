@@ -15,7 +15,7 @@ use crate::import::Rows;
 use crate::import::inference::Members;
 use crate::import::keys::Keys;
 use crate::import::lines::Numbered;
-use crate::import::table::RowKind;
+use crate::import::table::RowForm;
 
 /// The rows of a file that has been surveyed.
 pub(super) struct Table {
@@ -35,8 +35,8 @@ impl Rows for Table {
         Ok(None)
     }
 
-    fn kind(&self) -> Option<RowKind> {
-        Some(RowKind { has_versions: self.keys.version.is_some(), has_states: false })
+    fn kind(&self) -> Option<RowForm> {
+        Some(RowForm { has_versions: self.keys.version.is_some(), has_states: false })
     }
 
     fn columns(&self) -> Option<Vec<Column>> {
@@ -109,9 +109,9 @@ impl Rows for Exported {
         Ok(None)
     }
 
-    fn kind(&self) -> Option<RowKind> {
+    fn kind(&self) -> Option<RowForm> {
         let (has_versions, has_states) = (self.header.has_versions(), self.header.has_states());
-        Some(RowKind { has_versions, has_states })
+        Some(RowForm { has_versions, has_states })
     }
 
     fn columns(&self) -> Option<Vec<Column>> {

@@ -15,7 +15,8 @@ macro_rules! methods {
         {
             fn start(app: &App, request: tonic::Request<$request>) -> super::Answering<'static, $reply> {
                 let rights: &[breccia_types::Right] = &[$(breccia_types::Right::$right)?];
-                let app = super::admit(app, (request.extensions(), request.metadata()), rights.first().copied());
+                let head = (request.extensions(), request.metadata());
+                let app = super::admit(app, head, rights.first().copied());
                 Box::pin(async move { super::answer($name(app?, request).await) })
             }
             start(self, request)
