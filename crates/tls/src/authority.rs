@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use breccia_types::AuthorityId;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, SanType, date_time_ymd,
+    Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType, date_time_ymd,
 };
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
@@ -73,7 +73,7 @@ impl Validity {
 impl Authority {
     /// A new one, to follow another if there is one.
     pub(crate) fn new(before: Option<&Self>) -> Result<Self, KeyError> {
-        let key = KeyPair::generate()?;
+        let key = new_key()?;
         let params = params(&key);
         let bridge = before.map(|before| params.signed_by(&key, &before.issuer)).transpose()?;
         let certificate = params.self_signed(&key)?.der().clone();
@@ -91,13 +91,14 @@ impl Authority {
         Self { id, certificate, bridge, before, issuer: Issuer::new(params(&key), key) }
     }
 
-    /// A certificate for these names, with a key of its own.
+    /// A certificate for these names, with a key of its own. The chain includes the bridge, but no
+    /// self-signed certificate: NSS would follow that and never try the bridge.
     pub(crate) fn certify(
         &self,
         names: Vec<SanType>,
         validity: Validity,
     ) -> Result<CertifiedKey, KeyError> {
-        let key = KeyPair::generate()?;
+        let key = new_key()?;
         let mut params = dated(validity);
         params.distinguished_name.push(DnType::CommonName, "Breccia node");
         params.subject_alt_names = names;
@@ -105,9 +106,7 @@ impl Authority {
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         let certificate = params.signed_by(&key, &self.issuer)?.der().clone();
-        // The bridge comes first: OpenSSL takes the first certificate that fits.
-        let issuers = self.bridge.iter().chain([&self.certificate]).cloned();
-        let chain = [certificate].into_iter().chain(issuers).collect();
+        let chain = [certificate].into_iter().chain(self.bridge.clone()).collect();
         let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.serialize_der()));
         CertifiedKey::from_der(chain, key, &default_provider()).map_err(|error| unusable(&error))
     }
@@ -160,6 +159,12 @@ impl fmt::Debug for Authority {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Authority").field("id", &self.id).finish_non_exhaustive()
     }
+}
+
+/// A P-256 key. A TLS 1.2 client must offer the curve of the certificate, and this is the only one
+/// that all of them offer.
+fn new_key() -> Result<KeyPair, KeyError> {
+    Ok(KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?)
 }
 
 /// Names a certificate.

@@ -109,4 +109,28 @@ mod tests {
         let other = certificate.at(IpAddr::from([10, 0, 0, 2]), &next, day(20_001));
         assert!(!Arc::ptr_eq(&other.expect("one"), &at(&next, day(20_001))));
     }
+
+    fn shown_by(keyring: &Keyring) -> Arc<CertifiedKey> {
+        let certificate = ClientCertificate::new(Vec::new());
+        let shown = certificate.at(Ipv4Addr::LOCALHOST.into(), keyring, Timestamp::from_micros(0));
+        shown.expect("a certificate")
+    }
+
+    #[test]
+    fn keys_are_on_the_curve_that_every_client_offers() {
+        let keyring = Keyring::new(ClusterId::new([7; 16])).expect("keys");
+        let offered = [rustls::SignatureScheme::ECDSA_NISTP256_SHA256];
+        assert!(shown_by(&keyring).key.choose_scheme(&offered).is_some());
+    }
+
+    /// NSS followed the new root, and so rejected the previous `ca.pem`.
+    #[test]
+    fn after_a_rotation_the_chain_has_the_bridge_and_no_root() {
+        let both = Keyring::new(ClusterId::new([7; 16])).and_then(|old| old.with_successor());
+        let both = both.expect("keys");
+        let settled = breccia_types::Authorities::new(both.ids()[1], true);
+        let shown = shown_by(&both.agreed(None, &settled).expect("it is there"));
+        assert_eq!(shown.cert.len(), 2);
+        assert!(both.authorities().all(|root| !shown.cert.contains(&root.certificate)));
+    }
 }

@@ -55,7 +55,9 @@ impl PeerTls {
         let names = names.into_iter().collect::<Result<_, _>>()?;
         let signer = keyring.signer()?;
         let mut own = signer.certify(names, Validity::ALWAYS)?;
-        // A join token from the first step of a rotation names the authority that signed then.
+        // A joining node knows only the digest of an authority, and needs its certificate. A join
+        // token from the first step of a rotation names the authority that signed then.
+        own.cert.push(signer.certificate.clone());
         own.cert.extend(signer.before.clone());
         let own = Arc::new(own);
         let mut trusted = RootCertStore::empty();
