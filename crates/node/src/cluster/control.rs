@@ -16,8 +16,8 @@ use futures::future::{BoxFuture, FutureExt};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::cluster::admission::Admission;
 use crate::cluster::invited::KeyIssuer;
-use crate::cluster::join::Admission;
 use crate::report::health::NodeHealth;
 use crate::report::status::{NodeStatus, Reporter};
 use crate::storage::replicas::ShardMap;
@@ -41,6 +41,9 @@ pub(crate) enum Ask {
     Join {
         /// Who.
         member: Member,
+        /// The keys that a new node has. Earlier versions neither send nor check them.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        keys: Option<KeysHeld>,
     },
     /// To be given the private keys of the cluster.
     Keys {
@@ -103,6 +106,9 @@ pub(crate) enum Answer {
         /// The keys that the node has.
         #[serde(default)]
         keys: KeysHeld,
+        /// Whether it is registering a new node, which the CA must not change under.
+        #[serde(default)]
+        is_registering: bool,
     },
     /// The private keys of the cluster.
     Keys {
@@ -242,7 +248,7 @@ impl Handler for Control {
             if question.method() != method {
                 return Err(Refusal("asked by the wrong method".into()));
             }
-            if let Ask::Join { member } = &question
+            if let Ask::Join { member, .. } = &question
                 && member.node != from.node
             {
                 return Err(Refusal("a node can join for itself only".into()));
@@ -267,7 +273,7 @@ impl Control {
     /// Answers a question, this node's own too.
     pub(crate) async fn answer(&self, question: Ask) -> Answer {
         match question {
-            Ask::Join { member } => match self.admission.admit(member).await {
+            Ask::Join { member, keys } => match self.admission.admit(member, keys).await {
                 Ok((cluster, meta_replica, members)) => {
                     Answer::Joined { cluster, meta_replica, members }
                 }
@@ -280,6 +286,8 @@ impl Control {
                 has_failed: self.health.failed().is_some(),
                 is_off_time: self.clock.correction_micros() != 0,
                 keys: self.key_issuer.keys.told(),
+                // Read after the keys: a registration that begins later sees at least those.
+                is_registering: self.admission.is_registering(),
             },
             Ask::Keys { .. } => {
                 Answer::NotDone { reason: "a node does not ask itself for keys".to_owned() }

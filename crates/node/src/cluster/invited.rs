@@ -20,6 +20,7 @@ use crate::cluster::control::{Answer, Ask, ask};
 use crate::cluster::join::{JoinError, PAUSE};
 use crate::cluster::keys::{Keys, KeysError};
 use crate::cluster::view::ClusterView;
+use crate::open::OpenError;
 use crate::report::audit::{Audit, Author, Outcome};
 
 /// How long another node may take to answer.
@@ -35,12 +36,15 @@ pub(crate) struct Joining {
 }
 
 impl Joining {
-    /// Reads addresses and tokens.
-    pub(crate) fn read(join: &[String]) -> Result<Self, InvitationError> {
+    /// Reads addresses and tokens. A node that belongs to a cluster skips a malformed token.
+    pub(crate) fn read(join: &[String], is_member: bool) -> Result<Self, InvitationError> {
         let mut joining = Self::default();
         for text in join {
             if text.trim().starts_with(breccia_tls::invitation::BEGINS) {
-                let invitation: Invitation = text.parse()?;
+                let invitation: Invitation = match text.parse() {
+                    Err(_) if is_member => continue,
+                    parsed => parsed?,
+                };
                 joining.addresses.extend(invitation.addresses.iter().cloned());
                 joining.invitation = Some(invitation);
             } else {
@@ -94,6 +98,30 @@ pub(crate) async fn ask_for_first_keys(
             return Err(JoinError::Unreachable { addresses, reason: last });
         }
         tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// Replaces the keys of a node that is still joining, in case a rotation has made them obsolete.
+/// While its CA is still trusted it fetches them as a member does; after that, with its token.
+pub(crate) async fn renew_keys(
+    own: &Member,
+    joining: &Joining,
+    keys: &Arc<Keys>,
+    network: &TcpTransport,
+) -> Result<(), OpenError> {
+    let Some(used) = keys.used() else { return Ok(()) };
+    let of_member = Invitation::of_member(&used).map_err(KeysError::from)?;
+    let mut given = ask_for_first_keys(own, joining, &of_member, Duration::ZERO).await;
+    if let (Err(JoinError::NotInvited { .. }), Some(token)) = (&given, &joining.invitation) {
+        given = ask_for_first_keys(own, joining, token, Duration::ZERO).await;
+    }
+    match given {
+        Ok(given) if given != *used && given.cluster() == used.cluster() => {
+            Arc::clone(keys).on_disk(|keys| keys.adopt(given)).await?;
+            Ok(keys.secure(Some(network), true, Duration::ZERO)?)
+        }
+        Ok(_) | Err(JoinError::Unreachable { .. }) => Ok(()),
+        Err(error) => Err(error.into()),
     }
 }
 

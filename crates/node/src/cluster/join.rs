@@ -3,8 +3,8 @@
 //! 1. The new node opens (`start.rs`) with an empty data directory and an address or a token to join
 //!    by. With a token it first gets the cluster's keys (`invited.rs`), and speaks TLS by them. It listens,
 //!    and asks that node, or any other it was told of, to be taken in: [`join`].
-//! 2. The member that is asked (`control.rs`) registers it through the log of the meta shard, wakes
-//!    the driver, and waits until a replica of the meta shard is placed on the new node: [`Admission`].
+//! 2. The member that is asked (`admission.rs`) registers it through the log of the meta shard, wakes
+//!    the driver, and waits until a replica of the meta shard is placed on the new node.
 //! 3. The driver (`driver.rs`), on the leader of the meta shard, places that replica, and has the
 //!    shard's log send to it.
 //! 4. The new node is told which replica is its own. It notes the cluster in its data directory, opens
@@ -19,11 +19,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_service::meta::{ClusterState, MetaRefusal, MetaReply, MetaWrite};
+use breccia_service::meta::ClusterState;
 use breccia_tls::InvitationError;
 use breccia_transport::tcp::{DialError, Dialed, HandshakeError, Rejection};
 use breccia_transport::{TcpTransport, Transport};
-use breccia_types::{ClusterId, Member, NodeId, ReplicaId, ShardId};
+use breccia_types::{ClusterId, KeysHeld, Member, NodeId, ReplicaId, ShardId};
 use futures::future::join_all;
 use thiserror::Error;
 use tokio::sync::watch;
@@ -31,13 +31,12 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::control::{Answer, Ask, ask};
-use crate::cluster::driver::DriverWaker;
-use crate::cluster::meta::MetaLog;
+use crate::cluster::invited::{Joining, renew_keys};
+use crate::cluster::keys::Keys;
 use crate::cluster::view::ClusterView;
+use crate::open::OpenError;
 use crate::storage::replicas::LocalReplicas;
 
-/// How long a member waits for the new node's replica of the meta shard to be placed.
-const PLACED_WITHIN: Duration = Duration::from_secs(10);
 /// How long a node that starts again waits to hear whether another run of it was seen.
 const SEEN_WITHIN: Duration = Duration::from_secs(1);
 /// How long the new node waits for an answer.
@@ -166,17 +165,19 @@ pub(crate) struct Joined {
 /// begun to join a cluster joins no other.
 pub(crate) async fn join(
     transport: &TcpTransport,
-    addresses: &[String],
+    joining: &Joining,
     member: &Member,
+    keys: &Arc<Keys>,
     begun: Option<ClusterId>,
-) -> Result<Joined, JoinError> {
+) -> Result<Joined, OpenError> {
+    let addresses = &joining.addresses;
     let deadline = Instant::now() + JOIN_WITHIN;
     let mut last = String::from("nobody was asked");
     loop {
         for address in addresses {
-            match ask_one(transport, address, member, begun).await {
+            match ask_one(transport, address, member, keys.told(), begun).await {
                 Ok(joined) => return Ok(joined),
-                Err(Setback::ForGood(error)) => return Err(error),
+                Err(Setback::ForGood(error)) => return Err(error.into()),
                 Err(Setback::ForNow(reason)) => {
                     if reason != last {
                         tracing::info!(%address, %reason, "not joined yet; goes on asking");
@@ -186,8 +187,10 @@ pub(crate) async fn join(
             }
         }
         if Instant::now() + PAUSE > deadline {
-            return Err(JoinError::Unreachable { addresses: addresses.join(", "), reason: last });
+            let addresses = addresses.join(", ");
+            return Err(JoinError::Unreachable { addresses, reason: last }.into());
         }
+        renew_keys(member, joining, keys, transport).await?;
         tokio::time::sleep(PAUSE).await;
     }
 }
@@ -275,6 +278,7 @@ async fn ask_one(
     transport: &TcpTransport,
     address: &str,
     member: &Member,
+    keys: KeysHeld,
     begun: Option<ClusterId>,
 ) -> Result<Joined, Setback> {
     let dialed = match transport.dial(address).await {
@@ -300,7 +304,7 @@ async fn ask_one(
         same_cluster(address, begun, cluster).map_err(Setback::ForGood)?;
     }
     transport.peers().set(peer.node, address);
-    let question = Ask::Join { member: member.clone() };
+    let question = Ask::Join { member: member.clone(), keys: Some(keys) };
     match ask(transport as &dyn Transport, peer.node, &question, ANSWER_WITHIN).await {
         Ok(Answer::Joined { cluster, meta_replica, members }) => {
             Ok(Joined { cluster, meta_replica, members })
@@ -374,7 +378,7 @@ impl Rejoin {
             // One that was told to leave, and was forgotten while it was not heard, still leaves.
             member.status = known.status;
         }
-        let question = Ask::Join { member: member.clone() };
+        let question = Ask::Join { member: member.clone(), keys: None };
         for other in state.members.keys().filter(|other| **other != member.node) {
             match ask(self.transport.as_ref(), *other, &question, ANSWER_WITHIN).await {
                 Ok(Answer::Joined { meta_replica, .. }) => {
@@ -388,45 +392,4 @@ impl Rejoin {
             }
         }
     }
-}
-
-/// Takes new nodes in.
-pub(crate) struct Admission {
-    pub(crate) cluster: Arc<ClusterView>,
-    pub(crate) meta: MetaLog,
-    pub(crate) waker: DriverWaker,
-}
-
-impl Admission {
-    /// Registers a node, and says which replica of the meta shard is its own.
-    pub(crate) async fn admit(
-        &self,
-        member: Member,
-    ) -> Result<(ClusterId, ReplicaId, Vec<Member>), String> {
-        let node = member.node;
-        let register = MetaWrite::Register { member };
-        match self.meta.change(&register).await.map_err(|error| error.to_string())? {
-            MetaReply::Done => {}
-            MetaReply::Refused { refusal: MetaRefusal::StaleIncarnation { known } } => {
-                return Err(format!(
-                    "{node} was seen as incarnation {known}, which is later: its data directory \
-                     was copied"
-                ));
-            }
-            other => return Err(format!("the meta shard answered {other:?}")),
-        }
-        self.waker.wake();
-        let is_placed = |state: &ClusterState| meta_replica(state, node).is_some();
-        if !self.cluster.wait_until(PLACED_WITHIN, is_placed).await {
-            return Err("its replica of the meta shard is not placed yet".to_owned());
-        }
-        let state = self.cluster.state().ok_or("this node knows no cluster yet")?;
-        let replica = meta_replica(&state, node).ok_or("its replica was taken away again")?;
-        Ok((state.id, replica, state.members.values().cloned().collect()))
-    }
-}
-
-fn meta_replica(state: &ClusterState, node: NodeId) -> Option<ReplicaId> {
-    let place = state.meta_placement.replica_on(ShardId::new(0), node)?;
-    Some(place.replica)
 }

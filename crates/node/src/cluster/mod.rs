@@ -1,5 +1,6 @@
 //! The node among others: how it joins them, what all agree on, and who holds what.
 
+pub(crate) mod admission;
 pub(crate) mod alone;
 pub(crate) mod authorities;
 pub(crate) mod clocks;

@@ -14,10 +14,11 @@ use breccia_types::{Member, MemberStatus};
 use rustix::system::uname;
 use tokio::sync::watch;
 
+use super::admission::Admission;
 use super::control::Control;
 use super::driver::{DriverWaker, StuckShards};
 use super::invited::{FollowKeys, Joining, KeyIssuer};
-use super::join::{Admission, JoinError};
+use super::join::JoinError;
 use super::keys::Keys;
 use super::membership::{FailureDetector, Views};
 use super::meta::MetaLog;
@@ -90,7 +91,8 @@ impl Starting {
             zone: peering.map(|peering| peering.zone.clone()).unwrap_or_default(),
             status: MemberStatus::Active,
         };
-        let joining = Joining::read(peering.map_or(&[], |peering| &peering.join));
+        let is_member = databases.directory.as_ref().is_some_and(|it| it.cluster.is_some());
+        let joining = Joining::read(peering.map_or(&[], |peering| &peering.join), is_member);
         let joining = joining.map_err(JoinError::from)?;
         let names = peering.and_then(|peering| peering.advertise.clone()).into_iter();
         let names = names.chain(options.tls_names.iter().cloned());
@@ -181,6 +183,8 @@ impl Starting {
                 cluster,
                 meta: meta.clone(),
                 waker: DriverWaker::default(),
+                keys: Arc::clone(&self.keys),
+                registering: parking_lot::Mutex::default(),
             }),
             reporter: Arc::new(Reporter::default()),
             clock: Arc::clone(&shared.clock),

@@ -168,6 +168,18 @@ impl Node {
         signed_in.user_in(&state, self.inner.shared.clock.now()).cloned()
     }
 
+    /// Whether the caller may see sizes, versions and other details of the cluster. Unlike
+    /// [`Node::check_right`], it records no denial in the audit log.
+    #[must_use]
+    pub fn may_observe(&self) -> bool {
+        match self.identity() {
+            Identity::User(_) if self.access_mode() != AccessMode::Open => {
+                self.signed_in().is_some_and(|user| user.has(Right::Observe))
+            }
+            _ => self.check_signed_in().is_ok(),
+        }
+    }
+
     /// Whether users must sign in.
     #[must_use]
     pub fn access_mode(&self) -> AccessMode {

@@ -231,3 +231,50 @@ async fn a_node_that_stands_alone_makes_lost_keys_anew() {
     have_only(&[&node], |signing| signing != before).await;
     node.shutdown().await;
 }
+
+/// The directory of a node that fetched the keys of a cluster and stopped before it registered.
+fn with_keys_of(member: &Path) -> tempfile::TempDir {
+    let directory = tempfile::tempdir().expect("a directory");
+    let identity = r#"{"format":2,"node_id":77,"joining":true}"#;
+    std::fs::write(directory.path().join("node.json"), identity).expect("writes");
+    let [from, to] = [member, directory.path()].map(|path| path.join("cluster-keys.json"));
+    std::fs::copy(from, to).expect("copies");
+    directory
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_whose_keys_are_replaced_while_it_joins_fetches_new_ones_or_is_told_why_not() {
+    let mut cluster = Cluster::start_with(1, secured).await;
+    let founder = cluster.nodes[0].clone();
+    let [early, late] = [(); 2].map(|()| with_keys_of(cluster.directories[0].path()));
+    let before = founder.cluster_keys().expect("keys").agreed.signing;
+    let revoked = token(&founder).await;
+    founder.replace_cluster_keys().await.expect("begins");
+    let valid = token(&founder).await;
+    have_only(&[&founder], |signing| signing != before).await;
+
+    let error = refused(joining(early.path(), &revoked)).await.to_string();
+    assert!(error.contains("its keys were replaced"), "{error}");
+    assert_eq!(founder.members().len(), 1);
+    cluster.nodes.push(Node::open(joining(late.path(), &valid)).await.expect("joins"));
+
+    let before = founder.cluster_keys().expect("keys").agreed.signing;
+    founder.replace_cluster_keys().await.expect("begins");
+    have_only(&[&founder, &cluster.nodes[1]], |signing| signing != before).await;
+    cluster.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_restarts_whatever_its_settings_for_the_first_start_say() {
+    let mut cluster = Cluster::start(2).await;
+    let other = Cluster::start(1).await;
+    cluster.nodes.pop().expect("two").shutdown().await;
+    let path = cluster.directories[1].path();
+    for join in ["brj_half".to_owned(), other.nodes[0].peer_address()] {
+        let node = open_again(|| NodeConfig { shards: Some(77), ..joining(path, &join) }).await;
+        assert_eq!(node.members().len(), 2);
+        node.shutdown().await;
+    }
+    other.shut_down().await;
+    cluster.shut_down().await;
+}

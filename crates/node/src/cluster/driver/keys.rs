@@ -42,6 +42,11 @@ impl Driver {
             }
         };
         let Some(next) = next else { return Ok(false) };
+        // A node that has registered since the members were listed has not reported its keys.
+        self.meta.refresh().await?;
+        if !self.cluster.state().is_some_and(|now| now.members.keys().eq(state.members.keys())) {
+            return Ok(true);
+        }
         let write = MetaWrite::SetAuthorities { from: state.authorities.clone(), to: next.clone() };
         if self.meta.change(&write).await? == MetaReply::Done {
             let Authorities { trusted, signing, is_required } = next;

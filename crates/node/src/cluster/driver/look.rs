@@ -57,7 +57,7 @@ pub(super) struct Look {
     /// Those of them that take no writes.
     pub(super) read_only: BTreeSet<NodeId>,
     pub(super) damaged: BTreeSet<(ShardId, ReplicaId)>,
-    /// What those that answered have of the cluster's keys.
+    /// The keys of those that answered, unless they are registering a new node.
     pub(super) keys: BTreeMap<NodeId, KeysHeld>,
 }
 
@@ -95,11 +95,19 @@ impl Driver {
 
 impl Answers {
     fn take(&mut self, node: NodeId, answer: Answer) {
-        let Answer::Led { shards, damaged, is_read_only, has_failed, is_off_time, keys } = answer
+        let Answer::Led {
+            shards,
+            damaged,
+            is_read_only,
+            has_failed,
+            is_off_time,
+            keys,
+            is_registering,
+        } = answer
         else {
             return;
         };
-        self.keys.insert(node, keys);
+        self.keys.extend((!is_registering).then_some((node, keys)));
         if has_failed {
             self.failed.insert(node)
         } else {

@@ -21,6 +21,7 @@ impl Starting {
         let joins = self.options.peering.as_ref().is_some_and(|peering| !peering.join.is_empty());
         let directory = self.directory.as_ref();
         let begun = directory.and_then(|directory| directory.cluster);
+        let has_joined = directory.is_some_and(|directory| directory.is_joining);
         let never_joined = directory.filter(|directory| directory.is_joining && begun.is_none());
         let never_joined = never_joined.map(|directory| directory.path.clone());
         let is_new = {
@@ -51,6 +52,8 @@ impl Starting {
                 (false, false, None, Some(directory)) => {
                     Err(OpenError::Join(JoinError::NeverJoined { directory }))
                 }
+                // The number of shards had no effect when it joined, and is not checked now.
+                (true, ..) if has_joined => Ok(()),
                 _ => {
                     let wanted = Wanted { shards, replicas, keys: keys.as_deref() };
                     Ok(found_if_new(engine.as_ref(), &founder, wanted)?)

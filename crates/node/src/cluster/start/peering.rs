@@ -13,6 +13,7 @@ use breccia_types::ShardId;
 use super::{OpenError, Starting};
 use crate::cluster::clocks::Clocks;
 use crate::cluster::control::{ASK, Control, ENTER, JOIN};
+use crate::cluster::join::JoinError;
 use crate::cluster::membership::{self, FailureDetector};
 use crate::cluster::missed::{is_known, watch_while_alone};
 use crate::cluster::{join, members};
@@ -98,11 +99,17 @@ impl Starting {
             {
                 join::check_not_copied(tcp, known.node, &known.peer).await?;
             }
-            join::check(tcp, &peering.join, state.id).await?;
+            match join::check(tcp, &peering.join, state.id).await {
+                // The address that a member once joined through may have been reused since.
+                Err(error @ JoinError::OtherCluster { .. }) if state.members.len() > 1 => {
+                    tracing::warn!(%error, "ignoring --join");
+                }
+                checked => checked?,
+            }
             return Ok(join::check_not_replaced(tcp, self.member.node, &state).await?);
         }
         let begun = self.directory.as_ref().and_then(|directory| directory.cluster);
-        let joined = join::join(tcp, &peering.join, &self.member, begun).await?;
+        let joined = join::join(tcp, &self.joining, &self.member, &self.keys, begun).await?;
         let cluster = joined.cluster;
         if let Some(directory) = &mut self.directory {
             directory.set_cluster(cluster)?;
