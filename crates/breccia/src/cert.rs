@@ -72,13 +72,12 @@ pub(crate) async fn cert(args: CertArgs) -> Result<Exit> {
         let message = "an open cluster has no CA: `breccia secure mixed` or `required` makes one";
         return Err(Failure::fix(message).into());
     }
+    // A rotation may have ended since this machine last took part in one.
+    if let Err(error) = login::follow_ca(&args.server.server, &told.certificates).await {
+        eprintln!("warning: the saved login still trusts the previous CA: {error:#}");
+    }
     if matches!(args.command, CertCommand::RotateCa) {
-        if !told.is_rotating {
-            server.ask(server.rotate_authority()).await?;
-        }
-        let before = told.certificates;
-        told = until_rotated(&server).await?;
-        login::replace_ca(&before, &told.certificates)?;
+        told = rotate(&args.server.server, told).await?;
         eprintln!("give clients the new `breccia cert ca` before the next rotation");
     }
     let AuthorityResponse { fingerprint, certificates, nodes_speak_tls, is_rotating } = told;
@@ -99,14 +98,30 @@ pub(crate) async fn cert(args: CertArgs) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
+/// Starts a rotation unless one is in progress, and waits for its end.
+async fn rotate(address: &str, before: AuthorityResponse) -> Result<AuthorityResponse> {
+    // The first connection may trust only a CA that this rotation makes useless.
+    let server = Server::connect(address).await?;
+    if !before.is_rotating {
+        server.ask(server.rotate_authority()).await?;
+    }
+    // Saved at once, because the rotation continues if this command is interrupted.
+    let during = server.ask(server.authority()).await?;
+    login::replace_ca(&before.certificates, &during.certificates)?;
+    let after = until_rotated(&server).await?;
+    login::replace_ca(&during.certificates, &after.certificates)?;
+    Ok(after)
+}
+
 async fn until_rotated(server: &Server) -> Result<AuthorityResponse, Failure> {
     let (spinner, began) = (progress::spinner("giving every node the CA"), Instant::now());
     let ended = loop {
         match server.ask(server.authority()).await {
             Ok(told) if told.is_rotating && began.elapsed() < PATIENCE => sleep(POLL).await,
             Ok(told) if told.is_rotating => {
-                let message = "not every node has the new CA yet. That goes on by itself once all \
-                               of them run: `breccia doctor` shows which does not";
+                let message = "not every node has the new CA yet. The rotation continues once all \
+                               nodes are running: `breccia doctor` shows which one is not. \
+                               Afterwards run `breccia cert status` to update the saved login";
                 break Err(Failure::new(Exit::Operator, message));
             }
             ended => break ended,

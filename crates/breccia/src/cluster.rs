@@ -14,6 +14,9 @@ use crate::rows::{write_json, write_line};
 use crate::table_view::TableView;
 use crate::units::{show_duration, show_instant, show_size};
 
+/// Explains the empty columns that a user without the permission sees.
+const DETAILS_HIDDEN: &str = "versions, sizes and counters need the permission `observe`";
+
 /// A shard as `--json` lists it.
 #[derive(Serialize)]
 struct Placed<'a> {
@@ -83,6 +86,7 @@ pub(crate) async fn nodes(args: ServerArgs) -> Result<Exit> {
     let headings =
         ["node", "http", "resp", "peer", "version", "ready", "up", "shards", "leads", "on disk"];
     let mut view = TableView::new(&headings);
+    let is_hidden = nodes.iter().all(|node| node.version.is_empty());
     for node in nodes {
         let is_silent = node.unreachable.is_some();
         let silent = node.silent_seconds.map(Duration::from_secs).map(show_duration);
@@ -95,7 +99,7 @@ pub(crate) async fn nodes(args: ServerArgs) -> Result<Exit> {
             (false, None, None) => "no".to_owned(),
         };
         // Nobody else knows these of a node.
-        let own = match is_silent {
+        let own = match is_silent || is_hidden {
             true => Default::default(),
             false => [
                 show_duration(Duration::from_secs(node.uptime_seconds)),
@@ -108,6 +112,9 @@ pub(crate) async fn nodes(args: ServerArgs) -> Result<Exit> {
         view.row(known.into_iter().chain(own));
     }
     write_line(&view.to_string())?;
+    if is_hidden {
+        eprintln!("{DETAILS_HIDDEN}");
+    }
     Ok(Exit::Done)
 }
 
@@ -123,6 +130,8 @@ pub(crate) async fn shards(args: ServerArgs) -> Result<Exit> {
     let headings =
         ["shard", "slots", "leader", "others", "applied", "rows ~", "on disk", "waiting", "state"];
     let mut view = TableView::new(&headings);
+    let is_hidden = reply.shards.iter().all(|shard| shard.applied == 0 && shard.term == 0);
+    let detail = |text: String| if is_hidden { String::new() } else { text };
     for shard in reply.shards {
         let slots = match shard.name.as_str() {
             "meta" => "none".to_owned(),
@@ -137,15 +146,18 @@ pub(crate) async fn shards(args: ServerArgs) -> Result<Exit> {
             slots,
             leader,
             others(&shard),
-            shard.applied.to_string(),
-            shard.rows_estimate.to_string(),
-            show_size(shard.disk_bytes),
-            shard.waiting.to_string(),
+            detail(shard.applied.to_string()),
+            detail(shard.rows_estimate.to_string()),
+            detail(show_size(shard.disk_bytes)),
+            detail(shard.waiting.to_string()),
             state(&shard),
         ]);
     }
     write_line(&view.to_string())?;
     write_line(&format!("placement epoch {}", reply.epoch))?;
+    if is_hidden {
+        eprintln!("{DETAILS_HIDDEN}");
+    }
     Ok(Exit::Done)
 }
 

@@ -189,6 +189,8 @@ pub(crate) struct Config {
     pub(crate) peer: SocketAddr,
     /// Nodes of the cluster to join.
     pub(crate) join: Vec<String>,
+    /// Why some values of `--join` were ignored, to be logged.
+    pub(crate) join_ignored: Vec<String>,
     /// The host under which others reach the node, if not that of the addresses.
     pub(crate) advertise: Option<String>,
     /// What the node shares failures with; may be empty.
@@ -362,6 +364,7 @@ impl Settings {
         let tls_names = hosts.chain(self.tls_names).collect();
         let http = address("http", self.http.as_deref().unwrap_or(HTTP_ADDRESS_DEFAULT))?;
         let resp = address("resp", self.resp.as_deref().unwrap_or(RESP_ADDRESS_DEFAULT))?;
+        let (join, join_ignored) = join::read_all(&self.join, &data)?;
         Ok(Config {
             data,
             requires_users: !remote && [http, resp, peer].iter().any(|at| !at.ip().is_loopback()),
@@ -371,7 +374,8 @@ impl Settings {
             resp,
             resp_keys: self.resp_keys.unwrap_or_default(),
             peer,
-            join: self.join.iter().map(|text| join::read(text)).collect::<Result<_, _>>()?,
+            join,
+            join_ignored,
             advertise: self.advertise,
             zone: self.zone.unwrap_or_default(),
             membership: self.membership.unwrap_or_default(),

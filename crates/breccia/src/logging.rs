@@ -12,7 +12,7 @@ use crate::exit::Failure;
 /// use them tell what came of it.
 const QUIET: &str = "chitchat=error";
 
-/// Starts logging as the configuration says.
+/// Starts logging as the configuration says, and logs which of its settings were ignored.
 ///
 /// # Errors
 /// [`Failure`] if the filter is not valid.
@@ -28,5 +28,9 @@ pub(crate) fn start(config: &Config) -> Result<()> {
         LogFormat::Text => lines.with_ansi(std::io::stderr().is_terminal()).try_init(),
         LogFormat::Json => lines.json().try_init(),
     };
-    started.map_err(|error| anyhow::anyhow!("cannot start logging: {error}"))
+    started.map_err(|error| anyhow::anyhow!("cannot start logging: {error}"))?;
+    for reason in &config.join_ignored {
+        tracing::info!(reason, "ignoring --join: this node already belongs to a cluster");
+    }
+    Ok(())
 }

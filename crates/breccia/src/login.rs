@@ -92,6 +92,9 @@ pub(crate) async fn login(args: LoginArgs) -> Result<Exit> {
     let mut tokens = Tokens::read()?;
     tokens.0.insert(Server::plain(address).to_owned(), login);
     let file = tokens.write()?;
+    if let Ok(authority) = server.authority().await {
+        follow_ca(address, &authority.certificates).await?;
+    }
     let said = format!("signed in as {}; {} keeps the token", user.name, file.display());
     done(&args.server, &said)
 }
@@ -104,6 +107,26 @@ pub(crate) fn replace_ca(before: &str, now: &str) -> Result<()> {
     if !outdated.is_empty() {
         outdated.into_iter().for_each(|ca| now.clone_into(ca));
         tokens.write()?;
+    }
+    Ok(())
+}
+
+/// Has the logins that trust the same CA as the connection to `address` trust `current` instead,
+/// which that connection has reported. A login keeps its CA unless its node is accepted with the
+/// new one: the node may present a certificate of the operator's own.
+pub(crate) async fn follow_ca(address: &str, current: &str) -> Result<()> {
+    let trusted = Login::at(address)?.ca;
+    if trusted.is_none() || trusted.as_deref() == Some(current) || current.is_empty() {
+        return Ok(());
+    }
+    let probe = Login { token: None, ca: Some(current.to_owned()), tls: true };
+    // With BRECCIA_TOKEN, commands work although the file is damaged.
+    for (address, login) in Tokens::read().unwrap_or_default().0 {
+        if login.ca == trusted && Server::connect_with(&address, &probe).await.is_ok() {
+            let mut tokens = Tokens::read()?;
+            tokens.0.entry(address).and_modify(|login| login.ca.clone_from(&probe.ca));
+            tokens.write()?;
+        }
     }
     Ok(())
 }

@@ -1,12 +1,38 @@
 //! What `--join` takes. A token is a secret, and so no message repeats it.
 
+use std::path::Path;
+
 use breccia_tls::Invitation;
 use breccia_tls::invitation::BEGINS;
 
 use crate::exit::Failure;
 
+/// The addresses and tokens that can be read, and the reasons why the others cannot. Only a node
+/// that already belongs to a cluster may do without some: any other would start a new cluster.
+pub(super) fn read_all(
+    values: &[String],
+    data: &Path,
+) -> Result<(Vec<String>, Vec<String>), Failure> {
+    let (mut usable, mut ignored) = (Vec::new(), Vec::new());
+    for value in values {
+        match read(value) {
+            Ok(text) => usable.push(text),
+            Err(error) if belongs_to_cluster(data) => ignored.push(error.to_string()),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok((usable, ignored))
+}
+
+/// Whether a data directory records a cluster.
+fn belongs_to_cluster(data: &Path) -> bool {
+    let identity = std::fs::read(data.join("node.json")).unwrap_or_default();
+    let identity = serde_json::from_slice::<serde_json::Value>(&identity).unwrap_or_default();
+    identity.get("cluster").is_some_and(serde_json::Value::is_string)
+}
+
 /// The address or the token that a value is, or that its file holds.
-pub(super) fn read(value: &str) -> Result<String, Failure> {
+fn read(value: &str) -> Result<String, Failure> {
     let text = match value.strip_prefix('@') {
         Some(path) => std::fs::read_to_string(path).map_err(|error| {
             Failure::usage(without_tokens(&format!("--join: cannot read {path}: {error}")))

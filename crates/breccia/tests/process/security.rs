@@ -44,7 +44,8 @@ const ASKED: [(&str, &str); 13] = [
     ("breccia grant anna admin && export T=$(breccia token anna 2> /dev/null)", "anna may admin"),
     ("breccia secure required", "required: nobody does anything without signing in"),
     ("echo $T | breccia login", "signed in as anna"),
-    ("breccia get redis plain", "text"),
+    // The login keeps the operator's CA, which the cluster's must not replace.
+    ("BRECCIA_CA= breccia cert status > /dev/null; BRECCIA_CA= breccia get redis plain", "text"),
     ("breccia logout; breccia get redis plain", "this cluster asks who its clients are"),
     (
         "redis-cli --tls --cacert ca.pem --no-auth-warning --pass $T -h 10.1.1.1 -p 7379 get plain",
@@ -137,6 +138,8 @@ fn nodes_join_by_a_token_and_libraries_follow_them_through_a_new_ca() {
                 "42",
             ),
             ("stop 2; start 2 --join @join; whole", "started"),
+            ("stop 2; start 2 --join @deleted --join brj_half --shards 3; whole", "started"),
+            ("grep 'ignoring --join' node.log", "cannot read deleted"),
             ("breccia cert rotate-ca; breccia cert ca > ca.pem; python users", ANSWERED),
             ("stop 3; rm -r n3; (serve 3 --join @join)", "its keys were replaced"),
             ("breccia table create t; BRECCIA_TOKEN=x$T breccia whoami", "wrong"),
@@ -220,6 +223,46 @@ fn a_node_that_is_down_or_has_a_full_disk_is_no_way_in() {
                 "v",
             ),
             (ask, "is wrong"),
+        ],
+    );
+}
+
+#[test]
+fn a_saved_login_follows_a_rotation_that_ends_without_it() {
+    let saved = "saved() { python3 -c 'import sys, tomllib; \
+        print(*(it[\"ca\"] for it in tomllib.load(sys.stdin.buffer).values()), end=\"\")' \
+        < .config/breccia/tokens.toml; }";
+    let rotate_elsewhere = "HOME=elsewhere breccia cert rotate-ca --server n1/admin.sock";
+    let is_current = "cmp <(saved) n1/ca.pem && echo current";
+    let settled = "until [ $(grep -c BEGIN n1/ca.pem) = 1 ]; do sleep 0.1; done";
+    check(
+        &format!(
+            "{MACHINES}\nunset XDG_CONFIG_HOME\n{}",
+            saved.replace("python3", "/usr/bin/python3")
+        ),
+        &[
+            ("start 1; breccia login --ca n1/ca.pem < n1/admin.token", "signed in as admin"),
+            ("breccia join-token > join; start 2 --join @join; stop 2", "started"),
+            // It waits for the second node, and is interrupted.
+            (
+                "breccia cert rotate-ca & waiting=$!; \
+                 until [ $(saved | grep -c BEGIN) = 2 ]; do kill -0 $waiting || break; sleep 0.1; done; \
+                 kill $waiting && echo interrupted",
+                "interrupted",
+            ),
+            (&format!("start 2; {settled}; breccia cert status; {is_current}"), "current"),
+            (
+                &format!(
+                    "{rotate_elsewhere}; {settled}; breccia cert rotate-ca; {settled}; {is_current}"
+                ),
+                "current",
+            ),
+            (
+                &format!(
+                    "{rotate_elsewhere}; {settled}; breccia login < n1/admin.token; {is_current}"
+                ),
+                "current",
+            ),
         ],
     );
 }
