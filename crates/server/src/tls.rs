@@ -1,15 +1,16 @@
 //! The certificate that clients are shown.
 
 use std::io;
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rustls::client::verify_server_cert_signed_by_trust_anchor;
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::{NoServerSessionStorage, ParsedCertificate};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CertificateError as Invalid, RootCertStore, ServerConfig};
@@ -20,6 +21,12 @@ use tokio_rustls::TlsAcceptor;
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// How long before its end a certificate is worth a warning.
 const WARNED_BEFORE: Duration = Duration::from_secs(14 * 24 * 60 * 60);
+
+/// How to replace a certificate that clients reject.
+const REISSUE: &str = "create a new one with `openssl req -x509 -key tls.key -days 365 \
+    -subj /CN=HOST -addext subjectAltName=DNS:HOST -addext basicConstraints=CA:FALSE \
+    -out tls.pem` (write IP:ADDRESS for an address; add `-CA ca.pem -CAkey ca.key` to sign it \
+    with your CA)";
 
 /// A certificate with its key, from two PEM files that are read again when they change. Connections that are open
 /// keep what they were shown.
@@ -108,7 +115,7 @@ impl Certificate {
         let mut told = None;
         loop {
             let warning = self.warning();
-            if let Some(warning) = warning.filter(|_| told != warning) {
+            if let Some(warning) = warning.as_ref().filter(|_| told != warning) {
                 tracing::warn!(path = %self.0.certificate.display(), "the certificate {warning}");
             }
             told = warning;
@@ -141,13 +148,20 @@ impl Certificate {
         Ok(true)
     }
 
-    /// What is wrong with its dates, or will be soon.
-    fn warning(&self) -> Option<&'static str> {
+    /// Why clients may reject it, now or soon.
+    fn warning(&self) -> Option<String> {
         let shown = self.shown();
         match (fault_after(&shown, Duration::ZERO)?, fault_after(&shown, WARNED_BEFORE)?) {
-            (Invalid::ExpiredContext { .. }, _) => Some("has expired: renew it"),
-            (Invalid::NotValidYetContext { .. }, _) => Some("is not valid yet: check the clock"),
-            (_, Invalid::ExpiredContext { .. }) => Some("expires within 14 days: renew it"),
+            (Invalid::ExpiredContext { .. }, _) => Some("has expired: renew it".to_owned()),
+            (Invalid::NotValidYetContext { .. }, _) => {
+                Some("is not valid yet: check the clock".to_owned())
+            }
+            (_, Invalid::ExpiredContext { .. }) => {
+                Some("expires within 14 days: renew it".to_owned())
+            }
+            _ if has_no_names(&shown) => {
+                Some(format!("has no subjectAltName, so many clients reject it: {REISSUE}"))
+            }
             _ => None,
         }
     }
@@ -165,6 +179,27 @@ fn fault_after(shown: &CertifiedKey, time: Duration) -> Option<Invalid> {
         Err(rustls::Error::InvalidCertificate(fault)) => Some(fault),
         _ => None,
     }
+}
+
+/// Whether it names no host or address, other than in its subject, which many clients ignore.
+fn has_no_names(shown: &CertifiedKey) -> bool {
+    let own = shown.cert.first().and_then(|own| ParsedCertificate::try_from(own).ok());
+    let any = ServerName::from(Ipv4Addr::UNSPECIFIED);
+    matches!(
+        own.map(|own| verify_server_name(&own, &any)),
+        Some(Err(rustls::Error::InvalidCertificate(Invalid::NotValidForNameContext { presented, .. })))
+            if presented.is_empty()
+    )
+}
+
+/// Whether a certificate is of X.509 version 1, which rustls cannot parse. It has no variant for
+/// this error.
+fn is_version_1(certificate: &CertificateDer<'_>) -> bool {
+    matches!(
+        ParsedCertificate::try_from(certificate),
+        Err(rustls::Error::InvalidCertificate(Invalid::Other(fault)))
+            if fault.to_string() == "UnsupportedCertVersion"
+    )
 }
 
 /// What begins one connection, with a client that speaks one of these protocols.
@@ -196,8 +231,21 @@ impl Pair {
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&self.certificate).collect();
         let chain = chain.ok().filter(|chain| !chain.is_empty());
         let chain = chain.ok_or_else(|| no(certificate, "certificate"))?;
-        let private = PrivateKeyDer::from_pem_slice(&self.key);
-        let private = private.map_err(|_| no(key, "private key"))?;
+        let unsupported = |path: &Path, reason: String| CertificateError::Read {
+            path: path.to_owned(),
+            source: io::Error::new(io::ErrorKind::InvalidData, reason),
+        };
+        if chain.first().is_some_and(is_version_1) {
+            let reason = "it is an X.509 version 1 certificate, which has no subjectAltName";
+            return Err(unsupported(certificate, format!("{reason}; {REISSUE}")));
+        }
+        let private = PrivateKeyDer::from_pem_slice(&self.key).map_err(|_| {
+            if !String::from_utf8_lossy(&self.key).contains("ENCRYPTED") {
+                return no(key, "private key");
+            }
+            let command = format!("openssl pkey -in {} -out plain.key", key.display());
+            unsupported(key, format!("the key is encrypted; decrypt it with `{command}`"))
+        })?;
         let shown = CertifiedKey::from_der(chain, private, &aws_lc_rs::default_provider())
             .map_err(|source| CertificateError::Pair {
                 certificate: certificate.into(),

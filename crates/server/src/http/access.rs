@@ -1,5 +1,7 @@
 //! Who sends a request: as HTTP says it, in the header `authorization`.
 
+mod origin;
+
 use std::convert::Infallible;
 use std::sync::Arc;
 
@@ -20,8 +22,14 @@ use super::rest::Problem;
 
 /// What load balancers ask without a name.
 const FOR_ANYBODY: [&str; 2] = ["/health/", "/grpc.health.v1.Health/"];
-/// Browsers ask their user for a name and a password then.
-const HOW: HeaderValue = HeaderValue::from_static("Basic realm=\"Breccia\", charset=\"UTF-8\"");
+/// grpcurl needs reflection in order to call the health service.
+const REFLECTION: &str = "/grpc.reflection.";
+/// Makes browsers prompt for a name and a password.
+const BASIC: HeaderValue = HeaderValue::from_static("Basic realm=\"Breccia\", charset=\"UTF-8\"");
+/// The challenges of RFC 6750, for a request without a token and for one whose token is rejected.
+const BEARER: HeaderValue = HeaderValue::from_static("Bearer realm=\"Breccia\"");
+const BEARER_INVALID: HeaderValue =
+    HeaderValue::from_static("Bearer realm=\"Breccia\", error=\"invalid_token\"");
 
 /// The rights that routes need, by path and method.
 pub(crate) type Rights = Arc<[(&'static str, Method, Option<Right>)]>;
@@ -47,6 +55,9 @@ impl FromRequestParts<Self> for App {
 /// Finds out who sends a request. Strangers get no further if users must sign in. In an open cluster the header says
 /// nothing, as it always did.
 pub(crate) async fn sign_in(State(app): State<App>, mut request: Request, next: Next) -> Response {
+    if origin::is_foreign_form(&request) {
+        return Problem::cross_origin().into_response();
+    }
     let mode = app.node.access_mode();
     let is_internal = matches!(app.node.identity(), Identity::Internal);
     let path = request.uri().path();
@@ -59,6 +70,7 @@ pub(crate) async fn sign_in(State(app): State<App>, mut request: Request, next: 
     let from = request.extensions().get().map(|ConnectInfo(Origin(from))| *from);
     let signed_in = match credentials(request.headers()) {
         Some(given) => app.node.sign_in(Credentials { from, ..given }).await.map(Some),
+        None if path.starts_with(REFLECTION) => Ok(None),
         None => app.node.check_signed_in().map(|()| None),
     };
     match signed_in {
@@ -96,7 +108,13 @@ pub(crate) fn refuse(request: &Request, error: RequestError) -> Response {
     let is_unknown = matches!(error, RequestError::Unauthenticated { .. });
     let mut response = Problem::from(error).into_response();
     if is_unknown {
-        response.headers_mut().insert(header::WWW_AUTHENTICATE, HOW);
+        let given = request.headers().get(header::AUTHORIZATION);
+        let scheme = given.and_then(|given| given.as_bytes().split(|byte| *byte == b' ').next());
+        let has_token = scheme.is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"bearer"));
+        // One header each: browsers do not split a list of challenges.
+        for challenge in [BASIC, if has_token { BEARER_INVALID } else { BEARER }] {
+            response.headers_mut().append(header::WWW_AUTHENTICATE, challenge);
+        }
     }
     response
 }
@@ -145,5 +163,16 @@ mod tests {
             assert_eq!((found.user.as_deref(), found.secret.as_str()), expected, "{header}");
         }
         assert!(credentials(&HeaderMap::new()).is_none());
+    }
+
+    #[test]
+    fn both_schemes_are_announced_and_a_rejected_token_is_named() {
+        for (given, bearer) in [("Basic OmJyY18x", BEARER), ("bearer brc_1", BEARER_INVALID)] {
+            let request = Request::builder().header(header::AUTHORIZATION, given);
+            let request = request.body(axum::body::Body::empty()).expect("a request");
+            let response = refuse(&request, RequestError::Unauthenticated { reason: "no".into() });
+            let challenges = response.headers().get_all(header::WWW_AUTHENTICATE);
+            assert_eq!(challenges.iter().cloned().collect::<Vec<_>>(), [BASIC, bearer]);
+        }
     }
 }

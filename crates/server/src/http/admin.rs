@@ -10,22 +10,27 @@ use breccia_types::{Level, MemberStatus, NodeId, RequestError, ShardId};
 
 use super::app::App;
 
+/// Replaces the reason for a failure, which may name files and addresses.
+const REASON_HIDDEN: &str = "the reason needs the permission `observe`";
+
 pub(super) async fn status(app: &App) -> Result<v1::NodeStatus, RequestError> {
     Ok(node_status(app.status().await?, app.node.metrics()))
 }
 
 pub(super) async fn nodes(app: &App) -> Result<v1::NodesResponse, RequestError> {
     let overview = app.node.overview().await?;
+    let describe = if app.node.may_observe() { node_summary } else { node_route };
     Ok(v1::NodesResponse {
         cluster: overview.cluster.clone(),
         replicas_wanted: u32::from(overview.replicas_wanted),
-        nodes: overview.nodes.iter().map(node_summary).collect(),
+        nodes: overview.nodes.iter().map(describe).collect(),
     })
 }
 
 pub(super) async fn shards(app: &App) -> Result<v1::ShardsResponse, RequestError> {
     let overview = app.node.overview().await?;
-    let shards = overview.shards.iter().map(shard);
+    let describe = if app.node.may_observe() { shard } else { shard_route };
+    let shards = overview.shards.iter().map(describe);
     Ok(v1::ShardsResponse { epoch: overview.epoch, shards: shards.collect() })
 }
 
@@ -45,6 +50,25 @@ pub(super) fn upgrade(status: UpgradeStatus) -> v1::UpgradeResponse {
         needed_by: node.needed_by,
     });
     v1::UpgradeResponse { level, next_level, nodes: nodes.collect() }
+}
+
+/// Only what a client needs in order to send requests to a node.
+fn node_route(node: &NodeOverview) -> v1::NodeSummary {
+    let v1::NodeSummary { id, address, resp, ready, leaving, unreachable, .. } = node_summary(node);
+    let unreachable = unreachable.map(|_| REASON_HIDDEN.to_owned());
+    v1::NodeSummary { id, address, resp, ready, leaving, unreachable, ..Default::default() }
+}
+
+/// Only what a client needs in order to find the leader of a shard, or a replica that serves.
+fn shard_route(overview: &ShardOverview) -> v1::Shard {
+    let v1::Shard { name, shard, slot_first, slot_last, leader, replicas, .. } = shard(overview);
+    let replicas =
+        replicas.into_iter().map(|v1::Replica { node, role, votes, trouble, .. }| {
+            let trouble = trouble.map(|_| REASON_HIDDEN.to_owned());
+            v1::Replica { node, role, votes, trouble, ..Default::default() }
+        });
+    let replicas = replicas.collect();
+    v1::Shard { name, shard, slot_first, slot_last, leader, replicas, ..Default::default() }
 }
 
 fn node_summary(node: &NodeOverview) -> v1::NodeSummary {

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use breccia_api::FILE_DESCRIPTOR_SET;
+use breccia_api::v1::admin_client::AdminClient;
+use breccia_api::{FILE_DESCRIPTOR_SET, v1};
 use breccia_server::resp;
 use breccia_testkit::redis::{Connection, Reply};
 use breccia_types::access::TokenId;
@@ -28,16 +29,16 @@ use crate::support::{JSON, NDJSON, PATIENCE, Running};
 /// What load balancers ask.
 const FOR_STRANGERS: [&str; 2] = ["GET /health/live", "GET /health/ready"];
 /// What says nothing, or only what its caller may see.
-const FOR_ALL_USERS: [&str; 8] = [
+const FOR_ALL_USERS: [&str; 6] = [
     "GET /",
     "GET /openapi.json",
     "GET /v1/functions",
-    "GET /v1/nodes",
-    "GET /v1/shards",
     "GET /v1/tables",
     "GET /health/live",
     "GET /health/ready",
 ];
+/// What a user with any permission needs in order to find leaders.
+const FOR_ROUTING: [&str; 2] = ["GET /v1/nodes", "GET /v1/shards"];
 const METHODS_FOR_ALL_USERS: [&str; 6] = [
     "/breccia.v1.Access/Authority",
     "/breccia.v1.Access/WhoAmI",
@@ -154,7 +155,8 @@ async fn every_route_asks_for_a_user_and_for_a_right() {
     assert!(routes.len() > 30, "{routes:?}");
     let (mut for_strangers, mut for_users) = (BTreeSet::new(), BTreeSet::new());
     let mut for_readers = Vec::new();
-    for route in routes.iter().filter(|route| !FOR_ALL_USERS.contains(&route.as_str())) {
+    let is_common = |route: &str| FOR_ALL_USERS.contains(&route) || FOR_ROUTING.contains(&route);
+    for route in routes.iter().filter(|route| !is_common(route)) {
         let ((method, path), body) = (split(route), json!({}));
         if secured.ask(method, &path, Some(&secured.reader), &body).await.0 != 403 {
             for_readers.push(route.as_str());
@@ -559,4 +561,73 @@ async fn a_module_is_not_compiled_for_a_user_who_may_not_deploy_it() {
     };
     deploy(&secured.admin).await.problem(422, "invalid-module");
     deploy(&secured.neighbour).await.problem(403, "not-permitted");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_observe_nodes_and_shards_show_only_where_to_send_requests() {
+    let secured = Secured::start().await;
+    let address = secured.server.address.to_string();
+    for (token, may_observe) in [(&secured.admin, true), (&secured.shop, false)] {
+        let bearer = format!("Bearer {token}");
+        let headers = [("authorization", bearer.as_str())];
+        let nodes = secured.server.send("GET", "/v1/nodes", &headers, b"").await.ok();
+        let shards = secured.server.send("GET", "/v1/shards", &headers, b"").await.ok();
+        let (node, meta) = (&nodes["nodes"][0], shards["shards"].as_array().and_then(|s| s.last()));
+        let meta = meta.expect("the meta shard");
+        assert_eq!((&node["address"], &node["id"]), (&json!(address), &meta["leader"]));
+        assert_eq!((node["version"] != "", meta["applied"] != 0), (may_observe, may_observe));
+    }
+
+    let bearer = format!("Bearer {}", secured.idler);
+    let sign_in = |mut request: Request<()>| {
+        request.metadata_mut().insert("authorization", bearer.parse().expect("a header"));
+        Ok(request)
+    };
+    let mut admin = AdminClient::with_interceptor(secured.server.channel().await, sign_in);
+    let nodes = admin.nodes(v1::NodesRequest {}).await.expect("nodes").into_inner().nodes;
+    let id = nodes[0].id.clone();
+    let route = v1::NodeSummary { id: id.clone(), address, ready: true, ..Default::default() };
+    assert_eq!(nodes, [route]);
+    for shard in admin.shards(v1::ShardsRequest {}).await.expect("shards").into_inner().shards {
+        assert_eq!((&shard.leader, shard.replicas[0].role.as_str()), (&id, "leader"));
+        assert_eq!([shard.rows_estimate, shard.disk_bytes, shard.applied, shard.term], [0; 4]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_form_from_another_origin_reaches_no_route_and_no_method() {
+    let server = Running::start().await;
+    server.create("orders", "plain").await;
+    let form = [("origin", "https://other.example"), ("content-type", "text/plain")];
+    server.send("POST", "/v1/upgrade", &form, b"x=1").await.problem(403, "cross-origin");
+    let message = v1::DropTableRequest { name: "orders".to_owned() }.encode_to_vec();
+    let length = u32::try_from(message.len()).expect("it is short").to_be_bytes();
+    let frame = [&[0][..], &length, &message].concat();
+    server
+        .send("POST", "/breccia.v1.Tables/Drop", &form, &frame)
+        .await
+        .problem(403, "cross-origin");
+    server.get("/v1/tables/orders").await.ok();
+    for headers in [&[][..], &[("origin", "http://test")]] {
+        server.send("POST", "/v1/upgrade", headers, b"").await.ok();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_without_credentials_finds_the_health_service_by_reflection() {
+    use tonic_reflection::pb::v1::ServerReflectionRequest;
+    use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
+    use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
+    use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
+
+    let secured = Secured::start().await;
+    let channel = secured.server.channel().await;
+    let symbol = MessageRequest::FileContainingSymbol("grpc.health.v1.Health".to_owned());
+    let request = ServerReflectionRequest { host: String::new(), message_request: Some(symbol) };
+    let mut reflection = ServerReflectionClient::new(channel.clone());
+    let responses = reflection.server_reflection_info(tokio_stream::once(request)).await;
+    let response = responses.expect("a stream").into_inner().message().await.expect("a response");
+    let response = response.and_then(|response| response.message_response);
+    assert!(matches!(response, Some(MessageResponse::FileDescriptorResponse(_))), "{response:?}");
+    assert_eq!(call(&channel, "/grpc.health.v1.Health/Check", None).await, Code::Ok);
 }

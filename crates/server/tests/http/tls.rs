@@ -182,3 +182,33 @@ fn what_cannot_be_shown_is_named() {
     fs::write(files.path("tls.pem"), "thesis").expect("written");
     said("tls.pem has no certificate in PEM form");
 }
+
+/// `openssl x509 -req` makes a version 1 certificate, and `openssl req` encrypts the key.
+#[test]
+fn what_openssl_makes_by_default_is_rejected_with_the_command_to_run() {
+    let files = Files::new();
+    let reason = || {
+        let error = Certificate::read(&files.path("tls.pem"), &files.path("tls.key"));
+        format!("{:#}", anyhow::Error::from(error.expect_err("unsupported")))
+    };
+    files.write(true);
+    let encrypted =
+        "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n";
+    fs::write(files.path("tls.key"), encrypted).expect("written");
+    assert!(reason().contains("openssl pkey -in"), "{}", reason());
+    files.write(true);
+    fs::write(files.path("tls.pem"), VERSION_1).expect("written");
+    assert!(reason().contains("version 1") && reason().contains("openssl req"), "{}", reason());
+}
+
+const VERSION_1: &str = "\
+-----BEGIN CERTIFICATE-----
+MIIBJDCBywIUTz5KX6CLs0KCC0IzCl7+VVWrvo0wCgYIKoZIzj0EAwIwFDESMBAG
+A1UEAwwJbG9jYWxob3N0MCAXDTI2MTIyNjA0MjcwOFoYDzIxMjYxMjAyMDQyNzA4
+WjAUMRIwEAYDVQQDDAlsb2NhbGhvc3QwWTATBgcqhkjOPQIBBggqhkjOPQMBBwNC
+AAT2OVlqhFAhJjgAUeLFWicwxcuQgXng5aJAUdaTlb76YGMx82SW1G8W2VxqK41i
+dGpqsFmpVRQKUqtkcvwuJKV7MAoGCCqGSM49BAMCA0gAMEUCICIkbCitA6eAoNxJ
+RRUFt6cXDGfIDuNwshlv01LXN4+DAiEAmbWhHjd0MH6XnvBHAHY6wMGTZZP9l0fs
+IFlvc1yHe5I=
+-----END CERTIFICATE-----
+";

@@ -48,9 +48,9 @@ impl Health for App {
     ) -> Result<Response<HealthCheckResponse>, Status> {
         let service = request.into_inner().service;
         match status(self, &service) {
-            ServingStatus::ServiceUnknown => {
-                Err(Status::not_found(format!("no service {service:?} runs here")))
-            }
+            ServingStatus::ServiceUnknown => Err(Status::not_found(super::shortened(format!(
+                "no service {service:?} runs here"
+            )))),
             status => Ok(Response::new(HealthCheckResponse { status: status.into() })),
         }
     }

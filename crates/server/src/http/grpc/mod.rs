@@ -31,6 +31,7 @@ mod functions;
 mod health;
 mod import;
 mod key_value;
+mod reflection;
 mod services;
 #[cfg(feature = "sql")]
 mod sql;
@@ -91,6 +92,10 @@ impl From<RequestError> for Refusal {
 
 const CONTENT_TYPE: &str = "application/grpc";
 
+/// How much of an error message is sent. It travels in a trailer, where percent-encoding can triple
+/// its length, and common clients accept only 8 KiB of trailers.
+const MESSAGE_BYTES_MAX: usize = 2 << 10;
+
 /// The routes of every gRPC service.
 pub(crate) fn router(app: &App) -> Router {
     macro_rules! bounded {
@@ -113,23 +118,7 @@ pub(crate) fn router(app: &App) -> Router {
     routes.add_service(bounded!(FunctionsServer::new(app.clone())));
     #[cfg(feature = "sql")]
     routes.add_service(bounded!(SqlServer::new(app.clone())));
-    let reflection = || {
-        let own = tonic_reflection::server::Builder::configure()
-            .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)
-            .register_encoded_file_descriptor_set(HEALTH_DESCRIPTOR_SET);
-        app.services
-            .descriptors()
-            .fold(own, |all, service| all.register_encoded_file_descriptor_set(service))
-    };
-    match (reflection().build_v1(), reflection().build_v1alpha()) {
-        (Ok(current), Ok(alpha)) => {
-            routes.add_service(current).add_service(alpha);
-        }
-        (Err(error), _) | (_, Err(error)) => {
-            tracing::error!(%error, "no server reflection: the descriptors cannot be read");
-        }
-    }
-    routes.routes().into_axum_router().reset_fallback()
+    routes.routes().into_axum_router().reset_fallback().merge(reflection::router(app))
 }
 
 /// Every method that there is, as `package.Service/Method`.
@@ -164,13 +153,25 @@ pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
 /// The status of an error, with its name and who must act as metadata.
 pub(crate) fn status_of(error: &RequestError) -> Status {
     let metadata = metadata(error.code(), error.actor());
-    Status::with_metadata(codes_of(error).grpc, error.to_string(), metadata)
+    Status::with_metadata(codes_of(error).grpc, shortened(error.to_string()), metadata)
 }
 
 /// The status of a request that there is no room for.
 pub(crate) fn busy(overload: Overload) -> Status {
     let metadata = metadata(BUSY_CODE, Actor::Retry);
     Status::with_metadata(BUSY.grpc, overload.to_string(), metadata)
+}
+
+/// A message that fits into a trailer. The middle is dropped, because the end says what to do.
+fn shortened(mut message: String) -> String {
+    const GAP: &str = " [...] ";
+    if message.len() > MESSAGE_BYTES_MAX {
+        let kept = (MESSAGE_BYTES_MAX - GAP.len()) / 2;
+        let from = message.floor_char_boundary(kept);
+        let to = message.ceil_char_boundary(message.len() - kept);
+        message.replace_range(from..to, GAP);
+    }
+    message
 }
 
 fn metadata(code: &'static str, actor: Actor) -> MetadataMap {
@@ -200,4 +201,24 @@ fn answer<T>(result: Result<T, impl Into<Refusal>>) -> Result<Response<T>, Statu
         Refusal::Request(error) => status_of(&error),
         Refusal::Busy(overload) => busy(overload),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_error_keeps_both_ends_and_fits_into_the_trailers() {
+        for filler in ["x", "é", "€", "😀"] {
+            let reason = format!("start {} end", filler.repeat(20_000));
+            let status = status_of(&RequestError::InvalidArgument { argument: "value", reason });
+            let message = status.message();
+            assert!(message.contains("start ") && message.contains(" end"), "{message}");
+            let mut trailers = HeaderMap::new();
+            status.add_header(&mut trailers).expect("trailers");
+            assert!(trailers["grpc-message"].len() < 7 << 10, "{filler}");
+        }
+        let longest = "x".repeat(MESSAGE_BYTES_MAX);
+        assert_eq!(shortened(longest.clone()), longest);
+    }
 }

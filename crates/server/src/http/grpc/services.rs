@@ -13,7 +13,7 @@ use tonic::server::{Grpc, ServerStreamingService, StreamingService, UnaryService
 use tonic::{Code, Status, Streaming};
 
 use super::wire::request_id;
-use super::{metadata, status_of};
+use super::{metadata, shortened, status_of};
 use crate::http::admission::Held;
 use crate::http::app::App;
 use crate::http::consistency;
@@ -130,12 +130,12 @@ impl UnaryService<Bytes> for Called {
 }
 
 fn status_of_call(error: CallError) -> Status {
-    let message = error.to_string();
+    let message = shortened(error.to_string());
     let (code, name, actor) = match error {
         CallError::Node(error) => return status_of(&error),
         CallError::Refused(status) => {
             let (code, message, details) =
-                (status.code(), status.message().to_owned(), status.details().to_vec());
+                (status.code(), shortened(status.message().to_owned()), status.details().to_vec());
             let metadata = metadata("refused", Actor::Fix);
             return Status::with_details_and_metadata(code, message, details.into(), metadata);
         }

@@ -2,7 +2,7 @@
 
 use axum::Json;
 use breccia_api::v1;
-use breccia_types::MemberStatus;
+use breccia_types::{MemberStatus, RequestError, Right};
 use serde::{Deserialize, Serialize};
 
 use super::extract::{JsonBody, PathParts};
@@ -15,11 +15,22 @@ pub(super) async fn status(app: App) -> Result<Json<v1::NodeStatus>, Problem> {
 }
 
 pub(super) async fn nodes(app: App) -> Result<Json<v1::NodesResponse>, Problem> {
+    check_any_permission(&app)?;
     Ok(Json(admin::nodes(&app).await?))
 }
 
 pub(super) async fn shards(app: App) -> Result<Json<v1::ShardsResponse>, Problem> {
+    check_any_permission(&app)?;
     Ok(Json(admin::shards(&app).await?))
+}
+
+/// Rejects a user without any permission, who has no requests to route. gRPC cannot do the same:
+/// the Rust client lists nodes and shards whenever it connects.
+fn check_any_permission(app: &App) -> Result<(), RequestError> {
+    match app.node.signed_in() {
+        Some(user) if user.grants.is_empty() => app.node.check_right(Right::Observe),
+        _ => Ok(()),
+    }
 }
 
 pub(super) async fn doctor(app: App) -> Result<Json<v1::DoctorResponse>, Problem> {

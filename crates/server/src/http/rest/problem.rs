@@ -100,6 +100,18 @@ impl Problem {
         )
     }
 
+    /// A browser has submitted a form for a page of another origin.
+    pub(crate) fn cross_origin() -> Self {
+        Self::fix(
+            StatusCode::FORBIDDEN,
+            "cross-origin",
+            "Cross-origin form",
+            "forms from pages of another origin are rejected; send the request from a program, \
+             or from a page that this node serves"
+                .to_owned(),
+        )
+    }
+
     /// The body is longer than a body may be.
     pub(crate) fn body_too_long(bytes_max: usize) -> Self {
         Self::fix(

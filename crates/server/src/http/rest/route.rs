@@ -153,6 +153,23 @@ mod tests {
     }
 
     #[test]
+    fn the_openapi_document_says_how_to_sign_in_and_which_routes_need_it() {
+        let document: Value = serde_json::from_str(pages::OPENAPI).expect("openapi.json is JSON");
+        for (index, scheme) in ["bearer", "basic"].into_iter().enumerate() {
+            assert_eq!(document["components"]["securitySchemes"][scheme]["scheme"], scheme);
+            assert!(document["security"][index][scheme].is_array(), "{scheme}");
+        }
+        for Route { path, methods, .. } in routes() {
+            for (method, right) in methods {
+                let operation = &document["paths"][path][method.as_str().to_ascii_lowercase()];
+                let has = |status: &str| operation["responses"][status].is_object();
+                assert_eq!(has("401"), !path.starts_with("/health/"), "{method} {path}");
+                assert!(has("403") || right.is_none(), "{method} {path}");
+            }
+        }
+    }
+
+    #[test]
     fn every_reference_of_the_openapi_document_leads_somewhere() {
         fn check(document: &Value, value: &Value) {
             match value {
