@@ -59,7 +59,9 @@ pub fn codes_of(error: &RequestError) -> Codes {
         E::RequestIdReused => (InvalidArgument, Http::UNPROCESSABLE_ENTITY, "Request id reused"),
         E::GuardFailed { .. } => (Aborted, Http::CONFLICT, "Guard failed"),
         E::Unauthenticated { .. } => (Unauthenticated, Http::UNAUTHORIZED, "Not signed in"),
-        E::NotPermitted { .. } => (PermissionDenied, Http::FORBIDDEN, "Not permitted"),
+        E::NotPermitted { .. } | E::KeysNotPermitted(_) => {
+            (PermissionDenied, Http::FORBIDDEN, "Not permitted")
+        }
         E::Busy { .. } => return BUSY,
         E::ReadOnly { .. } => (Unavailable, Http::SERVICE_UNAVAILABLE, "Read-only"),
         E::ShardUnavailable { .. } => (Unavailable, Http::SERVICE_UNAVAILABLE, "Shard unavailable"),

@@ -1,10 +1,13 @@
 //! Who may do what: the users of a cluster, and their rights.
 
+mod denial;
+
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::denial::Denial;
 use crate::digest::SecretDigest;
 use crate::error::RequestError;
 use crate::limits::{GRANTS_MAX, TOKENS_MAX, USER_NAME_BYTES_MAX};

@@ -9,7 +9,7 @@ mod words;
 
 use thiserror::Error;
 
-use crate::access::Right;
+use crate::access::{Denial, Right};
 use crate::function::FunctionKind;
 use crate::id::{ShardId, TableId};
 use crate::limits::{
@@ -198,7 +198,7 @@ pub enum RequestError {
         /// What is missing or wrong.
         reason: String,
     },
-    /// Whoever asks may not do it.
+    /// The user does not have a permission. See also [`RequestError::KeysNotPermitted`].
     #[error("{}", not_permitted(user, *right, table.as_deref()))]
     NotPermitted {
         /// Who.
@@ -208,6 +208,10 @@ pub enum RequestError {
         /// The table or service that it is missing for; `None` if it is missing altogether.
         table: Option<String>,
     },
+    /// The user has permissions on the table, but not for these keys. Its code is that of
+    /// [`RequestError::NotPermitted`].
+    #[error("{0}")]
+    KeysNotPermitted(Box<Denial>),
     /// More is waiting than may wait.
     #[error("too much is waiting for {shard}; try again a little later")]
     Busy {
@@ -259,14 +263,22 @@ pub enum RequestError {
     },
 }
 
+/// These denials come before the keys of a request are examined, so no prefix is known. A user
+/// without any permission on a table is denied `read` on it, whatever the request was.
 fn not_permitted(user: &str, right: Right, table: Option<&str>) -> String {
     let (what, on) = match table {
-        Some(table) if right == Right::Manage => (format!("manage {table:?}"), format!(" {table}")),
-        Some(table) => (format!("{right} these keys of {table:?}"), format!(" {table}")),
+        Some(table) => (format!("{right} {table:?}"), format!(" {table}")),
         None if right.is_of_tables() => (format!("{right} any table"), " TABLE".to_owned()),
         None => (format!("{right} the cluster"), String::new()),
     };
-    format!("{user} may not {what}; an admin can allow it: breccia grant {user} {right}{on}")
+    let hint = match (right, table) {
+        (Right::Read, Some(_)) => {
+            " (to write, grant write instead; --prefix PREFIX limits a grant to some keys of a table)"
+        }
+        (Right::Read | Right::Write, _) => " (--prefix PREFIX limits it to some keys of a table)",
+        _ => "",
+    };
+    format!("{user} may not {what}; an admin can allow it: breccia grant {user} {right}{on}{hint}")
 }
 
 /// What the answers of several shards to one write come to. Those of two shards are merged by
@@ -362,7 +374,7 @@ impl RequestError {
             Self::RequestIdReused => "request-id-reused",
             Self::GuardFailed { .. } => "guard-failed",
             Self::Unauthenticated { .. } => "unauthenticated",
-            Self::NotPermitted { .. } => "not-permitted",
+            Self::NotPermitted { .. } | Self::KeysNotPermitted(_) => "not-permitted",
             Self::Busy { .. } => "busy",
             Self::ReadOnly { .. } => "read-only",
             Self::ShardUnavailable { .. } => "shard-unavailable",

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use breccia_service::meta::ClusterState;
-use breccia_types::access::{Keys, PasswordHash, TokenId};
+use breccia_types::access::{Denial, Keys, PasswordHash, TokenId};
 use breccia_types::kv::KvWrite;
 use breccia_types::strings::StringWrite;
 use breccia_types::{AccessMode, RequestError, Right, ShardId, Table, Timestamp, User};
@@ -104,7 +104,7 @@ impl Node {
     /// # Errors
     /// [`RequestError::Unauthenticated`] or [`RequestError::NotPermitted`].
     pub fn check_right(&self, right: Right) -> Result<(), RequestError> {
-        self.judge(Some(right), None)
+        self.judge(&[right], None)
     }
 
     /// Refuses whoever is not signed in, if users must be.
@@ -112,15 +112,15 @@ impl Node {
     /// # Errors
     /// [`RequestError::Unauthenticated`].
     pub fn check_signed_in(&self) -> Result<(), RequestError> {
-        self.judge(None, None)
+        self.judge(&[], None)
     }
 
     /// Refuses whoever has a right on nothing, or only on some keys, of a table or a service of this name.
     ///
     /// # Errors
-    /// As [`Node::check_right`].
+    /// As [`Node::check_right`], or [`RequestError::KeysNotPermitted`].
     pub fn check_right_on(&self, right: Right, name: &str) -> Result<(), RequestError> {
-        self.judge(Some(right), Some((name, Keys::ALL)))
+        self.judge(&[right], Some((name, Keys::ALL)))
     }
 
     pub(crate) fn check_keys(
@@ -129,7 +129,7 @@ impl Node {
         table: &Table,
         keys: Keys<'_>,
     ) -> Result<(), RequestError> {
-        self.judge(Some(right), Some((&table.name, keys)))
+        self.judge(&[right], Some((&table.name, keys)))
     }
 
     /// Refuses a write of rows that are not the caller's to write. One that tells what was there reads, too.
@@ -143,8 +143,7 @@ impl Node {
                 check(Right::Write, Keys::One(key))
             }
             KvWrite::CompareAndSet { key, .. } => {
-                check(Right::Write, Keys::One(key))?;
-                check(Right::Read, Keys::One(key))
+                self.judge(&[Right::Write, Right::Read], Some((&table.name, Keys::One(key))))
             }
             KvWrite::DeleteRange { from, to, .. } => {
                 let (from, to) = (Some(from.as_ref()), to.as_deref());
@@ -195,25 +194,21 @@ impl Node {
         })
     }
 
-    fn judge(
-        &self,
-        right: Option<Right>,
-        on: Option<(&str, Keys<'_>)>,
-    ) -> Result<(), RequestError> {
+    /// Rejects a caller who is not signed in where that is required, or is missing one of `rights`.
+    fn judge(&self, rights: &[Right], on: Option<(&str, Keys<'_>)>) -> Result<(), RequestError> {
         if matches!(self.identity, Identity::Internal) {
             return Ok(());
         }
+        let only_observes = matches!(rights, [] | [Right::Observe]);
         let state = self.inner.shared.view.present();
         let Some(state) = state.as_ref() else {
             let reason = "this node does not know its cluster yet; try again".to_owned();
-            return match right {
-                None | Some(Right::Observe) => Ok(()),
-                _ => Err(RequestError::ShardUnavailable { shard: ShardId::META, reason }),
+            return match only_observes {
+                true => Ok(()),
+                false => Err(RequestError::ShardUnavailable { shard: ShardId::META, reason }),
             };
         };
-        if self.inner.shared.view.is_outdated(state)
-            && !matches!(right, None | Some(Right::Observe))
-        {
+        if self.inner.shared.view.is_outdated(state) && !only_observes {
             let reason = "this node cannot follow who may do what; ask another".to_owned();
             return Err(RequestError::ShardUnavailable { shard: ShardId::META, reason });
         }
@@ -232,18 +227,22 @@ impl Node {
             };
             return Err(RequestError::Unauthenticated { reason });
         };
-        let Some(right) = right else { return Ok(()) };
-        let is_allowed = match on {
-            Some((table, keys)) => user.may(right, table, keys),
-            None => user.has(right),
+        let is_missing = |right: &Right| match on {
+            Some((table, keys)) => !user.may(*right, table, keys),
+            None => !user.has(*right),
         };
-        if is_allowed {
-            return Ok(());
-        }
+        let Some(right) = rights.iter().copied().find(is_missing) else { return Ok(()) };
         let table = on.map(|(table, _)| table.to_owned());
         let action =
             table.as_ref().map_or_else(|| right.to_string(), |on| format!("{right} {on:.200}"));
         self.inner.cluster.audit.refused(self.identity.author(), action);
-        Err(RequestError::NotPermitted { user: user.name.clone(), right, table })
+        // `manage` has no prefixes, and the keys of a user who cannot see the table are not known yet.
+        let on = on.filter(|(table, _)| right != Right::Manage && user.sees(table));
+        // The Redis protocol answers only `NotPermitted` with NOPERM.
+        let on = on.filter(|(table, _)| *table != self.redis_table().name);
+        Err(match on.and_then(|(table, keys)| Denial::of(user, rights, table, keys)) {
+            Some(denial) => RequestError::KeysNotPermitted(Box::new(denial)),
+            None => RequestError::NotPermitted { user: user.name.clone(), right, table },
+        })
     }
 }

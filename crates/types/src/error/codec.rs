@@ -94,6 +94,12 @@ impl RequestError {
             Self::NotPermitted { user, right, table } => {
                 put_texts(to, &[user, right.name(), table.as_deref().unwrap_or_default()]);
             }
+            // Permissions are checked on the node that took the request, which keeps the details.
+            // Another node reads this as `NotPermitted`.
+            Self::KeysNotPermitted(denial) => {
+                let right = denial.missing.first().map_or("", |right| right.name());
+                put_texts(to, &[&denial.user, right, &denial.table]);
+            }
             Self::ShardUnavailable { shard, reason } => {
                 put_shard(to, *shard);
                 put_text(to, reason);

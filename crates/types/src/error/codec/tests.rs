@@ -69,7 +69,7 @@ fn after(error: &RequestError) -> Option<RequestError> {
         E::Unauthenticated { .. } => {
             Some(E::NotPermitted { user: text(), right: Right::Write, table: Some(text()) })
         }
-        E::NotPermitted { .. } => None,
+        E::NotPermitted { .. } | E::KeysNotPermitted(_) => None,
     }
 }
 
@@ -114,6 +114,16 @@ fn errors_that_an_earlier_build_wrote_are_still_read() {
         error
     });
     assert_eq!(read.collect::<Vec<_>>(), every_error().collect::<Vec<_>>());
+}
+
+#[test]
+fn a_denial_of_keys_is_sent_in_the_form_that_every_version_reads() {
+    use crate::access::{Denial, Keys, User};
+    let (user, table) = ("shop".to_owned(), Some("t".to_owned()));
+    let denial = Denial::of(&User::new(user.clone()), &[Right::Write], "t", Keys::One(b"k"));
+    let error = RequestError::KeysNotPermitted(Box::new(denial.expect("denied")));
+    let expected = RequestError::NotPermitted { user, right: Right::Write, table };
+    assert_eq!(decoded(encoded(&error)), Ok(expected));
 }
 
 #[test]
