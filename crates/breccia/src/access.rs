@@ -40,7 +40,7 @@ enum UserCommand {
     Password {
         /// The user
         name: String,
-        /// Let the user sign in with no password
+        /// Remove the password; tokens still work
         #[arg(long)]
         remove: bool,
     },
@@ -67,8 +67,8 @@ pub(crate) struct GrantArgs {
     rights: Rights,
     /// The table or service that they are for [default: all]; the rows of Redis are those of the table redis
     on: Option<String>,
-    /// Only for keys that begin so
-    #[arg(long, requires = "on")]
+    /// Restrict to keys with this prefix
+    #[arg(long, requires = "on", allow_hyphen_values = true)]
     prefix: Option<String>,
     #[command(flatten)]
     server: ServerArgs,
@@ -200,7 +200,7 @@ fn show_token(token: &Token) -> String {
 /// Gives rights.
 pub(crate) async fn grant(args: GrantArgs) -> Result<Exit> {
     let server = Server::connect(&args.server.server).await?;
-    for grant in grants(&args) {
+    for grant in checked_grants(&args)? {
         server.ask(server.grant(&args.user, grant)).await?;
     }
     done(&args.server, &format!("{} may {}", args.user, all_of(&args)))
@@ -209,10 +209,19 @@ pub(crate) async fn grant(args: GrantArgs) -> Result<Exit> {
 /// Takes rights away.
 pub(crate) async fn revoke(args: GrantArgs) -> Result<Exit> {
     let server = Server::connect(&args.server.server).await?;
-    for grant in grants(&args) {
+    let mut grants = checked_grants(&args)?;
+    // Admins who revoke their own permissions need `admin` until the last request.
+    grants.sort_by_key(|grant| grant.right == Right::Admin);
+    for grant in grants {
         server.ask(server.revoke(&args.user, grant)).await?;
     }
     done(&args.server, &format!("taken from {}: {}", args.user, all_of(&args)))
+}
+
+/// Each grant is a request of its own, so all of them are checked before the first is sent.
+fn checked_grants(args: &GrantArgs) -> Result<Vec<Grant>, Failure> {
+    let checked = grants(args).map(|grant| grant.check().map(|()| grant));
+    checked.collect::<Result<_, _>>().map_err(|error| Failure::fix(error.to_string()))
 }
 
 fn grants(args: &GrantArgs) -> impl Iterator<Item = Grant> {
@@ -304,6 +313,15 @@ pub(crate) async fn whoami(args: ServerArgs) -> Result<Exit> {
     }
     write_line(&view.to_string())?;
     Ok(Exit::Done)
+}
+
+/// The name and grants of the user whose permissions apply to this command. `None` if no
+/// permissions apply, or if the node does not say: it checks every request in any case.
+pub(crate) async fn signed_in_user(server: &Server) -> Option<breccia_types::User> {
+    let answer = server.who_am_i().await.ok()?;
+    let user = answer.user.filter(|_| answer.access != AccessMode::Open.name())?;
+    let grants = user.grants.into_iter().map(Grant::try_from).collect::<Result<_, _>>().ok()?;
+    Some(breccia_types::User { grants, ..breccia_types::User::new(user.name) })
 }
 
 impl TryFrom<User> for UserDocument {

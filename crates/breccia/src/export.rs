@@ -5,13 +5,13 @@ use std::io::{BufWriter, Write};
 use anyhow::Result;
 use breccia_client::{Row, RowVersion, TableKind, TableOptions};
 use clap::{Args, ValueEnum};
-use futures::TryStreamExt;
 
 use crate::client::{PAGE_WITHIN, Server, ServerArgs};
 use crate::exit::Exit;
 use crate::exported::csv::{Header, Versions};
 use crate::exported::{Content, ExportedRow};
-use crate::progress;
+use crate::scan::readable::{Range, ReadablePages};
+use crate::{payload, progress};
 
 /// Rows that are asked for at a time.
 const PAGE_ROWS: u32 = 5_000;
@@ -31,7 +31,10 @@ table. In a table without declared columns _value is the whole value; bytes that
 written as base64:...
 
 A monoid table is exported as states that can be merged again. If its rows expire, their time starts \
-anew at the import.")]
+again at the import.
+
+If you may read only some prefixes of the table, the export has the rows with those prefixes, and says \
+so on standard error.")]
 pub(crate) struct ExportArgs {
     /// The table
     table: String,
@@ -42,6 +45,12 @@ pub(crate) struct ExportArgs {
     /// each row
     #[arg(long)]
     versions: bool,
+    /// Only keys with this prefix
+    #[arg(long, value_name = "P", allow_hyphen_values = true)]
+    prefix: Option<String>,
+    /// P is base64
+    #[arg(long, requires = "prefix")]
+    key_base64: bool,
     #[command(flatten)]
     server: ServerArgs,
 }
@@ -57,33 +66,45 @@ enum ExportFormat {
 
 /// Writes a table.
 pub(crate) async fn run(args: ExportArgs) -> Result<Exit> {
+    let prefix = payload::read(args.prefix.as_deref().unwrap_or_default(), args.key_base64)?;
+    let range = Range { prefix, ..Range::default() };
     let server = Server::connect(&args.server.server).await?;
     let table = server.ask(server.table(&args.table)).await?;
     let options = &table.description().options;
     // Rows of other tables have one version each.
     let is_all = args.versions && options.kind == TableKind::Versioned;
     let versions = if is_all { Versions::All } else { Versions::Latest };
-    let out = BufWriter::new(std::io::stdout());
-    let mut writer = RowWriter::new(out, args.format, options, versions)?;
-    let bar = progress::spinner(&format!("exporting {}", args.table));
-    let tell = |rows, what| bar.set_message(format!("exporting {}: {rows} {what}", args.table));
-    let scan = table.scan().page_rows(PAGE_ROWS).deadline(PAGE_WITHIN);
-    match versions {
+    let scan =
+        |prefix: &[u8]| table.scan().prefix(prefix).page_rows(PAGE_ROWS).deadline(PAGE_WITHIN);
+    // The scan starts first, so that an export which is denied writes nothing.
+    let begin = || {
+        let out = BufWriter::new(std::io::stdout());
+        let writer = RowWriter::new(out, args.format, options, versions)?;
+        anyhow::Ok((writer, progress::spinner(&format!("exporting {}", args.table))))
+    };
+    let progress = |rows, what| format!("exporting {}: {rows} {what}", args.table);
+    let (mut writer, bar) = match versions {
         Versions::Latest => {
-            let mut pages = scan.pages();
-            while let Some(page) = server.ask(pages.try_next()).await? {
+            let open = |prefix: &[u8]| scan(prefix).pages();
+            let mut pages = ReadablePages::start(&server, &args.table, &range, open).await?;
+            let (mut writer, bar) = begin()?;
+            while let Some(page) = pages.next().await? {
                 page.rows.into_iter().try_for_each(|row| writer.write_row(row))?;
-                tell(writer.rows, "rows");
+                bar.set_message(progress(writer.rows, "rows"));
             }
+            (writer, bar)
         }
         Versions::All => {
-            let mut pages = scan.version_pages();
-            while let Some(page) = server.ask(pages.try_next()).await? {
+            let open = |prefix: &[u8]| scan(prefix).version_pages();
+            let mut pages = ReadablePages::start(&server, &args.table, &range, open).await?;
+            let (mut writer, bar) = begin()?;
+            while let Some(page) = pages.next().await? {
                 page.rows.into_iter().try_for_each(|row| writer.write_version(row))?;
-                tell(writer.rows, "versions");
+                bar.set_message(progress(writer.rows, "versions"));
             }
+            (writer, bar)
         }
-    }
+    };
     writer.out.flush()?;
     bar.finish_and_clear();
     if writer.rows_cut > 0 {

@@ -1,16 +1,20 @@
 //! Commands on many rows or versions: `scan` and `history`.
 
+pub(crate) mod readable;
+
 use std::io::Write;
 
 use anyhow::Result;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use breccia_client::{Cursor, History, Request, Scan, Timestamp, Version};
+use breccia_client::{Cursor, History, Request, Row, Scan, Timestamp, Version};
+use breccia_types::kv;
 use breccia_types::limits::PAGE_ROWS_MAX;
+use bytes::Bytes;
 use clap::Args;
-use futures::TryStreamExt;
 use serde_json::{Map, Value};
 
+use self::readable::{Range, ReadablePages};
 use crate::client::{PAGE_WITHIN, Server, ServerArgs, StalenessArgs, set};
 use crate::exit::{Exit, Failure};
 use crate::payload;
@@ -25,7 +29,10 @@ const LIMIT_DEFAULT: u64 = 100;
 #[command(after_help = "\
 Each row is a line: key, tab, value; in a versioned table key, tab, timestamp, tab, value. With --json \
 each row is a JSON document on its own line. If there are more rows, standard error shows the cursor to \
-continue with.")]
+continue with.
+
+If you may read only some prefixes of the table, the scan shows the rows with those prefixes, and \
+says so on standard error.")]
 pub(crate) struct ScanArgs {
     /// The table
     table: String,
@@ -96,35 +103,54 @@ pub(crate) async fn scan(args: ScanArgs) -> Result<Exit> {
     let cursor = args.cursor.map(|text| URL_SAFE_NO_PAD.decode(text)).transpose();
     let cursor = cursor.map_err(|_| Failure::usage("--cursor is not one that a scan printed"))?;
     let server = Server::connect(&args.server.server).await?;
-    let scan = server.rows_of(&args.table).scan().limit(args.limit).deadline(PAGE_WITHIN);
-    let scan = set(scan, prefix, Request::<Scan>::prefix);
-    let scan = set(scan, from, Request::<Scan>::from);
-    let scan = set(scan, to, Request::<Scan>::to);
-    let scan = set(scan, args.as_of, Request::<Scan>::as_of);
-    let scan = set(scan, cursor.map(Cursor::from_bytes), Request::<Scan>::after);
-    let scan = if args.reverse { scan.reverse() } else { scan };
-    let mut pages = args.staleness.of(scan).pages();
-    let mut cursor = None;
-    while let Some(page) = server.ask(pages.try_next()).await? {
-        let mut out = std::io::stdout().lock();
-        for row in &page.rows {
-            if args.server.json {
-                writeln!(out, "{}", document(row))?;
-                continue;
+    let range = Range { prefix: prefix.unwrap_or_default(), from, to, is_reverse: args.reverse };
+    let open = |prefix: &[u8]| {
+        let scan = server.rows_of(&args.table).scan().prefix(prefix).limit(args.limit);
+        let scan = set(scan, range.from.as_ref(), Request::<Scan>::from);
+        let scan = set(scan, range.to.as_ref(), Request::<Scan>::to);
+        let scan = set(scan, args.as_of, Request::<Scan>::as_of);
+        let scan = set(scan, cursor.clone().map(Cursor::from_bytes), Request::<Scan>::after);
+        let scan = if args.reverse { scan.reverse() } else { scan };
+        args.staleness.of(scan.deadline(PAGE_WITHIN)).pages()
+    };
+    let mut pages = ReadablePages::start(&server, &args.table, &range, open).await?;
+    let (mut left, mut last_key) =
+        (usize::try_from(args.limit).unwrap_or(usize::MAX), Bytes::new());
+    while let Some(page) = pages.next().await? {
+        let (shown, beyond_limit) = page.rows.split_at(left.min(page.rows.len()));
+        write_rows(shown, args.server.json)?;
+        left -= shown.len();
+        last_key = shown.last().map_or(last_key, |row| row.key.clone());
+        let cursor = match page.cursor {
+            // The node applies the limit to each permitted prefix, so it has no cursor for this row.
+            _ if !beyond_limit.is_empty() => {
+                let table = server.ask(server.table(&args.table)).await?.description().id;
+                Cursor::from_bytes(kv::Cursor::behind(last_key).encode(table))
             }
-            write!(out, "{}\t", payload::show(&row.key))?;
-            if let Some(version) = row.version {
-                write!(out, "{}\t", show_instant(version))?;
-            }
-            writeln!(out, "{}", shown_value(row))?;
-        }
-        cursor = page.cursor;
-    }
-    if let Some(cursor) = cursor {
+            Some(cursor) if left == 0 => cursor,
+            _ => continue,
+        };
         let cursor = URL_SAFE_NO_PAD.encode(cursor.as_bytes());
         eprintln!("there are more rows: repeat the command with --cursor {cursor}");
+        break;
     }
     Ok(Exit::Done)
+}
+
+fn write_rows(rows: &[Row], json: bool) -> Result<()> {
+    let mut out = std::io::stdout().lock();
+    for row in rows {
+        if json {
+            writeln!(out, "{}", document(row))?;
+            continue;
+        }
+        write!(out, "{}\t", payload::show(&row.key))?;
+        if let Some(version) = row.version {
+            write!(out, "{}\t", show_instant(version))?;
+        }
+        writeln!(out, "{}", shown_value(row))?;
+    }
+    Ok(())
 }
 
 /// Reads the versions of a row.

@@ -59,6 +59,9 @@ FILE can be - or a pipe, and can be compressed with gzip or zstd. CSV and TSV fr
 stored in a temporary file (in TMPDIR, compressed, up to 16 GiB), since the types depend on every row; \
 NDJSON and exports are written as they arrive.
 
+Creating a table and declaring columns need the permission manage. Without it the rows are written into \
+an existing table, and a note shows the command that declares their columns.
+
 Invalid lines and refused rows are reported with their line numbers and left out; the other rows are \
 written, and the exit code is 4. Importing the same file again writes the same rows again.")]
 pub(crate) struct ImportArgs {
@@ -149,6 +152,7 @@ impl Import {
         let rows = opening.await.context(send::THREAD_FAILED)?.context(NOTHING)?;
         let new = table::to_create(&name, existing.as_ref(), rows.kind()).context(NOTHING)?;
         if let Some(new) = new {
+            table::check_may_write(server, &name).await.context(NOTHING)?;
             server.ask(server.create_table(&name, new)).await?;
         }
         let sent = send::send(server, &name, rows, &bar).await;

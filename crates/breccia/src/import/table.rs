@@ -1,7 +1,9 @@
 //! What an import does to its table: it creates it, and declares its columns.
 
-use breccia_client::{Code, Column, ColumnType, TableKind, TableOptions};
+use breccia_client::{Code, Column, ColumnType, Grant, Right, TableKind, TableOptions};
+use breccia_types::RequestError;
 
+use crate::access::signed_in_user;
 use crate::client::Server;
 use crate::exit::Failure;
 use crate::table::type_name;
@@ -61,15 +63,38 @@ pub(super) fn to_create(
     }
 }
 
-/// Drops a table that this import has made, unless it has rows: nothing is left of a failure.
+/// Rejects a user who could create the table, but could write no row into it.
+pub(super) async fn check_may_write(server: &Server, name: &str) -> Result<(), Failure> {
+    let Some(user) = signed_in_user(server).await else { return Ok(()) };
+    let writes = |grant: &Grant| {
+        matches!(grant.right, Right::Write | Right::Admin)
+            && grant.on.as_deref().is_none_or(|on| on == name)
+    };
+    if user.grants.iter().any(writes) {
+        return Ok(());
+    }
+    let table = Some(name.to_owned());
+    let denial = RequestError::NotPermitted { user: user.name, right: Right::Write, table };
+    Err(Failure::fix(denial.to_string()))
+}
+
+/// Drops a table that this import has created, unless it has rows, so that a failure leaves nothing.
 pub(super) async fn drop_if_empty(server: &Server, name: &str) -> Result<(), Failure> {
-    if server.ask(server.rows_of(name).count()).await? == 0 {
-        server.ask(server.drop_table(name)).await?;
+    match server.rows_of(name).count().await {
+        Ok(0) => server.ask(server.drop_table(name)).await?,
+        Ok(_) => {}
+        // Another client may have written rows in the meantime.
+        Err(error) if error.code() == Some(Code::NotPermitted) => eprintln!(
+            "the new table {name} is kept, as you may not read it to check that it is empty; to \
+             remove it: breccia table drop {name}"
+        ),
+        Err(error) => return Err(server.failed(error)),
     }
     Ok(())
 }
 
-/// Widens the columns that a table had to those of the file, and says which change their type.
+/// Widens the columns of a table to hold those of the file, and reports which change their type.
+/// The rows are written by now, so a user who may not change the table gets a note, not an error.
 pub(super) async fn declare(
     server: &Server,
     name: &str,
@@ -78,13 +103,39 @@ pub(super) async fn declare(
     key: Option<String>,
 ) -> Result<(), Failure> {
     let columns = merge_columns(&old.columns, found);
+    match server.set_columns(name, &columns, key.or(old.key_template)).await {
+        Ok(_) => {}
+        Err(error) if error.code() == Some(Code::NotPermitted) => {
+            if let Some(command) = alter_command(name, &old.columns, &columns) {
+                eprintln!(
+                    "the rows are written, but their columns are not declared, which needs the \
+                     permission manage; a user who has it can run: {command}"
+                );
+            }
+            return Ok(());
+        }
+        Err(error) => return Err(server.failed(error)),
+    }
     for (Column { name, column_type, .. }, new) in old.columns.iter().zip(&columns) {
         if *column_type != new.column_type {
             let (old, new) = (type_name(*column_type), type_name(new.column_type));
             eprintln!("the column {name} is {new} from now on: it has values that are not {old}");
         }
     }
-    server.ask(server.set_columns(name, &columns, key.or(old.key_template))).await.map(drop)
+    Ok(())
+}
+
+/// The command that declares the columns which are new or have another type; `None` if none is.
+fn alter_command(table: &str, old: &[Column], new: &[Column]) -> Option<String> {
+    let is_declared = |column: &&Column| {
+        old.iter().any(|old| old.name == column.name && old.column_type == column.column_type)
+    };
+    let options = new.iter().filter(|column| !is_declared(column)).map(|column| {
+        let name = column.name.replace('\'', r"'\''");
+        format!(" --column='{name}:{}'", type_name(column.column_type))
+    });
+    let options: String = options.collect();
+    (!options.is_empty()).then(|| format!("breccia table alter {table}{options}"))
 }
 
 /// The columns of a table that has rows of both descriptions, the old ones first.

@@ -1,5 +1,7 @@
 //! Files in, files out.
 
+mod permissions;
+
 use std::io::Write;
 use std::path::Path;
 
