@@ -7,10 +7,10 @@
 //! export anew lose this, so where a table declares the type of a member, that counts.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io::{self, Write};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use breccia_types::{ColumnType, TableKind, TableOptions};
 use bytes::Bytes;
 use serde_json::value::RawValue;
@@ -74,7 +74,9 @@ impl Header {
             }
         }
         let described = options.columns.iter().map(|column| column.name.clone());
-        let members: Vec<_> = described.filter(|name| !RESERVED.contains(&name.as_str())).collect();
+        // A table can declare a name twice, but a header cannot.
+        let mut taken = HashSet::from(RESERVED.map(str::to_owned));
+        let members: Vec<_> = described.filter(|name| taken.insert(name.clone())).collect();
         match members.is_empty() {
             true => columns.push(Column::Value),
             false => columns.extend(members.into_iter().map(Column::Member)),
@@ -110,7 +112,9 @@ impl Header {
     /// # Errors
     /// If the output cannot be written.
     pub(crate) fn write(&self, out: &mut impl Write) -> io::Result<()> {
-        write_record(out, self.columns.iter().map(|column| (column.name().into(), false)))
+        // Without quotes, an import would trim the name, or number the column if it has none.
+        let names = self.columns.iter().map(Column::name);
+        write_record(out, names.map(|name| (name.into(), name.is_empty() || name.trim() != name)))
     }
 
     /// Writes a row; `presented` is what people see of a state. Returns how many members its
@@ -142,7 +146,7 @@ impl Header {
                 (Column::Value, Content::State(_)) => (presented.unwrap_or_default().into(), false),
                 (Column::State, Content::State(state)) => (to_base64(state).into(), false),
                 (Column::Member(name) | Column::Typed(name, _), _) => match members.remove(name) {
-                    Some(value) => to_member(value)?,
+                    Some(value) => to_member(value),
                     None => ("".into(), false),
                 },
                 _ => ("".into(), false),
@@ -263,27 +267,28 @@ fn is_true(text: &str) -> Result<bool, String> {
 fn members_of<'v>(key: &[u8], value: &'v [u8]) -> Result<HashMap<String, &'v RawValue>, Failure> {
     serde_json::from_slice(value).map_err(|_| {
         Failure::fix(format!(
-            "the value of key {} is no JSON object, so it has no columns: use --format ndjson",
+            "the value of key {} is not a JSON object, so it has no columns: use --format ndjson",
             show(key)
         ))
     })
 }
 
 /// A member as a field: its text, and whether that must be in quotes.
-fn to_member(value: &RawValue) -> Result<(Cow<'_, str>, bool)> {
+fn to_member(value: &RawValue) -> (Cow<'_, str>, bool) {
     let json = value.get();
     if json == "null" {
-        return Ok(("".into(), false));
+        return ("".into(), false);
     }
     if !json.starts_with('"') {
-        return Ok((json.into(), false));
+        return (json.into(), false);
     }
-    let text: String = serde_json::from_str(json).context("a string of a value cannot be read")?;
-    Ok(match (json_of(Field { text: &text, quoted: false }), text.is_empty()) {
+    // A string with half of a surrogate pair has no form in UTF-8, and stays JSON.
+    let Ok(text) = serde_json::from_str::<String>(json) else { return (json.into(), true) };
+    match (json_of(Field { text: &text, quoted: false }), text.is_empty()) {
         (None, false) => (text.into(), false),
         _ if json_of(Field { text: &text, quoted: true }).is_none() => (text.into(), true),
         _ => (json.into(), true),
-    })
+    }
 }
 
 /// Adds a member to an object that is not closed.

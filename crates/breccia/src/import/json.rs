@@ -33,7 +33,8 @@ struct Documents {
 /// The rows of a text that begins with `first`. Without keys it must be an export: each of the
 /// first lines that is a JSON object must have the form of one.
 pub(super) fn open(first: &[u8], text: Text, keys: Option<Keys>) -> Result<Box<dyn Rows>> {
-    let mut lines = Lines::new(if first.starts_with(b"[") { elements(text) } else { text });
+    let text = if first.starts_with(b"[") { elements(text) } else { text };
+    let mut lines = if keys.is_none() { Lines::of_export(text) } else { Lines::new(text) };
     let first = lines.peek(FIRST_LINES, FIRST_BYTES)?;
     let (mut members, mut objects, mut faults) = (Members::default(), Vec::new(), Vec::new());
     for line in first.iter().filter(|line| !line.is_blank()) {
@@ -42,6 +43,8 @@ pub(super) fn open(first: &[u8], text: Text, keys: Option<Keys>) -> Result<Box<d
                 members.observe(&object);
                 objects.push(line);
             }
+            // An export copies JSON values that are too deep to parse, or have huge numbers.
+            Err(_) if keys.is_none() && exported(line).is_ok() => objects.push(line),
             Err(reason) => faults.push(format!("line {}: {reason}", line.number)),
         }
     }

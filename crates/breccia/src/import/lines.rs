@@ -4,12 +4,15 @@ use std::collections::VecDeque;
 use std::io::{self, BufRead, Read};
 
 use anyhow::{Context, Result};
-use breccia_types::limits::VALUE_BYTES_MAX;
+use breccia_types::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 use super::source::Text;
 
 /// The longest line, in bytes; a longer one is a bad line. It holds the largest value in base64.
 pub(super) const LINE_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
+/// The same in an export. JSON writes a control character in six bytes, and each row has some
+/// bytes of names and timestamps.
+const EXPORTED_LINE_BYTES_MAX: usize = 6 * (KEY_BYTES_MAX + VALUE_BYTES_MAX) + 1_024;
 
 /// The number of a line, from 1, and what begins there or why that is invalid.
 pub(super) type Numbered<T> = (u64, Result<T, String>);
@@ -33,13 +36,21 @@ impl Line {
     pub(super) fn is_blank(&self) -> bool {
         self.bytes.trim_ascii().is_empty()
     }
+
+    /// Appends the line as it was read, for [`Lines::put_back`].
+    pub(super) fn append_to(&self, text: &mut Vec<u8>) {
+        text.extend_from_slice(&self.bytes);
+        // One more byte makes a line that was cut too long again.
+        text.extend_from_slice(if self.is_cut { b"_\n" } else { self.line_break });
+    }
 }
 
 /// Reads lines.
 pub(super) struct Lines {
     text: Text,
     last: u64,
-    again: VecDeque<Line>,
+    /// What was put back. As bytes, since a value may have millions of short lines.
+    again: VecDeque<u8>,
     bytes_max: usize,
 }
 
@@ -48,10 +59,15 @@ impl Lines {
         Self { text, last: 0, again: VecDeque::new(), bytes_max: LINE_BYTES_MAX }
     }
 
+    /// Reads lines that may be as long as an export writes them.
+    pub(super) fn of_export(text: Text) -> Self {
+        Self { bytes_max: EXPORTED_LINE_BYTES_MAX, ..Self::new(text) }
+    }
+
     /// The next line that is wanted, or `None` at the end.
     pub(super) fn find(&mut self, is_wanted: impl Fn(&Line) -> bool) -> Result<Option<Line>> {
         loop {
-            let next = self.again.pop_front().map_or_else(|| self.read(), |line| Ok(Some(line)));
+            let next = self.read();
             let next =
                 next.with_context(|| format!("the file cannot be read after line {}", self.last))?;
             if next.as_ref().is_none_or(&is_wanted) {
@@ -62,7 +78,8 @@ impl Lines {
 
     fn read(&mut self) -> io::Result<Option<Line>> {
         let mut bytes = Vec::new();
-        if self.text.by_ref().take(self.bytes_max as u64 + 1).read_until(b'\n', &mut bytes)? == 0 {
+        let mut text = (&mut self.again).chain(&mut self.text);
+        if text.by_ref().take(self.bytes_max as u64 + 1).read_until(b'\n', &mut bytes)? == 0 {
             return Ok(None);
         }
         self.last += 1;
@@ -71,7 +88,7 @@ impl Lines {
         bytes.truncate(bytes.len() - line_break.len());
         let is_cut = bytes.len() > self.bytes_max;
         if is_cut {
-            self.text.skip_until(b'\n')?;
+            text.skip_until(b'\n')?;
             bytes.truncate(self.bytes_max);
         }
         Ok(Some(Line { number: self.last, bytes, line_break, is_cut }))
@@ -85,13 +102,20 @@ impl Lines {
             bytes += line.bytes.len();
             lines.push(line);
         }
-        self.put_back(lines.clone());
+        let mut text = Vec::with_capacity(bytes + 2 * lines.len());
+        lines.iter().for_each(|line| line.append_to(&mut text));
+        self.put_back(text, lines.len());
         Ok(lines)
     }
 
-    /// Has lines read once more, in their order.
-    pub(super) fn put_back(&mut self, lines: Vec<Line>) {
-        lines.into_iter().rev().for_each(|line| self.again.push_front(line));
+    /// Has the last `count` lines read again; `text` is what [`Line::append_to`] made of them.
+    pub(super) fn put_back(&mut self, text: Vec<u8>, count: usize) {
+        self.last -= count as u64;
+        if self.again.is_empty() {
+            self.again = text.into();
+        } else {
+            text.into_iter().rev().for_each(|byte| self.again.push_front(byte));
+        }
     }
 }
 
@@ -126,6 +150,7 @@ mod tests {
     fn a_line_that_is_too_long_is_cut_and_the_next_is_whole() {
         let mut lines = Lines::of("abcdef\nabc\nxy\n");
         lines.bytes_max = 3;
+        assert_eq!(lines.peek(2, 100).expect("reads").len(), 2);
         let read = all(lines);
         let want = [(1, "abc".into(), false), (2, "abc".into(), true), (3, "xy".into(), true)];
         assert_eq!(read, want);
@@ -136,7 +161,10 @@ mod tests {
         let mut lines = Lines::of("a\nb\nc\n");
         let first = lines.find(|_| true).expect("reads").expect("a");
         let second = lines.find(|_| true).expect("reads").expect("b");
-        lines.put_back(vec![first, second]);
+        let mut text = Vec::new();
+        first.append_to(&mut text);
+        second.append_to(&mut text);
+        lines.put_back(text, 2);
         assert_eq!(lines.peek(9, 2).expect("reads").len(), 2);
         let numbers: Vec<u64> = all(lines).into_iter().map(|(number, ..)| number).collect();
         assert_eq!(numbers, [1, 2, 3]);

@@ -10,6 +10,7 @@ use encoding_rs::{Encoding, UTF_8};
 use encoding_rs_io::DecodeReaderBytesBuilder;
 use indicatif::ProgressBar;
 
+use super::format::export_delimiter;
 use super::spool::{SPOOL_BYTES_MAX, spool};
 use crate::exit::Failure;
 use crate::progress;
@@ -130,7 +131,7 @@ fn decoded(saved: Text, encoding: Option<&'static Encoding>) -> Result<(Vec<u8>,
         return Err(Failure::fix(*reason).into());
     }
     let marked = Encoding::for_bom(&first).map(|(marked, _)| marked);
-    if encoding.is_none() && marked.is_none_or(|marked| marked == UTF_8) && first.contains(&0) {
+    if encoding.is_none() && marked.is_none_or(|marked| marked == UTF_8) && is_binary(&first) {
         return Err(Failure::fix(
             "it has zero bytes, so it is no text in UTF-8: if it is UTF-16, say --encoding utf-16le",
         )
@@ -147,6 +148,20 @@ fn decoded(saved: Text, encoding: Option<&'static Encoding>) -> Result<(Vec<u8>,
         text = mapped(text, |byte| if byte == b'\r' { b'\n' } else { byte });
     }
     Ok((first.trim_ascii_start().to_vec(), text))
+}
+
+/// Whether the zero bytes at the start of a file show that it is UTF-16 or binary. In UTF-8 they can
+/// be data, as in the keys of an export, but they do not occur in a header.
+fn is_binary(first: &[u8]) -> bool {
+    let first = first.strip_prefix("\u{feff}".as_bytes()).unwrap_or(first).trim_ascii_start();
+    if !first.contains(&0) || export_delimiter(first).is_some() {
+        return false;
+    }
+    // In UTF-16LE, the zero byte of a line end follows it.
+    let line_end = first.iter().position(|byte| matches!(byte, b'\n' | b'\r'));
+    let header = line_end.and_then(|end| first.get(..end + 2)).unwrap_or(first);
+    // The sample may end within a character.
+    header.contains(&0) || str::from_utf8(first).is_err_and(|error| error.error_len().is_some())
 }
 
 /// The first bytes, and the whole text.
@@ -269,11 +284,24 @@ mod tests {
     }
 
     #[test]
+    fn zero_bytes_below_the_header_are_data() {
+        for text in ["_key,_value\n\0,\0\n", "_key,\0\na,b\n", "id,name\n1,a\0b\n"] {
+            assert_eq!(read(text.as_bytes(), None).expect("text"), text);
+            assert_eq!(read(format!("\u{feff}{text}").as_bytes(), None).expect("text"), text);
+        }
+    }
+
+    #[test]
     fn what_is_no_text_is_named() {
         for (bytes, said) in [
             (&b"PK\x03\x04xl/workbook"[..], "workbook"),
             (b"PAR1...", "Parquet"),
             (b"a\0,\0b\0", "--encoding utf-16le"),
+            (b"\0a\0,\0b", "--encoding utf-16le"),
+            (&utf16("_key,_value\na,b\n", u16::to_le_bytes), "--encoding utf-16le"),
+            (&utf16("\r\nid\r\n1", u16::to_le_bytes), "--encoding utf-16le"),
+            (&utf16("имя\nда", u16::to_le_bytes), "--encoding utf-16le"),
+            (b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR", "zero bytes"),
         ] {
             let message = read(bytes, None).expect_err("no text").to_string();
             assert!(message.contains(said), "{message}");

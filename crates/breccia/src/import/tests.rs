@@ -1,4 +1,4 @@
-//! Opens texts as `import` opens files, for the tests of this module.
+//! Opens texts as `import` opens files, for the tests of this module, and tests unusual exports.
 
 use super::*;
 
@@ -48,4 +48,48 @@ pub(super) fn all(rows: &mut dyn Rows) -> Vec<Result<(String, String), (u64, Str
         Err(reason) => Err((line, reason)),
     });
     all.collect()
+}
+
+/// The rows of an export, all of which must be valid.
+fn restored(text: &str) -> Vec<(String, String)> {
+    let rows = all(&mut *Asked::default().open("export", text).expect("an export"));
+    rows.into_iter().map(|row| row.expect("a row")).collect()
+}
+
+fn row(key: &str, value: &str) -> (String, String) {
+    (key.to_owned(), value.to_owned())
+}
+
+#[test]
+fn the_lines_within_a_value_do_not_change_how_an_export_is_read() {
+    let value = "a,b,c,\n".repeat(5);
+    assert_eq!(restored(&format!("_key,_value\nk,\"{value}\"\n")), [row("k", &value)]);
+    assert_eq!(restored("_key,_value,\nk,v,\n"), [row("k", "v")], "saved with a last delimiter");
+}
+
+#[test]
+fn a_blank_record_of_an_export_is_a_row_only_where_the_empty_key_belongs() {
+    assert_eq!(restored("_key,_value\n,\nk,v\n,\n"), [row("", ""), row("k", "v")]);
+}
+
+#[test]
+fn an_export_is_recognized_whatever_json_its_values_hold() {
+    let deep = format!("{}{}", "[".repeat(200), "]".repeat(200));
+    for value in [deep.as_str(), "[1e999]", r#"["\ud800"]"#] {
+        assert_eq!(restored(&format!(r#"{{"key":"k","value":{value}}}"#)), [row("k", value)]);
+    }
+}
+
+#[test]
+fn an_exported_value_may_have_any_number_of_lines() {
+    let value = "\n".repeat(1_000_001);
+    assert!(restored(&format!("_key,_value\nk,\"{value}\"\n")) == [row("k", &value)]);
+}
+
+#[test]
+fn an_exported_value_may_be_six_times_as_long_as_it_is_stored() {
+    // Such as a sparse bitmap.
+    let bytes = lines::LINE_BYTES_MAX / 6 + 1;
+    let line = format!(r#"{{"key":"k","value":"{}"}}"#, r"\u0000".repeat(bytes));
+    assert!(restored(&line) == [row("k", &"\0".repeat(bytes))]);
 }

@@ -1,5 +1,7 @@
 //! What an export writes, an import makes the same table of.
 
+mod arbitrary;
+
 use std::io::Read;
 use std::process::Stdio;
 

@@ -1,10 +1,9 @@
-//! From the last released version to this one, node by node, while clients write.
+//! From each released version to this one, node by node, while clients write.
 //!
-//! `BRECCIA_RELEASED` names the binary of that version. Without it there is nothing to compare with.
+//! `BRECCIA_RELEASED` lists the binaries of those versions, separated by colons.
 
 use std::collections::BTreeMap;
-use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -18,11 +17,21 @@ use breccia_testkit::redis::blocking::Connection;
 use breccia_testkit::stored;
 use breccia_testkit::waiting::wait_for;
 use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::released;
 
 const NODES: usize = 3;
 /// The level of this version.
 const LEVEL: u8 = breccia_types::Level::KNOWN.get().to_le_bytes()[0];
+const DELIFEQ: [&str; 3] = ["DELIFEQ", "lock", "mine"];
+/// The level that introduced that command.
+const DELIFEQ_LEVEL: u64 = 5;
 const ARGS: [&str; 4] = ["--memory", "64MiB", "--log", "warn"];
+/// The orders in which nodes are upgraded. The released versions take turns, so that a further
+/// release does not lengthen the test; with two, each node is upgraded first from each of them.
+const ORDERS: [[usize; NODES]; 6] =
+    [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]];
 
 /// Adds one to counters, through any node, until told to stop.
 struct Load {
@@ -99,11 +108,13 @@ fn released_node(released: &Path, folder: &Path, more: &[&str]) -> Command {
     serve(in_folder(Command::new(released), folder), more)
 }
 
-/// Starts the old version once more. It does not open a node's folder; and with a new one the others will
-/// have nothing to do with it, and say why.
-fn go_back(released: &Path, folder: &Path, other: &Node) {
+/// Starts a version of a lower level after the upgrade. It does not open a node's data directory,
+/// and with a new directory the other nodes reject it and say why.
+fn assert_no_way_back(released: &Path, folder: &Path, other: &Node, old_level: u64) {
     let said = run(&mut released_node(released, folder, &ARGS), b"");
-    assert!(said.err.contains("the applied position"), "{}", said.err);
+    // The first version does not know levels.
+    let reason = if old_level == 1 { "the applied position" } else { "level" };
+    assert!(said.code != 0 && said.err.contains(reason), "{said:?}");
     let new = tempfile::tempdir().expect("a folder");
     let mut command = released_node(released, new.path(), &["--join", &other.peer]);
     let _old = Process::start(command.stdout(Stdio::null())).expect("the binary starts");
@@ -113,8 +124,16 @@ fn go_back(released: &Path, folder: &Path, other: &Node) {
     });
 }
 
-fn upgrade_in(order: [usize; NODES], released: &Path) {
-    let folders: Vec<_> = (0..NODES).map(|_| tempfile::tempdir().expect("a folder")).collect();
+/// Starts a version of the same level after the upgrade: it serves as a member again.
+fn assert_way_back(released: &Path, folder: &Path, other: &Node) {
+    let old = Node::launch(folder, released_node(released, folder, &ARGS));
+    wait_until_whole(other);
+    wait_for("it serves the rows", || old.run(&["get", "redis", "counter-0"]).code == 0);
+    assert!(old.end_by(Signal::TERM).success());
+}
+
+/// Starts a cluster of a released version, and returns its nodes and its level.
+fn start_released(released: &Path, folders: &[TempDir]) -> (BTreeMap<usize, Node>, u64) {
     let mut nodes: BTreeMap<usize, Node> = BTreeMap::new();
     for (at, folder) in folders.iter().enumerate() {
         let first = nodes.get(&0).map(|node| node.peer.clone());
@@ -127,6 +146,30 @@ fn upgrade_in(order: [usize; NODES], released: &Path) {
             .insert(at, Node::launch(folder.path(), released_node(released, folder.path(), &args)));
     }
     wait_until_whole(&nodes[&0]);
+    let has_levels = !nodes[&0].run(&["upgrade"]).err.contains("does not know this call");
+    let old_level = if has_levels { level(&nodes[&0])["level"].as_u64() } else { Some(1) };
+    (nodes, old_level.expect("a level"))
+}
+
+/// Checks that the level stays as it was until the upgrade is finished, and finishes it.
+fn finish(nodes: &BTreeMap<usize, Node>, old_level: u64) {
+    let next_level = if old_level < LEVEL.into() { LEVEL.into() } else { Value::Null };
+    wait_for("all know the new level", || level(&nodes[&0])["next_level"] == next_level);
+    let status = level(&nodes[&0]);
+    assert_eq!(status["level"], old_level, "{status}");
+    if old_level < DELIFEQ_LEVEL {
+        let refused = Connection::open(&nodes[&2].resp).ask(&DELIFEQ);
+        assert!(refused.contains("the cluster's upgrade is not finished"), "{refused}");
+    }
+    nodes[&1].run(&["upgrade", "finish"]).ok();
+    wait_for("every shard uses the new level", || {
+        nodes.values().all(|node| level(node)["level"] == LEVEL)
+    });
+}
+
+fn upgrade_in(order: [usize; NODES], released: &Path) {
+    let folders: Vec<_> = (0..NODES).map(|_| tempfile::tempdir().expect("a folder")).collect();
+    let (mut nodes, old_level) = start_released(released, &folders);
     let addresses = Arc::new(parking_lot::Mutex::new(Vec::new()));
     let tell = |nodes: &BTreeMap<usize, Node>| {
         *addresses.lock() = nodes.values().map(|node| node.resp.clone()).collect();
@@ -143,20 +186,11 @@ fn upgrade_in(order: [usize; NODES], released: &Path) {
         nodes.insert(at, Node::start_with(folders[at].path(), &ARGS));
         tell(&nodes);
     }
-    wait_for("all know the new level", || level(&nodes[&0])["next_level"] == LEVEL);
-    let status = level(&nodes[&0]);
-    assert_eq!((&status["level"], &status["next_level"]), (&1.into(), &LEVEL.into()), "{status}");
-    let mut client = Connection::open(&nodes[&2].resp);
-    let release = ["DELIFEQ", "lock", "mine"];
-    let refused = client.ask(&release);
-    assert!(refused.contains("the cluster's upgrade is not finished"), "{refused}");
-    nodes[&1].run(&["upgrade", "finish"]).ok();
-    wait_for("every shard uses the new level", || {
-        nodes.values().all(|node| level(node)["level"] == LEVEL)
-    });
+    finish(&nodes, old_level);
     let (acknowledged, unknown) = load.end();
     assert!(acknowledged > 100, "{acknowledged} were acknowledged");
-    assert_eq!(client.ask(&release), ":0");
+    let mut client = Connection::open(&nodes[&2].resp);
+    assert_eq!(client.ask(&DELIFEQ), ":0");
     let read = |counter: u64| client.ask(&["GET", &format!("counter-{counter}")]).parse::<u64>();
     let counted: u64 = (0..COUNTERS).map(read).map(|found| found.unwrap_or(0)).sum();
     let possible = acknowledged..=acknowledged + unknown;
@@ -164,7 +198,11 @@ fn upgrade_in(order: [usize; NODES], released: &Path) {
     wait_until_whole(&nodes[&0]);
     let [late, other, _] = order;
     assert!(nodes.remove(&late).expect("a node").end_by(Signal::TERM).success());
-    go_back(released, folders[late].path(), &nodes[&other]);
+    if old_level < LEVEL.into() {
+        assert_no_way_back(released, folders[late].path(), &nodes[&other], old_level);
+    } else {
+        assert_way_back(released, folders[late].path(), &nodes[&other]);
+    }
     // It has done no harm.
     nodes.insert(late, Node::start_with(folders[late].path(), &ARGS));
     wait_until_whole(&nodes[&0]);
@@ -178,14 +216,11 @@ fn upgrade_in(order: [usize; NODES], released: &Path) {
 
 #[test]
 fn a_cluster_goes_to_this_version_in_any_order_under_load_and_replicas_stay_equal() {
-    let Some(released) = std::env::var_os("BRECCIA_RELEASED").map(PathBuf::from) else {
-        // Cargo hides what a test that passes prints otherwise.
-        let why = "not tried: BRECCIA_RELEASED names no binary of the last version";
-        let _ = writeln!(std::io::stderr(), "{why}");
-        return;
-    };
-    for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
-        upgrade_in(order, &released);
+    let binaries = released::binaries("rolling upgrades");
+    let turns = ORDERS.len().max(binaries.len());
+    for (released, order) in binaries.iter().cycle().zip(ORDERS.into_iter().cycle()).take(turns) {
+        println!("upgrading from {} in the order {order:?}", released.display());
+        upgrade_in(order, released);
     }
 }
 

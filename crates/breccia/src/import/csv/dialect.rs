@@ -109,7 +109,10 @@ impl Split {
     /// The layout of what is below a line.
     fn dialect(&self, above: u64) -> Dialect {
         let mut table = self.records.iter().filter(|record| record.line > above);
-        let ends_empty = table.clone().next().is_some_and(|header| header.len() > 1)
+        let ends_empty = table
+            .clone()
+            .next()
+            .is_some_and(|header| header.len() > 1 && header.iter().last() == Some(""))
             && table.clone().all(|record| {
                 record.len() < self.fields || record.iter().last().is_some_and(str::is_empty)
             });
@@ -145,6 +148,7 @@ mod tests {
             ("a,b,\n1,2,\n", Dialect { ends_empty: true, ..plain(b',') }),
             ("a, b,\n1, 2,\n", Dialect { trims: true, ends_empty: true, ..plain(b',') }),
             ("a,b,\n1,2,\n1,2,3\n", plain(b',')),
+            ("a,b\n1,2,\n3,4,\n", plain(b',')),
             ("", plain(b',')),
         ] {
             let first = Lines::of(text).peek(100, 10_000).expect("reads");

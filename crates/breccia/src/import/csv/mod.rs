@@ -78,13 +78,18 @@ pub(super) fn open(source: &mut Source, text: Text, file: Expected<'_>) -> Resul
 
 /// Reads the header of an export.
 pub(super) fn open_export(text: Text, delimiter: u8, declared: &[Column]) -> Result<Box<dyn Rows>> {
-    let mut lines = Lines::new(text);
+    let mut lines = Lines::of_export(text);
     let first = lines.peek(DIALECT_LINES, DIALECT_BYTES)?;
-    let ends_empty = Dialect::of(&first, delimiter, &[KEY.to_owned()]).ends_empty;
+    // The header decides first: the lines of a value with line breaks can look like anything.
+    let names = first.iter().find(|line| !line.is_blank());
+    let names = names.and_then(|line| split_line(line, delimiter));
+    let last_name = names.as_ref().and_then(|names| names.fields().last());
+    let ends_empty = last_name.is_some_and(|name| name.text.is_empty() && !name.quoted)
+        && Dialect::of(&first, delimiter, &[KEY.to_owned()]).ends_empty;
     let (names, records) =
-        Records::open(lines, Dialect { ends_empty, ..Dialect::plain(delimiter) })?;
+        Records::open_export(lines, Dialect { ends_empty, ..Dialect::plain(delimiter) })?;
     let mut header = Header::read(&names)?.declared_by(declared, delimiter != b',');
     let first = first.iter().filter_map(|line| split_line(line, delimiter));
     first.for_each(|record| header.learn(record.fields()));
-    Ok(Box::new(Exported { records: records.of_export(), header, members: Members::default() }))
+    Ok(Box::new(Exported { records, header, members: Members::default(), has_begun: false }))
 }

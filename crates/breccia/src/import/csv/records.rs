@@ -14,8 +14,6 @@ use crate::import::lines::{LINE_BYTES_MAX, Line, Lines, Numbered};
 
 /// The most lines that one record may span, through line breaks in quotes.
 const RECORD_LINES_MAX: usize = 10_000;
-/// The same of a file whose quotes are known to be in order.
-const EXPORTED_RECORD_LINES_MAX: usize = 1_000_000;
 
 const NO_UTF8: &str =
     "it is not UTF-8; if the file comes from Windows, say --encoding windows-1252";
@@ -90,55 +88,71 @@ pub(super) struct Records {
 impl Records {
     /// The names in the header, and the records below it.
     pub(super) fn open(lines: Lines, dialect: Dialect) -> Result<(Vec<String>, Self)> {
+        let records = Self { lines, dialect, width: None, lines_max: RECORD_LINES_MAX };
+        records.read_header(|position, field| column_name(position, field.text))
+    }
+
+    /// The same for an export, where a name in quotes is exact and a value may have any number of
+    /// lines.
+    pub(super) fn open_export(lines: Lines, dialect: Dialect) -> Result<(Vec<String>, Self)> {
+        let records = Self { lines, dialect, width: None, lines_max: usize::MAX };
+        records.read_header(|position, field| match field.quoted {
+            true => field.text.to_owned(),
+            false => column_name(position, field.text),
+        })
+    }
+
+    fn read_header(
+        mut self,
+        name_of: fn(usize, Field<'_>) -> String,
+    ) -> Result<(Vec<String>, Self)> {
         let refuse = |reason: String| Err(Failure::fix(reason).into());
-        let mut records = Self { lines, dialect, width: None, lines_max: RECORD_LINES_MAX };
-        let header = match records.next()? {
+        let header = match self.next()? {
             None => return refuse("the file is empty: it needs a header line".to_owned()),
             Some((line, Err(reason))) => {
                 return refuse(format!("line {line}, the header: {reason}"));
             }
             Some((_, Ok(header))) => header,
         };
-        let width = header.len() - usize::from(dialect.ends_empty);
+        let width = header.len() - usize::from(self.dialect.ends_empty);
         if width > COLUMNS_MAX {
             return refuse(format!("the file has more than {COLUMNS_MAX} columns"));
         }
         let mut names = Vec::new();
-        for name in header.iter().take(width).enumerate().map(|(at, name)| column_name(at, name)) {
+        for name in header.fields().take(width).enumerate().map(|(at, field)| name_of(at, field)) {
             if names.contains(&name) {
                 return refuse(format!("the header names {name:?} twice"));
             }
             names.push(name);
         }
-        Ok((names, Self { width: Some(width), ..records }))
-    }
-
-    /// The same, whose records may be as long as an export writes them.
-    pub(super) fn of_export(self) -> Self {
-        Self { lines_max: EXPORTED_RECORD_LINES_MAX, ..self }
+        Ok((names, Self { width: Some(width), ..self }))
     }
 
     /// The next record, or what is wrong with the next line; `None` at the end.
     pub(super) fn next(&mut self) -> Result<Option<Numbered<Record>>> {
         let above = self.dialect.above;
         let counts = |line: &Line| line.number > above && line.bytes.iter().any(|b| *b != b' ');
-        let Some(first) = self.lines.find(counts)? else { return Ok(None) };
-        let (mut parser, mut more) = (Parser::default(), Vec::new());
+        let Some(mut line) = self.lines.find(counts)? else { return Ok(None) };
+        let (first, mut parser) = (line.number, Parser::default());
+        // The lines after the first, to be read again if the record is invalid.
+        let (mut more, mut more_count) = (Vec::new(), 0);
         let record = loop {
-            match parser.feed(more.last().unwrap_or(&first), self.dialect) {
+            match parser.feed(&line, self.dialect) {
                 Err(reason) => break Err(reason.to_owned()),
-                Ok(()) if !parser.is_open => break self.checked(parser.record(first.number)),
+                Ok(()) if !parser.is_open => break self.checked(parser.record(first)),
                 Ok(()) => {}
             }
-            if more.len() + 1 >= self.lines_max || parser.bytes.len() > LINE_BYTES_MAX {
-                break Err(format!("a quote is not closed within {} lines", more.len() + 1));
+            if more_count + 1 >= self.lines_max || parser.bytes.len() > LINE_BYTES_MAX {
+                break Err(format!("a quote is not closed within {} lines", more_count + 1));
             }
             match self.lines.find(|_| true)? {
-                Some(line) => more.push(line),
+                Some(next) => line = next,
                 None => break Err("a quote is opened and never closed".to_owned()),
             }
+            line.append_to(&mut more);
+            more_count += 1;
         };
-        Ok(Some((first.number, record.inspect_err(|_| self.lines.put_back(more)))))
+        Ok(Some((first, record.inspect_err(|_| self.lines.put_back(more, more_count)))))
     }
 
     fn checked(&self, record: Result<Record, &str>) -> Result<Record, String> {

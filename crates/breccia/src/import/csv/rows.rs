@@ -93,14 +93,18 @@ pub(super) struct Exported {
     pub(super) records: Records,
     pub(super) header: Header,
     pub(super) members: Members,
+    /// Whether a record was read.
+    pub(super) has_begun: bool,
 }
 
 impl Rows for Exported {
     fn next(&mut self) -> Result<Option<Numbered<ExportedRow>>> {
-        // An empty key is in quotes.
+        // Spreadsheets add blank records below a table. An empty key is in quotes, except in the
+        // exports of the first release; as the smallest key, it is in the first record.
         let is_blank = |record: &Record| record.is_blank() && record.fields().all(|f| !f.quoted);
         while let Some((line, record)) = self.records.next()? {
-            if !record.as_ref().is_ok_and(is_blank) {
+            let is_first = !std::mem::replace(&mut self.has_begun, true);
+            if is_first || !record.as_ref().is_ok_and(is_blank) {
                 let row = record.and_then(|record| self.header.row_of(record.fields()));
                 let row = row.inspect(|row| self.members.observe_content(&row.content));
                 return Ok(Some((line, row)));
