@@ -2,6 +2,9 @@
 # Makes a Debian package and an archive of the release binaries, in target/package.
 #
 #   tools/package.sh [VERSION]
+#
+# DEBFULLNAME and DEBEMAIL name the maintainer of the package. DEBEMAIL may also be "Name <address>".
+# SOURCE_DATE_EPOCH dates the changelog; the default is the time of the last commit.
 set -euo pipefail
 umask 022
 cd "$(dirname "$0")/.."
@@ -10,6 +13,14 @@ target=$(realpath "${CARGO_TARGET_DIR:-target}")
 version=${1:-$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -1)}
 architecture=$(dpkg --print-architecture)
 out=$target/package
+packager='The Breccia developers'
+address=${DEBEMAIL:-maintainers@breccia.invalid}
+if [[ $address =~ ^(.*[^\ ])\ *\<(.+)\>$ ]]; then
+  packager=${BASH_REMATCH[1]}
+  address=${BASH_REMATCH[2]}
+fi
+maintainer="${DEBFULLNAME:-$packager} <$address>"
+seconds=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}
 root=$(mktemp -d)
 chmod 755 "$root"
 trap 'rm -rf "$root"' EXIT
@@ -45,14 +56,16 @@ install -Dm644 packaging/breccia.toml "$root/etc/breccia/breccia.toml"
 install -Dm644 -t "$share/doc/breccia" README.md LICENSE
 install -Dm644 -t "$share/doc/breccia" ARCHITECTURE.md CONTRIBUTING.md
 cp -r docs examples "$share/doc/breccia"
+rm -r "$share/doc/breccia/examples/stock/tests"
 # Links to what is not installed are text.
 find "$share/doc/breccia" -name '*.md' -exec sed -Ei \
   's,\[([^]]*)\]\((\.\./)*(crates|packaging|data|tools)/[^)]*\),\1,g' {} +
 licences | gzip -9n >"$share/doc/breccia/licences.gz"
-printf 'Breccia is under the Apache License 2.0: see LICENSE.\nThe licences of its dependencies are in licences.gz.\n' \
-  >"$share/doc/breccia/copyright"
+install -m644 packaging/copyright "$share/doc/breccia"
 "$root/usr/bin/breccia" man "$share/man/man1"
 gzip -9n "$share"/man/man1/*
+# `breccia bench` starts this program.
+ln -s breccia-bench.1.gz "$share/man/man1/breccia-load.1.gz"
 for shell in bash:bash-completion/completions/breccia zsh:zsh/vendor-completions/_breccia \
   fish:fish/vendor_completions.d/breccia.fish; do
   mkdir -p "$(dirname "$share/${shell#*:}")"
@@ -61,7 +74,19 @@ done
 
 mkdir -p "$out"
 name=breccia-$version-linux-$(uname -m)
-tar -C "$root" --owner=0 --group=0 --transform "s,^usr\\(/\\|\$\\),,;s,^,$name/," -czf "$out/$name.tar.gz" usr etc
+tar -C "$root" --owner=0 --group=0 --transform "s,^usr,$name,S;s,^etc,$name/etc,S" -czf "$out/$name.tar.gz" usr etc
+
+# Debian has its own copy of the licence. A version with a Debian revision changes the name of the changelog.
+rm "$share/doc/breccia/LICENSE"
+changelog=changelog.gz
+[[ $version != *-* ]] || changelog=changelog.Debian.gz
+gzip -9n >"$share/doc/breccia/$changelog" <<END
+breccia ($version) unstable; urgency=medium
+
+  * Package Breccia $version.
+
+ -- $maintainer  $(date -uR -d "@$seconds")
+END
 
 mkdir -p "$root/DEBIAN" "$root/debian"
 echo 'Source: breccia' >"$root/debian/control"
@@ -69,11 +94,12 @@ libraries=$(cd "$root" && dpkg-shlibdeps -O usr/bin/* 2>/dev/null | sed 's/^shli
 rm -r "$root/debian"
 install -m755 -t "$root/DEBIAN" packaging/{postinst,prerm,postrm}
 echo /etc/breccia/breccia.toml >"$root/DEBIAN/conffiles"
+(cd "$root" && find usr -type f -print0 | sort -z | xargs -0 md5sum >DEBIAN/md5sums)
 cat >"$root/DEBIAN/control" <<END
 Package: breccia
 Version: $version
 Architecture: $architecture
-Maintainer: The Breccia developers
+Maintainer: $maintainer
 Installed-Size: $(du -sk --exclude=DEBIAN "$root" | cut -f1)
 Depends: $libraries, passwd
 Section: database

@@ -113,7 +113,14 @@ installed
 in_debian breccia bench --target "grpc://$http" --records 1000 --seconds 1
 end
 [ -s "$root/usr/share/man/man1/breccia-serve.1.gz" ]
+[ -s "$root/usr/share/doc/breccia/changelog.gz" ]
+# Where systemd runs, policy-rc.d is asked before the node is restarted or stopped.
+mkdir -p "$root/run/systemd/system"
+printf '#!/bin/sh\necho "$*" >>/tmp/policy.log\nexit 101\n' >"$root/usr/sbin/policy-rc.d"
+chmod +x "$root/usr/sbin/policy-rc.d"
+in_debian dpkg -i "/tmp/breccia_${version}_$(dpkg --print-architecture).deb"
 in_debian dpkg --purge breccia
+[ "$(cat "$root/tmp/policy.log")" = $'breccia.service try-restart\nbreccia.service stop' ]
 [ ! -e "$root/usr/bin/breccia" ]
 [ ! -e "$root/etc/breccia" ]
 [ -d "$root/var/lib/breccia/db" ]
