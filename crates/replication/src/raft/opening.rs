@@ -137,6 +137,7 @@ impl State {
             unready_since: None,
             reads: Vec::new(),
             vouchers: Vouchers::default(),
+            last_led_at: None,
             addresses: BTreeMap::new(),
             seen: Seen::default(),
         }

@@ -73,6 +73,9 @@ pub(crate) struct State {
     pub(crate) unready_since: Option<Moment>,
     pub(crate) reads: Vec<WaitingRead>,
     pub(crate) vouchers: Vouchers,
+    /// The latest [`State::led_at`] of this run, which still bounds the age of the replica's data
+    /// after it has lost the leadership.
+    pub(crate) last_led_at: Option<Moment>,
     /// Where replicas are that this one's membership does not name yet.
     pub(crate) addresses: BTreeMap<ReplicaId, NodeId>,
     /// What was last published.
@@ -104,7 +107,11 @@ impl Replica {
 
     /// Time passes.
     pub(crate) fn tick(&self) {
-        self.on(|state, now| state.raft.tick(now));
+        self.on(|state, now| {
+            // Before the tick, at which a leader without a majority steps down.
+            state.last_led_at = state.last_led_at.max(state.led_at());
+            state.raft.tick(now);
+        });
     }
 
     /// Looks at the replica's state.

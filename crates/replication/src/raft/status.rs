@@ -188,9 +188,9 @@ impl Replica {
 
     /// How old what the replica has applied may be; `None` if that is not known.
     pub(crate) fn staleness(&self) -> Option<Duration> {
-        let led = self.look(State::led_at);
+        let led = self.look(|state| state.led_at().max(state.last_led_at));
         let as_leader = led.map(|led| clock::now().since(led));
-        // What it knew before it led still holds.
+        // Each bound stays true when the role changes, because nothing that is applied is undone.
         as_leader.into_iter().chain(self.freshness.staleness()).min()
     }
 }

@@ -190,6 +190,26 @@ async fn a_follower_that_hears_only_a_deposed_leader_grows_old() {
     cluster.agree(&[1, 2, 3, 4, 5]).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_steps_down_is_as_old_as_its_last_contact_with_a_majority() {
+    let cluster = Cluster::with_voters(3).await;
+    let old = cluster.leader().await;
+    cluster.write("x").await;
+    let written = Instant::now();
+    wait_for("a majority confirms the leader after the write", async || {
+        let since = written.elapsed();
+        staleness(&cluster, old).is_some_and(|age| age < since)
+    })
+    .await;
+    let others = [old % 3 + 1, (old + 1) % 3 + 1].map(NodeId::new);
+    cluster.net.cut(&[NodeId::new(old)], &others);
+    let since = Instant::now();
+    wait_for("it steps down", async || !cluster.leaders().contains(&old)).await;
+    let age = staleness(&cluster, old).expect("it is known");
+    assert!(age <= written.elapsed(), "{age:?}");
+    grows_old(&cluster, old, since).await;
+}
+
 /// They have in their logs what the leader before acknowledged, and do not show it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_leader_that_does_not_apply_makes_nobody_fresh() {
