@@ -1,4 +1,5 @@
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -216,6 +217,99 @@ async fn a_shard_that_fails_fails_the_page() {
     shards.failing = Some(bad);
     let page = shards.page_of(Scan::default(), PAGE_BYTES_MAX).await;
     assert_eq!(page, Err(RequestError::Busy { shard: bad }));
+}
+
+/// Rows of one size that are dealt out to the shards in turn, and exist only while they are held.
+struct Dealt {
+    shards: u32,
+    row_bytes: usize,
+    counts: Arc<Mutex<Counts>>,
+}
+
+/// Bytes of rows.
+#[derive(Debug, Default, Clone, Copy)]
+struct Counts {
+    held: usize,
+    held_max: usize,
+    sent: usize,
+}
+
+struct Counted {
+    number: u32,
+    bytes: usize,
+    counts: Arc<Mutex<Counts>>,
+}
+
+impl Scanned for Counted {
+    fn place(&self) -> Cursor {
+        Cursor::behind(self.number.to_string().into())
+    }
+
+    fn bytes(&self) -> usize {
+        self.bytes
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        self.counts.lock().held -= self.bytes;
+    }
+}
+
+impl Dealt {
+    /// All numbers from here on have as many digits, and so sort like their keys.
+    const FIRST: u32 = 1 << 20;
+
+    fn row(&self, number: u32) -> Counted {
+        let mut counts = self.counts.lock();
+        counts.sent += self.row_bytes;
+        counts.held += self.row_bytes;
+        counts.held_max = counts.held_max.max(counts.held);
+        Counted { number, bytes: self.row_bytes, counts: Arc::clone(&self.counts) }
+    }
+}
+
+impl PageSource<Counted> for Dealt {
+    fn page(
+        &self,
+        shard: ShardId,
+        scan: Scan,
+        bytes_max: usize,
+    ) -> BoxFuture<'_, Result<Page<Counted>, RequestError>> {
+        async move {
+            let after = scan.cursor.map(|cursor| String::from_utf8_lossy(&cursor.after).parse());
+            let from = after.map_or(Self::FIRST, |after: Result<u32, _>| after.expect("a key") + 1);
+            let numbers = (from..).filter(|number| number % self.shards == shard.get());
+            let count = scan.limit.min(bytes_max.div_ceil(self.row_bytes));
+            let rows: Vec<_> = numbers.take(count).map(|number| self.row(number)).collect();
+            // The responses of all calls in flight exist at the same time.
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            Ok(Page { cursor: rows.last().map(Scanned::place), rows })
+        }
+        .boxed()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_page_holds_twice_its_limit_at_most_whatever_the_number_of_shards() {
+    const IN_FLIGHT: usize = 16;
+    for shards in [1, 2, 8, 64, 1_024] {
+        for row_bytes in [1_000, 100_000, 2 * PAGE_BYTES_MAX] {
+            let source = Dealt { shards, row_bytes, counts: Arc::default() };
+            let all: Vec<_> = (0..shards).map(ShardId::new).collect();
+            let deadline = Instant::now() + Duration::from_secs(10);
+            let limits = MergeLimits::new(Scatter { concurrency: IN_FLIGHT, deadline });
+            let scan = Scan { limit: PAGE_ROWS_MAX, ..Scan::default() };
+            let page = merged_page(&source, &all, scan, limits).await.expect("a page");
+            let expected = (Dealt::FIRST..).take(PAGE_BYTES_MAX.div_ceil(row_bytes));
+            assert!(page.rows.iter().map(|row| row.number).eq(expected));
+            assert!(page.cursor.is_some());
+            let counts = *source.counts.lock();
+            let case = format!("{shards} shards, rows of {row_bytes} bytes: {counts:?}");
+            assert!(counts.held_max <= 2 * PAGE_BYTES_MAX + (IN_FLIGHT + 1) * row_bytes, "{case}");
+            assert!(counts.sent <= 2 * PAGE_BYTES_MAX + all.len() * row_bytes, "{case}");
+        }
+    }
 }
 
 /// Sends the same page whatever it is asked.
