@@ -9,6 +9,7 @@ use breccia_types::{NodeId, Outcome, Rejected, RequestError, ShardId};
 use bytes::Bytes;
 use thiserror::Error;
 
+use crate::router::Asked;
 use crate::wire::Repetition;
 
 /// The answer to a request.
@@ -56,6 +57,19 @@ pub(crate) enum Obstacle {
 }
 
 impl Obstacle {
+    /// Whether a replica itself rejected the request. For a stale read this is the obstacle to
+    /// report: it says how old the replica is, which helps more than that the others are down.
+    pub(crate) const fn is_rejection(&self) -> bool {
+        matches!(self, Self::NotNow { .. })
+    }
+
+    /// Replaces this obstacle with a later one, unless it explains better why the request failed.
+    pub(crate) fn update(&mut self, later: Self, is_stale_read: bool) {
+        if !(is_stale_read && self.is_rejection()) || later.is_rejection() {
+            *self = later;
+        }
+    }
+
     /// What the client is told if there is no time left for another try; the assurance is what
     /// it may hold by when it makes one.
     fn into_error(self, shard: ShardId, assurance: &str) -> RequestError {
@@ -80,12 +94,18 @@ pub(crate) struct Progress {
     repetition: Repetition,
     /// Whether an attempt may have done something.
     is_uncertain: bool,
+    is_stale_read: bool,
     obstacle: Obstacle,
 }
 
 impl Progress {
     pub(crate) const fn new(shard: ShardId, repetition: Repetition) -> Self {
-        Self { shard, repetition, is_uncertain: false, obstacle: Obstacle::Unplaced }
+        let obstacle = Obstacle::Unplaced;
+        Self { shard, repetition, is_uncertain: false, is_stale_read: false, obstacle }
+    }
+
+    pub(crate) fn of(asked: &Asked) -> Self {
+        Self { is_stale_read: asked.is_stale(), ..Self::new(asked.shard, asked.repetition()) }
     }
 
     /// The result, or `None` if another try is allowed.
@@ -102,7 +122,7 @@ impl Progress {
             End::Answered { answer, .. } => Some(Ok(answer)),
             End::Failed(error) => Some(Err(self.without_false_certainty(error))),
             End::NotDone(obstacle) => {
-                self.obstacle = obstacle;
+                self.obstacle.update(obstacle, self.is_stale_read);
                 None
             }
             End::Unknown if self.repetition == Repetition::Harmful => {
@@ -110,7 +130,7 @@ impl Progress {
             }
             End::Unknown => {
                 self.is_uncertain = true;
-                self.obstacle = Obstacle::Lost;
+                self.obstacle.update(Obstacle::Lost, self.is_stale_read);
                 None
             }
         }

@@ -1,6 +1,9 @@
-//! How long to wait before the next round. Pure.
+//! How long to wait before the next round, and when to stop. Pure.
 
 use std::time::Duration;
+
+/// The longest margin of [`without_margin`].
+const MARGIN_MAX: Duration = Duration::from_millis(500);
 
 /// The first wait, before jitter.
 const FIRST: Duration = Duration::from_millis(10);
@@ -13,6 +16,13 @@ pub(crate) fn backoff(round: u32, draw: u16) -> Duration {
     let longest = FIRST * 2u32.pow(round.saturating_sub(1).min(DOUBLINGS_MAX));
     let share = f64::from(draw) / f64::from(u16::MAX);
     longest.mul_f64(0.5 + share / 2.0)
+}
+
+/// How much of the remaining time a step may use, so that its result or the reason for its failure
+/// reaches the caller before the deadline: all but a tenth, or all but half a second.
+#[must_use]
+pub fn without_margin(left: Duration) -> Duration {
+    left.saturating_sub((left / 10).min(MARGIN_MAX))
 }
 
 #[cfg(test)]

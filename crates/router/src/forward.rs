@@ -8,7 +8,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::attempt::{Answer, End, Obstacle};
 use crate::metrics::count;
 use crate::receive::METHOD;
-use crate::route::{Consistency, Hint, Journey};
+use crate::route::{Hint, Journey};
 use crate::router::{Asked, Inner};
 use crate::wire::{ForwardedReply, ForwardedRequest, Repetition};
 
@@ -49,7 +49,7 @@ impl Inner {
             Ok(Err(error)) => self.on_transport_error(to, asked, error),
         };
         if let End::Answered { by, .. } = end
-            && !is_stale(asked)
+            && !asked.is_stale()
         {
             self.leaders.show(asked.shard, Hint { leader: by, epoch: request.epoch });
         }
@@ -122,8 +122,4 @@ impl Inner {
             _ => End::Unknown,
         }
     }
-}
-
-fn is_stale(asked: &Asked) -> bool {
-    matches!(asked.body.consistency(), Consistency::Stale { .. })
 }

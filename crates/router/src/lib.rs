@@ -27,6 +27,7 @@ pub mod merge;
 pub mod reduce;
 pub mod scatter;
 
+pub use backoff::without_margin;
 pub use local::{LocalError, LocalShards, Queued, ShardRead, ShardRoute};
 pub use merge::{MergeLimits, PageSource, merged_page};
 pub use metrics::RouterMetrics;

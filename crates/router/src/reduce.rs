@@ -18,7 +18,6 @@ mod serve;
 mod wire;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use breccia_transport::Method;
 use breccia_types::limits::REDUCE_FAN_IN;
@@ -32,7 +31,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::backoff::backoff;
 use crate::local::LocalError;
 use crate::route::Consistency;
-use crate::router::Router;
+use crate::router::{Router, last_try};
 use gathered::{Gathered, Missed};
 use plan::{Task, branches};
 use search::Search;
@@ -43,11 +42,6 @@ pub const METHOD: Method = Method(0x41);
 /// Shards of this node that are under way at once; the node itself decides how many of them
 /// get a thread.
 const SHARDS_AT_ONCE: usize = 16;
-/// Rounds of one reduction at most, however far away its deadline is.
-const ROUNDS_MAX: u32 = 1_024;
-/// What a node keeps of the time that it is given, to answer with what it has: a tenth, and
-/// no more than this.
-const MARGIN_MAX: Duration = Duration::from_millis(500);
 
 /// This node's part in reductions. The node implements it over its replicas.
 pub trait LocalReduce: Send + Sync + 'static {
@@ -120,19 +114,20 @@ impl Reducer {
         gaps: Gaps,
     ) -> Result<Reduced, RequestError> {
         let inner = &self.0;
-        let mut search = Search::new(shards);
+        let mut search = Search::new(shards, work.consistency);
+        let last_try = last_try(work.consistency, work.deadline);
         let mut whole = Gathered::default();
-        for round in 1..=ROUNDS_MAX {
+        for round in 1..=u32::MAX {
             let (own, others) = inner.assign(&mut search, work.consistency);
             if own.is_empty() && others.is_empty() {
-                inner.pause(round, work.deadline).await;
+                inner.pause(round, last_try).await;
             } else {
                 let gathered = inner.carry_out(own, others, work).await?;
                 inner.learn(&gathered.missed);
                 search.after(&gathered);
                 whole = inner.join(whole, gathered, work).await?;
             }
-            if search.is_over() || Instant::now() >= work.deadline {
+            if search.is_over() || Instant::now() >= last_try {
                 break;
             }
         }

@@ -28,6 +28,12 @@ pub enum Consistency {
     },
 }
 
+impl Consistency {
+    pub(crate) const fn is_stale(self) -> bool {
+        matches!(self, Self::Stale { .. })
+    }
+}
+
 /// What this node is to a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum LocalRole {

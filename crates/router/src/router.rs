@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use self::rounds::Running;
 use crate::attempt::{Answer, Progress};
+use crate::backoff::without_margin;
 use crate::draws::Draws;
 use crate::knowledge::{Leaders, Suspects};
 use crate::local::{LocalShards, ShardRead, ShardRoute};
@@ -84,6 +85,10 @@ pub(crate) struct Asked {
 impl Asked {
     pub(crate) const fn new(shard: ShardId, body: Body, deadline: Instant) -> Self {
         Self { shard, body, deadline, is_recognised: false }
+    }
+
+    pub(crate) fn is_stale(&self) -> bool {
+        self.body.consistency().is_stale()
     }
 
     /// What it means to do it twice.
@@ -180,6 +185,7 @@ impl Router {
         read: ShardRead,
         deadline: Instant,
     ) -> impl Future<Output = Result<Bytes, RequestError>> + Send + use<> {
+        let deadline = last_try(read.consistency, deadline);
         let running = self.carry_out(Asked::new(shard, Body::Read(read), deadline));
         running.map(|answer| bytes_of(answer?))
     }
@@ -285,7 +291,7 @@ impl Router {
     ) -> impl Future<Output = Result<Answer, RequestError>> + Send + use<> {
         let inner = Arc::clone(&self.0);
         async move {
-            let mut progress = Progress::new(asked.shard, asked.repetition());
+            let mut progress = Progress::of(&asked);
             if let Some(running) = started {
                 let end = inner.finish_here(&asked, running).await;
                 if let Some(result) = progress.after(end) {
@@ -332,6 +338,16 @@ impl Followed {
     fn is_set(&self) -> bool {
         self.0.as_ref().is_some_and(|is_set| is_set.load(Ordering::Relaxed))
     }
+}
+
+/// Until when a read is tried. A stale read stops a little early, so that its client learns that no
+/// replica is recent enough, and not just that the time is up.
+pub(crate) fn last_try(wanted: Consistency, deadline: Instant) -> Instant {
+    if !wanted.is_stale() {
+        return deadline;
+    }
+    let now = Instant::now();
+    now + without_margin(deadline.saturating_duration_since(now))
 }
 
 fn bytes_of(answer: Answer) -> Result<Bytes, RequestError> {

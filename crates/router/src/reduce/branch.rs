@@ -11,7 +11,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::gathered::{Gathered, Missed};
 use super::plan::Branch;
 use super::wire::{Message, Request};
-use super::{Inner, MARGIN_MAX, METHOD, Work, late};
+use super::{Inner, METHOD, Work, late};
+use crate::backoff::without_margin;
 
 /// How long a node may be silent: it tells its progress far more often.
 const SILENCE_MAX: Duration = Duration::from_secs(4);
@@ -65,7 +66,7 @@ impl Inner {
         let (router, node) = (&self.router.0, branch.head.node);
         let left = work.deadline.saturating_duration_since(Instant::now());
         let request = Request {
-            time_left: left.saturating_sub((left / 10).min(MARGIN_MAX)),
+            time_left: without_margin(left),
             consistency: work.consistency,
             order: work.order.as_ref().clone(),
             own: branch.head.shards.clone(),

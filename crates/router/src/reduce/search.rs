@@ -11,28 +11,48 @@ use super::plan::Task;
 use crate::route::{Consistency, Hint, Journey, Route, decide};
 
 /// The shards that are not covered yet.
-pub(super) struct Search(BTreeMap<ShardId, Sought>);
+pub(super) struct Search {
+    shards: BTreeMap<ShardId, Sought>,
+    /// Whether any replica may answer, so that each has its own reason not to.
+    is_stale: bool,
+}
 
 /// A shard that is not covered yet.
+#[derive(Default)]
 struct Sought {
     /// Nodes that could not reduce it, since it was last left alone for a while.
     tried: Vec<NodeId>,
-    reason: String,
+    /// Why the last attempt failed; in a stale read, the last attempt at each node.
+    reasons: BTreeMap<Option<NodeId>, String>,
+}
+
+impl Sought {
+    fn reason(&self) -> String {
+        if self.reasons.is_empty() {
+            return "no leader of it is known".to_owned();
+        }
+        let reasons = self.reasons.iter().map(|(node, reason)| match node {
+            Some(node) if !reason.starts_with(&node.to_string()) => format!("{node}: {reason}"),
+            _ => reason.clone(),
+        });
+        reasons.collect::<Vec<_>>().join("; ")
+    }
 }
 
 impl Search {
-    pub(super) fn new(shards: &[ShardId]) -> Self {
-        let sought = || Sought { tried: Vec::new(), reason: "no leader of it is known".to_owned() };
-        Self(shards.iter().map(|shard| (*shard, sought())).collect())
+    pub(super) fn new(shards: &[ShardId], wanted: Consistency) -> Self {
+        let shards = shards.iter().map(|shard| (*shard, Sought::default())).collect();
+        Self { shards, is_stale: wanted.is_stale() }
     }
 
     /// Takes what a round has brought.
     pub(super) fn after(&mut self, gathered: &Gathered) {
-        self.0.retain(|shard, _| !gathered.covered.contains(shard));
+        self.shards.retain(|shard, _| !gathered.covered.contains(shard));
         for missed in &gathered.missed {
-            if let Some(sought) = self.0.get_mut(&missed.shard) {
+            if let Some(sought) = self.shards.get_mut(&missed.shard) {
                 sought.tried.extend(missed.asked);
-                sought.reason.clone_from(&missed.reason);
+                let node = missed.asked.filter(|_| self.is_stale);
+                sought.reasons.insert(node, missed.reason.clone());
             }
         }
     }
@@ -46,7 +66,7 @@ impl Search {
     ) -> (Vec<ShardId>, Vec<Task>) {
         let mut own = Vec::new();
         let mut others: BTreeMap<NodeId, Vec<ShardId>> = BTreeMap::new();
-        for (shard, sought) in &self.0 {
+        for (shard, sought) in &self.shards {
             match decide(*shard, &sought.tried) {
                 Route::Here => own.push(*shard),
                 Route::Forward { to, .. } => others.entry(to).or_default().push(*shard),
@@ -54,20 +74,20 @@ impl Search {
             }
         }
         if own.is_empty() && others.is_empty() {
-            self.0.values_mut().for_each(|sought| sought.tried.clear());
+            self.shards.values_mut().for_each(|sought| sought.tried.clear());
         }
         let tasks = others.into_iter().map(|(node, shards)| Task { node, shards });
         (own, tasks.collect())
     }
 
     pub(super) fn is_over(&self) -> bool {
-        self.0.is_empty()
+        self.shards.is_empty()
     }
 
     /// The shards that are lacking for good.
     pub(super) fn into_missing(self) -> Vec<MissingShard> {
-        let missing = self.0.into_iter();
-        missing.map(|(shard, Sought { reason, .. })| MissingShard { shard, reason }).collect()
+        let missing = self.shards.into_iter();
+        missing.map(|(shard, sought)| MissingShard { shard, reason: sought.reason() }).collect()
     }
 }
 
@@ -104,7 +124,8 @@ mod tests {
     #[test]
     fn shards_whose_replicas_are_tried_out_of_step_are_left_alone_together() {
         let holders = [(ShardId::new(0), 1..=2), (ShardId::new(1), 1..=3)];
-        let mut search = Search::new(&holders.clone().map(|(shard, _)| shard));
+        let mut search =
+            Search::new(&holders.clone().map(|(shard, _)| shard), Consistency::Linearizable);
         let decide = |shard: ShardId, tried: &[NodeId]| {
             let (_, holders) = holders.iter().find(|(held, _)| *held == shard).expect("a shard");
             let mut holders = holders.clone().map(NodeId::new);

@@ -19,8 +19,6 @@ const ROUND_ATTEMPTS_MAX: u32 = 8;
 /// Nodes that are asked at most by one that passes a request on: whom it believes to lead,
 /// and whom that one names.
 const ONWARD_ATTEMPTS_MAX: u32 = 2;
-/// Rounds of one request at most, however far away its deadline is.
-const ROUNDS_MAX: u32 = 256;
 /// What a waiting request counts beside its own bytes.
 const WAITING_OVERHEAD_BYTES: usize = 1 << 10;
 
@@ -41,7 +39,7 @@ impl Inner {
             let busy = End::Failed(RequestError::Busy { shard: asked.shard });
             return progress.after(busy).unwrap_or_else(|| Err(progress.give_up()));
         };
-        for round in 1..=ROUNDS_MAX {
+        for round in 1..=u32::MAX {
             let end = self.round(asked, &Journey::Starts).await;
             if let Some(result) = progress.after(end) {
                 return result;
@@ -89,11 +87,17 @@ impl Inner {
                 }
                 Route::Refuse(_) => break,
             };
-            let End::NotDone(met) = end else {
-                return end;
+            let met = match end {
+                End::NotDone(met) => met,
+                End::Failed(RequestError::DeadlineExceeded)
+                    if asked.is_stale() && obstacle.is_rejection() =>
+                {
+                    break;
+                }
+                end => return end,
             };
             tracing::trace!(shard = %asked.shard, %node, obstacle = %met, "nothing was done");
-            obstacle = met;
+            obstacle.update(met, asked.is_stale());
             tried.push(node);
         }
         End::NotDone(obstacle)

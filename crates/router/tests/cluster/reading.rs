@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use breccia_router::{Consistency, LocalError, LocalRole};
-use breccia_types::RequestError;
+use breccia_router::{Consistency, LocalError, LocalRole, ShardRead};
+use breccia_types::{RequestError, ServiceId};
 use bytes::Bytes;
+use tokio::time::Instant;
 
 use crate::support::{Fault, SHARD, World, n};
 
@@ -76,4 +77,32 @@ async fn an_error_of_the_replica_is_the_answer() {
         world.set_role(4, LocalRole::Absent);
         assert_eq!(world.read(from, Consistency::Linearizable).await, Err(error.clone()));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stale_read_that_no_replica_can_serve_reports_that_before_its_deadline() {
+    let world = World::new();
+    world.fail(2, Some(LocalError::NotNow { reason: "6 s behind".to_owned() }));
+    for from in [2, 4] {
+        world.cut(from, 1);
+        world.cut(from, 3);
+        let begun = Instant::now();
+        let error = world.read(from, STALE).await.expect_err("too old");
+        assert!(error.to_string().contains("n2: 6 s behind"), "{error}");
+        assert!(begun.elapsed() <= Duration::from_millis(900), "{:?}", begun.elapsed());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_deadline_holds_for_retries_and_at_the_node_that_a_read_is_forwarded_to() {
+    let (world, minute) = (World::new(), Duration::from_secs(60));
+    let (service, request) = (ServiceId::new(1), Bytes::from("k"));
+    let read = ShardRead { service, request, consistency: Consistency::Linearizable };
+    let reading = world.router(4).read(SHARD, read, Instant::now() + 10 * minute);
+    let electing = async {
+        tokio::time::sleep(5 * minute).await;
+        world.slow(1, 4 * minute);
+        world.elect(1);
+    };
+    assert_eq!(tokio::join!(reading, electing).0, Ok(Bytes::from("k by n1")));
 }
