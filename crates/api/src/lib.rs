@@ -27,5 +27,11 @@ pub const CONSISTENCY_METADATA: &str = "breccia-consistency";
 /// Request metadata that names a call of a program's own service, any text: sent again with the same name, the
 /// call counts once.
 pub const REQUEST_ID_METADATA: &str = "breccia-request-id";
+/// Request metadata, in REST a header, with the value `allow`: the versions that the request writes
+/// may be any distance in the future.
+pub const FUTURE_VERSIONS_METADATA: &str = "breccia-future-versions";
+/// Request metadata of a scan that has no deadline as a whole: how many milliseconds each page may
+/// take, instead of 30 seconds.
+pub const PAGE_TIMEOUT_METADATA: &str = "breccia-page-timeout-ms";
 /// Response metadata that says who must act: `retry`, `fix` or `operator`.
 pub const ACTOR_METADATA: &str = "breccia-actor";

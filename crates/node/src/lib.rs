@@ -43,6 +43,7 @@ pub use open::OpenError;
 pub use report::overview::{ClusterOverview, NodeOverview, ReplicaOverview, ShardOverview};
 pub use report::status::{NodeMetrics, NodeStatus, ShardRole, ShardStatus};
 pub use requests::access::{Identity, SignedIn};
+pub use requests::context::RequestContext;
 pub use requests::functions::{ModuleStore, NewFunction};
 pub use requests::named::Named;
 pub use requests::reduce::{ReduceMetrics, Reduction};

@@ -25,7 +25,8 @@ const HAND_OVER_WITHIN: Duration = Duration::from_secs(3);
 const TRANSPORT_GRACE: Duration = Duration::from_secs(2);
 
 /// A node. Cheap to clone: all clones are the same node. Reads through it see everything that
-/// was acknowledged before they started, unless it came from [`Node::reading`].
+/// was acknowledged before they started, unless it came from [`Node::reading`]. Each operation may
+/// take 30 seconds, unless a [`RequestContext`](crate::RequestContext) sets a deadline.
 ///
 /// To be ended with [`Node::shutdown`]. When the last clone is dropped without it, the node's
 /// tasks end in the background, as long as the runtime is there, and let go of the data

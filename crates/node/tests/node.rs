@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use breccia_node::{Consistency, FsyncPolicy, Node, NodeConfig, OpenError};
+use breccia_node::{Consistency, FsyncPolicy, Node, NodeConfig, OpenError, RequestContext};
 use breccia_store::StoreError;
 use breccia_testkit::cluster::{alone, open_again, single};
 use breccia_testkit::waiting::wait_until;
@@ -407,7 +407,8 @@ async fn a_swap_on_a_version_of_a_later_instant_takes_its_place() {
     let table = versioned(&node, "v").await;
     let later = Timestamp::from_micros(4_102_444_800_000_000);
     let put = table.put(key("k"), key("v1")).at_version(later);
-    node.write(&table, put, None).await.expect("writes");
+    let allowing = RequestContext::default().allowing_future_versions();
+    allowing.scope(node.write(&table, put, None)).await.expect("writes");
     let swap = |new| table.compare_and_set(key("k"), Some(key("v1")), Some(key(new)));
     let first = node.write(&table, swap("v2"), None).await;
     assert_eq!(first, Ok(KvReply::Swapped { swapped: true, actual: None }));
@@ -425,13 +426,14 @@ async fn a_put_takes_the_place_of_a_version_of_a_later_instant() {
     let table = versioned(&node, "v").await;
     let later = Timestamp::from_micros(4_102_444_800_000_000);
     let ahead = table.put(key("k"), key("ahead")).at_version(later);
-    node.write(&table, ahead, None).await.expect("writes");
+    let allowing = RequestContext::default().allowing_future_versions();
+    allowing.scope(node.write(&table, ahead, None)).await.expect("writes");
     let put = node.write(&table, table.put(key("k"), key("newer")), None).await;
     assert_eq!(put, Ok(KvReply::Done { version: later.next() }));
     assert_eq!(node.get(&table, b"k").await.expect("reads").expect("a row").value, "newer");
 
     let last = table.put(key("k"), key("last")).at_version(Timestamp::MAX);
-    let refused = node.write(&table, last, None).await;
+    let refused = allowing.scope(node.write(&table, last, None)).await;
     let is_named =
         matches!(refused, Err(RequestError::InvalidArgument { argument: "version", .. }));
     assert!(is_named, "nothing could follow it: {refused:?}");

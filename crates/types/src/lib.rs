@@ -9,6 +9,7 @@ pub mod instant;
 pub mod level;
 pub mod limits;
 pub mod time;
+pub mod version;
 
 pub mod cluster;
 pub mod table;

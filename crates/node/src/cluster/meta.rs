@@ -5,15 +5,16 @@ use std::time::Duration;
 
 use breccia_router::{Consistency, Router, ShardRead};
 use breccia_service::meta::{self, MetaReply, MetaWrite};
-use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
 use breccia_types::{Command, LogIndex, RequestError, RequestId, ShardId};
 use bytes::Bytes;
 use tokio::time::Instant;
 
 use crate::cluster::view::ClusterView;
+use crate::requests::context;
 use crate::requests::write::applied;
 
-/// How long this node's own replica may take to follow what it has been told is agreed on.
+/// How long this node's own replica may take to follow what it has been told is agreed on,
+/// unless the client has extended the deadline.
 const FOLLOWED_WITHIN: Duration = Duration::from_secs(10);
 
 /// Changes what all nodes agree on.
@@ -30,7 +31,7 @@ impl MetaLog {
         let request_id = Some(RequestId::new(rand::random()));
         let payload = meta::encode_write(write);
         let command = Command { service: meta::SERVICE_ID, request_id, payload };
-        let deadline = Instant::now() + REQUEST_DEADLINE_DEFAULT;
+        let deadline = context::write_deadline();
         let outcomes = self.router.write(ShardId::META, vec![command], deadline).await?;
         let reply = applied(ShardId::META, outcomes.into_iter().next())?;
         let reply = meta::decode_reply(&reply).map_err(|error| unexpected(&error))?;
@@ -40,19 +41,30 @@ impl MetaLog {
 
     /// How far the leader has applied the log.
     pub(crate) async fn agreed(&self, deadline: Instant) -> Result<LogIndex, RequestError> {
-        let read = ShardRead {
-            service: meta::SERVICE_ID,
-            request: Bytes::new(),
-            consistency: Consistency::Linearizable,
-        };
+        self.applied(Consistency::Linearizable, deadline).await
+    }
+
+    /// How far a replica that can serve such a read has applied the log.
+    async fn applied(
+        &self,
+        consistency: Consistency,
+        deadline: Instant,
+    ) -> Result<LogIndex, RequestError> {
+        let read = ShardRead { service: meta::SERVICE_ID, request: Bytes::new(), consistency };
         let answer = self.router.read(ShardId::META, read, deadline).await?;
         meta::decode_applied(&answer).map_err(|error| unexpected(&error))
     }
 
     /// Waits until this node knows everything that was agreed on before.
     pub(crate) async fn refresh(&self) -> Result<(), RequestError> {
-        let applied = self.agreed(Instant::now() + REQUEST_DEADLINE_DEFAULT).await?;
-        let has_followed = self.cluster.wait_until(FOLLOWED_WITHIN, |s| s.applied >= applied).await;
+        self.catch_up(Consistency::Linearizable).await
+    }
+
+    /// Waits until this node knows everything that a read with this consistency must see.
+    pub(crate) async fn catch_up(&self, consistency: Consistency) -> Result<(), RequestError> {
+        let within = context::extended_deadline().map_or(FOLLOWED_WITHIN, |_| context::time_left());
+        let applied = self.applied(consistency, context::deadline()).await?;
+        let has_followed = self.cluster.wait_until(within, |s| s.applied >= applied).await;
         if has_followed {
             return Ok(());
         }

@@ -12,17 +12,16 @@ use breccia_replication::ShardConsensus;
 use breccia_replication::raft::Leadership;
 use breccia_service::upgrade::{has_changed, level_of, raise_cluster_to, raise_to};
 use breccia_transport::TcpTransport;
-use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
 use breccia_types::{Level, Member, RequestError, Right, ShardId};
 use futures::future::{BoxFuture, join_all};
 use serde::Serialize;
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::view::ClusterView;
 use crate::node::Node;
 use crate::report::overview::{ClusterOverview, ShardOverview};
 use crate::report::status::ShardRole;
+use crate::requests::context;
 use crate::requests::write::applied;
 use crate::storage::replicas::ShardMap;
 
@@ -128,7 +127,7 @@ impl Node {
                 return Err(unanswered(&status));
             }
             let Some((next, state)) = status.next_level().zip(state) else { return Ok(status) };
-            let deadline = Instant::now() + REQUEST_DEADLINE_DEFAULT;
+            let deadline = context::write_deadline();
             let raise = raise_cluster_to(next, &state);
             let outcomes =
                 self.inner.requests.router.write(ShardId::META, vec![raise], deadline).await?;

@@ -6,7 +6,10 @@ use breccia_types::limits::{
     BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX, VERSION_MICROS_MAX,
 };
 use breccia_types::table::RowKind;
-use breccia_types::{RequestError, Slot, Table, TableKind, Timestamp};
+use breccia_types::version::too_far_ahead;
+use breccia_types::{NodeClock, RequestError, Slot, Table, TableKind, Timestamp};
+
+use crate::requests::context::RequestContext;
 
 /// Refuses what needs a table of another kind.
 pub(crate) fn needs(
@@ -54,7 +57,7 @@ pub(crate) fn slot_of_write(table: &Table, write: &KvWrite) -> Result<Slot, Requ
 }
 
 /// Checks a command against the limits and the table's kind.
-pub(crate) fn check(table: &Table, write: &KvWrite) -> Result<(), RequestError> {
+pub(crate) fn check(table: &Table, write: &KvWrite, clock: &NodeClock) -> Result<(), RequestError> {
     if let KvWrite::Batch(writes) = write {
         if writes.len() > BATCH_COMMANDS_MAX || write.bytes() > BATCH_BYTES_MAX {
             let (commands, bytes) = (writes.len(), write.bytes());
@@ -64,7 +67,7 @@ pub(crate) fn check(table: &Table, write: &KvWrite) -> Result<(), RequestError> 
             let reason = "batches do not nest".to_owned();
             return Err(RequestError::InvalidArgument { argument: "batch", reason });
         }
-        return writes.iter().try_for_each(|write| check(table, write));
+        return writes.iter().try_for_each(|write| check(table, write, clock));
     }
     if write.table().is_some_and(|named| named != table.to_ref()) {
         let reason = format!("it names another table than {:?}", table.name);
@@ -77,14 +80,14 @@ pub(crate) fn check(table: &Table, write: &KvWrite) -> Result<(), RequestError> 
             check_expiry(table, *expiry)?;
             if let Some(version) = version {
                 needs(table, RowKind::Versioned, "writing a version")?;
-                check_version(*version)?;
+                check_version(*version, clock)?;
             }
             check_state(table, value)
         }
         KvWrite::Delete { key, version, .. } => {
             if let Some(version) = version {
                 needs(table, RowKind::Versioned, "deleting at a version")?;
-                check_version(*version)?;
+                check_version(*version, clock)?;
             }
             check_key(key)
         }
@@ -114,14 +117,22 @@ pub(crate) fn check(table: &Table, write: &KvWrite) -> Result<(), RequestError> 
     }
 }
 
-/// Whatever is written next must find a later instant.
-fn check_version(version: Timestamp) -> Result<(), RequestError> {
-    if version.as_micros() > VERSION_MICROS_MAX {
-        let reason =
-            format!("it is {version}, and at most {VERSION_MICROS_MAX} microseconds are allowed");
-        return Err(RequestError::InvalidArgument { argument: "version", reason });
-    }
-    Ok(())
+/// Rejects a version that would date later writes of its key far in the future, or leave no
+/// timestamp for them at all.
+fn check_version(version: Timestamp, clock: &NodeClock) -> Result<(), RequestError> {
+    let reason = if version.as_micros() > VERSION_MICROS_MAX {
+        format!("it is {version}, and at most {VERSION_MICROS_MAX} microseconds are allowed")
+    } else if !RequestContext::current().allows_future_versions()
+        && let Some(problem) = too_far_ahead(version, clock.now())
+    {
+        format!(
+            "{problem}, and all later writes of the key would be dated after it. If that is \
+             intended, use --allow-future-versions, or send `breccia-future-versions: allow`"
+        )
+    } else {
+        return Ok(());
+    };
+    Err(RequestError::InvalidArgument { argument: "version", reason })
 }
 
 const fn check_value(value: &[u8]) -> Result<(), RequestError> {

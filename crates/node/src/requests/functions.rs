@@ -6,7 +6,7 @@ use std::sync::Arc;
 use breccia_router::ShardRead;
 use breccia_service::meta::{MetaRefusal, MetaReply, MetaWrite, read_module};
 use breccia_types::function::check_function_name;
-use breccia_types::limits::{FUNCTION_MODULE_BYTES_MAX, FUNCTIONS_MAX, REQUEST_DEADLINE_DEFAULT};
+use breccia_types::limits::{FUNCTION_MODULE_BYTES_MAX, FUNCTIONS_MAX};
 use breccia_types::{
     Command, Function, FunctionKind, FunctionLimits, ModuleDigest, Outcome, RequestError, Right,
     ServiceId, ShardId, Slot,
@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use crate::cluster::meta::unexpected;
 use crate::node::{Inner, Node, WeakNode};
+use crate::requests::context;
 
 /// A function that is to be deployed. Whoever deploys it has checked that its module is what
 /// it says.
@@ -93,7 +94,7 @@ impl Node {
             if let Some(known) = self.known_function(name) {
                 return Ok(known);
             }
-            self.refresh().await?;
+            self.refresh_for_read().await?;
             let unknown = || RequestError::UnknownFunction { name: name.to_owned() };
             self.known_function(name).ok_or_else(unknown)
         })
@@ -105,7 +106,7 @@ impl Node {
     /// What asking the cluster reports.
     pub fn functions(&self) -> BoxFuture<'_, Result<Vec<Arc<Function>>, RequestError>> {
         Box::pin(async move {
-            self.refresh().await?;
+            self.refresh_for_read().await?;
             Ok(self.known_functions())
         })
     }
@@ -161,8 +162,7 @@ impl Node {
         service: ServiceId,
         request: Bytes,
     ) -> Result<Bytes, RequestError> {
-        let deadline = Instant::now() + REQUEST_DEADLINE_DEFAULT;
-        self.ask_until(slot, service, request, deadline).await
+        self.ask_until(slot, service, request, context::deadline()).await
     }
 
     /// The same, until a deadline.

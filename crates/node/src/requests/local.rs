@@ -156,9 +156,10 @@ impl Local {
                 if found.lacks_at_most(max) {
                     return Ok(found);
                 }
-                if found.group.leadership() != Leadership::Own {
-                    let reason = format!("this replica may lack what is older than {max:?}");
-                    return Err(LocalError::NotNow { reason });
+                let contact = found.group.since_contact();
+                let is_cut_off = contact.is_some_and(|since| since >= LEADER_HEARD_WITHIN);
+                if found.group.leadership() != Leadership::Own || is_cut_off {
+                    return Err(found.too_stale(max));
                 }
                 // What a leader reads after a barrier lacks nothing.
                 ReadMode::Lease
@@ -170,8 +171,14 @@ impl Local {
         }
         let passed = found.group.read_barrier_in(mode).await;
         let is_closing = self.health.is_closing();
-        passed.map_err(|error| not_passed(shard, error, is_closing))?;
-        Ok(found)
+        match (passed, wanted) {
+            (Ok(()), _) => Ok(found),
+            (
+                Err(ReadError::NoQuorum | ReadError::NotLeader { .. }),
+                Consistency::Stale { max },
+            ) => Err(found.too_stale(max)),
+            (Err(error), _) => Err(not_passed(shard, error, is_closing)),
+        }
     }
 
     /// Reads rows of a shard that is here.
@@ -206,8 +213,7 @@ impl Local {
             if let Consistency::Stale { max } = consistency
                 && !(found.lacks_at_most(max) || found.group.may_read())
             {
-                let reason = format!("the replica has grown older than {max:?} meanwhile");
-                return Err(LocalError::NotNow { reason });
+                return Err(found.too_stale(max));
             }
             let service = services.get(asked);
             let service = service.ok_or_else(|| malformed(format!("no {asked} here")))?;
@@ -287,6 +293,19 @@ impl Shard {
     /// Whether this replica may lack only what is younger.
     fn lacks_at_most(&self, max: Duration) -> bool {
         self.group.staleness().is_some_and(|age| age <= max)
+    }
+
+    /// Why this replica cannot serve a stale read.
+    fn too_stale(&self, max: Duration) -> LocalError {
+        let problem = match self.group.staleness() {
+            Some(age) => format!(
+                "may be {age:.1?} behind; allow more staleness, or start the nodes that are down"
+            ),
+            None => "has not caught up since it started; start the nodes that are down".to_owned(),
+        };
+        let reason =
+            format!("the staleness bound of {max:?} cannot be met: this replica {problem}");
+        LocalError::NotNow { reason }
     }
 }
 

@@ -2,8 +2,10 @@
 
 pub(crate) mod access;
 pub(crate) mod check;
+pub(crate) mod context;
 pub(crate) mod functions;
 pub(crate) mod local;
+mod multi_get;
 pub(crate) mod named;
 pub(crate) mod read;
 pub(crate) mod reduce;

@@ -1,23 +1,19 @@
 //! Point reads: from memory on the spot if possible, else on a blocking thread, or on the
 //! node that leads the shard.
 
-use std::borrow::Cow;
-use std::collections::BTreeMap;
-
 use breccia_router::{Consistency, LocalError, ShardRead};
 use breccia_service::kv;
 use breccia_types::access::Keys;
 use breccia_types::kv::{History, Row, Version};
-use breccia_types::limits::{MULTI_GET_KEYS_MAX, REQUEST_DEADLINE_DEFAULT};
 use breccia_types::read::{KvRead, KvReadReply, ReadOperation};
 use breccia_types::table::RowKind;
 use breccia_types::{RequestError, Right, ShardId, Slot, Table, Timestamp};
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use tokio::time::Instant;
 
 use crate::node::{Node, Shard};
 use crate::requests::check::{check_key, needs};
+use crate::requests::context;
 
 impl Node {
     /// The row with this key, in a versioned table its newest version.
@@ -70,7 +66,7 @@ impl Node {
         })
     }
 
-    async fn read_row(
+    pub(super) async fn read_row(
         &self,
         table: &Table,
         slot: Slot,
@@ -111,69 +107,6 @@ impl Node {
         })
     }
 
-    /// The rows with the first of these keys, in their order; `None` where there is no row.
-    /// All of them, unless the rows of a shard have more than 4 MiB together: then
-    /// fewer, but at least one, and the rest may be asked for next. Rows of
-    /// one shard are seen at one moment, so never half of an atomic batch.
-    ///
-    /// # Errors
-    /// [`RequestError::TooManyKeys`], or as [`Node::get`].
-    pub async fn multi_get(
-        &self,
-        table: &Table,
-        keys: &[Bytes],
-    ) -> Result<Vec<Option<Row>>, RequestError> {
-        if keys.len() > MULTI_GET_KEYS_MAX {
-            return Err(RequestError::TooManyKeys { keys: keys.len() });
-        }
-        let stored = |key: &Bytes| {
-            Ok(match self.row_formats().key(table, key)? {
-                Cow::Borrowed(_) => key.clone(),
-                Cow::Owned(named) => named.into(),
-            })
-        };
-        let keys: Vec<Bytes> = keys.iter().map(stored).collect::<Result<_, RequestError>>()?;
-        let keys = keys.as_slice();
-        let mut by_shard: BTreeMap<ShardId, (Slot, Vec<usize>)> = BTreeMap::new();
-        for (at, key) in keys.iter().enumerate() {
-            check_key(key)?;
-            self.check_keys(Right::Read, table, Keys::One(key))?;
-            let slot = self.slot(table, key);
-            let shard = self.shard_of(slot);
-            by_shard.entry(shard).or_insert_with(|| (slot, Vec::new())).1.push(at);
-        }
-        let reads = by_shard.into_values().map(|(slot, positions)| async move {
-            let keys: Vec<_> = positions.iter().filter_map(|at| keys.get(*at).cloned()).collect();
-            let rows = self.read_rows(table, slot, keys).await?;
-            Ok::<_, RequestError>(positions.into_iter().zip(rows))
-        });
-        let mut found = vec![None; keys.len()];
-        for rows in futures::future::try_join_all(reads).await? {
-            for (at, row) in rows {
-                if let Some(place) = found.get_mut(at) {
-                    *place = Some(row);
-                }
-            }
-        }
-        Ok(found.into_iter().map_while(|row| row).collect())
-    }
-
-    /// The first of some rows of one shard, as they were at one moment.
-    async fn read_rows(
-        &self,
-        table: &Table,
-        slot: Slot,
-        keys: Vec<Bytes>,
-    ) -> Result<Vec<Option<Row>>, RequestError> {
-        if let [key] = keys.as_slice() {
-            return Ok(vec![self.get(table, key).await?]);
-        }
-        match self.read(table, slot, ReadOperation::MultiGet { keys }).await? {
-            KvReadReply::Rows(rows) => Ok(rows),
-            other => Err(unexpected(&other)),
-        }
-    }
-
     /// Reads the shard of a slot.
     pub(crate) async fn read(
         &self,
@@ -190,7 +123,7 @@ impl Node {
         shard: ShardId,
         read: KvRead,
     ) -> Result<KvReadReply, RequestError> {
-        let deadline = Instant::now() + REQUEST_DEADLINE_DEFAULT;
+        let deadline = context::deadline();
         if self.inner.requests.router.serves(shard, self.consistency) {
             let here = self.inner.requests.local.read_rows(shard, &read, self.consistency);
             match tokio::time::timeout_at(deadline, here).await {

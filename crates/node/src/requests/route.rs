@@ -8,7 +8,7 @@ use breccia_router::{Consistency, LocalError, LocalShards as _, ShardRoute};
 use breccia_service::commit::CommitCounts;
 use breccia_service::{DroppedTables, Route};
 use breccia_store::{ShardEngine, StoreError};
-use breccia_types::limits::{REQUEST_DEADLINE_DEFAULT, ROUTE_BYTES_MAX};
+use breccia_types::limits::ROUTE_BYTES_MAX;
 use breccia_types::{Command, Outcome, RequestError, ShardId, Slot};
 use bytes::Bytes;
 use futures::future::FutureExt;
@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::node::{Node, Shard, WeakNode};
+use crate::requests::context::write_deadline;
 use crate::requests::local::Local;
 use crate::requests::tenures::{Answer, Tenures, too_long};
 use crate::requests::write::no_reply;
@@ -224,8 +225,7 @@ impl Node {
         slot: Slot,
         request: impl Into<Bytes>,
     ) -> Result<Bytes, RequestError> {
-        let deadline = Instant::now() + REQUEST_DEADLINE_DEFAULT;
-        self.route_until::<R>(slot, request.into(), deadline).await
+        self.route_until::<R>(slot, request.into(), write_deadline()).await
     }
 
     /// The same, until a deadline.

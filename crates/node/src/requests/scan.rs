@@ -3,11 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_router::{MergeLimits, PageSource, Scatter, merged_page};
+use breccia_router::{MergeLimits, PageSource, Scatter, merged_page, without_margin};
 use breccia_service::reduce::Count;
 use breccia_types::access::Keys;
-use breccia_types::kv::{Direction, Page, RowVersion, Scan};
-use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
+use breccia_types::kv::{Direction, Page, RowVersion, Scan, Scanned};
 use breccia_types::read::{KvRead, KvReadReply, ReadOperation};
 use breccia_types::reduce::Scope;
 use breccia_types::table::RowKind;
@@ -15,14 +14,14 @@ use breccia_types::{RequestError, Right, ShardId, Slot, Table, TableView};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, try_join_all};
 use rand::seq::SliceRandom;
-use tokio::time::Instant;
 
 use crate::node::Node;
 use crate::requests::check::{check_key, needs};
+use crate::requests::context;
 use crate::requests::read::unexpected;
 
 /// How many shards are asked at once.
-const SHARDS_AT_ONCE: usize = 16;
+pub(super) const SHARDS_AT_ONCE: usize = 16;
 
 impl Node {
     /// A page of rows in key order over all shards. The page sees each shard at some moment,
@@ -87,7 +86,9 @@ impl Node {
     /// # Errors
     /// [`RequestError::ShardUnavailable`] if one shard cannot be read in time.
     pub fn count<'a>(&'a self, table: &'a Table) -> BoxFuture<'a, Result<u64, RequestError>> {
-        Box::pin(async move { self.count_within(table, REQUEST_DEADLINE_DEFAULT).await })
+        Box::pin(
+            async move { self.count_within(table, without_margin(context::time_left())).await },
+        )
     }
 
     /// [`Node::count`], with another limit on how long it may take. Whoever does not wait for the
@@ -187,8 +188,7 @@ fn check_scan(table: &Table, scan: &Scan) -> Result<(), RequestError> {
 }
 
 fn scatter() -> Scatter {
-    let deadline = Instant::now() + REQUEST_DEADLINE_DEFAULT;
-    Scatter { concurrency: SHARDS_AT_ONCE, deadline }
+    Scatter { concurrency: SHARDS_AT_ONCE, deadline: context::deadline() }
 }
 
 /// The rows of one table, shard by shard.
@@ -214,10 +214,15 @@ impl PageSource for Pages {
         scan: Scan,
         bytes_max: usize,
     ) -> BoxFuture<'_, Result<Page, RequestError>> {
-        let bytes_max = u32::try_from(bytes_max).unwrap_or(u32::MAX);
+        let operation = ReadOperation::Scan { scan, bytes_max: saturated(bytes_max) };
         async move {
-            match self.read(shard, ReadOperation::Scan { scan, bytes_max }).await? {
-                KvReadReply::Page(page) => Ok(page),
+            match self.read(shard, operation).await? {
+                KvReadReply::Page(mut page) => {
+                    for row in before_oversized(&mut page.rows, bytes_max) {
+                        [&mut row.key, &mut row.value].into_iter().for_each(unshare);
+                    }
+                    Ok(page)
+                }
                 other => Err(unexpected(&other)),
             }
         }
@@ -232,13 +237,36 @@ impl PageSource<RowVersion> for Pages {
         scan: Scan,
         bytes_max: usize,
     ) -> BoxFuture<'_, Result<Page<RowVersion>, RequestError>> {
-        let bytes_max = u32::try_from(bytes_max).unwrap_or(u32::MAX);
+        let operation = ReadOperation::ScanVersions { scan, bytes_max: saturated(bytes_max) };
         async move {
-            match self.read(shard, ReadOperation::ScanVersions { scan, bytes_max }).await? {
-                KvReadReply::VersionPage(page) => Ok(page),
+            match self.read(shard, operation).await? {
+                KvReadReply::VersionPage(mut page) => {
+                    for row in before_oversized(&mut page.rows, bytes_max) {
+                        row.value.iter_mut().chain([&mut row.key]).for_each(unshare);
+                    }
+                    Ok(page)
+                }
                 other => Err(unexpected(&other)),
             }
         }
         .boxed()
     }
+}
+
+fn saturated(bytes: usize) -> u32 {
+    u32::try_from(bytes).unwrap_or(u32::MAX)
+}
+
+/// The rows before the last one, if that alone is larger than what was requested. The rows of
+/// another node's response share one buffer, so these would keep the large row in memory after the
+/// merge has dropped it.
+fn before_oversized<R: Scanned>(rows: &mut [R], bytes_max: usize) -> &mut [R] {
+    match rows.split_last_mut() {
+        Some((last, before)) if last.bytes() > bytes_max => before,
+        _ => &mut [],
+    }
+}
+
+fn unshare(bytes: &mut Bytes) {
+    *bytes = Bytes::copy_from_slice(bytes);
 }

@@ -3,20 +3,24 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use breccia_router::{Consistency, LocalShards};
 use breccia_service::meta::{MetaRefusal, MetaReply, MetaWrite};
 use breccia_types::kv::KvWrite;
-use breccia_types::limits::{REQUEST_DEADLINE_DEFAULT, TABLES_MAX};
+use breccia_types::limits::TABLES_MAX;
 use breccia_types::table::check_name;
 use breccia_types::{Column, Level, RequestError, Right, ShardId, Table, TableOptions};
 use futures::future::BoxFuture;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::meta::unexpected;
 use crate::node::{Inner, Node};
+use crate::requests::context;
 
 /// How long a drop may be on its way before another node finishes it.
 const DROP_PATIENCE: Duration = Duration::from_secs(30);
+/// How long a stale read waits for the leader of the meta shard before it uses a replica.
+const META_LEADER_PATIENCE: Duration = Duration::from_millis(500);
 
 impl Node {
     /// The table of this name. One that this node does not know may just have been made
@@ -49,7 +53,7 @@ impl Node {
         name: &'a str,
     ) -> BoxFuture<'a, Result<Arc<Table>, RequestError>> {
         Box::pin(async move {
-            self.refresh().await?;
+            self.refresh_for_read().await?;
             self.check_sees(name)?;
             let table = self.inner.shared.view.table(name)?;
             self.fence_predecessors(name).await?;
@@ -61,6 +65,21 @@ impl Node {
     /// start is what it had written to its files before, even if there is no other node.
     pub(crate) async fn refresh(&self) -> Result<(), RequestError> {
         self.inner.cluster.meta.refresh().await
+    }
+
+    /// Like [`Node::refresh`], but a stale read needs no majority: if the meta shard has no leader,
+    /// the tables and functions may be as old as the rows.
+    pub(crate) async fn refresh_for_read(&self) -> Result<(), RequestError> {
+        if !matches!(self.consistency, Consistency::Stale { .. }) {
+            return self.refresh().await;
+        }
+        let patience = META_LEADER_PATIENCE.min(context::time_left() / 2);
+        if self.inner.requests.local.hears_leader(ShardId::META)
+            && matches!(timeout(patience, self.refresh()).await, Ok(Ok(())))
+        {
+            return Ok(());
+        }
+        self.inner.cluster.meta.catch_up(self.consistency).await
     }
 
     /// Whether there is no other node.
@@ -83,7 +102,7 @@ impl Node {
     /// What asking the cluster reports.
     pub fn tables(&self) -> BoxFuture<'_, Result<Vec<Arc<Table>>, RequestError>> {
         Box::pin(async move {
-            self.refresh().await?;
+            self.refresh_for_read().await?;
             Ok(self.known_tables())
         })
     }
@@ -232,11 +251,11 @@ impl Node {
             self.check_open()?;
             let (node, name) = (self.clone(), name.to_owned());
             // In a task of its own: a client that goes away must not leave the drop half done.
-            let dropping = tokio::spawn(async move {
+            let dropping = tokio::spawn(context::detached(async move {
                 let write = MetaWrite::BeginDrop { name: name.clone() };
                 let table = node.change_table(&name, &write).await?;
                 node.remove_rows(&table).await
-            });
+            }));
             dropping.await.map_err(RequestError::internal)?
         })
     }
@@ -259,7 +278,7 @@ impl Node {
     /// with a table before every shard refuses requests on those that had its name before:
     /// what such a node then acknowledged would be lost, and what it showed be wrong.
     async fn fence_predecessors(&self, name: &str) -> Result<(), RequestError> {
-        let deadline = Instant::now() + REQUEST_DEADLINE_DEFAULT;
+        let deadline = context::deadline();
         while let Some(old) = self.inner.shared.view.dropping(name) {
             // One request does it, the others wait for it.
             let Ok(_fencing) = timeout_at(deadline, self.inner.requests.fencing.lock()).await

@@ -6,16 +6,15 @@ use std::future::Future;
 use breccia_router::{Followed, Written};
 use breccia_service::kv;
 use breccia_types::kv::{KvReply, KvWrite};
-use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
 use breccia_types::{
     Command, Outcome, Rejected, RequestError, RequestId, ShardId, Table, TableId, join_parts,
 };
 use bytes::Bytes;
 use futures::future::{BoxFuture, Either, join_all, ready};
-use tokio::time::Instant;
 
 use crate::node::Node;
 use crate::requests::check::{check, slot_of_write};
+use crate::requests::context;
 
 impl Node {
     /// Applies one write command. A `request_id` that the shard knows gets the first reply.
@@ -24,7 +23,9 @@ impl Node {
     /// The limits of `breccia_types::limits`; [`RequestError::WrongKind`],
     /// [`RequestError::InvalidOperand`], [`RequestError::TableDropped`], [`RequestError::CrossSlot`] for a batch over
     /// several slots, [`RequestError::GuardFailed`]; [`RequestError::Busy`],
-    /// [`RequestError::ReadOnly`], [`RequestError::ShardUnavailable`].
+    /// [`RequestError::ReadOnly`], [`RequestError::ShardUnavailable`];
+    /// [`RequestError::InvalidArgument`] for a version that is too far in the future, unless the
+    /// [`RequestContext`](crate::RequestContext) allows it.
     pub fn write<'a>(
         &'a self,
         table: &'a Table,
@@ -33,7 +34,7 @@ impl Node {
     ) -> BoxFuture<'a, Result<KvReply, RequestError>> {
         Box::pin(async move {
             self.check_write(table, &write)?;
-            check(table, &write)?;
+            check(table, &write, self.clock())?;
             self.check_owner(table)?;
             if let KvWrite::DeleteRange { .. } = write {
                 return self.write_everywhere(table, &write, request_id).await;
@@ -58,7 +59,7 @@ impl Node {
             let owned = self.check_owner(table);
             for (at, write) in writes.iter().enumerate() {
                 let checked = owned.clone().and_then(|()| self.check_write(table, write));
-                let checked = checked.and_then(|()| check(table, write));
+                let checked = checked.and_then(|()| check(table, write, self.clock()));
                 match checked.and_then(|()| slot_of_write(table, write)) {
                     Ok(slot) => {
                         let (positions, commands) =
@@ -141,7 +142,7 @@ impl Node {
             true => Err(RequestError::ShuttingDown),
             false => self.check_in_service(shard),
         };
-        let deadline = Instant::now() + REQUEST_DEADLINE_DEFAULT;
+        let deadline = context::write_deadline();
         if let Err(error) = refused {
             // Nothing can overtake what was refused.
             return Written { is_queued: true, outcomes: Either::Left(ready(Err(error))) };

@@ -9,6 +9,7 @@
 
 mod clocks;
 mod counting;
+mod deadlines;
 mod flood;
 mod keys;
 mod leaving;

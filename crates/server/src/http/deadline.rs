@@ -1,4 +1,4 @@
-//! Until when a request must be answered.
+//! Until when a request must be answered, and the context in which the node works on it.
 
 use std::future::Future;
 use std::time::Duration;
@@ -7,6 +7,8 @@ use axum::extract::{MatchedPath, Request};
 use axum::http::{HeaderMap, Uri};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use breccia_api::{FUTURE_VERSIONS_METADATA, PAGE_TIMEOUT_METADATA};
+use breccia_node::RequestContext;
 use breccia_types::RequestError;
 use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
 use tokio::time::{Instant, timeout_at};
@@ -20,22 +22,40 @@ const TIMEOUT_HEADER: &str = "grpc-timeout";
 /// The routes that take as long as their client keeps sending.
 const UPLOAD_SUFFIX: &str = "/import";
 
-/// The deadline that a client set for its request, if it did.
+/// The deadline that a client set for its request, if it did, with the rest of the request's context.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Deadline(Option<Instant>);
+pub(crate) struct Deadline {
+    context: RequestContext,
+    /// How long each page of a stream may take, if the stream has no deadline as a whole.
+    page_timeout: Option<Duration>,
+}
 
 impl Deadline {
-    /// Waits for the future, but not beyond the deadline.
+    /// Runs the future in the request's context, but not beyond the deadline. Whatever a handler
+    /// streams or spawns must go through this, or the node applies its defaults.
     pub(crate) async fn limit<F: Future>(self, future: F) -> Result<F::Output, RequestError> {
-        match self.0 {
-            None => Ok(future.await),
-            Some(at) => timeout_at(at, future).await.map_err(|_| RequestError::DeadlineExceeded),
+        let context = self.or_after(self.page_timeout).context;
+        match context.deadline() {
+            None => Ok(context.scope(future).await),
+            Some(at) => {
+                let ended = timeout_at(at, context.scope(future)).await;
+                ended.map_err(|_| RequestError::DeadlineExceeded)
+            }
+        }
+    }
+
+    /// Sets the deadline to a timeout from now, unless there is one already.
+    fn or_after(self, timeout: Option<Duration>) -> Self {
+        let timeout = timeout.filter(|_| self.context.deadline().is_none());
+        match timeout.and_then(|timeout| Instant::now().checked_add(timeout)) {
+            Some(at) => Self { context: self.context.with_deadline(at), ..self },
+            None => self,
         }
     }
 
     /// How long the client still waits, if it said so.
     pub(crate) fn time_left(self) -> Option<Duration> {
-        self.0.map(|at| at.saturating_duration_since(Instant::now()))
+        self.context.deadline().map(|at| at.saturating_duration_since(Instant::now()))
     }
 
     /// The deadline of a request that [`enforce`] has seen.
@@ -52,39 +72,57 @@ pub(crate) async fn enforce(mut request: Request, next: Next) -> Response {
         true => grpc::status_of(&error).into_http(),
         false => Problem::from(error).into_response(),
     };
-    let asked = match is_grpc {
-        true => from_header(request.headers()),
-        false => from_query(request.uri()),
-    };
-    let asked = match asked {
-        Ok(asked) => asked.and_then(|timeout| Instant::now().checked_add(timeout)),
+    let asked = match asked_by(&request, is_grpc) {
+        Ok(asked) => asked,
         Err(error) => return refuse(error),
     };
     let route = request.extensions().get::<MatchedPath>();
-    let deadline = match asked {
-        None if route.is_some_and(|route| route.as_str().ends_with(UPLOAD_SUFFIX)) => {
-            Deadline(None)
-        }
-        None => Deadline(Instant::now().checked_add(REQUEST_DEADLINE_DEFAULT)),
-        asked => Deadline(asked),
-    };
-    request.extensions_mut().insert(Deadline(asked));
-    match deadline.limit(next.run(request)).await {
+    let is_upload = route.is_some_and(|route| route.as_str().ends_with(UPLOAD_SUFFIX));
+    let default = (!is_upload).then_some(REQUEST_DEADLINE_DEFAULT);
+    request.extensions_mut().insert(asked);
+    match asked.or_after(asked.page_timeout.or(default)).limit(next.run(request)).await {
         Ok(response) => response,
         Err(error) => refuse(error),
     }
 }
 
+fn asked_by(request: &Request, is_grpc: bool) -> Result<Deadline, RequestError> {
+    let headers = request.headers();
+    let (timeout, page_timeout) = match is_grpc {
+        true => (from_header(headers)?, page_timeout(headers)?),
+        false => (from_query(request.uri())?, None),
+    };
+    let context = match headers.get(FUTURE_VERSIONS_METADATA) {
+        None => RequestContext::default(),
+        Some(value) if value == "allow" => RequestContext::default().allowing_future_versions(),
+        Some(_) => {
+            let reason = "its only value is `allow`".to_owned();
+            return Err(RequestError::InvalidArgument {
+                argument: FUTURE_VERSIONS_METADATA,
+                reason,
+            });
+        }
+    };
+    Ok(Deadline { context, page_timeout }.or_after(timeout))
+}
+
 fn from_query(uri: &Uri) -> Result<Option<Duration>, RequestError> {
     let pairs = uri.query().unwrap_or_default().split('&');
     let mut values = pairs.filter_map(|pair| pair.split_once('='));
-    let Some((_, text)) = values.find(|(name, _)| *name == TIMEOUT_PARAMETER) else {
-        return Ok(None);
-    };
+    let found = values.find(|(name, _)| *name == TIMEOUT_PARAMETER);
+    found.map(|(_, text)| parse_millis(TIMEOUT_PARAMETER, text)).transpose()
+}
+
+fn page_timeout(headers: &HeaderMap) -> Result<Option<Duration>, RequestError> {
+    let text = headers.get(PAGE_TIMEOUT_METADATA).map(|value| value.to_str().unwrap_or_default());
+    text.map(|text| parse_millis(PAGE_TIMEOUT_METADATA, text)).transpose()
+}
+
+fn parse_millis(argument: &'static str, text: &str) -> Result<Duration, RequestError> {
     match text.parse() {
-        Ok(millis) if millis > 0 => Ok(Some(Duration::from_millis(millis))),
+        Ok(millis) if millis > 0 => Ok(Duration::from_millis(millis)),
         _ => Err(RequestError::InvalidArgument {
-            argument: TIMEOUT_PARAMETER,
+            argument,
             reason: format!("{text:?} is not a number of milliseconds greater than 0"),
         }),
     }
@@ -135,6 +173,38 @@ mod tests {
             let request = Request::get(path).body(axum::body::Body::empty()).expect("a request");
             let Ok(response) = tonic::codegen::Service::call(&mut routes, request).await;
             assert_eq!(response.status(), status, "{path}");
+        }
+    }
+
+    /// Seconds that the node would be given.
+    async fn seconds_left() -> Option<u64> {
+        RequestContext::current().deadline().map(|at| (at - Instant::now()).as_secs())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_node_gets_the_deadline_of_the_client_in_the_handler_and_in_its_stream() {
+        let handler = axum::routing::get(async |request: Request| {
+            let (deadline, in_handler) = (Deadline::of(request.extensions()), seconds_left().await);
+            tokio::time::sleep(Duration::from_secs(10)).await;
+            let streamed = tokio::spawn(deadline.limit(seconds_left())).await.expect("runs");
+            axum::Json((in_handler, streamed.expect("in time")))
+        });
+        let routes = axum::Router::new().route("/", handler);
+        let mut routes = routes.layer(axum::middleware::from_fn(enforce));
+        let grpc = |name, value| {
+            Request::get("/").header("content-type", "application/grpc").header(name, value)
+        };
+        for (request, expected) in [
+            (Request::get("/"), "[30,null]"),
+            (Request::get("/?timeout_ms=20000"), "[20,10]"),
+            (Request::get("/?timeout_ms=120000"), "[120,110]"),
+            (grpc(TIMEOUT_HEADER, "2M"), "[120,110]"),
+            (grpc(PAGE_TIMEOUT_METADATA, "120000"), "[120,120]"),
+        ] {
+            let request = request.body(axum::body::Body::empty()).expect("a request");
+            let Ok(response) = tonic::codegen::Service::call(&mut routes, request).await;
+            let body = axum::body::to_bytes(response.into_body(), 1 << 10).await.expect("a body");
+            assert_eq!(body, expected);
         }
     }
 

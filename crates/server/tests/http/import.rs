@@ -4,7 +4,7 @@ use serde_json::json;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
-use crate::support::{Answer, NDJSON, Running, head};
+use crate::support::{Answer, JSON, NDJSON, Running, head};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bad_lines_are_reported_by_number_and_good_ones_are_kept() {
@@ -31,6 +31,39 @@ async fn bad_lines_are_reported_by_number_and_good_ones_are_kept() {
 
     let wrong = server.send("POST", path, &[("content-type", "text/csv")], b"a,b").await;
     wrong.problem(415, "unsupported-media-type");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_version_far_in_the_future_is_rejected_on_every_route_unless_it_is_allowed() {
+    const LATE: i64 = 9_000_000_000_000_000;
+    let allow = ("breccia-future-versions", "allow");
+    let server = Running::start().await;
+    server.create("v", "versioned").await;
+    let row = format!("/v1/tables/v/rows/k?version_micros={LATE}");
+    let put = json!({ "key": "k", "value": "x", "version_micros": LATE });
+    let command = json!({ "op": "put", "key": "k", "value": "x", "version_micros": LATE });
+    let batch = json!({ "commands": [command] }).to_string();
+    let requests =
+        [("PUT", &row[..], "x"), ("DELETE", &row, ""), ("POST", "/v1/tables/v/batch", &batch)];
+    for (method, path, body) in requests {
+        let rejected = server.send(method, path, &[JSON], body.as_bytes()).await;
+        let why = rejected.problem(400, "invalid-argument");
+        assert!(why.contains("366 days") && why.contains(allow.0), "{why}");
+    }
+    let lines = format!("{put}\n{}\n", json!({ "key": "n", "value": "x", "version_micros": 7 }));
+    let path = "/v1/tables/v/import";
+    let summary = server.send("POST", path, &[NDJSON], lines.as_bytes()).await.ok();
+    assert_eq!((&summary["rows_written"], &summary["rows_failed"]), (&json!(1), &json!(1)));
+    let history = server.get("/v1/tables/v/rows/k/history").await.ok();
+    assert_eq!(history["versions"], json!([]));
+
+    for (method, path, body) in requests {
+        server.send(method, path, &[JSON, allow], body.as_bytes()).await.ok();
+    }
+    let summary = server.send("POST", path, &[NDJSON, allow], lines.as_bytes()).await.ok();
+    assert_eq!(summary["rows_written"], 2);
+    let misspelt = server.send("PUT", &row, &[(allow.0, "yes")], b"x").await;
+    misspelt.problem(400, "invalid-argument");
 }
 
 /// Their states were taken for operands, of which these monoids take any.

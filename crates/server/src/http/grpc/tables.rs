@@ -6,6 +6,7 @@ use breccia_types::{Column, RequestError};
 use tonic::Request;
 
 use crate::http::app::App;
+use crate::http::consistency;
 
 type Result<T> = std::result::Result<T, RequestError>;
 
@@ -25,13 +26,20 @@ async fn create(app: App, request: Request<v1::CreateTableRequest>) -> Result<v1
     Ok(v1::Table::from(&*table))
 }
 
-async fn list(app: App, _: Request<v1::ListTablesRequest>) -> Result<v1::ListTablesResponse> {
+async fn list(app: App, request: Request<v1::ListTablesRequest>) -> Result<v1::ListTablesResponse> {
+    let app = reading(&app, &request)?;
     let tables = app.node.tables().await?.iter().map(|table| v1::Table::from(&**table)).collect();
     Ok(v1::ListTablesResponse { tables })
 }
 
 async fn describe(app: App, request: Request<v1::DescribeTableRequest>) -> Result<v1::Table> {
+    let app = reading(&app, &request)?;
     Ok(v1::Table::from(&*app.node.table_now(&request.get_ref().name).await?))
+}
+
+/// Descriptions of tables may be stale like rows, although they need no permission to read.
+fn reading<T>(app: &App, request: &Request<T>) -> Result<App> {
+    app.reading(request.metadata().get(consistency::HEADER).map(|value| value.as_bytes()))
 }
 
 async fn drop(app: App, request: Request<v1::DropTableRequest>) -> Result<v1::DropTableResponse> {

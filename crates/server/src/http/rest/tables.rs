@@ -107,7 +107,7 @@ pub(super) struct TablesBody {
     tables: Vec<TableBody>,
 }
 
-pub(super) async fn list(app: App) -> Result<Json<TablesBody>, Problem> {
+pub(super) async fn list(Reading(app): Reading) -> Result<Json<TablesBody>, Problem> {
     let tables = app.node.tables().await?;
     Ok(Json(TablesBody { tables: tables.iter().map(|table| TableBody::from(&**table)).collect() }))
 }
@@ -122,7 +122,7 @@ pub(super) async fn create(
 }
 
 pub(super) async fn describe(
-    app: App,
+    Reading(app): Reading,
     PathParts(name): PathParts<String>,
 ) -> Result<Json<TableBody>, Problem> {
     Ok(Json(TableBody::from(&*app.node.table_now(&name).await?)))

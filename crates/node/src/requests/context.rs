@@ -1,0 +1,104 @@
+//! What a client has chosen for a request as a whole, such as its deadline.
+//!
+//! The context belongs to the task and not to a handle of the node. So it reaches every step of a
+//! request, through whichever handle, and setting it allocates nothing.
+
+use std::time::Duration;
+
+use breccia_types::limits::{REQUEST_DEADLINE_DEFAULT, REQUEST_ID_REMEMBERED};
+use tokio::time::Instant;
+
+/// How long a write may take, whatever its deadline is. A write whose outcome is unknown is retried,
+/// and that must end well before shards forget its request id.
+const WRITE_TIME_MAX: Duration = Duration::from_secs(5 * 60);
+
+const _: () = assert!(WRITE_TIME_MAX.as_secs() * 2 < REQUEST_ID_REMEMBERED.as_secs());
+
+tokio::task_local! {
+    static CURRENT: RequestContext;
+}
+
+/// Options for all that a future asks of a [`Node`](crate::Node).
+///
+/// ```no_run
+/// # async fn example(node: breccia_node::Node) -> Result<(), breccia_types::RequestError> {
+/// let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(120);
+/// let context = breccia_node::RequestContext::default().with_deadline(deadline);
+/// let rows = context.scope(node.count(node.redis_table())).await?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct RequestContext {
+    deadline: Option<Instant>,
+    allows_future_versions: bool,
+}
+
+impl RequestContext {
+    /// The context of the running future; the default outside of [`RequestContext::scope`].
+    #[must_use]
+    pub fn current() -> Self {
+        CURRENT.try_with(|context| *context).unwrap_or_default()
+    }
+
+    /// Sets the deadline, which also holds on the nodes that the request is forwarded to. Without
+    /// one, each operation may take 30 seconds. A write never takes more than five minutes.
+    #[must_use]
+    pub const fn with_deadline(self, deadline: Instant) -> Self {
+        Self { deadline: Some(deadline), ..self }
+    }
+
+    /// Accepts versions that are more than
+    /// [`VERSION_AHEAD_MAX`](breccia_types::version::VERSION_AHEAD_MAX) in the future.
+    #[must_use]
+    pub const fn allowing_future_versions(self) -> Self {
+        Self { allows_future_versions: true, ..self }
+    }
+
+    /// The deadline, if one is set.
+    #[must_use]
+    pub const fn deadline(self) -> Option<Instant> {
+        self.deadline
+    }
+
+    /// Whether versions may be any distance in the future.
+    #[must_use]
+    pub const fn allows_future_versions(self) -> bool {
+        self.allows_future_versions
+    }
+
+    /// Runs a future in this context. Tasks that it spawns do not inherit the context.
+    pub fn scope<F: Future>(self, future: F) -> impl Future<Output = F::Output> {
+        CURRENT.scope(self, future)
+    }
+}
+
+/// The deadline of a read that starts now.
+pub(crate) fn deadline() -> Instant {
+    let given = RequestContext::current().deadline;
+    given.unwrap_or_else(|| Instant::now() + REQUEST_DEADLINE_DEFAULT)
+}
+
+/// The deadline of a write that starts now.
+pub(crate) fn write_deadline() -> Instant {
+    let now = Instant::now();
+    let given = RequestContext::current().deadline;
+    given.map_or(now + REQUEST_DEADLINE_DEFAULT, |given| given.min(now + WRITE_TIME_MAX))
+}
+
+/// How long a read that starts now may take.
+pub(crate) fn time_left() -> Duration {
+    deadline().saturating_duration_since(Instant::now())
+}
+
+/// The client's deadline, if it leaves more time than the default.
+pub(crate) fn extended_deadline() -> Option<Instant> {
+    let given = RequestContext::current().deadline;
+    given.filter(|given| *given > Instant::now() + REQUEST_DEADLINE_DEFAULT)
+}
+
+/// Prepares work that is spawned so that it finishes even if the client stops waiting: the client's
+/// deadline can give it more time, but not less.
+pub(crate) fn detached<F: Future>(work: F) -> impl Future<Output = F::Output> {
+    RequestContext { deadline: extended_deadline(), ..RequestContext::current() }.scope(work)
+}

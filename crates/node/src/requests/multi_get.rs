@@ -1,0 +1,240 @@
+//! Reads of many rows by their keys, within a limit on the bytes that are held.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use breccia_types::access::Keys;
+use breccia_types::kv::{Row, Scanned};
+use breccia_types::limits::MULTI_GET_KEYS_MAX;
+use breccia_types::read::{KvReadReply, ReadOperation};
+use breccia_types::{RequestError, Right, ShardId, Slot, Table};
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream::{FuturesUnordered, TryStreamExt};
+
+use crate::node::Node;
+use crate::requests::check::check_key;
+use crate::requests::read::unexpected;
+use crate::requests::scan::SHARDS_AT_ONCE;
+
+/// Bytes of keys and values after which the result of [`Node::multi_get`] ends.
+const RESULT_BYTES_MAX: usize = 64 << 20;
+
+/// The keys of a request that lie in one shard.
+struct Part {
+    slot: Slot,
+    /// Where they stand in the request, ascending.
+    positions: Vec<usize>,
+}
+
+impl Node {
+    /// The rows with the first of these keys, in their order; `None` where there is no row.
+    ///
+    /// The result ends early once the rows of one shard exceed 4 MiB, or all rows 64 MiB. It has at
+    /// least one row then, and the rest may be requested next. Rows of one shard are seen at one
+    /// moment, so a result never shows half of an atomic batch.
+    ///
+    /// # Errors
+    /// [`RequestError::TooManyKeys`], or as [`Node::get`].
+    pub async fn multi_get(
+        &self,
+        table: &Table,
+        keys: &[Bytes],
+    ) -> Result<Vec<Option<Row>>, RequestError> {
+        self.multi_get_prefix(table, keys, RESULT_BYTES_MAX).await
+    }
+
+    async fn multi_get_prefix(
+        &self,
+        table: &Table,
+        keys: &[Bytes],
+        bytes_max: usize,
+    ) -> Result<Vec<Option<Row>>, RequestError> {
+        let (keys, mut waiting) = self.split_by_shard(table, keys)?;
+        let mut found = Found { rows: vec![None; keys.len()], bytes: 0 };
+        let mut reading = FuturesUnordered::new();
+        loop {
+            while reading.len() < SHARDS_AT_ONCE
+                && let Some(mut part) = waiting.pop()
+            {
+                part.positions.retain(|at| *at < found.rows.len());
+                if !part.positions.is_empty() {
+                    reading.push(self.read_part(table, &keys, part));
+                }
+            }
+            let Some((part, rows)) = reading.try_next().await? else { return Ok(found.rows) };
+            if let Some(first_unread) = found.insert(part, rows).positions.first() {
+                found.truncate(*first_unread);
+            }
+            found.drop_surplus(bytes_max);
+        }
+    }
+
+    /// The rows with all of these keys, in their order; `None` where there is no row. Rows of one
+    /// shard are seen at one moment, unless they exceed 4 MiB.
+    ///
+    /// # Errors
+    /// [`RequestError::InvalidArgument`] as soon as the rows that were read exceed `bytes_max`
+    /// bytes of keys and values, or as [`Node::multi_get`].
+    pub fn multi_get_all<'a>(
+        &'a self,
+        table: &'a Table,
+        keys: &'a [Bytes],
+        bytes_max: usize,
+    ) -> BoxFuture<'a, Result<Vec<Option<Row>>, RequestError>> {
+        Box::pin(async move {
+            let (keys, mut waiting) = self.split_by_shard(table, keys)?;
+            let mut found = Found { rows: vec![None; keys.len()], bytes: 0 };
+            let mut reading = FuturesUnordered::new();
+            loop {
+                while reading.len() < SHARDS_AT_ONCE
+                    && let Some(part) = waiting.pop()
+                {
+                    reading.push(self.read_part(table, &keys, part));
+                }
+                let Some((part, rows)) = reading.try_next().await? else { return Ok(found.rows) };
+                let unread = found.insert(part, rows);
+                if found.bytes > bytes_max {
+                    let reason = format!(
+                        "the rows have more than {bytes_max} bytes together, which is the limit \
+                         of one response; ask for fewer at once"
+                    );
+                    return Err(RequestError::InvalidArgument { argument: "keys", reason });
+                }
+                if !unread.positions.is_empty() {
+                    waiting.push(unread);
+                }
+            }
+        })
+    }
+
+    /// Checks the keys of a request. Returns them as they are stored, and grouped by shard.
+    fn split_by_shard(
+        &self,
+        table: &Table,
+        keys: &[Bytes],
+    ) -> Result<(Vec<Bytes>, Vec<Part>), RequestError> {
+        if keys.len() > MULTI_GET_KEYS_MAX {
+            return Err(RequestError::TooManyKeys { keys: keys.len() });
+        }
+        let mut stored = Vec::with_capacity(keys.len());
+        let mut by_shard: BTreeMap<ShardId, Part> = BTreeMap::new();
+        for (at, key) in keys.iter().enumerate() {
+            let key = match self.row_formats().key(table, key)? {
+                Cow::Borrowed(_) => key.clone(),
+                Cow::Owned(named) => named.into(),
+            };
+            check_key(&key)?;
+            self.check_keys(Right::Read, table, Keys::One(&key))?;
+            let slot = self.slot(table, &key);
+            let empty = Part { slot, positions: Vec::new() };
+            by_shard.entry(self.shard_of(slot)).or_insert(empty).positions.push(at);
+            stored.push(key);
+        }
+        Ok((stored, by_shard.into_values().collect()))
+    }
+
+    /// Reads the first rows of a part, at least one, as they were at one moment.
+    async fn read_part(
+        &self,
+        table: &Table,
+        keys: &[Bytes],
+        part: Part,
+    ) -> Result<(Part, Vec<Option<Row>>), RequestError> {
+        let keys: Vec<_> = part.positions.iter().filter_map(|at| keys.get(*at).cloned()).collect();
+        let rows = match keys.as_slice() {
+            [key] => vec![self.read_row(table, part.slot, key, None).await?],
+            _ => match self.read(table, part.slot, ReadOperation::MultiGet { keys }).await? {
+                KvReadReply::Rows(rows) if !rows.is_empty() => rows,
+                other => return Err(unexpected(&other)),
+            },
+        };
+        Ok((part, rows))
+    }
+}
+
+/// The result so far: an entry for each key that is still wanted, `None` until it is read.
+struct Found {
+    rows: Vec<Option<Row>>,
+    bytes: usize,
+}
+
+impl Found {
+    /// Takes in the first rows of a part, and returns what is left of the part.
+    fn insert(&mut self, mut part: Part, rows: Vec<Option<Row>>) -> Part {
+        let read = rows.len().min(part.positions.len());
+        for (at, row) in part.positions.drain(..read).zip(rows) {
+            if let Some(entry) = self.rows.get_mut(at) {
+                self.bytes += bytes_of(row.as_ref());
+                *entry = row;
+            }
+        }
+        part
+    }
+
+    fn truncate(&mut self, length: usize) {
+        while self.rows.len() > length {
+            self.bytes -= bytes_of(self.rows.pop().flatten().as_ref());
+        }
+    }
+
+    /// Gives up the last keys for as long as the rows before them exceed the limit.
+    fn drop_surplus(&mut self, bytes_max: usize) {
+        while let Some(last) = self.rows.last()
+            && self.bytes - bytes_of(last.as_ref()) > bytes_max
+        {
+            self.truncate(self.rows.len() - 1);
+        }
+    }
+}
+
+fn bytes_of(row: Option<&Row>) -> usize {
+    row.map_or(0, Scanned::bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use breccia_types::TableOptions;
+    use breccia_types::limits::PAGE_BYTES_MAX;
+
+    use super::*;
+    use crate::config::NodeConfig;
+
+    /// A table in so many shards whose rows have keys of four bytes, and their keys.
+    async fn filled(shards: u32, rows: usize, row_bytes: usize) -> (Node, Arc<Table>, Vec<Bytes>) {
+        let config = NodeConfig { shards: Some(shards), ..NodeConfig::in_memory() };
+        let node = Node::open(config).await.expect("opens");
+        let table = node.create_table("t", TableOptions::default()).await.expect("creates");
+        let keys: Vec<Bytes> = (0..rows).map(|row| format!("{row:04}").into()).collect();
+        let value = Bytes::from(vec![0; row_bytes - 4]);
+        let puts = keys.iter().map(|key| table.put(key.clone(), value.clone())).collect();
+        assert!(node.write_many(&table, puts).await.iter().all(Result::is_ok));
+        (node, table, keys)
+    }
+
+    fn keys_of(rows: Result<Vec<Option<Row>>, RequestError>) -> Vec<Bytes> {
+        rows.expect("reads").into_iter().map(|row| row.expect("a row").key).collect()
+    }
+
+    #[tokio::test]
+    async fn a_result_ends_with_the_row_that_exceeds_the_limit_whatever_the_number_of_shards() {
+        let (node, table, keys) = filled(40, 200, 100).await;
+        for (bytes_max, rows) in [(0, 1), (950, 10), (1_000, 11), (20_000, 200)] {
+            let found = node.multi_get_prefix(&table, &keys, bytes_max).await;
+            assert_eq!(keys_of(found), keys[..rows], "{bytes_max}");
+        }
+        assert_eq!(keys_of(node.multi_get_all(&table, &keys, 20_000).await), keys);
+        let error = node.multi_get_all(&table, &keys, 19_999).await.expect_err("too much");
+        assert!(error.to_string().contains("more than 19999 bytes"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn a_shard_with_more_than_one_page_of_rows_is_read_in_pieces() {
+        let (node, table, keys) = filled(2, 20, PAGE_BYTES_MAX / 4).await;
+        let first = keys_of(node.multi_get(&table, &keys).await);
+        assert!((4..20).contains(&first.len()) && keys.starts_with(&first), "{first:?}");
+        assert_eq!(keys_of(node.multi_get_all(&table, &keys, usize::MAX).await), keys);
+    }
+}
