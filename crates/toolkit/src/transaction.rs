@@ -10,6 +10,7 @@ use breccia_service::{DroppedTables, kv};
 use breccia_store::Transaction as Work;
 use breccia_types::kv::KvWrite;
 use breccia_types::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use breccia_types::version::too_far_ahead;
 use breccia_types::{Table, TableId, Timestamp};
 use bytes::Bytes;
 use prost::Message;
@@ -68,6 +69,15 @@ impl<'t> Transaction<'t> {
     #[must_use]
     pub const fn now(&self) -> i64 {
         self.work.timestamp().as_micros()
+    }
+
+    /// Checks a timestamp that a caller supplied for [`Versioned::put_at`](crate::Versioned::put_at).
+    ///
+    /// # Errors
+    /// `InvalidArgument`, with the likely cause, if it is more than 366 days in the future.
+    pub fn check_version(&self, micros: i64) -> Result<()> {
+        let problem = too_far_ahead(Timestamp::from_micros(micros), self.timestamp());
+        problem.map_or(Ok(()), |problem| Err(crate::Status::invalid_argument(problem)))
     }
 
     /// The bucket of the call, if its method has `buckets`: the first component of the keys that it touches. In

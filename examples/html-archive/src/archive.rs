@@ -66,6 +66,10 @@ impl Archive for Store {
         let mut compressor = Compressor::with_dictionary(LEVEL, &html)?;
         for Page { path, at, html, .. } in pages {
             let since = if at.is_empty() { tx.now() } else { instant::parse(&at)? };
+            if let Err(problem) = tx.check_version(since) {
+                stored.refuse(&host, &path, problem.message());
+                continue;
+            }
             let key = (&host, &path);
             if let Some(newest) = self.pages.get(tx, key)? {
                 if newest.since > since {

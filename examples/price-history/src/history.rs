@@ -27,7 +27,7 @@ impl Prices for History {
     fn record(&self, tx: &mut Transaction, new: Product) -> Result<Recorded> {
         let mut recorded = Recorded::default();
         for price in new.prices {
-            match read(&price, tx.now()) {
+            match read(&price, tx) {
                 Ok((cents, since)) => {
                     let key = (&new.product, &price.store);
                     self.prices.put_at(tx, key, since, &Amount { cents });
@@ -76,11 +76,12 @@ impl Prices for History {
 }
 
 /// A price in cents, and since when it counts.
-fn read(price: &Price, now: i64) -> Result<(u64, i64), String> {
+fn read(price: &Price, tx: &Transaction) -> Result<(u64, i64), String> {
     if price.store.is_empty() {
         return Err("it has no store".to_owned());
     }
-    let since = time(&price.since, now).map_err(|status| status.message().to_owned())?;
+    let since = time(&price.since, tx.now()).and_then(|at| tx.check_version(at).map(|()| at));
+    let since = since.map_err(|status| status.message().to_owned())?;
     Ok((cents(&price.price)?, since))
 }
 

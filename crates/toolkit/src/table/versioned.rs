@@ -20,6 +20,7 @@ use crate::view::View;
 /// A table with a value per instant: the newest is the present one. Instants are microseconds since 1970.
 pub struct Versioned<K, V> {
     table: Arc<Declared>,
+    allows_future_versions: bool,
     types: PhantomData<fn() -> (K, V)>,
 }
 
@@ -34,7 +35,7 @@ pub struct Version<V> {
 
 impl<K: Key, V: Message + Default> Versioned<K, V> {
     pub(super) fn new(table: Arc<Declared>) -> Self {
-        Self { table, types: PhantomData }
+        Self { table, allows_future_versions: false, types: PhantomData }
     }
 
     /// Keeps only so many versions of a key. Counts when the table is made.
@@ -48,6 +49,14 @@ impl<K: Key, V: Message + Default> Versioned<K, V> {
     #[must_use]
     pub fn keep_for(self, time: Duration) -> Self {
         self.table.options.lock().retention.keep_for = Some(time);
+        self
+    }
+
+    /// Lets [`Versioned::put_at`] write versions that are more than 366 days in the future. Later
+    /// writes of such a key are dated after that version.
+    #[must_use]
+    pub const fn allow_future_versions(mut self) -> Self {
+        self.allows_future_versions = true;
         self
     }
 
@@ -128,6 +137,9 @@ impl<K: Key, V: Message + Default> Versioned<K, V> {
     }
 
     /// Writes the value that a key had from an instant on. Another value of the same instant is replaced.
+    ///
+    /// An instant more than 366 days in the future fails the call, unless the table
+    /// [allows it](Versioned::allow_future_versions). [`Transaction::check_version`] tells in advance.
     pub fn put_at(&self, tx: &mut Transaction<'_>, key: impl AsKey<K>, instant: i64, value: &V) {
         self.write(tx, key.encode(), Some(instant), Some(value));
     }
@@ -146,7 +158,16 @@ impl<K: Key, V: Message + Default> Versioned<K, V> {
                 return tx
                     .misuse(format!("{micros} is too late for a version of {key} in {name:?}"));
             }
-            Some(micros) => Timestamp::from_micros(micros),
+            Some(micros) => match tx.check_version(micros) {
+                Err(problem) if !self.allows_future_versions => {
+                    let (key, name, problem) = (shown(&key), &table.name, problem.message());
+                    return tx.misuse(format!(
+                        "the version of {key} in {name:?} is invalid: {problem}. If that is \
+                         intended, declare the table with allow_future_versions()"
+                    ));
+                }
+                _ => Timestamp::from_micros(micros),
+            },
             None => match tx.next_instant(table, &key) {
                 Ok(instant) => instant,
                 Err(_) => return,
@@ -166,5 +187,32 @@ impl<K: Key, V: Message + Default> Versioned<K, V> {
     /// The present rows whose keys begin with these components, in order.
     pub fn scan<'v>(&self, view: &'v impl View, under: impl AsPrefix<K>) -> Rows<'v, K, V> {
         Rows::new(view, Arc::clone(&self.table), under.encode_prefix())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Service, Tables};
+
+    type Prices = Versioned<String, u64>;
+
+    #[test]
+    fn a_version_far_in_the_future_fails_the_call_unless_the_table_allows_it() {
+        let open = |tables: &mut Tables| -> (Prices, Prices) {
+            (tables.versioned("checked"), tables.versioned("open").allow_future_versions())
+        };
+        let mut alone = Service::new("test.Prices", &[], open).alone();
+        let mut put = |is_allowed: bool, at: i64| {
+            alone.write(|(checked, open), tx| {
+                if is_allowed { open } else { checked }.put_at(tx, "shoe", at, &1);
+                Ok(())
+            })
+        };
+        let in_2100 = 4_102_444_800_000_000;
+        let error = put(false, in_2100).expect_err("too far ahead");
+        assert!(error.message().contains("allow_future_versions"), "{error}");
+        put(false, 7).expect("a counter");
+        put(true, in_2100).expect("allowed");
     }
 }
