@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use breccia_client::{Delete, Get, Put, Request, Row, Swap, Timestamp};
+use breccia_types::time::{Clock, SystemClock};
+use breccia_types::version::too_far_ahead;
 use bytes::Bytes;
 use clap::Args;
 use serde_json::{Map, Value, json};
@@ -13,7 +15,7 @@ use crate::client::{Server, ServerArgs, StalenessArgs, set};
 use crate::exit::{Exit, Failure};
 use crate::once::OnceArgs;
 use crate::payload;
-use crate::units::{parse_duration, parse_instant};
+use crate::units::{parse_duration, parse_instant, show_instant};
 
 /// A row as it is named on the command line.
 #[derive(Debug, Args)]
@@ -50,6 +52,9 @@ pub(crate) struct PutArgs {
     /// The timestamp of the version, in a versioned table [default: now]
     #[arg(long, value_name = "T", value_parser = parse_instant, allow_hyphen_values = true)]
     version: Option<Timestamp>,
+    /// Accept a --version that is more than 366 days in the future
+    #[arg(long, requires = "version")]
+    allow_future_versions: bool,
     #[command(flatten)]
     once: OnceArgs,
     #[command(flatten)]
@@ -81,6 +86,9 @@ pub(crate) struct DelArgs {
     /// The timestamp of the deletion, in a versioned table [default: now]
     #[arg(long, value_name = "T", value_parser = parse_instant, allow_hyphen_values = true)]
     version: Option<Timestamp>,
+    /// Accept a --version that is more than 366 days in the future
+    #[arg(long, requires = "version")]
+    allow_future_versions: bool,
     #[command(flatten)]
     once: OnceArgs,
     #[command(flatten)]
@@ -143,7 +151,15 @@ pub(crate) async fn put(args: PutArgs) -> Result<Exit> {
     let server = Server::connect(&args.server.server).await?;
     let put = set(server.rows_of(&args.row.table).put(key, value), args.ttl, Request::<Put>::ttl);
     let put = set(put, args.version, Request::<Put>::version);
+    let put = if args.allow_future_versions { put.allow_future_versions() } else { put };
     let version = server.ask(args.once.of(put)).await?;
+    if args.version.is_none() && too_far_ahead(version, SystemClock.wall()).is_some() {
+        eprintln!(
+            "warning: the write is dated {}, because the key already has a version in the future; \
+             see \"Versions in the future\" in the manual",
+            show_instant(version)
+        );
+    }
     if args.server.json {
         write_line(&json!({"version": version.as_micros()}).to_string())?;
     }
@@ -180,6 +196,7 @@ pub(crate) async fn del(args: DelArgs) -> Result<Exit> {
     let server = Server::connect(&args.server.server).await?;
     let delete = server.rows_of(&args.row.table).delete(key);
     let delete = set(delete, args.version, Request::<Delete>::version);
+    let delete = if args.allow_future_versions { delete.allow_future_versions() } else { delete };
     let existed = server.ask(args.once.of(delete)).await?;
     if args.server.json {
         write_line(&json!({"existed": existed}).to_string())?;

@@ -3,15 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_api::CONSISTENCY_METADATA;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Request, Response, Status};
 
 use crate::cluster::Cluster;
+use crate::code::Code;
 use crate::error::Error;
 use crate::failure::Failure;
 use crate::node::Node;
-use crate::retry::{Repetition, Tries};
+use crate::retry::{Repetition, Tries, broken_off};
 use crate::topology::{Address, Target};
 
 /// How a request is sent.
@@ -21,7 +23,7 @@ pub struct Call {
     pub(crate) repetition: Repetition,
     /// How long it may take, all its tries together.
     pub(crate) deadline: Duration,
-    /// Metadata that goes with it: what a read must have seen, or the name of a write.
+    /// Metadata that goes with it: what a read must have seen, or an option of a write.
     pub(crate) metadata: Option<(&'static str, AsciiMetadataValue)>,
 }
 
@@ -32,6 +34,12 @@ impl Call {
             request.metadata_mut().insert(*name, value.clone());
         }
         request
+    }
+
+    fn is_stale_read(&self) -> bool {
+        self.metadata.as_ref().is_some_and(|(name, value)| {
+            *name == CONSISTENCY_METADATA && value.as_bytes().starts_with(b"stale:")
+        })
     }
 }
 
@@ -65,13 +73,17 @@ pub(crate) struct Attempts<'a> {
     tries: Tries,
     deadline: Instant,
     avoid: Option<Address>,
+    is_stale_read: bool,
+    /// Why no replica could serve a stale read, as a node last explained it.
+    too_stale: Option<Box<Status>>,
 }
 
 impl<'a> Attempts<'a> {
     pub(crate) fn new(cluster: &'a Arc<Cluster>, call: &Call) -> Self {
         let tries = Tries::new(call.repetition, call.deadline, cluster.config.tries_max);
         let deadline = Instant::now() + tries.deadline();
-        Self { cluster, target: call.target, tries, deadline, avoid: None }
+        let (target, is_stale_read) = (call.target, call.is_stale_read());
+        Self { cluster, target, tries, deadline, avoid: None, is_stale_read, too_stale: None }
     }
 
     /// The node to ask next.
@@ -105,6 +117,19 @@ impl<'a> Attempts<'a> {
     /// # Errors
     /// The request's error, if there is none.
     pub(crate) async fn failed(&mut self, node: &Node, failure: Failure) -> Result<(), Error> {
+        if let Failure::Refused { code: Code::ShardUnavailable, status, .. } = &failure
+            && self.is_stale_read
+        {
+            self.too_stale = Some(Box::new(status.clone()));
+        }
+        let waited = self.wait_after(node, failure).await;
+        waited.map_err(|error| match (error, self.too_stale.take()) {
+            (Error::DeadlineExceeded { .. }, Some(status)) => broken_off(*status),
+            (error, _) => error,
+        })
+    }
+
+    async fn wait_after(&mut self, node: &Node, failure: Failure) -> Result<(), Error> {
         self.cluster.note(node, &failure);
         self.avoid = Some(Arc::clone(&node.address)).filter(|_| !failure.is_busy());
         let wait = self.tries.after(failure, rand::random())?;

@@ -15,7 +15,6 @@ use crate::node::{Credentials, Node, read_address};
 use crate::topology::Address;
 
 const CONNECT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(2);
-const TRIES_MAX_DEFAULT: u32 = 100;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Config {
@@ -59,7 +58,7 @@ impl Default for ClientBuilder {
         Self(Config {
             deadline: REQUEST_DEADLINE_DEFAULT,
             connect_timeout: CONNECT_TIMEOUT_DEFAULT,
-            tries_max: TRIES_MAX_DEFAULT,
+            tries_max: u32::MAX,
             credentials: Credentials::default(),
             tls: None,
         })
@@ -80,8 +79,8 @@ impl ClientBuilder {
         self
     }
 
-    /// How often a request is sent at most, the first time included; 100 by default, which
-    /// with the waits between them takes about 45 s. 1 never sends anything again.
+    /// How often a request is sent at most, the first time included. By default only the
+    /// deadline ends the retries; 1 turns them off.
     pub const fn tries_max(mut self, tries: u32) -> Self {
         self.0.tries_max = tries;
         self

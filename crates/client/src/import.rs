@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use crate::error::Error;
 use crate::events::until_last;
 use crate::request::{Caller, Operation, Request};
-use crate::retry::{Repetition, broken_off};
+use crate::retry::{READ_DEADLINE_MAX, Repetition, broken_off};
 
 pub use breccia_api::v1::{ImportFailure, ImportSummary};
 
@@ -74,6 +74,13 @@ impl<S> Request<Import<S>> {
         self.operation.mode = v1::ImportMode::Merge;
         self
     }
+
+    /// Accepts versions that are more than 366 days in the future, as an export may have them. By
+    /// default such rows are rejected.
+    pub const fn allow_future_versions(mut self) -> Self {
+        self.caller.allows_future_versions = true;
+        self
+    }
 }
 
 impl<S: Stream<Item = Vec<ImportRow>> + Send + 'static> Operation for Import<S> {
@@ -92,8 +99,13 @@ impl<S: Stream<Item = Vec<ImportRow>> + Send + 'static> Operation for Import<S> 
             Ok(node.tables().describe(request).await?.map(|_| node))
         });
         let node = node.await?;
+        let messages = stream::once(async { first }).chain(rows);
+        let mut request = caller.asking(None, Repetition::Harmful).request(messages);
+        if let Some(deadline) = caller.given_deadline().filter(|given| *given < READ_DEADLINE_MAX) {
+            request.set_timeout(deadline);
+        }
         let importing = async move {
-            let answer = node.import().import(stream::once(async { first }).chain(rows)).await;
+            let answer = node.import().import(request).await;
             let is_last = |event: &Event| matches!(event, Event::Summary(_));
             let events = answer.map_err(broken_off)?.into_inner();
             let mut events = until_last(events, |message| message.event, is_last);

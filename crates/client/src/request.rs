@@ -4,10 +4,11 @@ use std::future::IntoFuture;
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_api::{CONSISTENCY_METADATA, REQUEST_ID_METADATA};
+use breccia_api::{CONSISTENCY_METADATA, FUTURE_VERSIONS_METADATA, REQUEST_ID_METADATA};
 use breccia_types::{RequestId, Slot};
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use tonic::metadata::AsciiMetadataValue;
 use tonic::{Response, Status};
 
 use crate::call::{Call, send_until_answered};
@@ -38,7 +39,7 @@ pub trait Operation: Send + 'static {
     fn run(self, caller: Caller) -> impl Future<Output = Result<Self::Answer, Error>> + Send;
 }
 
-/// An operation that reads rows.
+/// An operation that reads rows, or the descriptions of tables.
 pub trait ReadOperation {}
 
 /// An operation that writes rows, and carries a request id.
@@ -75,6 +76,13 @@ impl<O: WriteOperation> Request<O> {
         self.caller.request_id = Some(id);
         self
     }
+
+    /// Accepts versions that are more than 366 days in the future, which nodes reject by default.
+    /// Later writes of such a key are dated after that version.
+    pub const fn allow_future_versions(mut self) -> Self {
+        self.caller.allows_future_versions = true;
+        self
+    }
 }
 
 impl<O: Operation> IntoFuture for Request<O> {
@@ -93,12 +101,19 @@ pub struct Caller {
     deadline: Option<Duration>,
     consistency: Consistency,
     request_id: Option<RequestId>,
+    pub(crate) allows_future_versions: bool,
 }
 
 impl Caller {
     const fn new(cluster: Arc<Cluster>) -> Self {
         let consistency = Consistency::Linearizable;
-        Self { cluster, deadline: None, consistency, request_id: None }
+        Self {
+            cluster,
+            deadline: None,
+            consistency,
+            request_id: None,
+            allows_future_versions: false,
+        }
     }
 
     /// How long the request may take, if it was said.
@@ -187,6 +202,8 @@ impl Caller {
     fn call(&self, target: Target, repetition: Repetition) -> Call {
         let deadline = self.deadline.unwrap_or(self.cluster.config.deadline);
         let metadata = self.consistency.metadata().map(|asked| (CONSISTENCY_METADATA, asked));
+        let allow = || (FUTURE_VERSIONS_METADATA, AsciiMetadataValue::from_static("allow"));
+        let metadata = metadata.or_else(|| self.allows_future_versions.then(allow));
         Call { target, repetition, deadline, metadata }
     }
 }

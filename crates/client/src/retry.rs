@@ -16,7 +16,7 @@ use crate::error::Error;
 use crate::failure::Failure;
 
 /// How long a read is tried at most.
-const READ_DEADLINE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+pub(crate) const READ_DEADLINE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 /// How long a write is tried at most: well before shards forget its id.
 const WRITE_DEADLINE_MAX: Duration = Duration::from_secs(5 * 60);
 

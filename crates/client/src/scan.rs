@@ -8,7 +8,7 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use breccia_api::v1;
+use breccia_api::{PAGE_TIMEOUT_METADATA, v1};
 use breccia_types::Timestamp;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt, try_unfold};
@@ -19,6 +19,7 @@ use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::node::Node;
 use crate::request::{ReadOperation, Request};
+use crate::retry::READ_DEADLINE_MAX;
 use crate::row::{Cursor, Page, Row, RowVersion};
 
 /// Reads rows in key order over all shards. No snapshot: rows written meanwhile appear if they
@@ -190,8 +191,7 @@ impl<P: Part> Pages<P> {
                 Some(open) => open,
                 None => {
                     let node = attempts.node()?;
-                    // No deadline goes with it: a node would take it for that of the whole scan.
-                    let opened = P::open(node.clone(), self.call.request(message));
+                    let opened = P::open(node.clone(), self.request(message));
                     match attempts.within(&node, opened).await {
                         Ok(pages) => (node, pages.into_inner()),
                         Err(failure) => {
@@ -213,6 +213,17 @@ impl<P: Part> Pages<P> {
         }
         self.open = None;
         Ok(None)
+    }
+
+    /// The deadline is sent as a timeout for each page: a node would apply that of gRPC to the whole
+    /// scan. One of a day or more stands for no limit of the client's own, and is not sent.
+    fn request(&self, message: v1::ScanRequest) -> tonic::Request<v1::ScanRequest> {
+        let mut request = self.call.request(message);
+        if self.call.deadline < READ_DEADLINE_MAX {
+            let millis = u64::try_from(self.call.deadline.as_millis()).unwrap_or(u64::MAX);
+            request.metadata_mut().insert(PAGE_TIMEOUT_METADATA, millis.max(1).into());
+        }
+        request
     }
 }
 

@@ -3,7 +3,7 @@
 use breccia_api::v1;
 
 use crate::error::Error;
-use crate::request::{Caller, Operation};
+use crate::request::{Caller, Operation, ReadOperation};
 use crate::retry::Repetition;
 use crate::table::Table;
 
@@ -20,6 +20,8 @@ pub struct OpenTable {
     pub(crate) message: v1::DescribeTableRequest,
 }
 
+impl ReadOperation for OpenTable {}
+
 impl Operation for OpenTable {
     type Answer = Table;
 
@@ -35,6 +37,8 @@ impl Operation for OpenTable {
 /// Lists all tables, by name.
 #[derive(Debug, Clone)]
 pub struct ListTables;
+
+impl ReadOperation for ListTables {}
 
 impl Operation for ListTables {
     type Answer = Vec<TableDescription>;

@@ -9,7 +9,7 @@ use breccia_client::{
     Client, Code, Command, Consistency, Error, FunctionKind, FunctionLimits, ImportRow, QueryEvent,
     QueryFormat, Reply, RequestId, Swap, Table, TableOptions, Timestamp,
 };
-use breccia_testkit::process::{Cluster, Node, Signal};
+use breccia_testkit::process::{Cluster, Node, Signal, kill_together};
 use breccia_testkit::redis::blocking::Connection;
 use breccia_testkit::waiting::wait_for;
 use futures::stream::{self, StreamExt, TryStreamExt};
@@ -367,4 +367,110 @@ async fn operations(client: &Client, address: &str) {
     assert_eq!(client.upgrade().await.expect("answers").nodes.len(), 1);
     let unknown = client.drain("nobody").await.expect_err("there is no such node");
     assert!(matches!(unknown, Error::Refused { .. }), "{unknown}");
+}
+
+#[test]
+fn a_version_far_in_the_future_is_written_only_when_that_is_allowed() {
+    let (_folder, node) = Node::alone();
+    let late = Timestamp::from_micros(9_000_000_000_000_000);
+    runtime().block_on(async {
+        let client = Client::connect([&node.http]).await.expect("connects");
+        let table = create(&client, "v", "versioned").await;
+        let put = || table.put("k", "x").version(late);
+        let delete = || table.delete("k").version(late);
+        let batch = || table.batch([Command::put("k", "x").version(late)]);
+        let import = || table.import(stream::iter([vec![ImportRow::put("k", "x").version(late)]]));
+        for error in [put().await.err(), delete().await.err(), batch().await.err()] {
+            let error = error.expect("rejected");
+            assert!(matches!(error, Error::Refused { code: Code::InvalidArgument, .. }), "{error}");
+        }
+        assert_eq!(import().await.expect("imports").rows_failed, 1);
+        put().allow_future_versions().await.expect("allowed");
+        delete().allow_future_versions().await.expect("allowed");
+        batch().allow_future_versions().await.expect("allowed");
+        assert_eq!(import().allow_future_versions().await.expect("imports").rows_written, 1);
+    });
+    let rejected = node.run(&["put", "v", "cli", "x", "--version", "2262-01-01"]);
+    assert!(rejected.code == 4 && rejected.err.contains("--allow-future-versions"), "{rejected:?}");
+    node.run(&["put", "v", "cli", "x", "--version", "2262-01-01", "--allow-future-versions"]).ok();
+    let later = node.run(&["put", "v", "cli", "y"]);
+    assert!(later.code == 0 && later.err.contains("is dated 2262-01-01"), "{later:?}");
+}
+
+/// Kills all nodes but the first, once that has all rows, and waits until it has stepped down.
+/// Returns when they were killed.
+fn lose_the_majority(cluster: &mut Cluster) -> Instant {
+    cluster.wait_until_each_node_leads();
+    cluster.wait_until_whole();
+    let killed = Instant::now();
+    kill_together(cluster.nodes.split_off(1));
+    wait_for("the last node leads nothing", || {
+        let shards = breccia_testkit::process::shards(&cluster.nodes[0]);
+        let replicas = shards.iter().flat_map(|shard| shard["replicas"].as_array().expect("some"));
+        replicas.into_iter().all(|replica| replica["role"] != "leader")
+    });
+    killed
+}
+
+#[test]
+fn every_kind_of_stale_read_works_without_a_majority_or_says_that_its_bound_cannot_be_met() {
+    const LOOKUP: &str = include_str!("../../../../examples/functions/text/lookup.wat");
+    let mut cluster = Cluster::start();
+    let keys: Vec<String> = (0..24).map(|row| format!("key-{row}")).collect();
+    let runtime = runtime();
+    runtime.block_on(async {
+        let client = connect(&cluster).await;
+        let table = create(&client, "t", "versioned").await;
+        let plain = client.table("redis").await.expect("opens");
+        for key in &keys {
+            table.put(key.clone(), "value").await.expect("writes");
+            plain.put(key.clone(), "value").await.expect("writes");
+        }
+        client.deploy_function("lookup", LOOKUP, FunctionLimits::default()).await.expect("deploys");
+    });
+    let killed = lose_the_majority(&mut cluster);
+    let node = &cluster.nodes[0];
+
+    // Its bound is ten seconds, so this comes first.
+    let mut redis = Connection::open(&node.resp);
+    assert_eq!(redis.ask(&["READONLY"]), "+OK");
+    for key in keys.iter().take_while(|_| killed.elapsed() < Duration::from_secs(7)) {
+        assert!(redis.ask(&["GET", key]).contains("value"), "{key}");
+    }
+
+    let stale = |args: &[&str]| node.run(&[args, &["--stale", "1h"]].concat());
+    assert_eq!(stale(&["get", "t", "key-0"]).ok().trim_end(), "value");
+    assert_eq!(stale(&["history", "t", "key-0"]).ok().lines().count(), 1);
+    assert_eq!(stale(&["scan", "t"]).ok().lines().count(), keys.len());
+    assert_eq!(stale(&["reduce", "t", "count"]).ok().trim_end(), "24");
+    assert!(stale(&["sql", "select count(*) from t"]).ok().contains("24"));
+    assert_eq!(stale(&["get", "unknown", "key-0"]).code, 4);
+
+    runtime.block_on(async {
+        let recent = Consistency::Stale { max: Duration::from_secs(3_600) };
+        let client = Client::connect([&node.http]).await.expect("connects");
+        let table = client.table("t").consistency(recent).await.expect("opens");
+        let plain = client.table("redis").consistency(recent).await.expect("opens");
+        let rows = table.multi_get(&keys).consistency(recent).await.expect("reads");
+        assert!(rows.iter().all(Option::is_some));
+        assert_eq!(table.count().consistency(recent).await.expect("counts"), 24);
+        for key in &keys {
+            plain.call("lookup", [key.clone()]).consistency(recent).await.expect("calls");
+        }
+
+        // The majority has been gone for longer than it takes a leader to step down.
+        let (fresh, soon) =
+            (Consistency::Stale { max: Duration::from_secs(1) }, Duration::from_secs(5));
+        let mut scan = table.scan().consistency(fresh).deadline(soon).rows();
+        let errors = tokio::join!(
+            async { table.get("key-0").consistency(fresh).deadline(soon).await.err() },
+            async { table.count().consistency(fresh).deadline(soon).await.err() },
+            async { client.table("t").consistency(fresh).deadline(soon).await.err() },
+            async { scan.try_next().await.err() },
+        );
+        for error in <[_; 4]>::from(errors) {
+            let error = error.expect("too stale").to_string();
+            assert!(error.contains("the staleness bound of 1s cannot be met"), "{error}");
+        }
+    });
 }
