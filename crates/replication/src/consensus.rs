@@ -28,8 +28,9 @@ pub trait ShardConsensus: Send + Sync {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ApplyError {
-    /// There is no room. Nothing is visible; the commands may be sent again when there is.
-    #[error("there is no room: {reason}")]
+    /// The disk is full, or storage has another transient error. Nothing is visible, and the
+    /// commands may be retried.
+    #[error("storage is temporarily unavailable: {reason}")]
     ReadOnly {
         /// What was found.
         reason: String,

@@ -30,7 +30,9 @@ impl Claim {
         fs::create_dir_all(folder).map_err(failed)?;
         let mut options = File::options();
         let file = match options.write(true).create(true).truncate(false).open(folder.join(FILE)) {
-            Err(error) if error.kind() == ErrorKind::StorageFull => {
+            Err(error)
+                if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) =>
+            {
                 return Ok(Self { _locked: None });
             }
             opened => opened.map_err(failed)?,

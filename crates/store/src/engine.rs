@@ -170,8 +170,14 @@ pub trait ShardEngine: Reader + Send + Sync {
     /// the applied position as [`get_durable`](Self::get_durable) has it.
     fn advance_horizon(&self, to: Timestamp);
 
+    /// Whether rows expire, or retention hides versions, after `from` and up to `to`. An estimate,
+    /// as of the last call of [`reclaimable`](Self::reclaimable).
+    fn expires_between(&self, _from: Timestamp, _to: Timestamp) -> bool {
+        false
+    }
+
     /// What is worth a compaction: everything if much of the shard has expired by `now`, else the
-    /// ranges that were deleted.
+    /// tables with many versions that retention hides and the ranges that were deleted.
     fn reclaimable(&self, now: Timestamp) -> Vec<Bounds>;
 
     /// Whether anything was deleted since the last compaction that was asked for.
@@ -189,6 +195,16 @@ pub struct MemoryUsage {
     pub cache: u64,
     /// Write buffers.
     pub write_buffers: u64,
+}
+
+/// How a database holds writes back while its flushes or compactions lag.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct WriteStall {
+    /// Whether writes are blocked altogether.
+    pub is_stopped: bool,
+    /// The rate to which writes are throttled, in bytes per second; 0 if they are not.
+    pub delayed_bytes_per_second: u64,
 }
 
 /// The shards of a node.
@@ -248,11 +264,22 @@ pub trait Engine: Send + Sync + 'static {
     /// [`StoreError::DiskFull`] or [`StoreError::Io`].
     fn sync(&self) -> Result<(), StoreError>;
 
-    /// Tries to leave the state that a full disk left behind.
+    /// Resumes writes after a [transient](StoreError::is_transient) error.
     ///
     /// # Errors
-    /// [`StoreError::DiskFull`] while there is no room, or [`StoreError::Io`].
+    /// A transient error while the cause persists, or [`StoreError::Io`].
     fn recover(&self) -> Result<(), StoreError>;
+
+    /// Whether a background job has failed, which may have stopped writes until
+    /// [`recover`](Self::recover) succeeds.
+    fn is_interrupted(&self) -> bool {
+        false
+    }
+
+    /// Whether writes are being held back.
+    fn write_stall(&self) -> WriteStall {
+        WriteStall::default()
+    }
 
     /// Gives up compactions that were asked for, and refuses more: the node is about to end.
     fn cancel_compactions(&self);

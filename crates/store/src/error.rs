@@ -4,6 +4,7 @@ use breccia_types::ShardId;
 use thiserror::Error;
 
 use crate::export::ExportFault;
+use crate::transient::{FREE_QUOTA, FREE_SPACE, WAIT, transient_remedy};
 
 /// A failure of the store. Data that is not there is never an error.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -37,8 +38,7 @@ pub enum StoreError {
         /// What the engine said.
         detail: String,
     },
-    /// The quota of the node's user is used up. RocksDB takes that for a broken disk, and writes
-    /// again only once it is opened anew.
+    /// The quota of the node's user is used up.
     #[error("the disk quota is used up: {detail}")]
     QuotaUsedUp {
         /// What the engine said.
@@ -95,23 +95,40 @@ pub enum StoreError {
         /// The directory.
         path: String,
     },
+    /// The system is short of file descriptors, memory or another resource. Nothing is damaged.
+    #[error("{operation} failed temporarily: {detail}")]
+    Transient {
+        /// What was tried.
+        operation: &'static str,
+        /// What the engine said.
+        detail: String,
+    },
 }
 
-/// What RocksDB's errors say when there is no room.
-const NO_ROOM: [&str; 2] = ["No space left", "NoSpace"];
-/// What they say when there is some, and it is not the node's.
-const NO_QUOTA: &str = "quota exceeded";
-
 impl StoreError {
-    /// If there was no room for a write: this error, and what makes writes go on.
+    /// Whether the cause can go away by itself, so that the operation is worth retrying. A write
+    /// can be retried once the database has recovered.
     #[must_use]
-    pub fn disk_full(&self) -> Option<String> {
+    pub const fn is_transient(&self) -> bool {
+        matches!(self, Self::DiskFull { .. } | Self::QuotaUsedUp { .. } | Self::Transient { .. })
+    }
+
+    /// If the error is transient: its message, followed by what an operator can do.
+    #[must_use]
+    pub fn transient_reason(&self) -> Option<String> {
         let remedy = match self {
-            Self::DiskFull { .. } => "free some space, and writes go on",
-            Self::QuotaUsedUp { .. } => "free some space, then restart the node",
+            Self::DiskFull { .. } => FREE_SPACE,
+            Self::QuotaUsedUp { .. } => FREE_QUOTA,
+            Self::Transient { detail, .. } => transient_remedy(detail).unwrap_or(WAIT),
             _ => return None,
         };
         Some(format!("{self}; {remedy}"))
+    }
+
+    /// The [`transient_reason`](Self::transient_reason), if the disk or the quota is full.
+    #[must_use]
+    pub fn disk_full(&self) -> Option<String> {
+        self.transient_reason().filter(|_| !matches!(self, Self::Transient { .. }))
     }
 
     pub(crate) fn from_io(error: &std::io::Error, operation: &'static str) -> Self {
@@ -120,6 +137,7 @@ impl StoreError {
             std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded => {
                 Self::DiskFull { detail }
             }
+            _ if transient_remedy(&detail).is_some() => Self::Transient { operation, detail },
             _ => Self::Io { operation, detail },
         }
     }
@@ -137,10 +155,13 @@ impl StoreError {
 
     pub(crate) fn from_rocks_log(error: &rocksdb::Error, operation: &'static str) -> Self {
         let detail = error.as_ref().to_owned();
-        match error.kind() {
-            rocksdb::ErrorKind::Corruption => Self::CorruptLog { detail },
-            _ if NO_ROOM.iter().any(|words| detail.contains(words)) => Self::DiskFull { detail },
-            _ if detail.contains(NO_QUOTA) => Self::QuotaUsedUp { detail },
+        // The cause comes first: RocksDB reports some files that it cannot open as corrupt.
+        match transient_remedy(&detail) {
+            Some(FREE_SPACE) => Self::DiskFull { detail },
+            Some(FREE_QUOTA) => Self::QuotaUsedUp { detail },
+            Some(_) => Self::Transient { operation, detail },
+            _ if error.kind() == rocksdb::ErrorKind::Corruption => Self::CorruptLog { detail },
+            _ if detail.contains("NoSpace") => Self::DiskFull { detail },
             _ if detail.contains("No such file") && detail.contains(".sst") => {
                 Self::CorruptLog { detail }
             }

@@ -135,7 +135,7 @@ pub fn key_of_versions(shared: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// The smallest key greater than every key that starts with `prefix`.
-fn after_prefix(prefix: &[u8]) -> Vec<u8> {
+pub(crate) fn after_prefix(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {
         if last < 0xff {

@@ -22,6 +22,7 @@ pub mod transaction;
 mod claim;
 mod lazy;
 mod segments;
+mod transient;
 
 pub mod log;
 pub mod memory;
@@ -31,6 +32,7 @@ pub mod rocks;
 pub use batch::{Pending, ShardBatch};
 pub use engine::{
     Applied, Bounds, Cursor, Durability, Engine, Lookup, MemoryUsage, Reader, ShardEngine, Usage,
+    WriteStall,
 };
 pub use error::StoreError;
 pub use export::ExportFault;
@@ -45,3 +47,4 @@ pub use table::{
     Patch, Piece, RowIter, RowRef, ScanRange, Segment, SegmentScan, TableReader, VersionRef,
 };
 pub use transaction::{NewVersion, Transaction};
+pub use transient::transient_remedy;

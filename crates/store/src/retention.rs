@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, Guard};
 use breccia_types::{Retention, TableId, Timestamp};
 
 /// The retention of every versioned table, shared by all shards of a node.
@@ -31,6 +31,10 @@ impl RetentionRules {
     #[must_use]
     pub fn get(&self, table: TableId) -> Option<Rule> {
         self.0.load().get(&table).copied()
+    }
+
+    pub(crate) fn all(&self) -> Guard<Arc<HashMap<TableId, Rule>>> {
+        self.0.load()
     }
 }
 

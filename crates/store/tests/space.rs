@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use breccia_store::{Durability, Transaction, row};
 use breccia_types::table::{RowKind, TableRef};
-use breccia_types::{TableId, Timestamp};
+use breccia_types::{ShardId, TableId, Timestamp};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -188,4 +188,21 @@ fn a_shard_at_rest_that_was_compacted_is_left_alone() {
     put(&bed, ROWS..ROWS + 5, LONG, None);
     assert_eq!(shard.reclaimable(EXPIRY), [], "it is only a little");
     assert_eq!(shard.reclaimable(EXPIRY), []);
+}
+
+#[test]
+fn write_buffers_stay_near_their_share_under_a_flood_of_large_values() {
+    let bed = Bed::rocks();
+    let shards: Vec<_> = (0..32).map(ShardId::new).collect();
+    shards.iter().for_each(|shard| drop(bed.shard(*shard)));
+    let mut value = vec![0; 500_000];
+    StdRng::seed_from_u64(1).fill(&mut value[..]);
+    let mut peak = 0;
+    for (row, shard) in (0..300).zip(shards.iter().cycle()) {
+        let stored = row::encode(&value, None);
+        bed.write(*shard, Durability::Volatile, |batch| batch.put(raw(&key(row)), stored));
+        peak = peak.max(bed.engine().memory().write_buffers);
+    }
+    // Their share is 16 MiB.
+    assert!(peak < 28 << 20, "{peak} bytes of write buffers");
 }

@@ -29,7 +29,7 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 const GATHERING: Duration = Duration::from_millis(20);
 /// Entries that do not gather any longer.
 const GATHERED_ENTRIES_MAX: u64 = 64;
-/// How long a replica without room waits before it tries again.
+/// How long a replica waits after a transient storage error before it retries.
 const DISK_FULL_PAUSE: Duration = Duration::from_millis(250);
 
 /// Entries that are applied together.
@@ -80,14 +80,8 @@ impl Replica {
     /// Applies the entries up to one, in as many batches as that takes.
     fn apply(&self, machine: &mut dyn ReplicaMachine, upto: LogIndex) {
         while let Some(position) = self.position_before(upto) {
-            let batch = match self.gather(position, upto) {
-                Ok(batch) => batch,
-                Err(error) => {
-                    let reason = format!("its log cannot be read: {error}");
-                    return self.fail(&ApplyError::Quarantined { reason });
-                }
-            };
-            match self.apply_batch(machine, batch) {
+            let batch = self.gather(position, upto).map_err(|error| on_log_error(&error));
+            match batch.and_then(|batch| self.apply_batch(machine, batch)) {
                 Ok(()) => {}
                 Err(ApplyError::ReadOnly { reason }) => {
                     self.progress.on_disk_full(reason);
@@ -163,6 +157,16 @@ impl Replica {
         answer(waiting.unwrap_or_default(), with_outcomes(ids, outcomes));
         Ok(())
     }
+}
+
+/// What it means for a replica that its log cannot be read.
+pub(super) fn on_log_error(error: &LogError) -> ApplyError {
+    if let LogError::Store(error) = error
+        && let Some(reason) = error.transient_reason()
+    {
+        return ApplyError::ReadOnly { reason };
+    }
+    ApplyError::Quarantined { reason: format!("its log cannot be read: {error}") }
 }
 
 /// Whether a replica applies the entries that it is `ahead` by, if it last applied some so long ago.

@@ -7,6 +7,7 @@ use breccia_raft::{Ballot, Role};
 use breccia_types::{LogIndex, ReplicaId};
 use thiserror::Error;
 
+use super::applying::on_log_error;
 use super::machine::{Position, ReplicaMachine, unreadable};
 use super::proposing::answer;
 use super::replica::{Replica, State};
@@ -48,10 +49,7 @@ impl Replica {
                 Ok(entries) => {
                     replica.on(|state, now| state.raft.on_fetched(now, to, (first, entries)));
                 }
-                Err(error) => {
-                    let reason = format!("its log cannot be read: {error}");
-                    replica.fail(&ApplyError::Quarantined { reason });
-                }
+                Err(error) => replica.fail(&on_log_error(&error)),
             }
         });
     }

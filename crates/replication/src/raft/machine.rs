@@ -31,8 +31,8 @@ pub trait ReplicaMachine: Send + 'static {
     /// outcome per command.
     ///
     /// # Errors
-    /// [`ApplyError::ReadOnly`] if there is no room: nothing is visible, and the same call
-    /// comes again a little later. After any other error the replica is stopped.
+    /// [`ApplyError::ReadOnly`] after a transient error such as a full disk: nothing is visible,
+    /// and the call is retried shortly. After any other error the replica is stopped.
     fn apply(
         &mut self,
         entries: Vec<Entry>,

@@ -37,7 +37,7 @@ impl Progress {
     pub(crate) fn on_disk_full(&self, reason: String) {
         let mut disk_full = self.disk_full.lock();
         if disk_full.is_none() {
-            tracing::warn!(%reason, "a replica waits for room");
+            tracing::warn!(%reason, "a replica is waiting for storage");
         }
         *disk_full = Some(reason);
     }

@@ -1,9 +1,10 @@
 //! Keeps a replica running: opens it, and starts it again with growing pauses when it failed, until
-//! it has failed too often.
+//! it has failed too often. Transient storage errors do not count as failures.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_store::transient_remedy;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -55,7 +56,9 @@ impl Supervisor {
                 Err(error) => error.to_string(),
             };
             failures.retain(|at: &Instant| at.elapsed() < FAILURES_WINDOW);
-            failures.push(Instant::now());
+            if transient_remedy(&reason).is_none() {
+                failures.push(Instant::now());
+            }
             if !self.pause(reason, failures.len()).await {
                 break;
             }

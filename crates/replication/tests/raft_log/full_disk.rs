@@ -89,19 +89,26 @@ async fn a_disk_that_fails_otherwise_while_the_log_waits_ends_it() {
     eventually("the log says so", || *events.lock() == "nf").await;
 }
 
-/// RocksDB does not write again by itself then, and the message promised that it would.
 #[tokio::test]
-async fn a_used_up_quota_is_waited_for_like_room_and_asks_for_a_restart() {
-    let store = Arc::new(MemoryLog::default());
-    let log = open_to_fail(&store, &SharedLogOptions::default());
-    let group = group(&log);
-    store.fail(StoreError::QuotaUsedUp { detail: "told to".into() });
-    let flushed = submit(&group, vec![blank(1, 1)]);
-    eventually("the log waits", || log.disk_full().is_some()).await;
-    let reason = log.disk_full().expect("it waits still");
-    assert!(reason.ends_with("told to; free some space, then restart the node"), "{reason}");
-    log.close();
-    flushed.await.expect_err("is not written");
+async fn every_transient_error_is_waited_out_and_comes_with_its_remedy() {
+    let transient =
+        |detail: &str| StoreError::Transient { operation: "write", detail: detail.into() };
+    for (error, remedy) in [
+        (StoreError::QuotaUsedUp { detail: "told to".into() }, "raise the quota"),
+        (transient("Too many open files"), "ulimit -n"),
+        (transient("Cannot allocate memory"), "free some memory"),
+    ] {
+        let store = Arc::new(MemoryLog::default());
+        let log = open_to_fail(&store, &SharedLogOptions::default());
+        let group = group(&log);
+        store.fail(error);
+        let flushed = submit(&group, vec![blank(1, 1)]);
+        eventually("the log waits", || log.disk_full().is_some()).await;
+        let reason = log.disk_full().expect("it waits still");
+        assert!(reason.contains(remedy) && !reason.contains("restart"), "{reason}");
+        store.mend();
+        flushed.await.expect("is written");
+    }
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 
-use crate::engine::{Bounds, Durability, Usage};
+use crate::engine::{Bounds, Durability, Usage, WriteStall};
 use crate::error::StoreError;
 
 mod memory;
@@ -72,8 +72,9 @@ pub trait LogStore: Send + Sync + 'static {
     /// without an earlier one.
     ///
     /// # Errors
-    /// [`StoreError::DiskFull`]: the same write may be repeated after [`LogStore::recover`],
-    /// and nothing else before it. [`StoreError::Io`]: whether the changes survive a restart
+    /// After a [transient](StoreError::is_transient) error the same write may be retried once
+    /// [`LogStore::recover`] succeeds, and nothing else before it.
+    /// [`StoreError::Io`]: whether the changes survive a restart
     /// is unknown, and must not be tried to find out by writing or syncing again.
     fn write(&self, ops: &[LogOp], durability: Durability) -> Result<(), StoreError>;
 
@@ -107,11 +108,11 @@ pub trait LogStore: Send + Sync + 'static {
     /// [`StoreError::CorruptLog`] or [`StoreError::Io`].
     fn range_bytes(&self, bounds: &Bounds) -> Result<u64, StoreError>;
 
-    /// Tries to leave the state that a full disk left behind. What was written before the
+    /// Resumes writes after a transient error. What was written before the
     /// write that failed is durable then, whatever became of the files it was in.
     ///
     /// # Errors
-    /// [`StoreError::DiskFull`] while there is no room, or [`StoreError::Io`].
+    /// A transient error while the cause persists, or [`StoreError::Io`].
     fn recover(&self) -> Result<(), StoreError>;
 
     /// Whether there is so little room that only what keeps the log in service should be
@@ -122,6 +123,17 @@ pub trait LogStore: Send + Sync + 'static {
 
     /// [`LogStore::is_disk_full`], by the name under which version 0.1.0 has it implemented.
     fn lacks_room(&self) -> bool;
+
+    /// Whether a background job has failed, which may have stopped writes until
+    /// [`LogStore::recover`] succeeds.
+    fn is_interrupted(&self) -> bool {
+        false
+    }
+
+    /// Whether writes are being held back.
+    fn write_stall(&self) -> WriteStall {
+        WriteStall::default()
+    }
 
     /// What the whole log takes.
     fn usage(&self) -> Usage;

@@ -16,11 +16,12 @@ use rocksdb::{
 use super::reserve::Reserve;
 use super::{LogOp, LogRow, LogStore, ScanLimits};
 use crate::claim::Claim;
-use crate::engine::{Bounds, Durability, Usage};
+use crate::engine::{Bounds, Durability, Usage, WriteStall};
 use crate::error::StoreError;
 use crate::rocks::{
-    Database, IfMissing, MANIFEST_ROOM_BYTES, Mark, check_logs, count_nothing, full_compaction,
-    in_use, refuse_remains, replay_buffer_bytes, settle_logs,
+    Database, FileShare, IfMissing, MANIFEST_ROOM_BYTES, Mark, Opened, Resumption, Role,
+    check_logs, count_nothing, full_compaction, in_use, refuse_remains, replay_buffer_bytes,
+    resumable_options, settle_logs, write_stall,
 };
 
 const MEBIBYTE: usize = 1 << 20;
@@ -92,15 +93,15 @@ struct Tidied {
 
 /// A log in a RocksDB database of its own.
 pub struct RocksLog {
-    database: Database,
+    database: Arc<Opened>,
+    resumption: Resumption,
     /// Held while something is written or synced.
     end: Mutex<End>,
     reserve: Reserve,
     /// Bytes written since the start.
     written: AtomicU64,
     tidied: Mutex<Tidied>,
-    /// Given up after the database is closed.
-    _claim: Claim,
+    _files: FileShare,
 }
 
 impl RocksLog {
@@ -136,15 +137,17 @@ impl RocksLog {
             }
             opened => opened?,
         };
+        let database = Arc::new(Opened::new(database, claim));
         let end = Mutex::new(End { next: Mark { number: 1, synced: 0 }, version: 0 });
         let tidied = Tidied { seen: 0, flushed: (0, Instant::now()) };
         let log = Self {
+            _files: FileShare::new(Role::Log, Arc::clone(&database)),
             database,
+            resumption: Resumption::default(),
             end,
             reserve,
             written: AtomicU64::new(0),
             tidied: Mutex::new(tidied),
-            _claim: claim,
         };
         log.end.lock().version = log.version();
         // What the write-ahead files held counts as written now.
@@ -286,16 +289,20 @@ impl LogStore for RocksLog {
     fn recover(&self) -> Result<(), StoreError> {
         // Flushes every write buffer and begins another write-ahead file, so that nothing is
         // appended behind a record that is torn, and nothing depends on a sync that failed.
-        self.database.resume().map_err(|error| match error.kind() {
-            // RocksDB looks for room by itself, every few seconds.
-            rocksdb::ErrorKind::Busy => StoreError::DiskFull { detail: error.into_string() },
-            _ => log_error(&error, "resume the log"),
-        })?;
+        self.resumption.resume(&self.database)?;
         self.reserve.take()
     }
 
     fn lacks_room(&self) -> bool {
         !self.reserve.is_held()
+    }
+
+    fn is_interrupted(&self) -> bool {
+        self.resumption.is_due(&self.database)
+    }
+
+    fn write_stall(&self) -> WriteStall {
+        write_stall(&self.database)
     }
 
     fn usage(&self) -> Usage {
@@ -340,8 +347,8 @@ impl Drop for RocksLog {
     }
 }
 
-fn database_options(chosen: &RocksLogOptions) -> Options {
-    let mut options = Options::default();
+fn database_options(chosen: &RocksLogOptions, mut options: Options) -> Options {
+    Role::Log.limit_open_files(&mut options);
     options.create_if_missing(true);
     options.create_missing_column_families(true);
     // A torn tail is what a crash leaves. Damage before the tail is the loss of something
@@ -387,7 +394,8 @@ fn open_database(path: &Path, options: &RocksLogOptions) -> Result<Database, Sto
     // RocksDB reserves for a write-ahead file, and wants to be free after a full disk.
     let families = [rocksdb::DEFAULT_COLUMN_FAMILY_NAME, FAMILY]
         .map(|name| ColumnFamilyDescriptor::new(name, family_options(options)));
-    let opened = Database::open_cf_descriptors(&database_options(options), path, families);
+    let options = database_options(options, resumable_options()?);
+    let opened = Database::open_cf_descriptors(&options, path, families);
     opened.map_err(|error| open_error(&error, path))
 }
 

@@ -51,7 +51,7 @@ pub(super) fn flush(
 }
 
 /// Whether the family has write buffers that are full and not in files yet.
-fn is_pending(
+pub(super) fn is_pending(
     database: &Database,
     family: &Arc<BoundColumnFamily<'_>>,
 ) -> Result<bool, StoreError> {
@@ -61,6 +61,6 @@ fn is_pending(
 }
 
 /// How often a flush or compaction of the database has failed.
-fn background_failures(database: &Database) -> u64 {
+pub(super) fn background_failures(database: &Database) -> u64 {
     database.property_int_value("rocksdb.background-errors").ok().flatten().unwrap_or(0)
 }

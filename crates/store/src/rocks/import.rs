@@ -181,7 +181,7 @@ impl RocksEngine {
     }
 
     fn shard_of(&self, family: Family, horizon: Arc<Horizon>) -> Result<RocksShard, StoreError> {
-        RocksShard::new(family, (&self.writer, &self.tuning), horizon)
+        RocksShard::new(family, (&self.writer, &self.tuning), Arc::clone(&self.rules), horizon)
             .ok_or(StoreError::NoSuchShard { shard: family.shard })
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use breccia_types::ShardId;
 use bytes::Bytes;
@@ -15,10 +16,11 @@ use rocksdb::{
 
 use crate::batch::{Pending, ShardBatch};
 use crate::claim::Claim;
-use crate::engine::{Durability, Engine, MemoryUsage, ShardEngine};
+use crate::engine::{Durability, Engine, MemoryUsage, ShardEngine, WriteStall};
 use crate::error::StoreError;
 use crate::retention::{Horizon, RetentionRules};
 
+mod backpressure;
 mod cursor;
 mod export;
 mod filter;
@@ -27,11 +29,15 @@ mod generation;
 mod hidden;
 mod import;
 mod levels;
+mod old_versions;
+mod open_files;
 mod options;
 mod reclaim;
+mod resumable;
 mod row_cache;
 mod shard;
 mod steps;
+mod strata;
 mod survey;
 mod torn;
 mod wal;
@@ -44,7 +50,9 @@ use generation::{Family, Generation};
 use options::Tuning;
 use wal::{Checks, WriteAheadLog};
 
+pub(crate) use open_files::{FileShare, Role};
 pub(crate) use options::{MANIFEST_ROOM_BYTES, full_compaction};
+pub(crate) use resumable::{Resumption, resumable_options};
 pub(crate) use torn::{Mark, settle_logs};
 pub(crate) use wal::replay_buffer_bytes;
 pub(crate) use wal_check::check_logs;
@@ -57,10 +65,25 @@ pub(crate) fn count_nothing() {
     set_perf_stats(PerfStatsLevel::Disable);
 }
 
+/// Whether RocksDB is holding back the writes to a database.
+pub(crate) fn write_stall(database: &Database) -> WriteStall {
+    let property = |name| database.property_int_value(name).ok().flatten().unwrap_or(0);
+    WriteStall {
+        is_stopped: property("rocksdb.is-write-stopped") > 0,
+        delayed_bytes_per_second: property("rocksdb.actual-delayed-write-rate"),
+    }
+}
+
 /// A database, and the claim on its folder, which is given up when it is closed.
 pub(crate) struct Opened {
     database: Database,
     _claim: Claim,
+}
+
+impl Opened {
+    pub(crate) const fn new(database: Database, claim: Claim) -> Self {
+        Self { database, _claim: claim }
+    }
 }
 
 impl Deref for Opened {
@@ -88,6 +111,10 @@ pub struct RocksEngine {
     writer: Arc<WriteAheadLog>,
     /// The last generation of each shard. Held while shards come and go.
     generations: Mutex<BTreeMap<ShardId, Generation>>,
+    resumption: Resumption,
+    /// How many writes are waiting for a flush to free write buffers.
+    waiting_writes: AtomicUsize,
+    _files: FileShare,
 }
 
 impl RocksEngine {
@@ -134,7 +161,7 @@ impl RocksEngine {
         checks: Checks,
     ) -> Result<Self, StoreError> {
         let tuning = Arc::new(tuning);
-        let mut database_options = tuning.database();
+        let mut database_options = tuning.database(resumable_options()?);
         database_options.set_paranoid_checks(checks == Checks::Strict);
         let mut horizons = BTreeMap::new();
         let mut families = Vec::new();
@@ -151,15 +178,18 @@ impl RocksEngine {
         }
         let database = Database::open_cf_descriptors(&database_options, path, families)
             .map_err(|error| open_error(&error, path))?;
-        let database = Arc::new(Opened { database, _claim: claim.clone() });
+        let database = Arc::new(Opened::new(database, claim.clone()));
         let engine = Self {
             shards: RwLock::default(),
             tuning,
             rules,
             path: path.to_owned(),
             writer: Arc::new(WriteAheadLog::new(Arc::clone(&database), path, checks)),
+            _files: FileShare::new(Role::Data, Arc::clone(&database)),
             database,
             generations: Mutex::default(),
+            resumption: Resumption::default(),
+            waiting_writes: AtomicUsize::new(0),
         };
         engine.settle(horizons)?;
         Ok(engine)
@@ -260,6 +290,7 @@ impl Engine for RocksEngine {
         durability: Durability,
     ) -> Result<(), StoreError> {
         count_nothing();
+        self.wait_for_write_buffers();
         let shards = self.shards.read();
         let filled = self.fill(batches, &shards)?;
         let opened = || batches.iter().filter_map(|(id, batch)| Some((shards.get(id)?, batch)));
@@ -288,9 +319,23 @@ impl Engine for RocksEngine {
 
     fn recover(&self) -> Result<(), StoreError> {
         self.writer.check()?;
-        self.database
-            .resume()
-            .map_err(|error| StoreError::from_rocks(&error, "resume", ShardId::default()))
+        let resumed = self.resumption.resume(&self.database).map_err(|error| match error {
+            StoreError::CorruptLog { detail } => {
+                StoreError::Corrupt { shard: ShardId::default(), detail }
+            }
+            other => other,
+        });
+        resumed.inspect_err(|error| self.writer.mark_damaged(error))
+    }
+
+    fn is_interrupted(&self) -> bool {
+        self.resumption.is_due(&self.database)
+    }
+
+    fn write_stall(&self) -> WriteStall {
+        let mut stall = write_stall(&self.database);
+        stall.is_stopped |= self.waiting_writes.load(Ordering::Relaxed) > 0;
+        stall
     }
 
     fn flush(&self) -> Result<(), StoreError> {

@@ -9,14 +9,13 @@ use rocksdb::{
     DBRecoveryMode, Options, WriteBufferManager,
 };
 
-use rustix::process::Resource;
-
 use crate::engine::MemoryUsage;
 use crate::retention::{Horizon, RetentionRules};
 use crate::row;
 use crate::segments::SegmentCache;
 
 use super::filter::ExpiryFilterFactory;
+use super::open_files::Role;
 use super::row_cache::RowCache;
 use super::wal::replay_buffer_bytes;
 
@@ -25,8 +24,6 @@ use super::wal::replay_buffer_bytes;
 pub(crate) const MANIFEST_ROOM_BYTES: usize = 64 << 10;
 
 const MEBIBYTE: usize = 1 << 20;
-/// Files that a database keeps open if the process may have as many.
-const OPEN_FILES_MAX: u64 = 32_768;
 /// Of the budget, what block cache and write buffers take together.
 const CACHE_PERCENT: usize = 45;
 /// Of the budget, what the columns take that queries have decoded.
@@ -133,6 +130,11 @@ impl Tuning {
         &self.rows
     }
 
+    /// Whether the write buffers exceed their share by more than a quarter.
+    pub(super) fn are_write_buffers_overfull(&self) -> bool {
+        self.write_buffers.get_usage() > self.write_buffers.get_buffer_size() / 4 * 5
+    }
+
     pub(crate) fn memory(&self) -> MemoryUsage {
         let bytes = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
         MemoryUsage {
@@ -142,13 +144,12 @@ impl Tuning {
         }
     }
 
-    pub(crate) fn database(&self) -> Options {
-        let mut options = Options::default();
+    pub(crate) fn database(&self, mut options: Options) -> Options {
         options.create_if_missing(true);
         options.create_missing_column_families(true);
         options.set_write_buffer_manager(&self.write_buffers);
         options.set_max_background_jobs(self.background_jobs);
-        options.set_max_open_files(open_files_max());
+        Role::Data.limit_open_files(&mut options);
         options.set_bytes_per_sync(MEBIBYTE as u64);
         options.set_max_total_wal_size(WAL_BYTES_MAX as u64);
         // A torn tail is what a crash leaves; damage before the tail is loss, and refused.
@@ -215,14 +216,6 @@ impl Tuning {
         options.set_bottommost_compression_type(DBCompressionType::Zstd);
         options
     }
-}
-
-/// How many files a database keeps open: half of what the process may have, as there are two
-/// databases and many connections.
-fn open_files_max() -> i32 {
-    let limit = rustix::process::getrlimit(Resource::Nofile).current;
-    let half = limit.map_or(OPEN_FILES_MAX, |limit| limit / 2).min(OPEN_FILES_MAX);
-    i32::try_from(half).unwrap_or(i32::MAX)
 }
 
 /// A compaction that rewrites every file, the last level included, so that whatever the

@@ -12,7 +12,7 @@ use rocksdb::{BoundColumnFamily, ReadOptions, ReadTier, SnapshotWithThreadMode};
 use crate::batch::{Pending, ShardBatch};
 use crate::engine::{Bounds, Cursor, Lookup, Reader, ShardEngine, Usage};
 use crate::error::StoreError;
-use crate::retention::Horizon;
+use crate::retention::{Horizon, RetentionRules};
 use crate::row;
 use crate::segments::{Segments, ShardSegments};
 
@@ -21,6 +21,7 @@ use super::export::{LEVELS, count_of};
 use super::generation::Family;
 use super::hidden::Hidden;
 use super::levels::Levels;
+use super::old_versions::OldVersions;
 use super::options::Tuning;
 use super::reclaim::{DeletedRanges, Expiries};
 use super::row_cache::{Found, ShardRows};
@@ -33,6 +34,8 @@ use super::{Database, Opened, count_nothing, flush, options};
 const RECLAIM_BYTES_MIN: u64 = 1 << 20;
 /// A compaction is asked for when expired bytes are this share of the shard's files.
 const RECLAIM_DIVISOR: u64 = 4;
+/// And when versions that retention hides are this share of them.
+const OLD_VERSIONS_DIVISOR: u64 = 5;
 /// A shard is at rest when less than this share of it was written between two looks at it.
 const REST_DIVISOR: u64 = 64;
 /// And busy when more than this share was: then RocksDB compacts it by itself before long.
@@ -63,6 +66,7 @@ pub struct RocksShard {
     has_deletions: AtomicBool,
     deleted: Mutex<DeletedRanges>,
     hidden: Mutex<Hidden>,
+    old_versions: OldVersions,
     horizon: Arc<Horizon>,
 }
 
@@ -70,6 +74,7 @@ impl RocksShard {
     pub(super) fn new(
         name: Family,
         (log, tuning): (&Arc<WriteAheadLog>, &Arc<Tuning>),
+        rules: Arc<RetentionRules>,
         horizon: Arc<Horizon>,
     ) -> Option<Self> {
         let database = log.database();
@@ -105,6 +110,7 @@ impl RocksShard {
             has_deletions: AtomicBool::default(),
             deleted: Mutex::default(),
             hidden: Mutex::new(Hidden::new()),
+            old_versions: OldVersions::new(rules),
             horizon,
         })
     }
@@ -157,6 +163,7 @@ impl RocksShard {
     /// Remembers what a batch that is about to be written deletes or writes over.
     pub(super) fn note_hidden(&self, batch: &ShardBatch) {
         self.hidden.lock().note(batch);
+        self.old_versions.note(batch);
         let has_ranges = !batch.deleted_ranges().is_empty();
         if has_ranges {
             let mut deleted = self.deleted.lock();
@@ -307,15 +314,17 @@ impl ShardEngine for RocksShard {
         self.horizon.advance(to);
     }
 
+    fn expires_between(&self, from: Timestamp, to: Timestamp) -> bool {
+        let gone_by = |time| {
+            let expired = self.expiries.lock().expired_bytes(time);
+            expired.saturating_add(self.old_versions.hidden_bytes(time))
+        };
+        gone_by(from) < gone_by(to)
+    }
+
     fn reclaimable(&self, now: Timestamp) -> Vec<Bounds> {
-        if !self.is_surveyed.swap(true, Ordering::Relaxed) {
-            match survey(self) {
-                Ok(found) => self.expiries.lock().absorb(found),
-                Err(error) => {
-                    let shard = self.name.shard;
-                    tracing::warn!(%shard, %error, "it is not known when its rows expire");
-                }
-            }
+        if let Err(error) = self.sample() {
+            tracing::warn!(shard = %self.name.shard, %error, "cannot estimate when rows expire");
         }
         let held = self.usage().disk_bytes;
         let written = self.written.swap(0, Ordering::Relaxed);
@@ -326,9 +335,11 @@ impl ShardEngine for RocksShard {
         if held < RECLAIM_BYTES_MIN {
             return Vec::new();
         }
-        let deleted = self.deleted.lock().all();
-        if !deleted.is_empty() || written == 0 && self.is_tidy.load(Ordering::Relaxed) {
-            return deleted;
+        let worth = RECLAIM_BYTES_MIN.max(held / OLD_VERSIONS_DIVISOR);
+        let mut ranges = self.old_versions.reclaimable(now, worth, written);
+        ranges.extend(self.deleted.lock().all());
+        if !ranges.is_empty() || written == 0 && self.is_tidy.load(Ordering::Relaxed) {
+            return ranges;
         }
         let is_at_rest = written <= RECLAIM_BYTES_MIN.max(held / REST_DIVISOR);
         let levels = Levels::of(self);
@@ -351,14 +362,33 @@ impl ShardEngine for RocksShard {
             self.hidden.lock().on_compaction();
             self.expiries.lock().forget_expired(self.horizon.get());
         }
+        let failures = flush::background_failures(&self.database);
         for Bounds { lower, upper } in steps(range, self.last_files()) {
             let (range, options) = ((Some(lower), Some(upper)), options::full_compaction());
             self.database.compact_range_cf_opt(&self.family, range.0, range.1, &options);
+        }
+        // RocksDB does not say whether this compaction failed, only that some job did. What was
+        // forgotten above is then found again in the files.
+        if flush::background_failures(&self.database) != failures {
+            *self.expiries.lock() = Expiries::default();
+            self.is_surveyed.store(false, Ordering::Relaxed);
+            self.is_tidy.store(false, Ordering::Relaxed);
+            self.old_versions.on_failed_compaction();
         }
     }
 }
 
 impl RocksShard {
+    /// Brings the estimates of expiring rows and old versions up to date.
+    fn sample(&self) -> Result<(), StoreError> {
+        if !self.is_surveyed.load(Ordering::Relaxed) {
+            let found = survey(self)?;
+            self.expiries.lock().absorb(found);
+            self.is_surveyed.store(true, Ordering::Relaxed);
+        }
+        self.old_versions.refresh(self)
+    }
+
     /// The files of the last level; none if that cannot be told.
     fn last_files(&self) -> Vec<LastFile> {
         let family = self.name.to_string();

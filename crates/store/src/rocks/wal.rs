@@ -106,7 +106,12 @@ impl WriteAheadLog {
         if let Err(error) = &written
             && self.checks == Checks::Lenient
         {
-            *state = LogState::Torn { error: error.clone() };
+            // It is no longer transient, since only reopening the database clears it.
+            let error = match error.clone() {
+                StoreError::Transient { operation, detail } => StoreError::Io { operation, detail },
+                other => other,
+            };
+            *state = LogState::Torn { error };
         }
         written
     }
@@ -121,7 +126,7 @@ impl WriteAheadLog {
     }
 
     /// A compaction has met a damaged file. It would again, so the next open is lenient.
-    fn mark_damaged(&self, error: &StoreError) {
+    pub(super) fn mark_damaged(&self, error: &StoreError) {
         if let StoreError::Corrupt { detail, .. } = error
             && let Err(error) = std::fs::write(self.path.join(DAMAGED), detail)
         {

@@ -10,8 +10,8 @@
 //! and longer if there is room. Reads come from there; only a follower that lags makes its
 //! leader read the database.
 //!
-//! On a full disk the writer waits for room and repeats what it was writing; who waits goes on
-//! waiting. Any other write or sync that fails is the end: everyone who waits is told,
+//! After a transient error, such as a full disk, the writer waits until the database has recovered
+//! and retries the write; callers keep waiting. Any other write or sync that fails is the end: everyone who waits is told,
 //! everything later is refused, and the process should be restarted. Nothing can be said of
 //! what is on disk then, except by reading it again.
 
@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-use breccia_store::{LogStore, ScanLimits};
+use breccia_store::{LogStore, ScanLimits, WriteStall};
 use breccia_types::{ReplicaId, ShardId};
 use parking_lot::Mutex;
 
@@ -170,10 +170,16 @@ impl SharedLog {
         self.disk_full()
     }
 
-    /// Why the log waits for room on the disk, if it does.
+    /// The transient error, such as a full disk, that the log is waiting out, if any.
     #[must_use]
     pub fn disk_full(&self) -> Option<String> {
         self.shared.disk_full.lock().clone()
+    }
+
+    /// Whether the log's database is holding writes back.
+    #[must_use]
+    pub fn write_stall(&self) -> WriteStall {
+        self.shared.store.write_stall()
     }
 
     /// What the log has done.

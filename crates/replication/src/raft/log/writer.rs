@@ -25,13 +25,13 @@ const DISK_FULL_PAUSE: Duration = Duration::from_millis(250);
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub enum LogEvent<'a> {
-    /// The disk is full. What waits is written when there is room, and nothing of it is lost
-    /// or reported as done before. Comes again for every write that meets a full disk.
+    /// The disk is full, or a write had another transient error. Queued operations are written once
+    /// the cause is gone; none is lost or reported as done before. Repeated for each failed write.
     NoRoom {
         /// What was found, and what to do.
         reason: &'a str,
     },
-    /// There is room again.
+    /// The log can be written again.
     Room,
     /// A write or sync failed, and everyone who waited has been told. The last event.
     Failed {
@@ -110,7 +110,9 @@ impl Writer {
     fn run(&mut self) {
         if self.shared.store.is_disk_full() {
             let found = "the disk was full when the log was opened";
-            self.on_disk_full(&format!("{found}; free some space, and writes go on"));
+            self.on_disk_full(&format!(
+                "{found}; free some space, and writes resume automatically"
+            ));
         }
         loop {
             let waited = self.shared.queue.wait(self.patience());
@@ -185,27 +187,27 @@ impl Writer {
         }
     }
 
-    /// Writes or syncs. On a full disk waits for room and does the same again, for as long as
-    /// the log is open.
+    /// Writes or syncs. After a transient error, waits for the database to recover and retries,
+    /// for as long as the log is open. Recovery rewrites whatever a failed fsync may have lost.
     fn persist(
         &mut self,
         write: impl Fn(&dyn LogStore) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         loop {
             let Err(error) = write(self.shared.store.as_ref()) else { return Ok(()) };
-            let Some(reason) = error.disk_full() else { return Err(error) };
+            let Some(reason) = error.transient_reason() else { return Err(error) };
             self.on_disk_full(&reason);
-            self.wait_while_disk_full(error)?;
+            self.wait_for_recovery(error)?;
         }
     }
 
-    fn wait_while_disk_full(&mut self, cause: StoreError) -> Result<(), StoreError> {
+    fn wait_for_recovery(&mut self, cause: StoreError) -> Result<(), StoreError> {
         loop {
             if self.shared.queue.wait_for_close(DISK_FULL_PAUSE) {
                 return Err(cause);
             }
             match self.shared.store.recover() {
-                Err(error) if error.disk_full().is_some() => {}
+                Err(error) if error.is_transient() => {}
                 Err(error) => return Err(error),
                 Ok(()) => {
                     self.on_disk_free();
@@ -215,29 +217,33 @@ impl Writer {
         }
     }
 
-    /// Sees whether a log that was opened on a full disk has room by now.
+    /// Recovers a log that was opened on a full disk, or that a background flush has stopped.
     fn recheck_disk_full(&mut self) {
         let is_time = self.looked_at.elapsed() >= DISK_FULL_PAUSE;
-        if is_time && !self.has_failed() && self.shared.store.is_disk_full() {
-            self.looked_at = Instant::now();
+        if !is_time || self.has_failed() {
+            return;
+        }
+        self.looked_at = Instant::now();
+        if self.shared.store.is_disk_full() || self.shared.store.is_interrupted() {
             match self.shared.store.recover() {
                 Ok(()) => self.on_disk_free(),
-                Err(error) if error.disk_full().is_some() => {}
+                Err(error) if error.is_transient() => {}
                 Err(error) => self.fail(Vec::new(), error),
             }
         }
     }
 
     fn on_disk_full(&mut self, reason: &str) {
-        tracing::error!(%reason, "the log waits for room");
+        tracing::error!(%reason, "the log is waiting for storage");
         *self.shared.disk_full.lock() = Some(reason.to_owned());
         self.tell(LogEvent::NoRoom { reason });
     }
 
     fn on_disk_free(&mut self) {
-        tracing::info!("the log has room again");
-        *self.shared.disk_full.lock() = None;
-        self.tell(LogEvent::Room);
+        if self.shared.disk_full.lock().take().is_some() {
+            tracing::info!("the log is writable again");
+            self.tell(LogEvent::Room);
+        }
     }
 
     fn tell(&mut self, event: LogEvent<'_>) {

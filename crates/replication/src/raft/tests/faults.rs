@@ -176,6 +176,15 @@ async fn a_replica_that_fails_again_and_again_is_given_up_and_named() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn transient_storage_errors_never_quarantine_a_replica() {
+    let cluster = Cluster::with_voters(3).await;
+    let failing = cluster.leader().await % 3 + 1;
+    cluster.machines(failing).set(|faults| faults.transient_failures = 8);
+    cluster.write("one").await;
+    assert_eq!(cluster.agree(&[1, 2, 3]).await, ["one"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_message_for_another_replica_is_not_taken() {
     let cluster = Cluster::start(1).await;
     cluster.leader().await;

@@ -29,6 +29,8 @@ pub(crate) struct Faults {
     pub(crate) is_disk_full: bool,
     pub(crate) fails_install: bool,
     pub(crate) fails_apply: bool,
+    /// How many more times applying fails for lack of file descriptors.
+    pub(crate) transient_failures: u32,
     /// The files of an export are not written before this is over.
     pub(crate) exports_take_long: bool,
 }
@@ -132,6 +134,10 @@ impl ReplicaMachine for ToyMachine {
         let mut faults = self.faults_once_thawed();
         if faults.is_disk_full {
             return Err(ApplyError::ReadOnly { reason: "full".to_owned() });
+        }
+        if faults.transient_failures > 0 {
+            faults.transient_failures -= 1;
+            return Err(ApplyError::Storage { reason: "Too many open files".to_owned() });
         }
         if std::mem::take(&mut faults.fails_apply) {
             return Err(ApplyError::Storage { reason: "broken".to_owned() });
