@@ -149,17 +149,25 @@ pub struct Watched {
 }
 
 impl Node {
-    /// What is known of the other nodes without asking them; nothing if they are not watched.
+    /// What is known of the other members without asking them; nothing if they are not watched.
+    ///
+    /// The meta shard decides who is a member. Gossip remembers a removed node for a day, and knows
+    /// nothing of a member that has been down since this node started.
     #[must_use]
     pub fn watched(&self) -> Vec<Watched> {
         let Some(views) = &self.inner.cluster.views else { return Vec::new() };
         let view = Arc::clone(&views.borrow());
-        let others = view.members.iter().filter(|(node, _)| **node != self.id());
+        let Some(state) = self.inner.shared.view.state() else { return Vec::new() };
+        let never = Heard::Nothing { seconds: self.inner.started.elapsed().as_secs() };
+        let others = state.members.keys().filter(|node| **node != self.id());
         others
-            .map(|(node, member)| Watched {
-                node: *node,
-                heard: Heard::new(member.state),
-                load: member.info.load,
+            .map(|node| {
+                let seen = view.members.get(node);
+                Watched {
+                    node: *node,
+                    heard: seen.map_or(never, |seen| Heard::new(seen.state)),
+                    load: seen.map(|seen| seen.info.load).unwrap_or_default(),
+                }
             })
             .collect()
     }

@@ -21,6 +21,9 @@ async fn is_forgotten(by: &Node, gone: &Node) {
         by.members().iter().all(|member| member.node != gone.id())
     })
     .await;
+    let watched: Vec<_> = by.watched().iter().map(|watched| watched.node).collect();
+    assert!(!watched.contains(&gone.id()), "a removed node is still in the metrics");
+    assert_eq!(watched.len(), by.members().len() - 1);
 }
 
 /// Down to a single node, the founder first: each time the one that leads most leaves.
