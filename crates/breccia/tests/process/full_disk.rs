@@ -1,5 +1,7 @@
 //! Fills a node's disk, for real: a small one that the test mounts.
 
+mod transient;
+
 use std::time::{Duration, Instant};
 
 use breccia_testkit::process::{Node, Signal, SmallDisk};

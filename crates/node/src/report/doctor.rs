@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use breccia_store::transient_remedy;
 use breccia_types::time::CLOCK_JUMP_MAX;
 use breccia_types::{AccessMode, MemberStatus, NodeId, RequestError, ShardId};
 use futures::future::BoxFuture;
@@ -12,8 +13,10 @@ use serde::Serialize;
 use crate::cluster::membership::Heard;
 use crate::cluster::upgrade::UpgradeStatus;
 use crate::node::Node;
+use crate::report::health::RESTART;
 use crate::report::overview::{ClusterOverview, NodeOverview, ShardOverview};
 use crate::report::status::{NodeStatus, StrandedShard};
+use crate::report::storage::{is_storage_failure, read_only_advice, stall_finding};
 
 /// How bad a finding is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -86,11 +89,13 @@ impl Node {
                 subject: "node".into(),
                 message: format!("refuses writes: {reason}"),
                 advice: match self.inner.shared.health.failed() {
-                    None => "free disk space, or enlarge the disk of the data directory".into(),
-                    Some(_) => "fix the cause, then restart the node".into(),
+                    None => read_only_advice(reason).into(),
+                    Some(_) => RESTART.into(),
                 },
             });
         }
+        let stalls = self.write_stalls().into_iter();
+        findings.extend(stalls.filter_map(|(database, stall)| stall_finding(database, stall)));
         if self.inner.storage.options.fsync != crate::FsyncPolicy::Always {
             findings.push(Finding {
                 severity: Severity::Warning,
@@ -249,7 +254,7 @@ fn node_list_findings(overview: &ClusterOverview) -> Vec<Finding> {
                 severity: Severity::Critical,
                 subject: name_of(node),
                 message: format!("refuses writes: {reason}"),
-                advice: "free disk space on it, or enlarge its disk".into(),
+                advice: read_only_advice(reason).into(),
             });
         }
     }
@@ -366,10 +371,11 @@ fn shard_findings(overview: &ClusterOverview, shard: &ShardOverview) -> Vec<Find
             };
             // What is whole must not be thrown away.
             let advice = match (is_damaged(overview, shard.shard, node), is_only) {
-                (false, _) => {
+                (false, _) => transient_remedy(reason).unwrap_or(
                     "fix the cause on that node, such as a full disk or an older version; the replica \
-                     then continues automatically"
-                }
+                     then continues automatically",
+                ),
+                (true, _) if is_storage_failure(reason) => RESTART,
                 (true, true) => {
                     "restore the shard from a backup; the other shards are not affected"
                 }

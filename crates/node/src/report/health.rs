@@ -6,6 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use arc_swap::ArcSwapOption;
 use breccia_types::{RequestError, ShardId};
 
+/// The remedy for a storage error that is not transient.
+pub(crate) const RESTART: &str = "fix the cause, then restart the node";
+
 /// Whether the node takes writes.
 #[derive(Debug, Default)]
 pub(crate) struct NodeHealth {
@@ -21,7 +24,7 @@ pub(crate) struct ShardHealth {
 }
 
 impl NodeHealth {
-    /// Refuses writes that take space, until there is room again.
+    /// Rejects writes that take space, until a full disk or another transient error is over.
     pub(crate) fn set_read_only(&self, reason: String) {
         if self.read_only.load().is_none() {
             tracing::error!(%reason, "the node is read-only");
@@ -31,12 +34,12 @@ impl NodeHealth {
 
     pub(crate) fn clear_read_only(&self) {
         if self.read_only.swap(None).is_some() {
-            tracing::info!("there is room again: the node takes writes");
+            tracing::info!("storage has recovered: the node accepts writes again");
         }
     }
 
-    /// Refuses all writes until the node is restarted: storage did something other than run
-    /// full, and what it holds is only known after a recovery.
+    /// Rejects all writes until the node is restarted: storage had an error that is not transient,
+    /// and what it holds is only known after it is reopened.
     pub(crate) fn fail(&self, reason: String) {
         tracing::error!(%reason, "storage failed: the node takes no writes until restarted");
         self.failed.store(Some(Arc::new(reason)));
@@ -50,7 +53,7 @@ impl NodeHealth {
         self.closing.load(Ordering::SeqCst)
     }
 
-    /// Whether the node waits for room on the disk, and for nothing else.
+    /// Whether the node is waiting out a full disk or another transient error, and nothing else.
     pub(crate) fn is_disk_full(&self) -> bool {
         self.failed.load().is_none() && self.read_only.load().is_some()
     }

@@ -6,3 +6,4 @@ pub(crate) mod health;
 pub(crate) mod overdue;
 pub mod overview;
 pub mod status;
+mod storage;

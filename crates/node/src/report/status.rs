@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use breccia_replication::raft::{GroupHealth, GroupStatus, Role};
 use breccia_router::RouterMetrics;
 use breccia_service::upgrade::level_of;
+pub use breccia_store::WriteStall;
 use breccia_types::{Level, NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 
@@ -288,6 +289,13 @@ impl Node {
         disk_space(self.inner.storage.options.data_dir.as_ref()?).ok()
     }
 
+    /// Whether RocksDB is holding writes back, for each of the databases `data` and `log`.
+    #[must_use]
+    pub fn write_stalls(&self) -> [(&'static str, WriteStall); 2] {
+        let storage = &self.inner.storage;
+        [("data", storage.engine.write_stall()), ("log", storage.log.write_stall())]
+    }
+
     /// Where the node's requests ran since it was opened.
     #[must_use]
     pub fn router_metrics(&self) -> RouterMetrics {
@@ -308,7 +316,10 @@ fn role_of(group: &GroupStatus) -> ShardRole {
 fn trouble_of(health: &GroupHealth) -> Option<String> {
     match health {
         GroupHealth::Running | GroupHealth::Closed => None,
-        GroupHealth::NoRoom { reason } => Some(format!("waits for room: {reason}")),
+        GroupHealth::NoRoom { reason } if reason.starts_with("the disk") => {
+            Some(format!("waits for room: {reason}"))
+        }
+        GroupHealth::NoRoom { reason } => Some(format!("waits for storage: {reason}")),
         GroupHealth::Stalled => Some("does not apply what a majority has".to_owned()),
         GroupHealth::Restarting { reason, failures } => {
             Some(format!("is started again after {failures} failures: {reason}"))

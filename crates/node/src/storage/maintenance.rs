@@ -9,15 +9,16 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use breccia_replication::{Proposal, ShardConsensus, SharedLog};
-use breccia_service::machine::read_durable_applied;
+use breccia_service::machine::{read_applied, read_durable_applied};
 use breccia_store::{Bounds, Engine, ShardEngine, StoreError};
 use breccia_types::limits::{DISK_RESERVE_BYTES_MAX, DISK_RESERVE_BYTES_MIN, DISK_RESERVE_DIVISOR};
-use breccia_types::{NodeClock, ShardId};
+use breccia_types::{NodeClock, ShardId, Timestamp};
 use futures::FutureExt;
 use parking_lot::{Condvar, Mutex};
 
 use crate::node::Shard;
-use crate::report::health::NodeHealth;
+use crate::report::health::{NodeHealth, RESTART};
+use crate::storage::replica::Machines;
 
 /// How often the disk is looked at.
 const DISK_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,6 +35,7 @@ pub(crate) struct Watch {
     /// Depends on the size of the disk if `None`.
     pub(crate) disk_reserve_bytes: Option<u64>,
     pub(crate) engine: Arc<dyn Engine>,
+    pub(crate) machines: Arc<Machines>,
     pub(crate) log: Arc<SharedLog>,
     pub(crate) shards: Arc<ArcSwap<BTreeMap<ShardId, Shard>>>,
     pub(crate) health: Arc<NodeHealth>,
@@ -102,6 +104,7 @@ impl Watch {
     fn watch(&self, stop: &Stop) {
         while !stop.wait(DISK_INTERVAL) {
             self.check_disk();
+            self.machines.catch_up_view();
             for shard in self.shards.load().values() {
                 if let Err(error) = shard.data.keep_results() {
                     tracing::warn!(shard = %shard.id(), %error, "a restart will take longer");
@@ -143,20 +146,36 @@ impl Watch {
         if free < reserve {
             self.health.set_read_only(format!(
                 "the disk of {} has {free} bytes left, less than the reserve of {reserve} (--disk-reserve); \
-                 delete rows or other files, or enlarge the disk, and writes go on by themselves",
+                 delete rows or other files, or enlarge the disk, and writes resume automatically",
                 path.display(),
             ));
-        } else if self.health.is_disk_full() && self.log.disk_full().is_none() {
-            match self.engine.recover() {
-                Ok(()) => {
-                    self.health.clear_read_only();
-                    // It may have met a full disk meanwhile.
-                    if let Some(reason) = self.log.disk_full() {
-                        self.health.set_read_only(reason);
-                    }
-                }
-                Err(error) => tracing::warn!(%error, "still read-only"),
+            // Deletions must still be applied. The reason above stands whether or not this works.
+            if self.engine.is_interrupted() {
+                let _ = self.engine.recover();
             }
+        } else {
+            self.recover();
+        }
+    }
+
+    /// Accepts writes again once neither the log nor the data has a transient error.
+    fn recover(&self) {
+        let is_stopped = self.health.is_disk_full() || self.engine.is_interrupted();
+        if !is_stopped || self.health.failed().is_some() || self.log.disk_full().is_some() {
+            return;
+        }
+        match self.engine.recover() {
+            Ok(()) => {
+                self.health.clear_read_only();
+                // The log may have failed again meanwhile.
+                if let Some(reason) = self.log.disk_full() {
+                    self.health.set_read_only(reason);
+                }
+            }
+            Err(error) => match error.transient_reason() {
+                Some(reason) => self.health.set_read_only(reason),
+                None => self.health.fail(format!("{error}; {RESTART}")),
+            },
         }
     }
 
@@ -172,28 +191,39 @@ impl Watch {
     }
 
     fn reclaim(&self, stop: &Stop) {
-        let now = self.clock.now();
         for shard in self.shards.load().values() {
             let engine = shard.data.engine();
             if shard.data.health.quarantined().is_some() {
                 continue;
             }
-            // For the compactions that RocksDB begins by itself.
-            if let Err(error) = advance_horizon(engine.as_ref()) {
-                tracing::warn!(shard = %shard.id(), %error, "what has expired is kept");
-                continue;
-            }
-            let ranges = engine.reclaimable(now);
+            // The horizon is for the compactions that RocksDB starts by itself.
+            let time = advance_horizon(engine.as_ref()).and_then(|()| self.log_time(shard, stop));
+            let ranges = match time {
+                Ok(time) => engine.reclaimable(time),
+                Err(error) => {
+                    tracing::warn!(shard = %shard.id(), %error, "expired rows are kept for now");
+                    continue;
+                }
+            };
             if ranges.is_empty() {
                 continue;
             }
-            // An entry without commands: its timestamp lets every replica know what time it is.
-            self.wait_for(shard.group.propose(Vec::new()), stop);
             tracing::info!(shard = %shard.id(), "compacting, to give back the space of rows that are gone");
             if let Err(error) = reclaim(engine.as_ref(), &ranges) {
                 tracing::warn!(shard = %shard.id(), %error, "not compacted");
             }
         }
+    }
+
+    /// The latest timestamp that a shard has applied: compaction drops only what has expired by then.
+    /// It stands still in an idle shard, so whenever something has expired since, the leader advances
+    /// it for all replicas with an entry that has no commands.
+    fn log_time(&self, shard: &Shard, stop: &Stop) -> Result<Timestamp, StoreError> {
+        let engine = shard.data.engine();
+        if engine.expires_between(read_applied(engine.as_ref())?.stamp, self.clock.now()) {
+            self.wait_for(shard.group.propose(Vec::new()), stop);
+        }
+        Ok(read_applied(engine.as_ref())?.stamp)
     }
 
     /// Waits for an entry to be applied, but not for long: without it a little less is

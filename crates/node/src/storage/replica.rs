@@ -10,14 +10,15 @@ use breccia_replication::ApplyError;
 use breccia_replication::raft::{MachineSource, ReplicaMachine, ReplicaStore};
 use breccia_service::applied::{read_durable_position, read_position};
 use breccia_service::commit::CommitCounts;
+use breccia_service::machine::read_applied;
 use breccia_service::{DroppedTables, Services, ShardMachine};
 use breccia_store::{Durability, Engine, ShardEngine, StoreError};
 use breccia_types::{Entry, Level, Outcome, ReplicaId, RequestError, ShardId, TableId};
 use bytes::Bytes;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
 use crate::cluster::view::ClusterView;
-use crate::report::health::{NodeHealth, ShardHealth};
+use crate::report::health::{NodeHealth, RESTART, ShardHealth};
 
 /// Fuel that may be used once more after a crash: about half a second.
 const FUEL_AT_RISK_MAX: u64 = 200_000_000;
@@ -103,6 +104,8 @@ pub(crate) struct Machines {
     pub(crate) cluster: Arc<ClusterView>,
     pub(crate) commands_applied: Arc<AtomicU64>,
     pub(crate) shards: RwLock<BTreeMap<ShardId, Arc<ShardData>>>,
+    /// Held while the meta shard is published, so that an older state never replaces a newer one.
+    pub(crate) publishing: Arc<Mutex<()>>,
 }
 
 impl Machines {
@@ -125,6 +128,20 @@ impl Machines {
     pub(crate) fn forget(&self, shard: ShardId) {
         self.shards.write().remove(&shard);
     }
+
+    /// Publishes the meta shard if a read error kept its machine from doing so.
+    pub(crate) fn catch_up_view(&self) {
+        let Some(meta) = self.shards.read().get(&ShardId::META).cloned() else { return };
+        let _publishing = self.publishing.lock();
+        let engine = meta.engine();
+        let snapshot = engine.snapshot();
+        if let (Some(state), Ok(applied)) = (self.cluster.state(), read_applied(snapshot.as_ref()))
+            && state.applied < applied.index
+            && meta.health.quarantined().is_none()
+        {
+            self.cluster.publish_from(snapshot.as_ref());
+        }
+    }
 }
 
 impl MachineSource for Machines {
@@ -142,6 +159,7 @@ impl MachineSource for Machines {
             store: Arc::new(Store { data, engine, health }),
             services: self.services.clone(),
             cluster: Arc::clone(&self.cluster),
+            publishing: Arc::clone(&self.publishing),
             commands_applied: Arc::clone(&self.commands_applied),
             machine,
         };
@@ -155,6 +173,7 @@ struct Machine {
     store: Arc<Store>,
     services: Services,
     cluster: Arc<ClusterView>,
+    publishing: Arc<Mutex<()>>,
     commands_applied: Arc<AtomicU64>,
     machine: ShardMachine,
 }
@@ -171,6 +190,7 @@ impl Machine {
     fn publish(&self) {
         let data = &self.store.data;
         if data.id == ShardId::META {
+            let _publishing = self.publishing.lock();
             self.cluster.publish_from(data.engine().as_ref());
         }
     }
@@ -178,12 +198,12 @@ impl Machine {
 
 impl Store {
     fn on_write_error(&self, error: &StoreError) -> ApplyError {
-        if let Some(reason) = error.disk_full() {
+        if let Some(reason) = error.transient_reason() {
             self.health.set_read_only(reason.clone());
             return ApplyError::ReadOnly { reason };
         }
         let reason = error.to_string();
-        self.health.fail(format!("{reason}; restart the node when the cause is mended"));
+        self.health.fail(format!("{reason}; {RESTART}"));
         ApplyError::Storage { reason }
     }
 }
@@ -203,7 +223,7 @@ impl ReplicaMachine for Machine {
             return Err(ApplyError::Quarantined { reason });
         }
         let prepared = self.machine.prepare_up_to(&entries, Some(&position));
-        let mut prepared = prepared.map_err(|error| on_read_error(data, &error))?;
+        let mut prepared = prepared.map_err(|error| on_retryable_read_error(data, &error))?;
         let batch = std::mem::take(&mut prepared.batch);
         // Before the rows are gone, so that no read takes them for rows that never were.
         if let Some(dropped) = prepared.dropped() {
@@ -251,7 +271,8 @@ impl Machine {
         position: &Bytes,
     ) -> Result<ShardMachine, ApplyError> {
         let found = read_position(imported.as_ref());
-        if found.as_ref().ok().and_then(Option::as_ref) != Some(position) {
+        let found = found.map_err(|error| on_read_error(&self.store.data, &error))?;
+        if found.as_ref() != Some(position) {
             let reason = "an installed snapshot has another position than it says".to_owned();
             return Err(ApplyError::Quarantined { reason });
         }
@@ -271,7 +292,8 @@ impl ReplicaStore for Store {
     fn durable_position(&self) -> Result<Option<Bytes>, ApplyError> {
         let engine = self.data.engine();
         engine.flush().map_err(|error| self.on_write_error(&error))?;
-        read_durable_position(engine.as_ref()).map_err(|error| on_read_error(&self.data, &error))
+        let found = read_durable_position(engine.as_ref());
+        found.map_err(|error| on_retryable_read_error(&self.data, &error))
     }
 
     fn export(&self, into: &Path, on_settled: &mut dyn FnMut(Bytes)) -> Result<(), ApplyError> {
@@ -291,6 +313,14 @@ impl ReplicaStore for Store {
     fn check(&self, from: &Path) -> Result<(), ApplyError> {
         let checked = self.engine.check_export(self.data.id, from);
         checked.map_err(|error| storage_failed(&error))
+    }
+}
+
+/// For a read that has changed nothing: after a transient error the replica keeps running.
+fn on_retryable_read_error(data: &ShardData, error: &StoreError) -> ApplyError {
+    match error.transient_reason() {
+        Some(reason) => ApplyError::ReadOnly { reason },
+        None => on_read_error(data, error),
     }
 }
 

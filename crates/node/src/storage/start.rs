@@ -14,6 +14,7 @@ use super::maintenance::{Maintenance, Watch};
 use super::replica::Machines;
 use super::replicas::LocalReplicas;
 use crate::open::OpenError;
+use crate::report::health::RESTART;
 use crate::shared::Shared;
 
 /// How long the logs may get before they are cut.
@@ -56,6 +57,7 @@ pub(crate) fn start(
         cluster: Arc::clone(&shared.view),
         commands_applied: Arc::clone(&commands_applied),
         shards: parking_lot::RwLock::default(),
+        publishing: Arc::default(),
     });
     let config = ReplicasConfig {
         transport: Arc::clone(&shared.transport),
@@ -81,6 +83,7 @@ pub(crate) fn start(
         data_dir: options.data_dir.clone(),
         disk_reserve_bytes: options.disk_reserve_bytes,
         engine: Arc::clone(&engine),
+        machines: Arc::clone(&replicas.machines),
         log: Arc::clone(&log),
         shards: Arc::clone(&shared.shards),
         health: Arc::clone(&shared.health),
@@ -104,7 +107,7 @@ fn open_log(
         match event {
             LogEvent::NoRoom { reason } => failing.set_read_only(reason.to_owned()),
             LogEvent::Failed { error } => {
-                failing.fail(format!("{error}; restart the node when the cause is mended"));
+                failing.fail(format!("{error}; {RESTART}"));
             }
             // Maintenance takes writes again when the data has room, too.
             _ => {}

@@ -131,6 +131,11 @@ impl Node {
         value.map_or(0, |value| value.parse().expect("a number"))
     }
 
+    /// The id of the process.
+    pub fn id(&self) -> u32 {
+        self.process.id()
+    }
+
     /// Sends a signal to the process.
     #[track_caller]
     pub fn signal(&self, signal: Signal) {
