@@ -1,4 +1,4 @@
-//! The services that every gRPC server has: reflection and health.
+//! The standard interfaces: gRPC reflection and health, and the formats of metrics.
 
 use breccia_api::v1;
 use breccia_types::limits::SHUTDOWN_GRACE;
@@ -84,4 +84,22 @@ async fn a_watcher_of_health_does_not_hold_the_server_up() {
     server.stop.cancel();
     let ended = timeout(SHUTDOWN_GRACE / 2, &mut server.task).await.expect("the server ends");
     ended.expect("no panic").expect("no error");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn metrics_come_in_the_prometheus_format_on_request_and_show_write_stalls() {
+    let server = Running::start().await;
+    let response = server.send("GET", "/metrics", &[("accept", "*/*")], b"").await;
+    assert!(response.headers["content-type"].starts_with("text/plain; version=0.0.4"));
+    let text = response.text();
+    for line in [
+        "# TYPE breccia_log_commands_total counter",
+        "# TYPE breccia_log_writer_busy_seconds_total counter",
+        "# TYPE breccia_log_writer_busy_microseconds_total counter",
+        "breccia_storage_writes_stopped{database=\"data\"} 0",
+        "breccia_storage_write_throttle_bytes_per_second{database=\"log\"} 0",
+    ] {
+        assert!(text.lines().any(|found| found == line), "{line}\n{text}");
+    }
+    assert!(!text.contains("# EOF") && !text.contains("# UNIT"), "{text}");
 }

@@ -1,7 +1,7 @@
-//! What `/metrics` tells, in the OpenMetrics text format. Every name starts with
-//! `breccia_`.
+//! The metrics that `/metrics` serves. Every name starts with `breccia_`.
 
 mod connections;
+mod format;
 mod node;
 mod requests;
 mod services;
@@ -15,13 +15,11 @@ use prometheus_client::encoding::text::encode;
 use prometheus_client::registry::Registry;
 
 pub(crate) use self::connections::Connections;
+pub(crate) use self::format::Format;
 use self::node::NodeCollector;
 use self::requests::Requests;
 pub(crate) use self::requests::measure;
 use self::services::ServicesCollector;
-
-/// The content type of the text format.
-pub(crate) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// The metrics of one server.
 pub(crate) struct Metrics {
@@ -53,9 +51,9 @@ impl Metrics {
     ///
     /// # Errors
     /// If a collector fails.
-    pub(crate) fn text(&self) -> Result<String, fmt::Error> {
+    pub(crate) fn text(&self, format: Format) -> Result<String, fmt::Error> {
         let mut text = String::new();
         encode(&mut text, &self.registry)?;
-        Ok(text)
+        Ok(format.convert(text))
     }
 }

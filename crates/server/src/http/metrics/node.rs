@@ -1,7 +1,9 @@
 //! How the node and its shards stand, read when it is asked for.
 
 use std::fmt;
+use std::time::Duration;
 
+use breccia_node::status::WriteStall;
 use breccia_node::{
     DiskSpace, Heard, Node, NodeMetrics, NodeStatus, RouterMetrics, ShardRole, ShardStatus, Watched,
 };
@@ -34,6 +36,7 @@ impl Collector for NodeCollector {
         let status = self.node.status();
         encode_node(&mut encoder, &status)?;
         encode_disk(&mut encoder, self.node.disk_space())?;
+        encode_stalls(&mut encoder, &self.node.write_stalls())?;
         encode_counters(&mut encoder, self.node.metrics())?;
         encode_routing(&mut encoder, self.node.router_metrics())?;
         encode_watched(&mut encoder, &self.node.watched())?;
@@ -99,6 +102,27 @@ fn encode_disk(encoder: &mut DescriptorEncoder<'_>, space: Option<DiskSpace>) ->
     Ok(())
 }
 
+fn encode_stalls(
+    encoder: &mut DescriptorEncoder<'_>,
+    stalls: &[(&str, WriteStall)],
+) -> fmt::Result {
+    let gauges: [Gauge<(&str, WriteStall)>; 2] = [
+        (
+            "storage_writes_stopped",
+            "1 if RocksDB blocks writes until flushes or compactions catch up",
+            None,
+            |(_, stall)| u64::from(stall.is_stopped),
+        ),
+        (
+            "storage_write_throttle_bytes_per_second",
+            "The rate to which RocksDB limits writes while compactions lag; 0 if it does not",
+            None,
+            |(_, stall)| stall.delayed_bytes_per_second,
+        ),
+    ];
+    encode_each(encoder, &gauges, stalls, |(database, _)| ("database", (*database).to_owned()))
+}
+
 fn encode_watched(encoder: &mut DescriptorEncoder<'_>, watched: &[Watched]) -> fmt::Result {
     let gauges: [Gauge<Watched>; 4] = [
         ("member_heard", "1 if another node is heard of", None, |member| {
@@ -124,7 +148,7 @@ fn encode_counters(encoder: &mut DescriptorEncoder<'_>, metrics: NodeMetrics) ->
         ("log_fsyncs", "Fsyncs of the log", None, metrics.fsyncs),
         (
             "log_writer_busy_microseconds",
-            "Microseconds that the log's writer was busy",
+            "Deprecated: use breccia_log_writer_busy_seconds_total",
             None,
             metrics.writer_busy_micros,
         ),
@@ -149,7 +173,24 @@ fn encode_counters(encoder: &mut DescriptorEncoder<'_>, metrics: NodeMetrics) ->
             MetricType::Counter,
         )?)?;
     }
-    Ok(())
+    let help = "Time that the log's writer was busy";
+    encode_seconds(encoder, "log_writer_busy", help, metrics.writer_busy_micros)
+}
+
+/// A counter of seconds.
+pub(super) fn encode_seconds(
+    encoder: &mut DescriptorEncoder<'_>,
+    name: &str,
+    help: &str,
+    micros: u64,
+) -> fmt::Result {
+    let counter = ConstCounter::new(Duration::from_micros(micros).as_secs_f64());
+    counter.encode(encoder.encode_descriptor(
+        name,
+        help,
+        Some(&Unit::Seconds),
+        MetricType::Counter,
+    )?)
 }
 
 fn encode_routing(encoder: &mut DescriptorEncoder<'_>, metrics: RouterMetrics) -> fmt::Result {

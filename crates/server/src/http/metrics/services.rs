@@ -8,6 +8,8 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 
+use super::node::encode_seconds;
+
 /// Tells of the services of a node.
 pub(super) struct ServicesCollector(pub(super) Calls);
 
@@ -24,7 +26,7 @@ impl Collector for ServicesCollector {
             ("service_functions", "Times that functions that write were run", metrics.functions),
             (
                 "service_functions_busy_microseconds",
-                "Microseconds that functions that write took",
+                "Deprecated: use breccia_service_functions_busy_seconds_total",
                 metrics.function_micros,
             ),
             ("service_commits", "Groups of calls that were committed together", metrics.commits),
@@ -43,6 +45,7 @@ impl Collector for ServicesCollector {
             let counter = ConstCounter::new(value);
             counter.encode(encoder.encode_descriptor(name, help, None, MetricType::Counter)?)?;
         }
-        Ok(())
+        let help = "Time spent in functions that write";
+        encode_seconds(&mut encoder, "service_functions_busy", help, metrics.function_micros)
     }
 }

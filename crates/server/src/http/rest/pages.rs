@@ -1,14 +1,14 @@
 //! What is not about data: health, metrics, the description of the interface.
 
 use axum::Json;
-use axum::http::{HeaderValue, Method, Uri, header};
+use axum::http::{HeaderMap, HeaderValue, Method, Uri, header};
 use axum::response::{Html, IntoResponse, Response};
 use breccia_types::RequestError;
 use serde::Serialize;
 
 use super::problem::Problem;
 use crate::http::app::{App, blocking};
-use crate::http::metrics;
+use crate::http::metrics::Format;
 
 /// The description of this interface.
 pub(super) const OPENAPI: &str = include_str!("../../../openapi.json");
@@ -60,12 +60,12 @@ pub(super) async fn ready(app: App) -> Result<Json<HealthBody>, Problem> {
     Err(Problem::not_ready(detail))
 }
 
-pub(super) async fn metrics(app: App) -> Result<impl IntoResponse, Problem> {
+pub(super) async fn metrics(app: App, headers: HeaderMap) -> Result<impl IntoResponse, Problem> {
+    let format = Format::negotiate(&headers);
     let registered = std::sync::Arc::clone(&app.metrics);
-    let text = blocking(move || registered.text()).await?;
+    let text = blocking(move || registered.text(format)).await?;
     let text = text.map_err(RequestError::internal)?;
-    let content_type = HeaderValue::from_static(metrics::CONTENT_TYPE);
-    Ok(([(header::CONTENT_TYPE, content_type)], text))
+    Ok(([(header::CONTENT_TYPE, format.content_type()), (header::VARY, "accept")], text))
 }
 
 pub(super) async fn no_such_route(uri: Uri) -> Problem {
