@@ -11,10 +11,11 @@ use breccia_service::reduce::{
     encode_request,
 };
 use breccia_store::TableReader;
+use breccia_types::access::Keys;
 use breccia_types::reduce::{
     Aggregate, Coverage, Gaps, KeyRange, Meter, MissingShard, Order, Part, Scope,
 };
-use breccia_types::{ReductionId, RequestError, Right, ShardId, Table};
+use breccia_types::{AccessMode, ReductionId, RequestError, Right, ShardId, Table};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, ready};
 use tokio::sync::Semaphore;
@@ -172,6 +173,33 @@ impl Node {
             Cow::Borrowed(_) => None,
         };
         Ok(named.unwrap_or(keys))
+    }
+
+    /// Divides ascending key ranges into groups that can each be read with one reduction: the caller
+    /// may also read the keys between the ranges of a group.
+    ///
+    /// # Errors
+    /// If the caller may not read one of the ranges, as [`Node::check_right_on`].
+    pub fn readable_groups<'r>(
+        &self,
+        table: &Table,
+        ranges: &'r [KeyRange],
+    ) -> Result<Vec<&'r [KeyRange]>, RequestError> {
+        ranges.iter().try_for_each(|range| self.check_keys(Right::Read, table, range.into()))?;
+        // This only chooses the groups. Each reduction is checked again for the keys that it reads.
+        let user = self.signed_in().filter(|_| self.access_mode() != AccessMode::Open);
+        let (mut groups, mut rest) = (Vec::new(), ranges);
+        while let Some((first, others)) = rest.split_first() {
+            let joined = others.iter().take_while(|last| {
+                let (from, to) = (first.from.as_deref(), last.to.as_deref());
+                let keys = Keys::Range { prefix: b"", from, to };
+                user.as_ref().is_none_or(|user| user.may(Right::Read, &table.name, keys))
+            });
+            let (group, later) = rest.split_at(1 + joined.count());
+            groups.push(group);
+            rest = later;
+        }
+        Ok(groups)
     }
 
     /// The shards in which rows with these keys may lie.

@@ -92,6 +92,20 @@ impl<'a> Rows<'a> {
         self.form.as_ref()
     }
 
+    /// The keys that are shown.
+    #[must_use]
+    pub fn keys(&self) -> KeyRange {
+        let ScanRange { prefix, from, to, .. } = self.range.clone();
+        KeyRange { prefix, from, to }
+    }
+
+    /// Shows the rows of these keys from now on. They must lie within the original
+    /// [`keys`](Self::keys), for which the caller's permissions were checked.
+    pub fn set_keys(&mut self, keys: &KeyRange) {
+        KeyRange { prefix: self.range.prefix, from: self.range.from, to: self.range.to } =
+            keys.clone();
+    }
+
     /// Shows other rows of a versioned table from now on.
     pub fn see(&mut self, sight: Sight) {
         self.sight = sight;
