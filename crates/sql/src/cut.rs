@@ -24,6 +24,7 @@ use datafusion::physical_plan::{
 
 use crate::leaf::Leaf;
 use crate::limits::ROWS_AT_ONCE_MAX;
+use crate::ranges::KeySet;
 use crate::relation::Scan;
 
 /// A part of a plan that runs at the shards.
@@ -32,6 +33,8 @@ pub(crate) struct StagePlan {
     /// The operators, with a [`Scan`] as their only leaf.
     pub(crate) plan: Arc<dyn ExecutionPlan>,
     pub(crate) scan: Scan,
+    /// The keys that can pass its filters.
+    pub(crate) keys: Arc<KeySet>,
     /// The columns that the scan reads.
     scanned: SchemaRef,
     pub(crate) kind: Kind,
@@ -131,7 +134,8 @@ fn stage_of(plan: &Arc<dyn ExecutionPlan>) -> Option<StagePlan> {
     let (scan, scanned) = (leaf.origin.clone(), leaf.schema());
     let text = displayable(plan.as_ref()).indent(true).to_string();
     let (digest, text_bytes) = (crc32c::crc32c(text.as_bytes()), text.len());
-    Some(StagePlan { plan: Arc::clone(plan), scan, scanned, kind, digest, text_bytes })
+    let keys = Arc::new(KeySet::of_stage(rows, &scan));
+    Some(StagePlan { plan: Arc::clone(plan), scan, keys, scanned, kind, digest, text_bytes })
 }
 
 /// The scan below operators that look at one row at a time.

@@ -16,7 +16,6 @@ use datafusion::arrow::array::{
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::error::Result;
 
-use crate::limits::BATCH_BYTES;
 use crate::relation::{Scan, Source};
 
 /// Gathers rows until they make a batch. A row that lacks what its table declares, or is no
@@ -30,8 +29,9 @@ pub(crate) struct Decoder {
     monoid: Option<Monoid>,
     /// How the rows of a service are read.
     form: Option<Arc<dyn RowFormat>>,
-    /// Rows after which a batch is full.
+    /// Rows and bytes after which a batch is full.
     batch_rows: usize,
+    batch_bytes: usize,
     rows: usize,
     bytes: usize,
     /// One row's members, and their texts.
@@ -83,7 +83,7 @@ impl Decoder {
         scan: &Scan,
         form: Option<Arc<dyn RowFormat>>,
         schema: SchemaRef,
-        batch_rows: usize,
+        (batch_rows, batch_bytes): (usize, usize),
     ) -> Self {
         let mut members = Vec::new();
         let mut place = |source: &Source| match source {
@@ -111,6 +111,7 @@ impl Decoder {
             monoid,
             form,
             batch_rows,
+            batch_bytes,
             rows: 0,
             bytes: 0,
             cells,
@@ -119,7 +120,7 @@ impl Decoder {
     }
 
     pub(crate) const fn is_full(&self) -> bool {
-        self.rows >= self.batch_rows || self.bytes >= BATCH_BYTES
+        self.rows >= self.batch_rows || self.bytes >= self.batch_bytes
     }
 
     /// Takes a row.

@@ -1,11 +1,16 @@
 //! Why a query has no answer.
 
-use breccia_types::RequestError;
+use breccia_types::{RequestError, ShardId};
 use datafusion::error::DataFusionError;
 use thiserror::Error;
 
 use crate::limits::QUERY_BYTES_MAX;
+use crate::memory::Account;
 use crate::place;
+
+/// What to do about a query that does not fit in memory.
+pub(crate) const MEMORY_ADVICE: &str =
+    "select fewer rows, columns or groups, add a LIMIT, or give the node more --memory";
 
 /// Why a query has no answer.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -29,14 +34,20 @@ pub enum SqlError {
         bytes: usize,
     },
     /// It needs more memory than it may take.
-    #[error(
-        "the query needs more memory than it may take: {reason}; ask for fewer rows, columns or \
-         groups, or add a LIMIT"
-    )]
+    #[error("the query needs more memory than it may take: {reason}; {MEMORY_ADVICE}")]
     OverLimit {
         /// What wanted more.
         reason: String,
     },
+    /// Other queries are using the node's memory, or too many are waiting. A retry can succeed.
+    #[error("the node is busy with other queries; retry later")]
+    Busy,
+    /// Its result was left unread while other queries needed the memory. A retry can succeed.
+    #[error(
+        "the query was cancelled because its result was not being read and other queries needed \
+         the memory; run it again, and read the result without long pauses or save it to a file"
+    )]
+    Cancelled,
     /// It failed on some row, as by a division by zero.
     #[error("the query failed: {reason}")]
     Failed {
@@ -68,10 +79,14 @@ impl SqlError {
     }
 
     /// The error of a query that ran.
-    pub(crate) fn of_running(error: &DataFusionError) -> Self {
+    pub(crate) fn of_running(error: &DataFusionError, account: &Account) -> Self {
+        if account.is_busy(error) {
+            return Self::Busy;
+        }
         if let Some(request) = request_in(error) {
             return match request {
                 RequestError::InvalidQuery { reason } => Self::Failed { reason },
+                RequestError::Busy { .. } => Self::Busy,
                 request => Self::Request(request),
             };
         }
@@ -82,12 +97,17 @@ impl SqlError {
             root => Self::Failed { reason: words(root) },
         }
     }
+
+    pub(crate) fn failed(error: &impl ToString) -> Self {
+        Self::Failed { reason: error.to_string() }
+    }
 }
 
 impl From<SqlError> for RequestError {
     fn from(error: SqlError) -> Self {
         match error {
             SqlError::Request(error) => error,
+            SqlError::Busy | SqlError::Cancelled => Self::Busy { shard: ShardId::META },
             error => Self::InvalidQuery { reason: error.to_string() },
         }
     }

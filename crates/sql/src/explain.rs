@@ -27,7 +27,7 @@ pub(crate) async fn answer(
     workers: &Workers,
 ) -> Result<Answer, SqlError> {
     let (rest, stages, report) =
-        (Arc::clone(&planned.rest), planned.stages.clone(), planned.report());
+        (Arc::clone(&planned.job.plan), planned.stages.clone(), planned.report());
     let rest = match how {
         Explain::Plan => DisplayableExecutionPlan::new(rest.as_ref()),
         Explain::Analyze => {

@@ -1,6 +1,6 @@
 //! Where a stage was in the plan: runs it at the shards, and gives what it came to.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Instant;
@@ -17,15 +17,19 @@ use datafusion::execution::TaskContext;
 use datafusion::execution::memory_pool::MemoryConsumer;
 use datafusion::physical_plan::SendableRecordBatchStream;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
+use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::cut::StagePlan;
+use crate::guard::account_of;
 use crate::leaf::Origin;
 use crate::limits::SHARDS_PAGED_AT_ONCE;
+use crate::memory::{Account, Charge};
 use crate::query::StageReport;
-use crate::relation::Scan;
+use crate::ranges::hull;
 use crate::stage::{Page, Stage, from_ipc};
 
 /// What all stages of a query share.
@@ -46,104 +50,206 @@ pub(crate) struct Gather {
     pub(crate) gatherer: Arc<Gatherer>,
 }
 
+/// One request for a stage.
+#[derive(Clone)]
+struct Target {
+    keys: KeyRange,
+    /// `None` for all shards.
+    shard: Option<ShardId>,
+}
+
+/// How far the pages of a target have been read.
+struct Cursor {
+    target: Target,
+    /// The size of the last page, if it was far larger than requested.
+    oversized: usize,
+}
+
+/// Decoded rows, and the charge for them.
+type Rows = (Vec<RecordBatch>, Charge);
+
 impl Gatherer {
-    /// What a stage comes to over all shards, combined on the way.
-    async fn gather(&self, stage: &Stage) -> Result<Vec<RecordBatch>> {
-        let (partial, coverage) = self.reduce(stage, None, None).await?;
-        let bytes = partial.as_ref().map_or(0, Bytes::len);
-        let batches = partial.map(from_ipc).transpose()?.unwrap_or_default();
-        self.report(stage, coverage, (&batches, bytes))?;
+    /// The requests that together read the keys of a stage. Each names a range that the user may
+    /// read as a whole; within it, the shards skip what cannot match.
+    fn targets(&self, stage: &Stage) -> Result<Vec<Target>> {
+        let StagePlan { scan, keys, .. } = stage.plan()?;
+        let (table, mut ranges) = (&scan.table, keys.ranges());
+        let are_keys = ranges.iter().all(|range| range.only_key().is_some());
+        if ranges.is_empty() || !(scan.has_plain_keys() || are_keys) {
+            ranges = vec![scan.keys.clone()];
+        }
+        let stored = ranges.into_iter().map(|range| self.node.stored_keys(table, range));
+        let mut ranges = stored.collect::<Result<Vec<_>, _>>().map_err(external)?;
+        // Several texts can name the same key of a service.
+        ranges.sort_by(|a, b| a.from.cmp(&b.from));
+        ranges.dedup_by(|a, b| a.from == b.from);
+        let mut groups = self.node.readable_groups(table, &ranges).map_err(external)?;
+        if !scan.has_plain_keys() {
+            groups = ranges.chunks(1).collect();
+        }
+        let shard_count = self.node.shards_of(table, &KeyRange::default()).len();
+        let (mut targets, mut asked) = (Vec::new(), BTreeSet::new());
+        for group in groups {
+            let keys = if let [only] = group { only.clone() } else { hull(group) };
+            let shards = group.iter().flat_map(|range| self.node.shards_of(table, range));
+            let shards: BTreeSet<_> = shards.collect();
+            if shards.len() == shard_count && !stage.is_paged() {
+                targets.push(Target { keys, shard: None });
+            } else {
+                targets.extend(
+                    shards.iter().map(|it| Target { keys: keys.clone(), shard: Some(*it) }),
+                );
+            }
+            asked.extend(shards);
+        }
+        self.report(stage, |report| report.coverage.shards_asked = asked.len())?;
+        Ok(targets)
+    }
+
+    /// The result of a stage over all shards, combined on the way.
+    async fn gather(
+        self: Arc<Self>,
+        stage: Stage,
+        account: Arc<Account>,
+    ) -> Result<Vec<RecordBatch>> {
+        let requests = stream::iter(self.targets(&stage)?).map(|target| {
+            let (this, stage) = (Arc::clone(&self), stage.clone());
+            self.spawn(async move { this.reduce(&stage, &target).await })
+        });
+        let mut parts = requests.buffer_unordered(SHARDS_PAGED_AT_ONCE);
+        let (mut whole, mut charge) = (None, account.empty());
+        while let Some((part, coverage)) = parts.try_next().await? {
+            let bytes = part.as_ref().map_or(0, Bytes::len);
+            self.report(&stage, |report| report.add(coverage, bytes))?;
+            // Decoding makes a copy.
+            charge.resize(2 * bytes)?;
+            whole = match (whole, part) {
+                (Some(left), Some(right)) => Some(stage.combined([left, right], &account)?),
+                (left, right) => left.or(right),
+            };
+        }
+        self.decode(&stage, whole)
+    }
+
+    /// The rows of a stage, from a few shards at a time and one page after the other.
+    fn pages(
+        self: Arc<Self>,
+        stage: Stage,
+        account: Arc<Account>,
+    ) -> Result<BoxStream<'static, Result<Rows>>> {
+        let targets = self.targets(&stage)?;
+        let stage = Arc::new(stage);
+        let of_target = move |target| {
+            let (this, stage, account) =
+                (Arc::clone(&self), Arc::clone(&stage), Arc::clone(&account));
+            let next = move |cursor: Option<Cursor>| {
+                let (this, stage, account) =
+                    (Arc::clone(&this), Arc::clone(&stage), Arc::clone(&account));
+                async move {
+                    let Some(cursor) = cursor else { return Ok(None) };
+                    let reading = Arc::clone(&this).page(Arc::clone(&stage), cursor, account);
+                    let (part, charge, next) = this.spawn(reading).await?;
+                    Ok(Some(((this.decode(&stage, part)?, charge), next)))
+                }
+            };
+            stream::try_unfold(Some(Cursor { target, oversized: 0 }), next).boxed()
+        };
+        let targets = stream::iter(targets.into_iter().map(of_target));
+        Ok(targets.flatten_unordered(SHARDS_PAGED_AT_ONCE).boxed())
+    }
+
+    /// Reads the next page into memory that was reserved for it.
+    async fn page(
+        self: Arc<Self>,
+        stage: Arc<Stage>,
+        mut cursor: Cursor,
+        account: Arc<Account>,
+    ) -> Result<(Option<Bytes>, Charge, Option<Cursor>)> {
+        let (page, charge) = loop {
+            let wanted = account.page_bytes();
+            let mut charge = account.reserve(wanted.max(cursor.oversized)).await?;
+            let (page, coverage) =
+                self.reduce(&stage.with_page_bytes(wanted), &cursor.target).await?;
+            let bytes = page.as_ref().map_or(0, Bytes::len);
+            // A page that is larger than expected is read again once there is memory for it.
+            let fits = charge.try_resize(bytes);
+            cursor.oversized = if fits && bytes <= 2 * wanted { 0 } else { bytes };
+            if fits {
+                self.report(&stage, |report| report.add(coverage, bytes))?;
+                break (page, charge);
+            }
+        };
+        let Some(Page { part, after }) = page.map(Page::decode).transpose().map_err(external)?
+        else {
+            return Ok((None, charge, None));
+        };
+        let next = after.map(|last| {
+            cursor.target.keys.from = Some([&last[..], &[0]].concat().into());
+            cursor
+        });
+        Ok((Some(part), charge, next))
+    }
+
+    /// Runs `work` on the node's own runtime, until the returned future is dropped.
+    fn spawn<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = Result<T>> + Send + 'static,
+    ) -> BoxFuture<'static, Result<T>> {
+        let task = AbortOnDropHandle::new(self.runtime.spawn(work));
+        Box::pin(async move { task.await.map_err(external)? })
+    }
+
+    async fn reduce(&self, stage: &Stage, target: &Target) -> Result<(Option<Bytes>, Coverage)> {
+        let scope = Scope { keys: target.keys.clone(), shard: target.shard, ..self.scope.clone() };
+        let table = &stage.plan()?.scan.table;
+        self.node.reduce_with(table, stage, &scope, &self.meter).await.map_err(external)
+    }
+
+    fn decode(&self, stage: &Stage, part: Option<Bytes>) -> Result<Vec<RecordBatch>> {
+        let batches = part.map(from_ipc).transpose()?.unwrap_or_default();
+        let rows: usize = batches.iter().map(RecordBatch::num_rows).sum();
+        self.report(stage, |report| report.rows_gathered += rows)?;
         Ok(batches)
     }
 
-    /// The rows of a stage, from a few shards at a time and a page after the other.
-    fn pages(self: Arc<Self>, stage: Stage) -> BoxStream<'static, Result<Vec<RecordBatch>>> {
-        let scan = stage.plan().map(|plan| plan.scan.clone());
-        let shards = scan.and_then(|scan| {
-            let keys = self.keys(&scan)?;
-            Ok(self.node.shards_of(&scan.table, &keys))
-        });
-        let shards = match shards {
-            Ok(shards) => shards,
-            Err(error) => return stream::iter([Err(error)]).boxed(),
-        };
-        let of_shard = move |shard| {
-            let (gatherer, stage) = (Arc::clone(&self), stage.clone());
-            stream::try_unfold(Some(None), move |position: Option<Option<Bytes>>| {
-                let (gatherer, stage) = (Arc::clone(&gatherer), stage.clone());
-                async move {
-                    let Some(after) = position else { return Ok(None) };
-                    let is_first = after.is_none();
-                    let (partial, mut coverage) =
-                        gatherer.reduce(&stage, Some(shard), after).await?;
-                    if !is_first {
-                        // The shard was counted with its first page.
-                        coverage.shards_asked = coverage.missing.len();
-                    }
-                    let bytes = partial.as_ref().map_or(0, Bytes::len);
-                    let page = partial.map(Page::decode).transpose();
-                    let page = page.map_err(|error| DataFusionError::External(Box::new(error)))?;
-                    let (part, next) = match page {
-                        Some(Page { part, after }) => (from_ipc(part)?, after.map(Some)),
-                        None => (Vec::new(), None),
-                    };
-                    gatherer.report(&stage, coverage, (&part, bytes))?;
-                    Ok(Some((part, next)))
-                }
-            })
-            .boxed()
-        };
-        let shards = stream::iter(shards.into_iter().map(of_shard));
-        shards.flatten_unordered(SHARDS_PAGED_AT_ONCE).boxed()
-    }
-
-    /// The keys that a scan reads, as they are stored.
-    fn keys(&self, scan: &Scan) -> Result<KeyRange> {
-        let keys = self.node.stored_keys(&scan.table, scan.keys.clone());
-        keys.map_err(|error| DataFusionError::External(Box::new(error)))
-    }
-
-    async fn reduce(
-        &self,
-        stage: &Stage,
-        shard: Option<ShardId>,
-        after: Option<Bytes>,
-    ) -> Result<(Option<Bytes>, Coverage)> {
-        let scan = &stage.plan()?.scan;
-        let mut keys = self.keys(scan)?;
-        if let Some(last) = after {
-            keys.from = Some([&last[..], &[0]].concat().into());
-        }
-        let scope = Scope { keys, shard, ..self.scope.clone() };
-        let (node, meter) = (self.node.clone(), Arc::clone(&self.meter));
-        let (table, stage) = (scan.table.clone(), stage.clone());
-        let reducing = self
-            .runtime
-            .spawn(async move { node.reduce_with(&table, &stage, &scope, &meter).await });
-        let reduced = AbortOnDropHandle::new(reducing).await;
-        let reduced = reduced.map_err(|error| DataFusionError::External(Box::new(error)))?;
-        reduced.map_err(|error| DataFusionError::External(Box::new(error)))
-    }
-
-    fn report(
-        &self,
-        stage: &Stage,
-        coverage: Coverage,
-        (batches, bytes): (&[RecordBatch], usize),
-    ) -> Result<()> {
-        let rows: usize = batches.iter().map(RecordBatch::num_rows).sum();
+    fn report(&self, stage: &Stage, change: impl FnOnce(&mut StageReport)) -> Result<()> {
         let mut reports = self.reports.lock();
         let report = reports.entry(stage.number()).or_default();
         report.stage = stage.number();
         report.table.clone_from(&stage.plan()?.scan.table.name);
-        report.coverage.shards_asked += coverage.shards_asked;
-        report.coverage.missing.extend(coverage.missing);
-        report.coverage.read = report.coverage.read.and(coverage.read);
-        report.rows_gathered += rows;
-        report.bytes_gathered += bytes;
         report.took = self.began.elapsed();
+        change(report);
         Ok(())
     }
+}
+
+impl StageReport {
+    /// Adds the response to one request. A shard counts once, however many requests it misses.
+    fn add(&mut self, coverage: Coverage, bytes: usize) {
+        for missing in coverage.missing {
+            if self.coverage.missing.iter().all(|known| known.shard != missing.shard) {
+                self.coverage.missing.push(missing);
+            }
+        }
+        self.coverage.read = self.coverage.read.and(coverage.read);
+        self.bytes_gathered += bytes;
+    }
+}
+
+fn external(error: impl std::error::Error + Send + Sync + 'static) -> DataFusionError {
+    DataFusionError::External(Box::new(error))
+}
+
+/// The batches, which keep `memory` reserved until the last one has been processed.
+fn holding<M: Send + 'static>(
+    batches: Vec<RecordBatch>,
+    memory: M,
+) -> BoxStream<'static, Result<RecordBatch>> {
+    let batches = stream::iter(batches).map(move |batch| {
+        let _held = &memory;
+        Ok(batch)
+    });
+    batches.boxed()
 }
 
 impl fmt::Debug for Gather {
@@ -172,20 +278,17 @@ impl Origin for Gather {
             return Ok(Box::pin(RecordBatchStreamAdapter::new(schema, stream::empty())));
         }
         let (stage, gatherer) = (self.stage.clone(), Arc::clone(&self.gatherer));
+        let account = account_of(context)?;
         if stage.is_paged() {
-            let pages = gatherer.pages(stage).map_ok(|page| stream::iter(page.into_iter().map(Ok)));
+            let pages = gatherer.pages(stage, account)?;
+            let pages = pages.map_ok(|(batches, charge)| holding(batches, charge));
             return Ok(Box::pin(RecordBatchStreamAdapter::new(schema, pages.try_flatten())));
         }
         let memory = MemoryConsumer::new(self.to_string()).register(context.memory_pool());
         let gathering = async move {
-            let batches = gatherer.gather(&stage).await?;
+            let batches = gatherer.gather(stage, account).await?;
             memory.try_grow(batches.iter().map(RecordBatch::get_array_memory_size).sum())?;
-            // The memory is given back after the last batch.
-            let batches = stream::iter(batches).map(move |batch| {
-                let _held = &memory;
-                Ok(batch)
-            });
-            Ok::<_, DataFusionError>(batches)
+            Ok::<_, DataFusionError>(holding(batches, memory))
         };
         let batches = stream::once(gathering).try_flatten();
         Ok(Box::pin(RecordBatchStreamAdapter::new(schema, batches)))

@@ -1,4 +1,7 @@
-//! The keys that a query's conditions leave over.
+//! The one key range that is part of a scan's plan.
+//!
+//! It appears in the digest of a stage, so it cannot change without breaking queries during a
+//! rolling upgrade. `ranges` narrows it further.
 
 use std::fmt;
 

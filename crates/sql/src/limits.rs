@@ -1,4 +1,6 @@
-//! What a query may take.
+//! The limits of queries.
+
+use std::time::Duration;
 
 /// Rows in a batch that is handed from one operator to the next.
 pub(crate) const BATCH_ROWS: usize = 8_192;
@@ -10,6 +12,16 @@ pub(crate) const BATCH_BYTES: usize = 4 << 20;
 pub(crate) const STAGE_MEMORY_BYTES: usize = 64 << 20;
 /// Bytes of rows that a shard gives at a time, where a stage is rows and there may be many.
 pub(crate) const PAGE_BYTES: usize = 4 << 20;
+/// The size to which pages shrink when memory is short.
+pub(crate) const PAGE_BYTES_MIN: usize = 128 << 10;
+/// Smaller pages are read row by row, because cached columns come in larger segments.
+pub(crate) const SEGMENTED_PAGE_BYTES_MIN: usize = 1 << 20;
+/// Bytes of a batch that is returned to the client, unless one row is larger.
+pub(crate) const RESULT_BATCH_BYTES: usize = 1 << 20;
+/// Bytes that an operator should compute from one slice of its input.
+pub(crate) const SLICE_BYTES: usize = 8 << 20;
+/// Bytes that an output batch of a join should have.
+pub(crate) const JOIN_BATCH_BYTES: usize = 2 << 20;
 /// So many rows are gathered at once; what may have more is gathered in pages.
 pub(crate) const ROWS_AT_ONCE_MAX: usize = 1_000;
 /// Shards that are paged through at the same time.
@@ -19,23 +31,58 @@ pub(crate) const FUNCTION_BYTES_MAX: usize = 64 << 20;
 /// Functions that may come to as much in one query. If it calls more, batches have fewer rows, and
 /// each call has as much less.
 pub(crate) const FUNCTIONS_AT_ONCE: usize = 8;
+/// Bytes that a value of a fixed-size type may have.
+pub(crate) const FIXED_TYPE_BYTES_MAX: usize = 1 << 20;
 /// Pairs of letters that one call of a function may compare: about ten seconds'.
 pub(crate) const FUNCTION_STEPS_MAX: f64 = 1e10;
 /// Bytes of a query's text.
 pub(crate) const QUERY_BYTES_MAX: usize = 256 << 10;
 /// Plans that a node keeps, so that it need not plan a query anew for each of its shards.
-pub(crate) const PLANS_KEPT: usize = 64;
+pub(crate) const PLANS_KEPT: usize = 256;
 /// A plan that is longer as text is kept only until the next query.
 pub(crate) const PLAN_TEXT_BYTES_MAX: usize = 16 << 10;
+/// The same for the text of the query and the descriptions of its tables.
+pub(crate) const PLAN_QUERY_BYTES_MAX: usize = 32 << 10;
+/// Bytes that all queries on a node may use together, however small its memory budget is.
+pub(crate) const SHARED_BYTES_MIN: usize = 128 << 20;
+/// Bytes that a query is charged for its plan, and how many more for each byte of its text.
+pub(crate) const PLAN_BYTES: (usize, usize) = (64 << 10, 64);
+/// How long a query waits for memory at a time, unless its deadline is earlier.
+pub(crate) const MEMORY_WAIT_MAX: Duration = Duration::from_secs(10);
+/// How long a stage waits for memory before it gives up its thread and is retried.
+pub(crate) const STAGE_MEMORY_WAIT_MAX: Duration = Duration::from_secs(2);
+/// How long a result may be left unread before it can be cancelled for its memory.
+pub(crate) const UNREAD_GRACE: Duration = Duration::from_secs(1);
+/// The same for the sum of all pauses of its client.
+pub(crate) const UNREAD_GRACE_IN_TOTAL: Duration = Duration::from_secs(5);
+/// Queries that may wait for a turn.
+pub(crate) const QUERIES_WAITING_MAX: usize = 1_024;
+/// The same for queries that sort, join or buffer whole tables.
+pub(crate) const LARGE_QUERIES_WAITING_MAX: usize = 128;
+/// A buffered result of at most this size never waits for other buffers.
+pub(crate) const BUFFER_BYTES_FREE: usize = 64 << 10;
 
-/// What queries may take at the node that was asked.
+/// The resources for queries on a node.
+///
+/// All queries and stages on the node together use at most 1.2 times `memory_bytes` times
+/// `queries_at_once`, or 128 MiB if that is more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Bytes of memory for what is gathered, joined, sorted and grouped there. A query that
-    /// needs more ends with an error.
+    /// Bytes that the sorts, joins and aggregations of one query may use on the node that received
+    /// it. A query that needs more fails.
     pub memory_bytes: usize,
-    /// Queries that run at a time. The others wait for their turn.
+    /// Queries that compute their first rows at a time; the others wait. As many again may sort or
+    /// join whole tables. A query whose rows are being read does not count.
     pub queries_at_once: usize,
+}
+
+impl Limits {
+    /// Bytes for all queries and stages together.
+    pub(crate) fn shared_bytes(self) -> usize {
+        let of_operators = self.memory_bytes.saturating_mul(self.queries_at_once.max(1));
+        // The upper bound keeps sums of reservations from overflowing.
+        of_operators.saturating_add(of_operators / 5).clamp(SHARED_BYTES_MIN, usize::MAX / 4)
+    }
 }
 
 impl Default for Limits {
@@ -53,9 +100,18 @@ mod tests {
     fn the_manual_has_these_limits() {
         let page = include_str!("../../../docs/limits.md");
         let queries_at_once = Limits::default().queries_at_once;
+        assert_eq!(QUERIES_WAITING_MAX, 1_024);
         for row in [
             format!("| text of a query | {} KiB |", QUERY_BYTES_MAX >> 10),
-            format!("| queries at a time on a node | {queries_at_once} |"),
+            format!("| queries that compute their first rows at a time | {queries_at_once}, "),
+            format!("| queries that wait for a turn | 1,024, and {LARGE_QUERIES_WAITING_MAX} "),
+            format!("30% of `--memory`, at least {} MiB |", SHARED_BYTES_MIN >> 20),
+            format!("waits for up to {} s", MEMORY_WAIT_MAX.as_secs()),
+            format!(
+                "| {} s at a time, or {} s in total |",
+                UNREAD_GRACE.as_secs(),
+                UNREAD_GRACE_IN_TOTAL.as_secs()
+            ),
             format!("| memory of a query on each shard | {} MiB |", STAGE_MEMORY_BYTES >> 20),
             format!("and similar functions | {} MiB |", FUNCTION_BYTES_MAX >> 20),
         ] {

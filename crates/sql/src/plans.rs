@@ -8,7 +8,7 @@ use datafusion::prelude::SessionConfig;
 use parking_lot::Mutex;
 
 use crate::cut::StagePlan;
-use crate::limits::{BATCH_ROWS, PLAN_TEXT_BYTES_MAX, PLANS_KEPT};
+use crate::limits::{BATCH_ROWS, PLAN_QUERY_BYTES_MAX, PLAN_TEXT_BYTES_MAX, PLANS_KEPT};
 
 /// A query as this node has planned it.
 pub(crate) struct QueryPlan {
@@ -40,7 +40,12 @@ pub(crate) fn place_of(query: Vec<u8>, modules: &Arc<Modules>) -> Place {
         // The text shows only the start of binary constants, but those make batches short.
         text_bytes > PLAN_TEXT_BYTES_MAX || plan.config.batch_size() < BATCH_ROWS
     };
-    kept.retain(|it| !it.place.try_lock().is_some_and(|plan| plan.as_ref().is_some_and(is_long)));
+    let is_large = |it: &Kept| {
+        it.query.len() > PLAN_QUERY_BYTES_MAX
+            || it.place.try_lock().is_some_and(|plan| plan.as_ref().is_some_and(is_long))
+    };
+    // A query that is still running here needs its plan for each of its requests.
+    kept.retain(|it| Arc::strong_count(&it.place) > 1 || !is_large(it));
     kept.truncate(PLANS_KEPT - 1);
     kept.push_front(Kept { query, modules, place: Arc::clone(&place) });
     place

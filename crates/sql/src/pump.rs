@@ -22,7 +22,8 @@ use parking_lot::Mutex;
 
 use crate::leaf::Origin;
 use crate::limits::STAGE_MEMORY_BYTES;
-use crate::sizes::bytes_of_rows;
+use crate::memory::{Account, Charge};
+use crate::widths;
 
 /// Batches on their way into a plan.
 #[derive(Debug, Clone, Default)]
@@ -68,31 +69,42 @@ pub(crate) struct Pump {
     feed: Feed,
     plan: SendableRecordBatchStream,
     results: Vec<RecordBatch>,
-    bytes: usize,
+    /// Covers the results.
+    output: Charge,
+    /// Covers the largest input batch so far.
+    input: Charge,
 }
 
 impl Pump {
     /// Runs `plan`, whose leaf reads `feed`.
-    pub(crate) fn new(feed: Feed, plan: SendableRecordBatchStream) -> Self {
-        Self { feed, plan, results: Vec::new(), bytes: 0 }
+    /// `input` is what has been reserved for the batches that will be pushed.
+    pub(crate) fn new(
+        feed: Feed,
+        plan: SendableRecordBatchStream,
+        account: &Arc<Account>,
+        input: Charge,
+    ) -> Self {
+        Self { feed, plan, results: Vec::new(), output: account.empty(), input }
     }
 
     /// Bytes of what it has come to so far.
     pub(crate) const fn bytes(&self) -> usize {
-        self.bytes
+        self.output.bytes()
     }
 
     /// Computes with some more rows. Breaks if the plan needs no more.
     pub(crate) fn push(&mut self, batch: RecordBatch) -> Result<ControlFlow<()>> {
+        // The buffers of a decoded batch grow by doubling.
+        self.input.resize(self.input.bytes().max(2 * widths::of_batch(&batch)))?;
         self.feed.0.lock().batches.push_back(batch);
         self.poll()
     }
 
     /// What the plan comes to, now that there are no more rows.
-    pub(crate) fn finish(mut self) -> Result<Vec<RecordBatch>> {
+    pub(crate) fn finish(mut self) -> Result<(Vec<RecordBatch>, Charge)> {
         self.feed.0.lock().is_over = true;
         match self.poll()? {
-            ControlFlow::Break(()) => Ok(self.results),
+            ControlFlow::Break(()) => Ok((self.results, self.output)),
             ControlFlow::Continue(()) => {
                 internal_err!("a stage waits for something else than rows")
             }
@@ -107,12 +119,13 @@ impl Pump {
                 Poll::Ready(None) => return Ok(ControlFlow::Break(())),
                 Poll::Ready(Some(batch)) => {
                     let batch = batch?;
-                    self.bytes += batch.columns().iter().map(bytes_of_rows).sum::<usize>();
-                    if self.bytes > STAGE_MEMORY_BYTES {
+                    let bytes = self.bytes() + widths::of_batch(&batch);
+                    if bytes > STAGE_MEMORY_BYTES {
                         return resources_err!(
                             "the part of one shard comes to more than {STAGE_MEMORY_BYTES} bytes"
                         );
                     }
+                    self.output.resize(bytes)?;
                     self.results.push(batch);
                 }
             }

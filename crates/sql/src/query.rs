@@ -18,22 +18,25 @@ use datafusion::sql::parser::Statement;
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, StreamExt};
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
 use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
 
+use crate::admission::{Turn, Turns};
+use crate::buffer::{Buffer, Buffers};
 use crate::error::SqlError;
 use crate::explain::{self, Explain};
 use crate::function::aggregate;
 use crate::gather::{Gather, Gatherer};
 use crate::leaf::Leaf;
-use crate::limits::{Limits, QUERY_BYTES_MAX};
-use crate::nesting;
+use crate::limits::{LARGE_QUERIES_WAITING_MAX, Limits, QUERIES_WAITING_MAX, QUERY_BYTES_MAX};
+use crate::memory::{Account, Memory, Role};
 use crate::relation::Relation;
-use crate::running::{GivenUp, Workers, interruptible};
+use crate::running::{Job, Workers, interruptible};
 use crate::session::{self, PARTITIONS};
 use crate::split::with_short_batches;
 use crate::stage::{Query, Stage};
 use crate::view::{self, Used};
+use crate::{guard, nesting, sizes};
 
 /// How long a query that may do without some shards waits to hear which tables there are.
 const TABLES_WITHIN: Duration = Duration::from_secs(1);
@@ -45,8 +48,12 @@ pub struct Sql {
     node: Node,
     functions: Functions,
     limits: Limits,
-    /// One permit per query that may run at a time.
-    turns: Arc<Semaphore>,
+    memory: Arc<Memory>,
+    turns: Arc<Turns>,
+    /// Queries that read whole tables before their first row have their own queue, so that short
+    /// queries do not wait behind them.
+    large_turns: Arc<Turns>,
+    buffers: Arc<Buffers>,
     workers: Arc<Workers>,
 }
 
@@ -75,7 +82,8 @@ impl Default for Asked {
 pub struct Answer {
     /// The columns.
     pub schema: SchemaRef,
-    /// The rows. Dropping it ends the work on all nodes.
+    /// The rows, in batches of about 1 MiB at most. Dropping it ends the work on all nodes. If it is
+    /// left unread while other queries need its memory, it ends with [`SqlError::Cancelled`].
     pub batches: BoxStream<'static, Result<RecordBatch, SqlError>>,
     /// What was read for it: complete when the rows have come to their end.
     pub report: Report,
@@ -130,20 +138,36 @@ impl Report {
 
 /// A query that was planned.
 pub(crate) struct Planned {
-    pub(crate) rest: Arc<dyn ExecutionPlan>,
+    /// The part that runs on this node.
+    pub(crate) job: Job,
     pub(crate) stages: Vec<Stage>,
     pub(crate) gatherer: Arc<Gatherer>,
-    given_up: GivenUp,
-    state: Arc<SessionState>,
+}
+
+/// A query that is about to be planned.
+struct Request {
+    sql: String,
+    asked: Asked,
+    meter: Arc<Meter>,
+    account: Arc<Account>,
 }
 
 impl Sql {
     /// Answers queries at this node.
     #[must_use]
     pub fn new(node: Node, functions: Functions, limits: Limits) -> Self {
-        let turns = limits.queries_at_once.clamp(1, Semaphore::MAX_PERMITS);
-        let turns = Arc::new(Semaphore::new(turns));
-        Self { node, functions, limits, turns, workers: Arc::default() }
+        let memory = Memory::of(functions.modules());
+        memory.set_capacity(limits.shared_bytes());
+        Self {
+            node,
+            functions,
+            limits,
+            turns: Arc::new(Turns::new(limits.queries_at_once, QUERIES_WAITING_MAX)),
+            large_turns: Arc::new(Turns::new(limits.queries_at_once, LARGE_QUERIES_WAITING_MAX)),
+            buffers: Arc::new(Buffers::new(limits.shared_bytes() / 4)),
+            workers: Arc::new(Workers::new(Arc::clone(&memory))),
+            memory,
+        }
     }
 
     /// The same, with the reads of this handle of the node.
@@ -155,8 +179,8 @@ impl Sql {
     /// Plans a query and begins to answer it, when it is its turn. The meter tells how far its stages have come.
     ///
     /// # Errors
-    /// [`SqlError::Invalid`] or [`SqlError::TooLong`], before anything has run. The answer
-    /// itself may end with any other.
+    /// [`SqlError::Invalid`], [`SqlError::TooLong`] or [`SqlError::Busy`], before anything has run.
+    /// The answer itself may end with any other.
     pub fn query<'a>(
         &'a self,
         sql: &'a str,
@@ -167,28 +191,42 @@ impl Sql {
             if sql.len() > QUERY_BYTES_MAX {
                 return Err(SqlError::TooLong { bytes: sql.len() });
             }
-            let turn = timeout(asked.within, Arc::clone(&self.turns).acquire_owned()).await;
-            let Ok(Ok(turn)) = turn else { return Err(RequestError::DeadlineExceeded.into()) };
-            let tables = self.tables(asked).await?;
-            let planning = {
-                let (this, sql, asked, meter) =
-                    (self.clone(), sql.to_owned(), asked.clone(), Arc::clone(meter));
-                tokio::task::spawn_blocking(move || this.plan(&sql, &tables, &asked, &meter))
-            };
-            let planning =
-                planning.await.map_err(|error| SqlError::Failed { reason: error.to_string() });
-            let (planned, explain) = planning??;
-            let mut answer = match explain {
-                None => planned.answer(&self.workers)?,
-                Some(how) => explain::answer(planned, how, &self.workers).await?,
-            };
-            let batches = answer.batches.map(move |batch| {
-                let _held = &turn;
-                batch
-            });
-            answer.batches = batches.boxed();
-            Ok(answer)
+            let account = self.memory.account(Role::Query, asked.within);
+            let (asked, meter) = (asked.clone(), Arc::clone(meter));
+            let (this, request) =
+                (self.clone(), Request { sql: sql.to_owned(), asked, meter, account });
+            // In a task, because this future may be polled at the pace of a client.
+            let starting = AbortOnDropHandle::new(tokio::spawn(this.start(request)));
+            starting.await.map_err(|error| SqlError::failed(&error))?
         })
+    }
+
+    /// An empty buffer for an encoded result that must be complete before it is sent. It waits for
+    /// memory for at most `within` at a time.
+    #[must_use]
+    pub fn buffer(&self, within: Duration) -> Buffer {
+        Buffer::new(Arc::clone(&self.buffers), self.memory.account(Role::Query, within), within)
+    }
+
+    async fn start(self, request: Request) -> Result<Answer, SqlError> {
+        let (within, account) = (request.asked.within, Arc::clone(&request.account));
+        let text = account.reserve(2 * request.sql.len()).await;
+        let _text = text.map_err(|error| SqlError::of_running(&error, &account))?;
+        let turn = self.turns.take(within).await?;
+        let (this, tables) = (self.clone(), self.tables(&request.asked).await?);
+        let planning = tokio::task::spawn_blocking(move || this.plan(&request, &tables, turn));
+        let (mut planned, explain) = planning.await.map_err(|error| SqlError::failed(&error))??;
+        if explain != Some(Explain::Plan)
+            && planned.stages.iter().any(Stage::is_paged)
+            && !guard::is_streaming(&planned.job.plan)
+        {
+            drop(planned.job.turn);
+            planned.job.turn = self.large_turns.take(within).await?;
+        }
+        match explain {
+            None => planned.answer(&self.workers),
+            Some(how) => explain::answer(planned, how, &self.workers).await,
+        }
     }
 
     /// The tables that there are; as this node knows them, if no majority tells and the query does
@@ -208,26 +246,28 @@ impl Sql {
     /// The plan of a query, and whether it is only to be explained. Takes milliseconds.
     fn plan(
         &self,
-        sql: &str,
+        request: &Request,
         tables: &[Arc<Table>],
-        asked: &Asked,
-        meter: &Arc<Meter>,
+        turn: Turn,
     ) -> Result<(Planned, Option<Explain>), SqlError> {
+        let Request { sql, account, .. } = request;
         nesting::check(sql)?;
         let runtime = Handle::current();
-        let planned = nesting::on_large_stack(|| {
+        let planned = sizes::planning(sql, account, || {
             let _entered = runtime.enter();
-            self.plan_deeply(sql, tables, asked, meter)
+            self.plan_deeply(request, tables, turn)
         });
-        planned.map_err(|error| SqlError::of_planning(&error, sql))
+        planned.map_err(|error| match account.refusal() {
+            Some(_) => SqlError::of_running(&error, account),
+            None => SqlError::of_planning(&error, sql),
+        })
     }
 
     fn plan_deeply(
         &self,
-        sql: &str,
+        request: &Request,
         tables: &[Arc<Table>],
-        asked: &Asked,
-        meter: &Arc<Meter>,
+        turn: Turn,
     ) -> Result<(Planned, Option<Explain>), DataFusionError> {
         let at = self.node.clock().now();
         let relations = tables.iter().map(|table| Arc::new(Relation::new(Arc::clone(table))));
@@ -236,20 +276,18 @@ impl Sql {
         let by_name = tables.iter().map(|table| (table.name.clone(), Arc::clone(table)));
         let used = Used::default();
         let views = view::functions(&Arc::new(by_name.collect()), &used);
-        let memory_bytes = self.limits.memory_bytes;
-        let mut state = session::open(relations, (aggregates, views), at, memory_bytes)?;
-        let (sql, statement, explain) = match session::parse(&state, sql)? {
+        let mut state = session::open(relations, (aggregates, views), at)?;
+        let (sql, statement, explain) = match session::parse(&state, &request.sql)? {
             Statement::Explain(explain) => {
                 let how = if explain.options.analyze { Explain::Analyze } else { Explain::Plan };
                 let sql = explain.statement.to_string();
                 let statement = session::parse(&state, &sql)?;
                 (sql, statement, Some(how))
             }
-            statement => (sql.to_owned(), statement, None),
+            statement => (request.sql.clone(), statement, None),
         };
         let named = state.resolve_table_references(&statement)?;
         let plan = session::plan(&mut state, statement)?;
-        let state = Arc::new(state);
         // Others do no harm; one too few would be missed where the query is planned again.
         let words = sql.to_lowercase();
         let is_used = |function: &FunctionVersion| words.contains(function.name());
@@ -260,6 +298,18 @@ impl Sql {
         };
         let named = tables.iter().filter(is_named).map(|table| table.as_ref().clone()).collect();
         let query = Query::new(sql, at, named, functions);
+        Ok((self.divide(request, &query, (&plan, &state), turn)?, explain))
+    }
+
+    /// Divides a plan into its stages and the part that runs here.
+    fn divide(
+        &self,
+        Request { sql, asked, meter, account }: &Request,
+        query: &Query,
+        (plan, state): (&Arc<dyn ExecutionPlan>, &SessionState),
+        turn: Turn,
+    ) -> Result<Planned, DataFusionError> {
+        let plan_memory = sizes::charge_plan(sql, plan, account)?;
         let gatherer = Arc::new(Gatherer {
             node: self.node.clone(),
             scope: Scope {
@@ -275,20 +325,21 @@ impl Sql {
         });
         let mut stages = Vec::new();
         let modules = self.functions.modules();
-        let rest = Stage::cut(&query, &plan, (&state, modules), &mut |stage, schema| {
+        let rest = Stage::cut(query, plan, (state, modules), &mut |stage, schema| {
             stages.push(stage.clone());
             Leaf::of(Gather { stage, gatherer: Arc::clone(&gatherer) }, schema, PARTITIONS)
         });
-        let given_up = GivenUp::default();
-        let rest = interruptible(with_short_batches(rest?)?, &given_up)?;
-        Ok((Planned { rest, stages, gatherer, given_up, state }, explain))
+        let rest = interruptible(with_short_batches(rest?)?, &account.cancelled)?;
+        let context = session::context(state.config(), account, self.limits.memory_bytes)?;
+        let (plan, account) = (guard::guarded(&rest)?, Arc::clone(account));
+        Ok(Planned { job: Job { plan, context, account, plan_memory, turn }, stages, gatherer })
     }
 }
 
 impl Planned {
     pub(crate) fn answer(self, workers: &Workers) -> Result<Answer, SqlError> {
-        let (schema, report) = (self.rest.schema(), self.report());
-        let batches = workers.run((self.rest, self.given_up), self.state.task_ctx())?;
+        let (schema, report) = (self.job.plan.schema(), self.report());
+        let batches = workers.run(self.job)?;
         let Some(named) = with_own_names(&schema) else {
             return Ok(Answer { schema, batches, report });
         };

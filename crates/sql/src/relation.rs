@@ -191,6 +191,14 @@ pub(crate) struct Scan {
     pub(crate) limit: Option<usize>,
 }
 
+impl Scan {
+    /// Whether `_key` is the stored key. The keys of services are stored as other bytes, in another
+    /// order, so only single keys can be looked up.
+    pub(crate) fn has_plain_keys(&self) -> bool {
+        self.table.options.partition != Partition::Before(0)
+    }
+}
+
 impl fmt::Display for Scan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names: Vec<_> = self.sources.iter().map(Source::name).collect();

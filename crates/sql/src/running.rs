@@ -3,122 +3,131 @@
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::{DataType, Schema};
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
 use datafusion::common::{Result, exec_err};
-use datafusion::error::DataFusionError;
 use datafusion::execution::TaskContext;
 use datafusion::logical_expr::ColumnarValue;
 use datafusion::physical_expr::PhysicalExpr;
+use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::coop::CooperativeExec;
 use datafusion::physical_plan::joins::utils::JoinFilter;
 use datafusion::physical_plan::joins::{
     CrossJoinExec, HashJoinExec, NestedLoopJoinExec, NestedLoopJoinExecBuilder,
 };
-use datafusion::physical_plan::{ExecutionPlan, execute_stream};
-use futures::stream::{BoxStream, StreamExt, unfold};
-use tokio::runtime::{Builder, Runtime};
-use tokio::sync::mpsc;
-use tokio_util::task::AbortOnDropHandle;
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use tokio::runtime::{Builder, Handle, Runtime};
+use tokio_util::sync::CancellationToken;
 
+use crate::admission::Turn;
+use crate::delivery::deliver;
 use crate::error::SqlError;
+use crate::limits::{MEMORY_WAIT_MAX, RESULT_BATCH_BYTES};
+use crate::memory::{Account, Charge, Memory, Role, scratch};
+use crate::{guard, widths};
 
 /// The stack of each thread.
 const STACK_BYTES: usize = 8 << 20;
+/// Bytes that a value takes in JSON or CSV besides its data and its column name.
+const ENCODED_VALUE_BYTES: usize = 16;
 
 /// The threads, from the first query on.
-#[derive(Debug, Default)]
-pub(crate) struct Workers(OnceLock<Runtime>);
+#[derive(Debug)]
+pub(crate) struct Workers {
+    runtime: OnceLock<Runtime>,
+    memory: Arc<Memory>,
+}
 
 impl Workers {
+    pub(crate) const fn new(memory: Arc<Memory>) -> Self {
+        Self { runtime: OnceLock::new(), memory }
+    }
+
     fn runtime(&self) -> std::io::Result<&Runtime> {
-        if let Some(runtime) = self.0.get() {
+        if let Some(runtime) = self.runtime.get() {
             return Ok(runtime);
         }
-        let threads = std::thread::available_parallelism().map_or(1, usize::from);
+        // As many as serve requests, which is what `--threads` sets.
+        let threads = Handle::current().metrics().num_workers();
         let mut builder = Builder::new_multi_thread();
         builder.worker_threads(threads).thread_name("breccia-sql").enable_time();
+        let memory = Arc::clone(&self.memory);
+        builder.on_thread_start(move || {
+            scratch::set_default(memory.account(Role::Query, MEMORY_WAIT_MAX));
+        });
         // Operators are started from within the one above, and there may be many.
         let built = builder.thread_stack_size(STACK_BYTES).build()?;
         // Another query may have been the first.
-        if let Err(spare) = self.0.set(built) {
+        if let Err(spare) = self.runtime.set(built) {
             spare.shutdown_background();
         }
-        self.0.get().ok_or_else(|| std::io::Error::other("there are no threads for queries"))
+        self.runtime.get().ok_or_else(|| std::io::Error::other("there are no threads for queries"))
     }
 
-    /// Runs a plan, which was made [interruptible]. Dropping the stream ends it.
+    /// Runs a plan. Dropping the stream ends it.
     pub(crate) fn run(
         &self,
-        (plan, given_up): (Arc<dyn ExecutionPlan>, GivenUp),
-        context: Arc<TaskContext>,
+        job: Job,
     ) -> Result<BoxStream<'static, Result<RecordBatch, SqlError>>, SqlError> {
-        let failed = |error: std::io::Error| SqlError::Failed { reason: error.to_string() };
-        let runtime = self.runtime().map_err(failed)?;
-        let (sender, batches) = mpsc::channel(1);
-        let task = runtime.spawn(async move {
-            let mut rows = execute_stream(plan, context)?;
-            while let Some(batch) = rows.next().await {
-                if sender.send(batch?).await.is_err() {
-                    break;
-                }
-            }
-            Ok::<_, DataFusionError>(())
+        let runtime = self.runtime().map_err(|error| SqlError::failed(&error))?;
+        let Job { plan, context, account, plan_memory, turn } = job;
+        let batches = stream::once(async move { guard::merged(&plan, &context) }).try_flatten();
+        let mut encoding = account.empty();
+        let slices = batches.map_ok(|batch| stream::iter(slices(&batch)).map(Ok)).try_flatten();
+        let (mut turn, own) = (Some(turn), Arc::clone(&account));
+        let slices = slices.map(move |slice: Result<RecordBatch>| {
+            let _held = &plan_memory;
+            turn.take();
+            let charged = slice.and_then(|it| encoding.resize(encoding_bytes(&it)).map(|()| it));
+            charged.map_err(|error| SqlError::of_running(&error, &own))
         });
-        let run = Run { batches, task: Some(AbortOnDropHandle::new(task)), given_up };
-        Ok(unfold(run, |mut run| async { Some((run.next().await?, run)) }).boxed())
+        Ok(deliver(slices, account, runtime.handle()))
     }
 }
 
 impl Drop for Workers {
     fn drop(&mut self) {
-        if let Some(runtime) = self.0.take() {
-            // Whoever drops this may be in a runtime, where nobody may wait.
+        if let Some(runtime) = self.runtime.take() {
+            // This may be dropped on a runtime, where blocking is not allowed.
             runtime.shutdown_background();
         }
     }
 }
 
-/// A plan that is being run.
-struct Run {
-    batches: mpsc::Receiver<RecordBatch>,
-    /// Until its end was told.
-    task: Option<AbortOnDropHandle<Result<()>>>,
-    given_up: GivenUp,
+/// A plan that is ready to run: it is [interruptible] and [guarded](guard::guarded).
+pub(crate) struct Job {
+    pub(crate) plan: Arc<dyn ExecutionPlan>,
+    pub(crate) context: Arc<TaskContext>,
+    pub(crate) account: Arc<Account>,
+    pub(crate) plan_memory: Charge,
+    /// Held until the first rows are ready.
+    pub(crate) turn: Turn,
 }
 
-impl Run {
-    async fn next(&mut self) -> Option<Result<RecordBatch, SqlError>> {
-        if let Some(batch) = self.batches.recv().await {
-            return Some(Ok(batch));
-        }
-        match self.task.take()?.await {
-            Ok(Ok(())) => None,
-            Ok(Err(error)) => Some(Err(SqlError::of_running(&error))),
-            Err(error) => Some(Err(SqlError::Failed { reason: error.to_string() })),
-        }
-    }
+/// A batch in slices that are small when they are encoded.
+fn slices(batch: &RecordBatch) -> Vec<RecordBatch> {
+    let fields = batch.schema_ref().fields().iter();
+    let row_bytes: usize = fields.map(|field| field.name().len() + ENCODED_VALUE_BYTES).sum();
+    let ruler = widths::batch_ruler(batch);
+    let cost = |rows: Range<usize>| rows.len() * row_bytes + ruler(rows);
+    let parts = widths::divide(batch.num_rows(), RESULT_BATCH_BYTES, &cost);
+    parts.into_iter().map(|rows| batch.slice(rows.start, rows.len())).collect()
 }
 
-impl Drop for Run {
-    fn drop(&mut self) {
-        self.given_up.0.store(true, Ordering::Relaxed);
-    }
+/// Bytes that encoding an oversized row takes: the encoder's buffer, and its output.
+fn encoding_bytes(slice: &RecordBatch) -> usize {
+    if widths::of_batch(slice) > RESULT_BATCH_BYTES { 2 * widths::escaped(slice) } else { 0 }
 }
-
-/// Whether nobody waits for the rows any more.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct GivenUp(Arc<AtomicBool>);
 
 /// The plan, with joins that notice when they are given up. A join may compare rows, or make them,
 /// without a pause, for hours perhaps, and a task ends at a pause only.
 pub(crate) fn interruptible(
     plan: Arc<dyn ExecutionPlan>,
-    given_up: &GivenUp,
+    given_up: &CancellationToken,
 ) -> Result<Arc<dyn ExecutionPlan>> {
     let watched = |filter: &JoinFilter| {
         let inner = Arc::clone(filter.expression());
@@ -146,7 +155,7 @@ pub(crate) fn interruptible(
 #[derive(Debug)]
 struct Watched {
     inner: Arc<dyn PhysicalExpr>,
-    given_up: GivenUp,
+    given_up: CancellationToken,
 }
 
 impl PartialEq for Watched {
@@ -179,9 +188,11 @@ impl PhysicalExpr for Watched {
     }
 
     fn evaluate(&self, batch: &RecordBatch) -> Result<ColumnarValue> {
-        if self.given_up.0.load(Ordering::Relaxed) {
-            return exec_err!("nobody waits for the answer any more");
+        if self.given_up.is_cancelled() {
+            return exec_err!("the query was cancelled");
         }
+        // A join evaluates its filter many times for one batch.
+        scratch::release();
         self.inner.evaluate(batch)
     }
 
@@ -199,5 +210,16 @@ impl PhysicalExpr for Watched {
 
     fn fmt_sql(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.inner.fmt_sql(f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 7)]
+    async fn queries_have_as_many_threads_as_the_runtime_that_serves_requests() {
+        let workers = Workers::new(Memory::new(0));
+        assert_eq!(workers.runtime().expect("starts").metrics().num_workers(), 7);
     }
 }

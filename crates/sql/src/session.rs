@@ -14,12 +14,11 @@ use datafusion::common::DataFusionError;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{Result, internal_err, plan_err};
 use datafusion::config::Dialect;
-use datafusion::execution::SessionState;
 use datafusion::execution::context::SQLOptions;
 use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
-use datafusion::execution::memory_pool::GreedyMemoryPool;
 use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
 use datafusion::execution::session_state::SessionStateBuilder;
+use datafusion::execution::{SessionState, TaskContext};
 use datafusion::logical_expr::execution_props::ExecutionProps;
 use datafusion::logical_expr::registry::FunctionRegistry;
 use datafusion::logical_expr::{AggregateUDF, Expr, LogicalPlan, Subquery};
@@ -33,7 +32,9 @@ use futures::FutureExt;
 use crate::arithmetic::CheckArithmetic;
 use crate::instants::KeepInstants;
 use crate::json;
+use crate::lambda;
 use crate::limits::BATCH_ROWS;
+use crate::memory::Account;
 use crate::mixed::CompareMixed;
 use crate::order;
 use crate::relation::Relation;
@@ -76,7 +77,6 @@ pub(crate) fn open(
     relations: impl IntoIterator<Item = Arc<Relation>>,
     (functions, views): (Vec<AggregateUDF>, Vec<TableFunction>),
     at: Timestamp,
-    memory_bytes: usize,
 ) -> Result<SessionState> {
     let mut config =
         SessionConfig::new().with_target_partitions(PARTITIONS).with_batch_size(BATCH_ROWS);
@@ -88,7 +88,7 @@ pub(crate) fn open(
     let mut state = SessionStateBuilder::new()
         .with_config(config)
         .with_optimizer_rules(optimizer_rules())
-        .with_runtime_env(runtime(memory_bytes)?)
+        .with_runtime_env(Arc::new(shared_runtime()?))
         .with_execution_props(props)
         .with_default_features()
         .build();
@@ -134,18 +134,30 @@ fn optimizer_rules() -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
     rules.filter(|rule| rule.name() != "eliminate_duplicated_expr").collect()
 }
 
-/// What a query's operators take their memory from. Nothing is written to the disk.
-pub(crate) fn runtime(memory_bytes: usize) -> Result<Arc<RuntimeEnv>> {
+/// The context in which a plan runs. It charges `account`, and its operators may use `limit` bytes.
+pub(crate) fn context(
+    config: &SessionConfig,
+    account: &Arc<Account>,
+    limit: usize,
+) -> Result<Arc<TaskContext>> {
+    let runtime = RuntimeEnv { memory_pool: account.pool(limit), ..shared_runtime()? };
+    Ok(context_with(config.clone().with_extension(Arc::clone(account)), Arc::new(runtime)))
+}
+
+/// A context without the session's hundreds of functions: a plan has those that it calls.
+pub(crate) fn context_with(config: SessionConfig, runtime: Arc<RuntimeEnv>) -> Arc<TaskContext> {
+    let (id, scalar, higher, aggregate, window) = Default::default();
+    Arc::new(TaskContext::new(None, id, config, scalar, higher, aggregate, window, runtime))
+}
+
+/// An environment in which nothing is written to the disk.
+fn shared_runtime() -> Result<RuntimeEnv> {
     // Its caches and stores stay empty, and take longer to make than a short query runs.
     static SHARED: LazyLock<Result<RuntimeEnv, Arc<DataFusionError>>> = LazyLock::new(|| {
         let no_disk = DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled);
         RuntimeEnvBuilder::new().with_disk_manager_builder(no_disk).build().map_err(Arc::new)
     });
-    let shared = SHARED.clone().map_err(DataFusionError::Shared)?;
-    Ok(Arc::new(RuntimeEnv {
-        memory_pool: Arc::new(GreedyMemoryPool::new(memory_bytes)),
-        ..shared
-    }))
+    SHARED.clone().map_err(DataFusionError::Shared)
 }
 
 /// The one statement of a text, which may only read.
@@ -155,6 +167,7 @@ pub(crate) fn parse(state: &SessionState, sql: &str) -> Result<Statement> {
         Statement::Statement(inner) => match inner.as_mut() {
             inner @ ast::Statement::Query(_) => {
                 let aggregates = |name: &str| state.udaf(name).is_ok();
+                lambda::recognize(inner, &|name| state.higher_order_functions().contains_key(name));
                 order::name_columns(inner, &aggregates);
             }
             ast::Statement::Insert(_)

@@ -1,87 +1,120 @@
-//! Functions whose results may be far larger than what they are given: `repeat('x', 2000000000)`.
-//! What they allocate counts for no memory pool, and nobody can end them on the way, so what they
-//! will come to is worked out before they run.
+//! Functions whose results can be far larger than their arguments: `repeat('x', 2000000000)`.
+//!
+//! DataFusion does not account for what a function allocates, and a call cannot be interrupted. So
+//! the size of the result is estimated, and reserved, before the function runs.
+
+mod estimate;
+pub(crate) mod functions;
+mod internal;
 
 use std::hash::{Hash, Hasher};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
-use datafusion::arrow::array::{Array, ArrayRef, AsArray, Float64Array};
-use datafusion::arrow::compute::cast;
-use datafusion::arrow::compute::kernels::concat_elements::concat_elements_dyn;
-use datafusion::arrow::compute::kernels::length::length;
-use datafusion::arrow::datatypes::{
-    DataType, FieldRef, Float64Type, IntervalMonthDayNanoType, TimeUnit,
-};
+use datafusion::arrow::datatypes::{DataType, FieldRef};
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, Result, ScalarValue, plan_err, resources_err};
-use datafusion::execution::SessionState;
-use datafusion::logical_expr::expr::{BinaryExpr, ScalarFunction};
+use datafusion::execution::{SessionState, SessionStateDefaults};
+use datafusion::logical_expr::expr::{BinaryExpr, Cast, ScalarFunction, TryCast};
 use datafusion::logical_expr::expr_rewriter::FunctionRewrite;
 use datafusion::logical_expr::registry::FunctionRegistry;
 use datafusion::logical_expr::{
-    ColumnarValue, Expr, ExprSchemable, LogicalPlan, Operator, ReturnFieldArgs, ScalarFunctionArgs,
-    ScalarUDF, ScalarUDFImpl, Signature, Volatility,
+    ColumnarValue, Documentation, Expr, ExprSchemable, LogicalPlan, Operator, ReturnFieldArgs,
+    ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
 };
+use datafusion::physical_plan::ExecutionPlan;
+use datafusion::physical_plan::expressions::Literal;
 use parking_lot::Mutex;
 
-use crate::limits::{BATCH_ROWS, FUNCTION_BYTES_MAX, FUNCTION_STEPS_MAX, FUNCTIONS_AT_ONCE};
+use crate::limits::{
+    BATCH_ROWS, FIXED_TYPE_BYTES_MAX, FUNCTION_BYTES_MAX, FUNCTION_STEPS_MAX, FUNCTIONS_AT_ONCE,
+    PLAN_BYTES,
+};
+use crate::memory::{Account, Charge, scratch};
+use crate::nesting::on_large_stack;
+use crate::{lambda, widths};
+use estimate::Size;
+use internal::{JoinTexts, LambdaInput};
 
-/// Bytes of a number, and of what a text takes beside its own bytes.
-const ITEM_BYTES: f64 = 8.0;
-const DAY_NANOS: f64 = 86_400e9;
+/// How many copies of a result are charged: its buffer grows by doubling, and the enclosing
+/// expression may copy it.
+const RESULT_COPIES: f64 = 2.0;
+/// The same for a constant, which the optimizer clones.
+const CONSTANT_COPIES: f64 = 4.0;
 
-/// How large the result for a row is, about, and at most.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum Size {
-    /// As what it is given, together.
-    Sum,
-    /// The same, with the first between the others.
-    Separated,
-    /// Small, but as many steps away as there are pairs of letters.
-    Pairs,
-    Repeat,
-    Pad,
-    Replace,
-    Resize,
-    Range,
-    Join,
-}
-
-const GROWING: [(&str, Size); 22] = [
-    ("concat", Size::Sum),
-    ("make_array", Size::Sum),
-    ("array_append", Size::Sum),
-    ("array_prepend", Size::Sum),
-    ("array_concat", Size::Sum),
-    ("array_union", Size::Sum),
-    ("map", Size::Sum),
-    ("struct", Size::Sum),
-    ("named_struct", Size::Sum),
-    ("overlay", Size::Sum),
-    ("concat_ws", Size::Separated),
-    ("levenshtein", Size::Pairs),
-    ("repeat", Size::Repeat),
-    ("array_repeat", Size::Repeat),
-    ("lpad", Size::Pad),
-    ("rpad", Size::Pad),
-    ("replace", Size::Replace),
-    ("regexp_replace", Size::Replace),
-    ("array_resize", Size::Resize),
-    ("range", Size::Range),
-    ("generate_series", Size::Range),
-    ("array_to_string", Size::Join),
-];
-
-/// Sees to it that these functions run with a bound in all queries that are planned: where they are
-/// found by name, and where DataFusion puts its own.
+/// Makes the growing functions bounded in all queries of a session, both where they are called by
+/// name and where DataFusion inserts them.
 pub(crate) fn bound(state: &mut SessionState) -> Result<()> {
+    static UNCLASSIFIED: LazyLock<Vec<Arc<ScalarUDF>>> = LazyLock::new(|| {
+        let all = SessionStateDefaults::default_scalar_functions().into_iter();
+        all.filter(|function| !functions::is_classified(function.name())).collect()
+    });
+    for function in &*UNCLASSIFIED {
+        state.deregister_udf(function.name())?;
+    }
     let bounds = Bounds::default();
-    for (name, size) in GROWING {
+    for (name, size) in functions::GROWING {
         let inner = state.udf(name)?;
         state.register_udf(bounds.bounded(inner, size))?;
     }
     state.register_function_rewrite(Arc::new(bounds))
+}
+
+/// Whether a function reserves the memory for its result.
+pub(crate) fn is_bounded(function: &ScalarUDF) -> bool {
+    function.inner().is::<Bounded>()
+}
+
+/// Plans a query on a large stack, and charges the planner and the constants that it computes.
+pub(crate) fn planning<T: Send>(
+    sql: &str,
+    account: &Arc<Account>,
+    plan: impl FnOnce() -> Result<T> + Send,
+) -> Result<T> {
+    let _planner = account.charge(plan_bytes(sql))?;
+    let planned = on_large_stack(|| scratch::within(account, plan));
+    // The optimizer skips a constant that it fails to compute, and other nodes would plan differently.
+    account.refusal().map_or(planned, |refusal| Err(refusal.into()))
+}
+
+/// Charges a finished plan with its constants, in place of those computed while it was planned.
+pub(crate) fn charge_plan(
+    sql: &str,
+    plan: &Arc<dyn ExecutionPlan>,
+    account: &Arc<Account>,
+) -> Result<Charge> {
+    let mut bytes = plan_bytes(sql);
+    plan.apply(|operator| {
+        operator.apply_expressions(&mut |root| {
+            root.apply(|expr| {
+                bytes += expr.downcast_ref::<Literal>().map_or(0, |it| it.value().size());
+                Ok(TreeNodeRecursion::Continue)
+            })
+        })
+    })?;
+    scratch::release();
+    account.charge(bytes)
+}
+
+const fn plan_bytes(sql: &str) -> usize {
+    PLAN_BYTES.0 + PLAN_BYTES.1 * sql.len()
+}
+
+/// Bytes that a constant takes in each row, beyond those of a number.
+pub(crate) fn bytes_of_constant(value: &ScalarValue) -> usize {
+    let data_type = value.data_type();
+    let nested = data_type.is_nested().then(|| value.to_array().ok()).flatten();
+    let own = match nested {
+        Some(array) => widths::of_array(&array),
+        None => value.size() - size_of::<ScalarValue>(),
+    };
+    own.max(padding_of(&data_type))
+}
+
+/// Bytes that every value of a type takes, if that is more than for a number.
+fn padding_of(data_type: &DataType) -> usize {
+    let is_sized = matches!(data_type, DataType::FixedSizeBinary(_) | DataType::FixedSizeList(..));
+    if is_sized { widths::of_type(data_type) } else { 0 }
 }
 
 /// How many rows a batch of this plan may have: every row has a copy of the constants, and many
@@ -89,7 +122,7 @@ pub(crate) fn bound(state: &mut SessionState) -> Result<()> {
 pub(crate) fn batch_rows(plan: &LogicalPlan) -> Result<usize> {
     let (mut constants, mut listed, mut calls, mut budget) = (0, 0, 0, None);
     let bytes_of = |expr: &Expr| match expr {
-        Expr::Literal(value, _) => value.size() - size_of::<ScalarValue>(),
+        Expr::Literal(value, _) => bytes_of_constant(value),
         _ => 0,
     };
     let mut count = |expr: &Expr| {
@@ -97,8 +130,13 @@ pub(crate) fn batch_rows(plan: &LogicalPlan) -> Result<usize> {
         match expr {
             // What is looked up there has no copies.
             Expr::InList(list) => listed += list.list.iter().map(bytes_of).sum::<usize>(),
+            Expr::Cast(Cast { field, .. }) | Expr::TryCast(TryCast { field, .. }) => {
+                constants += padding_of(field.data_type());
+            }
             Expr::ScalarFunction(call) => {
-                if let Some(bounded) = call.func.inner().downcast_ref::<Bounded>() {
+                if let Some(bounded) = call.func.inner().downcast_ref::<Bounded>()
+                    && bounded.size.is_unbounded()
+                {
                     calls += 1;
                     budget = Some(bounded.budget.clone());
                 }
@@ -184,14 +222,17 @@ impl ScalarUDFImpl for Bounded {
         self.inner.coerce_types(types)
     }
 
+    fn documentation(&self) -> Option<&Documentation> {
+        self.inner.documentation()
+    }
+
     fn is_strict(&self) -> bool {
         self.inner.is_strict()
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let is_constant = args.args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
-        let rows = if is_constant { 1 } else { args.number_rows };
-        let most = self.size.of(&args.args, rows)?;
+        let most = self.size.of(&args, if is_constant { 1 } else { args.number_rows })?;
         if self.size == Size::Pairs {
             if most > FUNCTION_STEPS_MAX {
                 return resources_err!(
@@ -202,14 +243,31 @@ impl ScalarUDFImpl for Bounded {
             }
             return self.inner.invoke_with_args(args);
         }
-        let (bytes, allowed) = {
-            let mut budget = self.budget.0.lock();
-            if is_constant {
-                budget.of_constants += most;
-                (budget.of_constants, FUNCTION_BYTES_MAX as f64)
-            } else {
-                (most, budget.of_call)
+        if self.size.is_unbounded() {
+            self.check(most, is_constant)?;
+        }
+        let copies = if is_constant { CONSTANT_COPIES } else { RESULT_COPIES };
+        let charge = scratch::charge(whole_bytes(most * copies))?;
+        let result = self.inner.invoke_with_args(args)?;
+        if let Some(mut charge) = charge {
+            // A lambda runs only after the function that checks its input has returned.
+            if !matches!(self.size, Size::Lambda(_)) {
+                charge.resize(whole_bytes(estimate::bytes_of(&result, 1) * copies))?;
             }
+            scratch::keep(charge);
+        }
+        Ok(result)
+    }
+}
+
+impl Bounded {
+    /// Enforces the limit of a call, which is the same on every node.
+    fn check(&self, most: f64, is_constant: bool) -> Result<()> {
+        let mut budget = self.budget.0.lock();
+        let (bytes, allowed) = if is_constant {
+            (budget.of_constants + most, FUNCTION_BYTES_MAX as f64)
+        } else {
+            (most, budget.of_call)
         };
         if bytes > allowed {
             return resources_err!(
@@ -217,77 +275,20 @@ impl ScalarUDFImpl for Bounded {
                 self.name()
             );
         }
-        self.inner.invoke_with_args(args)
-    }
-}
-
-impl Size {
-    /// What the results for all rows come to together.
-    fn of(self, args: &[ColumnarValue], rows: usize) -> Result<f64> {
-        let lengths = |at: usize| args.get(at).map_or_else(|| Ok(Column::default()), lengths);
-        let numbers = |at: usize| args.get(at).map_or_else(|| Ok(Column::default()), numbers);
-        let of_row: Box<dyn Fn(usize) -> f64> = match self {
-            Self::Sum => return Ok(args.iter().map(|arg| bytes_of(arg, rows)).sum()),
-            Self::Separated => {
-                let times = args.len().saturating_sub(2) as f64;
-                let between = args.first().map_or(0.0, |first| bytes_of(first, rows) * times);
-                return Ok(args.iter().map(|arg| bytes_of(arg, rows)).sum::<f64>() + between);
-            }
-            Self::Pairs => {
-                let (left, right) = (lengths(0)?, lengths(1)?);
-                Box::new(move |row| left.at(row) * right.at(row))
-            }
-            Self::Repeat | Self::Resize => {
-                let item = args.get(if self == Self::Repeat { 0 } else { 2 });
-                let item = item.map_or_else(|| Ok(Column::default()), sizes)?;
-                let times = numbers(1)?;
-                Box::new(move |row| (item.at(row) + ITEM_BYTES) * times.at(row))
-            }
-            Self::Pad => {
-                let length = numbers(1)?;
-                Box::new(move |row| length.at(row))
-            }
-            Self::Replace => {
-                // An empty pattern is found between all letters.
-                let (text, found, new) = (lengths(0)?, lengths(1)?, lengths(2)?);
-                Box::new(move |row| {
-                    text.at(row) + (text.at(row) + 1.0) / found.at(row).max(1.0) * new.at(row)
-                })
-            }
-            Self::Range => {
-                let (from, to, step) = (numbers(0)?, numbers(1)?, numbers(2)?);
-                let has_step = args.len() > 2;
-                Box::new(move |row| {
-                    let step = if has_step { step.at(row).abs() } else { 1.0 };
-                    // A step of nothing is for the function to refuse.
-                    let items = (to.at(row) - from.at(row)).abs() / step;
-                    if step > 0.0 { items * ITEM_BYTES } else { 0.0 }
-                })
-            }
-            Self::Join => {
-                let (items, between) = (lengths(0)?, lengths(1)?);
-                Box::new(move |row| items.at(row) * (between.at(row) + ITEM_BYTES))
-            }
-        };
-        Ok((0..rows).map(|row| of_row(row).max(0.0)).sum())
-    }
-}
-
-/// Bytes of the rows of an array, which may be a part of a larger one.
-pub(crate) fn bytes_of_rows(array: &ArrayRef) -> usize {
-    let bytes = array.to_data().get_slice_memory_size();
-    bytes.unwrap_or_else(|_| array.get_array_memory_size())
-}
-
-/// Bytes of an argument for so many rows.
-fn bytes_of(arg: &ColumnarValue, rows: usize) -> f64 {
-    match arg {
-        ColumnarValue::Array(array) => bytes_of_rows(array) as f64,
-        ColumnarValue::Scalar(value) => {
-            let bytes = value.size() - size_of::<ScalarValue>();
-            (bytes as f64 + ITEM_BYTES) * rows as f64
+        if is_constant {
+            budget.of_constants = bytes;
         }
+        Ok(())
     }
+}
+
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "the conversion saturates"
+)]
+const fn whole_bytes(bytes: f64) -> usize {
+    bytes as usize
 }
 
 /// Puts the same functions with a bound in their places, and one in the place of `||` of texts.
@@ -314,6 +315,7 @@ impl FunctionRewrite for Bounds {
     ) -> Result<Transformed<Expr>> {
         let is_text = |expr: &Expr| expr.get_type(schema).is_ok_and(|of| is_text(&of));
         let is_binary = |expr: &Expr| expr.get_type(schema).is_ok_and(|of| of.is_binary());
+        check_cast(&expr, schema)?;
         match expr {
             Expr::BinaryExpr(BinaryExpr { left, op: Operator::StringConcat, right })
                 if is_text(&left) || is_text(&right) || (is_binary(&left) && is_binary(&right)) =>
@@ -323,16 +325,47 @@ impl FunctionRewrite for Bounds {
                 Ok(Transformed::yes(joined))
             }
             Expr::ScalarFunction(ScalarFunction { func, args }) => {
-                let size = GROWING.iter().find(|(name, _)| *name == func.name());
-                match size.filter(|_| !func.inner().is::<Bounded>()) {
-                    Some((_, size)) => Ok(Transformed::yes(self.bounded(func, *size).call(args))),
+                match functions::growth_of(func.name()).filter(|_| !is_bounded(&func)) {
+                    Some(size) => Ok(Transformed::yes(self.bounded(func, size).call(args))),
                     None => {
                         Ok(Transformed::no(Expr::ScalarFunction(ScalarFunction { func, args })))
                     }
                 }
             }
+            Expr::HigherOrderFunction(mut call) => {
+                if let [list, Expr::Lambda(lambda)] = call.args.as_mut_slice() {
+                    let (mut args, item_uses) = lambda::captures(lambda)?;
+                    args.insert(0, std::mem::take(list));
+                    let input = Arc::new(ScalarUDF::new_from_impl(LambdaInput::default()));
+                    *list = self.bounded(input, Size::Lambda(item_uses)).call(args);
+                }
+                Ok(Transformed::yes(Expr::HigherOrderFunction(call)))
+            }
             other => Ok(Transformed::no(other)),
         }
+    }
+}
+
+/// Rejects a cast to a type of which even a null is huge, such as `int[1000000000]`.
+fn check_cast(expr: &Expr, schema: &DFSchema) -> Result<()> {
+    let is_cast = match expr {
+        Expr::Cast(_) | Expr::TryCast(_) => true,
+        Expr::ScalarFunction(call) => matches!(call.name(), "arrow_cast" | "arrow_try_cast"),
+        _ => false,
+    };
+    match is_cast.then(|| expr.get_type(schema)) {
+        Some(Ok(to)) if largest_fixed_size(&to) > FIXED_TYPE_BYTES_MAX => plan_err!(
+            "a value of type {to} takes more than {FIXED_TYPE_BYTES_MAX} bytes; cast to a type \
+             without a fixed size"
+        ),
+        _ => Ok(()),
+    }
+}
+
+fn largest_fixed_size(data_type: &DataType) -> usize {
+    match data_type {
+        DataType::List(item) | DataType::LargeList(item) => largest_fixed_size(item.data_type()),
+        other => widths::of_type(other),
     }
 }
 
@@ -340,138 +373,5 @@ fn is_text(data_type: &DataType) -> bool {
     match data_type {
         DataType::Dictionary(_, values) => is_text(values),
         other => other.is_string(),
-    }
-}
-
-/// `||` of texts, and of what can be written as text, or of bytes; null if either is.
-#[derive(Debug, PartialEq, Eq, Hash)]
-struct JoinTexts {
-    signature: Signature,
-}
-
-impl Default for JoinTexts {
-    fn default() -> Self {
-        Self { signature: Signature::any(2, Volatility::Immutable) }
-    }
-}
-
-impl ScalarUDFImpl for JoinTexts {
-    fn name(&self) -> &str {
-        "join_texts"
-    }
-
-    fn signature(&self) -> &Signature {
-        &self.signature
-    }
-
-    fn return_type(&self, types: &[DataType]) -> Result<DataType> {
-        let is_binary = types.iter().all(DataType::is_binary);
-        Ok(if is_binary { DataType::Binary } else { DataType::Utf8 })
-    }
-
-    fn is_strict(&self) -> bool {
-        true
-    }
-
-    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let [left, right] = args.args.as_slice() else {
-            return plan_err!("{} takes two texts", self.name());
-        };
-        let is_constant =
-            matches!((left, right), (ColumnarValue::Scalar(_), ColumnarValue::Scalar(_)));
-        let rows = if is_constant { 1 } else { args.number_rows };
-        let of = self.return_type(&[left.data_type(), right.data_type()])?;
-        let texts = |arg: &ColumnarValue| cast(&arg.to_array(rows)?, &of);
-        let joined = concat_elements_dyn(&texts(left)?, &texts(right)?)?;
-        match is_constant {
-            true => Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(&joined, 0)?)),
-            false => Ok(ColumnarValue::Array(joined)),
-        }
-    }
-}
-
-/// One number for each row, or one for all; 0 where there is none.
-#[derive(Default)]
-struct Column(Option<Float64Array>);
-
-impl Column {
-    fn at(&self, row: usize) -> f64 {
-        let Some(column) = &self.0 else { return 0.0 };
-        let row = if column.len() == 1 { 0 } else { row };
-        if row < column.len() && column.is_valid(row) { column.value(row) } else { 0.0 }
-    }
-}
-
-/// Bytes of texts, and how many items lists have; 0 for what has no length.
-fn lengths(arg: &ColumnarValue) -> Result<Column> {
-    match length(&array_of(arg)?) {
-        Ok(lengths) => numbers(&ColumnarValue::Array(lengths)),
-        Err(_) => Ok(Column::default()),
-    }
-}
-
-/// Bytes of texts; of lists and structs, those of an average row.
-fn sizes(arg: &ColumnarValue) -> Result<Column> {
-    if !arg.data_type().is_nested() {
-        return lengths(arg);
-    }
-    let array = array_of(arg)?;
-    Ok(Column(Some(vec![bytes_of_rows(&array) as f64 / array.len().max(1) as f64].into())))
-}
-
-/// An argument as it is for all rows: a scalar is not repeated for each.
-fn array_of(arg: &ColumnarValue) -> Result<ArrayRef> {
-    match arg {
-        ColumnarValue::Array(array) => Ok(Arc::clone(array)),
-        ColumnarValue::Scalar(value) => value.to_array(),
-    }
-}
-
-/// Numbers as they are; instants and intervals in nanoseconds.
-fn numbers(arg: &ColumnarValue) -> Result<Column> {
-    let array = &array_of(arg)?;
-    let (array, unit) = match array.data_type() {
-        DataType::Interval(_) => {
-            let nanos = |interval| {
-                let (months, days, nanos) = IntervalMonthDayNanoType::to_parts(interval);
-                (f64::from(months) * 28.0 + f64::from(days)) * DAY_NANOS + nanos as f64
-            };
-            let intervals = array.as_primitive_opt::<IntervalMonthDayNanoType>();
-            return Ok(Column(
-                intervals.map(|intervals| intervals.iter().map(|i| i.map(nanos)).collect()),
-            ));
-        }
-        DataType::Date32 => (cast(array, &DataType::Int32)?, DAY_NANOS),
-        DataType::Date64 => (cast(array, &DataType::Int64)?, 1e6),
-        DataType::Timestamp(unit, _) => {
-            let nanos = match unit {
-                TimeUnit::Second => 1e9,
-                TimeUnit::Millisecond => 1e6,
-                TimeUnit::Microsecond => 1e3,
-                TimeUnit::Nanosecond => 1.0,
-            };
-            (cast(array, &DataType::Int64)?, nanos)
-        }
-        _ => (Arc::clone(array), 1.0),
-    };
-    let numbers = cast(&array, &DataType::Float64)?;
-    let numbers = numbers.as_primitive_opt::<Float64Type>();
-    Ok(Column(numbers.map(|numbers| numbers.unary(|number| number * unit))))
-}
-
-#[cfg(test)]
-mod tests {
-    use datafusion::execution::session_state::SessionStateBuilder;
-
-    use super::*;
-
-    /// One of another name would run without a bound.
-    #[test]
-    fn functions_that_grow_go_by_their_own_names() {
-        let state = SessionStateBuilder::new().with_default_features().build();
-        for (name, _) in GROWING {
-            let found = state.udf(name).expect("there is such a function");
-            assert_eq!(found.name(), name);
-        }
     }
 }

@@ -1,11 +1,14 @@
 //! A stage of a query as a reduction.
 
+mod prepared;
+
 use std::io::Cursor;
-use std::ops::ControlFlow;
 use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use breccia_functions::{FunctionVersion, Modules};
 use breccia_service::reduce::{Reduce, ReduceError, Reductions, Rows, unversioned};
+use breccia_types::limits::REDUCE_STATE_BYTES_MAX;
 use breccia_types::wire::{DecodeError, Reader, Writer};
 use breccia_types::{ReductionId, Table, Timestamp};
 use bytes::Bytes;
@@ -13,27 +16,30 @@ use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::arrow::ipc::reader::StreamReader;
 use datafusion::arrow::ipc::writer::StreamWriter;
-use datafusion::common::{Result, exec_err, internal_err};
+use datafusion::common::{Result, exec_err, internal_datafusion_err};
 use datafusion::error::DataFusionError;
-use datafusion::execution::{SessionState, TaskContext};
-use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
+use datafusion::execution::SessionState;
 use datafusion::physical_plan::{ExecutionPlan, displayable};
-use datafusion::prelude::SessionConfig;
 use serde::{Deserialize, Serialize};
 
-use crate::columns::Columns;
-use crate::cut::{Kind, StagePlan, cut};
-use crate::decode::Decoder;
-use crate::error::words;
+use crate::cut::{StagePlan, cut};
+use crate::error::{MEMORY_ADVICE, SqlError, words};
 use crate::function::aggregate;
-use crate::leaf::Leaf;
-use crate::limits::{PAGE_BYTES, STAGE_MEMORY_BYTES, WIDE_BATCH_ROWS};
-use crate::nesting::on_large_stack;
-use crate::plans::{QueryPlan, place_of};
-use crate::pump::{Feed, Pump};
+use crate::limits::{
+    MEMORY_WAIT_MAX, PAGE_BYTES, PAGE_BYTES_MIN, SHARED_BYTES_MIN, STAGE_MEMORY_WAIT_MAX,
+};
+use crate::memory::{Account, Charge, Memory, Refusal, Role};
+use crate::plans::{Place, QueryPlan, place_of};
+use crate::ranges::KeySet;
 use crate::relation::Relation;
-use crate::session;
-use crate::view::{self, Used, View};
+use crate::view::{self, Used};
+use crate::{session, sizes, widths};
+use prepared::{Batches, Prepared};
+
+/// The node combines results of up to this size on threads that must not wait, not even for memory.
+const COMBINED_AT_ONCE_BYTES: usize = 64 << 10;
+/// How many copies of an encoded result exist while the node prepares it for sending.
+const ENCODED_COPIES: usize = 3;
 
 /// A part of a query that runs over the rows of one table, at the shards.
 #[derive(Clone)]
@@ -42,6 +48,8 @@ pub struct Stage {
     /// Where the functions that it names are found.
     modules: Arc<Modules>,
     prepared: OnceLock<Arc<Prepared>>,
+    /// On the node that received the query, keeps its plan cached while it runs.
+    _place: Option<Place>,
 }
 
 /// What travels: enough to plan the query again.
@@ -54,6 +62,9 @@ struct Request {
     digest: u32,
     /// Whether a shard gives a [`Page`] of its rows and not all of them.
     is_paged: bool,
+    /// How large the page should be. Older nodes ignore this, and return pages of full size.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    page_bytes: Option<usize>,
 }
 
 /// A query, and what its plan depends on.
@@ -80,14 +91,6 @@ impl Query {
     }
 }
 
-/// A stage, ready to run.
-#[derive(Debug)]
-struct Prepared {
-    stage: StagePlan,
-    /// How it was planned.
-    config: SessionConfig,
-}
-
 /// These reductions and the stages of queries, with the modules of functions that the node
 /// keeps compiled.
 #[must_use]
@@ -102,32 +105,35 @@ impl Stage {
     fn of(request: &[u8], modules: Arc<Modules>) -> Result<Self, DecodeError> {
         let request = serde_json::from_slice(request);
         let request = request.map_err(|_| DecodeError::OutOfRange { at: 0 })?;
-        Ok(Self { request, modules, prepared: OnceLock::new() })
+        Ok(Self { request, modules, prepared: OnceLock::new(), _place: None })
     }
 
     /// The stages of a query's plan, and the rest of it, where `instead` stands for each.
     pub(crate) fn cut(
         query: &Query,
         plan: &Arc<dyn ExecutionPlan>,
-        (state, modules): (&Arc<SessionState>, &Arc<Modules>),
+        (state, modules): (&SessionState, &Arc<Modules>),
         instead: &mut dyn FnMut(Self, SchemaRef) -> Arc<dyn ExecutionPlan>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let (mut stages, config) = (Vec::new(), state.config().clone());
+        let place = place_of(encode(query), modules);
         let rest = cut(plan, &mut |stage| {
             let request = Request {
                 query: query.clone(),
                 stage: stages.len(),
                 digest: stage.digest,
                 is_paged: stage.may_be_many_rows(),
+                page_bytes: None,
             };
             stages.push(stage.clone());
             let schema = stage.plan.schema();
             let prepared = Arc::new(Prepared { stage, config: config.clone() });
             let modules = Arc::clone(modules);
-            instead(Self { request, modules, prepared: OnceLock::from(prepared) }, schema)
+            let (prepared, _place) = (OnceLock::from(prepared), Some(Arc::clone(&place)));
+            instead(Self { request, modules, prepared, _place }, schema)
         })?;
         // For the shards of this node.
-        *place_of(encode(query), modules).lock() = Some(QueryPlan { stages, config });
+        *place.lock() = Some(QueryPlan { stages, config });
         Ok(rest)
     }
 
@@ -140,26 +146,68 @@ impl Stage {
         self.request.is_paged
     }
 
-    pub(crate) fn plan(&self) -> Result<&StagePlan> {
-        Ok(&self.prepared()?.stage)
+    /// The same stage with pages of this size.
+    pub(crate) fn with_page_bytes(&self, bytes: usize) -> Self {
+        let mut stage = self.clone();
+        stage.request.page_bytes = Some(bytes);
+        stage
     }
 
-    fn prepared(&self) -> Result<&Arc<Prepared>> {
+    /// The plan of a stage that [`Stage::cut`] has made.
+    pub(crate) fn plan(&self) -> Result<&StagePlan> {
+        let prepared = self.prepared.get().map(|prepared| &prepared.stage);
+        prepared.ok_or_else(|| internal_datafusion_err!("the stage is not planned"))
+    }
+
+    fn prepared(&self, account: &Arc<Account>) -> Result<&Arc<Prepared>> {
         if let Some(prepared) = self.prepared.get() {
             return Ok(prepared);
         }
-        let prepared = prepare(&self.request, &self.modules)?;
+        let prepared = prepare(&self.request, &self.modules, account)?;
         Ok(self.prepared.get_or_init(|| prepared))
+    }
+
+    fn run(&self, rows: &mut Rows<'_>, account: &Arc<Account>) -> Result<Bytes, ReduceError> {
+        let prepared = self.prepared(account).map_err(refused)?;
+        let page_bytes = self.request.page_bytes.unwrap_or(PAGE_BYTES);
+        let page_bytes = page_bytes.clamp(PAGE_BYTES_MIN, PAGE_BYTES);
+        let bytes_wanted = if self.is_paged() { page_bytes } else { usize::MAX };
+        let (batches, after) = prepared.partial(rows, bytes_wanted, account)?;
+        let header = if self.is_paged() { Page::header(after.as_deref()) } else { Vec::new() };
+        let part = to_ipc(header, &prepared.stage.plan.schema(), batches).map_err(refused)?;
+        if self.is_paged() && part.len() > REDUCE_STATE_BYTES_MAX {
+            // The node would reject it too, with advice that is meant for reductions.
+            let too_large = Refusal::TooLarge { needed: part.len(), limit: REDUCE_STATE_BYTES_MAX };
+            return Err(refused(too_large.into()));
+        }
+        Ok(part)
+    }
+
+    /// Combines two results that are not pages.
+    pub(crate) fn combined(&self, parts: [Bytes; 2], account: &Arc<Account>) -> Result<Bytes> {
+        let prepared = self.prepared(account)?;
+        let decoded = account.charge(parts.iter().map(Bytes::len).sum())?;
+        let [left, right] = parts.map(from_ipc);
+        let combined = prepared.combine([left?, right?].concat(), account)?;
+        drop(decoded);
+        to_ipc(Vec::new(), &prepared.stage.plan.schema(), combined)
     }
 }
 
 /// The stage that a request means. Its query is planned again, unless that was done of late.
-fn prepare(request: &Request, modules: &Arc<Modules>) -> Result<Arc<Prepared>> {
+fn prepare(
+    request: &Request,
+    modules: &Arc<Modules>,
+    account: &Arc<Account>,
+) -> Result<Arc<Prepared>> {
     let place = place_of(encode(&request.query), modules);
     let mut place = place.lock();
     let plan = match &mut *place {
         Some(plan) => plan,
-        none => none.insert(on_large_stack(|| QueryPlan::new(&request.query, modules))?),
+        none => {
+            let plan = || QueryPlan::new(&request.query, modules);
+            none.insert(sizes::planning(&request.query.sql, account, plan)?)
+        }
     };
     let stage = plan.stages.get(request.stage);
     let Some(stage) = stage.filter(|stage| stage.digest == request.digest) else {
@@ -179,7 +227,7 @@ impl QueryPlan {
         let functions = functions.iter().map(|function| aggregate(function, modules)).collect();
         let by_name = tables.iter().map(|table| (table.name.clone(), Arc::new(table.clone())));
         let views = view::functions(&Arc::new(by_name.collect()), &Used::default());
-        let mut state = session::open(relations, (functions, views), at, STAGE_MEMORY_BYTES)?;
+        let mut state = session::open(relations, (functions, views), at)?;
         let statement = session::parse(&state, sql)?;
         let plan = session::plan(&mut state, statement)?;
         let mut stages = Vec::new();
@@ -190,172 +238,6 @@ impl QueryPlan {
         })?;
         Ok(Self { stages, config: state.config().clone() })
     }
-}
-
-impl Prepared {
-    /// The operators over `leaf`, with memory of their own.
-    fn start(&self, plan: &Arc<dyn ExecutionPlan>, feed: Feed) -> Result<Pump> {
-        let runtime = session::runtime(STAGE_MEMORY_BYTES)?;
-        // Without the session's hundreds of functions: the plan has those that it calls.
-        let (scalar, higher, aggregate, window) = Default::default();
-        let (id, config) = (String::new(), self.config.clone());
-        let context =
-            TaskContext::new(None, id, config, scalar, higher, aggregate, window, runtime);
-        Ok(Pump::new(feed, plan.execute(0, Arc::new(context))?))
-    }
-
-    /// What the rows of a shard come to: all of them, or about so many bytes, and then the key
-    /// after which it goes on.
-    fn partial(
-        &self,
-        rows: &mut Rows<'_>,
-        bytes_wanted: usize,
-    ) -> Result<(Vec<RecordBatch>, Option<Bytes>), ReduceError> {
-        let scan = &self.stage.scan;
-        let feed = Feed::default();
-        let leaf = Leaf::of(feed.clone(), self.stage.scanned(), 1);
-        let form = rows.form().cloned();
-        // A page cannot end within a segment or a batch.
-        let is_wide = bytes_wanted < usize::MAX && self.stage.may_lengthen_rows();
-        let batch_rows = self.config.batch_size();
-        let batch_rows = if is_wide { batch_rows.min(WIDE_BATCH_ROWS) } else { batch_rows };
-        let plan = self.stage.over(&leaf, batch_rows).map_err(refused)?;
-        let mut pump = self.start(&plan, feed).map_err(refused)?;
-        let decoder = Decoder::new(scan, form, self.stage.scanned(), batch_rows);
-        rows.see(scan.view.sight());
-        let after = if scan.view == View::Versions || scan.limit.is_some() || is_wide {
-            self.feed_rows(rows, decoder, &mut pump, bytes_wanted)?
-        } else {
-            self.feed_columns(rows, decoder, &mut pump, bytes_wanted)?
-        };
-        Ok((pump.finish().map_err(refused)?, after))
-    }
-
-    /// Gives the plan whole segments, whose columns the shard keeps.
-    fn feed_columns(
-        &self,
-        rows: &mut Rows<'_>,
-        decoder: Decoder,
-        pump: &mut Pump,
-        bytes_wanted: usize,
-    ) -> Result<Option<Bytes>, ReduceError> {
-        let mut columns = Columns::new(rows, &self.stage.scan, self.stage.scanned(), decoder);
-        let batch_rows = self.config.batch_size();
-        while let Some((batch, last_key)) = columns.next(rows)? {
-            for start in (0..batch.num_rows()).step_by(batch_rows) {
-                let part = batch.slice(start, batch_rows.min(batch.num_rows() - start));
-                if pump.push(part).map_err(refused)?.is_break() {
-                    return Ok(None);
-                }
-            }
-            if pump.bytes() >= bytes_wanted {
-                return Ok(Some(last_key));
-            }
-        }
-        Ok(None)
-    }
-
-    /// Gives the plan rows, and can stop after any.
-    fn feed_rows(
-        &self,
-        rows: &mut Rows<'_>,
-        mut decoder: Decoder,
-        pump: &mut Pump,
-        bytes_wanted: usize,
-    ) -> Result<Option<Bytes>, ReduceError> {
-        let scan = &self.stage.scan;
-        let (mut failed, mut taken, mut is_over, mut after) = (None, 0, false, None);
-        let mut flush = |decoder: &mut Decoder| {
-            let flow = decoder.finish().and_then(|batch| match batch {
-                Some(batch) => pump.push(batch),
-                None => Ok(ControlFlow::Continue(())),
-            });
-            let flow = flow.unwrap_or_else(|error| {
-                failed = Some(error);
-                ControlFlow::Break(())
-            });
-            (flow.is_break(), pump.bytes() >= bytes_wanted)
-        };
-        // The versions of a row are not torn apart.
-        let mut page_of: Option<Bytes> = None;
-        rows.visit_while(|row| {
-            if let Some(key) = page_of.as_ref().filter(|key| key.as_ref() != row.key) {
-                after = Some(key.clone());
-                return Ok(ControlFlow::Break(()));
-            }
-            decoder.push(row)?;
-            taken += 1;
-            let has_enough = scan.limit.is_some_and(|limit| taken >= limit);
-            if !decoder.is_full() && !has_enough {
-                return Ok(ControlFlow::Continue(()));
-            }
-            let (is_done, is_page) = flush(&mut decoder);
-            is_over = is_done || has_enough;
-            if is_page && !is_over {
-                let key = Bytes::copy_from_slice(row.key);
-                if scan.view == View::Versions {
-                    page_of = Some(key);
-                } else {
-                    after = Some(key);
-                    is_over = true;
-                }
-            }
-            Ok(if is_over { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
-        })?;
-        if !is_over {
-            // The last rows of the page, or of the shard.
-            let _ = flush(&mut decoder);
-        }
-        failed.map_or(Ok(after), |error| Err(refused(error)))
-    }
-
-    fn combine(
-        &self,
-        mut left: Vec<RecordBatch>,
-        right: Vec<RecordBatch>,
-    ) -> Result<Vec<RecordBatch>> {
-        left.extend(right);
-        let feed = Feed::default();
-        let leaf = Leaf::of(feed.clone(), self.stage.plan.schema(), 1);
-        let plan: Arc<dyn ExecutionPlan> = match self.stage.kind {
-            Kind::Rows { fetch } => return Ok(cut_to(left, fetch)),
-            Kind::Best => self.stage.top_over(leaf)?,
-            Kind::Aggregate => {
-                let Some(half) = self.stage.plan.downcast_ref::<AggregateExec>() else {
-                    return internal_err!("an aggregation is none");
-                };
-                Arc::new(AggregateExec::try_new(
-                    AggregateMode::PartialReduce,
-                    half.group_expr().as_final(),
-                    half.aggr_expr().to_vec(),
-                    vec![None; half.aggr_expr().len()],
-                    leaf,
-                    half.input_schema(),
-                )?)
-            }
-        };
-        let mut pump = self.start(&plan, feed)?;
-        for batch in left {
-            if pump.push(batch)?.is_break() {
-                break;
-            }
-        }
-        pump.finish()
-    }
-}
-
-/// The first so many rows.
-fn cut_to(batches: Vec<RecordBatch>, fetch: Option<usize>) -> Vec<RecordBatch> {
-    let Some(mut left) = fetch else { return batches };
-    let mut kept = Vec::new();
-    for batch in batches {
-        let rows = batch.num_rows().min(left);
-        left -= rows;
-        if rows > 0 {
-            kept.push(batch.slice(0, rows));
-        }
-    }
-    kept
 }
 
 impl Reduce for Stage {
@@ -378,21 +260,27 @@ impl Reduce for Stage {
     }
 
     fn partial(&self, rows: &mut Rows<'_>) -> Result<Bytes, ReduceError> {
-        let prepared = self.prepared().map_err(refused)?;
-        let bytes_wanted = if self.is_paged() { PAGE_BYTES } else { usize::MAX };
-        let (batches, after) = prepared.partial(rows, bytes_wanted)?;
-        let schema = prepared.stage.plan.schema();
-        let part = to_ipc(&schema, &batches).map_err(refused)?;
-        Ok(if self.is_paged() { Page { part, after }.encode() } else { part })
+        let time_left = rows.stop().deadline.saturating_duration_since(Instant::now());
+        let timeout = time_left.min(STAGE_MEMORY_WAIT_MAX);
+        let account = Memory::of(&self.modules).account(Role::Stage, timeout);
+        self.run(rows, &account).map_err(|error| match (error, account.refusal()) {
+            // A shard that is late is tried again until the deadline of the query.
+            (ReduceError::Refused { .. }, Some(Refusal::Busy)) => ReduceError::Late,
+            (error, _) => error,
+        })
     }
 
     fn combine(&self, left: Bytes, right: Bytes) -> Result<Bytes, ReduceError> {
-        let combine = || {
-            let prepared = self.prepared()?;
-            let combined = prepared.combine(from_ipc(left)?, from_ipc(right)?)?;
-            to_ipc(&prepared.stage.plan.schema(), &combined)
+        let account = match left.len() + right.len() {
+            ..=COMBINED_AT_ONCE_BYTES => {
+                Memory::new(SHARED_BYTES_MIN * 4).account(Role::Stage, Duration::ZERO)
+            }
+            _ => Memory::of(&self.modules).account(Role::Stage, MEMORY_WAIT_MAX),
         };
-        combine().map_err(refused)
+        self.combined([left, right], &account).map_err(|error| match account.is_busy(&error) {
+            true => ReduceError::Stated(SqlError::Busy.into()),
+            false => refused(error),
+        })
     }
 
     fn encode_partial(&self, partial: &Bytes) -> Vec<u8> {
@@ -418,18 +306,18 @@ pub(crate) struct Page {
 }
 
 impl Page {
-    fn encode(&self) -> Bytes {
-        let mut out = Vec::with_capacity(self.part.len() + 16);
+    /// What precedes the Arrow IPC stream.
+    fn header(after: Option<&[u8]>) -> Vec<u8> {
+        let mut out = Vec::new();
         let mut to = Writer::new(&mut out);
-        match &self.after {
+        match after {
             None => to.put_u8(0),
             Some(key) => {
                 to.put_u8(1);
                 to.put_bytes(key);
             }
         }
-        out.extend_from_slice(&self.part);
-        out.into()
+        out
     }
 
     pub(crate) fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
@@ -449,12 +337,27 @@ fn encode(of: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(of).unwrap_or_default()
 }
 
-fn to_ipc(schema: &SchemaRef, batches: &[RecordBatch]) -> Result<Bytes> {
-    let mut writer = StreamWriter::try_new(Vec::new(), schema)?;
+/// Appends an Arrow IPC stream to `out`. The result stays charged until it is dropped.
+fn to_ipc(mut out: Vec<u8>, schema: &SchemaRef, (batches, mut charge): Batches) -> Result<Bytes> {
+    let bytes: usize = batches.iter().map(widths::of_batch).sum();
+    charge.resize(bytes * ENCODED_COPIES)?;
+    out.reserve(bytes + bytes / 16);
+    let mut writer = StreamWriter::try_new(out, schema)?;
     for batch in batches {
-        writer.write(batch)?;
+        writer.write(&batch)?;
     }
-    Ok(writer.into_inner()?.into())
+    Ok(Bytes::from_owner(Charged { bytes: writer.into_inner()?, _charge: charge }))
+}
+
+struct Charged {
+    bytes: Vec<u8>,
+    _charge: Charge,
+}
+
+impl AsRef<[u8]> for Charged {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
 }
 
 /// The batches of an Arrow IPC stream.
@@ -464,14 +367,20 @@ pub(crate) fn from_ipc(bytes: Bytes) -> Result<Vec<RecordBatch>> {
 }
 
 pub(crate) fn refused(error: DataFusionError) -> ReduceError {
-    ReduceError::Refused { reason: words(&error) }
+    let reason = match error.find_root() {
+        DataFusionError::ResourcesExhausted(_) => format!("{}; {MEMORY_ADVICE}", words(&error)),
+        _ => words(&error),
+    };
+    ReduceError::Refused { reason }
 }
 
 impl std::fmt::Display for Stage {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self.prepared.get() {
-            Some(prepared) => displayable(prepared.stage.plan.as_ref()).indent(false).fmt(f),
-            None => write!(f, "stage {}", self.request.stage),
+        let Ok(stage) = self.plan() else { return write!(f, "stage {}", self.request.stage) };
+        displayable(stage.plan.as_ref()).indent(false).fmt(f)?;
+        if stage.scan.has_plain_keys() && *stage.keys != KeySet::of(&stage.scan.keys) {
+            writeln!(f, "reads only the keys {}", stage.keys)?;
         }
+        Ok(())
     }
 }

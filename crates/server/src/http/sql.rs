@@ -13,7 +13,6 @@ use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{Stream, StreamExt, unfold};
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
-use super::admission::ScanPermit;
 use super::deadline::Deadline;
 
 /// A query that a client asks.
@@ -54,8 +53,7 @@ pub(crate) fn run(
     sql: &Sql,
     node: Node,
     query: Query,
-    permit: ScanPermit,
-) -> impl Stream<Item = Result<Event, RequestError>> + Send + use<> {
+) -> impl Stream<Item = Result<Event, SqlError>> + Send + use<> {
     let sql = sql.at(node);
     let meter = Arc::new(Meter::default());
     let told = Arc::clone(&meter);
@@ -64,14 +62,14 @@ pub(crate) fn run(
     let mut ticks = interval(REDUCE_PROGRESS_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let state = State::Planning(planning.boxed());
-    let running = Running { state, format, ticks, meter: told, _permit: permit };
+    let running = Running { state, format, ticks, meter: told };
     unfold(running, move |mut running| async move {
         let event = match deadline.limit(running.next()).await {
             Ok(event) => event?,
             Err(error) => {
                 // The work ends on all nodes.
                 running.state = State::Over;
-                Err(error)
+                Err(error.into())
             }
         };
         Some((event, running))
@@ -83,7 +81,6 @@ struct Running {
     format: Format,
     ticks: Interval,
     meter: Arc<Meter>,
-    _permit: ScanPermit,
 }
 
 enum State {
@@ -100,19 +97,20 @@ struct Reading {
 }
 
 impl Running {
-    async fn next(&mut self) -> Option<Result<Event, RequestError>> {
+    async fn next(&mut self) -> Option<Result<Event, SqlError>> {
         let event = match &mut self.state {
             State::Over => return None,
             State::Planning(planning) => tokio::select! {
-                answer = planning => answer.map_err(Into::into).and_then(|answer| self.begin(answer)),
+                answer = planning => answer.and_then(|answer| self.begin(answer)),
                 _ = self.ticks.tick() => Ok(Event::Progress(self.meter.progress())),
             },
             State::Reading(reading) => tokio::select! {
                 batch = reading.answer.batches.next() => match batch {
-                    Some(batch) => batch.map_err(Into::into).and_then(|batch| {
+                    Some(batch) => batch.and_then(|batch| {
                         reading.rows += u64::try_from(batch.num_rows()).unwrap_or_default();
                         let rows = reading.encoder.encode(&batch).map_err(unwritable)?;
-                        Ok(Event::Rows(rows.into()))
+                        // Without spare capacity, so that its length is what it takes in memory.
+                        Ok(Event::Rows(rows.into_boxed_slice().into()))
                     }),
                     None => self.end(),
                 },
@@ -129,7 +127,7 @@ impl Running {
         Some(event)
     }
 
-    fn begin(&mut self, answer: Answer) -> Result<Event, RequestError> {
+    fn begin(&mut self, answer: Answer) -> Result<Event, SqlError> {
         let encoder = Encoder::new(self.format, &answer.schema).map_err(unwritable)?;
         let columns = answer.schema.fields().iter().map(|field| Column {
             name: field.name().clone(),
@@ -141,7 +139,7 @@ impl Running {
     }
 
     /// The last bytes of the rows.
-    fn end(&mut self) -> Result<Event, RequestError> {
+    fn end(&mut self) -> Result<Event, SqlError> {
         let State::Reading(reading) = std::mem::replace(&mut self.state, State::Over) else {
             return Err(unwritable("the answer has ended already"));
         };
@@ -158,7 +156,12 @@ impl End {
     }
 }
 
-fn unwritable(error: impl ToString) -> RequestError {
+/// The message of an error that is reported as `busy`. That of [`RequestError::Busy`] names a shard.
+pub(crate) fn busy_message(error: &SqlError) -> Option<String> {
+    matches!(error, SqlError::Busy | SqlError::Cancelled).then(|| error.to_string())
+}
+
+fn unwritable(error: impl ToString) -> SqlError {
     let reason = format!("the answer cannot be written in this format: {}", error.to_string());
-    RequestError::InvalidQuery { reason }
+    RequestError::InvalidQuery { reason }.into()
 }

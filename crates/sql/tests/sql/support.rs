@@ -58,6 +58,18 @@ pub(crate) fn sql_with(node: &Node, limits: Limits) -> Sql {
     Sql::new(node.clone(), Functions::new(node.clone(), Modules::new()), limits)
 }
 
+/// Queries with the memory that `--memory` gives them, over a table `t` of `count` values of 100 kB.
+pub(crate) async fn wide_rows(count: usize, memory: usize) -> Sql {
+    let modules = Modules::new();
+    let node = node_with(&modules).await;
+    let t = table(&node, "t", TableOptions::default()).await;
+    for row in 0..count {
+        put(&node, &t, &format!("{row:04}"), format!("{row:04}").repeat(25_000)).await;
+    }
+    let limits = Limits { memory_bytes: memory / 16, ..Limits::default() };
+    Sql::new(node.clone(), Functions::new(node, modules), limits)
+}
+
 pub(crate) async fn batches(sql: &Sql, text: &str) -> Result<Vec<RecordBatch>, SqlError> {
     let answer = sql.query(text, &Asked::default(), &Arc::default()).await?;
     answer.batches.try_collect().await

@@ -2,17 +2,17 @@
 
 use breccia_api::v1;
 use breccia_api::v1::sql_server::Sql;
-use breccia_sql::Asked;
 use breccia_sql::format::Format;
+use breccia_sql::{Asked, SqlError};
 use breccia_types::reduce::{Gaps, Misfits, Progress};
 use futures::stream::{StreamExt, TryStreamExt};
-use tonic::Request;
+use tonic::{Request, Status};
 
 use super::{Messages, Refusal, status_of, wire};
 use crate::http::app::App;
 use crate::http::deadline::Deadline;
 use crate::http::reduction;
-use crate::http::sql::{Column, End, Event, Query, run};
+use crate::http::sql::{Column, End, Event, Query, busy_message, run};
 
 impl Sql for App {
     type QueryStream = Messages<v1::QueryResponse>;
@@ -26,7 +26,6 @@ async fn query(
     app: App,
     request: Request<v1::QueryRequest>,
 ) -> Result<Messages<v1::QueryResponse>, Refusal> {
-    let permit = app.admission.open_scan().map_err(Refusal::Busy)?;
     let deadline = Deadline::of(request.extensions());
     let shards = app.node.placement().shards().count();
     let request = request.into_inner();
@@ -44,9 +43,18 @@ async fn query(
         deadline,
         sql: request.sql,
     };
-    let events = run(&app.sql, app.node.clone(), query, permit);
+    let events = run(&app.sql, app.node.clone(), query);
     let messages = events.map_ok(move |event| response(event, shards));
-    Ok(messages.map_err(|error| status_of(&error)).boxed())
+    Ok(messages.map_err(status).boxed())
+}
+
+fn status(error: SqlError) -> Status {
+    let message = busy_message(&error);
+    let status = status_of(&error.into());
+    match message {
+        Some(message) => Status::with_metadata(status.code(), message, status.metadata().clone()),
+        None => status,
+    }
 }
 
 fn response(event: Event, shards: usize) -> v1::QueryResponse {

@@ -1,11 +1,10 @@
 //! SQL queries: answered as one JSON document, or as a stream of NDJSON, CSV or Arrow.
 
-use axum::Json;
 use axum::body::Body;
 use axum::http::{Extensions, HeaderMap, HeaderName, HeaderValue, Version, header};
 use axum::response::{IntoResponse, Response};
-use breccia_sql::Asked;
 use breccia_sql::format::Format;
+use breccia_sql::{Asked, Buffer, SqlError};
 use breccia_types::RequestError;
 use breccia_types::reduce::{Gaps, Misfits};
 use bytes::Bytes;
@@ -13,16 +12,17 @@ use futures::stream::{self, BoxStream, StreamExt, unfold};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
+use serde_json::{Value, json};
 
 use super::extract::{JsonBody, Reading, accepts};
 use super::problem::Problem;
 use super::reduce::CoverageBody;
-use super::scan::{ErrorLine, NDJSON, line};
+use super::scan::{NDJSON, line};
 use crate::http::deadline::Deadline;
 use crate::http::limits::QUERY_JSON_BYTES_MAX;
 use crate::http::reduction;
-use crate::http::sql::{Column, End, Event, Query, run};
+use crate::http::sql::{Column, End, Event, Query, busy_message, run};
+use crate::status::BUSY;
 
 const CSV: &str = "text/csv";
 const ARROW: &str = "application/vnd.apache.arrow.stream";
@@ -40,21 +40,12 @@ pub(super) struct QueryBody {
 }
 
 #[derive(Debug, Serialize)]
-struct AnswerBody {
-    columns: Vec<ColumnBody>,
-    rows: Vec<Box<RawValue>>,
-    coverage: CoverageBody,
-    /// Bytes that came from the shards to the node that was asked.
-    bytes_gathered: usize,
-}
-
-#[derive(Debug, Serialize)]
 struct ColumnBody {
     name: String,
     r#type: String,
 }
 
-type Events = BoxStream<'static, Result<Event, RequestError>>;
+type Events = BoxStream<'static, Result<Event, SqlError>>;
 
 pub(super) async fn query(
     Reading(app): Reading,
@@ -62,7 +53,7 @@ pub(super) async fn query(
     headers: HeaderMap,
     extensions: Extensions,
     JsonBody(body): JsonBody<QueryBody>,
-) -> Result<Response, Problem> {
+) -> Response {
     let formats = [(NDJSON, Format::Ndjson), (CSV, Format::Csv), (ARROW, Format::Arrow)];
     let chosen = formats.into_iter().find(|(media_type, _)| accepts(&headers, media_type));
     let deadline = Deadline::of(&extensions);
@@ -76,8 +67,8 @@ pub(super) async fn query(
         },
         deadline,
     };
-    let permit = app.admission.open_scan()?;
-    let events = run(&app.sql, app.node.clone(), query, permit).boxed();
+    let buffer = app.sql.buffer(query.asked.within);
+    let events = run(&app.sql, app.node.clone(), query).boxed();
     let coverage = if !body.allow_partial {
         CoverageIn::Trailer
     } else if version >= Version::HTTP_2 || headers.get(header::TE).is_some_and(names_trailers) {
@@ -85,39 +76,78 @@ pub(super) async fn query(
     } else {
         CoverageIn::Header
     };
-    match chosen {
-        Some((media_type, _)) => Ok(streamed(events, media_type, coverage).await?),
-        None => Ok(Json(document(events).await?).into_response()),
-    }
+    let response = match chosen {
+        Some((media_type, _)) => streamed(events, buffer, media_type, coverage).await,
+        None => document(events, buffer).await,
+    };
+    response.unwrap_or_else(failure)
 }
 
-async fn document(mut events: Events) -> Result<AnswerBody, RequestError> {
-    let (mut columns, mut lines) = (Vec::new(), Vec::new());
-    while let Some(event) = events.next().await {
-        match event? {
-            Event::Progress(_) => {}
+/// One JSON object with `columns`, `rows`, `coverage` and `bytes_gathered`. It is sent only when it is
+/// complete, so that an error has its own status.
+async fn document(mut events: Events, mut rows: Buffer) -> Result<Response, SqlError> {
+    let mut columns = Vec::new();
+    let End { coverage, bytes_gathered, .. } = loop {
+        let event = events.next().await;
+        match event.ok_or_else(|| RequestError::internal("the result has no end"))?? {
             Event::Columns(named) => {
                 let body = |Column { name, data_type }| ColumnBody { name, r#type: data_type };
                 columns = named.into_iter().map(body).collect();
             }
-            Event::Rows(rows) if lines.len() + rows.len() > QUERY_JSON_BYTES_MAX => {
+            Event::Rows(lines) if rows.bytes() + lines.len() > QUERY_JSON_BYTES_MAX => {
                 let reason = format!(
                     "the answer has more than {QUERY_JSON_BYTES_MAX} bytes; ask for fewer rows, \
                      or send the header Accept: {NDJSON}"
                 );
-                return Err(RequestError::InvalidQuery { reason });
+                return Err(RequestError::InvalidQuery { reason }.into());
             }
-            Event::Rows(rows) => lines.extend_from_slice(&rows),
-            Event::End(End { coverage, bytes_gathered, .. }) => {
-                let rows = lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
-                let rows = rows.map(serde_json::from_slice).collect::<Result<_, _>>();
-                let rows = rows.map_err(RequestError::internal)?;
-                let coverage = CoverageBody::new(&coverage);
-                return Ok(AnswerBody { columns, rows, coverage, bytes_gathered });
+            Event::Rows(lines) if !lines.is_empty() => {
+                rows.push(array_items(lines, rows.bytes() == 0)).await?;
             }
+            Event::Rows(_) | Event::Progress(_) => {}
+            Event::End(end) => break end,
         }
+    };
+    let columns = serde_json::to_string(&columns).map_err(RequestError::internal)?;
+    let coverage = serde_json::to_string(&CoverageBody::new(&coverage));
+    let coverage = coverage.map_err(RequestError::internal)?;
+    let head = format!(r#"{{"columns":{columns},"rows":["#);
+    let tail = format!(r#"],"coverage":{coverage},"bytes_gathered":{bytes_gathered}}}"#);
+    let length = HeaderValue::from(head.len() + rows.bytes() + tail.len());
+    let [head, tail] = [head, tail].map(|text| stream::iter([Ok(Bytes::from(text))]));
+    let body = Body::from_stream(head.chain(rows.into_stream()).chain(tail));
+    let json = HeaderValue::from_static("application/json");
+    Ok(([(header::CONTENT_TYPE, json), (header::CONTENT_LENGTH, length)], body).into_response())
+}
+
+/// Lines of JSON as items of an array, with a comma in front unless they are the first.
+fn array_items(lines: Bytes, are_first: bool) -> Bytes {
+    let mut items = Vec::from(lines);
+    items.iter_mut().filter(|byte| **byte == b'\n').for_each(|byte| *byte = b',');
+    if are_first {
+        items.pop();
+    } else {
+        items.rotate_right(1);
     }
-    Err(RequestError::Internal { reason: "the answer has no end".to_owned() })
+    items.into()
+}
+
+fn failure(error: SqlError) -> Response {
+    if busy_message(&error).is_none() {
+        return Problem::from(RequestError::from(error)).into_response();
+    }
+    let headers = [(header::CONTENT_TYPE, "application/problem+json"), (header::RETRY_AFTER, "1")];
+    (BUSY.http, headers, problem(error, "/v1/sql").to_string()).into_response()
+}
+
+/// The problem details of an error, with the query's own message if it is `busy`.
+fn problem(error: SqlError, instance: &str) -> Value {
+    let message = busy_message(&error);
+    let mut body = json!(Problem::from(RequestError::from(error)).into_body(instance.to_owned()));
+    if let Some((detail, message)) = body.get_mut("detail").zip(message) {
+        *detail = message.into();
+    }
+    body
 }
 
 /// Where a client finds out that rows are missing.
@@ -149,32 +179,34 @@ struct QueryFailed;
 
 async fn streamed(
     mut events: Events,
+    mut held: Buffer,
     media_type: &'static str,
     coverage_in: CoverageIn,
-) -> Result<Response, RequestError> {
+) -> Result<Response, SqlError> {
     // What is wrong before the first rows is told as every other problem is. What may lack rows waits
     // for its end, if that fits in memory.
     let held_max = if coverage_in == CoverageIn::Trailer { 0 } else { QUERY_JSON_BYTES_MAX };
-    let (mut held, mut held_bytes, mut coverage) = (Vec::new(), 0, None);
-    while let Some(event) = events.next().await.transpose()? {
-        match &event {
-            Event::Columns(_) | Event::Progress(_) => continue,
-            Event::Rows(rows) => held_bytes += rows.len(),
-            Event::End(end) => coverage = coverage_of(end),
-        }
-        let is_over = matches!(event, Event::End(_));
-        held.push(Ok(event));
-        if is_over || held_bytes >= held_max {
-            break;
+    let (mut last, mut coverage) = (None, None);
+    while last.is_none()
+        && let Some(event) = events.next().await.transpose()?
+    {
+        match event {
+            Event::Columns(_) | Event::Progress(_) => {}
+            Event::Rows(rows) if held.bytes() + rows.len() < held_max => held.push(rows).await?,
+            Event::Rows(_) => last = Some(event),
+            Event::End(ref end) => (coverage, last) = (coverage_of(end), Some(event)),
         }
     }
     let is_told = coverage.is_some() || coverage_in != CoverageIn::Header;
-    let events = stream::iter(held).chain(events).boxed();
+    let held = held.into_stream().map(|rows| rows.map(Event::Rows));
+    let events = held.chain(stream::iter(last.map(Ok))).chain(events).boxed();
     let frames = unfold(Some(Left::Events(events)), move |left| async move {
         let Left::Events(mut events) = left? else { return Some((Err(QueryFailed), None)) };
         loop {
             let event = match events.next().await? {
-                Ok(Event::End(end)) if !is_told => complete(end).map(Event::End),
+                Ok(Event::End(end)) if !is_told => {
+                    complete(end).map(Event::End).map_err(Into::into)
+                }
                 event => event,
             };
             let frame = match event {
@@ -182,8 +214,7 @@ async fn streamed(
                 Ok(Event::Rows(rows)) => Frame::data(rows),
                 Ok(Event::End(end)) => Frame::trailers(trailers(&end)),
                 Err(error) if media_type == NDJSON => {
-                    let error = Problem::from(error).into_body(String::new());
-                    let line = line(&ErrorLine { error }).unwrap_or_default();
+                    let line = line(&json!({ "error": problem(error, "") })).unwrap_or_default();
                     return Some((Ok(Frame::data(Bytes::from(line))), Some(Left::Broken)));
                 }
                 Err(_) => return Some((Err(QueryFailed), None)),

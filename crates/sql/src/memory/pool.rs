@@ -1,0 +1,61 @@
+//! The memory pool from which DataFusion's sorts, joins and aggregations allocate.
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use datafusion::common::Result;
+use datafusion::execution::memory_pool::{MemoryPool, MemoryReservation};
+
+use super::{Account, Refusal};
+
+/// Has a limit of its own, and charges everything to an account.
+#[derive(Debug)]
+struct Pool {
+    account: Arc<Account>,
+    limit: usize,
+    reserved: AtomicUsize,
+}
+
+impl Account {
+    /// A pool of at most `limit` bytes.
+    pub(crate) fn pool(self: &Arc<Self>, limit: usize) -> Arc<dyn MemoryPool> {
+        Arc::new(Pool { account: Arc::clone(self), limit, reserved: AtomicUsize::new(0) })
+    }
+}
+
+impl MemoryPool for Pool {
+    fn name(&self) -> &str {
+        "query"
+    }
+
+    fn grow(&self, _: &MemoryReservation, additional: usize) {
+        self.reserved.fetch_add(additional, Ordering::Relaxed);
+        self.account.ledger().add(self.account.id, additional);
+    }
+
+    fn shrink(&self, _: &MemoryReservation, bytes: usize) {
+        self.reserved.fetch_sub(bytes, Ordering::Relaxed);
+        self.account.ledger().release(self.account.id, bytes);
+    }
+
+    fn try_grow(&self, _: &MemoryReservation, additional: usize) -> Result<()> {
+        let (needed, limit) = (self.reserved().saturating_add(additional), self.limit);
+        if needed > limit {
+            return Err(self.account.refuse(Refusal::TooLarge { needed, limit }));
+        }
+        self.account.take(additional)?;
+        self.reserved.fetch_add(additional, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn reserved(&self) -> usize {
+        self.reserved.load(Ordering::Relaxed)
+    }
+}
+
+impl fmt::Display for Pool {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of {} bytes", self.reserved(), self.limit)
+    }
+}

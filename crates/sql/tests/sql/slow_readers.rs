@@ -1,0 +1,87 @@
+//! Results that are not being read hold up no other query.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use breccia_sql::{Answer, Asked, Sql, SqlError};
+use breccia_testkit::waiting::PATIENCE;
+use bytes::Bytes;
+use futures::future::join_all;
+use futures::{StreamExt, TryStreamExt};
+use serde_json::json;
+
+use crate::support::{rows, wide_rows};
+
+const ROWS: usize = 200;
+
+/// Starts a query, and reads its first batch. Returns the rest, and how many rows were read.
+async fn begin(sql: &Sql, query: &str) -> (Answer, usize) {
+    let asked = Asked { within: PATIENCE, ..Asked::default() };
+    let mut answer = sql.query(query, &asked, &Arc::default()).await.expect("starts");
+    let first = answer.batches.next().await.expect("has rows").expect("reads");
+    (answer, first.num_rows())
+}
+
+async fn finish((answer, read): (Answer, usize)) -> Result<usize, SqlError> {
+    let count = async |read, batch: datafusion::arrow::array::RecordBatch| {
+        assert!(batch.num_rows() <= 10, "a batch has about 1 MiB");
+        Ok(read + batch.num_rows())
+    };
+    answer.batches.try_fold(read, count).await
+}
+
+async fn assert_others_run(sql: &Sql) {
+    assert_eq!(rows(sql, "select 1 as n").await, [json!({ "n": 1 })]);
+    assert_eq!(rows(sql, "select count(*) as n from t").await, [json!({ "n": ROWS })]);
+    assert_eq!(rows(sql, "select * from t where _key = '0007'").await.len(), 1);
+    assert_eq!(rows(sql, "select _key from t order by _key").await.len(), ROWS);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unread_scans_hold_up_no_query_and_can_be_finished_later() {
+    let sql = wide_rows(ROWS, 64 << 20).await;
+    let mut unread = Vec::new();
+    for _ in 0..16 {
+        unread.push(begin(&sql, "select * from t").await);
+    }
+    assert_others_run(&sql).await;
+    for result in unread {
+        assert_eq!(finish(result).await, Ok(ROWS));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_longest_unread_sort_is_cancelled_when_its_memory_is_needed() {
+    let sql = wide_rows(ROWS, 1 << 30).await;
+    let mut unread = Vec::new();
+    // Together they have more rows than fit in the 307 MiB of all queries.
+    for _ in 0..20 {
+        unread.push(begin(&sql, "select * from t order by _key desc").await);
+    }
+    assert_others_run(&sql).await;
+    assert_eq!(finish(unread.pop().unwrap()).await, Ok(ROWS));
+    assert_eq!(finish(unread.remove(0)).await, Err(SqlError::Cancelled));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn many_scans_that_are_being_read_all_finish_in_little_memory() {
+    let sql = wide_rows(ROWS, 64 << 20).await;
+    let scans = (0..60).map(async |_| finish(begin(&sql, "select * from t").await).await);
+    assert_eq!(join_all(scans).await, vec![Ok(ROWS); 60]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unread_buffer_is_cancelled_when_its_memory_is_needed() {
+    let sql = wide_rows(0, 64 << 20).await;
+    let chunk = Bytes::from(vec![0; 1 << 20]);
+    let mut unread = Vec::new();
+    for _ in 0..5 {
+        let mut buffer = sql.buffer(Duration::from_secs(60));
+        for _ in 0..30 {
+            buffer.push(chunk.clone()).await.expect("gets memory");
+        }
+        unread.push(buffer.into_stream());
+    }
+    assert_eq!(unread.pop().unwrap().try_collect::<Vec<_>>().await.map(|it| it.len()), Ok(30));
+    assert_eq!(unread.remove(0).try_collect::<Vec<_>>().await.map(drop), Err(SqlError::Cancelled));
+}
