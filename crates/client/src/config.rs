@@ -6,12 +6,12 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
-use tonic::transport::{Certificate, ClientTlsConfig};
 
 use crate::client::Client;
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::node::{Credentials, Node, read_address};
+use crate::tls::Trust;
 use crate::topology::Address;
 
 const CONNECT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(2);
@@ -23,14 +23,14 @@ pub(crate) struct Config {
     pub(crate) tries_max: u32,
     pub(crate) credentials: Credentials,
     /// How nodes prove who they are; not at all if `None`.
-    pub(crate) tls: Option<ClientTlsConfig>,
+    pub(crate) tls: Option<Trust>,
 }
 
 impl Config {
     /// Reads `host:port`, with or without `http://`. With `https://` all nodes are asked by TLS.
     fn read_address(&mut self, text: &str) -> Result<Address, Error> {
         if text.starts_with("https://") {
-            self.tls.get_or_insert_with(|| ClientTlsConfig::new().with_native_roots());
+            self.tls.get_or_insert_with(Trust::of_system);
         }
         read_address(text)
     }
@@ -99,11 +99,10 @@ impl ClientBuilder {
         self
     }
 
-    /// Asks by TLS, and trusts nodes with a certificate that one of these has issued, in PEM form. Without this,
-    /// those that the system trusts count for addresses with `https://`.
+    /// Connects with TLS, and trusts nodes that present one of these certificates, in PEM form, or a certificate
+    /// that one of them has issued. Without this, addresses with `https://` use the system's certificates.
     pub fn trust(mut self, certificates: impl AsRef<[u8]>) -> Self {
-        let trusted = Certificate::from_pem(certificates);
-        self.0.tls = Some(ClientTlsConfig::new().ca_certificate(trusted));
+        self.0.tls = Some(Trust::of_pem(certificates.as_ref()));
         self
     }
 

@@ -7,6 +7,7 @@ use thiserror::Error;
 use tonic::Status;
 
 use crate::code::Code;
+use crate::tls::certificate_advice;
 
 /// Why a request was not answered. What could be tried again has been.
 ///
@@ -56,9 +57,9 @@ pub enum Error {
     Status(Box<Status>),
     /// No node could be reached, or connections kept breaking. Nothing was written.
     #[error(
-        "no node answered in {tries} tries ({}): are the nodes up, and can they be reached from \
-         here?",
-        .source.message()
+        "no node answered in {tries} tries ({}): {}",
+        .source.message(),
+        certificate_advice(.source).unwrap_or("are the nodes up, and can they be reached from here?")
     )]
     Unreachable {
         /// How often it was sent.
@@ -67,7 +68,11 @@ pub enum Error {
         source: Box<Status>,
     },
     /// The time for the request is up. Nothing was written.
-    #[error("no answer within {deadline:?}: ask again a little later, or allow more time")]
+    #[error(
+        "no answer within {deadline:?}: {}",
+        .last.as_deref().and_then(certificate_advice)
+            .unwrap_or("ask again a little later, or allow more time")
+    )]
     DeadlineExceeded {
         /// How long it was given.
         deadline: Duration,
@@ -132,6 +137,17 @@ impl Error {
             | Self::OutcomeUnknown { .. }
             | Self::Unreadable { .. }
             | Self::UnfitRow { .. } => false,
+        }
+    }
+
+    /// What is wrong with a node's certificate and how to replace it, if it is of a kind that this
+    /// client cannot accept.
+    #[must_use]
+    pub fn certificate_advice(&self) -> Option<&'static str> {
+        match self {
+            Self::Unreachable { source, .. } => certificate_advice(source),
+            Self::DeadlineExceeded { last, .. } => last.as_deref().and_then(certificate_advice),
+            _ => None,
         }
     }
 

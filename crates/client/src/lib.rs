@@ -117,6 +117,7 @@ mod events;
 mod failure;
 mod node;
 mod retry;
+mod tls;
 mod topology;
 
 pub use breccia_types::kv::Expiry;

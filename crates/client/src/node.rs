@@ -153,7 +153,7 @@ fn endpoint(address: &str, config: &Config, probes: Probes) -> Result<Endpoint, 
         _ if address.ends_with(".sock") => named("unix:", address)?,
         None => named("http://", address)?,
         Some(tls) => {
-            let endpoint = named("https://", address)?.tls_config(tls.clone());
+            let endpoint = tls.apply(named("https://", address)?);
             endpoint.map_err(|source| Error::InvalidCertificates { source })?
         }
     };
