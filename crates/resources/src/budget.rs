@@ -1,0 +1,87 @@
+//! The relation between the memory budget, resident memory, and the limit of a container.
+
+use std::fs;
+use std::path::Path;
+
+/// Resident memory that a node may use beyond one and a half times its budget, in bytes: its code,
+/// its threads, and the minimum sizes of the pools for requests and queries.
+pub const OVERHEAD_BYTES: usize = 384 << 20;
+
+/// The most resident memory of a node with this budget, in bytes. docs/operate.md lists what very
+/// large values add.
+#[must_use]
+pub const fn resident_bytes_max(budget_bytes: usize) -> usize {
+    budget_bytes.saturating_add(budget_bytes / 2).saturating_add(OVERHEAD_BYTES)
+}
+
+/// The largest budget, in whole mebibytes, that keeps resident memory within `limit_bytes`.
+#[must_use]
+pub const fn largest_within(limit_bytes: usize) -> usize {
+    (limit_bytes.saturating_sub(OVERHEAD_BYTES) / 3 * 2) >> 20 << 20
+}
+
+/// The lowest memory limit of this process's control group and its ancestors, in bytes.
+#[must_use]
+pub fn cgroup_limit_bytes() -> Option<usize> {
+    let memberships = fs::read_to_string("/proc/self/cgroup").ok()?;
+    lowest_limit(&memberships, Path::new("/sys/fs/cgroup"))
+}
+
+/// In a container the group's own directory is often mounted as the root, so that its path does not
+/// exist. Visiting all ancestors covers that case too.
+fn lowest_limit(memberships: &str, root: &Path) -> Option<usize> {
+    let limits = memberships.lines().filter_map(|line| {
+        let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
+        let (mount, file) = match controllers {
+            "" => (root.to_owned(), "memory.max"),
+            list if list.split(',').any(|controller| controller == "memory") => {
+                (root.join("memory"), "memory.limit_in_bytes")
+            }
+            _ => return None,
+        };
+        let limit_of = |group: &Path| {
+            fs::read_to_string(mount.join(group).join(file)).ok()?.trim().parse::<usize>().ok()
+        };
+        Path::new(group.trim_start_matches('/')).ancestors().filter_map(limit_of).min()
+    });
+    limits.min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn limit(memberships: &str, files: &[(&str, &str)]) -> Option<usize> {
+        let root = tempfile::tempdir().expect("a directory");
+        for (path, content) in files {
+            let path = root.path().join(path);
+            fs::create_dir_all(path.parent().expect("a parent")).expect("created");
+            fs::write(path, content).expect("written");
+        }
+        lowest_limit(memberships, root.path())
+    }
+
+    #[test]
+    fn the_lowest_limit_of_a_group_and_its_ancestors_applies() {
+        let files = [("a/b/memory.max", "max\n"), ("a/memory.max", "512\n"), ("memory.max", "900")];
+        assert_eq!(limit("0::/a/b\n", &files), Some(512));
+        assert_eq!(limit("0::/a/b\n", &files[..1]), None);
+        assert_eq!(limit("0::/\n", &files), Some(900));
+    }
+
+    #[test]
+    fn a_container_on_cgroup_v1_finds_its_limit_at_the_root() {
+        let memberships = "5:cpu,cpuacct:/docker/1\n4:memory:/docker/1\n0::/\n";
+        assert_eq!(limit(memberships, &[("memory/memory.limit_in_bytes", "256\n")]), Some(256));
+    }
+
+    #[test]
+    fn the_largest_budget_fits_its_limit() {
+        for limit in [512 << 20, 1 << 30, 1_000_000_007] {
+            let budget = largest_within(limit);
+            assert!(resident_bytes_max(budget) <= limit);
+            assert!(resident_bytes_max(budget + (1 << 20)) > limit);
+        }
+        assert_eq!(largest_within(100 << 20), 0);
+    }
+}
