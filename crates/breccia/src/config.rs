@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use breccia_node::{FsyncPolicy, MembershipKind, cores};
+use breccia_resources::budget;
 use breccia_server::resp::KeysOf;
 use breccia_types::limits::{
     MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, REPLICAS_MAX, SHARDS_MAX, THREADS_MAX,
@@ -82,7 +83,7 @@ pub(crate) struct Settings {
     /// later [env: BRECCIA_REPLICAS] [default: 3]
     #[arg(long, value_name = "N")]
     pub(crate) replicas: Option<u8>,
-    /// The memory budget, such as 512MiB or 1g [env: BRECCIA_MEMORY] [default: 1GiB]
+    /// The memory budget, such as 512MiB or 1g [env: BRECCIA_MEMORY] [default: 1GiB, or less in a small container]
     #[arg(long, value_name = "SIZE")]
     pub(crate) memory: Option<String>,
     /// The number of threads that serve requests; as many again apply writes, compact, and
@@ -427,7 +428,8 @@ impl<F: Fn(&str) -> Option<String>> Parsed<'_, F> {
 /// The memory budget in bytes.
 fn memory_bytes(text: Option<&str>) -> Result<usize, Failure> {
     let Some(text) = text else {
-        return Ok(MEMORY_BYTES_DEFAULT);
+        let fitting = budget::cgroup_limit_bytes().map_or(usize::MAX, budget::largest_within);
+        return Ok(fitting.clamp(MEMORY_BYTES_MIN, MEMORY_BYTES_DEFAULT));
     };
     let bytes = parse_size(text).map_err(|error| Failure::usage(format!("--memory: {error}")))?;
     match usize::try_from(bytes) {

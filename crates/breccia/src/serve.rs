@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use breccia_node::{Node, NodeConfig, OpenError, Peering, ShardRole};
+use breccia_resources::budget;
 use breccia_server::{Certificate, Extensions, http, resp};
 use breccia_toolkit::limits::{STREAMS_MAX, THREADS_FOR_EACH};
 use breccia_types::limits::SHUTDOWN_GRACE;
@@ -61,6 +62,7 @@ pub(crate) struct ServeArgs {
 pub(crate) fn run(args: ServeArgs, program: &Program) -> Result<Exit> {
     let config = layered(args.settings, args.config)?.complete()?;
     logging::start(&config)?;
+    warn_if_memory_is_short(&config);
     let runtime = runtime(&config)?;
     let ended = runtime.block_on(async {
         let mut signals = Signals::listen()?;
@@ -395,6 +397,18 @@ fn advertised(config: &Config, listening: SocketAddr) -> String {
             SocketAddr::new(config.peer.ip(), listening.port()).to_string()
         }
         None => listening.to_string(),
+    }
+}
+
+fn warn_if_memory_is_short(config: &Config) {
+    let needed_bytes = budget::resident_bytes_max(config.memory_bytes);
+    if let Some(limit_bytes) = budget::cgroup_limit_bytes().filter(|limit| *limit < needed_bytes) {
+        tracing::warn!(
+            limit_bytes,
+            needed_bytes,
+            "under load the node can exceed its cgroup's memory limit and be killed; raise the \
+             limit, or lower --memory"
+        );
     }
 }
 

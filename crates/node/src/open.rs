@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use breccia_replication::raft::Leadership;
+use breccia_resources::memory::MemoryPool;
 use breccia_ring::Placement;
 use breccia_service::commit::CommitService;
 use breccia_service::kv::KvService;
@@ -106,7 +107,8 @@ async fn start(config: NodeConfig) -> Result<Inner, OpenError> {
         cluster::Options { peering, shards, replicas, replace_after, is_secured, tls_names };
     let cluster = cluster::Starting::new(&mut databases, Arc::clone(&view), options).await?;
     let clock = NodeClock::new(config.clock, latest_timestamp(databases.engine.as_ref())?);
-    let shared = Shared::new(databases.id, clock, view, cluster.network()?);
+    let request_memory = MemoryPool::for_budget(memory_bytes);
+    let shared = Shared::new(databases.id, clock, view, cluster.network()?, request_memory);
 
     let options =
         storage::Options { data_dir, memory_bytes, threads, fsync, disk_reserve_bytes, services };

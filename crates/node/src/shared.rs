@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_resources::memory::MemoryPool;
 use breccia_transport::{TcpTransport, Transport};
 use breccia_types::{NodeClock, NodeId};
 use tokio::task::JoinHandle;
@@ -25,6 +26,8 @@ pub(crate) struct Shared {
     /// The transport, unless the node stands alone.
     pub(crate) network: Option<TcpTransport>,
     pub(crate) tasks: Tasks,
+    /// The memory for the requests and responses of clients.
+    pub(crate) request_memory: MemoryPool,
 }
 
 impl Shared {
@@ -33,6 +36,7 @@ impl Shared {
         clock: NodeClock,
         view: Arc<ClusterView>,
         network: Option<TcpTransport>,
+        request_memory: MemoryPool,
     ) -> Self {
         let transport: Arc<dyn Transport> = match &network {
             Some(network) => Arc::new(network.clone()),
@@ -40,7 +44,26 @@ impl Shared {
         };
         let (shards, health, stop, running) = Default::default();
         let tasks = Tasks { stop, running, network: network.clone() };
-        Self { id, clock: Arc::new(clock), view, shards, health, transport, network, tasks }
+        Self {
+            id,
+            clock: Arc::new(clock),
+            view,
+            shards,
+            health,
+            transport,
+            network,
+            tasks,
+            request_memory,
+        }
+    }
+}
+
+impl crate::Node {
+    /// The pool that front ends charge their clients' requests and responses to.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn request_memory(&self) -> &MemoryPool {
+        &self.inner.shared.request_memory
     }
 }
 

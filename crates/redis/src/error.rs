@@ -241,7 +241,9 @@ fn request_text(error: &RequestError) -> String {
     let code = match error {
         E::CrossSlot => return ReplyError::CrossSlot.to_string(),
         E::Unauthenticated { .. } => return ReplyError::NotSignedIn.to_string(),
-        E::NotPermitted { table: Some(_), .. } => return ReplyError::KeyNotPermitted.to_string(),
+        E::NotPermitted { table: Some(_), .. } | E::KeysNotPermitted(_) => {
+            return ReplyError::KeyNotPermitted.to_string();
+        }
         E::NotPermitted { .. } => "NOPERM",
         E::ValueTooLong { .. } => return refusal_text(StringRefusal::TooLong).to_owned(),
         E::Busy { .. } => "BUSY",

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-/// Bytes of replies after which they are sent although more follow. A client that does not
-/// read its replies gets no more of its commands executed.
+/// Bytes of replies after which they are sent although more follow. While a client does not read
+/// its replies, its further commands are queued and not executed.
 pub const REPLY_BYTES_HELD_MAX: usize = 1 << 20;
 /// Values of one MGET that are read together: those of them that lie in one shard are seen at
 /// one moment.
@@ -16,11 +16,14 @@ pub const READ_BYTES_MAX: usize = 64 << 10;
 /// Bytes of requests that one connection may have sent without completing a command. The
 /// client sees a protocol error, and the connection is closed.
 pub const QUERY_BYTES_MAX: usize = (512 << 20) + (1 << 20);
-/// Bytes of incomplete requests of all connections together, beyond [`READ_BYTES_MAX`] each.
-/// The client that goes beyond sees an error, and its connection is closed.
+/// Bytes of commands that a client may send while its replies are unread. Beyond this limit the
+/// client receives the replies so far and then an error, and the connection is closed.
+pub const PIPELINE_BYTES_MAX: usize = 256 << 20;
+/// The former limit on the incomplete requests of all connections.
+#[deprecated = "requests share a pool whose size follows the memory budget"]
 pub const QUERY_BYTES_TOTAL_MAX: usize = 1 << 30;
-/// Bytes of replies that wait for their clients to read them, of all connections together. The
-/// connection that goes beyond is closed.
+/// The former limit on the unread replies of all connections.
+#[deprecated = "replies share a pool whose size follows the memory budget"]
 pub const UNREAD_BYTES_TOTAL_MAX: usize = 1 << 30;
 /// How long a client may read nothing of a reply that waits for it, before its connection is closed.
 pub const UNREAD_PATIENCE: Duration = Duration::from_secs(300);
@@ -38,7 +41,6 @@ pub const CLIENT_NAME_BYTES_MAX: usize = 1_024;
 pub const ECHOED_BYTES_MAX: usize = 128;
 
 const _: () = assert!(QUERY_BYTES_MAX > breccia_types::limits::RESP_BULK_BYTES_MAX);
-const _: () = assert!(QUERY_BYTES_MAX < QUERY_BYTES_TOTAL_MAX);
 
 /// How old the answer to a read may be on a connection that said READONLY.
 pub const STALENESS_MAX: Duration = Duration::from_secs(10);

@@ -5,14 +5,16 @@
 //! buffer; [`Parser::take`] cuts the complete commands off and moves the rest down.
 
 use crate::number::parse_integer;
+use breccia_resources::memory::MemoryExhausted;
 use breccia_types::limits::{RESP_ARGUMENTS_MAX, RESP_BULK_BYTES_MAX, RESP_INLINE_BYTES_MAX};
 use bytes::{Bytes, BytesMut};
 use thiserror::Error;
 
 use crate::arguments::{Arguments, Place};
 use crate::inline::{self, UnbalancedQuotes};
+use crate::limits::PIPELINE_BYTES_MAX;
 
-/// Why a connection's bytes are no commands. The connection ends with it.
+/// Why a connection's input cannot be executed. The connection ends with this error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub(crate) enum ProtocolError {
     #[error("ERR Protocol error: too big mbulk count string")]
@@ -29,6 +31,14 @@ pub(crate) enum ProtocolError {
     InvalidLength,
     #[error("ERR Protocol error: too many bytes of incomplete requests")]
     TooManyBytes,
+    #[error(
+        "ERR the client sent more than {} MiB of commands without reading their replies; the \
+         remaining commands were not executed. Send shorter pipelines",
+        PIPELINE_BYTES_MAX >> 20
+    )]
+    PipelineTooLong,
+    #[error("BUSY the remaining commands were not executed: {0}")]
+    Memory(#[from] MemoryExhausted),
     #[error("ERR Protocol error: expected '$', got '{}'", char::from(*.found))]
     ExpectedBulk { found: u8 },
 }
@@ -79,9 +89,25 @@ impl Batch {
         })
     }
 
+    /// The length of the commands as they were sent.
+    pub(crate) const fn bytes(&self) -> usize {
+        self.chunk.len()
+    }
+
+    pub(crate) const fn command_count(&self) -> usize {
+        self.ends.len()
+    }
+
+    pub(crate) const fn argument_count(&self) -> usize {
+        self.places.len()
+    }
+
     /// Gives the commands' memory back; what was kept of it lives on.
     pub(crate) fn release(&mut self) {
         self.chunk = Bytes::new();
+        self.places.clear();
+        self.places.shrink_to(PLACES_KEPT_MAX);
+        self.ends.clear();
     }
 }
 
@@ -116,6 +142,11 @@ impl Parser {
         !self.ends.is_empty()
     }
 
+    /// How many arguments have been parsed and not taken yet.
+    pub(crate) const fn argument_count(&self) -> usize {
+        self.places.len()
+    }
+
     /// How many more bytes the argument needs that is being received; 0 if that is unknown.
     pub(crate) fn wanted(&self, buffer: &BytesMut) -> usize {
         match self.state {
@@ -131,7 +162,6 @@ impl Parser {
         let Batch { mut places, mut ends, .. } = spent;
         places.clear();
         ends.clear();
-        places.shrink_to(PLACES_KEPT_MAX);
         std::mem::swap(&mut self.places, &mut places);
         std::mem::swap(&mut self.ends, &mut ends);
         let taken = ends.last().copied().unwrap_or(0);

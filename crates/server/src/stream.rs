@@ -1,6 +1,8 @@
 //! A client's connection: plain text or TLS on one port, as its first byte says.
 
 use std::io;
+use std::mem::MaybeUninit;
+use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -8,10 +10,10 @@ use std::time::Duration;
 
 use breccia_node::Node;
 use breccia_types::AccessMode;
-use breccia_types::limits::STRANGER_SILENCE_MAX;
+use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::time::{Sleep, Timeout, sleep, timeout};
+use tokio::time::{Instant, Sleep, Timeout, sleep, timeout};
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{Accept, TlsAcceptor};
 
@@ -19,6 +21,9 @@ use crate::tls::{self, Certificate};
 
 /// How long a client may take to agree on keys.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
+/// How often a silent plain-text connection from another machine checks whether TLS has become
+/// required. After that it has the same time to send the responses that are in flight.
+const PLAIN_TEXT_CHECK: Duration = Duration::from_secs(1);
 /// The first byte of TLS: a record of a handshake. No command of Redis and no request of HTTP begins so.
 const HANDSHAKE: u8 = 0x16;
 
@@ -38,8 +43,15 @@ pub(crate) struct Tls {
 /// A connection of a client.
 pub(crate) struct Stream {
     state: State,
-    /// Ends a connection from another machine on which no request begins.
-    silence: Option<Pin<Box<Sleep>>>,
+    /// Present if the connection is in plain text and from another machine.
+    remote_plain_text: Option<RemotePlainText>,
+}
+
+/// Ends a plain-text connection when the cluster starts to require TLS.
+struct RemotePlainText {
+    node: Node,
+    check: Pin<Box<Sleep>>,
+    is_forbidden: bool,
 }
 
 enum State {
@@ -70,18 +82,61 @@ impl Tls {
         tls::acceptor(shown, self.protocols).ok()
     }
 
-    /// Whether a client has to speak it. What stays on the machine needs no protection.
-    fn is_asked_of(&self, stream: &TcpStream) -> bool {
-        let is_near = stream.peer_addr().is_ok_and(|peer| peer.ip().to_canonical().is_loopback());
-        !is_near && self.node.access_mode() == AccessMode::Required
+    fn is_required(&self) -> bool {
+        self.node.access_mode() == AccessMode::Required
+    }
+}
+
+/// Whether a client is on another machine. Traffic that stays on this one needs no protection.
+fn is_remote(stream: &TcpStream) -> bool {
+    !stream.peer_addr().is_ok_and(|peer| peer.ip().to_canonical().is_loopback())
+}
+
+/// Whether the operating system holds input of a socket that has not been read.
+pub(crate) fn has_unread_input(socket: &impl AsFd) -> bool {
+    SockRef::from(socket).peek(&mut [MaybeUninit::uninit()]).is_ok_and(|bytes| bytes > 0)
+}
+
+impl RemotePlainText {
+    /// Returns whether input may still be read. The responses in flight get a moment more, because
+    /// one of them may confirm the change of mode.
+    ///
+    /// # Errors
+    /// Once that moment has passed.
+    fn poll_allowed(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
+        if !self.is_forbidden && self.node.access_mode() == AccessMode::Required {
+            self.is_forbidden = true;
+            self.check.as_mut().reset(Instant::now() + PLAIN_TEXT_CHECK);
+        }
+        while self.check.as_mut().poll(context).is_ready() {
+            if self.is_forbidden {
+                let reason = "the cluster now requires TLS";
+                return Err(io::Error::new(io::ErrorKind::ConnectionAborted, reason));
+            }
+            self.check.as_mut().reset(Instant::now() + PLAIN_TEXT_CHECK);
+        }
+        Ok(!self.is_forbidden)
     }
 }
 
 impl Stream {
-    /// A connection that has just been made.
+    /// A connection that has just been accepted.
     pub(crate) fn new(stream: TcpStream, tls: &Arc<Tls>) -> Self {
-        let silence = tls.is_asked_of(&stream).then(|| Box::pin(sleep(STRANGER_SILENCE_MAX)));
-        Self { state: State::New(stream, Arc::clone(tls)), silence }
+        Self { state: State::New(stream, Arc::clone(tls)), remote_plain_text: None }
+    }
+
+    /// The TCP socket, once the connection is established.
+    pub(crate) fn socket(&self) -> Option<&TcpStream> {
+        match &self.state {
+            State::Plain(stream) => Some(stream),
+            State::Tls(stream) => Some(stream.get_ref().0),
+            _ => None,
+        }
+    }
+
+    /// As [`RemotePlainText::poll_allowed`]; other connections are always allowed.
+    fn poll_allowed(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
+        self.remote_plain_text.as_mut().map_or(Ok(true), |plain| plain.poll_allowed(context))
     }
 
     /// Waits until it is known what the client speaks.
@@ -111,12 +166,17 @@ impl Stream {
         if is_tls && let Some(acceptor) = tls.acceptor_for(&stream) {
             let handshake = timeout(HANDSHAKE_MAX, acceptor.accept(stream));
             self.state = State::Handshake(Box::pin(handshake));
-        } else if is_tls || tls.is_asked_of(&stream) {
+        } else if is_tls || (is_remote(&stream) && tls.is_required()) {
             // What is not read would have the system drop the answer. The rest never waits: a new connection's
             // send buffer is empty.
             let _read = stream.try_read(&mut [0; 4 << 10]);
             let _sent = stream.try_write(if is_tls { NO_CERTIFICATE } else { tls.refusal });
         } else {
+            self.remote_plain_text = is_remote(&stream).then(|| RemotePlainText {
+                node: tls.node.clone(),
+                check: Box::pin(sleep(PLAIN_TEXT_CHECK)),
+                is_forbidden: false,
+            });
             self.state = State::Plain(stream);
         }
     }
@@ -140,17 +200,15 @@ impl AsyncRead for Stream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.silence.as_mut().is_some_and(|silence| silence.as_mut().poll(context).is_ready()) {
-            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
-        }
         ready!(self.poll_begun(context))?;
-        let read = match &mut self.state {
-            State::Plain(stream) => ready!(Pin::new(stream).poll_read(context, buffer)),
-            State::Tls(stream) => ready!(Pin::new(stream).poll_read(context, buffer)),
-            _ => Ok(()),
-        };
-        self.silence = None;
-        Poll::Ready(read)
+        if !self.poll_allowed(context)? {
+            return Poll::Pending;
+        }
+        match &mut self.state {
+            State::Plain(stream) => Pin::new(stream).poll_read(context, buffer),
+            State::Tls(stream) => Pin::new(stream).poll_read(context, buffer),
+            _ => Poll::Ready(Ok(())),
+        }
     }
 }
 
@@ -161,6 +219,7 @@ impl AsyncWrite for Stream {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         ready!(self.poll_begun(context))?;
+        self.poll_allowed(context)?;
         match &mut self.state {
             State::Plain(stream) => Pin::new(stream).poll_write(context, bytes),
             State::Tls(stream) => Pin::new(stream).poll_write(context, bytes),
@@ -189,6 +248,7 @@ impl AsyncWrite for Stream {
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         ready!(self.poll_begun(context))?;
+        self.poll_allowed(context)?;
         match &mut self.state {
             State::Plain(stream) => Pin::new(stream).poll_write_vectored(context, slices),
             State::Tls(stream) => Pin::new(stream).poll_write_vectored(context, slices),

@@ -6,12 +6,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use breccia_monoid as monoid;
+use breccia_resources::memory;
 use breccia_server::http::limits as http;
 use breccia_server::resp::limits as resp;
 use breccia_server::status::{actor_name, codes_of};
 use breccia_types::RequestError;
 use breccia_types::limits as all;
 use breccia_types::time::CLOCK_JUMP_MAX;
+use breccia_types::version::VERSION_AHEAD_MAX;
 use breccia_types::wire::Reader;
 
 const ERRORS: &str = include_str!("../../types/testdata/errors-v1.hex");
@@ -60,6 +62,7 @@ fn time(time: Duration) -> String {
 #[test]
 fn every_limit_is_the_one_of_the_code() {
     let commands = |count| format!("{} commands", grouped(count));
+    let days = |time: Duration| format!("{} days", time.as_secs() / 86_400);
     let rows_of = |count| format!("{} rows", grouped(count));
     let version = usize::try_from(all::VERSION_MICROS_MAX).expect("a positive number");
     let replies = usize::try_from(all::REQUEST_REPLY_BYTES_PER_SHARD_MAX).expect("64 bits");
@@ -67,6 +70,7 @@ fn every_limit_is_the_one_of_the_code() {
         ("key", size(all::KEY_BYTES_MAX)),
         ("value", size(all::VALUE_BYTES_MAX)),
         ("timestamp of a version", format!("{} µs since 1970", grouped(version))),
+        ("how far a version may be in the future", days(VERSION_AHEAD_MAX)),
         ("atomic batch", commands(all::BATCH_COMMANDS_MAX)),
         ("bytes of an atomic batch", size(all::BATCH_BYTES_MAX)),
         ("keys of one multi-get", grouped(all::MULTI_GET_KEYS_MAX)),
@@ -91,7 +95,7 @@ fn every_limit_is_the_one_of_the_code() {
         ("`SCAN` cursors remembered by a node", grouped(all::RESP_CURSORS_MAX)),
         ("values of one `MGET` read at the same moment", grouped(resp::VALUES_READ_TOGETHER_MAX)),
         ("keys returned by `KEYS`", size(resp::KEYS_REPLY_BYTES_MAX)),
-        ("replies waiting for slow clients", size(resp::UNREAD_BYTES_TOTAL_MAX)),
+        ("commands sent while earlier replies are unread", size(resp::PIPELINE_BYTES_MAX)),
         ("time without reading a reply", time(resp::UNREAD_PATIENCE)),
         ("module", size(all::FUNCTION_MODULE_BYTES_MAX)),
         ("name of a function", size(all::FUNCTION_NAME_BYTES_MAX)),
@@ -103,12 +107,10 @@ fn every_limit_is_the_one_of_the_code() {
         ("tokens of a user", grouped(all::TOKENS_MAX)),
         ("shards", grouped(usize::try_from(all::SHARDS_MAX).expect("64 bits"))),
         ("replicas of a shard", grouped(all::REPLICAS_MAX.into())),
-        ("connections to each protocol of a node", grouped(all::CONNECTIONS_MAX)),
         ("commands waiting for a shard", grouped(all::PROPOSALS_WAITING_MAX)),
         ("bytes of writes waiting on a node", size(all::PROPOSAL_BYTES_WAITING_MAX)),
         ("bytes of requests waiting for other nodes", size(all::FORWARD_BYTES_WAITING_MAX)),
-        ("bytes of request bodies in memory", size(http::BODY_BYTES_IN_FLIGHT_MAX)),
-        ("scans and reductions at a time", grouped(http::SCANS_OPEN_MAX)),
+        ("reductions at a time", grouped(http::SCANS_OPEN_MAX)),
         ("nodes that a request passes after the first", grouped(all::FORWARD_HOPS_MAX.into())),
         ("least memory budget", size(all::MEMORY_BYTES_MIN)),
         ("threads of a kind", grouped(all::THREADS_MAX)),
@@ -118,6 +120,35 @@ fn every_limit_is_the_one_of_the_code() {
     let headings = ["Rows and requests", "Redis protocol", "Functions", "Cluster"];
     let code = code.map(|(what, limit)| format!("| {what} | {limit}"));
     assert_same(rows(page, &headings, 2), code);
+}
+
+#[test]
+fn the_limits_of_connections_and_memory_are_those_of_the_code() {
+    let code = [
+        ("connections to each protocol of a node", grouped(all::CONNECTIONS_MAX)),
+        (
+            "time until a new HTTP connection sends its first byte",
+            time(http::FIRST_REQUEST_TIME_MAX),
+        ),
+        (
+            "time from the first byte of an HTTP/1.1 request to the end of its headers",
+            time(http::HEADERS_TIME_MAX),
+        ),
+        ("path and headers of an HTTP/1.1 request", size(http::HEAD_BYTES_MAX)),
+        (
+            "time that an HTTP/1.1 client with pipelined requests may leave a response unread",
+            time(http::PIPELINE_BLOCKED_MAX),
+        ),
+        ("time to sign in, where that is required", time(all::STRANGER_SILENCE_MAX)),
+        ("memory for requests and responses, at least", size(memory::POOL_BYTES_MIN)),
+        ("time that a request waits for memory", time(memory::WAIT_MAX)),
+        (
+            "bytes that a client must send or read each second while memory is short",
+            size(memory::PROGRESS_BYTES),
+        ),
+    ];
+    let page = rows(include_str!("../../../docs/limits.md"), &["Connections and memory"], 2);
+    assert_same(page, code.map(|(what, limit)| format!("| {what} | {limit}")));
 }
 
 #[test]

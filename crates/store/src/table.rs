@@ -27,6 +27,9 @@ pub(crate) use versions::{Step, Versions};
 const READ_TOGETHER_FIRST: usize = 4;
 /// How many times as many are read at once when those before were small.
 const READ_TOGETHER_GROWTH: usize = 8;
+/// The most rows that are read at once, since small rows may be followed by large ones. RocksDB
+/// works in batches of this size anyway.
+const READ_TOGETHER_MAX: usize = 32;
 
 /// Reads one table in one state of a shard, as of one instant of the node's clock.
 ///
@@ -122,7 +125,7 @@ impl<'a> TableReader<'a> {
             }
             let on_average = bytes.div_ceil(rows.len()).max(1);
             let expected = bytes_max.saturating_sub(bytes) / on_average;
-            together = expected.clamp(1, together * READ_TOGETHER_GROWTH);
+            together = expected.clamp(1, together * READ_TOGETHER_GROWTH).min(READ_TOGETHER_MAX);
         }
         Ok(rows)
     }

@@ -49,7 +49,7 @@ impl Services {
         let room = Arc::new(Room::new(config.threads.saturating_mul(THREADS_FOR_EACH)));
         let registry = Arc::clone(&self.registry);
         let for_memories = Arc::clone(&self.registry);
-        let (for_streams, streams) = (Arc::clone(&self.registry), replies::room());
+        let (for_streams, streams) = (Arc::clone(&self.registry), replies::slots());
         config.routes = std::mem::take(&mut config.routes)
             .with(move |lead| Lanes::new(lead, Arc::clone(&registry), Arc::clone(&room)))
             .with(move |_| Memories::new(Arc::clone(&for_memories)))

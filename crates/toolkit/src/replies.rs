@@ -25,10 +25,11 @@ use breccia_types::{RequestError, ShardId, Slot, Timestamp};
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt};
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::time::timeout;
 
 use crate::calls::{CallError, Caller, Calls, reply_of};
-use crate::limits::{PIECE_BYTES, PIECE_CALLS_MAX, STREAM_IDLE_MAX, STREAM_TIME_MAX, STREAMS_MAX};
+use crate::limits::{PIECE_CALLS_MAX, STREAM_IDLE_MAX, STREAM_TIME_MAX, STREAMS_MAX};
 use crate::reads::caught;
 use crate::registry::{Method, Place, Registry};
 use crate::snapshot::Snapshot;
@@ -41,6 +42,12 @@ const NEXT: u8 = 2;
 const END: u8 = 3;
 /// Pages that are ready before somebody takes them.
 const PAGES_AHEAD: usize = 2;
+/// Bytes of replies after which a page is full.
+const PAGE_BYTES: usize = 128 << 10;
+/// While a new stream waits for a slot, one that has not been read for this long ends.
+const STALLED_AFTER: Duration = Duration::from_secs(1);
+/// How long a new stream waits for a slot before it is rejected.
+const SLOT_WAIT_MAX: Duration = Duration::from_secs(5);
 /// After how long a page goes that is not full.
 const PAGE_TIME: Duration = Duration::from_millis(50);
 
@@ -50,7 +57,7 @@ type Id = [u8; 16];
 pub(crate) struct Streams {
     lead: Lead,
     registry: Arc<Registry>,
-    room: Arc<Semaphore>,
+    slots: Arc<Slots>,
     open: Arc<Mutex<BTreeMap<Id, Arc<Open>>>>,
 }
 
@@ -83,9 +90,36 @@ enum Asked {
     End,
 }
 
-/// How many streams a node may give.
-pub(crate) fn room() -> Arc<Semaphore> {
-    Arc::new(Semaphore::new(STREAMS_MAX))
+/// Limits the streams of a node, each of which has a thread.
+pub(crate) struct Slots {
+    free: Arc<Semaphore>,
+    /// For each new stream that is waiting, whether a stalled stream has been ended for it.
+    waiting: Mutex<Vec<Weak<AtomicBool>>>,
+}
+
+pub(crate) fn slots() -> Arc<Slots> {
+    Arc::new(Slots { free: Arc::new(Semaphore::new(STREAMS_MAX)), waiting: Mutex::default() })
+}
+
+impl Slots {
+    async fn take(&self) -> Option<OwnedSemaphorePermit> {
+        if let Ok(slot) = Arc::clone(&self.free).try_acquire_owned() {
+            return Some(slot);
+        }
+        let is_served = Arc::new(AtomicBool::new(false));
+        {
+            let mut waiting = self.waiting.lock();
+            waiting.retain(|waiter| waiter.strong_count() > 0);
+            waiting.push(Arc::downgrade(&is_served));
+        }
+        timeout(SLOT_WAIT_MAX, Arc::clone(&self.free).acquire_owned()).await.ok()?.ok()
+    }
+
+    /// Whether a stalled stream must end. One ends for each stream that is waiting.
+    fn claim_eviction(&self) -> bool {
+        let waiting = self.waiting.lock();
+        waiting.iter().filter_map(Weak::upgrade).any(|waiter| !waiter.swap(true, Ordering::Relaxed))
+    }
 }
 
 impl Route for Streams {
@@ -94,7 +128,7 @@ impl Route for Streams {
     async fn answer(&self, request: Bytes) -> Result<Bytes, RequestError> {
         match decode(request).map_err(RequestError::internal)? {
             (id, Asked::Begin(call)) => {
-                self.begin(id, call)?;
+                self.begin(id, call).await?;
                 self.next(id).await
             }
             (id, Asked::Next) => self.next(id).await,
@@ -112,14 +146,13 @@ impl Route for Streams {
 }
 
 fn lost(shard: ShardId) -> RequestError {
-    let reason = "the stream ended with the lead of the node that gave it, or nobody took more of it: ask \
-                  again";
+    let reason = "the stream ended because the leader changed, or because it was not read for too long; call the method again";
     RequestError::ShardUnavailable { shard, reason: reason.to_owned() }
 }
 
 impl Streams {
-    pub(crate) fn new(lead: Lead, registry: Arc<Registry>, room: Arc<Semaphore>) -> Self {
-        Self { lead, registry, room, open: Arc::default() }
+    pub(crate) fn new(lead: Lead, registry: Arc<Registry>, slots: Arc<Slots>) -> Self {
+        Self { lead, registry, slots, open: Arc::default() }
     }
 
     /// The next page of a stream.
@@ -127,8 +160,8 @@ impl Streams {
         let open = self.open.lock().get(&id).cloned();
         let open = open.ok_or_else(|| lost(self.lead.shard()))?;
         let mut pages = open.pages.lock().await;
-        *open.taken.lock() = Instant::now();
         let page = pages.recv().await.ok_or_else(|| lost(self.lead.shard()))?;
+        *open.taken.lock() = Instant::now();
         if page.end.is_some() {
             self.open.lock().remove(&id);
         }
@@ -136,13 +169,12 @@ impl Streams {
     }
 
     /// Begins a stream: its function runs on a thread of its own.
-    fn begin(&self, id: Id, call: Call) -> Result<(), RequestError> {
+    async fn begin(&self, id: Id, call: Call) -> Result<(), RequestError> {
         let shard = self.lead.shard();
         if !self.registry.is_open() {
             return Err(RequestError::ShuttingDown);
         }
-        let room = Arc::clone(&self.room).try_acquire_owned();
-        let room = room.map_err(|_| RequestError::Busy { shard })?;
+        let slot = self.slots.take().await.ok_or(RequestError::Busy { shard })?;
         let rows = self.lead.rows().map_err(|_| lost(shard))?;
         let now = self.lead.node()?.clock().now();
         let (to, pages) = mpsc::channel(PAGES_AHEAD);
@@ -154,7 +186,7 @@ impl Streams {
         };
         tokio::task::spawn_blocking(move || {
             // Kept for as long as the thread is.
-            let _room = room;
+            let _slot = slot;
             let snapshot = rows.snapshot();
             let answer = run(&registry, (snapshot.as_ref(), now, &stop), &call, &to);
             let answer = answer.unwrap_or_else(|failure| match failure {
@@ -168,27 +200,26 @@ impl Streams {
         });
         let (pages, taken) = (tokio::sync::Mutex::new(pages), Mutex::new(Instant::now()));
         self.open.lock().insert(id, Arc::new(Open { pages, taken, is_given_up }));
-        tokio::spawn(watch(Arc::downgrade(&self.open), id));
+        tokio::spawn(watch(Arc::downgrade(&self.open), id, Arc::clone(&self.slots)));
         Ok(())
     }
 }
 
-/// Ends a stream of which nobody takes more.
-async fn watch(all: Weak<Mutex<BTreeMap<Id, Arc<Open>>>>, id: Id) {
+/// Ends a stream that is no longer read.
+async fn watch(all: Weak<Mutex<BTreeMap<Id, Arc<Open>>>>, id: Id, slots: Arc<Slots>) {
     loop {
-        tokio::time::sleep(STREAM_IDLE_MAX / 4).await;
+        tokio::time::sleep(STALLED_AFTER / 4).await;
         let Some(all) = all.upgrade() else { return };
         let mut all = all.lock();
-        let is_wanted = |open: &Arc<Open>| {
-            // Or somebody waits for a page.
-            open.taken.lock().elapsed() < STREAM_IDLE_MAX || Arc::strong_count(open) > 1
-        };
-        match all.get(&id) {
-            Some(open) if is_wanted(open) => {}
-            _ => {
-                all.remove(&id);
-                return;
-            }
+        let Some(open) = all.get(&id) else { return };
+        let is_being_read = Arc::strong_count(open) > 1;
+        let idle = if is_being_read { Duration::ZERO } else { open.taken.lock().elapsed() };
+        // A function that has returned has given up its slot already.
+        let has_slot = open.pages.try_lock().is_ok_and(|pages| !pages.is_closed());
+        if idle >= STREAM_IDLE_MAX || (idle >= STALLED_AFTER && has_slot && slots.claim_eviction())
+        {
+            all.remove(&id);
+            return;
         }
     }
 }
@@ -218,7 +249,7 @@ fn run(
     let mut take = |reply: Bytes| {
         bytes += reply.len();
         page.replies.push(reply);
-        let is_full = page.replies.len() >= PIECE_CALLS_MAX || bytes >= PIECE_BYTES;
+        let is_full = page.replies.len() >= PIECE_CALLS_MAX || bytes >= PAGE_BYTES;
         if !is_full && begun.elapsed() < PAGE_TIME {
             return true;
         }

@@ -18,4 +18,5 @@ mod released;
 mod rust_client;
 mod security;
 mod serve;
+mod strain;
 mod upgrade;

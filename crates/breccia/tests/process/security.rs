@@ -66,6 +66,39 @@ fn clients_sign_in_over_tls_and_strangers_and_plain_text_are_refused() {
 }
 
 #[test]
+fn requiring_tls_closes_the_plain_text_connections_of_other_machines() {
+    let connect =
+        "exec 3<> /dev/tcp/10.1.1.1/7379 4<> /dev/tcp/10.1.1.1/7400 5<> /dev/tcp/10.1.1.1/7379";
+    let get =
+        r"printf 'GET /v1/tables HTTP/1.1\r\nhost: t\r\nauthorization: Bearer %s\r\n\r\n' $T >&4";
+    let received = |socket| {
+        format!(
+            "timeout 30 cat <&{socket} 2> /dev/null | wc -c; test ${{PIPESTATUS[0]}} != 124 && echo closed"
+        )
+    };
+    check(
+        NODE,
+        &[
+            (
+                "export BRECCIA_CA=$PWD/ca.pem; breccia user create anna; breccia grant anna admin",
+                "anna may admin",
+            ),
+            ("T=$(breccia token anna); breccia secure mixed", "mixed"),
+            (
+                &format!("{connect}; echo AUTH $T >&3; head -1 <&3; echo AUTH $T >&5; head -1 <&5"),
+                "+OK\r\n+OK",
+            ),
+            (&format!("{get}; timeout 3 cat <&4"), "200 OK"),
+            ("BRECCIA_CA= BRECCIA_TOKEN=$T breccia secure required", "required: nobody"),
+            (&format!("(echo SET k v >&3); {}", received(3)), "0\nclosed"),
+            (&format!("({get}); {}", received(4)), "0\nclosed"),
+            (&received(5), "0\nclosed"),
+            ("BRECCIA_TOKEN=$T breccia get redis k", "no such row"),
+        ],
+    );
+}
+
+#[test]
 fn a_node_that_other_machines_can_reach_refuses_strangers_from_its_first_start() {
     let curl = |more| format!("curl -sS --cacert n1/ca.pem {more}:7400/v1/tables");
     let bare = format!("{MACHINES}\nserve() {{ exec breccia serve --data n1 \"${{@:2}}\"; }}");
@@ -154,6 +187,11 @@ fn nodes_join_by_a_token_and_libraries_follow_them_through_a_new_ca() {
             ),
             ("cat n1/audit/refusals.ndjson", r#""action":"sign in""#),
             (has_secrets, "nowhere"),
+            (
+                "breccia user create idler; REDISCLI_AUTH=$(breccia token idler) redis-cli --tls \
+                 --cacert ca.pem -h 10.1.1.1 -p 7379 info persistence",
+                "breccia_disk_bytes:0\r",
+            ),
         ],
     );
 }
@@ -263,6 +301,40 @@ fn a_saved_login_follows_a_rotation_that_ends_without_it() {
                 ),
                 "current",
             ),
+        ],
+    );
+}
+
+#[test]
+fn certificates_from_openssl_are_accepted_if_trusted_themselves_and_otherwise_explained() {
+    let begin = format!(
+        "{MACHINES}
+        make() {{ openssl req -x509 -key tls.key -subj /CN=node \"$@\"; }}
+        present() {{ stop 1; start 1 --allow-remote --tls-cert $1 --tls-key tls.key; }}
+        use() {{ BRECCIA_CA=$1 breccia put redis k v && echo accepted; }}
+        openssl genpkey -algorithm ec -pkeyopt group:P-256 -out tls.key
+        openssl req -x509 -newkey ed25519 -nodes -subj /CN=ca -keyout ca.key -out ca.pem 2> log
+        signed='-CA ca.pem -CAkey ca.key' leaf='-addext basicConstraints=CA:FALSE'
+        named='-addext subjectAltName=IP:10.1.1.1'
+        start 1 --allow-remote"
+    );
+    check(
+        &begin,
+        &[
+            ("make -out a.pem; present a.pem; use a.pem", "accepted"),
+            ("grep subjectAltName node.log", "openssl req -x509"),
+            ("use ca.pem", "is marked as a CA"),
+            ("make $named -out b.pem; present b.pem; use b.pem", "accepted"),
+            ("use a.pem", "openssl req -x509"),
+            (
+                "make -addext subjectAltName=DNS:db -out c.pem; present c.pem; use c.pem",
+                "not valid for name",
+            ),
+            (
+                "make $signed $leaf -out d.pem; present d.pem; use ca.pem",
+                "has no subjectAltName; create",
+            ),
+            ("make $signed $leaf $named -out e.pem; present e.pem; use ca.pem", "accepted"),
         ],
     );
 }

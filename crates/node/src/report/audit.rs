@@ -23,6 +23,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
 use crate::node::Node;
+use crate::requests::context;
 
 const CHANGES: &str = "changes.ndjson";
 const REFUSALS: &str = "refusals.ndjson";
@@ -160,7 +161,7 @@ impl Node {
         let (meta, audit) =
             (self.inner.cluster.meta.clone(), Arc::clone(&self.inner.cluster.audit));
         let (author, write) = (self.identity.author(), write.clone());
-        let changing = tokio::spawn(async move {
+        let changing = tokio::spawn(context::detached(async move {
             let reply = meta.change(&write).await;
             let outcome = match &reply {
                 Ok(MetaReply::Refused { .. }) => Outcome::Refused,
@@ -169,7 +170,7 @@ impl Node {
             };
             audit.changed(author, action(&write), outcome).await;
             reply
-        });
+        }));
         changing.await.map_err(|_| RequestError::ShuttingDown)?
     }
 

@@ -238,8 +238,6 @@ impl Node {
         self.inner.cluster.audit.refused(self.identity.author(), action);
         // `manage` has no prefixes, and the keys of a user who cannot see the table are not known yet.
         let on = on.filter(|(table, _)| right != Right::Manage && user.sees(table));
-        // The Redis protocol answers only `NotPermitted` with NOPERM.
-        let on = on.filter(|(table, _)| *table != self.redis_table().name);
         Err(match on.and_then(|(table, keys)| Denial::of(user, rights, table, keys)) {
             Some(denial) => RequestError::KeysNotPermitted(Box::new(denial)),
             None => RequestError::NotPermitted { user: user.name.clone(), right, table },

@@ -20,6 +20,7 @@ use futures::future::{BoxFuture, FutureExt, TryFutureExt};
 
 use crate::node::Shard;
 use crate::report::health::NodeHealth;
+use crate::requests::memory::{ReadLimits, reply_bytes};
 use crate::requests::route::Routing;
 use crate::requests::workers::Workers;
 use crate::storage::replicas::ShardMap;
@@ -39,6 +40,7 @@ pub(crate) struct Local {
     pub(crate) routing: Arc<Routing>,
     /// For services that read: each may compute, and take memory, for as long as it may.
     pub(crate) readers: Arc<Workers>,
+    pub(crate) read_limits: ReadLimits,
 }
 
 /// The threads of services that read, beside so many of the node: rows are read beside them.
@@ -88,8 +90,8 @@ impl LocalShards for Local {
                 // Rows that are in memory are read without waiting for a thread.
                 kv::SERVICE_ID => {
                     let request = kv::codec::decode_read(read.request).map_err(malformed)?;
-                    let reply = local.read_rows(shard, &request, read.consistency).await?;
-                    Ok(kv::codec::encode_read_reply(&reply))
+                    let rows = || local.read_rows(shard, &request, read.consistency);
+                    local.read_limits.respond(shard, rows).await
                 }
                 _ => local.read_encoded(shard, read).await,
             }
@@ -200,9 +202,15 @@ impl Local {
         {
             return Ok(KvReadReply::Row(row));
         }
+        let permit = self.read_limits.enter(&read.operation).await;
         let (found, read, now) = (found.clone(), read.clone(), self.clock.now());
-        let reading = tokio::task::spawn_blocking(move || found.read(&read, now)).await;
-        Ok(reading.map_err(malformed)??)
+        let reading = tokio::task::spawn_blocking(move || (found.read(&read, now), permit));
+        let (reply, permit) = reading.await.map_err(malformed)?;
+        let reply = reply?;
+        if let Some(permit) = permit {
+            permit.finish(reply_bytes(&reply));
+        }
+        Ok(reply)
     }
 
     async fn read_encoded(&self, shard: ShardId, read: ShardRead) -> Result<Bytes, LocalError> {

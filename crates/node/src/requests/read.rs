@@ -1,6 +1,7 @@
 //! Point reads: from memory on the spot if possible, else on a blocking thread, or on the
 //! node that leads the shard.
 
+use breccia_resources::memory::read_within_current;
 use breccia_router::{Consistency, LocalError, ShardRead};
 use breccia_service::kv;
 use breccia_types::access::Keys;
@@ -14,6 +15,7 @@ use futures::future::BoxFuture;
 use crate::node::{Node, Shard};
 use crate::requests::check::{check_key, needs};
 use crate::requests::context;
+use crate::requests::memory::reply_bytes;
 
 impl Node {
     /// The row with this key, in a versioned table its newest version.
@@ -117,15 +119,25 @@ impl Node {
         self.read_shard(self.shard_of(slot), KvRead { table: table.view(), operation }).await
     }
 
-    /// Reads a shard: here if this node may answer, else on a node that may.
+    /// Reads a shard, and charges the result to the memory of the current request.
     pub(crate) async fn read_shard(
         &self,
         shard: ShardId,
         read: KvRead,
     ) -> Result<KvReadReply, RequestError> {
+        let reply = read_within_current(|| self.read_replica(shard, &read), reply_bytes).await;
+        reply.or(Err(RequestError::Busy { shard }))?
+    }
+
+    /// Reads this node's replica if that may serve the read, and another node's otherwise.
+    async fn read_replica(
+        &self,
+        shard: ShardId,
+        read: &KvRead,
+    ) -> Result<KvReadReply, RequestError> {
         let deadline = context::deadline();
         if self.inner.requests.router.serves(shard, self.consistency) {
-            let here = self.inner.requests.local.read_rows(shard, &read, self.consistency);
+            let here = self.inner.requests.local.read_rows(shard, read, self.consistency);
             match tokio::time::timeout_at(deadline, here).await {
                 Ok(Ok(reply)) => return Ok(reply),
                 Ok(Err(LocalError::Failed(error))) => return Err(error),
@@ -134,7 +146,7 @@ impl Node {
             }
         }
         self.check_in_service(shard)?;
-        let request = kv::codec::encode_read(&read);
+        let request = kv::codec::encode_read(read);
         let read = ShardRead { service: kv::SERVICE_ID, request, consistency: self.consistency };
         let answer = self.inner.requests.router.read(shard, read, deadline).await?;
         kv::codec::decode_read_reply(answer).map_err(RequestError::internal)

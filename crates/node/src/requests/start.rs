@@ -6,6 +6,7 @@ use breccia_router::{Reducer, Router};
 use breccia_service::{RowFormats, Services};
 
 use super::local::{Local, readers};
+use super::memory::ReadLimits;
 use super::reduce::LocalReducer;
 use super::route::{Routes, Routing};
 use crate::config::ReduceConfig;
@@ -36,6 +37,7 @@ pub(crate) fn start(shared: &Shared, options: Options) -> Handle {
         forms: RowFormats::default(),
         routing: Arc::new(Routing::new(options.routes)),
         readers: readers(options.threads),
+        read_limits: ReadLimits::new(options.threads),
     };
     let router = Router::new(
         shared.id,

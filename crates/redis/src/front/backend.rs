@@ -5,9 +5,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_resources::memory::MemoryPool;
 use breccia_ring::Placement;
 use breccia_types::access::PasswordHash;
 use breccia_types::kv::{Page, Row, Scan};
+use breccia_types::limits::MEMORY_BYTES_DEFAULT;
 use breccia_types::strings::{StringReply, StringWrite};
 use breccia_types::{
     Function, Member, NodeClock, NodeId, RequestError, RequestId, Right, ShardId, Slot, User,
@@ -26,6 +28,10 @@ pub type Pending<'a, T> = BoxFuture<'a, Result<T, RequestError>>;
 pub trait Backend: Send + Sync {
     /// The node's clock.
     fn clock(&self) -> &NodeClock;
+    /// The node's memory for requests and replies. The front end calls this once.
+    fn request_memory(&self) -> MemoryPool {
+        MemoryPool::for_budget(MEMORY_BYTES_DEFAULT)
+    }
 
     /// Queues writes, in this order.
     fn write(&self, writes: Vec<StringWrite>) -> Box<dyn InFlight>;

@@ -1,12 +1,14 @@
 //! One connection: reads, executes, replies, until its client or the server ends it.
 
 use std::io;
+use std::sync::Arc;
+use std::time::Duration;
 
-use breccia_types::limits::RESP_PIPELINE_COMMANDS_MAX;
+use breccia_resources::memory::{Account, REQUEST_COPIES, Reservation, charge_reads_to};
+use breccia_types::limits::{RESP_PIPELINE_COMMANDS_MAX, STRANGER_SILENCE_MAX};
 use bytes::BytesMut;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
-use super::budget::Share;
 use super::pipeline::Pipeline;
 use super::socket::{Socket, Stream};
 use crate::connection::clients::Registration;
@@ -16,6 +18,15 @@ use crate::parser::{Batch, Parser, ProtocolError};
 
 /// Room for one read of a client that sends little.
 const READ_BYTES_MIN: usize = 8 << 10;
+/// Bytes that a connection may use without taking them from the node's pool. Small commands stay
+/// below this, so they never wait for memory.
+const ALLOWANCE_BYTES: usize = 32 << 10;
+/// Memory that a command in flight takes apart from its arguments, in bytes.
+const COMMAND_BYTES: usize = 256;
+/// Memory that an argument takes apart from its content, in bytes.
+const ARGUMENT_BYTES: usize = 48;
+/// After this much silence a connection frees the buffers that a pipeline has left.
+const BUFFERS_KEPT_FOR: Duration = Duration::from_millis(250);
 
 /// One connection.
 pub(crate) struct Connection {
@@ -27,19 +38,31 @@ pub(crate) struct Connection {
     parser: Parser,
     batch: Batch,
     pipeline: Pipeline,
-    share: Share,
+    /// Covers the buffer and the commands in flight.
+    input_memory: Reservation,
+    /// Covers rows that have been read, and replies.
+    reply_memory: Arc<Reservation>,
+    /// Whether the buffers may have grown beyond the allowance.
+    has_grown: bool,
+    /// When the connection is closed unless its client has signed in.
+    sign_in_deadline: Option<Instant>,
 }
 
 impl Connection {
     pub(crate) fn new(front: Front, stream: Box<dyn Stream>, registration: Registration) -> Self {
         let client = &registration.client;
+        let account = Account::new(&front.shared.memory, ALLOWANCE_BYTES);
+        let reply_memory = Arc::new(account.reservation());
         Self {
-            socket: Socket::new(stream, front.shared.unread.clone(), client.stop.clone()),
+            socket: Socket::new(stream, &account, client.stop.clone()),
             buffer: BytesMut::new(),
             parser: Parser::default(),
             batch: Batch::default(),
-            pipeline: Pipeline::new(front.clone(), client.clone()),
-            share: front.shared.query_bytes.share(),
+            pipeline: Pipeline::new(front.clone(), client.clone(), Arc::clone(&reply_memory)),
+            input_memory: account.reservation(),
+            reply_memory,
+            has_grown: false,
+            sign_in_deadline: None,
             registration,
             front,
         }
@@ -49,7 +72,7 @@ impl Connection {
     pub(crate) async fn run(mut self) {
         let client = self.registration.client.id;
         self.front.metrics().on_connect();
-        match self.serve().await {
+        match charge_reads_to(Arc::clone(&self.reply_memory), self.serve()).await {
             Ok(()) => tracing::debug!(client, "connection ended"),
             Err(error) => tracing::debug!(client, %error, "connection broke"),
         }
@@ -58,7 +81,9 @@ impl Connection {
 
     async fn serve(&mut self) -> io::Result<()> {
         loop {
-            self.make_room();
+            if let Err(error) = self.make_room().await {
+                return self.end_with(error).await;
+            }
             let received = self.receive().await?;
             if received == 0 {
                 return Ok(());
@@ -68,36 +93,83 @@ impl Connection {
             if self.pipeline.ends() {
                 return Ok(());
             }
-            let parsed = parsed.and_then(|()| self.check_size());
-            if let Err(error) = parsed {
-                return self.pipeline.refuse(error, &mut self.socket).await;
+            if let Err(error) = parsed.and_then(|()| self.check_size()) {
+                return self.end_with(error).await;
             }
         }
     }
 
-    /// Appends what the client sent; 0 bytes at the end of the connection.
+    async fn end_with(&mut self, error: ProtocolError) -> io::Result<()> {
+        self.buffer = BytesMut::new();
+        self.input_memory.set(0);
+        self.pipeline.refuse(error, &mut self.socket).await
+    }
+
+    /// Appends what the client sent. Returns 0 at the end of the connection.
     async fn receive(&mut self) -> io::Result<usize> {
-        // Who is in the middle of a command is not silent, however long the rest takes.
-        let is_silent = self.buffer.is_empty() || self.pipeline.is_stranger();
-        let silence_max = self.pipeline.silence_max().filter(|_| is_silent);
-        let reading = self.socket.read(&mut self.buffer);
-        match silence_max {
-            Some(silence_max) => timeout(silence_max, reading).await.unwrap_or(Ok(0)),
-            None => reading.await,
+        let is_stranger = self.pipeline.is_stranger();
+        self.socket.limit_queue(is_stranger);
+        let silence_max = if is_stranger {
+            let now = Instant::now();
+            let deadline = *self.sign_in_deadline.get_or_insert(now + STRANGER_SILENCE_MAX);
+            if deadline <= now {
+                return Ok(0);
+            }
+            Some(deadline - now)
+        } else {
+            self.sign_in_deadline = None;
+            // A client in the middle of a command is not silent, however long the rest takes.
+            self.pipeline.silence_max().filter(|_| self.buffer.is_empty())
+        };
+        if let Some(silence_max) = silence_max {
+            return timeout(silence_max, self.socket.read(&mut self.buffer)).await.unwrap_or(Ok(0));
         }
+        if self.has_grown && self.buffer.is_empty() {
+            match timeout(BUFFERS_KEPT_FOR, self.socket.read(&mut self.buffer)).await {
+                Ok(received) => return received,
+                Err(_) => self.free_buffers(),
+            }
+        }
+        self.socket.read(&mut self.buffer).await
+    }
+
+    fn free_buffers(&mut self) {
+        self.buffer = BytesMut::with_capacity(READ_BYTES_MIN);
+        (self.parser, self.batch) = Default::default();
+        self.pipeline.free_buffers();
+        self.input_memory.set(READ_BYTES_MIN);
+        self.has_grown = false;
     }
 
     /// Executes every complete command in the buffer.
     async fn execute(&mut self) -> io::Result<Result<(), ProtocolError>> {
+        let received = self.buffer.len();
         loop {
             let parsed = self.parser.parse(&mut self.buffer, RESP_PIPELINE_COMMANDS_MAX);
             if !self.parser.has_commands() {
+                if received > 2 * READ_BYTES_MAX && self.buffer.len() < received {
+                    // What remains would keep the allocation of a long command alive.
+                    self.buffer = BytesMut::from(self.buffer.as_ref());
+                }
                 return Ok(parsed);
             }
             let spent = std::mem::take(&mut self.batch);
             self.batch = self.parser.take(&mut self.buffer, spent);
+            let needed = self.buffer.capacity()
+                + self.batch.bytes() * REQUEST_COPIES
+                + self.batch.command_count() * COMMAND_BYTES
+                + self.batch.argument_count() * ARGUMENT_BYTES;
+            if let Err(error) = self.input_memory.resize(needed).await {
+                self.batch.release();
+                return Ok(Err(error.into()));
+            }
             self.pipeline.run(&self.batch, &mut self.socket).await?;
+            self.has_grown |= needed > ALLOWANCE_BYTES || self.pipeline.has_large_buffers();
             self.batch.release();
+            if let Some(error) = self.socket.overflow() {
+                tracing::warn!(client = %self.registration.client.address, %error, "closing a connection");
+                return Ok(Err(error));
+            }
             if self.pipeline.ends()
                 || parsed.is_err()
                 || self.registration.client.stop.is_cancelled()
@@ -107,28 +179,32 @@ impl Connection {
         }
     }
 
-    /// Makes room for the next read. A request's announced length is not believed before
-    /// about half of it has come.
-    fn make_room(&mut self) {
+    /// Makes room for the next read. The announced length of an argument is not trusted until about
+    /// half of it has arrived.
+    async fn make_room(&mut self) -> Result<(), ProtocolError> {
         if self.buffer.is_empty() && self.buffer.capacity() > READ_BYTES_MAX {
             self.buffer = BytesMut::new();
         }
         let room = self.buffer.capacity() - self.buffer.len();
-        if room < READ_BYTES_MIN / 2 {
-            let believed = self.buffer.len().max(READ_BYTES_MAX);
-            let wanted = self.parser.wanted(&self.buffer).min(believed);
-            self.buffer.reserve(wanted.max(READ_BYTES_MIN));
-        }
+        let more = if room < READ_BYTES_MIN / 2 {
+            let trusted = self.buffer.len().max(READ_BYTES_MAX);
+            self.parser.wanted(&self.buffer).min(trusted).max(READ_BYTES_MIN)
+        } else {
+            0
+        };
+        let capacity = self.buffer.capacity().max(self.buffer.len() + more);
+        let arguments = self.parser.argument_count() * ARGUMENT_BYTES;
+        self.input_memory.resize(capacity + arguments).await?;
+        self.buffer.reserve(more);
+        Ok(())
     }
 
-    fn check_size(&mut self) -> Result<(), ProtocolError> {
+    fn check_size(&self) -> Result<(), ProtocolError> {
         let bytes = self.buffer.len();
-        let held = if bytes > READ_BYTES_MAX { bytes } else { 0 };
-        // Strangers get nothing of the room that all clients share.
-        let may_hold = held == 0 || !self.pipeline.is_stranger();
-        match bytes <= QUERY_BYTES_MAX && may_hold && self.share.resize(held) {
-            true => Ok(()),
-            false => Err(ProtocolError::TooManyBytes),
+        // A client that has not signed in gets no more than one read's worth.
+        if bytes > QUERY_BYTES_MAX || (bytes > READ_BYTES_MAX && self.pipeline.is_stranger()) {
+            return Err(ProtocolError::TooManyBytes);
         }
+        Ok(())
     }
 }

@@ -5,7 +5,6 @@
 //! The node is behind [`Backend`].
 
 mod backend;
-mod budget;
 mod connection;
 pub mod metrics;
 mod pipeline;
@@ -16,17 +15,16 @@ mod socket;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use breccia_resources::memory::MemoryPool;
 use breccia_types::limits::RESP_CURSORS_MAX;
 use futures::future::BoxFuture;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use self::budget::Budget;
 use self::connection::Connection;
 use self::metrics::Metrics;
 use crate::connection::clients::Clients;
 use crate::keys::cursors::Cursors;
-use crate::limits::{QUERY_BYTES_TOTAL_MAX, UNREAD_BYTES_TOTAL_MAX};
 use crate::server::key_count::KeyCount;
 use crate::server::settings::Settings;
 
@@ -72,10 +70,8 @@ pub(crate) struct Shared {
     pub(crate) settings: Settings,
     /// Held by the one LCS that runs.
     pub(crate) lcs: Semaphore,
-    /// Bytes of incomplete requests that connections hold.
-    pub(crate) query_bytes: Budget,
-    /// Replies that wait to be read.
-    pub(crate) unread: Budget,
+    /// The node's memory for requests and replies.
+    pub(crate) memory: MemoryPool,
 }
 
 impl Front {
@@ -89,8 +85,7 @@ impl Front {
             metrics: Metrics::default(),
             settings: Settings::new(&options.fsync),
             lcs: Semaphore::new(1),
-            query_bytes: Budget::new(QUERY_BYTES_TOTAL_MAX),
-            unread: Budget::new(UNREAD_BYTES_TOTAL_MAX),
+            memory: node.request_memory(),
             options,
         });
         Self { shared, node }

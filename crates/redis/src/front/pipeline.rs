@@ -10,8 +10,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use breccia_resources::memory::Reservation;
 use breccia_types::RequestError;
-use breccia_types::limits::STRANGER_SILENCE_MAX;
 use breccia_types::strings::{StringReply, StringWrite};
 use bytes::Bytes;
 
@@ -33,11 +33,16 @@ use crate::server::{self, ServerCommand};
 use crate::tables::{self, TableCommand};
 use crate::{Command, Parsed, ReplyError, slots, table};
 
+/// Replies are charged in steps of this many bytes, a power of two.
+const REPLY_BYTES_STEP: usize = 8 << 10;
+
 /// The commands of one connection in flight.
 pub(crate) struct Pipeline {
     front: Front,
     client: Arc<Client>,
     replies: Replies,
+    /// Covers the replies. The node adds the rows that it reads for this connection.
+    memory: Arc<Reservation>,
     gathered: Vec<StringWrite>,
     gathered_bytes: usize,
     in_flight: Vec<Launched>,
@@ -76,8 +81,9 @@ struct Calls {
 }
 
 impl Pipeline {
-    pub(crate) fn new(front: Front, client: Arc<Client>) -> Self {
+    pub(crate) fn new(front: Front, client: Arc<Client>, memory: Arc<Reservation>) -> Self {
         Self {
+            memory,
             replies: Replies::new(front.metrics().clone()),
             reader: Arc::clone(&front.node),
             read_from: ReadFrom::Leaders,
@@ -101,7 +107,18 @@ impl Pipeline {
 
     /// How long the client may send nothing before its connection ends, if not for ever.
     pub(crate) fn silence_max(&self) -> Option<Duration> {
-        if self.is_stranger() { Some(STRANGER_SILENCE_MAX) } else { self.transaction.silence_max() }
+        self.transaction.silence_max()
+    }
+
+    /// Whether [`Pipeline::free_buffers`] would free a significant amount of memory.
+    pub(crate) fn has_large_buffers(&self) -> bool {
+        self.replies.has_large_buffers()
+    }
+
+    /// Frees the buffers that are kept between batches.
+    pub(crate) fn free_buffers(&mut self) {
+        self.replies.free_buffers();
+        self.written = WrittenKeys::default();
     }
 
     /// Whether the client has to sign in, and never has.
@@ -121,7 +138,7 @@ impl Pipeline {
             if self.ends {
                 break;
             }
-            if self.replies.len() > REPLY_BYTES_HELD_MAX {
+            if self.must_send() {
                 self.await_writes().await;
                 self.send(socket).await?;
             }
@@ -130,6 +147,14 @@ impl Pipeline {
         self.client.on_command(self.calls.position, self.front.node.clock().now());
         self.count_calls(None);
         self.send(socket).await
+    }
+
+    /// Whether the replies so far must be sent before more are produced. Between two commands only
+    /// replies are held, so the memory of the rows that were read is released.
+    fn must_send(&self) -> bool {
+        let bytes = self.replies.len();
+        // Rounding leaves the reservation unchanged after most commands.
+        bytes > REPLY_BYTES_HELD_MAX || !self.memory.try_resize(bytes & !(REPLY_BYTES_STEP - 1))
     }
 
     /// Says why the connection ends.
@@ -141,7 +166,7 @@ impl Pipeline {
         error: ProtocolError,
         socket: &mut Socket,
     ) -> io::Result<()> {
-        tracing::debug!(client = self.client.id, %error, "not the Redis protocol");
+        tracing::debug!(client = self.client.id, %error, "ending a connection with an error");
         self.replies.error(&error);
         self.send(socket).await
     }
@@ -191,7 +216,7 @@ impl Pipeline {
                     false => self.replies.expect_sum(count),
                 }
             }
-            Ok(Command::Connection(command)) => self.connection(&command, muted).await,
+            Ok(Command::Connection(command)) => self.connection(&command, muted, socket).await,
             Ok(Command::Tables(command)) => self.tables(command, muted).await,
             Ok(Command::Server(command)) => self.server(&command, muted).await,
             _ if muted => {}
@@ -398,7 +423,7 @@ impl Pipeline {
                     return Ok(());
                 }
             }
-            if self.replies.len() > REPLY_BYTES_HELD_MAX {
+            if self.must_send() {
                 self.send(socket).await?;
                 sent = true;
             }
@@ -408,7 +433,7 @@ impl Pipeline {
 
     /// Connection commands see every write before them done, and change how the replies
     /// after them are encoded.
-    async fn connection(&mut self, command: &ConnectionCommand, muted: bool) {
+    async fn connection(&mut self, command: &ConnectionCommand, muted: bool, socket: &mut Socket) {
         self.await_writes().await;
         self.client.on_command(self.calls.position, self.front.node.clock().now());
         let from = self.client.address.ip().to_canonical();
@@ -416,6 +441,7 @@ impl Pipeline {
         if let Ok(Some(node)) = &signed_in {
             self.front.node = Arc::clone(node);
             self.read_from(self.read_from);
+            socket.limit_queue(self.is_stranger());
             let user = node.user().map(str::to_owned);
             self.client.label(|labels| labels.user = user);
         }
@@ -451,11 +477,11 @@ impl Pipeline {
     }
 
     async fn send(&mut self, socket: &mut Socket) -> io::Result<()> {
-        if self.replies.ready().is_empty() {
-            return Ok(());
+        if !self.replies.ready().is_empty() {
+            socket.write_all(self.replies.ready().bytes(), &self.memory).await?;
+            self.replies.sent();
         }
-        socket.write_all(self.replies.ready().bytes()).await?;
-        self.replies.sent();
+        self.memory.set(0);
         Ok(())
     }
 

@@ -4,6 +4,7 @@ use std::future::Future;
 use std::pin::pin;
 use std::task::Poll;
 
+use breccia_resources::memory::{retain_reads, try_charge_read};
 use breccia_types::RequestError;
 use breccia_types::kv::Row;
 use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
@@ -18,6 +19,9 @@ use crate::front::{Backend, Front};
 use crate::hyperloglog::sketch;
 use crate::limits::SKETCHES_TOGETHER_MAX;
 use crate::strings::lcs::Lcs;
+
+/// A value up to this many bytes is not charged until it is part of a reply.
+const UNCHARGED_BYTES_MAX: usize = 16 << 10;
 
 /// Answers a read of several rows, but that of their values, whose replies may take more than fits in
 /// memory.
@@ -35,6 +39,7 @@ pub(crate) async fn several(
             let mut count = 0;
             for key in keys {
                 count += usize::from(get(node, key).await?.is_some());
+                retain_reads(0);
             }
             encoder.count(count);
         }
@@ -56,10 +61,13 @@ pub(crate) async fn several(
 /// # Errors
 /// What the node reports, or [`RequestError::DeadlineExceeded`].
 pub(crate) async fn get(node: &dyn Backend, key: &Bytes) -> Result<Option<Row>, RequestError> {
-    match node.get_at_once(key)? {
-        Some(row) => Ok(row),
-        None => in_time(node.get(key)).await,
+    if let Some(row) = node.get_at_once(key)? {
+        let bytes = row.as_ref().map_or(0, |row| row.value.len());
+        if bytes <= UNCHARGED_BYTES_MAX || try_charge_read(bytes) {
+            return Ok(row);
+        }
     }
+    in_time(node.get(key)).await
 }
 
 /// Gives a request its deadline, unless it is answered on the spot.
@@ -89,6 +97,7 @@ async fn distinct(node: &dyn Backend, keys: &[Bytes]) -> Result<u64, ReplyError>
             return Ok(sketch::count(&values)?);
         }
         union = Some(sketch::merge(union.as_deref(), &values)?);
+        retain_reads(0);
     }
     Ok(sketch::count(union.as_deref().as_slice())?)
 }

@@ -134,6 +134,17 @@ impl Replies {
         self.out.clear(CAPACITY_KEPT_MAX);
     }
 
+    /// Whether the encoders keep more memory than a few small replies need.
+    pub(crate) fn has_large_buffers(&self) -> bool {
+        self.out.bytes().capacity() + self.held.bytes().capacity() > CAPACITY_KEPT_MAX / 4
+    }
+
+    /// Frees the encoders' memory. All replies must have been sent.
+    pub(crate) fn free_buffers(&mut self) {
+        self.out.clear(0);
+        self.held.clear(0);
+    }
+
     /// Lets what is held back speak the protocol that was chosen.
     pub(crate) const fn align_protocols(&mut self) {
         self.held.protocol = self.out.protocol;

@@ -1,5 +1,6 @@
 //! SCAN, KEYS, DBSIZE and what else is about all keys together.
 
+use breccia_resources::memory::retain_reads;
 use breccia_types::kv::{Cursor, Scan};
 use breccia_types::limits::PAGE_ROWS_MAX;
 use breccia_types::strings::StringWrite;
@@ -200,7 +201,9 @@ async fn scan_page(
         let found = in_time(front.node.scan(scan, front.shared.options.keys_of)).await?;
         let fits = |key: &Bytes| pattern.is_none_or(|pattern| glob::matches(pattern, key));
         keys = found.rows.into_iter().map(|row| row.key).filter(fits).collect();
-        next = found.cursor.map_or(0, |cursor| front.shared.cursors.give_out(cursor.after));
+        // A key can be a slice of its whole page, which a remembered cursor must not keep alive.
+        let after = found.cursor.map(|cursor| Bytes::copy_from_slice(&cursor.after));
+        next = after.map_or(0, |after| front.shared.cursors.give_out(after));
     }
     encoder.array(2);
     encoder.bulk(next.to_string().as_bytes());
@@ -230,9 +233,10 @@ async fn fitting(
         for row in page.rows {
             if keys.len() < most && fits(&row.key) {
                 bytes += row.key.len() + size_of::<Bytes>();
-                keys.push(row.key);
+                keys.push(Bytes::copy_from_slice(&row.key));
             }
         }
+        retain_reads(bytes);
         if bytes > KEYS_REPLY_BYTES_MAX {
             return Err(ReplyError::TooManyKeys);
         }

@@ -2,7 +2,9 @@
 
 use std::fmt::Write;
 
+use breccia_resources::descriptors::connections_max;
 use breccia_types::RequestError;
+use breccia_types::limits::CONNECTIONS_MAX;
 
 use crate::connection::clients::Client;
 use crate::front::{Front, Status};
@@ -104,7 +106,7 @@ fn clients(front: &Front) -> Fields {
     vec![
         ("connected_clients", front.shared.clients.count().to_string()),
         ("cluster_connections", "0".to_owned()),
-        ("maxclients", breccia_types::limits::CONNECTIONS_MAX.to_string()),
+        ("maxclients", connections_max(CONNECTIONS_MAX).to_string()),
         ("blocked_clients", "0".to_owned()),
     ]
 }

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use breccia_resources::descriptors::connections_max;
 use breccia_types::limits::{CONNECTIONS_MAX, VALUE_BYTES_MAX};
 use bytes::Bytes;
 use parking_lot::RwLock;
@@ -82,7 +83,7 @@ impl Settings {
         };
         for (name, value) in [
             ("appendfsync", fsync.to_owned()),
-            ("maxclients", CONNECTIONS_MAX.to_string()),
+            ("maxclients", connections_max(CONNECTIONS_MAX).to_string()),
             ("maxmemory", "0".to_owned()),
             ("proto-max-bulk-len", VALUE_BYTES_MAX.to_string()),
         ] {

@@ -29,6 +29,8 @@ pub(crate) struct Importer {
     held_rows: usize,
     held_bytes: usize,
     body: Held,
+    /// How many of the body's held bytes belong to complete lines or messages.
+    complete_bytes: usize,
     summary: Summary,
 }
 
@@ -70,7 +72,16 @@ impl Importer {
     pub(crate) const fn new(node: Node, table: Arc<Table>, body: Held) -> Self {
         let summary =
             Summary { rows_written: 0, rows_failed: 0, bytes_written: 0, failures: Vec::new() };
-        Self { node, table, waiting: Vec::new(), held_rows: 0, held_bytes: 0, body, summary }
+        Self {
+            node,
+            table,
+            waiting: Vec::new(),
+            held_rows: 0,
+            held_bytes: 0,
+            body,
+            complete_bytes: 0,
+            summary,
+        }
     }
 
     /// What became of the rows that no longer wait.
@@ -107,7 +118,8 @@ impl Importer {
     /// # Errors
     /// As [`Importer::flush`].
     pub(crate) async fn make_room(&mut self) -> Result<(), RequestError> {
-        if self.body.bytes() >= IMPORT_BATCH_BYTES { self.flush().await } else { Ok(()) }
+        self.complete_bytes = self.body.bytes();
+        if self.complete_bytes >= IMPORT_BATCH_BYTES { self.flush().await } else { Ok(()) }
     }
 
     /// Notes a row that cannot be written.
@@ -127,7 +139,7 @@ impl Importer {
     /// could be written either.
     async fn flush(&mut self) -> Result<(), RequestError> {
         self.write_waiting().await?;
-        (self.held_rows, self.held_bytes) = (0, 0);
+        (self.held_rows, self.held_bytes, self.complete_bytes) = (0, 0, 0);
         self.body.release();
         Ok(())
     }
@@ -160,8 +172,10 @@ impl Importer {
         if let Ok(next) = timeout(IMPORT_PAUSE, next.as_mut()).await {
             return Ok(next);
         }
-        // Its memory stays counted: half of a long row may be in it.
         self.write_waiting().await?;
+        // Only the start of a long row, if there is one, is still in memory.
+        self.body.retain(self.body.bytes().saturating_sub(self.complete_bytes));
+        (self.held_rows, self.held_bytes, self.complete_bytes) = (0, 0, 0);
         timeout(IMPORT_SILENCE_MAX, next).await.map_err(|_| RequestError::DeadlineExceeded)
     }
 

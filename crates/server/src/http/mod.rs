@@ -10,14 +10,15 @@ mod server;
 mod access;
 mod admission;
 mod app;
+mod connection;
 mod deadline;
 mod listener;
+mod response;
 
 mod admin;
 mod command;
 mod consistency;
 mod importer;
-mod multi_get;
 mod reduction;
 mod scanner;
 mod services;

@@ -3,16 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_monoid::Monoid;
 use breccia_node::{Named, Reduction};
-use breccia_types::RequestError;
+use breccia_resources::memory::Reservation;
 use breccia_types::limits::{REDUCE_PROGRESS_INTERVAL, REQUEST_DEADLINE_DEFAULT};
 use breccia_types::reduce::{Aggregate, Input, Meter, Progress, Scope};
+use breccia_types::{RequestError, Table, TableKind};
 use bytes::Bytes;
-use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{Stream, unfold};
-use tokio::time::{Interval, MissedTickBehavior, interval};
+use tokio::time::{Interval, MissedTickBehavior, interval, timeout};
+use tokio_util::task::AbortOnDropHandle;
 
-use super::admission::ScanPermit;
+use super::admission::ReductionPermit;
 use super::app::App;
 use super::deadline::Deadline;
 
@@ -37,6 +39,21 @@ pub(crate) enum By {
         name: String,
         arg: Bytes,
     },
+}
+
+impl By {
+    /// Whether the state can grow with the number of rows, rather than being a number or a sketch.
+    const fn has_large_state(&self, table: &Table) -> bool {
+        match self {
+            Self::Aggregate(Aggregate::Operands { monoid, .. }) => matches!(monoid, Monoid::Bitmap),
+            Self::Aggregate(Aggregate::Merge) => {
+                matches!(table.options.kind, TableKind::Monoid(Monoid::Bitmap))
+            }
+            Self::Aggregate(_) => false,
+            #[cfg(feature = "functions")]
+            Self::Function { .. } => true,
+        }
+    }
 }
 
 /// What a reduction's name begins with if it is that of a function.
@@ -102,15 +119,24 @@ pub(crate) enum Event {
     End(Reduction),
 }
 
-/// Runs a reduction and tells from time to time how far it has come; the last event is its
-/// end. Dropping the stream ends the reading on all nodes.
+/// Runs a reduction and reports its progress from time to time; the last event is its result.
+/// Dropping the stream stops the reduction on all nodes.
+///
+/// The reduction runs in a task of its own, so a client that does not read cannot keep the permit.
+/// `memory` covers the result until the client takes it.
 pub(crate) fn run(
     app: App,
     asked: Asked,
-    permit: ScanPermit,
+    permit: ReductionPermit,
+    memory: Reservation,
 ) -> impl Stream<Item = Result<Event, RequestError>> + Send {
     let meter = Arc::new(Meter::default());
-    let running = reduce(app, asked, Arc::clone(&meter), permit).boxed();
+    let reducing = reduce(app, asked, Arc::clone(&meter), permit);
+    let running = AbortOnDropHandle::new(tokio::spawn(async move {
+        let result = reducing.await?;
+        memory.set(result.partial.as_ref().map_or(0, Bytes::len) + result.presented.len());
+        Ok((result, memory))
+    }));
     let mut ticks = interval(REDUCE_PROGRESS_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     unfold(Some(Running { running, ticks, meter }), |running| async {
@@ -127,23 +153,31 @@ pub(crate) async fn reduce(
     app: App,
     asked: Asked,
     meter: Arc<Meter>,
-    _permit: ScanPermit,
+    _permit: ReductionPermit,
 ) -> Result<Reduction, RequestError> {
     let (app, asked, meter) = (&app, &asked, &meter);
-    let reduced = app.node.on_table(&asked.table, async |on: Named| match &asked.by {
-        By::Aggregate(aggregate) => {
-            app.node.reduce(&on.table, aggregate, &asked.scope, meter).await
-        }
-        #[cfg(feature = "functions")]
-        By::Function { name, arg } => {
-            app.functions.reduce(&on.table, (name, arg.clone()), &asked.scope, meter).await
+    let reduced = app.node.on_table(&asked.table, async |on: Named| {
+        let _turn = if asked.by.has_large_state(&on.table) {
+            let turn = timeout(asked.scope.within, app.admission.large_reductions.acquire()).await;
+            turn.or(Err(RequestError::DeadlineExceeded))?.ok()
+        } else {
+            None
+        };
+        match &asked.by {
+            By::Aggregate(aggregate) => {
+                app.node.reduce(&on.table, aggregate, &asked.scope, meter).await
+            }
+            #[cfg(feature = "functions")]
+            By::Function { name, arg } => {
+                app.functions.reduce(&on.table, (name, arg.clone()), &asked.scope, meter).await
+            }
         }
     });
     reduced.await
 }
 
 struct Running {
-    running: BoxFuture<'static, Result<Reduction, RequestError>>,
+    running: AbortOnDropHandle<Result<(Reduction, Reservation), RequestError>>,
     ticks: Interval,
     meter: Arc<Meter>,
 }
@@ -151,7 +185,7 @@ struct Running {
 impl Running {
     async fn next(&mut self) -> Result<Event, RequestError> {
         tokio::select! {
-            end = &mut self.running => end.map(Event::End),
+            end = &mut self.running => end.map_err(RequestError::internal)?.map(|(result, _)| Event::End(result)),
             _ = self.ticks.tick() => Ok(Event::Progress(self.meter.progress())),
         }
     }

@@ -1,51 +1,95 @@
-//! A scan that goes on from page to page until its limit or its end.
+//! A scan that continues from page to page until its limit or its end.
+//!
+//! The scanner reads a page and hands it out in small chunks, at the client's pace. If the client is
+//! slow, the rest of the page is discarded and read again later. A paused scan therefore holds only
+//! a cursor, and can stay open for as long as its client likes.
 
-use std::sync::Arc;
+use std::collections::VecDeque;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use breccia_node::Node;
+use breccia_resources::memory::{Account, MemoryPool, RESULT_COPIES, Reservation, charge_reads_to};
 use breccia_service::RowFormats;
-use breccia_types::kv::{Page, Row, Scan};
+use breccia_types::kv::{Cursor, Page, Row, Scan, Scanned, page_rows};
 use breccia_types::{RequestError, Table};
+use bytes::Bytes;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
 
-use super::admission::ScanPermit;
 use super::deadline::Deadline;
+
+/// Bytes of keys and values after which a chunk ends.
+const CHUNK_BYTES: usize = 64 << 10;
+/// How long a page is kept for a slow client while other requests wait for memory.
+const PAGE_KEPT_MIN: Duration = Duration::from_millis(50);
+/// How long a page is kept otherwise.
+const PAGE_KEPT_MAX: Duration = Duration::from_secs(2);
 
 /// Reads a page: [`Node::scan`] or [`Node::scan_versions`].
 type Pager<R> =
     for<'a> fn(&'a Node, &'a Table, Scan) -> BoxFuture<'a, Result<Page<R>, RequestError>>;
 
-/// Reads one page at a time; holds no more than one.
+/// Reads one page at a time, and holds no more than one.
 pub(crate) struct Scanner<R = Row> {
     pager: Pager<R>,
     node: Node,
     table: Arc<Table>,
+    /// Continues after the last row that was handed out; `None` at the end.
     next: Option<Scan>,
     has_begun: bool,
     bounds: ScanBounds,
+    page: Option<CurrentPage<R>>,
+    /// Rows to read next. After a page was discarded this is what the client took of it.
+    page_rows: usize,
 }
 
 /// What bounds a scan as a whole.
 pub(crate) struct ScanBounds {
     /// The most rows, if not all.
     pub(crate) rows_max: Option<u64>,
-    /// Until when it must be at its end.
+    /// When the scan must have finished.
     pub(crate) deadline: Deadline,
-    /// The right to run.
-    #[expect(dead_code, reason = "held, not read")]
-    pub(crate) permit: ScanPermit,
+    /// The account that its pages are charged to.
+    pub(crate) account: Account,
 }
 
-impl<R> Scanner<R> {
+struct CurrentPage<R> {
+    /// `None` once the page has been discarded.
+    rest: Arc<Mutex<Option<UnsentRows<R>>>>,
+    rows_taken: usize,
+    _expiry: AbortOnDropHandle<()>,
+}
+
+struct UnsentRows<R> {
+    rows: VecDeque<R>,
+    /// Where the next page starts.
+    cursor: Option<Cursor>,
+    _memory: Arc<Reservation>,
+}
+
+impl<R: Scanned + Send + 'static> Scanner<R> {
     /// A scan of pages of `scan.limit` rows.
-    pub(crate) const fn new(
+    pub(crate) fn new(
         node: Node,
         pager: Pager<R>,
         table: Arc<Table>,
         scan: Scan,
         bounds: ScanBounds,
     ) -> Self {
-        Self { pager, node, table, next: Some(scan), has_begun: false, bounds }
+        let page_rows = page_rows(scan.limit);
+        Self {
+            pager,
+            node,
+            table,
+            next: Some(scan),
+            has_begun: false,
+            bounds,
+            page: None,
+            page_rows,
+        }
     }
 
     /// The table that is read.
@@ -53,44 +97,136 @@ impl<R> Scanner<R> {
         &self.table
     }
 
-    /// How people read the rows of services' tables.
+    /// How the rows of services' tables are presented.
     pub(crate) fn row_formats(&self) -> &RowFormats {
         self.node.row_formats()
     }
 
-    /// The next page; `None` when there are no more. The last page has a cursor if the
-    /// limit ended the scan. After an error there are no more pages.
+    /// The next rows, or `None` when there are no more. The last rows have a cursor if the limit
+    /// ended the scan. After an error there are no more rows.
     pub(crate) async fn next_page(&mut self) -> Result<Option<Page<R>>, RequestError> {
-        let Some(mut scan) = self.next.take() else {
+        let Some(scan) = self.next.take() else {
             return Ok(None);
         };
-        if let Some(left) = self.bounds.rows_max {
-            let left = usize::try_from(left).unwrap_or(usize::MAX);
-            scan.limit = if scan.limit == 0 { left } else { scan.limit.min(left) };
-        }
-        let page = self.bounds.deadline.limit(self.page(scan.clone())).await??;
-        self.has_begun = true;
+        let chunk = match self.chunk_of_current_page(page_rows(scan.limit)) {
+            Some(chunk) => chunk,
+            None => self.chunk_of_new_page(&scan).await?,
+        };
         if let Some(left) = &mut self.bounds.rows_max {
-            let rows = u64::try_from(page.rows.len()).unwrap_or(u64::MAX);
-            *left = left.saturating_sub(rows);
+            *left = left.saturating_sub(u64::try_from(chunk.rows.len()).unwrap_or(u64::MAX));
         }
         if self.bounds.rows_max != Some(0)
-            && let Some(cursor) = &page.cursor
+            && let Some(cursor) = &chunk.cursor
         {
-            self.next = Some(Scan { cursor: Some(cursor.clone()), ..scan });
+            // The key can be a slice of its whole page, which the cursor must not keep alive.
+            let cursor = Cursor { after: Bytes::copy_from_slice(&cursor.after), ..*cursor };
+            self.next = Some(Scan { cursor: Some(cursor), ..scan });
         }
-        Ok((!page.rows.is_empty()).then_some(page))
+        Ok((!chunk.rows.is_empty()).then_some(chunk))
     }
 
-    /// A page. Before the first there is time to learn that the table was dropped and another
-    /// has its name; after that no page must be of another table than those before.
-    async fn page(&mut self, scan: Scan) -> Result<Page<R>, RequestError> {
-        match (self.pager)(&self.node, &self.table, scan.clone()).await {
-            Err(RequestError::TableDropped { .. }) if !self.has_begun => {
-                self.table = self.node.table_now(&self.table.name).await?;
-                (self.pager)(&self.node, &self.table, scan).await
+    /// Returns `None` if the page is used up or has been discarded, and sizes the next one.
+    fn chunk_of_current_page(&mut self, page_rows_max: usize) -> Option<Page<R>> {
+        let page = self.page.as_mut()?;
+        let mut rest = page.rest.lock();
+        self.page_rows = match rest.as_mut() {
+            Some(unsent) if !unsent.rows.is_empty() => {
+                let chunk = unsent.take_chunk();
+                page.rows_taken += chunk.rows.len();
+                return Some(chunk);
             }
-            page => page,
+            Some(_) => self.page_rows.saturating_mul(2).min(page_rows_max),
+            None => page.rows_taken.max(1),
+        };
+        drop(rest);
+        self.page = None;
+        None
+    }
+
+    /// The page is read in a task of its own. hyper stops polling a response whose client is not
+    /// reading, and a read that was suspended halfway would keep its turn at storage.
+    async fn chunk_of_new_page(&mut self, scan: &Scan) -> Result<Page<R>, RequestError> {
+        let left = self.bounds.rows_max.and_then(|left| usize::try_from(left).ok());
+        let scan = Scan { limit: self.page_rows.min(left.unwrap_or(usize::MAX)), ..scan.clone() };
+        let (node, pager, table) = (self.node.clone(), self.pager, Arc::clone(&self.table));
+        let (deadline, has_begun) = (self.bounds.deadline, self.has_begun);
+        let memory = Arc::new(self.bounds.account.reservation());
+        let reading = tokio::spawn(async move {
+            let reading = read_page(&node, pager, table, scan, has_begun);
+            let (table, page) =
+                deadline.limit(charge_reads_to(Arc::clone(&memory), reading)).await??;
+            Ok::<_, RequestError>((table, CurrentPage::start(page, memory)))
+        });
+        let read = AbortOnDropHandle::new(reading).await.map_err(RequestError::internal)?;
+        let (table, (page, chunk, _chunk_memory)) = read?;
+        (self.table, self.page, self.has_begun) = (table, Some(page), true);
+        Ok(chunk)
+    }
+}
+
+/// Reads a page, and returns it with its table. Before the first page a scan can still switch to a
+/// new table of the same name, if its table was dropped. After that, it cannot.
+async fn read_page<R>(
+    node: &Node,
+    pager: Pager<R>,
+    table: Arc<Table>,
+    scan: Scan,
+    has_begun: bool,
+) -> Result<(Arc<Table>, Page<R>), RequestError> {
+    match pager(node, &table, scan.clone()).await {
+        Err(RequestError::TableDropped { .. }) if !has_begun => {
+            let table = node.table_now(&table.name).await?;
+            let page = pager(node, &table, scan).await?;
+            Ok((table, page))
         }
+        page => Ok((table, page?)),
+    }
+}
+
+impl<R: Scanned + Send + 'static> CurrentPage<R> {
+    /// Starts the page's expiry. Its first chunk does not expire, so a scan always advances; that
+    /// chunk comes with a reservation of its own.
+    fn start(page: Page<R>, memory: Arc<Reservation>) -> (Self, Page<R>, Reservation) {
+        let bytes_of =
+            |rows: &[R]| rows.iter().map(|row| row.bytes() + size_of::<R>()).sum::<usize>();
+        // The shards have sent more rows than the page has kept.
+        memory.set(memory.bytes().min(bytes_of(&page.rows) * RESULT_COPIES));
+        let account = memory.account().clone();
+        let mut unsent =
+            UnsentRows { rows: page.rows.into(), cursor: page.cursor, _memory: memory };
+        let (chunk, chunk_memory) = (unsent.take_chunk(), account.reservation());
+        chunk_memory.set(bytes_of(&chunk.rows));
+        let rest = Arc::new(Mutex::new(Some(unsent)));
+        let expiry = tokio::spawn(expire(Arc::downgrade(&rest), account.pool().clone()));
+        let page =
+            Self { rest, rows_taken: chunk.rows.len(), _expiry: AbortOnDropHandle::new(expiry) };
+        (page, chunk, chunk_memory)
+    }
+}
+
+impl<R: Scanned> UnsentRows<R> {
+    fn take_chunk(&mut self) -> Page<R> {
+        let mut bytes = 0;
+        let is_last = |row: &R| {
+            bytes += row.bytes();
+            bytes >= CHUNK_BYTES
+        };
+        let count = self.rows.iter().position(is_last).map_or(self.rows.len(), |last| last + 1);
+        let rows: Vec<R> = self.rows.drain(..count).collect();
+        let cursor =
+            if self.rows.is_empty() { self.cursor.take() } else { rows.last().map(Scanned::place) };
+        Page { rows, cursor }
+    }
+}
+
+/// Discards a page that the client is slow to take.
+async fn expire<R>(page: Weak<Mutex<Option<UnsentRows<R>>>>, pool: MemoryPool) {
+    let read_at = Instant::now();
+    sleep(PAGE_KEPT_MIN).await;
+    while pool.usage().waiting == 0 && read_at.elapsed() < PAGE_KEPT_MAX {
+        sleep(PAGE_KEPT_MIN).await;
+    }
+    if let Some(page) = page.upgrade() {
+        page.lock().take();
     }
 }

@@ -14,9 +14,11 @@ use tokio::net::{TcpListener, UnixListener};
 use tokio_util::sync::CancellationToken;
 
 use super::app::{App, Parts};
-use super::listener::{BoundedListener, Origin};
+use super::connection::Service;
+use super::listener::{TOO_MANY_CONNECTIONS, serve_admin_socket, serve_port};
 use super::metrics::{Connections, Metrics, measure};
 use super::{access, admission, deadline, grpc, rest, services};
+use crate::sockets::Port;
 use crate::stream::Tls;
 use crate::{Certificate, Extensions};
 
@@ -33,7 +35,7 @@ const NO_TLS: &[u8] = b"HTTP/1.1 426 Upgrade Required\r\n\
 pub struct Config {
     /// Where to listen; port 0 for any free one.
     pub address: SocketAddr,
-    /// The most connections at a time; one more is closed at once.
+    /// The most connections at a time; further ones are rejected. A low limit on open files lowers it.
     pub connections_max: usize,
     /// What other front ends have to tell on `/metrics`. Their names get the prefix
     /// `breccia_`.
@@ -68,12 +70,13 @@ impl Config {
 
 /// gRPC, REST and metrics of one node on one port, over HTTP/1.1 and HTTP/2 with and without TLS.
 pub struct Server {
-    listener: BoundedListener,
+    port: Port,
+    tls: Arc<Tls>,
+    node: Node,
     address: SocketAddr,
     router: Router,
     admin: Option<(UnixListener, Router)>,
     closing: CancellationToken,
-    cut: CancellationToken,
 }
 
 impl Server {
@@ -92,11 +95,12 @@ impl Server {
     /// If the listener has no address any more.
     pub fn over(listener: TcpListener, node: Node, config: Config) -> io::Result<Self> {
         let address = listener.local_addr()?;
-        let cut = CancellationToken::new();
         let tls = Arc::new(Tls::new(config.tls, &[b"h2", b"http/1.1"], node.clone(), NO_TLS));
-        let listener = BoundedListener::new(listener, tls, config.connections_max, cut.clone());
-        let connections =
-            Connections { free: Arc::clone(listener.free()), max: config.connections_max };
+        let port = Port::new(listener, config.connections_max, TOO_MANY_CONNECTIONS);
+        let connections = Connections {
+            counts: Arc::clone(port.counts()),
+            memory: node.request_memory().clone(),
+        };
         #[cfg(feature = "functions")]
         let functions = config.extensions.functions(node.clone());
         let services = config.extensions.services(node.clone());
@@ -116,7 +120,8 @@ impl Server {
         let admin = config.admin.map(|listener| (listener, router(&app)));
         let app = app.at(app.node.asked_by(Identity::Anonymous));
         let closing = app.closing.clone();
-        Ok(Self { listener, address, router: router(&app), admin, closing, cut })
+        let node = app.node.clone();
+        Ok(Self { port, tls, node, address, router: router(&app), admin, closing })
     }
 
     /// Where it listens.
@@ -132,33 +137,28 @@ impl Server {
     /// None at present: failed connections end by themselves.
     pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, io::Result<()>> {
         Box::pin(async move {
-            let Self { listener, address, router, admin, closing, cut } = self;
-            // However this ends, no connection outlives it.
-            let _cut = cut.drop_guard();
+            let Self { port, tls, node, address, router, admin, closing } = self;
             tracing::info!(%address, "serving gRPC and REST");
-            let stopping = stop.clone();
-            let stopped = async move {
-                stopping.cancelled().await;
-                closing.cancel();
-            };
-            let router = router.into_make_service_with_connect_info::<Origin>();
-            let serving = axum::serve(listener, router).with_graceful_shutdown(stopped);
-            let stopped = stop.clone().cancelled_owned();
-            let of_owner = async {
-                let Some((listener, router)) = admin else { return Ok(()) };
-                axum::serve(listener, router).with_graceful_shutdown(stopped).await
+            let service = |router| Service { router, node: node.clone(), stop: stop.clone() };
+            let clients = serve_port(port, tls, service(router));
+            let owner = async {
+                if let Some((listener, router)) = admin {
+                    serve_admin_socket(listener, service(router)).await;
+                }
             };
             let too_late = async {
                 stop.cancelled().await;
+                closing.cancel();
                 tokio::time::sleep(SHUTDOWN_GRACE).await;
             };
             tokio::select! {
-                result = async { tokio::try_join!(serving, of_owner) } => result.map(|_| ()),
+                biased;
                 () = too_late => {
                     tracing::warn!("requests were still in flight at the end of the grace period");
-                    Ok(())
                 }
+                ((), ()) = async { tokio::join!(clients, owner) } => {}
             }
+            Ok(())
         })
     }
 }
@@ -172,4 +172,6 @@ fn router(app: &App) -> Router {
         .layer(from_fn(deadline::enforce))
         .layer(from_fn(rest::render_problems))
         .layer(from_fn_with_state(app.clone(), measure))
+        // Builds the handlers' services once, rather than for each request.
+        .with_state(())
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use breccia_node::{Consistency, Credentials, Identity, Named, Node, Placement};
 use breccia_redis::front::{Backend, Call, InFlight, KeysOf, Merge, Pending, Status, Topology};
+use breccia_resources::memory::MemoryPool;
 use breccia_types::access::PasswordHash;
 use breccia_types::kv::{Page, Row, Scan};
 use breccia_types::strings::StringWrite;
@@ -54,6 +55,10 @@ impl NodeBackend {
 impl Backend for NodeBackend {
     fn clock(&self) -> &NodeClock {
         self.node.clock()
+    }
+
+    fn request_memory(&self) -> MemoryPool {
+        self.node.request_memory().clone()
     }
 
     fn write(&self, writes: Vec<StringWrite>) -> Box<dyn InFlight> {
@@ -189,10 +194,11 @@ impl Backend for NodeBackend {
     }
 
     fn status(&self) -> Pending<'_, Status> {
-        let node = self.node.clone();
+        let (node, may_observe) = (self.node.clone(), self.node.may_observe());
         Box::pin(async move {
             let status = tokio::task::spawn_blocking(move || node.status()).await;
             let status = status.map_err(RequestError::internal)?;
+            let shards = status.shards.iter().filter(|_| may_observe);
             Ok(Status {
                 id: status.id,
                 version: status.version,
@@ -200,7 +206,7 @@ impl Backend for NodeBackend {
                 budget_bytes: status.memory.budget_bytes,
                 cache_bytes: status.memory.cache_bytes,
                 write_buffer_bytes: status.memory.write_buffer_bytes,
-                disk_bytes: status.shards.iter().map(|shard| shard.disk_bytes).sum(),
+                disk_bytes: shards.map(|shard| shard.disk_bytes).sum(),
                 is_read_only: status.read_only.is_some(),
             })
         })

@@ -12,7 +12,7 @@ use crate::{Certificate, Extensions};
 pub struct Config {
     /// Where to listen; port 0 for any free one.
     pub address: SocketAddr,
-    /// The most connections at a time; one more gets an error and is closed.
+    /// The most connections at a time; further ones are rejected. A low limit on open files lowers it.
     pub connections_max: usize,
     /// What clients are shown that speak TLS, in place of a certificate of the cluster's CA.
     pub tls: Option<Certificate>,

@@ -3,29 +3,26 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use breccia_node::Node;
 use breccia_redis::front::metrics::Metrics;
 use breccia_redis::front::{Front, Options};
 use breccia_types::limits::SHUTDOWN_GRACE;
 use futures::future::BoxFuture;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::backend::NodeBackend;
 use super::config::Config;
-use crate::sockets;
+use crate::sockets::{Accepted, Port};
 use crate::stream::{Stream, Tls};
 
 /// What a client beyond the limit gets.
 const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 /// What a client gets that does not speak TLS and should.
 const NO_TLS: &[u8] = b"-ERR this port asks for TLS, as in redis-cli --tls\r\n";
-/// The pause after the operating system refused a connection, for want of descriptors say.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// The Redis protocol of one node, on a port of its own.
 ///
@@ -42,10 +39,9 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// ```
 pub struct Server {
     front: Front,
-    listener: TcpListener,
+    port: Port,
     tls: Arc<Tls>,
     address: SocketAddr,
-    connections_max: usize,
 }
 
 impl Server {
@@ -64,12 +60,12 @@ impl Server {
     /// If the listener has no address any more.
     pub fn over(listener: TcpListener, node: Node, config: Config) -> io::Result<Self> {
         let address = listener.local_addr()?;
-        let connections_max = config.connections_max;
+        let port = Port::new(listener, config.connections_max, TOO_MANY_CLIENTS);
         let tls = Arc::new(Tls::new(config.tls.clone(), &[], node.clone(), NO_TLS));
         let Config { is_advertised, keys_of, extensions, .. } = config;
         let options = Options { fsync: node.status().fsync, is_advertised, keys_of };
         let front = Front::new(NodeBackend::for_strangers(node, &extensions), options);
-        Ok(Self { front, listener, tls, address, connections_max })
+        Ok(Self { front, port, tls, address })
     }
 
     /// Where it listens.
@@ -90,33 +86,23 @@ impl Server {
     ///
     /// # Errors
     /// None at present: failed connections end by themselves.
-    pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, io::Result<()>> {
+    pub fn run(mut self, stop: CancellationToken) -> BoxFuture<'static, io::Result<()>> {
         Box::pin(async move {
             tracing::info!(address = %self.address, "serving the Redis protocol");
             let mut connections = JoinSet::new();
             loop {
                 let accepted = tokio::select! {
                     () = stop.cancelled() => break,
-                    accepted = self.listener.accept() => accepted,
+                    accepted = self.port.accept() => accepted,
                     Some(_) = connections.join_next() => continue,
                 };
-                match accepted {
-                    Ok((stream, _)) if connections.len() >= self.connections_max => {
-                        self.refuse(&stream);
-                    }
-                    Ok((stream, peer)) => match self.connection(stream, peer, &stop) {
-                        Ok(connection) => {
-                            connections.spawn(connection);
-                        }
-                        Err(error) => tracing::debug!(%peer, %error, "connection broke"),
-                    },
-                    Err(error) => {
-                        tracing::warn!(%error, "no connection accepted");
-                        sleep(ACCEPT_PAUSE).await;
-                    }
+                match accepted.map(|accepted| self.connection(accepted, &stop)) {
+                    Some(Ok(connection)) => drop(connections.spawn(connection)),
+                    Some(Err(error)) => tracing::debug!(%error, "connection broke"),
+                    None => self.front.metrics().on_refused(),
                 }
             }
-            drop(self.listener);
+            drop(self.port);
             let ended = async { while connections.join_next().await.is_some() {} };
             if timeout(SHUTDOWN_GRACE, ended).await.is_err() {
                 tracing::warn!("connections were left at the end of the grace period");
@@ -128,18 +114,14 @@ impl Server {
 
     fn connection(
         &self,
-        stream: TcpStream,
-        peer: SocketAddr,
+        Accepted { stream, peer, slot }: Accepted,
         stop: &CancellationToken,
-    ) -> io::Result<BoxFuture<'static, ()>> {
-        sockets::set_up(&stream)?;
+    ) -> io::Result<impl Future<Output = ()> + use<>> {
         let addresses = (peer, stream.local_addr()?);
-        Ok(self.front.serve(Box::new(Stream::new(stream, &self.tls)), addresses, stop))
-    }
-
-    /// A new socket takes so few bytes at once; if not, the client learns nothing.
-    fn refuse(&self, stream: &TcpStream) {
-        self.front.metrics().on_refused();
-        let _ = stream.try_write(TOO_MANY_CLIENTS);
+        let serving = self.front.serve(Box::new(Stream::new(stream, &self.tls)), addresses, stop);
+        Ok(async move {
+            serving.await;
+            drop(slot);
+        })
     }
 }

@@ -1,5 +1,6 @@
 //! Imports over REST.
 
+use breccia_resources::memory::Account;
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -129,18 +130,20 @@ async fn an_import_ends_at_the_deadline_its_client_set() {
 
 #[tokio::test]
 async fn refused_lines_give_their_memory_back_however_many_they_are() {
-    use breccia_server::http::limits::BODY_BYTES_IN_FLIGHT_MAX;
     let server = Running::start().await;
     server.create("t", "plain").await;
     let line = [vec![b'x'; 1 << 20], b"\n".to_vec()].concat();
-    let lines = BODY_BYTES_IN_FLIGHT_MAX / line.len() + 2;
+    let pool = server.node.request_memory();
+    // With this taken, the import cannot exceed the pool.
+    let oversize = Account::new(pool, 0).reservation();
+    assert!(oversize.try_grow(usize::MAX / 2));
+    let lines = pool.usage().capacity_bytes / line.len() + 2;
     let answer = server.send("POST", "/v1/tables/t/import", &[NDJSON], &line.repeat(lines)).await;
     assert_eq!(answer.ok()["rows_failed"], lines);
 }
 
 #[tokio::test]
 async fn lines_that_have_not_ended_stay_counted() {
-    use breccia_server::http::limits::BODY_BYTES_IN_FLIGHT_MAX;
     use breccia_types::limits::HTTP_BODY_BYTES_MAX;
     use tokio::io::AsyncWriteExt;
 
@@ -149,7 +152,7 @@ async fn lines_that_have_not_ended_stay_counted() {
     let head = head("POST", "/v1/tables/redis/import", &[NDJSON, ("content-length", "999999999")]);
     let request = [head.as_bytes(), b"\r\n\n\n\n\n", &vec![b'x'; HTTP_BODY_BYTES_MAX - 1]].concat();
     let mut streams = Vec::new();
-    for _ in 0..=BODY_BYTES_IN_FLIGHT_MAX / HTTP_BODY_BYTES_MAX {
+    for _ in 0..2 {
         let mut stream =
             tokio::net::TcpStream::connect(server.address).await.expect("a connection");
         let _may_be_cut_off = stream.write_all(&request).await;
@@ -157,5 +160,5 @@ async fn lines_that_have_not_ended_stay_counted() {
     }
     let ended = streams.iter().map(|stream| Box::pin(async { stream.peek(&mut [0]).await }));
     let first = tokio::time::timeout(PATIENCE, futures::future::select_all(ended)).await;
-    assert!(first.is_ok(), "all were taken, beyond the limit of all bodies");
+    assert!(first.is_ok(), "both were kept, although each exceeds the memory for requests");
 }

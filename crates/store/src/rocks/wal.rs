@@ -109,6 +109,9 @@ impl WriteAheadLog {
             // It is no longer transient, since only reopening the database clears it.
             let error = match error.clone() {
                 StoreError::Transient { operation, detail } => StoreError::Io { operation, detail },
+                quota @ StoreError::QuotaUsedUp { .. } => {
+                    StoreError::Io { operation: "write", detail: quota.to_string() }
+                }
                 other => other,
             };
             *state = LogState::Torn { error };

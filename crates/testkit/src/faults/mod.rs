@@ -23,7 +23,12 @@ use self::disk::SmallDisk;
 use self::network::Network;
 use self::node::Node;
 pub use self::overview::ShardLeader;
-use crate::process::Signal;
+use crate::process::{Signal, peak_resident_bytes, reset_peak_resident_bytes};
+
+/// The memory budget of each node, in bytes.
+pub const MEMORY_BUDGET_BYTES: usize = 64 << 20;
+/// Each node's limit on open files: the usual default of a login shell.
+pub const OPEN_FILES_MAX: u64 = 1_024;
 
 const HTTP_PORT: u16 = 7400;
 const RESP_PORT: u16 = 7379;
@@ -240,6 +245,22 @@ impl Cluster {
     #[must_use]
     pub fn row_bytes(&self) -> Vec<u64> {
         self.nodes.iter().map(Node::row_bytes).collect()
+    }
+
+    /// The most resident memory that each running node has had, in bytes.
+    ///
+    /// # Errors
+    /// If a node has exited.
+    pub fn peak_memory(&self) -> Result<Vec<usize>> {
+        self.nodes.iter().filter_map(Node::id).map(|id| Ok(peak_resident_bytes(id)?)).collect()
+    }
+
+    /// Restarts the measurement of [`Cluster::peak_memory`].
+    ///
+    /// # Errors
+    /// If a node has exited.
+    pub fn reset_peak_memory(&self) -> Result<()> {
+        Ok(self.nodes.iter().filter_map(Node::id).try_for_each(reset_peak_resident_bytes)?)
     }
 
     /// Whether the nodes have small disks.

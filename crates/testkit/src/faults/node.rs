@@ -11,7 +11,10 @@ use anyhow::{Context, Result, bail};
 use tokio::time::sleep;
 
 use super::network::Network;
-use super::{Address, ClusterConfig, HTTP_PORT, PEER_PORT, POLL_EVERY, RESP_PORT};
+use super::{
+    Address, ClusterConfig, HTTP_PORT, MEMORY_BUDGET_BYTES, OPEN_FILES_MAX, PEER_PORT, POLL_EVERY,
+    RESP_PORT,
+};
 use crate::http::HttpConnection;
 use crate::process::{Process, Signal, in_folder, preload};
 
@@ -103,17 +106,22 @@ impl Node {
         let started = Process::start(&mut command);
         let process =
             started.with_context(|| format!("cannot start {}", config.binary.display()))?;
+        process.limit_open_files(OPEN_FILES_MAX)?;
         self.process = Some(process);
         Ok(())
+    }
+
+    /// The id of its process, if it is running.
+    pub(super) fn id(&self) -> Option<u32> {
+        self.process.as_ref().map(Process::id)
     }
 
     fn arguments(&self, config: &ClusterConfig, peers: &[SocketAddr]) -> Vec<String> {
         let data = self.data.display().to_string();
         let mut arguments: Vec<String> =
-            ["serve", "--memory", "64MiB", "--fsync", "always", "--data", &data]
-                .map(str::to_owned)
-                .into();
+            ["serve", "--fsync", "always", "--data", &data].map(str::to_owned).into();
         let mut add = |name: &str, value: String| arguments.extend([name.to_owned(), value]);
+        add("--memory", format!("{}MiB", MEMORY_BUDGET_BYTES >> 20));
         add("--http", self.address.http.to_string());
         add("--resp", self.address.resp.to_string());
         add("--shards", config.shards.to_string());

@@ -5,6 +5,7 @@ mod disk;
 mod namespace;
 mod node;
 mod program;
+mod resources;
 mod running;
 
 pub use rustix::process::Signal;
@@ -14,4 +15,5 @@ pub use disk::SmallDisk;
 pub use namespace::Namespace;
 pub use node::{Node, breccia, kill_together, run_with, serve};
 pub use program::{Said, in_folder, preload, program, run};
+pub use resources::{allow_many_files, peak_resident_bytes, reset_peak_resident_bytes};
 pub use running::Process;

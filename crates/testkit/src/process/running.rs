@@ -5,7 +5,7 @@ use std::process::{Child, Command, ExitStatus};
 use std::thread::park_timeout;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, prlimit};
 
 /// How often a process is looked at that is to end.
 const POLL_EVERY: Duration = Duration::from_millis(5);
@@ -39,6 +39,16 @@ impl Process {
     /// If it has ended.
     pub fn signal(&self, signal: Signal) -> io::Result<()> {
         Ok(kill_process(Pid::from_child(&self.0), signal)?)
+    }
+
+    /// Lowers its limit on open files.
+    ///
+    /// # Errors
+    /// If it has exited.
+    pub fn limit_open_files(&self, files: u64) -> io::Result<()> {
+        let limit = Rlimit { current: Some(files), maximum: Some(files) };
+        prlimit(Some(Pid::from_child(&self.0)), Resource::Nofile, limit)?;
+        Ok(())
     }
 
     /// How it ended, if it has.

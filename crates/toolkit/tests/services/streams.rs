@@ -36,6 +36,31 @@ async fn a_stream_counts_once_however_often_it_is_sent_and_its_replies_are_combi
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn streams_that_are_not_read_make_way_for_a_new_one() {
+    let member = open(&[]).await;
+    let start = async |count: u64| {
+        let request = count.encode_to_vec().into();
+        member.calls.call_stream((NAME, "Numbers"), request, Caller::default()).await
+    };
+    let mut unread = Vec::new();
+    for _ in 0..STREAMS_MAX {
+        unread.push(start(7_000).await.expect("starts"));
+    }
+    let replies: Vec<_> = start(10).await.expect("gets a slot").collect().await;
+    assert_eq!(replies.iter().flatten().count(), 10);
+    let mut complete = 0;
+    for stream in unread {
+        let replies: Vec<_> = stream.collect().await;
+        match replies.last().expect("a reply") {
+            Ok(_) => complete += usize::from(replies.len() == 7_000),
+            Err(error) => assert!(error.to_string().contains("was not read"), "{error}"),
+        }
+    }
+    assert_eq!(complete, STREAMS_MAX - 1, "only one stream was ended");
+    member.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_is_divided_among_its_keys_and_counts_once() {
     let member = open(&[]).await;
     let names = (0..300).map(|at| format!("counter-{}", at % 100)).collect();

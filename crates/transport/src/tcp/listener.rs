@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_resources::descriptors;
 use thiserror::Error;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -31,6 +32,8 @@ pub struct Listener {
     handler: Arc<dyn Handler>,
     shared: Arc<Shared>,
     room: Arc<Semaphore>,
+    /// Each connection holds a clone during its handshake.
+    handshakes: Arc<()>,
 }
 
 /// Why a node cannot listen.
@@ -54,7 +57,7 @@ impl Listener {
         let local_addr = socket.local_addr().map_err(failed)?;
         shared.set_address(local_addr.to_string());
         let room = Arc::new(Semaphore::new(CONNECTIONS_ACCEPTED_MAX));
-        Ok(Self { socket, local_addr, handler, shared, room })
+        Ok(Self { socket, local_addr, handler, shared, room, handshakes: Arc::default() })
     }
 
     /// Where it listens: with port 0, the port that was found.
@@ -83,12 +86,17 @@ impl Listener {
 
     fn on_accepted(&self, socket: TcpStream, from: SocketAddr) {
         self.shared.metrics.accepted.increment();
-        let Ok(room) = Arc::clone(&self.room).try_acquire_owned() else {
+        // Anyone can open a connection, and must not be able to use up the node's descriptors.
+        let may_start = Arc::strong_count(&self.handshakes) <= descriptors::handshakes_max();
+        let room = Arc::clone(&self.room).try_acquire_owned().ok();
+        let Some(room) = room.filter(|_| may_start) else {
             self.shared.metrics.turned_away.increment();
             return;
         };
         let (shared, handler) = (Arc::clone(&self.shared), Arc::clone(&self.handler));
+        let handshake = Arc::clone(&self.handshakes);
         self.shared.tasks.spawn(async move {
+            let _handshake = handshake;
             if let Err(error) = greet(&shared, (socket, room), from, handler).await {
                 shared.metrics.greetings_failed.increment();
                 tracing::debug!(%from, %error, "no connection");

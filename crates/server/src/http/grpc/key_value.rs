@@ -4,19 +4,21 @@ use breccia_api::v1;
 use breccia_api::v1::key_value_server::KeyValue;
 use breccia_node::{Named, Node};
 use breccia_service::RowFormats;
-use breccia_types::kv::{KvWrite, Page};
+use breccia_types::kv::{KvWrite, Page, Scanned};
 use breccia_types::limits::MULTI_GET_KEYS_MAX;
 use breccia_types::{RequestError, Table, Timestamp};
 use futures::stream::{self, StreamExt, TryStreamExt, try_unfold};
 use tonic::Request;
 
 use super::{Messages, Refusal, status_of, wire};
+use crate::http::admission::RequestMemory;
 use crate::http::app::App;
 use crate::http::command::{self, RowCommand, write_row};
 use crate::http::deadline::Deadline;
+use crate::http::limits::MULTI_GET_BYTES_MAX;
+use crate::http::reduction;
 use crate::http::scanner::{ScanBounds, Scanner};
 use crate::http::versions::version_page;
-use crate::http::{multi_get, reduction};
 
 type Result<T, E = RequestError> = std::result::Result<T, E>;
 
@@ -63,7 +65,7 @@ async fn multi_get(
         if asked.keys.len() > MULTI_GET_KEYS_MAX {
             return Err(RequestError::TooManyKeys { keys: asked.keys.len() });
         }
-        let found = multi_get::multi_get(node, &table, &asked.keys).await?.into_iter();
+        let found = node.multi_get_all(&table, &asked.keys, MULTI_GET_BYTES_MAX).await?.into_iter();
         let rows = found.map(|row| row.map(|row| wire::row((node.row_formats(), &table), row)));
         rows.map(|row| Ok(v1::GetResponse { row: row.transpose()? })).collect()
     });
@@ -125,7 +127,7 @@ async fn scan(
     app: App,
     request: Request<v1::ScanRequest>,
 ) -> Result<Messages<v1::ScanPage>, Refusal> {
-    let bounds = bounds(&app, &request, Some(request.get_ref().limit).filter(|limit| *limit > 0))?;
+    let bounds = bounds(&app, &request, Some(request.get_ref().limit).filter(|limit| *limit > 0));
     let table = app.node.table(&request.get_ref().table).await?;
     let scan = wire::scan(request.into_inner())?;
     let scanner = Scanner::new(app.node.clone(), Node::scan, table, scan, bounds);
@@ -136,7 +138,7 @@ async fn scan_versions(
     app: App,
     request: Request<v1::ScanVersionsRequest>,
 ) -> Result<Messages<v1::ScanVersionsPage>, Refusal> {
-    let bounds = bounds(&app, &request, None)?;
+    let bounds = bounds(&app, &request, None);
     let table = app.node.table(&request.get_ref().table).await?;
     let scan = wire::version_scan(request.into_inner())?;
     let scanner = Scanner::new(app.node.clone(), Node::scan_versions, table, scan, bounds);
@@ -147,11 +149,12 @@ async fn reduce(
     app: App,
     request: Request<v1::ReduceRequest>,
 ) -> Result<Messages<v1::ReduceResponse>, Refusal> {
-    let permit = app.admission.open_scan().map_err(Refusal::Busy)?;
+    let permit = app.admission.start_reduction().map_err(Refusal::Busy)?;
     let within = reduction::within(Deadline::of(request.extensions()));
+    let memory = RequestMemory::account_of(request.extensions(), &app).reservation();
     let asked = wire::reduction(request.into_inner(), within)?;
     let shards = app.node.placement().shards().count();
-    let events = reduction::run(app, asked, permit);
+    let events = reduction::run(app, asked, permit, memory);
     let messages = events.map_ok(move |event| wire::reduce_response(event, shards));
     Ok(messages.map_err(|error| status_of(&error)).boxed())
 }
@@ -186,17 +189,13 @@ async fn count(app: App, request: Request<v1::CountRequest>) -> Result<v1::Count
     Ok(v1::CountResponse { rows })
 }
 
-fn bounds<T>(
-    app: &App,
-    request: &Request<T>,
-    rows_max: Option<u64>,
-) -> Result<ScanBounds, Refusal> {
-    let permit = app.admission.open_scan().map_err(Refusal::Busy)?;
-    Ok(ScanBounds { rows_max, deadline: Deadline::of(request.extensions()), permit })
+fn bounds<T>(app: &App, request: &Request<T>, rows_max: Option<u64>) -> ScanBounds {
+    let account = RequestMemory::account_of(request.extensions(), app);
+    ScanBounds { rows_max, deadline: Deadline::of(request.extensions()), account }
 }
 
 /// The pages of a scan, each as the messages that `to_wire` makes of it.
-fn messages_of<R: Send + 'static, W: Send + 'static>(
+fn messages_of<R: Scanned + Send + 'static, W: Send + 'static>(
     scanner: Scanner<R>,
     to_wire: impl Fn((&RowFormats, &Table), Page<R>) -> Result<Vec<W>> + Copy + Send + 'static,
 ) -> Messages<W> {

@@ -14,7 +14,7 @@ use super::problem::Problem;
 use super::rows::{RowBody, content, expiry};
 use crate::http::app::App;
 use crate::http::command::{self, RowCommand};
-use crate::http::multi_get;
+use crate::http::limits::MULTI_GET_BYTES_MAX;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -158,7 +158,7 @@ pub(super) async fn multi_get(
     let keys: Vec<Bytes> = body.keys.into_iter().map(|key| key.0).collect();
     let (node, keys) = (&app.node, &keys);
     let rows = node.on_table(&table, async |on: Named| {
-        let found = multi_get::multi_get(node, &on.table, keys).await?.into_iter();
+        let found = node.multi_get_all(&on.table, keys, MULTI_GET_BYTES_MAX).await?.into_iter();
         found
             .map(|row| {
                 row.map(|row| RowBody::new((node.row_formats(), &on.table), row)).transpose()

@@ -71,7 +71,7 @@ pub(super) async fn reduce(
     JsonBody(body): JsonBody<ReduceBody>,
 ) -> Result<Json<ReducedBody>, Problem> {
     let asked = body.into_asked(table, Deadline::of(&extensions))?;
-    let permit = app.admission.open_scan()?;
+    let permit = app.admission.start_reduction()?;
     let meter = Arc::new(Meter::default());
     let reduced = reduction::reduce(app, asked, meter, permit).await?;
     Ok(Json(ReducedBody::new(reduced)?))

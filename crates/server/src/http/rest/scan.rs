@@ -16,6 +16,7 @@ use super::extract::{Idempotency, Params, PathParts, Reading, accepts, invalid};
 use super::octets::{KeyEncoding, decode_base64url, encode_base64url};
 use super::problem::{Problem, ProblemBody};
 use super::rows::RowBody;
+use crate::http::admission::RequestMemory;
 use crate::http::app::App;
 use crate::http::command;
 use crate::http::deadline::Deadline;
@@ -84,7 +85,7 @@ pub(super) async fn scan(
         let bounds = ScanBounds {
             rows_max: limit,
             deadline: Deadline::of(&extensions),
-            permit: app.admission.open_scan()?,
+            account: RequestMemory::account_of(&extensions, &app),
         };
         let table = app.node.table(&table).await?;
         return Ok(stream(Scanner::new(
