@@ -10,6 +10,7 @@ use breccia_prove::cluster::ClusterConfig;
 use breccia_prove::nemesis::{Fault, Patience};
 use breccia_prove::run::{RunConfig, run};
 use breccia_prove::workload::WorkloadConfig;
+use breccia_testkit::process::allow_many_files;
 use clap::Parser;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -47,7 +48,7 @@ struct Arguments {
     #[arg(long)]
     seed: Option<u64>,
     /// Faults, separated by commas: kill, kill-all, terminate, pause, slow, partition, one-way,
-    /// link, disk, disks, wipe, clock, big, or none [default: all that so many nodes must survive]
+    /// link, disk, disks, wipe, clock, big, hog, or none [default: all that so many nodes must survive]
     #[arg(long)]
     faults: Option<String>,
     /// Take faults too that the nodes cannot survive, to see that it is noticed
@@ -140,6 +141,7 @@ fn prove(arguments: &Arguments) -> Result<ExitCode> {
     if needs_namespaces && std::env::var_os(INSIDE).is_none() {
         return Err(enter_namespaces(config.cluster.has_network));
     }
+    allow_many_files();
     println!("seed {}", config.workload.seed);
     let runtime = tokio::runtime::Runtime::new()?;
     let report = runtime.block_on(async {

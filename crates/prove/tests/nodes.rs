@@ -91,6 +91,11 @@ fn three_nodes_of_which_one_loses_its_data_or_room_are_linearizable() {
 }
 
 #[test]
+fn three_nodes_with_greedy_clients_keep_serving_within_their_memory_bound() {
+    assert_kept(&["--nodes", "3", "--seconds", "10", "--faults", "hog"]);
+}
+
+#[test]
 fn the_calls_of_a_service_are_linearizable_while_leaders_are_killed_stopped_and_cut_off() {
     let register = program("examples/register");
     let arguments = ["--service", "--nodes", "3", "--seconds", "20"];

@@ -34,6 +34,7 @@ pub(super) fn outcome_of_reply(error: &str) -> Outcome {
         // A node that shuts down may have applied what it had begun.
         "CLUSTERDOWN" if error.contains("shutting down") => Outcome::Unknown(text),
         "BUSY" | "MISCONF" | "CLUSTERDOWN" | "MOVED" | "ASK" | "LOADING" => Outcome::Refused(text),
+        "ERR" if error.contains("max number of clients") => Outcome::Refused(text),
         // Only numbers are counted up, and what is wrong with a request is not sent.
         "ERR" | "WRONGTYPE" | "CROSSSLOT" => Outcome::Unexpected(text),
         _ => Outcome::Unknown(text),
@@ -53,6 +54,7 @@ mod tests {
         };
         for (error, refused) in [
             ("BUSY too much is waiting for s1; try again a little later", Some(true)),
+            ("ERR max number of clients reached", Some(true)),
             ("MISCONF the node is read-only: full", Some(true)),
             ("CLUSTERDOWN s1 is out of service: no leader", Some(true)),
             ("CLUSTERDOWN the node is shutting down", Some(false)),

@@ -34,6 +34,8 @@ pub enum Fault {
     Clock,
     /// A node is away while values of up to 64 MB are written, or of 8 MB if its disk is small.
     Big,
+    /// Idle, half-open, slow and very large clients compete for a node's descriptors and memory.
+    Hog,
 }
 
 /// There is no such fault.
@@ -46,7 +48,7 @@ pub struct UnknownFault {
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::Kill,
         Self::KillAll,
         Self::Terminate,
@@ -60,6 +62,7 @@ impl Fault {
         Self::Wipe,
         Self::Clock,
         Self::Big,
+        Self::Hog,
     ];
 
     /// Its name on the command line.
@@ -79,6 +82,7 @@ impl Fault {
             Self::Wipe => "wipe",
             Self::Clock => "clock",
             Self::Big => "big",
+            Self::Hog => "hog",
         }
     }
 

@@ -6,6 +6,7 @@ use anyhow::{Context, Result, bail};
 use tokio::time::sleep;
 
 use super::fault::Fault;
+use super::hog::hog;
 use super::plan::{Step, Victim};
 use super::rows::{BALLAST_WITHIN, ROWS_WITHIN, Rows, exhaust};
 use crate::cluster::{Cluster, Fill};
@@ -156,6 +157,7 @@ impl Injection<'_> {
             }
             Fault::Clock => self.set_clock_wrong().await,
             Fault::Big => self.write_big_rows().await,
+            Fault::Hog => hog(self.cluster, node, hold).await,
         }
     }
 

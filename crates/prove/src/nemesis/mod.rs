@@ -1,6 +1,7 @@
 //! Faults: what can happen to nodes, what happens next, and how it is done.
 
 mod fault;
+mod hog;
 mod inject;
 mod plan;
 mod rows;

@@ -64,6 +64,7 @@ impl Planner {
             Fault::Kill | Fault::KillAll | Fault::Terminate => random.random_range(0..3_000),
             Fault::Wipe | Fault::Clock | Fault::Big => random.random_range(0..1_000),
             Fault::Slow | Fault::Disk | Fault::Disks => random.random_range(2_000..5_000),
+            Fault::Hog => random.random_range(6_000..10_000),
             Fault::Pause | Fault::Partition | Fault::OneWay | Fault::Link => {
                 random.random_range(3_000..8_000)
             }
