@@ -74,19 +74,13 @@ impl Gatherer {
     fn targets(&self, stage: &Stage) -> Result<Vec<Target>> {
         let StagePlan { scan, keys, .. } = stage.plan()?;
         let (table, mut ranges) = (&scan.table, keys.ranges());
-        let are_keys = ranges.iter().all(|range| range.only_key().is_some());
-        if ranges.is_empty() || !(scan.has_plain_keys() || are_keys) {
+        // The text of a service's key does not always parse back to that key.
+        if ranges.is_empty() || !scan.has_plain_keys() {
             ranges = vec![scan.keys.clone()];
         }
         let stored = ranges.into_iter().map(|range| self.node.stored_keys(table, range));
-        let mut ranges = stored.collect::<Result<Vec<_>, _>>().map_err(external)?;
-        // Several texts can name the same key of a service.
-        ranges.sort_by(|a, b| a.from.cmp(&b.from));
-        ranges.dedup_by(|a, b| a.from == b.from);
-        let mut groups = self.node.readable_groups(table, &ranges).map_err(external)?;
-        if !scan.has_plain_keys() {
-            groups = ranges.chunks(1).collect();
-        }
+        let ranges = stored.collect::<Result<Vec<_>, _>>().map_err(external)?;
+        let groups = self.node.readable_groups(table, &ranges).map_err(external)?;
         let shard_count = self.node.shards_of(table, &KeyRange::default()).len();
         let (mut targets, mut asked) = (Vec::new(), BTreeSet::new());
         for group in groups {

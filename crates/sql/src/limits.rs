@@ -71,8 +71,9 @@ pub struct Limits {
     /// Bytes that the sorts, joins and aggregations of one query may use on the node that received
     /// it. A query that needs more fails.
     pub memory_bytes: usize,
-    /// Queries that compute their first rows at a time; the others wait. As many again may sort or
-    /// join whole tables. A query whose rows are being read does not count.
+    /// Queries that compute their first rows at a time; the others wait. As many again may start to
+    /// scan whole tables, and as many may sort or join them. A query whose rows are being read does
+    /// not count.
     pub queries_at_once: usize,
 }
 

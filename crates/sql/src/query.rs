@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use breccia_functions::{FunctionVersion, Functions};
-use breccia_node::{Consistency, Node};
+use breccia_node::{Consistency, Node, RequestContext};
 use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
 use breccia_types::reduce::{Coverage, Gaps, Meter, Misfits, Scope};
 use breccia_types::{RequestError, Table};
@@ -50,8 +50,10 @@ pub struct Sql {
     limits: Limits,
     memory: Arc<Memory>,
     turns: Arc<Turns>,
-    /// Queries that read whole tables before their first row have their own queue, so that short
-    /// queries do not wait behind them.
+    /// Queries that return the rows of whole tables move to this queue once they are planned, so
+    /// that short queries do not wait behind them.
+    scan_turns: Arc<Turns>,
+    /// The same for queries that sort or join such rows before they return any.
     large_turns: Arc<Turns>,
     buffers: Arc<Buffers>,
     workers: Arc<Workers>,
@@ -163,6 +165,7 @@ impl Sql {
             functions,
             limits,
             turns: Arc::new(Turns::new(limits.queries_at_once, QUERIES_WAITING_MAX)),
+            scan_turns: Arc::new(Turns::new(limits.queries_at_once, QUERIES_WAITING_MAX)),
             large_turns: Arc::new(Turns::new(limits.queries_at_once, LARGE_QUERIES_WAITING_MAX)),
             buffers: Arc::new(Buffers::new(limits.shared_bytes() / 4)),
             workers: Arc::new(Workers::new(Arc::clone(&memory))),
@@ -196,7 +199,8 @@ impl Sql {
             let (this, request) =
                 (self.clone(), Request { sql: sql.to_owned(), asked, meter, account });
             // In a task, because this future may be polled at the pace of a client.
-            let starting = AbortOnDropHandle::new(tokio::spawn(this.start(request)));
+            let starting = RequestContext::current().scope(this.start(request));
+            let starting = AbortOnDropHandle::new(tokio::spawn(starting));
             starting.await.map_err(|error| SqlError::failed(&error))?
         })
     }
@@ -208,20 +212,24 @@ impl Sql {
         Buffer::new(Arc::clone(&self.buffers), self.memory.account(Role::Query, within), within)
     }
 
-    async fn start(self, request: Request) -> Result<Answer, SqlError> {
+    async fn start(self, mut request: Request) -> Result<Answer, SqlError> {
+        let begun = tokio::time::Instant::now();
         let (within, account) = (request.asked.within, Arc::clone(&request.account));
         let text = account.reserve(2 * request.sql.len()).await;
         let _text = text.map_err(|error| SqlError::of_running(&error, &account))?;
         let turn = self.turns.take(within).await?;
-        let (this, tables) = (self.clone(), self.tables(&request.asked).await?);
+        let context = breccia_node::RequestContext::default();
+        let context = begun.checked_add(within).map_or(context, |at| context.with_deadline(at));
+        let (this, tables) = (self.clone(), context.scope(self.tables(&request.asked)).await?);
+        // The stages must end in time to report why a shard could not be read.
+        request.asked.within = within.saturating_sub(begun.elapsed());
         let planning = tokio::task::spawn_blocking(move || this.plan(&request, &tables, turn));
         let (mut planned, explain) = planning.await.map_err(|error| SqlError::failed(&error))??;
-        if explain != Some(Explain::Plan)
-            && planned.stages.iter().any(Stage::is_paged)
-            && !guard::is_streaming(&planned.job.plan)
-        {
+        if explain != Some(Explain::Plan) && planned.stages.iter().any(Stage::may_return_table) {
+            let is_scan = guard::is_streaming(&planned.job.plan);
+            let turns = if is_scan { &self.scan_turns } else { &self.large_turns };
             drop(planned.job.turn);
-            planned.job.turn = self.large_turns.take(within).await?;
+            planned.job.turn = turns.take(within).await?;
         }
         match explain {
             None => planned.answer(&self.workers),
@@ -389,6 +397,34 @@ mod tests {
     use datafusion::arrow::datatypes::DataType;
 
     use super::*;
+
+    #[tokio::test]
+    async fn short_queries_do_not_wait_for_the_turns_of_scans_and_sorts() {
+        let modules = breccia_functions::Modules::new();
+        let mut config = breccia_node::NodeConfig::in_memory();
+        config.reduce.reductions = crate::with_stages(Default::default(), Arc::clone(&modules));
+        let node = Node::open(config).await.expect("opens");
+        let limits = Limits { queries_at_once: 1, ..Limits::default() };
+        let sql = Sql::new(node.clone(), Functions::new(node, modules), limits);
+        let (asked, meter) = (Asked::default(), Arc::default());
+        let _scanning = sql.scan_turns.take(asked.within).await.expect("is free");
+        let _sorting = sql.large_turns.take(asked.within).await.expect("is free");
+        let long = ["select * from redis", "select * from redis order by 2"];
+        let long = futures::future::select_all(long.map(|text| sql.query(text, &asked, &meter)));
+        let short = async {
+            for text in
+                ["select 1", "select count(*) from redis", "select * from redis where _key = 'a'"]
+            {
+                let mut answer = sql.query(text, &asked, &meter).await.expect("starts");
+                answer.batches.next().await.transpose().expect("runs");
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = long => panic!("a scan or sort has started without its turn"),
+            () = short => {}
+        }
+    }
 
     #[test]
     fn columns_of_one_name_get_names_of_their_own() {

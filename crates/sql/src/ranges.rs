@@ -88,6 +88,11 @@ impl KeySet {
         self.0.iter().map(|span| range(&span.from, &span.to)).collect()
     }
 
+    /// Whether each range is one key.
+    pub(crate) fn are_single_keys(&self) -> bool {
+        self.0.iter().all(|span| range(&span.from, &span.to).only_key().is_some())
+    }
+
     /// A superset of the keys for which a condition is true, where the key is column `at`.
     fn matching(condition: &Arc<dyn PhysicalExpr>, at: usize) -> Self {
         Self::bounded_by(condition, at).unwrap_or_else(|| Self::prefix(b""))

@@ -146,6 +146,11 @@ impl Stage {
         self.request.is_paged
     }
 
+    /// Whether it returns rows, and neither a limit nor a list of keys bounds their number.
+    pub(crate) fn may_return_table(&self) -> bool {
+        self.is_paged() && !self.plan().is_ok_and(|stage| stage.keys.are_single_keys())
+    }
+
     /// The same stage with pages of this size.
     pub(crate) fn with_page_bytes(&self, bytes: usize) -> Self {
         let mut stage = self.clone();
