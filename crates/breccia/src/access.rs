@@ -143,7 +143,7 @@ struct AccessDocument {
 
 /// Adds, lists, changes and removes users.
 pub(crate) async fn user(args: UserArgs) -> Result<Exit> {
-    let server = Server::connect(&args.server.server).await?;
+    let server = args.server.connect().await?;
     let said = match &args.command {
         UserCommand::List => return list(&server, args.server.json).await,
         UserCommand::Create { name } => {
@@ -199,7 +199,7 @@ fn show_token(token: &Token) -> String {
 
 /// Gives rights.
 pub(crate) async fn grant(args: GrantArgs) -> Result<Exit> {
-    let server = Server::connect(&args.server.server).await?;
+    let server = args.server.connect().await?;
     for grant in checked_grants(&args)? {
         server.ask(server.grant(&args.user, grant)).await?;
     }
@@ -208,7 +208,7 @@ pub(crate) async fn grant(args: GrantArgs) -> Result<Exit> {
 
 /// Takes rights away.
 pub(crate) async fn revoke(args: GrantArgs) -> Result<Exit> {
-    let server = Server::connect(&args.server.server).await?;
+    let server = args.server.connect().await?;
     let mut grants = checked_grants(&args)?;
     // Admins who revoke their own permissions need `admin` until the last request.
     grants.sort_by_key(|grant| grant.right == Right::Admin);
@@ -236,7 +236,7 @@ fn all_of(args: &GrantArgs) -> String {
 
 /// Makes a token, or ends one.
 pub(crate) async fn token(args: TokenArgs) -> Result<Exit> {
-    let server = Server::connect(&args.server.server).await?;
+    let server = args.server.connect().await?;
     if let Some(id) = &args.revoke {
         server.ask(server.revoke_token(&args.user, id)).await?;
         return done(&args.server, &format!("the token {id} of {} counts no more", args.user));
@@ -259,7 +259,7 @@ pub(crate) async fn token(args: TokenArgs) -> Result<Exit> {
 
 /// Shows or says whether users must sign in.
 pub(crate) async fn secure(args: SecureArgs) -> Result<Exit> {
-    let server = Server::connect(&args.server.server).await?;
+    let server = args.server.connect().await?;
     let access = match args.access {
         Some(access) => {
             server.ask(server.secure(access)).await?;
@@ -295,7 +295,7 @@ fn meaning(access: &str) -> String {
 
 /// Shows who the node takes this command line for.
 pub(crate) async fn whoami(args: ServerArgs) -> Result<Exit> {
-    let server = Server::connect(&args.server).await?;
+    let server = args.connect().await?;
     let answer = server.ask(server.who_am_i()).await?;
     if args.json {
         let user = answer.user.map(UserDocument::try_from).transpose()?;

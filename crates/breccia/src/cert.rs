@@ -66,7 +66,7 @@ struct JoinTokenDocument {
 
 /// Shows the CA, or replaces it.
 pub(crate) async fn cert(args: CertArgs) -> Result<Exit> {
-    let server = Server::connect(&args.server.server).await?;
+    let server = args.server.connect().await?;
     let mut told = server.ask(server.authority()).await?;
     if told.fingerprint.is_empty() {
         let message = "an open cluster has no CA: `breccia secure mixed` or `required` makes one";
@@ -133,7 +133,7 @@ async fn until_rotated(server: &Server) -> Result<AuthorityResponse, Failure> {
 
 /// Prints what a new node needs.
 pub(crate) async fn join_token(args: JoinTokenArgs) -> Result<Exit> {
-    let server = Server::connect(&args.server.server).await?;
+    let server = args.server.connect().await?;
     let made = server.ask(server.create_join_token(args.lasts)).await?;
     let (token, addresses, expires_at) = (made.token, made.addresses, made.expires_at_micros);
     if args.server.json {

@@ -20,7 +20,9 @@ use crate::units::parse_duration;
 const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
 
 /// How long a page of a scan may take: nodes have limits of their own, and a network may be slow.
-pub(crate) const PAGE_WITHIN: Duration = Duration::from_secs(24 * 60 * 60);
+const PAGE_WITHIN: Duration = Duration::from_secs(24 * 60 * 60);
+/// How long a query or a reduction may take.
+const QUERY_WITHIN: Duration = Duration::from_secs(5 * 60);
 
 /// Arguments of every client command.
 #[derive(Debug, Clone, Args)]
@@ -34,6 +36,25 @@ pub(crate) struct ServerArgs {
     /// Print JSON
     #[arg(long, global = true)]
     pub(crate) json: bool,
+    /// How long each request, or each page of a scan, may take; for writes at most 5m [default:
+    /// 30s; 5m for sql and reduce; no limit for the rows of an import]
+    #[arg(long, global = true, value_name = "D", value_parser = parse_duration)]
+    pub(crate) timeout: Option<Duration>,
+}
+
+impl ServerArgs {
+    /// Connects to the node; see [`Server::connect`].
+    pub(crate) async fn connect(&self) -> Result<Server, Failure> {
+        Server::connect_within(&self.server, &Login::at(&self.server)?, self.timeout).await
+    }
+
+    pub(crate) fn page_timeout(&self) -> Duration {
+        self.timeout.unwrap_or(PAGE_WITHIN)
+    }
+
+    pub(crate) fn query_timeout(&self) -> Duration {
+        self.timeout.unwrap_or(QUERY_WITHIN)
+    }
 }
 
 /// How old the answer of a read may be.
@@ -65,6 +86,8 @@ pub(crate) fn set<R, T>(request: R, given: Option<T>, option: impl FnOnce(R, T) 
 pub(crate) struct Server {
     client: Client,
     address: String,
+    /// What --timeout says, which is the client's default deadline then.
+    pub(crate) timeout: Option<Duration>,
 }
 
 impl Deref for Server {
@@ -86,7 +109,16 @@ impl Server {
 
     /// The same with this login.
     pub(crate) async fn connect_with(address: &str, login: &Login) -> Result<Self, Failure> {
+        Self::connect_within(address, login, None).await
+    }
+
+    async fn connect_within(
+        address: &str,
+        login: &Login,
+        timeout: Option<Duration>,
+    ) -> Result<Self, Failure> {
         let builder = Client::builder().connect_timeout(CONNECT_DEADLINE).tries_max(1);
+        let builder = set(builder, timeout, ClientBuilder::deadline);
         let builder = set(builder, login.token.as_ref(), ClientBuilder::token);
         let builder = set(builder, login.ca.as_ref(), ClientBuilder::trust);
         let address = Self::plain(address);
@@ -96,7 +128,7 @@ impl Server {
             return Err(Failure::fix(format!("no TLS with {address}: {reason}")));
         }
         match connected {
-            Ok(client) => Ok(Self { client, address: address.to_owned() }),
+            Ok(client) => Ok(Self { client, address: address.to_owned(), timeout }),
             Err(error @ Error::InvalidCertificates { .. }) => {
                 Err(Failure::usage(format!("{TRUSTED}: {error}")))
             }
@@ -149,6 +181,9 @@ impl Server {
 
 /// What to do, if it was TLS that kept a connection from being made.
 fn tls_trouble(error: &Error) -> Option<String> {
+    if let Some(advice) = error.certificate_advice() {
+        return Some(advice.to_owned());
+    }
     let first: &(dyn std::error::Error + 'static) = error;
     let mut causes = std::iter::successors(Some(first), |error| error.source());
     let error: &rustls::Error = causes

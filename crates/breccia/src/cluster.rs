@@ -8,7 +8,7 @@ use breccia_client::admin::{Severity, Shard};
 use breccia_types::NodeId;
 use serde::Serialize;
 
-use crate::client::{Server, ServerArgs};
+use crate::client::ServerArgs;
 use crate::exit::Exit;
 use crate::rows::{write_json, write_line};
 use crate::table_view::TableView;
@@ -27,7 +27,7 @@ struct Placed<'a> {
 
 /// Shows how the node is.
 pub(crate) async fn status(args: ServerArgs) -> Result<Exit> {
-    let server = Server::connect(&args.server).await?;
+    let server = args.connect().await?;
     let status = server.ask(server.status()).await?;
     if args.json {
         // The command line has its own name for one member of what REST answers.
@@ -77,7 +77,7 @@ pub(crate) async fn status(args: ServerArgs) -> Result<Exit> {
 
 /// Lists the nodes.
 pub(crate) async fn nodes(args: ServerArgs) -> Result<Exit> {
-    let server = Server::connect(&args.server).await?;
+    let server = args.connect().await?;
     let nodes = server.ask(server.nodes()).await?.nodes;
     if args.json {
         write_json(&nodes)?;
@@ -120,7 +120,7 @@ pub(crate) async fn nodes(args: ServerArgs) -> Result<Exit> {
 
 /// Lists the shards.
 pub(crate) async fn shards(args: ServerArgs) -> Result<Exit> {
-    let server = Server::connect(&args.server).await?;
+    let server = args.connect().await?;
     let reply = server.ask(server.shards()).await?;
     if args.json {
         let shards = reply.shards.iter().map(|shard| Placed { epoch: reply.epoch, shard });
@@ -196,7 +196,7 @@ fn state(shard: &Shard) -> String {
 
 /// Looks for trouble. The answer is [`Exit::Operator`] if something is out of service.
 pub(crate) async fn doctor(args: ServerArgs) -> Result<Exit> {
-    let server = Server::connect(&args.server).await?;
+    let server = args.connect().await?;
     let findings = server.ask(server.doctor()).await?.findings;
     let critical = findings.iter().any(|finding| finding.severity() == Severity::Critical);
     if args.json {

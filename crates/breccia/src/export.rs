@@ -6,7 +6,7 @@ use anyhow::Result;
 use breccia_client::{Row, RowVersion, TableKind, TableOptions};
 use clap::{Args, ValueEnum};
 
-use crate::client::{PAGE_WITHIN, Server, ServerArgs};
+use crate::client::ServerArgs;
 use crate::exit::Exit;
 use crate::exported::csv::{Header, Versions};
 use crate::exported::{Content, ExportedRow};
@@ -68,14 +68,15 @@ enum ExportFormat {
 pub(crate) async fn run(args: ExportArgs) -> Result<Exit> {
     let prefix = payload::read(args.prefix.as_deref().unwrap_or_default(), args.key_base64)?;
     let range = Range { prefix, ..Range::default() };
-    let server = Server::connect(&args.server.server).await?;
+    let server = args.server.connect().await?;
     let table = server.ask(server.table(&args.table)).await?;
     let options = &table.description().options;
     // Rows of other tables have one version each.
     let is_all = args.versions && options.kind == TableKind::Versioned;
     let versions = if is_all { Versions::All } else { Versions::Latest };
-    let scan =
-        |prefix: &[u8]| table.scan().prefix(prefix).page_rows(PAGE_ROWS).deadline(PAGE_WITHIN);
+    let scan = |prefix: &[u8]| {
+        table.scan().prefix(prefix).page_rows(PAGE_ROWS).deadline(args.server.page_timeout())
+    };
     // The scan starts first, so that an export which is denied writes nothing.
     let begin = || {
         let out = BufWriter::new(std::io::stdout());

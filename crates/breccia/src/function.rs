@@ -108,11 +108,10 @@ struct CallArgs {
 /// Carries out a `fn` command.
 pub(crate) async fn run(args: FnArgs) -> Result<Exit> {
     let json = args.server.json;
-    let address = &args.server.server;
     match args.command {
         FnCommand::Deploy(deploy) => {
             let module = read(&deploy.file)?;
-            let server = Server::connect(address).await?;
+            let server = args.server.connect().await?;
             let deployed = server.deploy_function(&deploy.name, module, deploy.limits());
             let function = server.ask(deployed).await?;
             if json {
@@ -123,13 +122,13 @@ pub(crate) async fn run(args: FnArgs) -> Result<Exit> {
                 write_line(&format!("{kind} function {name}, version {version}, {size}"))?;
             }
         }
-        FnCommand::List => list(&Server::connect(address).await?, json).await?,
+        FnCommand::List => list(&args.server.connect().await?, json).await?,
         FnCommand::Remove { name } => {
-            let server = Server::connect(address).await?;
+            let server = args.server.connect().await?;
             server.ask(server.remove_function(&name)).await?;
         }
         FnCommand::Call(call) => {
-            let server = Server::connect(address).await?;
+            let server = args.server.connect().await?;
             match call.request(&server)?.await {
                 Ok(reply) => show_reply(&reply, json)?,
                 Err(Error::OutcomeUnknown { cause, .. })

@@ -55,7 +55,7 @@ enum Left {
 
 /// Tells a node to leave, and waits until it is empty.
 pub(crate) async fn drain(args: DrainArgs) -> Result<Exit> {
-    let server = Server::connect(&args.server.server).await?;
+    let server = args.server.connect().await?;
     let order = match args.undo {
         true => server.cancel_drain(&args.node),
         false => server.drain(&args.node),
@@ -129,7 +129,7 @@ async fn what_is_left(server: &Server, node: &str) -> Result<Left> {
 
 /// Shows or sets how many replicas each shard is to have.
 pub(crate) async fn replicas(args: ReplicasArgs) -> Result<Exit> {
-    let server = Server::connect(&args.server.server).await?;
+    let server = args.server.connect().await?;
     let replicas = server.ask(server.replicas(args.replicas)).await?.replicas;
     if args.server.json {
         write_line(&json!({ "replicas": replicas }).to_string())?;

@@ -15,7 +15,6 @@ use crate::exit::{Exit, Failure};
 use crate::payload;
 use crate::progress;
 use crate::rows::{write_json, write_line};
-use crate::units::parse_duration;
 
 /// Arguments of `reduce`.
 #[derive(Debug, Args)]
@@ -75,9 +74,6 @@ pub(crate) struct ReduceArgs {
     /// Return a partial result if a shard cannot be read in time, and name the shard
     #[arg(long)]
     allow_partial: bool,
-    /// Give up after this time
-    #[arg(long, value_name = "D", default_value = "5m", value_parser = parse_duration)]
-    timeout: Duration,
     #[command(flatten)]
     staleness: StalenessArgs,
     #[command(flatten)]
@@ -100,7 +96,7 @@ impl ReduceArgs {
         ];
         let given = flags.into_iter().filter(|(is_given, _)| *is_given);
         let reduce = given.fold(reduce, |reduce, (_, option)| option(reduce));
-        self.staleness.of(reduce).deadline(self.timeout)
+        self.staleness.of(reduce).deadline(self.server.query_timeout())
     }
 }
 
@@ -110,7 +106,7 @@ pub(crate) async fn run(args: ReduceArgs) -> Result<Exit> {
         text.as_deref().map(|text| payload::read(text, args.key_base64)).transpose()
     };
     let range = [read(&args.prefix)?, read(&args.from)?, read(&args.to)?];
-    let server = Server::connect(&args.server.server).await?;
+    let server = args.server.connect().await?;
     let began = Instant::now();
     let mut events = args.request(&server, range).events();
     let bar = progress::count(0, &format!("reducing {}", args.table));

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use clap::Args;
 use serde_json::{Map, Value, json};
 
-use crate::client::{Server, ServerArgs, StalenessArgs, set};
+use crate::client::{ServerArgs, StalenessArgs, set};
 use crate::exit::{Exit, Failure};
 use crate::once::OnceArgs;
 use crate::payload;
@@ -148,7 +148,7 @@ pub(crate) async fn put(args: PutArgs) -> Result<Exit> {
         "-" => read_input()?,
         text => payload::read(text, args.value_base64)?,
     };
-    let server = Server::connect(&args.server.server).await?;
+    let server = args.server.connect().await?;
     let put = set(server.rows_of(&args.row.table).put(key, value), args.ttl, Request::<Put>::ttl);
     let put = set(put, args.version, Request::<Put>::version);
     let put = if args.allow_future_versions { put.allow_future_versions() } else { put };
@@ -169,7 +169,7 @@ pub(crate) async fn put(args: PutArgs) -> Result<Exit> {
 /// Reads a row.
 pub(crate) async fn get(args: GetArgs) -> Result<Exit> {
     let key = args.row.bytes()?;
-    let server = Server::connect(&args.server.server).await?;
+    let server = args.server.connect().await?;
     let get = set(server.rows_of(&args.row.table).get(key), args.as_of, Request::<Get>::as_of);
     match server.ask(args.staleness.of(get)).await? {
         None if args.server.json => {
@@ -193,7 +193,7 @@ pub(crate) async fn get(args: GetArgs) -> Result<Exit> {
 /// Removes a row.
 pub(crate) async fn del(args: DelArgs) -> Result<Exit> {
     let key = args.row.bytes()?;
-    let server = Server::connect(&args.server.server).await?;
+    let server = args.server.connect().await?;
     let delete = server.rows_of(&args.row.table).delete(key);
     let delete = set(delete, args.version, Request::<Delete>::version);
     let delete = if args.allow_future_versions { delete.allow_future_versions() } else { delete };
@@ -209,7 +209,7 @@ pub(crate) async fn del(args: DelArgs) -> Result<Exit> {
 pub(crate) async fn cas(args: CasArgs) -> Result<Exit> {
     let (expected, new) = expected_and_new(&args)?;
     let key = args.row.bytes()?;
-    let server = Server::connect(&args.server.server).await?;
+    let server = args.server.connect().await?;
     let swap = server.rows_of(&args.row.table).compare_and_set(key, expected, new);
     let actual = match server.ask(args.once.of(swap)).await? {
         Swap::Done => None,
@@ -250,7 +250,7 @@ fn expected_and_new(args: &CasArgs) -> Result<(Option<Bytes>, Option<Bytes>), Fa
 /// Merges an operand into a row.
 pub(crate) async fn merge(args: MergeArgs) -> Result<Exit> {
     let key = args.row.bytes()?;
-    let server = Server::connect(&args.server.server).await?;
+    let server = args.server.connect().await?;
     let merge = server.rows_of(&args.row.table).merge(key, args.operand);
     let version = server.ask(args.once.of(merge)).await?;
     if args.server.json {

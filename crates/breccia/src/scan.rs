@@ -15,7 +15,7 @@ use clap::Args;
 use serde_json::{Map, Value};
 
 use self::readable::{Range, ReadablePages};
-use crate::client::{PAGE_WITHIN, Server, ServerArgs, StalenessArgs, set};
+use crate::client::{ServerArgs, StalenessArgs, set};
 use crate::exit::{Exit, Failure};
 use crate::payload;
 use crate::rows::{document, shown_value};
@@ -102,7 +102,7 @@ pub(crate) async fn scan(args: ScanArgs) -> Result<Exit> {
     let (prefix, from, to) = (read(args.prefix)?, read(args.from)?, read(args.to)?);
     let cursor = args.cursor.map(|text| URL_SAFE_NO_PAD.decode(text)).transpose();
     let cursor = cursor.map_err(|_| Failure::usage("--cursor is not one that a scan printed"))?;
-    let server = Server::connect(&args.server.server).await?;
+    let server = args.server.connect().await?;
     let range = Range { prefix: prefix.unwrap_or_default(), from, to, is_reverse: args.reverse };
     let open = |prefix: &[u8]| {
         let scan = server.rows_of(&args.table).scan().prefix(prefix).limit(args.limit);
@@ -111,7 +111,7 @@ pub(crate) async fn scan(args: ScanArgs) -> Result<Exit> {
         let scan = set(scan, args.as_of, Request::<Scan>::as_of);
         let scan = set(scan, cursor.clone().map(Cursor::from_bytes), Request::<Scan>::after);
         let scan = if args.reverse { scan.reverse() } else { scan };
-        args.staleness.of(scan.deadline(PAGE_WITHIN)).pages()
+        args.staleness.of(scan.deadline(args.server.page_timeout())).pages()
     };
     let mut pages = ReadablePages::start(&server, &args.table, &range, open).await?;
     let (mut left, mut last_key) =
@@ -156,7 +156,7 @@ fn write_rows(rows: &[Row], json: bool) -> Result<()> {
 /// Reads the versions of a row.
 pub(crate) async fn history(args: HistoryArgs) -> Result<Exit> {
     let key = payload::read(&args.key, args.key_base64)?;
-    let server = Server::connect(&args.server.server).await?;
+    let server = args.server.connect().await?;
     let table = server.rows_of(&args.table);
     let page_max = u64::try_from(PAGE_ROWS_MAX).unwrap_or(u64::MAX);
     let (mut left, mut to) = (args.limit, args.to);

@@ -4,7 +4,6 @@ mod answer;
 mod shell;
 
 use std::io::{IsTerminal, Read};
-use std::time::Duration;
 
 use anyhow::{Context, Result};
 use breccia_client::{Error, QueryEvent, QueryFormat};
@@ -13,7 +12,6 @@ use futures::stream::BoxStream;
 
 use crate::client::{Server, ServerArgs, StalenessArgs};
 use crate::exit::{Exit, Failure};
-use crate::units::parse_duration;
 
 /// Arguments of `sql`.
 #[derive(Debug, Clone, Args)]
@@ -42,9 +40,6 @@ pub(crate) struct SqlArgs {
     /// Return a partial result if a shard cannot be read in time, and name the shard
     #[arg(long)]
     allow_partial: bool,
-    /// Give up after this time
-    #[arg(long, value_name = "D", default_value = "5m", value_parser = parse_duration)]
-    timeout: Duration,
     #[command(flatten)]
     staleness: StalenessArgs,
     #[command(flatten)]
@@ -78,7 +73,7 @@ impl SqlArgs {
             Format::Csv => QueryFormat::Csv,
             Format::Arrow => QueryFormat::Arrow,
         };
-        let mut query = self.staleness.of(server.sql(sql)).deadline(self.timeout);
+        let mut query = self.staleness.of(server.sql(sql)).deadline(self.server.query_timeout());
         query = if self.strict { query.strict() } else { query };
         query = if self.allow_partial { query.allow_partial() } else { query };
         query.events(format)
@@ -87,7 +82,7 @@ impl SqlArgs {
 
 /// Answers a query, or opens a shell.
 pub(crate) async fn run(args: SqlArgs) -> Result<Exit> {
-    let server = Server::connect(&args.server.server).await?;
+    let server = args.server.connect().await?;
     let query = match &args.query {
         Some(query) => query.clone(),
         None if std::io::stdin().is_terminal() => return shell::run(server, args).await,

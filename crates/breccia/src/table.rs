@@ -159,7 +159,7 @@ pub(crate) async fn run(args: TableArgs) -> Result<Exit> {
         TableCommand::Create(create) => create.options()?,
         _ => TableOptions::default(),
     };
-    let server = Server::connect(&args.server.server).await?;
+    let server = args.server.connect().await?;
     match args.command {
         TableCommand::Create(create) => {
             let table = server.ask(server.create_table(&create.name, options)).await?;

@@ -4,7 +4,7 @@ use anyhow::Result;
 use breccia_client::admin::{NodeVersion, UpgradeResponse};
 use clap::{Args, ValueEnum};
 
-use crate::client::{Server, ServerArgs};
+use crate::client::ServerArgs;
 use crate::exit::Exit;
 use crate::rows::{write_json, write_line};
 use crate::table_view::TableView;
@@ -26,7 +26,7 @@ enum Step {
 
 /// Shows how far the upgrade is, or finishes it.
 pub(crate) async fn run(args: UpgradeArgs) -> Result<Exit> {
-    let server = Server::connect(&args.server.server).await?;
+    let server = args.server.connect().await?;
     let status = match args.step {
         Some(Step::Finish) => server.ask(server.finish_upgrade()).await?,
         None => server.ask(server.upgrade()).await?,

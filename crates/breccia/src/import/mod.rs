@@ -87,6 +87,9 @@ struct Import {
     /// 1970
     #[arg(long, value_name = "COLUMN")]
     version: Option<String>,
+    /// Accept versions that are more than 366 days in the future; those of an export always are
+    #[arg(long)]
+    allow_future_versions: bool,
     /// The encoding of the text, such as windows-1252 or utf-16le, unless a byte-order mark tells
     /// it [default: UTF-8]
     #[arg(long, value_name = "NAME", value_parser = encoding_named)]
@@ -118,7 +121,7 @@ trait Rows: Send {
 /// Imports a file, and says what became of it.
 pub(crate) async fn run(ImportArgs { import, server }: ImportArgs) -> Result<Exit> {
     let source = Source::open(&import.file, import.encoding)?;
-    let report = import.run(source, &Server::connect(&server.server).await?).await?;
+    let report = import.run(source, &server.connect().await?).await?;
     write_line(&if server.json { serde_json::to_string(&report)? } else { report.to_string() })?;
     Ok(if report.is_complete() { Exit::Done } else { Exit::Fix })
 }
@@ -141,6 +144,8 @@ impl Import {
         let keys = self.key.as_ref().map(|key| Keys::parse(key, self.version.clone()));
         let keys = keys.transpose()?;
         let (name, key, started) = (self.table.clone(), self.key.clone(), Instant::now());
+        // An export must come back whole.
+        let allows_future_versions = self.allow_future_versions || key.is_none();
         let existing = existing(server, &name).await?;
         let options = existing.clone().unwrap_or_default();
         let (declared, bar) = (options.columns.clone(), source.bar.clone());
@@ -155,7 +160,7 @@ impl Import {
             table::check_may_write(server, &name).await.context(NOTHING)?;
             server.ask(server.create_table(&name, new)).await?;
         }
-        let sent = send::send(server, &name, rows, &bar).await;
+        let sent = send::send(server, &name, rows, &bar, allows_future_versions).await;
         if existing.is_none() && !sent.as_ref().is_ok_and(|(report, _)| report.rows > 0) {
             let dropped = table::drop_if_empty(server, &name).await;
             // The first failure is the one to report.

@@ -7,8 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use breccia_client::{Column, Expiry, ImportRow};
+use breccia_client::{Column, Expiry, ImportRow, Request};
 use breccia_types::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use breccia_types::time::{Clock, SystemClock};
+use breccia_types::version::too_far_ahead;
 use futures::stream::{Stream, unfold};
 use indicatif::ProgressBar;
 use parking_lot::Mutex;
@@ -43,6 +45,7 @@ pub(super) async fn send(
     table: &str,
     mut rows: Box<dyn Rows>,
     bar: &ProgressBar,
+    allows_future_versions: bool,
 ) -> Result<(Report, Option<Vec<Column>>)> {
     let (sender, receiver) = mpsc::channel(MESSAGES_WAITING_MAX);
     let draft = Arc::<Mutex<Draft>>::default();
@@ -55,7 +58,9 @@ pub(super) async fn send(
         let _ = sender.blocking_send(last.rows);
         (report, read.map(|()| rows.columns()))
     });
-    let summary = server.ask(server.rows_of(table).import(messages)).await;
+    let import = set(server.rows_of(table).import(messages), server.timeout, Request::deadline);
+    let import = if allows_future_versions { import.allow_future_versions() } else { import };
+    let summary = server.ask(import).await;
     let (report, read) = reading.await.context(THREAD_FAILED)?;
     bar.finish_and_clear();
     match (summary, read) {
@@ -87,6 +92,7 @@ fn read(
     bar: &ProgressBar,
 ) -> Result<()> {
     let mut keys = HashSet::new();
+    let (now, mut has_warned) = (SystemClock.wall(), false);
     while let Some((line, row)) = rows.next()? {
         let row = match row.and_then(within_limits) {
             Ok(row) => row,
@@ -95,6 +101,10 @@ fn read(
                 continue;
             }
         };
+        if !has_warned && let Some(problem) = row.version.and_then(|at| too_far_ahead(at, now)) {
+            has_warned = true;
+            bar.suspend(|| eprintln!("warning: line {line}, and perhaps others: {problem}"));
+        }
         // Versions of a row have its key, and replace nothing.
         if row.version.is_none() {
             let digest = keys.hasher().hash_one(&row.key);

@@ -395,6 +395,16 @@ fn a_version_far_in_the_future_is_written_only_when_that_is_allowed() {
     node.run(&["put", "v", "cli", "x", "--version", "2262-01-01", "--allow-future-versions"]).ok();
     let later = node.run(&["put", "v", "cli", "y"]);
     assert!(later.code == 0 && later.err.contains("is dated 2262-01-01"), "{later:?}");
+
+    let export = node.run(&["export", "v", "--versions"]).ok();
+    let restored = node.run_with(&["import", "copy", "-"], export.as_bytes());
+    assert!(restored.code == 0 && restored.err.contains("366 days"), "{restored:?}");
+    assert_eq!(node.run(&["export", "copy", "--versions"]).ok(), export);
+    let csv = b"id,at\n1,2262-01-01\n";
+    let import = ["import", "dated", "-", "--format", "csv", "--key", "{id}", "--version", "at"];
+    let rejected = node.run_with(&import, csv);
+    assert!(rejected.code == 4 && rejected.err.contains("--allow-future-versions"), "{rejected:?}");
+    node.run_with(&[&import[..], &["--allow-future-versions"]].concat(), csv).ok();
 }
 
 /// Kills all nodes but the first, once that has all rows, and waits until it has stepped down.
@@ -445,6 +455,13 @@ fn every_kind_of_stale_read_works_without_a_majority_or_says_that_its_bound_cann
     assert_eq!(stale(&["reduce", "t", "count"]).ok().trim_end(), "24");
     assert!(stale(&["sql", "select count(*) from t"]).ok().contains("24"));
     assert_eq!(stale(&["get", "unknown", "key-0"]).code, 4);
+    let query = ["sql", "select count(*) from t"];
+    for read in [&["get", "t", "key-0"][..], &["scan", "t"], &["reduce", "t", "count"], &query] {
+        let begun = Instant::now();
+        let said = node.run(&[read, &["--stale", "1s", "--timeout", "6s"]].concat());
+        assert!(said.err.contains("the staleness bound of 1s cannot be met"), "{said:?}");
+        assert!(begun.elapsed() < Duration::from_secs(20), "the node ignored --timeout");
+    }
 
     runtime.block_on(async {
         let recent = Consistency::Stale { max: Duration::from_secs(3_600) };
