@@ -98,7 +98,7 @@ async fn start(config: NodeConfig) -> Result<Inner, OpenError> {
 
     let rules = Arc::default();
     let view = Arc::new(ClusterView::new(Arc::clone(&rules))?);
-    let open = move || open_databases(&config.storage, memory_bytes, threads, rules);
+    let open = move || open_databases(&config.storage, memory_bytes, threads, &rules);
     let opened = tokio::task::spawn_blocking(open).await;
     let mut databases = opened.map_err(|error| OpenError::Thread(error.into()))??;
     let data_dir = databases.directory.as_ref().map(|directory| directory.path.clone());

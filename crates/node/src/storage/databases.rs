@@ -1,7 +1,9 @@
 //! A node's databases: what lies in its data directory, or in its memory.
 
+use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use breccia_service::machine::read_applied;
 use breccia_store::{
@@ -13,7 +15,11 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::config::Storage;
 use crate::open::OpenError;
-use crate::storage::directory::Directory;
+use crate::storage::directory::{Directory, DirectoryError};
+
+/// How often, and after what pause, a step of the start is retried on a full disk.
+const FULL_DISK_RETRIES: usize = 15;
+const FULL_DISK_PAUSE: Duration = Duration::from_millis(300);
 
 /// A node's databases, opened.
 pub(crate) struct Databases {
@@ -31,7 +37,7 @@ pub(crate) fn open_databases(
     storage: &Storage,
     memory_bytes: usize,
     threads: usize,
-    rules: Arc<RetentionRules>,
+    rules: &Arc<RetentionRules>,
 ) -> Result<Databases, OpenError> {
     match storage {
         Storage::Memory => {
@@ -65,8 +71,13 @@ pub(crate) fn open_databases(
             allow_many_files();
             // The log first: on a full disk it gives up its reserve, and the data needs some.
             let log = RocksLog::open(&directory.log, &log_options)?;
-            let engine = RocksEngine::open(&directory.database, &options, rules)?;
-            directory.begin_run()?;
+            let open = || RocksEngine::open(&directory.database, &options, Arc::clone(rules));
+            let engine = retry_on_full_disk(open, StoreError::is_transient)?;
+            let is_full = |error: &DirectoryError| {
+                matches!(error, DirectoryError::Io { source, .. }
+                    if matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded))
+            };
+            retry_on_full_disk(|| directory.begin_run(), is_full)?;
             Ok(Databases {
                 id: directory.node,
                 incarnation: directory.incarnation,
@@ -78,6 +89,21 @@ pub(crate) fn open_databases(
             })
         }
     }
+}
+
+/// A database that has just been opened may start a compaction, which fills a nearly full disk and
+/// deletes its output only a second after it has failed. So a full disk is an error only if it lasts.
+fn retry_on_full_disk<T, E>(
+    mut step: impl FnMut() -> Result<T, E>,
+    is_full: impl Fn(&E) -> bool,
+) -> Result<T, E> {
+    for _ in 0..FULL_DISK_RETRIES {
+        match step() {
+            Err(error) if is_full(&error) => std::thread::sleep(FULL_DISK_PAUSE),
+            result => return result,
+        }
+    }
+    step()
 }
 
 /// Lets the process have as many files open as it may. RocksDB needs thousands; the limit that
