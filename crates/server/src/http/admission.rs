@@ -128,10 +128,13 @@ impl RequestMemory {
         self.0.request.account()
     }
 
-    /// Releases the fixed charge of the request. A stream can stay idle for hours, and cannot be
-    /// evicted then.
+    /// Releases the fixed charge of the request, and that of a short body. A stream can stay idle for
+    /// hours, and cannot be evicted then.
     pub(crate) fn release_request(&self) {
         self.0.request.set(0);
+        if self.0.body.bytes() <= REQUEST_BYTES {
+            self.0.body.set(0);
+        }
     }
 
     pub(crate) fn connection(&self) -> &Activity {
