@@ -64,14 +64,14 @@ pub fn encode_write(command: &StringWrite) -> Bytes {
 #[must_use]
 pub fn level_of(command: &Bytes) -> Level {
     match command.get(1) {
-        Some(&(COMBINE_BITS | BIT_FIELDS)) => Level::THIRD,
+        Some(&(COMBINE_BITS | BIT_FIELDS)) => Level::BIT_OPERATIONS,
         Some(&RUN) => match decode_write(command.clone()) {
             Ok(StringWrite::Run { command, .. }) => {
                 table::applied(&command).map_or(Level::KNOWN, |(since, _)| since)
             }
             _ => Level::KNOWN,
         },
-        _ => Level::FIRST,
+        _ => Level::INITIAL,
     }
 }
 

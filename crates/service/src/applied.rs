@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Index and timestamp are those of the last command. The position is the log's own, with its members, and is not
-//! read here. Below [`Level::SIXTH`] it is the record `position`, and `applied` has format 1 and ends before it:
+//! read here. Below [`Level::SINGLE_POSITION_RECORD`] it is the record `position`, and `applied` has format 1 and ends before it:
 //! older versions look for both in the snapshots that they are sent.
 
 use breccia_store::{Applied, Reader, ShardBatch, ShardEngine, StoreError, key};
@@ -20,7 +20,7 @@ const WITH_POSITION: u8 = 2;
 /// Notes how far a shard is after a batch that takes it from one level to the same or a higher one. Without a
 /// position the shard has no log.
 pub fn put(batch: &mut ShardBatch, applied: Applied, position: Option<&[u8]>, levels: [Level; 2]) {
-    let [was_joined, is_joined] = levels.map(|level| level >= Level::SIXTH);
+    let [was_joined, is_joined] = levels.map(|level| level >= Level::SINGLE_POSITION_RECORD);
     let (format, tail) = match position {
         Some(position) if is_joined => (WITH_POSITION, position),
         _ => (WITHOUT_POSITION, [].as_slice()),

@@ -217,7 +217,7 @@ impl Service for CommitService {
     }
 
     fn level(&self, _command: &Bytes) -> Level {
-        Level::FOURTH
+        Level::SERVICES
     }
 
     fn frees_space(&self, command: &Bytes) -> bool {

@@ -252,7 +252,7 @@ fn run(
 ) -> Result<Ran, StoreError> {
     let done = |outcome| Ok(Ran { outcome, is_done: true });
     // At the first level replicas reject what they do not know, all versions alike.
-    let may_reject = |outcome: Rejected| match level > Level::FIRST && !services.know(command) {
+    let may_reject = |outcome: Rejected| match level > Level::INITIAL && !services.know(command) {
         true => Err(unknown(command)),
         false => done(Err(outcome)),
     };
@@ -269,7 +269,7 @@ fn run(
             Ok(Ran { outcome, is_done: false })
         }
         Err(WriteError::Undone { reply }) => {
-            Ok(Ran { outcome: Ok(reply), is_done: level == Level::FIRST })
+            Ok(Ran { outcome: Ok(reply), is_done: level == Level::INITIAL })
         }
         Err(WriteError::Store(error)) => Err(error),
     }

@@ -64,7 +64,7 @@ impl Request {
         command: &Command,
         (level, services): (Level, &Services),
     ) -> Self {
-        let digest = (level >= Level::SECOND)
+        let digest = (level >= Level::STRICT_COMMANDS)
             .then(|| digest_of(command.service, &services.identity(command)));
         Self { id, service: command.service, digest }
     }

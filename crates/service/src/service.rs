@@ -57,7 +57,7 @@ pub trait Service: Send + Sync + 'static {
     /// The level that a shard must have before a write command may enter its log: from there on every
     /// replica knows it.
     fn level(&self, _command: &Bytes) -> Level {
-        Level::FIRST
+        Level::INITIAL
     }
 
     /// Whether a write command may be carried out on a full disk: it only takes rows away, or
@@ -235,7 +235,7 @@ impl Services {
     #[must_use]
     pub fn level(&self, command: &Command) -> Level {
         let service = self.get(command.service);
-        service.map_or(Level::FIRST, |service| service.level(&command.payload))
+        service.map_or(Level::INITIAL, |service| service.level(&command.payload))
     }
 
     /// Whether a write command may be carried out on a full disk.

@@ -126,7 +126,7 @@ fn record() -> Vec<u8> {
 }
 
 fn known(stored: Option<Bytes>) -> Result<Level, StoreError> {
-    let Some(stored) = stored else { return Ok(Level::FIRST) };
+    let Some(stored) = stored else { return Ok(Level::INITIAL) };
     let level = stored.as_ref().try_into().map(u16::from_be_bytes).map(Level::new);
     match level {
         Ok(level) if level <= Level::KNOWN => Ok(level),

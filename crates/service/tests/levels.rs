@@ -78,7 +78,7 @@ fn a_replica_stops_at_a_command_from_the_future_once_others_may_apply_it() {
             matches!(rejected, Err(Rejected::UnknownService { .. } | Rejected::Malformed { .. })),
             "{rejected:?}"
         );
-        assert_eq!(replica.apply(raise_to(Level::SECOND)), Ok(Ok(Bytes::new())));
+        assert_eq!(replica.apply(raise_to(Level::STRICT_COMMANDS)), Ok(Ok(Bytes::new())));
         let stopped = replica.apply(command);
         assert!(matches!(stopped, Err(StoreError::TooOld { .. })), "{stopped:?}");
         // Nothing of it has happened, so a newer build goes on from there.
@@ -89,16 +89,16 @@ fn a_replica_stops_at_a_command_from_the_future_once_others_may_apply_it() {
 #[test]
 fn a_level_is_raised_at_an_entry_and_stays_and_an_unknown_one_is_never_touched() {
     let mut replica = Replica::new();
-    assert_eq!(replica.machine.level(), Level::FIRST);
-    for level in [Level::SECOND, Level::FIRST] {
+    assert_eq!(replica.machine.level(), Level::INITIAL);
+    for level in [Level::STRICT_COMMANDS, Level::INITIAL] {
         assert!(replica.apply(raise_to(level)).expect("applies").is_ok());
-        assert_eq!(replica.machine.level(), Level::SECOND);
+        assert_eq!(replica.machine.level(), Level::STRICT_COMMANDS);
     }
-    assert_eq!(Replica::open(&replica.engine).expect("opens").level(), Level::SECOND);
+    assert_eq!(Replica::open(&replica.engine).expect("opens").level(), Level::STRICT_COMMANDS);
     let newer = raise_to(Level::KNOWN.next());
     assert!(matches!(replica.apply(newer), Err(StoreError::TooOld { .. })));
     let shard = replica.engine.open_shard(SHARD).expect("a shard");
-    assert_eq!(level_of(shard.as_ref()), Ok(Level::SECOND));
+    assert_eq!(level_of(shard.as_ref()), Ok(Level::STRICT_COMMANDS));
 }
 
 #[test]
@@ -107,9 +107,13 @@ fn the_position_moves_into_the_other_record_with_the_entry_that_raises_the_level
     let shard = replica.engine.open_shard(SHARD).expect("a shard");
     assert_eq!(read_position(shard.as_ref()), Ok(None));
     let steps = [
-        (raise_to(Level::FIFTH), "01 0000000000000001 00000000000003e9", Some("at 1")),
+        (raise_to(Level::ACCESS_CONTROL), "01 0000000000000001 00000000000003e9", Some("at 1")),
         (put("v", None), "01 0000000000000002 00000000000007d1", Some("at 2")),
-        (raise_to(Level::SIXTH), "02 0000000000000003 0000000000000bb9 61742033", None),
+        (
+            raise_to(Level::SINGLE_POSITION_RECORD),
+            "02 0000000000000003 0000000000000bb9 61742033",
+            None,
+        ),
         (put("w", None), "02 0000000000000004 0000000000000fa1 61742034", None),
     ];
     for (index, (command, applied, apart)) in (1..).zip(steps) {
@@ -131,7 +135,7 @@ fn a_request_id_that_comes_with_another_request_is_refused_and_a_retry_is_recogn
     // At the first level the first reply is all that is known.
     let first = replica.apply(put("one", id)).expect("applies");
     assert_eq!(replica.apply(put("two", id)), Ok(first.clone()));
-    assert!(replica.apply(raise_to(Level::SECOND)).expect("applies").is_ok());
+    assert!(replica.apply(raise_to(Level::STRICT_COMMANDS)).expect("applies").is_ok());
     assert_eq!(
         replica.apply(put("two", id)),
         Ok(first),

@@ -52,6 +52,6 @@ impl CalledBy {
 
     /// A service, once all nodes can be told so.
     pub(crate) fn service_at(node: &Node) -> Self {
-        if node.cluster_level() >= Level::FIFTH { Self::Service } else { Self::Anonymous }
+        if node.cluster_level() >= Level::ACCESS_CONTROL { Self::Service } else { Self::Anonymous }
     }
 }

@@ -1,64 +1,75 @@
-//! Which commands and records the nodes of a cluster may use.
+//! Feature levels: which commands and records the nodes of a cluster may use.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// What commands and records mean, as a number that grows.
+/// A feature level: the version of the rules by which replicas apply commands and store records.
 ///
-/// Nodes of two versions may serve side by side, and must make the same of every entry of a log.
-/// So what is new in a version counts in a shard only from the entry on that raises the shard's
-/// level, and that is written once every node knows the new level.
+/// Nodes of two releases can serve side by side, and must apply every log entry identically. New
+/// behavior therefore takes effect in a shard only from the entry that raises the shard's level,
+/// and that entry is written only when every node supports the new level.
 ///
-/// # A new level
+/// # Adding a level
 ///
-/// Add a constant that says what begins with it, and make it [`Level::KNOWN`], which is also the highest
-/// version of the protocol between nodes. A level that is on the main branch takes nothing more in: a node
-/// of an earlier build would claim to know it.
+/// Add a constant that is named after what it enables, and make it [`Level::KNOWN`], which is also
+/// the highest version of the protocol between nodes. Never add behavior to a level that is already
+/// on the main branch: a node of an earlier build would wrongly claim to support it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Level(u16);
 
 impl Level {
-    /// That of shards which name none.
-    pub const FIRST: Self = Self(1);
-    /// From here on a replica stops at what it does not know, and a request id that comes again with
-    /// another request is refused.
-    pub const SECOND: Self = Self(2);
-    /// From here on there are BITOP and BITFIELD, and a function that reads what it has put into a table
-    /// of a monoid sees it as all others do.
-    pub const THIRD: Self = Self(3);
-    /// From here on services commit what their functions decided, and tables may belong to one.
-    pub const FOURTH: Self = Self(4);
-    /// From here on there are users, a CA of the cluster, and DELIFEQ.
-    pub const FIFTH: Self = Self(5);
-    /// From here on one record says how far a shard has applied its log.
-    pub const SIXTH: Self = Self(6);
-    /// The highest level that this build knows.
-    pub const KNOWN: Self = Self::SIXTH;
+    /// Level 1, which applies to shards that have not recorded a level.
+    pub const INITIAL: Self = Self(1);
+    /// Level 2: a replica stops at a command that it does not know, and a request ID that is reused
+    /// for a different request is rejected.
+    pub const STRICT_COMMANDS: Self = Self(2);
+    /// Level 3: BITOP and BITFIELD are available, and a function that reads back what it put into a
+    /// monoid table sees the same value as other readers.
+    pub const BIT_OPERATIONS: Self = Self(3);
+    /// Level 4: services commit the results of their functions, and can own tables.
+    pub const SERVICES: Self = Self(4);
+    /// Level 5: users, the cluster CA and DELIFEQ are available.
+    pub const ACCESS_CONTROL: Self = Self(5);
+    /// Level 6: a single record stores how far a shard has applied its log.
+    pub const SINGLE_POSITION_RECORD: Self = Self(6);
+    /// The highest level that this build supports.
+    pub const KNOWN: Self = Self::SINGLE_POSITION_RECORD;
 
-    /// Wraps a number.
+    /// Creates a level from its number.
     #[must_use]
     pub const fn new(raw: u16) -> Self {
         Self(raw)
     }
 
-    /// The number.
+    /// Returns the number of the level.
     #[must_use]
     pub const fn get(self) -> u16 {
         self.0
     }
 
-    /// The level after this one.
+    /// Returns the level after this one.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0.saturating_add(1))
     }
 }
 
+/// The names of the levels in version 0.1.0.
+#[doc(hidden)]
+impl Level {
+    pub const FIRST: Self = Self::INITIAL;
+    pub const SECOND: Self = Self::STRICT_COMMANDS;
+    pub const THIRD: Self = Self::BIT_OPERATIONS;
+    pub const FOURTH: Self = Self::SERVICES;
+    pub const FIFTH: Self = Self::ACCESS_CONTROL;
+    pub const SIXTH: Self = Self::SINGLE_POSITION_RECORD;
+}
+
 impl Default for Level {
     fn default() -> Self {
-        Self::FIRST
+        Self::INITIAL
     }
 }
 

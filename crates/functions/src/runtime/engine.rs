@@ -25,7 +25,7 @@ pub(super) fn by_fuel(level: Level) -> Result<&'static Engine, FunctionError> {
     static FIRST: OnceLock<Result<Engine, FunctionError>> = OnceLock::new();
     static SAME_EVERYWHERE: OnceLock<Result<Engine, FunctionError>> = OnceLock::new();
     let engine = match level {
-        Level::FIRST => FIRST.get_or_init(|| made(Config::new().consume_fuel(true))),
+        Level::INITIAL => FIRST.get_or_init(|| made(Config::new().consume_fuel(true))),
         _ => SAME_EVERYWHERE.get_or_init(|| {
             let mut config = Config::new();
             config.consume_fuel(true).memory_init_cow(false);

@@ -164,7 +164,7 @@ impl Shard for CallRows<'_, '_> {
     fn after_put(&self, value: &Bytes) -> Result<Bytes, FunctionError> {
         let kind = &self.place.table.options.kind;
         match kind {
-            TableKind::Monoid(monoid) if self.level >= Level::THIRD => {
+            TableKind::Monoid(monoid) if self.level >= Level::BIT_OPERATIONS => {
                 // One that does not fit fails the call at its end.
                 let state = monoid.parse_operand(value);
                 state.map_or_else(|_| Ok(value.clone()), |state| own(kind, state.into()))

@@ -395,7 +395,7 @@ impl Node {
         self.check_right(Right::Admin)?;
         let refused = |argument, reason: String| RequestError::InvalidArgument { argument, reason };
         self.refresh().await?;
-        if self.cluster_level() < Level::FIFTH {
+        if self.cluster_level() < Level::ACCESS_CONTROL {
             let reason = "there are none before `breccia upgrade finish`".to_owned();
             return Err(refused("users", reason));
         }

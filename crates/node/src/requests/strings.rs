@@ -49,7 +49,7 @@ impl Node {
         let payload = codec::encode_write(write);
         let command = Command { service: strings::SERVICE_ID, request_id: None, payload };
         let level = self.inner.requests.local.services.level(&command);
-        if level > Level::FIRST && self.cluster_level() < level {
+        if level > Level::INITIAL && self.cluster_level() < level {
             let reason = "the cluster's upgrade is not finished: see `breccia upgrade`".to_owned();
             return Err(RequestError::InvalidArgument { argument: "the command", reason });
         }

@@ -160,7 +160,7 @@ impl Node {
             options.check()?;
             self.check_open()?;
             self.refresh().await?;
-            if self.cluster_level() < Level::FOURTH {
+            if self.cluster_level() < Level::SERVICES {
                 let reason = "services have no tables before `breccia upgrade finish`".to_owned();
                 return Err(RequestError::ShardUnavailable { shard: ShardId::META, reason });
             }

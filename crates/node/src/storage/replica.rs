@@ -117,7 +117,7 @@ impl Machines {
         let engine = ArcSwap::from_pointee(self.engine.open_shard(shard)?);
         let (health, dropped) = (ShardHealth::default(), ArcSwap::default());
         let commits = ArcSwap::default();
-        let (level, fuel_at_risk) = (AtomicU16::new(Level::FIRST.get()), AtomicU64::default());
+        let (level, fuel_at_risk) = (AtomicU16::new(Level::INITIAL.get()), AtomicU64::default());
         let data = ShardData { id: shard, health, engine, dropped, commits, level, fuel_at_risk };
         Ok(Arc::clone(self.shards.write().entry(shard).or_insert_with(|| Arc::new(data))))
     }

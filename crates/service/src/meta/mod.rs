@@ -53,7 +53,7 @@ impl Service for MetaService {
         context: &mut ServiceContext<'_, '_>,
         command: Bytes,
     ) -> Result<Bytes, WriteError> {
-        if !self.knows(&command) && level_in(context.transaction)? > Level::FIRST {
+        if !self.knows(&command) && level_in(context.transaction)? > Level::INITIAL {
             let reason = "it has parts that are not known".to_owned();
             return Err(WriteError::Malformed { reason });
         }
@@ -69,7 +69,7 @@ impl Service for MetaService {
 
     fn level(&self, command: &Bytes) -> Level {
         match decode(command) {
-            Ok(MetaWrite::CreateServiceTable { .. }) => Level::FOURTH,
+            Ok(MetaWrite::CreateServiceTable { .. }) => Level::SERVICES,
             Ok(
                 MetaWrite::CreateUser { .. }
                 | MetaWrite::RemoveUser { .. }
@@ -77,8 +77,8 @@ impl Service for MetaService {
                 | MetaWrite::SetUser { .. }
                 | MetaWrite::SetAccess { .. }
                 | MetaWrite::SetAuthorities { .. },
-            ) => Level::FIFTH,
-            _ => Level::FIRST,
+            ) => Level::ACCESS_CONTROL,
+            _ => Level::INITIAL,
         }
     }
 

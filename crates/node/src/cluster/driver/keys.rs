@@ -15,7 +15,7 @@ impl Driver {
     /// Takes the next step; whether there was one.
     pub(super) async fn renew_keys(&self, look: &Look) -> Result<bool, RequestError> {
         let state = &look.state;
-        if state.level < Level::FIFTH {
+        if state.level < Level::ACCESS_CONTROL {
             return Ok(false);
         }
         let (cluster, is_alone) = (state.id, state.members.len() == 1);
