@@ -2,27 +2,27 @@
 
 use clap::{Parser, Subcommand};
 
-use crate::access::{GrantArgs, SecureArgs, TokenArgs, UserArgs};
-use crate::bench::BenchArgs;
-use crate::cert::{CertArgs, JoinTokenArgs};
 use crate::client::ServerArgs;
-use crate::completions::CompletionsArgs;
-use crate::dev::DevArgs;
+use crate::commands::access::{GrantArgs, SecureArgs, TokenArgs, UserArgs};
+use crate::commands::bench::BenchArgs;
+use crate::commands::cert::{CertArgs, JoinTokenArgs};
+use crate::commands::completions::CompletionsArgs;
+use crate::commands::export::ExportArgs;
+use crate::commands::function::FnArgs;
+use crate::commands::import::ImportArgs;
+use crate::commands::login::LoginArgs;
+use crate::commands::manual::ManArgs;
+use crate::commands::new::NewArgs;
+use crate::commands::operate::{DrainArgs, ReplicasArgs};
+use crate::commands::reduce::ReduceArgs;
+use crate::commands::rows::{CasArgs, DelArgs, GetArgs, MergeArgs, PutArgs};
+use crate::commands::scan::{HistoryArgs, ScanArgs};
+use crate::commands::sql::SqlArgs;
+use crate::commands::table::TableArgs;
+use crate::commands::upgrade::UpgradeArgs;
 use crate::exit::EXIT_HELP;
-use crate::export::ExportArgs;
-use crate::function::FnArgs;
-use crate::import::ImportArgs;
-use crate::login::LoginArgs;
-use crate::manual::ManArgs;
-use crate::new::NewArgs;
-use crate::operate::{DrainArgs, ReplicasArgs};
-use crate::reduce::ReduceArgs;
-use crate::rows::{CasArgs, DelArgs, GetArgs, MergeArgs, PutArgs};
-use crate::scan::{HistoryArgs, ScanArgs};
 use crate::serve::ServeArgs;
-use crate::sql::SqlArgs;
-use crate::table::TableArgs;
-use crate::upgrade::UpgradeArgs;
+use crate::serve::dev::DevArgs;
 
 /// A distributed key-value database on RocksDB that runs functions next to the data
 #[derive(Debug, Parser)]

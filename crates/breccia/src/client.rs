@@ -11,9 +11,9 @@ use breccia_client::{
 use clap::Args;
 use rustls::CertificateError as Invalid;
 
-use crate::config::HTTP_ADDRESS_DEFAULT;
+use crate::commands::login::{Login, TRUSTED};
 use crate::exit::{Exit, Failure};
-use crate::login::{Login, TRUSTED};
+use crate::serve::config::HTTP_ADDRESS_DEFAULT;
 use crate::units::parse_duration;
 
 /// How long connecting may take.

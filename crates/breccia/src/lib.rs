@@ -3,46 +3,23 @@
 
 mod args;
 mod exit;
+mod program;
 
-mod config;
-mod logging;
-
-mod admin_socket;
-mod dev;
-mod first_admin;
+mod commands;
 mod serve;
 
-mod access;
-mod cert;
 mod client;
-mod cluster;
-mod export;
+mod once;
+
 mod exported;
 mod field;
-mod function;
-mod import;
-mod login;
-mod operate;
-mod reduce;
-mod rows;
-mod scan;
-mod sql;
-mod table;
-
-mod bench;
-mod completions;
-mod manual;
-mod new;
-
-mod once;
 mod payload;
+mod units;
+
+mod output;
 mod progress;
 mod table_view;
-mod units;
-mod upgrade;
 
-mod program;
-mod sample;
 pub mod testing;
 
 use std::process::ExitCode;
@@ -55,7 +32,7 @@ pub use breccia_toolkit::{
     Version, Versioned, View, caller, instant, monoids,
 };
 pub use program::Program;
-pub use sample::Sample;
+pub use serve::sample::Sample;
 
 /// For Rust and for RocksDB's C++ alike: under mixed load it keeps memory nearer to what is
 /// in use than the system's allocator does, so that the memory budget holds.

@@ -8,12 +8,13 @@ use breccia_toolkit::{AnyService, Services};
 use clap::Parser;
 
 use crate::args::{Cli, Command};
-use crate::exit::{Exit, exit_of};
-use crate::sample::{Sample, Samples};
-use crate::{
-    access, bench, cert, cluster, completions, dev, export, function, import, login, manual, new,
-    operate, reduce, rows, scan, serve, sql, table, upgrade,
+use crate::commands::{
+    access, bench, cert, cluster, completions, export, function, import, login, manual, new,
+    operate, reduce, rows, scan, sql, table, upgrade,
 };
+use crate::exit::{Exit, exit_of};
+use crate::serve::sample::{Sample, Samples};
+use crate::serve::{self, dev};
 
 /// The `breccia` command with services of your own: all commands and flags, and every node that it runs
 /// answers for the services, too.

@@ -11,9 +11,9 @@ use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 use tonic::transport::{Channel, Endpoint};
 
-use crate::config::Settings;
 use crate::program::Program;
 use crate::serve::Running;
+use crate::serve::config::Settings;
 
 /// How long a cluster may take to be complete.
 const PATIENCE: Duration = Duration::from_secs(60);

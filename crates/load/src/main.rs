@@ -4,7 +4,7 @@
 //! their rounds alternate on the same machine in the same minutes.
 
 // The command line's own: `breccia bench` has the same arguments, exit codes and tables.
-#[path = "../../breccia/src/bench/args.rs"]
+#[path = "../../breccia/src/commands/bench/args.rs"]
 mod args;
 #[allow(dead_code, reason = "the command needs more")]
 #[path = "../../breccia/src/exit.rs"]

@@ -11,7 +11,7 @@ use breccia_store::StoreError;
 use breccia_types::{Member, NodeClock, NodeId, RequestError, ShardId, Slot, Table, Timestamp};
 use futures::future::{BoxFuture, join_all};
 
-use crate::requests::access::Identity;
+use crate::access::identity::Identity;
 use crate::shared::Shared;
 use crate::storage::replica::ShardData;
 use crate::{cluster, requests, storage};

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::cluster::alone::Alone;
 use crate::cluster::view::ClusterView;
-use crate::report::health::NodeHealth;
+use crate::health::NodeHealth;
 use crate::storage::replicas::ShardMap;
 
 pub(crate) struct Shared {

@@ -373,7 +373,7 @@ mod tests {
     use breccia_types::Timestamp;
 
     use super::*;
-    use crate::import::records_of;
+    use crate::commands::import::records_of;
 
     fn options(kind: &str, columns: &[&str]) -> TableOptions {
         let columns = columns.iter().map(|name| breccia_types::Column {

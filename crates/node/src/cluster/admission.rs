@@ -16,8 +16,8 @@ use breccia_service::meta::{ClusterState, MetaRefusal, MetaReply, MetaWrite};
 use breccia_types::{ClusterId, KeysHeld, Member, NodeId, ReplicaId, ShardId};
 use parking_lot::Mutex;
 
+use crate::access::keys::Keys;
 use crate::cluster::driver::DriverWaker;
-use crate::cluster::keys::Keys;
 use crate::cluster::meta::MetaLog;
 use crate::cluster::view::ClusterView;
 

@@ -16,9 +16,9 @@ use futures::future::{BoxFuture, FutureExt};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::access::key_exchange::KeyIssuer;
 use crate::cluster::admission::Admission;
-use crate::cluster::invited::KeyIssuer;
-use crate::report::health::NodeHealth;
+use crate::health::NodeHealth;
 use crate::report::status::{NodeStatus, Reporter};
 use crate::storage::replicas::ShardMap;
 

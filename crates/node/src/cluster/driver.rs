@@ -28,13 +28,13 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+use crate::access::keys::Keys;
 use crate::cluster::control::{Answer, Ask, Control, ask};
-use crate::cluster::keys::Keys;
 use crate::cluster::meta::MetaLog;
 use crate::cluster::view::ClusterView;
 use crate::storage::replicas::ShardMap;
 
-mod keys;
+mod key_rotation;
 mod leaders;
 mod look;
 mod steps;

@@ -17,7 +17,7 @@ use breccia_types::{
 };
 use thiserror::Error;
 
-use crate::cluster::keys::{Keys, KeysError};
+use crate::access::keys::{Keys, KeysError};
 
 /// Why a cluster cannot be founded on a data directory, or what is there be used.
 #[derive(Debug, Error)]

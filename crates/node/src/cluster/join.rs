@@ -30,9 +30,9 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::access::key_exchange::{Joining, renew_keys};
+use crate::access::keys::Keys;
 use crate::cluster::control::{Answer, Ask, ask};
-use crate::cluster::invited::{Joining, renew_keys};
-use crate::cluster::keys::Keys;
 use crate::cluster::view::ClusterView;
 use crate::open::OpenError;
 use crate::storage::replicas::LocalReplicas;

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use crate::cluster::membership::{Views, address_of};
 use crate::cluster::meta::MetaLog;
 use crate::cluster::view::ClusterView;
-use crate::report::health::NodeHealth;
+use crate::health::NodeHealth;
 
 /// The pause before the node tries again to tell the others of itself.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);

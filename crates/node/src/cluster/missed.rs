@@ -15,8 +15,8 @@ use tokio_util::sync::CancellationToken;
 use crate::cluster::join::JoinError;
 use crate::cluster::view::ClusterView;
 use crate::config::Peering;
+use crate::health::NodeHealth;
 use crate::open::OpenError;
-use crate::report::health::NodeHealth;
 
 /// How long the others may take to call: they try again after two seconds at the latest.
 const CALLED_WITHIN: Duration = Duration::from_millis(2_500);

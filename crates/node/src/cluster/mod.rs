@@ -2,25 +2,20 @@
 
 pub(crate) mod admission;
 pub(crate) mod alone;
-pub(crate) mod authorities;
 pub(crate) mod clocks;
 pub(crate) mod control;
 pub(crate) mod driver;
 pub(crate) mod founding;
-pub(crate) mod invited;
 pub(crate) mod join;
-pub(crate) mod keys;
 pub(crate) mod leaders;
 pub(crate) mod members;
 pub(crate) mod membership;
 pub(crate) mod meta;
 pub(crate) mod missed;
 pub(crate) mod operating;
-pub(crate) mod rights;
 mod start;
 mod tasks;
 pub mod upgrade;
-pub(crate) mod users;
 pub(crate) mod view;
 
 pub(crate) use start::{Handle, Options, Starting};

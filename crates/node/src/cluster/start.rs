@@ -1,8 +1,8 @@
 //! Starts a node's part in its cluster, in two steps. Before the other components it founds a cluster, if that is
 //! to be, and makes the transport; after them it listens, and joins. The steps of joining are in `join.rs`.
 
+mod first_keys;
 mod founding;
-mod keys;
 mod peering;
 
 use std::sync::Arc;
@@ -17,17 +17,17 @@ use tokio::sync::watch;
 use super::admission::Admission;
 use super::control::Control;
 use super::driver::{DriverWaker, StuckShards};
-use super::invited::{FollowKeys, Joining, KeyIssuer};
 use super::join::JoinError;
-use super::keys::Keys;
 use super::membership::{FailureDetector, Views};
 use super::meta::MetaLog;
 use super::upgrade::require_level_of;
-use super::users::Passwords;
 use super::view::ClusterView;
+use crate::access::audit::Audit;
+use crate::access::key_exchange::{FollowKeys, Joining, KeyIssuer};
+use crate::access::keys::Keys;
+use crate::access::users::Passwords;
 use crate::config::Peering;
 use crate::open::OpenError;
-use crate::report::audit::Audit;
 use crate::report::status::Reporter;
 use crate::shared::Shared;
 use crate::storage::databases::Databases;
@@ -44,15 +44,15 @@ pub(crate) struct Options {
 }
 
 pub(crate) struct Handle {
-    pub(super) options: Options,
+    pub(crate) options: Options,
     /// This node as it tells the others.
     pub(crate) member: watch::Sender<Member>,
     pub(crate) meta: MetaLog,
     pub(super) control: Control,
     pub(crate) keys: Arc<Keys>,
-    pub(super) follow_keys: Arc<FollowKeys>,
+    pub(crate) follow_keys: Arc<FollowKeys>,
     pub(crate) audit: Arc<Audit>,
-    pub(super) passwords: Passwords,
+    pub(crate) passwords: Passwords,
     pub(crate) stuck_shards: StuckShards,
     /// Until its tasks run: they close its socket when they end.
     pub(super) watching: parking_lot::Mutex<Option<FailureDetector>>,

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use crate::access::permission_sync;
 use crate::cluster::driver::Driver;
 use crate::cluster::join::Rejoin;
 use crate::cluster::upgrade::follow_level;
-use crate::cluster::{Handle, members, membership, rights};
+use crate::cluster::{Handle, members, membership};
 use crate::node::{Inner, WeakNode};
 
 /// Starts all of it. It ends with the node's tasks.
@@ -31,7 +32,7 @@ pub(crate) fn run(inner: &Arc<Inner>) {
     tasks.spawn(driver.run(stop()));
     tasks.spawn(follow_level(shards(), cluster(), shared.network.clone(), stop()));
     tasks.spawn(Arc::clone(&own.follow_keys).run(stop()));
-    tasks.spawn(rights::keep_current(meta.clone(), shards(), stop()));
+    tasks.spawn(permission_sync::keep_current(meta.clone(), shards(), stop()));
     let health = Arc::clone(&shared.health);
     tasks.spawn(members::register(member.subscribe(), meta.clone(), health, stop()));
 

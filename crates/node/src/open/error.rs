@@ -9,9 +9,9 @@ use breccia_transport::tcp::ListenError;
 use breccia_types::limits::{MEMORY_BYTES_MIN, REPLICAS_MAX};
 use thiserror::Error;
 
+use crate::access::keys::KeysError;
 use crate::cluster::founding::FoundingError;
 use crate::cluster::join::JoinError;
-use crate::cluster::keys::KeysError;
 use crate::storage::directory::DirectoryError;
 use crate::storage::replicas::HoldError;
 

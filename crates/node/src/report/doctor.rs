@@ -12,8 +12,8 @@ use serde::Serialize;
 
 use crate::cluster::membership::Heard;
 use crate::cluster::upgrade::UpgradeStatus;
+use crate::health::RESTART;
 use crate::node::Node;
-use crate::report::health::RESTART;
 use crate::report::overview::{ClusterOverview, NodeOverview, ShardOverview};
 use crate::report::status::{NodeStatus, StrandedShard};
 use crate::report::storage::{is_storage_failure, read_only_advice, stall_finding};

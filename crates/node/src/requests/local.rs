@@ -18,8 +18,8 @@ use breccia_types::{Command, NodeClock, RequestError, ShardId, TableView, Timest
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, TryFutureExt};
 
+use crate::health::NodeHealth;
 use crate::node::Shard;
-use crate::report::health::NodeHealth;
 use crate::requests::memory::{ReadLimits, reply_bytes};
 use crate::requests::route::Routing;
 use crate::requests::workers::Workers;

@@ -1,6 +1,5 @@
 //! What the node is asked: reads, writes, scans, reductions, functions and tables.
 
-pub(crate) mod access;
 pub(crate) mod check;
 pub(crate) mod context;
 pub(crate) mod functions;

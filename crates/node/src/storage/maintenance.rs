@@ -16,8 +16,8 @@ use breccia_types::{NodeClock, ShardId, Timestamp};
 use futures::FutureExt;
 use parking_lot::{Condvar, Mutex};
 
+use crate::health::{NodeHealth, RESTART};
 use crate::node::Shard;
-use crate::report::health::{NodeHealth, RESTART};
 use crate::storage::replica::Machines;
 
 /// How often the disk is looked at.

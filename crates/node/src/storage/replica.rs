@@ -18,7 +18,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
 use crate::cluster::view::ClusterView;
-use crate::report::health::{NodeHealth, RESTART, ShardHealth};
+use crate::health::{NodeHealth, RESTART, ShardHealth};
 
 /// Fuel that may be used once more after a crash: about half a second.
 const FUEL_AT_RISK_MAX: u64 = 200_000_000;

@@ -13,8 +13,8 @@ use super::databases::Databases;
 use super::maintenance::{Maintenance, Watch};
 use super::replica::Machines;
 use super::replicas::LocalReplicas;
+use crate::health::RESTART;
 use crate::open::OpenError;
-use crate::report::health::RESTART;
 use crate::shared::Shared;
 
 /// How long the logs may get before they are cut.

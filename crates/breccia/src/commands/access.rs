@@ -1,0 +1,372 @@
+//! Who may do what: `user`, `grant`, `revoke`, `token`, `secure` and `whoami`.
+
+use std::io::{self, IsTerminal};
+use std::str::FromStr;
+use std::time::Duration;
+
+use anyhow::Result;
+use breccia_client::access::{Token, User};
+use breccia_client::{AccessMode, Grant, Right, Timestamp};
+use breccia_types::RequestError;
+use clap::{Args, Subcommand};
+use console::Term;
+use serde::Serialize;
+
+use crate::client::{Server, ServerArgs};
+use crate::exit::{Exit, Failure};
+use crate::output::write_line;
+use crate::table_view::TableView;
+use crate::units::{parse_duration, show_instant};
+
+/// Arguments of `user`.
+#[derive(Debug, Args)]
+pub(crate) struct UserArgs {
+    #[command(subcommand)]
+    command: UserCommand,
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+#[derive(Debug, Subcommand)]
+enum UserCommand {
+    /// Add a user, who may do nothing yet
+    Create {
+        /// The name
+        name: String,
+    },
+    /// List the users, with their rights and tokens
+    List,
+    /// Set a password, for Redis clients and browsers: it is asked for, or read from standard input
+    Password {
+        /// The user
+        name: String,
+        /// Remove the password; tokens still work
+        #[arg(long)]
+        remove: bool,
+    },
+    /// Remove a user, who is signed out everywhere
+    Remove {
+        /// The user
+        name: String,
+    },
+}
+
+/// Arguments of `grant` and `revoke`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+read     read rows, and call methods of services that only read
+write    write rows, and call any method of a service
+manage   create and drop tables, and deploy functions
+observe  see how the cluster stands
+operate  change how it runs: drain nodes, finish an upgrade
+admin    change who may do what, and all of the above")]
+pub(crate) struct GrantArgs {
+    /// The user
+    user: String,
+    /// The rights, separated by commas, such as read,write
+    rights: Rights,
+    /// The table or service that they are for [default: all]; the rows of Redis are those of the table redis
+    on: Option<String>,
+    /// Restrict to keys with this prefix
+    #[arg(long, requires = "on", allow_hyphen_values = true)]
+    prefix: Option<String>,
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+#[derive(Debug, Clone)]
+struct Rights(Vec<Right>);
+
+impl FromStr for Rights {
+    type Err = RequestError;
+
+    fn from_str(text: &str) -> Result<Self, RequestError> {
+        text.split(',').map(|right| right.trim().parse()).collect::<Result<_, _>>().map(Self)
+    }
+}
+
+/// Arguments of `token`.
+#[derive(Debug, Args)]
+pub(crate) struct TokenArgs {
+    /// The user
+    user: String,
+    /// How long it lasts, such as 90d [default: for ever]
+    #[arg(long = "for", value_name = "D", value_parser = parse_duration)]
+    lasts: Option<Duration>,
+    /// End this token instead, named as `breccia user list` does
+    #[arg(long, value_name = "ID", conflicts_with = "lasts")]
+    revoke: Option<String>,
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+/// Arguments of `secure`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+open      everybody who reaches a node may do everything
+mixed     nodes speak TLS; clients may, and who signs in is bound by their rights: for the time in which they change over
+required  nobody does anything without signing in, and clients of other machines speak TLS")]
+pub(crate) struct SecureArgs {
+    /// open, mixed or required; without it, breccia prints the current one
+    access: Option<AccessMode>,
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+#[derive(Serialize)]
+struct UserDocument {
+    name: String,
+    grants: Vec<Grant>,
+    tokens: Vec<TokenDocument>,
+    has_password: bool,
+    is_disabled: bool,
+}
+
+#[derive(Serialize)]
+struct TokenDocument {
+    id: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    token: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    created_at: Option<i64>,
+    expires_at: Option<i64>,
+}
+
+#[derive(Serialize)]
+struct AccessDocument {
+    access: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    user: Option<UserDocument>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    users: Option<Vec<UserDocument>>,
+}
+
+/// Adds, lists, changes and removes users.
+pub(crate) async fn user(args: UserArgs) -> Result<Exit> {
+    let server = args.server.connect().await?;
+    let said = match &args.command {
+        UserCommand::List => return list(&server, args.server.json).await,
+        UserCommand::Create { name } => {
+            server.ask(server.create_user(name)).await?;
+            format!("{name} may do nothing yet: `breccia grant {name} read,write TABLE`")
+        }
+        UserCommand::Remove { name } => {
+            server.ask(server.remove_user(name)).await?;
+            format!("{name} is removed and signed out")
+        }
+        UserCommand::Password { name, remove: true } => {
+            server.ask(server.remove_password(name)).await?;
+            format!("{name} has no password")
+        }
+        UserCommand::Password { name, remove: false } => {
+            let password = ask_secret(&format!("New password of {name}: "), true)?;
+            server.ask(server.set_password(name, password)).await?;
+            format!("{name} can sign in with the new password, and with no other")
+        }
+    };
+    done(&args.server, &said)
+}
+
+async fn list(server: &Server, json: bool) -> Result<Exit> {
+    let answer = server.ask(server.users()).await?;
+    if json {
+        let users =
+            answer.users.into_iter().map(UserDocument::try_from).collect::<Result<_, _>>()?;
+        let document = AccessDocument { access: answer.access, user: None, users: Some(users) };
+        write_line(&serde_json::to_string(&document)?)?;
+        return Ok(Exit::Done);
+    }
+    let mut view = TableView::new(&["user", "may", "password", "tokens"]);
+    for user in answer.users {
+        let grants = user.grants.into_iter().map(|grant| Ok(Grant::try_from(grant)?.to_string()));
+        let grants = grants.collect::<Result<Vec<_>, RequestError>>()?;
+        let tokens: Vec<_> = user.tokens.iter().map(show_token).collect();
+        let password = if user.has_password { "yes" } else { "no" };
+        let name = if user.is_disabled { format!("{} (off)", user.name) } else { user.name };
+        view.row([name, grants.join(", "), password.to_owned(), tokens.join(", ")]);
+    }
+    write_line(&view.to_string())?;
+    write_line(&meaning(&answer.access))?;
+    Ok(Exit::Done)
+}
+
+fn show_token(token: &Token) -> String {
+    match token.expires_at_micros {
+        Some(end) => format!("{} until {}", token.id, show_instant(Timestamp::from_micros(end))),
+        None => token.id.clone(),
+    }
+}
+
+/// Gives rights.
+pub(crate) async fn grant(args: GrantArgs) -> Result<Exit> {
+    let server = args.server.connect().await?;
+    for grant in checked_grants(&args)? {
+        server.ask(server.grant(&args.user, grant)).await?;
+    }
+    done(&args.server, &format!("{} may {}", args.user, all_of(&args)))
+}
+
+/// Takes rights away.
+pub(crate) async fn revoke(args: GrantArgs) -> Result<Exit> {
+    let server = args.server.connect().await?;
+    let mut grants = checked_grants(&args)?;
+    // Admins who revoke their own permissions need `admin` until the last request.
+    grants.sort_by_key(|grant| grant.right == Right::Admin);
+    for grant in grants {
+        server.ask(server.revoke(&args.user, grant)).await?;
+    }
+    done(&args.server, &format!("taken from {}: {}", args.user, all_of(&args)))
+}
+
+/// Each grant is a request of its own, so all of them are checked before the first is sent.
+fn checked_grants(args: &GrantArgs) -> Result<Vec<Grant>, Failure> {
+    let checked = grants(args).map(|grant| grant.check().map(|()| grant));
+    checked.collect::<Result<_, _>>().map_err(|error| Failure::fix(error.to_string()))
+}
+
+fn grants(args: &GrantArgs) -> impl Iterator<Item = Grant> {
+    let of =
+        |right: &Right| Grant { right: *right, on: args.on.clone(), prefix: args.prefix.clone() };
+    args.rights.0.iter().map(of)
+}
+
+fn all_of(args: &GrantArgs) -> String {
+    grants(args).map(|grant| grant.to_string()).collect::<Vec<_>>().join(", ")
+}
+
+/// Makes a token, or ends one.
+pub(crate) async fn token(args: TokenArgs) -> Result<Exit> {
+    let server = args.server.connect().await?;
+    if let Some(id) = &args.revoke {
+        server.ask(server.revoke_token(&args.user, id)).await?;
+        return done(&args.server, &format!("the token {id} of {} counts no more", args.user));
+    }
+    let made = server.ask(server.create_token(&args.user, args.lasts)).await?;
+    if args.server.json {
+        let (id, token, expires_at) = (made.id, Some(made.token), made.expires_at_micros);
+        let document = TokenDocument { id, token, created_at: None, expires_at };
+        write_line(&serde_json::to_string(&document)?)?;
+        return Ok(Exit::Done);
+    }
+    // Alone on standard output, for `TOKEN=$(breccia token shop)`.
+    write_line(&made.token)?;
+    eprintln!(
+        "keep it: it is shown only once; `breccia token {} --revoke {}` ends it",
+        args.user, made.id
+    );
+    Ok(Exit::Done)
+}
+
+/// Shows or says whether users must sign in.
+pub(crate) async fn secure(args: SecureArgs) -> Result<Exit> {
+    let server = args.server.connect().await?;
+    let access = match args.access {
+        Some(access) => {
+            server.ask(server.secure(access)).await?;
+            if access != AccessMode::Required {
+                eprintln!(
+                    "nodes that other machines can reach need --allow-remote at their next start"
+                );
+            }
+            access.to_string()
+        }
+        None => server.ask(server.who_am_i()).await?.access,
+    };
+    if args.server.json {
+        let document = AccessDocument { access, user: None, users: None };
+        write_line(&serde_json::to_string(&document)?)?;
+        return Ok(Exit::Done);
+    }
+    write_line(&meaning(&access))?;
+    Ok(Exit::Done)
+}
+
+fn meaning(access: &str) -> String {
+    let meaning = match access {
+        "open" => "everybody who reaches a node may do everything",
+        "mixed" => {
+            "whoever signs in is bound by their rights, and everybody else may do everything"
+        }
+        "required" => "nobody does anything without signing in",
+        _ => "a newer version knows what this means",
+    };
+    format!("{access}: {meaning}")
+}
+
+/// Shows who the node takes this command line for.
+pub(crate) async fn whoami(args: ServerArgs) -> Result<Exit> {
+    let server = args.connect().await?;
+    let answer = server.ask(server.who_am_i()).await?;
+    if args.json {
+        let user = answer.user.map(UserDocument::try_from).transpose()?;
+        let document = AccessDocument { access: answer.access, user, users: None };
+        write_line(&serde_json::to_string(&document)?)?;
+        return Ok(Exit::Done);
+    }
+    let Some(user) = answer.user else {
+        write_line(&format!("not signed in; {}", meaning(&answer.access)))?;
+        return Ok(Exit::Done);
+    };
+    let mut view = TableView::new(&["user", &user.name]);
+    for grant in user.grants {
+        view.row(["may".to_owned(), Grant::try_from(grant)?.to_string()]);
+    }
+    write_line(&view.to_string())?;
+    Ok(Exit::Done)
+}
+
+/// The name and grants of the user whose permissions apply to this command. `None` if no
+/// permissions apply, or if the node does not say: it checks every request in any case.
+pub(crate) async fn signed_in_user(server: &Server) -> Option<breccia_types::User> {
+    let answer = server.who_am_i().await.ok()?;
+    let user = answer.user.filter(|_| answer.access != AccessMode::Open.name())?;
+    let grants = user.grants.into_iter().map(Grant::try_from).collect::<Result<_, _>>().ok()?;
+    Some(breccia_types::User { grants, ..breccia_types::User::new(user.name) })
+}
+
+impl TryFrom<User> for UserDocument {
+    type Error = RequestError;
+
+    fn try_from(user: User) -> Result<Self, RequestError> {
+        let grants = user.grants.into_iter().map(Grant::try_from).collect::<Result<_, _>>()?;
+        let tokens = user.tokens.into_iter().map(|token| TokenDocument {
+            id: token.id,
+            token: None,
+            created_at: Some(token.created_at_micros),
+            expires_at: token.expires_at_micros,
+        });
+        let tokens = tokens.collect();
+        Ok(Self {
+            name: user.name,
+            grants,
+            tokens,
+            has_password: user.has_password,
+            is_disabled: user.is_disabled,
+        })
+    }
+}
+
+/// Says that something was done.
+pub(crate) fn done(server: &ServerArgs, said: &str) -> Result<Exit> {
+    write_line(if server.json { "{}" } else { said })?;
+    Ok(Exit::Done)
+}
+
+/// Asks for a secret, which does not appear; or reads a line, if nobody sits there.
+pub(crate) fn ask_secret(prompt: &str, twice: bool) -> Result<String> {
+    if !io::stdin().is_terminal() {
+        let mut line = String::new();
+        io::stdin().read_line(&mut line)?;
+        return Ok(line.trim_end_matches(['\r', '\n']).to_owned());
+    }
+    let terminal = Term::stderr();
+    let ask = |prompt: &str| {
+        terminal.write_str(prompt)?;
+        terminal.read_secure_line()
+    };
+    let secret = ask(prompt)?;
+    if twice && ask("Again: ")? != secret {
+        return Err(Failure::usage("the two are not the same").into());
+    }
+    Ok(secret)
+}

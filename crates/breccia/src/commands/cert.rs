@@ -1,0 +1,155 @@
+//! The CA of the cluster: `cert` and `join-token`.
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use breccia_client::Timestamp;
+use breccia_client::access::AuthorityResponse;
+use clap::{Args, Subcommand};
+use serde::Serialize;
+use tokio::time::sleep;
+
+use crate::client::{Server, ServerArgs};
+use crate::commands::login;
+use crate::exit::{Exit, Failure};
+use crate::output::write_line;
+use crate::progress;
+use crate::units::{parse_duration, show_instant};
+
+const POLL: Duration = Duration::from_millis(100);
+/// How long it is waited for all nodes to have a new CA.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Arguments of `cert`.
+#[derive(Debug, Args)]
+pub(crate) struct CertArgs {
+    #[command(subcommand)]
+    command: CertCommand,
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+#[derive(Debug, Subcommand)]
+enum CertCommand {
+    /// Show the fingerprint of the CA, and whether nodes speak TLS
+    Status,
+    /// Print the certificate for clients to trust, in PEM form
+    Ca,
+    /// Replace the CA and all that it has signed, while the cluster serves
+    RotateCa,
+}
+
+/// Arguments of `join-token`.
+#[derive(Debug, Args)]
+pub(crate) struct JoinTokenArgs {
+    /// How long nodes can join by it
+    #[arg(long = "for", value_name = "D", value_parser = parse_duration, default_value = "1h")]
+    lasts: Duration,
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+#[derive(Serialize)]
+struct AuthorityDocument {
+    fingerprint: String,
+    certificates: String,
+    nodes_speak_tls: bool,
+    is_rotating: bool,
+}
+
+#[derive(Serialize)]
+struct JoinTokenDocument {
+    token: String,
+    addresses: Vec<String>,
+    expires_at: i64,
+}
+
+/// Shows the CA, or replaces it.
+pub(crate) async fn cert(args: CertArgs) -> Result<Exit> {
+    let server = args.server.connect().await?;
+    let mut told = server.ask(server.authority()).await?;
+    if told.fingerprint.is_empty() {
+        let message = "an open cluster has no CA: `breccia secure mixed` or `required` makes one";
+        return Err(Failure::fix(message).into());
+    }
+    // A rotation may have ended since this machine last took part in one.
+    if let Err(error) = login::follow_ca(&args.server.server, &told.certificates).await {
+        eprintln!("warning: the saved login still trusts the previous CA: {error:#}");
+    }
+    if matches!(args.command, CertCommand::RotateCa) {
+        told = rotate(&args.server.server, told).await?;
+        eprintln!("give clients the new `breccia cert ca` before the next rotation");
+    }
+    let AuthorityResponse { fingerprint, certificates, nodes_speak_tls, is_rotating } = told;
+    let state = match (nodes_speak_tls, is_rotating) {
+        (false, _) => "nodes speak plain text until all of them have it",
+        (true, true) => "nodes speak TLS; a new CA is on its way to them",
+        (true, false) => "nodes speak TLS",
+    };
+    write_line(&match args.command {
+        _ if args.server.json => {
+            let document =
+                AuthorityDocument { fingerprint, certificates, nodes_speak_tls, is_rotating };
+            serde_json::to_string(&document)?
+        }
+        CertCommand::Ca => certificates.trim_end().to_owned(),
+        CertCommand::Status | CertCommand::RotateCa => format!("CA sha256:{fingerprint}\n{state}"),
+    })?;
+    Ok(Exit::Done)
+}
+
+/// Starts a rotation unless one is in progress, and waits for its end.
+async fn rotate(address: &str, before: AuthorityResponse) -> Result<AuthorityResponse> {
+    // The first connection may trust only a CA that this rotation makes useless.
+    let server = Server::connect(address).await?;
+    if !before.is_rotating {
+        server.ask(server.rotate_authority()).await?;
+    }
+    // Saved at once, because the rotation continues if this command is interrupted.
+    let during = server.ask(server.authority()).await?;
+    login::replace_ca(&before.certificates, &during.certificates)?;
+    let after = until_rotated(&server).await?;
+    login::replace_ca(&during.certificates, &after.certificates)?;
+    Ok(after)
+}
+
+async fn until_rotated(server: &Server) -> Result<AuthorityResponse, Failure> {
+    let (spinner, began) = (progress::spinner("giving every node the CA"), Instant::now());
+    let ended = loop {
+        match server.ask(server.authority()).await {
+            Ok(told) if told.is_rotating && began.elapsed() < PATIENCE => sleep(POLL).await,
+            Ok(told) if told.is_rotating => {
+                let message = "not every node has the new CA yet. The rotation continues once all \
+                               nodes are running: `breccia doctor` shows which one is not. \
+                               Afterwards run `breccia cert status` to update the saved login";
+                break Err(Failure::new(Exit::Operator, message));
+            }
+            ended => break ended,
+        }
+    };
+    spinner.finish_and_clear();
+    ended
+}
+
+/// Prints what a new node needs.
+pub(crate) async fn join_token(args: JoinTokenArgs) -> Result<Exit> {
+    let server = args.server.connect().await?;
+    let made = server.ask(server.create_join_token(args.lasts)).await?;
+    let (token, addresses, expires_at) = (made.token, made.addresses, made.expires_at_micros);
+    if args.server.json {
+        write_line(&serde_json::to_string(&JoinTokenDocument { token, addresses, expires_at })?)?;
+        return Ok(Exit::Done);
+    }
+    write_line(&token)?;
+    let until = show_instant(Timestamp::from_micros(expires_at));
+    eprintln!(
+        "keep it secret: until {until} it lets anybody join, with `breccia serve --join TOKEN`"
+    );
+    if addresses.iter().all(|at| at.parse::<SocketAddr>().is_ok_and(|at| at.ip().is_loopback())) {
+        eprintln!(
+            "only nodes of this machine can: for others, restart this one with --peer IP:7401"
+        );
+    }
+    Ok(Exit::Done)
+}

@@ -1,0 +1,176 @@
+//! `export`: writes a table to standard output.
+
+use std::io::{BufWriter, Write};
+
+use anyhow::Result;
+use breccia_client::{Row, RowVersion, TableKind, TableOptions};
+use clap::{Args, ValueEnum};
+
+use crate::client::ServerArgs;
+use crate::commands::scan::readable::{Range, ReadablePages};
+use crate::exit::Exit;
+use crate::exported::csv::{Header, Versions};
+use crate::exported::{Content, ExportedRow};
+use crate::{payload, progress};
+
+/// Rows that are asked for at a time.
+const PAGE_ROWS: u32 = 5_000;
+
+/// Arguments of `export`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+`breccia import` without --key restores what was exported. Create the table first if it needs a time to \
+live, a retention, a partition rule or a monoid.
+
+ndjson writes one document per line, {\"key\":...,\"value\":...}, and keeps everything: JSON objects and \
+arrays as they are, other text as a string, other bytes as \"value_base64\", with versions and expiries.
+
+csv writes _key, _version in a versioned table, and the declared columns; null is an empty field. It \
+loses fields that are not declared, whether a field was null or absent, and the expiries of a plain \
+table. In a table without declared columns _value is the whole value; bytes that are not text are \
+written as base64:...
+
+A monoid table is exported as states that can be merged again. If its rows expire, their time starts \
+again at the import.
+
+If you may read only some prefixes of the table, the export has the rows with those prefixes, and says \
+so on standard error.")]
+pub(crate) struct ExportArgs {
+    /// The table
+    table: String,
+    /// The output format
+    #[arg(long, value_enum, default_value = "ndjson")]
+    format: ExportFormat,
+    /// Write all versions and deletions of a versioned table, not only the latest version of
+    /// each row
+    #[arg(long)]
+    versions: bool,
+    /// Only keys with this prefix
+    #[arg(long, value_name = "P", allow_hyphen_values = true)]
+    prefix: Option<String>,
+    /// P is base64
+    #[arg(long, requires = "prefix")]
+    key_base64: bool,
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+/// How rows are written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum ExportFormat {
+    /// One JSON document per line; keeps everything.
+    Ndjson,
+    /// A header, then the key and the columns of each row.
+    Csv,
+}
+
+/// Writes a table.
+pub(crate) async fn run(args: ExportArgs) -> Result<Exit> {
+    let prefix = payload::read(args.prefix.as_deref().unwrap_or_default(), args.key_base64)?;
+    let range = Range { prefix, ..Range::default() };
+    let server = args.server.connect().await?;
+    let table = server.ask(server.table(&args.table)).await?;
+    let options = &table.description().options;
+    // Rows of other tables have one version each.
+    let is_all = args.versions && options.kind == TableKind::Versioned;
+    let versions = if is_all { Versions::All } else { Versions::Latest };
+    let scan = |prefix: &[u8]| {
+        table.scan().prefix(prefix).page_rows(PAGE_ROWS).deadline(args.server.page_timeout())
+    };
+    // The scan starts first, so that an export which is denied writes nothing.
+    let begin = || {
+        let out = BufWriter::new(std::io::stdout());
+        let writer = RowWriter::new(out, args.format, options, versions)?;
+        anyhow::Ok((writer, progress::spinner(&format!("exporting {}", args.table))))
+    };
+    let progress = |rows, what| format!("exporting {}: {rows} {what}", args.table);
+    let (mut writer, bar) = match versions {
+        Versions::Latest => {
+            let open = |prefix: &[u8]| scan(prefix).pages();
+            let mut pages = ReadablePages::start(&server, &args.table, &range, open).await?;
+            let (mut writer, bar) = begin()?;
+            while let Some(page) = pages.next().await? {
+                page.rows.into_iter().try_for_each(|row| writer.write_row(row))?;
+                bar.set_message(progress(writer.rows, "rows"));
+            }
+            (writer, bar)
+        }
+        Versions::All => {
+            let open = |prefix: &[u8]| scan(prefix).version_pages();
+            let mut pages = ReadablePages::start(&server, &args.table, &range, open).await?;
+            let (mut writer, bar) = begin()?;
+            while let Some(page) = pages.next().await? {
+                page.rows.into_iter().try_for_each(|row| writer.write_version(row))?;
+                bar.set_message(progress(writer.rows, "versions"));
+            }
+            (writer, bar)
+        }
+    };
+    writer.out.flush()?;
+    bar.finish_and_clear();
+    if writer.rows_cut > 0 {
+        eprintln!(
+            "{} rows have fields that the table does not declare, which csv leaves out; --format ndjson \
+             keeps them",
+            writer.rows_cut
+        );
+    }
+    Ok(Exit::Done)
+}
+
+/// Writes rows in one of the formats.
+struct RowWriter<W: Write> {
+    out: W,
+    /// The columns, where rows are records.
+    header: Option<Header>,
+    is_monoid: bool,
+    rows: u64,
+    /// Rows of which a part was left out.
+    rows_cut: u64,
+}
+
+impl<W: Write> RowWriter<W> {
+    fn new(
+        mut out: W,
+        format: ExportFormat,
+        options: &TableOptions,
+        versions: Versions,
+    ) -> Result<Self> {
+        let header = (format == ExportFormat::Csv).then(|| Header::of(options, versions));
+        if let Some(header) = &header {
+            header.write(&mut out)?;
+        }
+        let is_monoid = matches!(options.kind, TableKind::Monoid(_));
+        Ok(Self { out, header, is_monoid, rows: 0, rows_cut: 0 })
+    }
+
+    fn write_row(&mut self, row: Row) -> Result<()> {
+        let content = match self.is_monoid {
+            true => Content::State(row.value),
+            false => Content::Value(row.value),
+        };
+        let exported =
+            ExportedRow { key: row.key, content, version: row.version, expires_at: row.expires_at };
+        self.write(&exported, row.presented.as_deref())
+    }
+
+    fn write_version(&mut self, version: RowVersion) -> Result<()> {
+        let exported = ExportedRow {
+            key: version.key,
+            content: version.value.map_or(Content::Deleted, Content::Value),
+            version: Some(version.version),
+            expires_at: None,
+        };
+        self.write(&exported, None)
+    }
+
+    fn write(&mut self, row: &ExportedRow, presented: Option<&str>) -> Result<()> {
+        self.rows += 1;
+        let Some(header) = &self.header else {
+            return row.write(&mut self.out);
+        };
+        let left_out = header.write_row(&mut self.out, row, presented)?;
+        self.rows_cut += u64::from(left_out > 0);
+        Ok(())
+    }
+}

@@ -1,0 +1,176 @@
+//! How a text of separated values is laid out, found from its first lines: people save the same table
+//! in many ways.
+
+use super::records::{Record, column_name, split_line};
+use crate::commands::import::format::DELIMITERS;
+use crate::commands::import::lines::Line;
+
+/// Of a hundred lines, how many must have the same number of fields for another delimiter.
+const SHARE_PERCENT: usize = 90;
+
+/// The layout of a text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Dialect {
+    /// What separates fields.
+    pub(super) delimiter: u8,
+    /// The number of the last line above the header: a title, or a note.
+    pub(super) above: u64,
+    /// Whether spaces around fields do not count.
+    pub(super) trims: bool,
+    /// Whether each line ends with a delimiter behind which there is nothing.
+    pub(super) ends_empty: bool,
+}
+
+/// The lines as one delimiter splits them.
+struct Split {
+    delimiter: u8,
+    /// The number of the first line that is not blank.
+    start: Option<u64>,
+    records: Vec<Record>,
+    /// The number of fields that most lines have, and how many these are.
+    fields: usize,
+    count: usize,
+}
+
+impl Dialect {
+    /// That of a text without peculiarities.
+    pub(super) const fn plain(delimiter: u8) -> Self {
+        Self { delimiter, above: 0, trims: false, ends_empty: false }
+    }
+
+    /// That of a text which begins with these lines, and should have this delimiter, and these
+    /// names in its header if there are any.
+    pub(super) fn of(first: &[Line], expected: u8, names: &[String]) -> Self {
+        // They tell the header from all that may stand above it.
+        let mut delimiters = [expected].into_iter().chain(DELIMITERS);
+        let named = delimiters.find_map(|delimiter| {
+            let split = Split::of(first, delimiter);
+            Some(split.dialect(split.above(names)?))
+        });
+        if let Some(named) = named {
+            return named;
+        }
+        let own = Split::of(first, expected);
+        let others = DELIMITERS.into_iter().filter(|other| *other != expected);
+        let others = others.map(|other| Split::of(first, other));
+        let others = others.filter(|other| {
+            other.fields > 1 && other.count * 100 >= other.records.len() * SHARE_PERCENT
+        });
+        let other = others.max_by_key(|other| (other.count, other.fields));
+        let split = match other {
+            Some(other) if own.fields < 2 || own.count < other.count => other,
+            _ => own,
+        };
+        split.dialect(split.titles())
+    }
+}
+
+impl Split {
+    fn of(first: &[Line], delimiter: u8) -> Self {
+        let lines = first.iter().filter(|line| !line.is_blank());
+        let start = lines.clone().next().map(|line| line.number);
+        let records: Vec<Record> = lines.filter_map(|line| split_line(line, delimiter)).collect();
+        let alike = |fields: usize| records.iter().filter(|record| record.len() == fields).count();
+        let fields = records.iter().map(Record::len).max_by_key(|fields| (alike(*fields), *fields));
+        let fields = fields.unwrap_or(0);
+        Self { delimiter, start, count: alike(fields), fields, records }
+    }
+
+    /// The number of the last line above the first record with all of these names; 0 if nothing
+    /// stands there.
+    fn above(&self, names: &[String]) -> Option<u64> {
+        let is_header = |record: &&Record| {
+            let fields = record.iter().map(|field| field.trim_matches(|c: char| " \"".contains(c)));
+            let found: Vec<String> =
+                fields.enumerate().map(|(position, field)| column_name(position, field)).collect();
+            names.iter().all(|name| found.contains(name))
+        };
+        let header = self.records.iter().find(is_header).filter(|_| !names.is_empty())?;
+        let is_first = self.start == Some(header.line);
+        Some(if is_first { 0 } else { header.line.saturating_sub(1) })
+    }
+
+    /// The number of the last line above the table that has a title, or a note, in its first field;
+    /// 0 if there is none.
+    fn titles(&self) -> u64 {
+        let is_title = |record: &&Record| {
+            let mut rest = record.iter().skip(1);
+            rest.all(|field| field.trim().is_empty())
+                && record.iter().next().is_some_and(|first| !first.trim().is_empty())
+        };
+        // A first line that is no record by itself may be the header, with a line break in quotes.
+        let first = self.records.first().filter(|first| self.start == Some(first.line));
+        let has_title = self.fields > 1 && first.as_ref().is_some_and(is_title);
+        let titles = self.records.iter().filter(|_| has_title);
+        let titles = titles.take_while(|record| is_title(record) || record.is_blank());
+        titles.last().map_or(0, |title| title.line)
+    }
+
+    /// The layout of what is below a line.
+    fn dialect(&self, above: u64) -> Dialect {
+        let mut table = self.records.iter().filter(|record| record.line > above);
+        let ends_empty = table
+            .clone()
+            .next()
+            .is_some_and(|header| header.len() > 1 && header.iter().last() == Some(""))
+            && table.clone().all(|record| {
+                record.len() < self.fields || record.iter().last().is_some_and(str::is_empty)
+            });
+        let width = |header: &Record| header.len() - usize::from(ends_empty);
+        let names = table.next().into_iter().flat_map(|header| header.iter().take(width(header)));
+        let mut names = names.skip(1).peekable();
+        let trims = names.peek().is_some() && names.all(|name| name.starts_with(' '));
+        Dialect { delimiter: self.delimiter, above, trims, ends_empty }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::commands::import::lines::Lines;
+
+    #[test]
+    fn the_layout_is_found_from_the_first_lines() {
+        let plain = Dialect::plain;
+        for (text, expected) in [
+            ("a,b\n1,2\n", plain(b',')),
+            ("a\n1\n2\n", plain(b',')),
+            ("a;b\n1;2,5\n2;3,5\n", plain(b';')),
+            ("a\tb\n1\t2\n", plain(b'\t')),
+            ("id,text\n1,a;b\n2,c;d\n", plain(b',')),
+            ("text\na;b\nc\n", plain(b',')),
+            ("\"a,b\",c\n1,2\n", plain(b',')),
+            ("Sales 2026\n\na,b\n1,2\n3,4\n", Dialect { above: 1, ..plain(b',') }),
+            ("Sales,,\n,,\na,b,c\n1,2,3\n", Dialect { above: 2, ..plain(b',') }),
+            ("Sales,,\nin EUR,,\na,b,c\n1,2,3\n", Dialect { above: 2, ..plain(b',') }),
+            (",name,price\n0,Tea,2\n", plain(b',')),
+            ("a, b, c\n1, 2, 3\n", Dialect { trims: true, ..plain(b',') }),
+            ("a,b,\n1,2,\n", Dialect { ends_empty: true, ..plain(b',') }),
+            ("a, b,\n1, 2,\n", Dialect { trims: true, ends_empty: true, ..plain(b',') }),
+            ("a,b,\n1,2,\n1,2,3\n", plain(b',')),
+            ("a,b\n1,2,\n3,4,\n", plain(b',')),
+            ("", plain(b',')),
+        ] {
+            let first = Lines::of(text).peek(100, 10_000).expect("reads");
+            assert_eq!(Dialect::of(&first, b',', &[]), expected, "{text:?}");
+        }
+    }
+
+    #[test]
+    fn the_names_that_keys_are_made_of_tell_the_header() {
+        let plain = Dialect::plain;
+        for (text, expected) in [
+            ("id,price\n1,2\n", plain(b',')),
+            ("\n\nid,price\n1,2\n", plain(b',')),
+            ("Sales, first quarter\nid,price\n1,2\n", Dialect { above: 1, ..plain(b',') }),
+            ("Sales, 2026\n\nid;price\n1;2,5\n", Dialect { above: 2, ..plain(b';') }),
+            (",EUR\nid,price\n1,2\n", Dialect { above: 1, ..plain(b',') }),
+            ("\"price\", \"id\"\n2, 1\n", Dialect { trims: true, ..plain(b',') }),
+            ("no,price\n1,2\n", plain(b',')),
+        ] {
+            let first = Lines::of(text).peek(100, 10_000).expect("reads");
+            let names = ["id".to_owned()];
+            assert_eq!(Dialect::of(&first, b',', &names), expected, "{text:?}");
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! Records become rows: typed JSON objects, or what an export had.
+
+use std::borrow::Cow;
+
+use anyhow::Result;
+use breccia_types::{Column, ColumnType};
+use bytes::Bytes;
+
+use super::records::{Record, Records};
+use super::survey::{Survey, Surveyed};
+use crate::commands::import::Rows;
+use crate::commands::import::inference::Members;
+use crate::commands::import::keys::Keys;
+use crate::commands::import::lines::Numbered;
+use crate::commands::import::table::RowForm;
+use crate::exported::csv::Header;
+use crate::exported::{Content, ExportedRow};
+use crate::field::{whole, with_point, write_declared, write_json};
+
+/// The rows of a file that has been surveyed.
+pub(super) struct Table {
+    pub(super) records: Records,
+    pub(super) keys: Keys,
+    pub(super) survey: Survey,
+}
+
+impl Rows for Table {
+    fn next(&mut self) -> Result<Option<Numbered<ExportedRow>>> {
+        while let Some((line, record)) = self.records.next()? {
+            let is_left_out = self.survey.left_out.iter().any(|(other, _)| *other == line);
+            if !is_left_out && !record.as_ref().is_ok_and(Record::is_blank) {
+                return Ok(Some((line, record.and_then(|record| self.row(&record)))));
+            }
+        }
+        Ok(None)
+    }
+
+    fn kind(&self) -> Option<RowForm> {
+        Some(RowForm { has_versions: self.keys.version.is_some(), has_states: false })
+    }
+
+    fn columns(&self) -> Option<Vec<Column>> {
+        let (all, rows) = (self.survey.columns.iter(), self.survey.rows);
+        Some(all.filter_map(|own| own.evidence.column(&own.name, own.column_type, rows)).collect())
+    }
+}
+
+impl Table {
+    fn row(&self, record: &Record) -> Result<ExportedRow, String> {
+        let (key, version) = self.keys.of(|name| self.survey.field(record, name).map(key_part))?;
+        let mut value = Vec::with_capacity(512);
+        for (index, column) in self.survey.columns.iter().enumerate() {
+            value.push(if index == 0 { b'{' } else { b',' });
+            value.extend_from_slice(column.label.as_bytes());
+            match record.present(index) {
+                None => value.extend_from_slice(b"null"),
+                Some(field) if write(&mut value, column, field) => {}
+                Some(field) => Err(format!("{field:?} does not fit the column {}", column.name))?,
+            }
+        }
+        value.push(b'}');
+        let content = Content::Value(Bytes::copy_from_slice(&value));
+        Ok(ExportedRow { key, content, version, expires_at: None })
+    }
+}
+
+/// What a key has of a field: the same however programs write the number.
+fn key_part<'r>((column, field): (&Surveyed, &'r str)) -> Cow<'r, str> {
+    let text = with_point(field, column.commas);
+    // What else the column holds does not change the keys of whole numbers.
+    let types = [Some(column.column_type), column.evidence.declared];
+    match whole(&text).filter(|_| types.contains(&Some(ColumnType::Integer))) {
+        Some(digits) if digits.len() < text.len() => digits.to_owned().into(),
+        _ => text,
+    }
+}
+
+/// Writes a field as JSON, if its column holds it.
+fn write(out: &mut Vec<u8>, column: &Surveyed, field: &str) -> bool {
+    let text = with_point(field, column.commas);
+    match (column.evidence.declared, column.column_type) {
+        // Other fields of the column did not fit what the table declares.
+        (Some(declared), ColumnType::Json) => {
+            write_declared(out, declared, &text) || write_json(out, ColumnType::Json, &text)
+        }
+        (Some(_), found) => write_declared(out, found, &text),
+        (None, found) => write_json(out, found, &text),
+    }
+}
+
+/// The rows of an export.
+pub(super) struct Exported {
+    pub(super) records: Records,
+    pub(super) header: Header,
+    pub(super) members: Members,
+    /// Whether a record was read.
+    pub(super) has_begun: bool,
+}
+
+impl Rows for Exported {
+    fn next(&mut self) -> Result<Option<Numbered<ExportedRow>>> {
+        // Spreadsheets add blank records below a table. An empty key is in quotes, except in the
+        // exports of the first release; as the smallest key, it is in the first record.
+        let is_blank = |record: &Record| record.is_blank() && record.fields().all(|f| !f.quoted);
+        while let Some((line, record)) = self.records.next()? {
+            let is_first = !std::mem::replace(&mut self.has_begun, true);
+            if is_first || !record.as_ref().is_ok_and(is_blank) {
+                let row = record.and_then(|record| self.header.row_of(record.fields()));
+                let row = row.inspect(|row| self.members.observe_content(&row.content));
+                return Ok(Some((line, row)));
+            }
+        }
+        Ok(None)
+    }
+
+    fn kind(&self) -> Option<RowForm> {
+        let (has_versions, has_states) = (self.header.has_versions(), self.header.has_states());
+        Some(RowForm { has_versions, has_states })
+    }
+
+    fn columns(&self) -> Option<Vec<Column>> {
+        self.members.columns()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use breccia_types::Timestamp;
+
+    use super::*;
+    use crate::commands::import::tests::{Asked, all};
+
+    #[test]
+    fn rows_of_a_csv_file_are_typed_objects_and_bad_lines_are_numbered() {
+        const TEXT: &str = "a,b\n1,x\n2\n,y\n3,NA\n";
+        let rows = all(&mut *Asked::key("{a}").open("a.csv", TEXT).expect("valid"));
+        assert_eq!(rows[0], Ok(("1".into(), r#"{"a":1,"b":"x"}"#.into())));
+        assert_eq!(rows[1].as_ref().expect_err("short").0, 3);
+        assert_eq!(rows[2].as_ref().expect_err("no key").0, 4);
+        assert_eq!(rows[3], Ok(("3".into(), r#"{"a":3,"b":null}"#.into())));
+    }
+
+    #[test]
+    fn a_total_of_several_lines_is_left_out_whole() {
+        const TEXT: &str = "a,b,note\n1,2,x\n2,3,y\nTotal,5,\"two\nlines\"\n";
+        let rows = all(&mut *Asked::key("{a}").open("a.csv", TEXT).expect("valid"));
+        assert!(matches!(rows[..], [Ok(_), Ok(_)]), "{rows:?}");
+    }
+
+    #[test]
+    fn a_version_column_gives_each_row_its_instant() {
+        const TEXT: &str = "k,at\na,1970-01-01T00:00:01Z\na,never\na,\n";
+        let mut rows = Asked::key("{k}").version("at").open("a.csv", TEXT).expect("valid");
+        let first = rows.next().expect("reads").expect("a row").1.expect("good");
+        assert_eq!(first.version, Some(Timestamp::from_micros(1_000_000)));
+        let bad: Vec<u64> =
+            all(&mut *rows).into_iter().filter_map(|row| row.err().map(|bad| bad.0)).collect();
+        assert_eq!(bad, [3, 4]);
+    }
+
+    #[test]
+    fn values_that_do_not_fit_what_the_table_declares_are_kept() {
+        const TEXT: &str = "zip;n\n1;2,0\n2;x\n3;4\n";
+        let column =
+            |name: &str, column_type| Column { name: name.to_owned(), column_type, nullable: true };
+        let declared = [column("zip", ColumnType::Text), column("n", ColumnType::Integer)];
+
+        let rows =
+            all(&mut *Asked::key("{n}").declared(&declared).open("a.csv", TEXT).expect("valid"));
+        assert_eq!(rows[0], Ok(("2".into(), r#"{"zip":"1","n":2}"#.into())));
+        assert_eq!(rows[1], Ok(("x".into(), r#"{"zip":"2","n":"x"}"#.into())));
+        assert_eq!(rows[2], Ok(("4".into(), r#"{"zip":"3","n":4}"#.into())));
+
+        let text = "{\"zip\":\"1\",\"n\":2.5}\n{\"zip\":\"1\",\"n\":[1]}\n";
+        let rows =
+            all(&mut *Asked::key("{zip}").declared(&declared).open("a.json", text).expect("valid"));
+        assert!(rows.iter().all(Result::is_ok), "{rows:?}");
+    }
+}

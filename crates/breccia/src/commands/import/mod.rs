@@ -1,0 +1,209 @@
+//! `import`: fills a table from a CSV, TSV or NDJSON file, or from a pipe.
+//!
+//! A [`Source`] gives the text, the reader of its format (`csv`, `json`) makes [`Rows`] of it, and
+//! `send` streams these to the node. The columns are declared last, so that a table with columns
+//! is one whose import came to its end.
+
+mod csv;
+mod format;
+mod inference;
+mod json;
+mod keys;
+mod lines;
+mod report;
+mod send;
+mod source;
+mod spool;
+mod table;
+#[cfg(test)]
+mod tests;
+
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use anyhow::{Context, Result};
+use breccia_client::Column;
+use clap::Args;
+use encoding_rs::Encoding;
+
+#[cfg(test)]
+pub(crate) use self::csv::records_of;
+use self::format::Format;
+use self::inference::COLUMNS_MAX;
+use self::keys::Keys;
+use self::lines::Numbered;
+use self::report::Report;
+use self::source::Source;
+use self::table::RowForm;
+pub(crate) use self::table::existing;
+use crate::client::{Server, ServerArgs};
+use crate::exit::{Exit, Failure};
+use crate::exported::ExportedRow;
+use crate::output::write_line;
+use crate::progress;
+
+/// What the caller wants to know of any failure before rows are sent.
+const NOTHING: &str = "nothing was written";
+
+/// Arguments of `import`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Each row becomes a JSON object with typed fields; empty fields and NA are null. Types that the \
+table declares are used; the others are detected from the whole file, and declared. If the table \
+does not exist, it is created: versioned with --version, else plain.
+
+Without --key the file must be an export of `breccia export`; its rows get back their values, versions \
+and expiries. Create the table first if it needs a time to live, a retention or a partition rule.
+
+FILE can be - or a pipe, and can be compressed with gzip or zstd. CSV and TSV from a pipe are first \
+stored in a temporary file (in TMPDIR, compressed, up to 16 GiB), since the types depend on every row; \
+NDJSON and exports are written as they arrive.
+
+Creating a table and declaring columns need the permission manage. Without it the rows are written into \
+an existing table, and a note shows the command that declares their columns.
+
+Invalid lines and refused rows are reported with their line numbers and left out; the other rows are \
+written, and the exit code is 4. Importing the same file again writes the same rows again.")]
+pub(crate) struct ImportArgs {
+    #[command(flatten)]
+    import: Import,
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+#[derive(Debug, Default, Args)]
+struct Import {
+    /// The table
+    table: String,
+    /// The file; - is standard input
+    file: PathBuf,
+    /// The format of the file [default: detected from its name and first bytes]
+    #[arg(long, value_enum)]
+    format: Option<Format>,
+    /// The template of the keys, such as '{carrier}/{flight}': column names in braces
+    #[arg(long, value_name = "TEMPLATE")]
+    key: Option<String>,
+    /// The column with the timestamp of each version: RFC 3339, a date, or microseconds since
+    /// 1970
+    #[arg(long, value_name = "COLUMN")]
+    version: Option<String>,
+    /// Accept versions that are more than 366 days in the future; those of an export always are
+    #[arg(long)]
+    allow_future_versions: bool,
+    /// The encoding of the text, such as windows-1252 or utf-16le, unless a byte-order mark tells
+    /// it [default: UTF-8]
+    #[arg(long, value_name = "NAME", value_parser = encoding_named)]
+    encoding: Option<&'static Encoding>,
+    /// The number of lines above the header of CSV or TSV [default: up to the first line that has
+    /// the columns named by --key]
+    #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
+    skip_lines: u64,
+}
+
+fn encoding_named(name: &str) -> Result<&'static Encoding, &'static str> {
+    let found = Encoding::for_label(name.as_bytes());
+    found.ok_or("no such encoding: utf-8, utf-16le, windows-1252 and others are known")
+}
+
+/// A file that is being read.
+trait Rows: Send {
+    /// The next row, or what is wrong with the next line; `None` at the end.
+    fn next(&mut self) -> Result<Option<Numbered<ExportedRow>>>;
+
+    /// What the table must be able to hold; `None` if the file is too empty to tell.
+    fn kind(&self) -> Option<RowForm>;
+
+    /// The columns that have values, once all rows are read; `None` if columns do not describe
+    /// every row.
+    fn columns(&self) -> Option<Vec<Column>>;
+}
+
+/// Imports a file, and says what became of it.
+pub(crate) async fn run(ImportArgs { import, server }: ImportArgs) -> Result<Exit> {
+    let source = Source::open(&import.file, import.encoding)?;
+    let report = import.run(source, &server.connect().await?).await?;
+    write_line(&if server.json { serde_json::to_string(&report)? } else { report.to_string() })?;
+    Ok(if report.is_complete() { Exit::Done } else { Exit::Fix })
+}
+
+/// Imports a file whose name tells its format, with keys made by a template.
+pub(crate) async fn with_key(
+    server: &Server,
+    table: &str,
+    file: &Path,
+    key: &str,
+) -> Result<Report> {
+    let import = Import { table: table.to_owned(), key: Some(key.to_owned()), ..Import::default() };
+    import.run(Source::open(file, None)?, server).await
+}
+
+impl Import {
+    /// Imports the opened file. Fails before anything is written if the file, the key or the table does
+    /// not allow it.
+    async fn run(self, mut source: Source, server: &Server) -> Result<Report> {
+        let keys = self.key.as_ref().map(|key| Keys::parse(key, self.version.clone()));
+        let keys = keys.transpose()?;
+        let (name, key, started) = (self.table.clone(), self.key.clone(), Instant::now());
+        // An export must come back whole.
+        let allows_future_versions = self.allow_future_versions || key.is_none();
+        let existing = existing(server, &name).await?;
+        let options = existing.clone().unwrap_or_default();
+        let (declared, bar) = (options.columns.clone(), source.bar.clone());
+        let opening = tokio::task::spawn_blocking(move || {
+            let rows = self.open(&mut source, keys, &declared)?;
+            progress::go_on(&source.bar, source.bytes(), &format!("importing {}", self.table));
+            anyhow::Ok(rows)
+        });
+        let rows = opening.await.context(send::THREAD_FAILED)?.context(NOTHING)?;
+        let new = table::to_create(&name, existing.as_ref(), rows.kind()).context(NOTHING)?;
+        if let Some(new) = new {
+            table::check_may_write(server, &name).await.context(NOTHING)?;
+            server.ask(server.create_table(&name, new)).await?;
+        }
+        let sent = send::send(server, &name, rows, &bar, allows_future_versions).await;
+        if existing.is_none() && !sent.as_ref().is_ok_and(|(report, _)| report.rows > 0) {
+            let dropped = table::drop_if_empty(server, &name).await;
+            // The first failure is the one to report.
+            dropped.or_else(|error| if sent.is_err() { Ok(()) } else { Err(error) })?;
+        }
+        let (mut report, columns) = sent?;
+        match columns {
+            // An export of an empty table has no rows, either.
+            _ if report.rows == 0 => report.lacks_rows = existing.is_none() || key.is_some(),
+            Some(columns) => table::declare(server, &name, options, &columns, key).await?,
+            None if key.is_some() => eprintln!(
+                "the rows have more than {COLUMNS_MAX} fields: the table declares no columns",
+            ),
+            None => {}
+        }
+        Ok(report.after(started.elapsed()))
+    }
+
+    /// Reads as much as must be known before rows are written. Without keys it must be an export.
+    fn open(
+        &self,
+        source: &mut Source,
+        keys: Option<Keys>,
+        declared: &[Column],
+    ) -> Result<Box<dyn Rows>> {
+        let (first, text) = source.text()?;
+        let format = self.format.map_or_else(|| Format::of(&source.name, &first), Ok)?;
+        let is_export = keys.is_none();
+        let rows = match format.delimiter() {
+            None if self.skip_lines > 0 => Err(Failure::usage("--skip-lines is for CSV and TSV"))?,
+            None => json::open(&first, text, keys)?,
+            Some(_) if is_export && let Some(delimiter) = format::export_delimiter(&first) => {
+                csv::open_export(text, delimiter, declared)?
+            }
+            Some(delimiter) => {
+                let expected = csv::Expected { delimiter, above: self.skip_lines, keys, declared };
+                csv::open(source, text, expected)?
+            }
+        };
+        if is_export && self.version.is_some() && rows.kind().is_some() {
+            let reason = "--version needs --key: the rows of an export contain their versions";
+            return Err(Failure::usage(reason).into());
+        }
+        Ok(rows)
+    }
+}

@@ -1,0 +1,277 @@
+//! What an import does to its table: it creates it, and declares its columns.
+
+use breccia_client::{Code, Column, ColumnType, Grant, Right, TableKind, TableOptions};
+use breccia_types::RequestError;
+
+use crate::client::Server;
+use crate::commands::access::signed_in_user;
+use crate::commands::table::type_name;
+use crate::exit::Failure;
+
+/// What rows are, beside keys with values.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(super) struct RowForm {
+    pub(super) has_versions: bool,
+    /// Whether they are states of a monoid.
+    pub(super) has_states: bool,
+}
+
+/// The options of the table, if it is there.
+pub(crate) async fn existing(server: &Server, name: &str) -> Result<Option<TableOptions>, Failure> {
+    match server.table(name).await {
+        Ok(table) => Ok(Some(table.description().options.clone())),
+        Err(error) if error.code() == Some(Code::UnknownTable) => Ok(None),
+        Err(error) => Err(server.failed(error)),
+    }
+}
+
+/// The table that such rows need; `None` if the existing one holds them.
+pub(super) fn to_create(
+    name: &str,
+    existing: Option<&TableOptions>,
+    rows: Option<RowForm>,
+) -> Result<Option<TableOptions>, Failure> {
+    let refuse = |reason: String| Err(Failure::fix(reason));
+    let is_monoid = |kind: &TableKind| matches!(kind, TableKind::Monoid(_));
+    match (existing.map(|options| &options.kind), rows) {
+        (None, None) => refuse(format!(
+            "there are no rows, so nothing tells what table {name:?} is to be: create it with \
+             `breccia table create {name}`",
+        )),
+        (None, Some(rows)) if rows.has_states => refuse(format!(
+            "the file holds states of a monoid table: create it first, with `breccia table \
+             create {name} --monoid M`",
+        )),
+        (None, Some(rows)) => {
+            let kind = if rows.has_versions { TableKind::Versioned } else { TableKind::Plain };
+            Ok(Some(TableOptions { kind, ..TableOptions::default() }))
+        }
+        (Some(kind), Some(rows)) if rows.has_versions && *kind != TableKind::Versioned => {
+            refuse(format!(
+                "the rows have versions, and table {name:?} is {kind}: import them into a \
+                 versioned table",
+            ))
+        }
+        (Some(kind), Some(rows)) if is_monoid(kind) && !rows.has_states => refuse(format!(
+            "table {name:?} is {kind}, and the file holds documents: import an export of a monoid \
+             table, or merge rows with `breccia merge`",
+        )),
+        (Some(kind), Some(rows)) if rows.has_states && !is_monoid(kind) => {
+            refuse(format!("the file holds states of a monoid table, and table {name:?} is {kind}"))
+        }
+        (Some(_), _) => Ok(None),
+    }
+}
+
+/// Rejects a user who could create the table, but could write no row into it.
+pub(super) async fn check_may_write(server: &Server, name: &str) -> Result<(), Failure> {
+    let Some(user) = signed_in_user(server).await else { return Ok(()) };
+    let writes = |grant: &Grant| {
+        matches!(grant.right, Right::Write | Right::Admin)
+            && grant.on.as_deref().is_none_or(|on| on == name)
+    };
+    if user.grants.iter().any(writes) {
+        return Ok(());
+    }
+    let table = Some(name.to_owned());
+    let denial = RequestError::NotPermitted { user: user.name, right: Right::Write, table };
+    Err(Failure::fix(denial.to_string()))
+}
+
+/// Drops a table that this import has created, unless it has rows, so that a failure leaves nothing.
+pub(super) async fn drop_if_empty(server: &Server, name: &str) -> Result<(), Failure> {
+    match server.rows_of(name).count().await {
+        Ok(0) => server.ask(server.drop_table(name)).await?,
+        Ok(_) => {}
+        // Another client may have written rows in the meantime.
+        Err(error) if error.code() == Some(Code::NotPermitted) => eprintln!(
+            "the new table {name} is kept, as you may not read it to check that it is empty; to \
+             remove it: breccia table drop {name}"
+        ),
+        Err(error) => return Err(server.failed(error)),
+    }
+    Ok(())
+}
+
+/// Widens the columns of a table to hold those of the file, and reports which change their type.
+/// The rows are written by now, so a user who may not change the table gets a note, not an error.
+pub(super) async fn declare(
+    server: &Server,
+    name: &str,
+    old: TableOptions,
+    found: &[Column],
+    key: Option<String>,
+) -> Result<(), Failure> {
+    let columns = merge_columns(&old.columns, found);
+    match server.set_columns(name, &columns, key.or(old.key_template)).await {
+        Ok(_) => {}
+        Err(error) if error.code() == Some(Code::NotPermitted) => {
+            if let Some(command) = alter_command(name, &old.columns, &columns) {
+                eprintln!(
+                    "the rows are written, but their columns are not declared, which needs the \
+                     permission manage; a user who has it can run: {command}"
+                );
+            }
+            return Ok(());
+        }
+        Err(error) => return Err(server.failed(error)),
+    }
+    for (Column { name, column_type, .. }, new) in old.columns.iter().zip(&columns) {
+        if *column_type != new.column_type {
+            let (old, new) = (type_name(*column_type), type_name(new.column_type));
+            eprintln!("the column {name} is {new} from now on: it has values that are not {old}");
+        }
+    }
+    Ok(())
+}
+
+/// The command that declares the columns which are new or have another type; `None` if none is.
+fn alter_command(table: &str, old: &[Column], new: &[Column]) -> Option<String> {
+    let is_declared = |column: &&Column| {
+        old.iter().any(|old| old.name == column.name && old.column_type == column.column_type)
+    };
+    let options = new.iter().filter(|column| !is_declared(column)).map(|column| {
+        let name = column.name.replace('\'', r"'\''");
+        format!(" --column='{name}:{}'", type_name(column.column_type))
+    });
+    let options: String = options.collect();
+    (!options.is_empty()).then(|| format!("breccia table alter {table}{options}"))
+}
+
+/// The columns of a table that has rows of both descriptions, the old ones first.
+fn merge_columns(old: &[Column], found: &[Column]) -> Vec<Column> {
+    let mut merged = old.to_vec();
+    for column in &mut merged {
+        let other = found.iter().find(|other| other.name == column.name);
+        column.nullable |= other.is_none_or(|other| other.nullable);
+        if let Some(other) = other {
+            column.column_type = merge_types(column.column_type, other.column_type);
+        }
+    }
+    for column in found.iter().filter(|new| old.iter().all(|other| other.name != new.name)) {
+        merged.push(Column { nullable: column.nullable || !old.is_empty(), ..column.clone() });
+    }
+    merged
+}
+
+/// The narrowest type that holds values of both.
+const fn merge_types(old: ColumnType, new: ColumnType) -> ColumnType {
+    use ColumnType::{Boolean, Float, Integer, Json, Text, Timestamp};
+    match (old, new) {
+        (Boolean, Boolean) => Boolean,
+        (Integer, Integer) => Integer,
+        (Integer | Float, Integer | Float) => Float,
+        (Timestamp, Timestamp) => Timestamp,
+        (Text | Timestamp, Text | Timestamp) => Text,
+        _ => Json,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{Asked, all};
+    use super::*;
+
+    fn column(name: &str, column_type: ColumnType, nullable: bool) -> Column {
+        Column { name: name.to_owned(), column_type, nullable }
+    }
+
+    /// The kind of table that is created for a file, beside a table of the kind given.
+    fn created(
+        asked: Asked<'_>,
+        text: &str,
+        kind: Option<&str>,
+    ) -> anyhow::Result<Option<TableKind>> {
+        let kind = kind.map(|kind| kind.parse().expect("a kind"));
+        let existing = kind.map(|kind| TableOptions { kind, ..TableOptions::default() });
+        let rows = asked.open("a.ndjson", text)?;
+        Ok(to_create("t", existing.as_ref(), rows.kind())?.map(|options| options.kind))
+    }
+
+    const ROW: &str = r#"{"a":1,"b":2}"#;
+
+    #[test]
+    fn an_absent_table_is_created_as_the_rows_need_it() {
+        let plain = created(Asked::key("{a}"), ROW, None);
+        assert_eq!(plain.expect("valid"), Some(TableKind::Plain));
+        let versioned = created(Asked::key("{a}").version("b"), ROW, None);
+        assert_eq!(versioned.expect("valid"), Some(TableKind::Versioned));
+    }
+
+    #[test]
+    fn a_key_is_needed_unless_the_file_is_an_export() {
+        let message = created(Asked::default(), ROW, None).expect_err("no key");
+        assert!(message.to_string().contains("a, b"), "{message}");
+        let export = created(Asked::default(), r#"{"key":"a","value":1}"#, None);
+        assert_eq!(export.expect("an export"), Some(TableKind::Plain));
+        let mut rows = Asked::default().open("a.json", r#"{"key":"a","value":1}"#).expect("valid");
+        all(&mut *rows);
+        assert_eq!(rows.columns(), None, "a value without members describes nothing");
+    }
+
+    #[test]
+    fn a_file_without_rows_changes_no_table_and_makes_none() {
+        assert!(created(Asked::default(), "", None).is_err());
+        assert_eq!(created(Asked::default(), "", Some("versioned")).expect("nothing"), None);
+        assert_eq!(Asked::default().open("a.ndjson", "").expect("nothing").columns(), None);
+    }
+
+    #[test]
+    fn rows_that_do_not_fit_the_kind_of_the_table_are_refused() {
+        let (keyed, export) = (Asked::key("{a}"), Asked::default());
+        assert!(created(keyed.version("b"), ROW, Some("plain")).is_err());
+        assert!(created(keyed, ROW, Some("monoid:sum:i64")).is_err());
+        assert!(created(keyed, ROW, Some("versioned")).is_ok());
+        let states = r#"{"key":"a","state_base64":"AA=="}"#;
+        assert!(created(export, states, Some("plain")).is_err());
+        assert!(created(export, states, None).is_err());
+        assert!(created(export, states, Some("monoid:sum:i64")).is_ok());
+    }
+
+    #[test]
+    fn the_rows_of_an_export_widen_the_description_that_the_table_has() {
+        let text = r#"{"key":"a","value":{"a":1.5}}"#;
+        let mut rows = Asked::default().open("a.ndjson", text).expect("an export");
+        all(&mut *rows);
+        let old = [column("a", ColumnType::Integer, false)];
+        let merged = merge_columns(&old, &rows.columns().expect("columns"));
+        assert_eq!(merged, [column("a", ColumnType::Float, false)]);
+    }
+
+    #[test]
+    fn a_second_file_adds_columns_and_widens_types_to_hold_its_values() {
+        let old = [
+            column("a", ColumnType::Integer, false),
+            column("b", ColumnType::Text, false),
+            column("c", ColumnType::Timestamp, false),
+            column("zip", ColumnType::Text, false),
+        ];
+        let new = [
+            column("a", ColumnType::Float, false),
+            column("c", ColumnType::Text, true),
+            column("d", ColumnType::Text, false),
+            column("zip", ColumnType::Integer, true),
+        ];
+        assert_eq!(
+            merge_columns(&old, &new),
+            [
+                column("a", ColumnType::Float, false),
+                column("b", ColumnType::Text, true),
+                column("c", ColumnType::Text, true),
+                column("zip", ColumnType::Json, true),
+                column("d", ColumnType::Text, true),
+            ]
+        );
+    }
+
+    #[test]
+    fn a_column_without_any_value_in_a_second_file_keeps_its_type() {
+        let old = [column("delay", ColumnType::Float, false)];
+        for (name, text) in [("a.csv", "a,delay\n1,\n"), ("a.json", r#"{"a":1,"delay":null}"#)] {
+            let mut rows = Asked::key("{a}").open(name, text).expect("valid");
+            all(&mut *rows);
+            let merged = merge_columns(&old, &rows.columns().expect("columns"));
+            assert_eq!(merged[0], column("delay", ColumnType::Float, true));
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! `login` and `logout`: the tokens that this machine's user signs in with.
+
+use std::collections::BTreeMap;
+use std::io::{ErrorKind, Write};
+use std::path::{Path, PathBuf};
+use std::{env, fs};
+
+use anyhow::{Context, Result};
+use clap::Args;
+use serde::{Deserialize, Serialize};
+use tempfile::NamedTempFile;
+
+use crate::client::{Server, ServerArgs};
+use crate::commands::access::{ask_secret, done};
+use crate::exit::{Exit, Failure};
+
+/// Counts before what `login` keeps.
+const VARIABLE: &str = "BRECCIA_TOKEN";
+
+/// Names the file of certificates by which nodes are known. With it all of them are asked by TLS.
+pub(crate) const TRUSTED: &str = "BRECCIA_CA";
+
+/// Arguments of `login`.
+#[derive(Debug, Args)]
+pub(crate) struct LoginArgs {
+    /// The certificate of the cluster's CA, such as ca.pem of a data directory; it is kept, too
+    /// [env: BRECCIA_CA]
+    #[arg(long, value_name = "FILE")]
+    ca: Option<PathBuf>,
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+/// How a node is asked.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Login {
+    pub(crate) token: Option<String>,
+    /// The certificates to trust, if not those of the system.
+    pub(crate) ca: Option<String>,
+    /// A token that was given for TLS is never sent in plain text.
+    pub(crate) tls: bool,
+}
+
+/// Logins, by the addresses that they are for: they are shown to nobody else.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(transparent)]
+struct Tokens(BTreeMap<String, Login>);
+
+impl Login {
+    /// What the environment says, and else what was kept for an address.
+    ///
+    /// # Errors
+    /// If a file is damaged, or missing.
+    pub(crate) fn at(address: &str) -> Result<Self, Failure> {
+        let token = env::var(VARIABLE).ok();
+        let mut all = match Tokens::read() {
+            Err(error) if token.is_none() => return Err(Failure::usage(format!("{error:#}"))),
+            read => read.unwrap_or_default(),
+        };
+        let kept = all.0.remove(Server::plain(address)).unwrap_or_default();
+        let named = env::var_os(TRUSTED).filter(|path| !path.is_empty());
+        let ca = named.map(|path| read_ca(path.as_ref())).transpose()?.or(kept.ca);
+        let tls = kept.tls || ca.is_some() || address.starts_with("https://");
+        let token = token.or(kept.token).map(|token| token.trim().to_owned());
+        Ok(Self { token: token.filter(|token| !token.is_empty()), ca, tls })
+    }
+}
+
+fn read_ca(path: &Path) -> Result<String, Failure> {
+    let reason = match fs::read_to_string(path) {
+        Ok(text) if text.contains("-----END CERTIFICATE-----") => return Ok(text),
+        Ok(_) => "it has no certificate in PEM form".to_owned(),
+        Err(error) => error.to_string(),
+    };
+    Err(Failure::usage(format!("cannot read the CA {}: {reason}", path.display())))
+}
+
+/// Keeps a token, if the node takes it.
+pub(crate) async fn login(args: LoginArgs) -> Result<Exit> {
+    let address = &args.server.server;
+    let mut login = Login::at(address)?;
+    if let Some(path) = &args.ca {
+        (login.ca, login.tls) = (Some(read_ca(path)?), true);
+    }
+    login.token = Some(ask_secret("Token: ", false)?.trim().to_owned());
+    let server = Server::connect_with(address, &login).await?;
+    let answer = server.ask(server.who_am_i()).await?;
+    let Some(user) = answer.user else {
+        let reason = "anybody may do everything here: `breccia secure` says more";
+        return Err(Failure::fix(format!("nobody signs in at {address}; {reason}")).into());
+    };
+    let mut tokens = Tokens::read()?;
+    tokens.0.insert(Server::plain(address).to_owned(), login);
+    let file = tokens.write()?;
+    if let Ok(authority) = server.authority().await {
+        follow_ca(address, &authority.certificates).await?;
+    }
+    let said = format!("signed in as {}; {} keeps the token", user.name, file.display());
+    done(&args.server, &said)
+}
+
+/// Has the logins that trust one of these certificates trust those that have taken their place.
+pub(crate) fn replace_ca(before: &str, now: &str) -> Result<()> {
+    let mut tokens = Tokens::read()?;
+    let kept = tokens.0.values_mut().filter_map(|login| login.ca.as_mut());
+    let outdated: Vec<_> = kept.filter(|ca| before.contains(ca.trim())).collect();
+    if !outdated.is_empty() {
+        outdated.into_iter().for_each(|ca| now.clone_into(ca));
+        tokens.write()?;
+    }
+    Ok(())
+}
+
+/// Has the logins that trust the same CA as the connection to `address` trust `current` instead,
+/// which that connection has reported. A login keeps its CA unless its node is accepted with the
+/// new one: the node may present a certificate of the operator's own.
+pub(crate) async fn follow_ca(address: &str, current: &str) -> Result<()> {
+    let trusted = Login::at(address)?.ca;
+    if trusted.is_none() || trusted.as_deref() == Some(current) || current.is_empty() {
+        return Ok(());
+    }
+    let probe = Login { token: None, ca: Some(current.to_owned()), tls: true };
+    // With BRECCIA_TOKEN, commands work although the file is damaged.
+    for (address, login) in Tokens::read().unwrap_or_default().0 {
+        if login.ca == trusted && Server::connect_with(&address, &probe).await.is_ok() {
+            let mut tokens = Tokens::read()?;
+            tokens.0.entry(address).and_modify(|login| login.ca.clone_from(&probe.ca));
+            tokens.write()?;
+        }
+    }
+    Ok(())
+}
+
+/// Forgets the token for an address.
+pub(crate) fn logout(args: &ServerArgs) -> Result<Exit> {
+    let address = Server::plain(&args.server);
+    let mut tokens = Tokens::read()?;
+    if tokens.0.remove(address).is_none() {
+        return done(args, &format!("there was no token for {address}"));
+    }
+    tokens.write()?;
+    done(args, &format!("the token for {address} is forgotten here, and stays valid"))
+}
+
+impl Tokens {
+    fn path() -> Result<PathBuf> {
+        let given = |name| env::var_os(name).filter(|path| !path.is_empty()).map(PathBuf::from);
+        let folder = given("XDG_CONFIG_HOME").or_else(|| Some(given("HOME")?.join(".config")));
+        let folder = folder.with_context(|| format!("there is no HOME; set {VARIABLE} instead"))?;
+        Ok(folder.join("breccia/tokens.toml"))
+    }
+
+    fn read() -> Result<Self> {
+        let Ok(path) = Self::path() else { return Ok(Self::default()) };
+        match fs::read_to_string(&path) {
+            Ok(text) => {
+                // The error would quote the line, with its token.
+                toml::from_str(&text).ok().with_context(|| format!("{} is damaged", path.display()))
+            }
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Self::default()),
+            Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
+        }
+    }
+
+    /// Replaces the file by one that only its owner can read.
+    fn write(&self) -> Result<PathBuf> {
+        let path = Self::path()?;
+        let folder = path.parent().context("it has a folder")?;
+        let written = (|| {
+            fs::create_dir_all(folder)?;
+            let mut file = NamedTempFile::new_in(folder)?;
+            file.write_all(toml::to_string(self)?.as_bytes())?;
+            file.persist(&path)?;
+            anyhow::Ok(())
+        })();
+        written.with_context(|| format!("cannot write {}", path.display()))?;
+        Ok(path)
+    }
+}

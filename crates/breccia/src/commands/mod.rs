@@ -1,0 +1,20 @@
+//! The commands that do not run a node. Each module has the arguments and the code of its commands.
+
+pub(crate) mod access;
+pub(crate) mod bench;
+pub(crate) mod cert;
+pub(crate) mod cluster;
+pub(crate) mod completions;
+pub(crate) mod export;
+pub(crate) mod function;
+pub(crate) mod import;
+pub(crate) mod login;
+pub(crate) mod manual;
+pub(crate) mod new;
+pub(crate) mod operate;
+pub(crate) mod reduce;
+pub(crate) mod rows;
+pub(crate) mod scan;
+pub(crate) mod sql;
+pub(crate) mod table;
+pub(crate) mod upgrade;

@@ -1,0 +1,144 @@
+//! What an operator changes about the cluster: `drain` and `replicas`.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use breccia_client::admin::{NodeSummary, Shard};
+use clap::Args;
+use indicatif::ProgressBar;
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use crate::client::{Server, ServerArgs};
+use crate::exit::{Exit, Failure};
+use crate::output::write_line;
+use crate::progress;
+
+/// How often the cluster is asked how far it is.
+const POLL: Duration = Duration::from_millis(500);
+/// How long nothing may change before somebody should look.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Arguments of `drain`.
+#[derive(Debug, Args)]
+pub(crate) struct DrainArgs {
+    /// The node: its id in `breccia nodes`, or one of its addresses
+    node: String,
+    /// Cancel: keep the node in the cluster
+    #[arg(long)]
+    undo: bool,
+    /// Return at once instead of waiting until the node is empty
+    #[arg(long)]
+    no_wait: bool,
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+/// Arguments of `replicas`.
+#[derive(Debug, Args)]
+pub(crate) struct ReplicasArgs {
+    /// The new number, 1 to 9; without it, breccia prints the current one
+    replicas: Option<u32>,
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+/// What is left of a node that leaves.
+enum Left {
+    /// So many shards are still on it.
+    Shards(usize),
+    /// Nothing but the process.
+    Process,
+    /// The cluster has forgotten it.
+    Nothing,
+}
+
+/// Tells a node to leave, and waits until it is empty.
+pub(crate) async fn drain(args: DrainArgs) -> Result<Exit> {
+    let server = args.server.connect().await?;
+    let order = match args.undo {
+        true => server.cancel_drain(&args.node),
+        false => server.drain(&args.node),
+    };
+    let node = server.ask(order).await?.node;
+    let tell = |state: &str, sentence: String| match args.server.json {
+        true => write_line(&json!({ "node": node, "state": state }).to_string()),
+        false => write_line(&sentence),
+    };
+    let name = &args.node;
+    if args.undo {
+        tell("stays", format!("{name} stays in the cluster"))?;
+        return Ok(Exit::Done);
+    }
+    if args.no_wait {
+        tell("leaves", format!("{name} is being drained; `breccia doctor` shows the progress"))?;
+        return Ok(Exit::Done);
+    }
+    let spinner = progress::spinner("draining");
+    let left = until_empty(&server, &node, &spinner).await;
+    spinner.finish_and_clear();
+    match left? {
+        Left::Nothing => {
+            tell("forgotten", format!("{name} is drained and removed from the cluster"))?
+        }
+        Left::Process => {
+            tell("empty", format!("{name} is empty: stop its process, and the cluster removes it"))?
+        }
+        Left::Shards(shards) => {
+            let message = format!(
+                "{name} still holds {shards} shards, and nothing has changed for a minute. The \
+                 drain goes on: `breccia doctor` shows what blocks it, `--undo` cancels it",
+            );
+            return Err(Failure::new(Exit::Operator, message).into());
+        }
+    }
+    Ok(Exit::Done)
+}
+
+async fn until_empty(server: &Server, node: &str, spinner: &ProgressBar) -> Result<Left> {
+    let (mut shards_left, mut changed) = (None, Instant::now());
+    loop {
+        let left = what_is_left(server, node).await?;
+        let Left::Shards(shards) = left else { return Ok(left) };
+        spinner.set_message(format!("{shards} shards left"));
+        if shards_left != Some(shards) {
+            (shards_left, changed) = (Some(shards), Instant::now());
+        } else if changed.elapsed() > PATIENCE {
+            return Ok(left);
+        }
+        sleep(POLL).await;
+    }
+}
+
+async fn what_is_left(server: &Server, node: &str) -> Result<Left> {
+    let nodes = server.ask(server.nodes()).await?.nodes;
+    let is_it = |summary: &&NodeSummary| summary.id == node;
+    let Some(summary) = nodes.iter().find(is_it) else { return Ok(Left::Nothing) };
+    let shards = server.ask(server.shards()).await?.shards;
+    // One that runs follows what is agreed on until it ends.
+    let is_running = summary.unreachable.is_none();
+    let counts = |shard: &&Shard| {
+        (shard.name != "meta" || !is_running)
+            && shard.replicas.iter().any(|replica| replica.node == node)
+    };
+    Ok(match shards.iter().filter(counts).count() {
+        0 if is_running => Left::Process,
+        shards => Left::Shards(shards),
+    })
+}
+
+/// Shows or sets how many replicas each shard is to have.
+pub(crate) async fn replicas(args: ReplicasArgs) -> Result<Exit> {
+    let server = args.server.connect().await?;
+    let replicas = server.ask(server.replicas(args.replicas)).await?.replicas;
+    if args.server.json {
+        write_line(&json!({ "replicas": replicas }).to_string())?;
+        return Ok(Exit::Done);
+    }
+    write_line(&format!(
+        "each shard gets {replicas} {}, if there are as many nodes; `breccia shards` shows the \
+         current state",
+        if replicas == 1 { "replica" } else { "replicas" },
+    ))?;
+    Ok(Exit::Done)
+}

@@ -1,0 +1,442 @@
+//! `serve`: runs a node until a signal ends it.
+
+mod admin_socket;
+pub(crate) mod config;
+pub(crate) mod dev;
+mod first_admin;
+pub(crate) mod logging;
+pub(crate) mod sample;
+
+use std::fmt::Display;
+use std::io::{self, Write};
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::process;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use breccia_node::{Node, NodeConfig, OpenError, Peering, ShardRole};
+use breccia_resources::budget;
+use breccia_server::{Certificate, Extensions, http, resp};
+use breccia_toolkit::limits::{STREAMS_MAX, THREADS_FOR_EACH};
+use breccia_types::limits::SHUTDOWN_GRACE;
+use breccia_types::{AccessMode, RequestError};
+use clap::Args;
+use sd_notify::NotifyState;
+use tokio::net::TcpListener;
+use tokio::runtime::{self, Runtime};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use crate::exit::{Exit, Failure};
+use crate::program::Program;
+use crate::serve::admin_socket::AdminSocket;
+use crate::serve::config::{Config, Settings};
+use crate::serve::first_admin::require_users;
+
+/// How much longer than their own grace the front ends get before they are left behind.
+const FRONT_END_MARGIN: Duration = Duration::from_secs(2);
+
+/// Threads that may wait for the disk or run what users wrote, beside those of the program's own services.
+const BLOCKING_THREADS: usize = 512;
+
+/// Arguments of `serve`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Each setting is taken from the option, else from the environment variable, else from the configuration \
+file, else from the default. The file is breccia.toml in the working directory, or the one given by \
+--config; its keys are the names of the options with _ instead of -, such as allow_remote = true.
+
+A node with a new data directory founds a cluster, or joins one with --join. After that it finds its cluster by itself.
+
+If other machines can reach one of its addresses, a new cluster asks for TLS and has users sign in: its data \
+directory then has the token of the first user (admin.token) and the certificate to trust (ca.pem).
+
+Standard output shows the addresses, one per line (`http ADDRESS`, `resp ADDRESS`, `peer ADDRESS`), and \
+then `ready`. SIGINT or SIGTERM stops the node after the requests in flight; a second signal stops it at \
+once, which loses no acknowledged write with --fsync always.")]
+pub(crate) struct ServeArgs {
+    #[command(flatten)]
+    settings: Settings,
+    /// The configuration file [default: breccia.toml, if there is one]
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+}
+
+/// Runs a node.
+pub(crate) fn run(args: ServeArgs, program: &Program) -> Result<Exit> {
+    let config = layered(args.settings, args.config)?.complete()?;
+    logging::start(&config)?;
+    warn_if_memory_is_short(&config);
+    let runtime = runtime(&config)?;
+    let ended = runtime.block_on(async {
+        let mut signals = Signals::listen()?;
+        let running = tokio::select! {
+            running = Running::start(&config, program) => running?,
+            () = signals.next() => return Ok(Exit::Done),
+        };
+        running.announce()?;
+        running.until_signal(&mut signals).await
+    });
+    runtime.shutdown_background();
+    ended
+}
+
+/// What requests are served on.
+pub(crate) fn runtime(config: &Config) -> io::Result<Runtime> {
+    let of_services = config.threads * THREADS_FOR_EACH + STREAMS_MAX;
+    let blocking = BLOCKING_THREADS + of_services;
+    let mut runtime = runtime::Builder::new_multi_thread();
+    runtime.worker_threads(config.threads).max_blocking_threads(blocking).enable_all().build()
+}
+
+/// The settings of flags, environment and file together.
+///
+/// # Errors
+/// If the environment or the file is not valid.
+pub(crate) fn layered(flags: Settings, file: Option<PathBuf>) -> Result<Settings> {
+    let environment = Settings::from_environment(|name| std::env::var(name).ok())?;
+    let file = Settings::from_file(file.as_deref())?;
+    Ok(flags.or(environment).or(file))
+}
+
+/// SIGINT and SIGTERM.
+pub(crate) struct Signals {
+    interrupt: Signal,
+    terminate: Signal,
+}
+
+impl Signals {
+    /// From now on the signals no longer end the process by themselves.
+    pub(crate) fn listen() -> io::Result<Self> {
+        Ok(Self {
+            interrupt: signal(SignalKind::interrupt())?,
+            terminate: signal(SignalKind::terminate())?,
+        })
+    }
+
+    /// Waits for the next one. Cancel-safe.
+    pub(crate) async fn next(&mut self) {
+        tokio::select! {
+            _ = self.interrupt.recv() => {}
+            _ = self.terminate.recv() => {}
+        }
+    }
+}
+
+/// Where clients will reach the node.
+struct Listeners {
+    http: TcpListener,
+    resp: TcpListener,
+    tls: Option<Certificate>,
+}
+
+impl Listeners {
+    async fn bind(config: &Config) -> Result<Self> {
+        let resp = TcpListener::bind(config.resp).await;
+        let resp = resp.map_err(|error| cannot_listen("--resp", config.resp, &error))?;
+        let http = TcpListener::bind(config.http).await;
+        let http = http.map_err(|error| cannot_listen("--http", config.http, &error))?;
+        let tls = config.tls.as_ref().map(|(certificate, key)| Certificate::read(certificate, key));
+        let unusable = |error| Failure::usage(format!("{:#}", anyhow::Error::from(error)));
+        Ok(Self { http, resp, tls: tls.transpose().map_err(unusable)? })
+    }
+}
+
+/// A node and its front ends, serving.
+pub(crate) struct Running {
+    node: Node,
+    /// Where gRPC and REST are served.
+    pub(crate) http: SocketAddr,
+    /// Where the Redis protocol is served.
+    pub(crate) resp: SocketAddr,
+    /// Where other nodes reach this one.
+    pub(crate) peer: String,
+    stop: CancellationToken,
+    front_ends: JoinSet<io::Result<()>>,
+    _admin: Option<AdminSocket>,
+}
+
+impl Running {
+    /// Opens the node and starts its front ends.
+    ///
+    /// # Errors
+    /// If the data directory or an address cannot be used.
+    pub(crate) async fn start(config: &Config, program: &Program) -> Result<Self> {
+        // A node that cannot serve must not join, or found, a cluster first.
+        let listeners = Listeners::bind(config).await?;
+        let mut chosen = NodeConfig::new(&config.data);
+        chosen.shards = config.shards;
+        chosen.replicas = config.replicas;
+        chosen.peering = Some(Peering {
+            listen: config.peer.to_string(),
+            advertise: config.advertise.clone(),
+            join: config.join.clone(),
+            zone: config.zone.clone(),
+            membership: config.membership.into(),
+        });
+        chosen.is_secured = config.requires_users;
+        chosen.tls_names.clone_from(&config.tls_names);
+        chosen.memory_bytes = config.memory_bytes;
+        chosen.threads = config.threads;
+        chosen.disk_reserve_bytes = config.disk_reserve_bytes;
+        chosen.fsync = config.fsync;
+        let extensions = Extensions::default().with_services(program.services());
+        let extensions = extensions.with_page(program.html());
+        extensions.extend(&mut chosen);
+        let node = Node::open(chosen).await;
+        let node = match node {
+            Err(OpenError::Listen(error)) => {
+                return Err(cannot_listen("--peer", &error.address, &error.source).into());
+            }
+            node => node.with_context(|| format!("cannot open {}", config.data.display()))?,
+        };
+        if let (Some(asked), Some(wanted)) = (config.replicas, node.replicas_wanted())
+            && asked != wanted
+        {
+            tracing::warn!(
+                asked,
+                wanted,
+                "--replicas only applies to a new cluster; change it with `breccia replicas`"
+            );
+        }
+        if config.requires_users
+            && let Err(error) = require_users(&node, &config.data).await
+        {
+            node.shutdown().await;
+            return Err(error);
+        }
+        warn_if_open(config, &node);
+        let serving = Self::serve(node.clone(), config, extensions.clone(), listeners).await;
+        match serving {
+            Ok(mut running) => {
+                if extensions.has_services() {
+                    running.open_services(extensions);
+                }
+                Ok(running)
+            }
+            Err(error) => {
+                node.shutdown().await;
+                Err(error)
+            }
+        }
+    }
+
+    /// Opens the program's own services beside what the node can answer without them: they need a majority.
+    /// Their first calls wait.
+    fn open_services(&mut self, extensions: Extensions) {
+        let (node, stop) = (self.node.clone(), self.stop.clone());
+        self.front_ends.spawn(async move {
+            let ended = stop.run_until_cancelled(extensions.open(&node)).await;
+            drop(node);
+            if let Some(Err(error)) = ended {
+                return Err(io::Error::other(format!("the services cannot be opened: {error}")));
+            }
+            stop.cancelled().await;
+            Ok(())
+        });
+    }
+
+    async fn serve(
+        node: Node,
+        config: &Config,
+        extensions: Extensions,
+        listeners: Listeners,
+    ) -> Result<Self> {
+        let stop = CancellationToken::new();
+        let mut front_ends = JoinSet::new();
+        let tls = listeners.tls;
+        if let Some(certificate) = tls.clone() {
+            let followed = stop.clone();
+            front_ends.spawn(async move {
+                let _stopped = followed.run_until_cancelled(certificate.follow()).await;
+                Ok(())
+            });
+        }
+        let mut resp = resp::Config::new(config.resp);
+        resp.tls = tls.clone();
+        resp.extensions = extensions.clone();
+        resp.is_advertised = config.advertise.is_some();
+        resp.keys_of = config.resp_keys.into();
+        let resp = resp::Server::over(listeners.resp, node.clone(), resp)?;
+        let mut http_config = http::Config::new(config.http);
+        http_config.extensions = extensions;
+        http_config.tls = tls;
+        #[cfg(feature = "sql")]
+        {
+            // A quarter of the budget may be taken by queries, however many there are.
+            let queries_at_once = http_config.sql.queries_at_once;
+            http_config.sql.memory_bytes = config.memory_bytes / 4 / queries_at_once;
+        }
+        http_config.collectors.push(Box::new(resp.metrics()));
+        let admin = match AdminSocket::listen(&config.data) {
+            Ok((socket, listener)) => {
+                http_config.admin = Some(listener);
+                Some(socket)
+            }
+            Err(error) => {
+                tracing::warn!(%error, "there is no admin.sock in the data directory: only users can sign in");
+                None
+            }
+        };
+        let http = http::Server::over(listeners.http, node.clone(), http_config)?;
+        let (resp_address, http_address) = (resp.local_addr(), http.local_addr());
+        let told = |address: SocketAddr| advertised(config, address);
+        node.announce(told(http_address), told(resp_address));
+        let peer = node.peer_address();
+        front_ends.spawn(resp.run(stop.clone()));
+        front_ends.spawn(http.run(stop.clone()));
+        Ok(Self {
+            node,
+            http: http_address,
+            resp: resp_address,
+            peer,
+            stop,
+            front_ends,
+            _admin: admin,
+        })
+    }
+
+    /// Whether each shard has a leader, and as many voters as it is to have, given so many nodes.
+    pub(crate) async fn is_whole(&self, nodes: usize) -> Result<bool, RequestError> {
+        let overview = self.node.overview().await?;
+        let replicas = usize::from(self.node.replicas_wanted().unwrap_or(1)).min(nodes);
+        // Of an even number one has no vote.
+        let wanted = replicas.saturating_sub(1) | 1;
+        let votes = |role| matches!(role, Some(ShardRole::Leader | ShardRole::Follower));
+        Ok(overview.shards.iter().all(|shard| {
+            let voters = shard.replicas.iter().filter(|replica| votes(replica.role));
+            shard.leader.is_some() && voters.count() >= wanted
+        }))
+    }
+
+    /// The node.
+    pub(crate) const fn node(&self) -> &Node {
+        &self.node
+    }
+
+    /// Ends the node without a word to anybody, as a crash does.
+    pub(crate) fn kill(mut self) {
+        self.front_ends.abort_all();
+    }
+
+    /// Tells the addresses on standard output, and a service manager that waits that the node is ready.
+    pub(crate) fn announce(&self) -> io::Result<()> {
+        notify(NotifyState::Ready);
+        let mut out = io::stdout().lock();
+        writeln!(out, "http {}\nresp {}\npeer {}\nready", self.http, self.resp, self.peer)?;
+        out.flush()
+    }
+
+    /// Serves until a signal, or until a front end fails; then shuts down.
+    ///
+    /// # Errors
+    /// If a front end failed.
+    pub(crate) async fn until_signal(mut self, signals: &mut Signals) -> Result<Exit> {
+        let ended = tokio::select! {
+            () = signals.next() => Ok(()),
+            ended = self.ended() => ended,
+        };
+        if ended.is_ok() {
+            tracing::info!("shutting down; a second signal stops the process at once");
+        }
+        tokio::select! {
+            () = self.shut_down() => {}
+            () = signals.next() => exit_at_once(),
+        }
+        ended.map(|()| Exit::Done)
+    }
+
+    /// Waits until a front end ends by itself. Cancel-safe.
+    ///
+    /// # Errors
+    /// Why it ended, if it failed.
+    pub(crate) async fn ended(&mut self) -> Result<()> {
+        match self.front_ends.join_next().await {
+            None | Some(Ok(Ok(()))) => Ok(()),
+            Some(Ok(Err(error))) => Err(error).context("a front end failed"),
+            Some(Err(error)) => Err(error).context("a front end failed"),
+        }
+    }
+
+    /// Lets the requests in flight finish, within the grace period, and closes the node.
+    pub(crate) async fn shut_down(&mut self) {
+        notify(NotifyState::Stopping);
+        self.stop.cancel();
+        let front_ends = &mut self.front_ends;
+        let ended = async { while front_ends.join_next().await.is_some() {} };
+        let grace = SHUTDOWN_GRACE + FRONT_END_MARGIN;
+        if tokio::time::timeout(grace, ended).await.is_err() {
+            tracing::warn!("closing connections that did not finish in time");
+            self.front_ends.abort_all();
+        }
+        self.node.shutdown().await;
+    }
+}
+
+/// Tells the service manager, if one asks to be told (systemd's `Type=notify`).
+fn notify(state: NotifyState<'_>) {
+    if let Err(error) = sd_notify::notify(&[state]) {
+        tracing::warn!(%error, "cannot notify the service manager");
+    }
+}
+
+/// Ends the process, as a second signal asks.
+pub(crate) fn exit_at_once() -> ! {
+    tracing::warn!("stopped at once by a second signal");
+    process::exit(SECOND_SIGNAL_EXIT);
+}
+
+/// What the shell reports of a process that SIGINT ended.
+const SECOND_SIGNAL_EXIT: i32 = 130;
+
+/// An address as others are told of it.
+fn advertised(config: &Config, listening: SocketAddr) -> String {
+    match &config.advertise {
+        Some(host) if let Ok(ip) = host.parse() => {
+            SocketAddr::new(ip, listening.port()).to_string()
+        }
+        Some(host) => format!("{host}:{}", listening.port()),
+        // Whoever listens everywhere listens at the address for other nodes, too.
+        None if listening.ip().is_unspecified() => {
+            SocketAddr::new(config.peer.ip(), listening.port()).to_string()
+        }
+        None => listening.to_string(),
+    }
+}
+
+fn warn_if_memory_is_short(config: &Config) {
+    let needed_bytes = budget::resident_bytes_max(config.memory_bytes);
+    if let Some(limit_bytes) = budget::cgroup_limit_bytes().filter(|limit| *limit < needed_bytes) {
+        tracing::warn!(
+            limit_bytes,
+            needed_bytes,
+            "under load the node can exceed its cgroup's memory limit and be killed; raise the \
+             limit, or lower --memory"
+        );
+    }
+}
+
+fn warn_if_open(config: &Config, node: &Node) {
+    for address in [config.http, config.resp, config.peer] {
+        if node.access_mode() != AccessMode::Required && !address.ip().is_loopback() {
+            tracing::warn!(
+                %address,
+                "other machines can connect to this address, and --allow-remote lets them in"
+            );
+        }
+    }
+}
+
+pub(crate) fn cannot_listen(flag: &str, address: impl Display, error: &io::Error) -> Failure {
+    let reason = match error.kind() {
+        io::ErrorKind::AddrInUse => "another process listens there already".to_owned(),
+        io::ErrorKind::AddrNotAvailable => "this machine does not have this address".to_owned(),
+        _ => error.to_string(),
+    };
+    Failure::fix(format!(
+        "cannot listen at {address}: {reason}; choose another one with {flag} HOST:PORT \
+         (port 0 means any free port)",
+    ))
+}

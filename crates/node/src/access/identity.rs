@@ -1,0 +1,246 @@
+//! Who asks through a handle of the node, and whether they may.
+//!
+//! Rights are judged here, once, where a request comes in: what travels to other nodes and what is applied from a log
+//! has been allowed. Each request looks at what the cluster has agreed on last, so that what is taken away is gone on
+//! every node as soon as it knows.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use breccia_service::meta::ClusterState;
+use breccia_types::access::{Denial, Keys, PasswordHash, TokenId};
+use breccia_types::kv::KvWrite;
+use breccia_types::strings::StringWrite;
+use breccia_types::{AccessMode, RequestError, Right, ShardId, Table, Timestamp, User};
+
+use crate::access::audit::Author;
+use crate::node::Node;
+
+/// Who asks through a handle of the node.
+#[derive(Debug, Clone, Default)]
+pub enum Identity {
+    /// The process itself, or whoever owns its data directory: may do everything.
+    #[default]
+    Internal,
+    /// Somebody who has not signed in.
+    Anonymous,
+    /// A user who has.
+    User(Arc<SignedIn>),
+}
+
+/// A user who has signed in.
+#[derive(Debug)]
+pub struct SignedIn {
+    pub(crate) user: String,
+    pub(crate) by: Proof,
+    pub(crate) from: Option<IpAddr>,
+}
+
+/// What a user has signed in with. The session ends with it.
+#[derive(Debug)]
+pub(crate) enum Proof {
+    Token(TokenId),
+    Password(PasswordHash),
+}
+
+impl Identity {
+    /// As the audit log has it.
+    pub(crate) fn author(&self) -> Author {
+        let from = if let Self::User(signed_in) = self { signed_in.from } else { None };
+        Author { user: self.to_string(), from }
+    }
+
+    /// The user's name, if it is one.
+    #[must_use]
+    pub fn user(&self) -> Option<&str> {
+        match self {
+            Self::User(signed_in) => Some(&signed_in.user),
+            Self::Internal | Self::Anonymous => None,
+        }
+    }
+}
+
+impl fmt::Display for Identity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Internal => "(owner)",
+            Self::Anonymous => "(anonymous)",
+            Self::User(signed_in) => &signed_in.user,
+        })
+    }
+}
+
+impl SignedIn {
+    /// The user as the cluster knows them now, if what they signed in with still counts.
+    pub(crate) fn user_in<'s>(&self, state: &'s ClusterState, now: Timestamp) -> Option<&'s User> {
+        let user = state.users.get(&self.user)?;
+        let still_counts = match &self.by {
+            Proof::Token(id) => user
+                .tokens
+                .iter()
+                .any(|token| token.id == *id && token.expires_at.is_none_or(|end| now < end)),
+            Proof::Password(hash) => user.password.as_ref() == Some(hash),
+        };
+        (still_counts && !user.is_disabled).then_some(user)
+    }
+}
+
+impl Node {
+    /// The same node for somebody: what is asked through it is refused unless they may do it.
+    #[must_use]
+    pub fn asked_by(&self, identity: Identity) -> Self {
+        Self { identity, ..self.clone() }
+    }
+
+    /// Who asks through this handle.
+    #[must_use]
+    pub const fn identity(&self) -> &Identity {
+        &self.identity
+    }
+
+    /// Refuses whoever has a right nowhere.
+    ///
+    /// # Errors
+    /// [`RequestError::Unauthenticated`] or [`RequestError::NotPermitted`].
+    pub fn check_right(&self, right: Right) -> Result<(), RequestError> {
+        self.judge(&[right], None)
+    }
+
+    /// Refuses whoever is not signed in, if users must be.
+    ///
+    /// # Errors
+    /// [`RequestError::Unauthenticated`].
+    pub fn check_signed_in(&self) -> Result<(), RequestError> {
+        self.judge(&[], None)
+    }
+
+    /// Refuses whoever has a right on nothing, or only on some keys, of a table or a service of this name.
+    ///
+    /// # Errors
+    /// As [`Node::check_right`], or [`RequestError::KeysNotPermitted`].
+    pub fn check_right_on(&self, right: Right, name: &str) -> Result<(), RequestError> {
+        self.judge(&[right], Some((name, Keys::ALL)))
+    }
+
+    pub(crate) fn check_keys(
+        &self,
+        right: Right,
+        table: &Table,
+        keys: Keys<'_>,
+    ) -> Result<(), RequestError> {
+        self.judge(&[right], Some((&table.name, keys)))
+    }
+
+    /// Refuses a write of rows that are not the caller's to write. One that tells what was there reads, too.
+    pub(crate) fn check_write(&self, table: &Table, write: &KvWrite) -> Result<(), RequestError> {
+        if matches!(self.identity, Identity::Internal) {
+            return Ok(());
+        }
+        let check = |right, keys| self.check_keys(right, table, keys);
+        match write {
+            KvWrite::Put { key, .. } | KvWrite::Delete { key, .. } | KvWrite::Merge { key, .. } => {
+                check(Right::Write, Keys::One(key))
+            }
+            KvWrite::CompareAndSet { key, .. } => {
+                self.judge(&[Right::Write, Right::Read], Some((&table.name, Keys::One(key))))
+            }
+            KvWrite::DeleteRange { from, to, .. } => {
+                let (from, to) = (Some(from.as_ref()), to.as_deref());
+                check(Right::Write, Keys::Range { prefix: b"", from, to })
+            }
+            KvWrite::Batch(writes) => {
+                writes.iter().try_for_each(|write| self.check_write(table, write))
+            }
+            KvWrite::DropTable { .. } => check(Right::Manage, Keys::ALL),
+        }
+    }
+
+    /// Refuses a write of strings that are not the caller's to write.
+    ///
+    /// # Errors
+    /// As [`Node::check_right`].
+    pub fn check_strings(&self, write: &StringWrite) -> Result<(), RequestError> {
+        if matches!(self.identity, Identity::Internal) {
+            return Ok(());
+        }
+        let table = self.redis_table();
+        let rights: &[Right] =
+            if write.tells_values() { &[Right::Write, Right::Read] } else { &[Right::Write] };
+        for right in rights {
+            if write.first_key().is_none() {
+                self.check_keys(*right, table, Keys::ALL)?;
+            }
+            write.keys().try_for_each(|key| self.check_keys(*right, table, Keys::One(key)))?;
+        }
+        Ok(())
+    }
+
+    /// Refuses a read of a string that is not the caller's to read.
+    ///
+    /// # Errors
+    /// As [`Node::check_right`].
+    pub fn check_string(&self, key: &[u8]) -> Result<(), RequestError> {
+        self.check_keys(Right::Read, self.redis_table(), Keys::One(key))
+    }
+
+    /// Whether the caller may know of a table.
+    pub(crate) fn sees(&self, table: &str) -> bool {
+        let Identity::User(signed_in) = &self.identity else { return true };
+        let state = self.inner.shared.view.state();
+        state.is_none_or(|state| {
+            let user = signed_in.user_in(&state, self.inner.shared.clock.now());
+            state.access == AccessMode::Open || user.is_some_and(|user| user.sees(table))
+        })
+    }
+
+    /// Rejects a caller who is not signed in where that is required, or is missing one of `rights`.
+    fn judge(&self, rights: &[Right], on: Option<(&str, Keys<'_>)>) -> Result<(), RequestError> {
+        if matches!(self.identity, Identity::Internal) {
+            return Ok(());
+        }
+        let only_observes = matches!(rights, [] | [Right::Observe]);
+        let state = self.inner.shared.view.present();
+        let Some(state) = state.as_ref() else {
+            let reason = "this node does not know its cluster yet; try again".to_owned();
+            return match only_observes {
+                true => Ok(()),
+                false => Err(RequestError::ShardUnavailable { shard: ShardId::META, reason }),
+            };
+        };
+        if self.inner.shared.view.is_outdated(state) && !only_observes {
+            let reason = "this node cannot follow who may do what; ask another".to_owned();
+            return Err(RequestError::ShardUnavailable { shard: ShardId::META, reason });
+        }
+        let user = match &self.identity {
+            _ if state.access == AccessMode::Open => return Ok(()),
+            Identity::Anonymous if state.access == AccessMode::Mixed => return Ok(()),
+            Identity::User(signed_in) => signed_in.user_in(state, self.inner.shared.clock.now()),
+            Identity::Internal | Identity::Anonymous => None,
+        };
+        let Some(user) = user else {
+            let reason = match self.identity.user() {
+                Some(name) => format!("{name} is signed out: sign in again"),
+                None => "this cluster asks who its clients are: send a token, or sign in with a \
+                         user's name and password; `breccia token USER` makes one"
+                    .to_owned(),
+            };
+            return Err(RequestError::Unauthenticated { reason });
+        };
+        let is_missing = |right: &Right| match on {
+            Some((table, keys)) => !user.may(*right, table, keys),
+            None => !user.has(*right),
+        };
+        let Some(right) = rights.iter().copied().find(is_missing) else { return Ok(()) };
+        let table = on.map(|(table, _)| table.to_owned());
+        let action =
+            table.as_ref().map_or_else(|| right.to_string(), |on| format!("{right} {on:.200}"));
+        self.inner.cluster.audit.refused(self.identity.author(), action);
+        // `manage` has no prefixes, and the keys of a user who cannot see the table are not known yet.
+        let on = on.filter(|(table, _)| right != Right::Manage && user.sees(table));
+        Err(match on.and_then(|(table, keys)| Denial::of(user, rights, table, keys)) {
+            Some(denial) => RequestError::KeysNotPermitted(Box::new(denial)),
+            None => RequestError::NotPermitted { user: user.name.clone(), right, table },
+        })
+    }
+}

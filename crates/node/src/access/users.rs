@@ -1,0 +1,483 @@
+//! The users of the cluster: how they sign in, and how an admin changes what they may do.
+
+use std::collections::{HashMap, HashSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use argon2::password_hash::{PasswordHash as Phc, SaltString};
+use argon2::{Argon2, PasswordHasher, PasswordVerifier};
+use breccia_service::meta::{ClusterState, MetaRefusal, MetaReply, MetaWrite};
+use breccia_types::access::{PasswordHash, Token, TokenId, check_user_name};
+use breccia_types::digest::{SecretDigest, thirty_two_bytes};
+use breccia_types::{AccessMode, Grant, Level, RequestError, Right, Timestamp, User, UserChange};
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use sha2::{Digest, Sha256};
+use tokio::sync::Semaphore;
+
+use crate::access::audit::Author;
+use crate::access::identity::{Identity, Proof, SignedIn};
+use crate::cluster::meta::unexpected;
+use crate::node::Node;
+
+/// How every token begins, so that people and scanners for leaked secrets know one.
+const TOKEN_BEGINS: &str = "brc_";
+/// Passwords that are checked at a time: each takes a core and 19 MiB for some hundredths of a second.
+const CHECKED_AT_ONCE: usize = 2;
+/// How long a failed sign-in takes: longer than a check, so that it does not tell whether there is such a user.
+const FAILURE_TAKES: Duration = Duration::from_millis(200);
+/// How many wrong passwords for a user from one address are checked, and for how long none is afterwards.
+const FAILURES_MAX: u32 = 10;
+const FAILURES_PAUSE: Duration = Duration::from_secs(60);
+/// How long it is waited for all nodes to have a new CA.
+const CA_WITHIN: Duration = Duration::from_secs(20);
+/// What is remembered of passwords; if it is more, it is forgotten.
+const REMEMBERED_MAX: usize = 10_000;
+/// The shortest and the longest password.
+const PASSWORD_BYTES: std::ops::RangeInclusive<usize> = 8..=1_024;
+
+/// What this node remembers of passwords that were tried.
+pub(crate) struct Passwords {
+    turns: Arc<Semaphore>,
+    /// Makes what is remembered useless elsewhere.
+    salt: [u8; 32],
+    right: Mutex<HashSet<[u8; 32]>>,
+    wrong: Mutex<HashMap<Guesser, (u32, Instant)>>,
+}
+
+/// A user's name, and from where it is tried: a stranger cannot lock the user out.
+type Guesser = (String, Option<IpAddr>);
+
+impl Default for Passwords {
+    fn default() -> Self {
+        let turns = Arc::new(Semaphore::new(CHECKED_AT_ONCE));
+        Self { turns, salt: rand::random(), right: Mutex::default(), wrong: Mutex::default() }
+    }
+}
+
+/// What somebody signs in with.
+#[derive(Clone)]
+pub struct Credentials {
+    /// The user's name. A token does without.
+    pub user: Option<String>,
+    /// A token or a password.
+    pub secret: String,
+    /// Where they come from, if that is known.
+    pub from: Option<IpAddr>,
+}
+
+/// A token that was made. This is the only time that it is seen.
+pub struct NewToken {
+    /// Its name.
+    pub id: TokenId,
+    /// What to sign in with.
+    pub secret: String,
+    /// When it ends.
+    pub expires_at: Option<Timestamp>,
+}
+
+impl Node {
+    /// Signs somebody in.
+    ///
+    /// # Errors
+    /// [`RequestError::Unauthenticated`] if the credentials are wrong, or too many were.
+    pub fn sign_in(
+        &self,
+        credentials: Credentials,
+    ) -> BoxFuture<'_, Result<Identity, RequestError>> {
+        Box::pin(async move {
+            let Credentials { user, secret, from } = credentials;
+            let (named, began) = (user.clone(), tokio::time::Instant::now());
+            let signed_in = match (read_token(&secret), user) {
+                (Some((id, digest)), user) => Ok(self.by_token(id, &digest, user.as_deref())),
+                (None, Some(user)) => self.by_password((user, from), secret).await,
+                (None, None) => Ok(None),
+            };
+            let wrong = "the user, the password or the token is wrong, or has ended";
+            let wrong = || RequestError::Unauthenticated { reason: wrong.to_owned() };
+            let signed_in = signed_in.and_then(|signed_in| signed_in.ok_or_else(wrong));
+            if matches!(signed_in, Err(RequestError::Unauthenticated { .. }))
+                && self.access_mode() != AccessMode::Open
+            {
+                // What is no user's name may be a secret in the wrong place.
+                let state = self.inner.shared.view.state();
+                let user = named.filter(|name| state.is_some_and(|s| s.users.contains_key(name)));
+                let user = user.unwrap_or_else(|| Identity::Anonymous.to_string());
+                self.inner.cluster.audit.refused(Author { user, from }, "sign in".to_owned());
+                tokio::time::sleep_until(began + FAILURE_TAKES).await;
+            }
+            signed_in.map(|signed_in| Identity::User(Arc::new(SignedIn { from, ..signed_in })))
+        })
+    }
+
+    fn by_token(&self, id: TokenId, digest: &SecretDigest, name: Option<&str>) -> Option<SignedIn> {
+        let state = self.inner.shared.view.state()?;
+        let user = state.tokens.get(&id)?;
+        let token = user.tokens.iter().find(|token| token.id == id)?;
+        // Both are digests: how long comparing them takes tells nothing of the secret.
+        let is_right = token.digest == *digest && name.is_none_or(|name| name == user.name);
+        let signed_in = SignedIn { user: user.name.clone(), by: Proof::Token(id), from: None };
+        let still_counts = signed_in.user_in(&state, self.inner.shared.clock.now()).is_some();
+        (is_right && still_counts).then_some(signed_in)
+    }
+
+    async fn by_password(
+        &self,
+        guesser: Guesser,
+        password: String,
+    ) -> Result<Option<SignedIn>, RequestError> {
+        let (state, name) = (self.inner.shared.view.state(), guesser.0.clone());
+        let user = state.as_ref().and_then(|state| state.users.get(&name));
+        let known = user.filter(|user| !user.is_disabled).and_then(|user| user.password.clone());
+        let passwords = &self.inner.cluster.passwords;
+        let Some(hash) = known.filter(|_| PASSWORD_BYTES.contains(&password.len())) else {
+            return Ok(None);
+        };
+        let remembered = passwords.remembered(&hash, &password);
+        let signed_in = SignedIn { user: name, by: Proof::Password(hash.clone()), from: None };
+        // Nor is what is remembered compared: it would tell a right guess at once.
+        passwords.check_pause(&guesser)?;
+        if passwords.right.lock().contains(&remembered) {
+            return Ok(Some(signed_in));
+        }
+        let closing = |_| RequestError::ShuttingDown;
+        let turn = Arc::clone(&passwords.turns).acquire_owned().await.map_err(closing)?;
+        // While it waited for its turn, too many others may have been wrong, or the same was right.
+        passwords.check_pause(&guesser)?;
+        if passwords.right.lock().contains(&remembered) {
+            return Ok(Some(signed_in));
+        }
+        let node = self.clone();
+        // It counts, and keeps its turn, even if nobody waits for the answer any more.
+        let checking = tokio::task::spawn_blocking(move || {
+            let is_right = verify(&hash, &password);
+            node.inner.cluster.passwords.note(guesser, is_right, remembered);
+            drop(turn);
+            is_right
+        });
+        let is_right = checking.await.map_err(RequestError::internal)?;
+        Ok(is_right.then_some(signed_in))
+    }
+
+    /// Who asks through this handle, as the cluster knows them; `None` if it is no user.
+    #[must_use]
+    pub fn signed_in(&self) -> Option<User> {
+        let Identity::User(signed_in) = self.identity() else { return None };
+        let state = self.inner.shared.view.state()?;
+        signed_in.user_in(&state, self.inner.shared.clock.now()).cloned()
+    }
+
+    /// Whether the caller may see sizes, versions and other details of the cluster. Unlike
+    /// [`Node::check_right`], it records no denial in the audit log.
+    #[must_use]
+    pub fn may_observe(&self) -> bool {
+        match self.identity() {
+            Identity::User(_) if self.access_mode() != AccessMode::Open => {
+                self.signed_in().is_some_and(|user| user.has(Right::Observe))
+            }
+            _ => self.check_signed_in().is_ok(),
+        }
+    }
+
+    /// Whether users must sign in.
+    #[must_use]
+    pub fn access_mode(&self) -> AccessMode {
+        self.inner.shared.view.present().as_ref().map(|state| state.access).unwrap_or_default()
+    }
+
+    /// All users, by name.
+    ///
+    /// # Errors
+    /// [`RequestError::NotPermitted`], or what asking the cluster reports.
+    pub fn users(&self) -> BoxFuture<'_, Result<Vec<Arc<User>>, RequestError>> {
+        Box::pin(async move {
+            self.check_right(Right::Admin)?;
+            self.refresh().await?;
+            let state = self.inner.shared.view.state();
+            Ok(state.map(|state| state.users.values().cloned().collect()).unwrap_or_default())
+        })
+    }
+
+    /// Adds a user, who may do nothing yet.
+    ///
+    /// # Errors
+    /// [`RequestError::InvalidArgument`] if the name is taken or is none, or as [`Node::users`].
+    pub fn create_user<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), RequestError>> {
+        Box::pin(async move {
+            check_user_name(name)?;
+            self.change_access(name, MetaWrite::CreateUser { name: name.to_owned() }).await
+        })
+    }
+
+    /// Forgets a user, who is signed out everywhere.
+    ///
+    /// # Errors
+    /// [`RequestError::InvalidArgument`] if there is no such user, or no other admin; or as
+    /// [`Node::users`].
+    pub fn remove_user<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), RequestError>> {
+        Box::pin(async move {
+            self.change_access(name, MetaWrite::RemoveUser { name: name.to_owned() }).await
+        })
+    }
+
+    /// Gives a user a right, or takes away one that was given so.
+    ///
+    /// # Errors
+    /// As [`Node::remove_user`].
+    pub fn set_grant<'a>(
+        &'a self,
+        name: &'a str,
+        grant: Grant,
+        is_given: bool,
+    ) -> BoxFuture<'a, Result<(), RequestError>> {
+        Box::pin(async move {
+            grant.check()?;
+            let change = match is_given {
+                true => UserChange::Grant { grant },
+                false => UserChange::Revoke { grant },
+            };
+            self.change_user(name, change).await
+        })
+    }
+
+    /// Makes a token for a user, which ends after some time, or never.
+    ///
+    /// # Errors
+    /// As [`Node::remove_user`].
+    pub fn create_token<'a>(
+        &'a self,
+        name: &'a str,
+        lasts: Option<Duration>,
+    ) -> BoxFuture<'a, Result<NewToken, RequestError>> {
+        Box::pin(async move {
+            let (id, secret) = (TokenId::new(rand::random()), rand::random::<[u8; 32]>());
+            let created_at = self.inner.shared.clock.now();
+            let expires_at = lasts.map(|lasts| created_at.saturating_add(lasts));
+            let digest = SecretDigest::new(Sha256::digest(secret).into());
+            let token = Token { id, digest, created_at, expires_at };
+            self.change_user(name, UserChange::AddToken { token }).await?;
+            let secret: String = secret.iter().map(|byte| format!("{byte:02x}")).collect();
+            Ok(NewToken { id, secret: format!("{TOKEN_BEGINS}{id}{secret}"), expires_at })
+        })
+    }
+
+    /// Ends a token.
+    ///
+    /// # Errors
+    /// As [`Node::remove_user`].
+    pub fn remove_token<'a>(
+        &'a self,
+        name: &'a str,
+        id: TokenId,
+    ) -> BoxFuture<'a, Result<(), RequestError>> {
+        Box::pin(async move { self.change_user(name, UserChange::RemoveToken { id }).await })
+    }
+
+    /// Sets the password of a user, or takes it away. Whoever signed in with the one before is signed out.
+    ///
+    /// # Errors
+    /// [`RequestError::InvalidArgument`] if it is too short or too long, or as [`Node::remove_user`].
+    pub fn set_password<'a>(
+        &'a self,
+        name: &'a str,
+        password: Option<String>,
+    ) -> BoxFuture<'a, Result<(), RequestError>> {
+        Box::pin(async move {
+            let password = match password {
+                Some(password) => Some(self.hash_password(name, password).await?),
+                None => None,
+            };
+            self.change_user(name, UserChange::SetPassword { password }).await
+        })
+    }
+
+    /// A password as the cluster would keep it: as it does, if it is the user's already.
+    ///
+    /// # Errors
+    /// As [`Node::set_password`].
+    pub fn hash_password<'a>(
+        &'a self,
+        name: &'a str,
+        password: String,
+    ) -> BoxFuture<'a, Result<PasswordHash, RequestError>> {
+        Box::pin(async move {
+            self.check_right(Right::Admin)?;
+            if !PASSWORD_BYTES.contains(&password.len()) {
+                let reason = "it must have 8 to 1024 bytes".to_owned();
+                return Err(RequestError::InvalidArgument { argument: "password", reason });
+            }
+            let state = self.inner.shared.view.state();
+            let present = state.and_then(|state| state.users.get(name)?.password.clone());
+            let hashing = tokio::task::spawn_blocking(move || {
+                let same = present.filter(|present| verify(present, &password));
+                same.map_or_else(|| hash(&password), Ok)
+            });
+            hashing.await.map_err(RequestError::internal)?
+        })
+    }
+
+    /// Makes all of these changes of a user or none, and adds the user first if there is none.
+    ///
+    /// # Errors
+    /// As [`Node::create_user`] and [`Node::remove_user`].
+    pub fn set_user<'a>(
+        &'a self,
+        name: &'a str,
+        changes: Vec<UserChange>,
+    ) -> BoxFuture<'a, Result<(), RequestError>> {
+        Box::pin(async move {
+            check_user_name(name)?;
+            for change in &changes {
+                if let UserChange::Grant { grant } = change {
+                    grant.check()?;
+                }
+            }
+            self.change_access(name, MetaWrite::SetUser { name: name.to_owned(), changes }).await
+        })
+    }
+
+    /// Says whether users must sign in. Unless the cluster is to be open, it gets a CA first, and is mixed
+    /// meanwhile: until every node has that, anybody could join.
+    ///
+    /// # Errors
+    /// [`RequestError::InvalidArgument`] if they must, and no admin could, or a node is away; or as
+    /// [`Node::users`].
+    pub fn set_access_mode(&self, mode: AccessMode) -> BoxFuture<'_, Result<(), RequestError>> {
+        Box::pin(async move {
+            let set = |mode| self.change_access("", MetaWrite::SetAccess { mode });
+            let has_admin = self.users().await?.iter().any(|user| user.is_admin());
+            let has_ca =
+                |state: &ClusterState| state.authorities.as_ref().is_some_and(|it| it.is_required);
+            // Without an admin `required` is refused, and then nothing is to have changed.
+            let needs_ca = mode == AccessMode::Mixed || mode == AccessMode::Required && has_admin;
+            if needs_ca && !self.inner.shared.view.state().is_some_and(|state| has_ca(&state)) {
+                set(AccessMode::Mixed).await?;
+                if !self.inner.shared.view.wait_until(CA_WITHIN, has_ca).await {
+                    let reason = "not every node has the CA yet, so the cluster is `mixed` and keeps \
+                                  nobody out: start or drain the nodes that are down, and repeat this";
+                    return Err(RequestError::InvalidArgument {
+                        argument: "access",
+                        reason: reason.to_owned(),
+                    });
+                }
+            }
+            set(mode).await
+        })
+    }
+
+    async fn change_user(&self, name: &str, change: UserChange) -> Result<(), RequestError> {
+        self.change_access(name, MetaWrite::ChangeUser { name: name.to_owned(), change }).await
+    }
+
+    /// Refuses to take away what a user has not been given: who asks for that means something else.
+    fn check_given(&self, write: &MetaWrite) -> Result<(), RequestError> {
+        let MetaWrite::ChangeUser { name, change } = write else { return Ok(()) };
+        let state = self.inner.shared.view.state();
+        let Some(user) = state.as_ref().and_then(|state| state.users.get(name)) else {
+            return Ok(());
+        };
+        let (argument, given) = match change {
+            UserChange::Revoke { grant } if !user.grants.contains(grant) => {
+                ("grant", user.grants.iter().map(ToString::to_string).collect::<Vec<_>>())
+            }
+            UserChange::RemoveToken { id } if user.tokens.iter().all(|token| token.id != *id) => {
+                ("token", user.tokens.iter().map(|token| token.id.to_string()).collect())
+            }
+            _ => return Ok(()),
+        };
+        let given = if given.is_empty() { "none".to_owned() } else { given.join(", ") };
+        let reason = format!("{name} has not been given this one, but: {given}");
+        Err(RequestError::InvalidArgument { argument, reason })
+    }
+
+    async fn change_access(&self, name: &str, write: MetaWrite) -> Result<(), RequestError> {
+        self.check_right(Right::Admin)?;
+        let refused = |argument, reason: String| RequestError::InvalidArgument { argument, reason };
+        self.refresh().await?;
+        if self.cluster_level() < Level::ACCESS_CONTROL {
+            let reason = "there are none before `breccia upgrade finish`".to_owned();
+            return Err(refused("users", reason));
+        }
+        self.check_given(&write)?;
+        let reply = self.change_audited(&write).await?;
+        let MetaReply::Refused { refusal } = &reply else { return Ok(()) };
+        Err(match refusal {
+            MetaRefusal::UnknownUser => refused(
+                "user",
+                format!("there is no {name:?}; `breccia user create {name}` makes one"),
+            ),
+            MetaRefusal::UserExists => refused("user", format!("{name:?} exists already")),
+            MetaRefusal::TooManyUsers => {
+                refused("user", "there are too many users, or rights or tokens of one".to_owned())
+            }
+            MetaRefusal::NoAdmin => refused(
+                "access",
+                "nobody could change it any more: let one more user be admin first, with a password \
+                 or a token that does not end (`breccia grant USER admin`, `breccia token USER`)"
+                    .to_owned(),
+            ),
+            _ => unexpected(&reply),
+        })
+    }
+}
+
+impl Passwords {
+    /// What is remembered of a password that was right: nothing that could be tried out elsewhere.
+    fn remembered(&self, hash: &PasswordHash, password: &str) -> [u8; 32] {
+        let of = Sha256::new().chain_update(self.salt).chain_update(hash.0.as_bytes());
+        of.chain_update([0]).chain_update(password.as_bytes()).finalize().into()
+    }
+
+    fn check_pause(&self, guesser: &Guesser) -> Result<(), RequestError> {
+        let (mut wrong, name) = (self.wrong.lock(), &guesser.0);
+        let Some((failures, last)) = wrong.get(guesser).copied() else { return Ok(()) };
+        if last.elapsed() >= FAILURES_PAUSE {
+            wrong.remove(guesser);
+            return Ok(());
+        }
+        if failures < FAILURES_MAX {
+            return Ok(());
+        }
+        let reason = format!("too many wrong passwords for {name:?}: try again in a minute");
+        Err(RequestError::Unauthenticated { reason })
+    }
+
+    fn note(&self, guesser: Guesser, is_right: bool, remembered: [u8; 32]) {
+        if is_right {
+            let mut right = self.right.lock();
+            if right.len() >= REMEMBERED_MAX {
+                right.clear();
+            }
+            right.insert(remembered);
+            self.wrong.lock().remove(&guesser);
+            return;
+        }
+        let mut wrong = self.wrong.lock();
+        if wrong.len() >= REMEMBERED_MAX {
+            wrong.clear();
+        }
+        let (failures, last) = wrong.entry(guesser).or_insert((0, Instant::now()));
+        (*failures, *last) = (failures.saturating_add(1), Instant::now());
+    }
+}
+
+/// Reads a token: its name, and a digest of its secret.
+fn read_token(text: &str) -> Option<(TokenId, SecretDigest)> {
+    let (id, secret) = text.strip_prefix(TOKEN_BEGINS)?.split_at_checked(16)?;
+    let secret = thirty_two_bytes(secret)?;
+    Some((TokenId::parse(id)?, SecretDigest::new(Sha256::digest(secret).into())))
+}
+
+fn verify(hash: &PasswordHash, password: &str) -> bool {
+    let stored = Phc::new(&hash.0);
+    stored
+        .is_ok_and(|stored| Argon2::default().verify_password(password.as_bytes(), &stored).is_ok())
+}
+
+fn hash(password: &str) -> Result<PasswordHash, RequestError> {
+    let salt =
+        SaltString::encode_b64(&rand::random::<[u8; 16]>()).map_err(RequestError::internal)?;
+    let hash = Argon2::default().hash_password(password.as_bytes(), &salt);
+    Ok(PasswordHash(hash.map_err(RequestError::internal)?.to_string()))
+}
