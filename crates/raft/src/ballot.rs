@@ -1,4 +1,4 @@
-//! Who may write the log, and what names an entry.
+//! Ballots, which identify leaderships, and the ids of log entries.
 
 use std::fmt;
 
@@ -6,25 +6,26 @@ use breccia_types::{LogIndex, ReplicaId};
 
 /// A term and the replica that may lead in it.
 ///
-/// Ordered by the term, then by the replica. Two leaderships never share a ballot, so entries
+/// Ballots are ordered by term, then by replica. Two leaderships never share a ballot, so entries
 /// with the same ballot were written by the same leadership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Ballot {
-    /// Grows with every election.
+    /// The term, which increases with every election.
     pub term: u64,
-    /// The replica that wants to lead, or leads.
+    /// The candidate or leader.
     pub replica: ReplicaId,
 }
 
-/// The name of an entry: its place in the log and the leadership that put it there. Two logs that
-/// have an entry of the same name are the same up to it.
+/// The id of an entry: its index and the ballot of the leader that wrote it. Two logs that contain
+/// the same id are identical up to that entry.
 ///
-/// Ordered by the ballot, then by the index: the order in which logs are *up to date*.
+/// Ids are ordered by ballot, then by index. This order decides which of two logs is more *up to
+/// date*.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct LogId {
-    /// Who wrote it.
+    /// The ballot of the leader that wrote the entry.
     pub ballot: Ballot,
-    /// Its place.
+    /// The index of the entry in the log.
     pub index: LogIndex,
 }
 
@@ -37,7 +38,7 @@ impl Ballot {
 }
 
 impl LogId {
-    /// The entry of a leadership at a place.
+    /// The id of the entry that the leader with `ballot` wrote at `index`.
     #[must_use]
     pub const fn new(ballot: Ballot, index: LogIndex) -> Self {
         Self { ballot, index }

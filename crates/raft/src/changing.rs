@@ -1,8 +1,9 @@
-//! Changes of who belongs to the group.
+//! Membership changes.
 //!
-//! Learners come and go by one entry. A change of the voters takes two (section 6 of the paper):
-//! the first makes everything need a majority of the old voters and one of the new; when that is
-//! committed the leader, whoever it is by then, enters the second, with the new voters alone.
+//! Adding or removing learners takes one entry. Changing the voters takes two (joint consensus,
+//! section 6 of the paper). After the first, every decision needs a majority of both the old and
+//! the new voters. Once that entry is committed, the current leader appends the second, which has
+//! only the new voters.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,35 +14,36 @@ use crate::ballot::LogId;
 use crate::membership::Membership;
 use crate::message::{Content, Message};
 use crate::moment::Moment;
-use crate::raft::{Raft, Stage};
+use crate::raft::{Raft, RoleState};
 
-/// What becomes of voters that do not vote any more.
+/// The treatment of voters that lose their vote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Leavers {
-    /// They go on as learners.
+    /// The former voters become learners.
     Learn,
-    /// They leave the group.
+    /// The former voters leave the group.
     Leave,
 }
 
-/// Why the members were not changed.
+/// The reason why a membership change was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ChangeRefused {
-    /// This replica takes no proposals.
-    #[error("this replica does not lead the group")]
+    /// This replica does not accept proposals.
+    #[error("this replica is not the leader of the group")]
     NotLeading,
-    /// An earlier change is not over.
-    #[error("another change is under way")]
+    /// An earlier change has not finished.
+    #[error("another membership change is in progress")]
     InProgress,
-    /// There would be no voter, or one without a node.
-    #[error("the group would have no voters, or some without a node")]
+    /// The group would have no voters, or a voter without a node.
+    #[error("the group would have no voters, or a voter without a node")]
     Unsound,
 }
 
 impl Raft {
-    /// Changes who votes and who belongs to the group. Returns the entry that began it: the change
-    /// is over when the membership is committed, not joint, and no older than that.
+    /// Changes the voters and members of the group, and returns the id of the entry that begins the
+    /// change. The change is complete when the membership is committed, is not joint, and is no
+    /// older than that entry.
     ///
     /// # Errors
     /// [`ChangeRefused`]; nothing was changed.
@@ -75,39 +77,39 @@ impl Raft {
         }
         let joint = Membership::new(vec![old.clone(), voters], all);
         let joint = self.enter_members(joint.ok_or(ChangeRefused::Unsound)?);
-        if let Stage::Leading(leading) = &mut self.stage {
+        if let RoleState::Leading(leading) = &mut self.role_state {
             leading.next_membership = Some(last);
         }
         Ok(joint)
     }
 
-    /// Enters a membership, which holds from now on.
+    /// Appends a membership entry, which takes effect immediately.
     fn enter_members(&mut self, membership: Membership) -> LogId {
         let id = self.enter(Content::Members(membership));
-        self.meet_peers(id.index);
+        self.update_peers(id.index);
         id
     }
 
-    /// Goes on with a change of the voters, its own or one that it found, and leaves if it is not
-    /// one of them any more.
+    /// Continues a change of voters, whether this leader or an earlier one began it. Steps down if
+    /// this replica is no longer a voter.
     pub(crate) fn after_commit(&mut self) {
         if !self.members.is_settled() {
             return;
         }
         let present = self.members.effective().membership.clone();
         if let [_, new] = present.voter_sets() {
-            let Stage::Leading(leading) = &mut self.stage else { return };
+            let RoleState::Leading(leading) = &mut self.role_state else { return };
             let found = || Membership::new(vec![new.clone()], present.nodes().clone());
             if let Some(next) = leading.next_membership.take().or_else(found) {
                 self.enter_members(next);
             }
         } else if !present.is_voter(self.id) {
-            self.leave_the_lead();
+            self.step_down();
         }
     }
 
-    /// Asks the voter whose log reaches furthest to lead.
-    fn leave_the_lead(&mut self) {
+    /// Asks the voter with the longest matching log to take over, and steps down.
+    fn step_down(&mut self) {
         let membership = &self.members.effective().membership;
         let voters = self.peers().filter(|(replica, _)| membership.is_voter(*replica));
         if let Some((next, _)) = voters.max_by_key(|(_, progress)| progress.matched) {

@@ -1,9 +1,10 @@
-//! How a leader is found.
+//! Leader election.
 //!
-//! A replica that has heard from no leader for longer than a lease asks the voters whether they
-//! would elect it, and only then asks for their votes. A voter says no while it counts on a leader
-//! itself, so that a replica which was cut off does not depose one that works, and a leader can
-//! rely on its lease. The exception is a leader that hands over.
+//! A replica that has not heard from a leader for longer than a lease first asks the voters whether
+//! they would elect it (pre-vote), and only then requests their votes. A voter rejects both
+//! requests while a leader may hold a lease from it. A replica that was partitioned therefore
+//! cannot depose a working leader, and the leader can rely on its lease. The exception is a
+//! leadership transfer.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use breccia_types::ReplicaId;
 use crate::ballot::Ballot;
 use crate::message::{Envelope, Message, VoteReason, VoteRequest, Voted};
 use crate::moment::Moment;
-use crate::raft::{Raft, Stage};
+use crate::raft::{Raft, RoleState};
 
 /// A replica's attempt to be elected.
 #[derive(Debug)]
@@ -21,7 +22,7 @@ pub(crate) struct Campaign {
     ballot: Ballot,
     why: VoteReason,
     votes: BTreeSet<ReplicaId>,
-    /// When it was begun.
+    /// Time at which the campaign began.
     since: Moment,
 }
 
@@ -32,7 +33,7 @@ impl Raft {
         }
         let is_voter = self.members.may_elect(self.id);
         let may_vote = self.now >= self.votes_from || self.leads_nobody_else();
-        // On a slow disk another ballot would only delay the votes for this one.
+        // On a slow disk, writing another ballot would only delay the votes for the current one.
         let is_promised = self.writes.is_promise_durable();
         if !is_voter || !may_vote || !is_promised || !self.may_campaign || self.is_installing {
             return;
@@ -40,11 +41,11 @@ impl Raft {
         self.campaign(VoteReason::PreVote);
     }
 
-    /// Asks the voters, itself included.
+    /// Requests the votes of all voters, including this replica.
     fn campaign(&mut self, why: VoteReason) {
         let ballot = Ballot::new(self.term_seen.max(self.promised.term) + 1, self.id);
         let votes = BTreeSet::new();
-        self.stage = Stage::Campaigning(Campaign { ballot, why, votes, since: self.now });
+        self.role_state = RoleState::Campaigning(Campaign { ballot, why, votes, since: self.now });
         self.await_votes(Duration::ZERO);
         if why != VoteReason::PreVote {
             self.promise(ballot);
@@ -55,8 +56,8 @@ impl Raft {
                 continue;
             }
             let asked = Envelope { to: voter, message: Message::Vote(request.clone()) };
-            // A ballot to which others may promise themselves must not be forgotten: it would be
-            // used again.
+            // A ballot must be durable before other replicas promise themselves to it. Otherwise,
+            // this replica could reuse the ballot after a restart.
             let way = if why == VoteReason::PreVote { &mut self.outbox } else { &mut self.held };
             way.push(asked);
         }
@@ -65,43 +66,45 @@ impl Raft {
         }
     }
 
-    /// Another replica was asked to take over, and has not. It may still do so, and therefore this
-    /// leader has no lease; after a later ballot nobody heeds the word to it any more.
-    pub(crate) fn lead_anew(&mut self) {
+    /// Campaigns for a new ballot after another replica was asked to take over but did not. That
+    /// replica may still take over, so this leader has no lease. A later ballot invalidates the
+    /// request.
+    pub(crate) fn campaign_again(&mut self) {
         if self.may_campaign && self.members.may_elect(self.id) {
             self.campaign(VoteReason::Transfer);
         }
     }
 
-    /// Gives the voters time to answer, and so much for their disks.
+    /// Sets the election timeout, allowing the extra time `disks` for the voters' disk writes.
     fn await_votes(&mut self, disks: Duration) {
-        let patience = self.pace.heartbeat * 2 + self.draw(self.pace.spread);
-        self.election_due = self.now.after(disks + patience);
+        let timeout = self.pace.heartbeat * 2 + self.draw(self.pace.spread);
+        self.election_due = self.now.after(disks + timeout);
     }
 
-    /// The voters are asked only now that this replica's own promise is durable. Their disks may
-    /// take as long as its own did, and if they are given less, no round ever ends.
+    /// Restarts the election timeout when the vote requests are sent, which happens only once this
+    /// replica's own promise is durable. The voters' disks may be as slow as this replica's, and
+    /// with a shorter timeout no election would ever finish.
     pub(crate) fn on_votes_asked(&mut self) {
-        if let Stage::Campaigning(Campaign {
+        if let RoleState::Campaigning(Campaign {
             why: VoteReason::ElectionTimeout | VoteReason::Transfer,
             since,
             ..
-        }) = self.stage
+        }) = self.role_state
         {
             self.await_votes(self.now.since(since) * 2);
         }
     }
 
-    /// A replica's own vote counts when it is durable.
+    /// Counts this replica's own vote once it is durable.
     pub(crate) fn count_own_vote(&mut self) {
-        let Stage::Campaigning(campaign) = &self.stage else { return };
+        let RoleState::Campaigning(campaign) = &self.role_state else { return };
         if campaign.why != VoteReason::PreVote && self.writes.is_promise_durable() {
             self.count(self.id);
         }
     }
 
     fn count(&mut self, voter: ReplicaId) {
-        let Stage::Campaigning(campaign) = &mut self.stage else { return };
+        let RoleState::Campaigning(campaign) = &mut self.role_state else { return };
         campaign.votes.insert(voter);
         if !self.members.effective().membership.is_majority(&campaign.votes) {
             return;
@@ -131,11 +134,11 @@ impl Raft {
         }
     }
 
-    /// Whether some leader, this replica perhaps, may rely on it not to vote.
+    /// Whether a leader, possibly this replica, may rely on this replica not to vote.
     fn counts_on_a_leader(&self) -> bool {
-        let heard = match &self.stage {
-            Stage::Leading(_) => self.quorum_acked(),
-            Stage::Following(_) | Stage::Campaigning(_) => self.heard,
+        let heard = match &self.role_state {
+            RoleState::Leading(_) => self.quorum_acked(),
+            RoleState::Following(_) | RoleState::Campaigning(_) => self.heard,
         };
         self.now < self.votes_from
             || heard.is_some_and(|heard| self.now < heard.after(self.pace.lease))
@@ -143,7 +146,7 @@ impl Raft {
 
     pub(crate) fn on_voted(&mut self, from: ReplicaId, answer: &Voted) {
         self.term_seen = self.term_seen.max(answer.promised.term);
-        let Stage::Campaigning(campaign) = &self.stage else { return };
+        let RoleState::Campaigning(campaign) = &self.role_state else { return };
         let is_mine = campaign.ballot == answer.ballot
             && (campaign.why == VoteReason::PreVote) == (answer.why == VoteReason::PreVote);
         if is_mine && answer.granted {
@@ -151,10 +154,10 @@ impl Raft {
         }
     }
 
-    /// The leader wants this replica to lead.
+    /// Handles the leader's request that this replica take over.
     pub(crate) fn on_take_over(&mut self, ballot: Ballot) {
         let is_voter = self.members.may_elect(self.id);
-        let is_asked = ballot == self.promised && !matches!(self.stage, Stage::Leading(_));
+        let is_asked = ballot == self.promised && !matches!(self.role_state, RoleState::Leading(_));
         if is_asked && is_voter && self.may_campaign && !self.is_installing {
             self.campaign(VoteReason::Transfer);
         }

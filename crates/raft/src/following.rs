@@ -1,4 +1,4 @@
-//! What a replica does that does not lead: takes what the leader has.
+//! The follower's side of log replication.
 
 use breccia_types::{LogIndex, ReplicaId};
 
@@ -7,56 +7,58 @@ use crate::log_ids::{LogIds, previous};
 use crate::membership::StoredMembership;
 use crate::message::{Append, Appended, Content, LogEntry, Message};
 use crate::moment::Moment;
-use crate::raft::{Raft, Stage};
+use crate::raft::{Raft, RoleState};
 
-/// What a follower knows of its leader.
+/// The state of a replica that follows a leader or waits for one.
 #[derive(Debug, Default)]
-pub(crate) struct Following {
+pub(crate) struct FollowerState {
     pub(crate) leader: Option<ReplicaId>,
-    /// Up to here the log is the leader's. What is committed always is: whoever is elected has it.
+    /// Last index at which the log is known to match the leader's. Committed entries always match,
+    /// because every elected leader has them.
     received: LogIndex,
-    /// The durable part of that, as the leader was told.
-    told: LogIndex,
-    /// When the leader sent the last message, by its own time.
+    /// The durable index in the last response to the leader.
+    durable_reported: LogIndex,
+    /// Send time of the leader's latest message, by the leader's clock.
     sent: Moment,
-    /// Whether the leader is to hear something though nothing has become durable.
-    owes_answer: bool,
+    /// Whether a response is due even though no new entry has become durable.
+    is_response_due: bool,
     conflict: Option<LogId>,
 }
 
-impl Following {
+impl FollowerState {
     pub(crate) fn of(leader: Option<ReplicaId>, committed: LogIndex) -> Self {
         Self { leader, received: committed, ..Self::default() }
     }
 }
 
 impl Raft {
-    /// Takes a leader's message, unless the replica has promised itself to a later one.
+    /// Handles an append request, unless the replica has promised itself to a later ballot.
     pub(crate) fn on_append(&mut self, from: ReplicaId, append: Append) {
         if !self.accept_leader(from, append.ballot) {
             return;
         }
         let Append { previous, entries, committed, sent, .. } = append;
-        let received = self.take_entries(previous, entries);
-        let Stage::Following(following) = &mut self.stage else { return };
+        let received = self.accept_entries(previous, entries);
+        let RoleState::Following(following) = &mut self.role_state else { return };
         following.sent = following.sent.max(sent);
         match received {
-            // News of these entries goes out when they are durable.
-            Ok(Taken { upto, is_new }) => {
+            // New entries are acknowledged once they are durable.
+            Ok(AcceptedEntries { upto, is_new }) => {
                 following.received = following.received.max(upto);
-                following.owes_answer |= !is_new;
+                following.is_response_due |= !is_new;
                 following.conflict = None;
                 let committed = committed.min(following.received);
                 self.commit(committed);
             }
             Err(conflict) => {
                 following.conflict = Some(conflict);
-                following.owes_answer = true;
+                following.is_response_due = true;
             }
         }
     }
 
-    /// Whether the sender leads, as far as this replica is concerned. If it does, it was heard.
+    /// Returns whether this replica accepts the sender as its leader. If so, resets the election
+    /// timeout.
     pub(crate) fn accept_leader(&mut self, from: ReplicaId, ballot: Ballot) -> bool {
         if ballot < self.promised {
             let (received, durable) = (LogIndex::default(), LogIndex::default());
@@ -69,7 +71,10 @@ impl Raft {
             self.promise(ballot);
             self.follow(Some(from));
         } else if self.leader() != Some(from) {
-            debug_assert!(!matches!(self.stage, Stage::Leading(_)), "a ballot has one leader");
+            debug_assert!(
+                !matches!(self.role_state, RoleState::Leading(_)),
+                "a ballot has one leader"
+            );
             self.follow(Some(from));
         }
         self.heard = Some(self.now);
@@ -77,8 +82,12 @@ impl Raft {
         true
     }
 
-    /// Takes the entries that the log lacks, and takes back those that differ.
-    fn take_entries(&mut self, previous: LogId, entries: Vec<LogEntry>) -> Result<Taken, LogId> {
+    /// Appends the entries that the log is missing, and truncates those that conflict.
+    fn accept_entries(
+        &mut self,
+        previous: LogId,
+        entries: Vec<LogEntry>,
+    ) -> Result<AcceptedEntries, LogId> {
         let base = self.log.base().index;
         let takes_none = self.is_installing || self.is_full && !entries.is_empty();
         if takes_none || (previous.index >= base && !self.log.has(previous)) {
@@ -87,22 +96,23 @@ impl Raft {
         let upto = entries.last().map_or(previous.index, |last| last.id.index).max(base);
         let mut is_new = false;
         for entry in entries {
-            // What is before the base is committed here, and so the leader's too.
+            // Entries up to the base are committed, so they match the leader's.
             if entry.id.index <= base || self.log.has(entry.id) {
                 continue;
             }
-            if entry.id.index <= self.log.last().index && !self.take_back(entry.id.index) {
+            if entry.id.index <= self.log.last().index && !self.truncate_from(entry.id.index) {
                 break;
             }
             self.append(entry);
             is_new = true;
         }
-        Ok(Taken { upto, is_new })
+        Ok(AcceptedEntries { upto, is_new })
     }
 
-    /// Takes back the entries from an index on: the leader has others. `false` if they are
-    /// committed, which no leader contradicts unless some replica forgot what it had promised.
-    fn take_back(&mut self, first: LogIndex) -> bool {
+    /// Truncates the log from index `first`, where it conflicts with the leader's. Returns `false`
+    /// if that entry is committed, which happens only if some replica has lost data that it had
+    /// promised.
+    fn truncate_from(&mut self, first: LogIndex) -> bool {
         if first <= self.committed {
             self.contradicted = Some(first);
             return false;
@@ -114,7 +124,7 @@ impl Raft {
         true
     }
 
-    /// Puts an entry at the end of the log.
+    /// Appends an entry to the log.
     pub(crate) fn append(&mut self, entry: LogEntry) {
         self.log.extend(entry.id.ballot, entry.id.index);
         if let Content::Members(membership) = &entry.content {
@@ -123,27 +133,27 @@ impl Raft {
         self.writes.append(entry);
     }
 
-    /// Tells the leader what is here, if there is news.
-    pub(crate) fn answer_leader(&mut self) {
+    /// Reports this replica's progress to the leader, if a response is due.
+    pub(crate) fn respond_to_leader(&mut self) {
         let durable = self.writes.durable();
         let is_promised = self.writes.is_promise_durable();
         let ballot = self.promised;
-        let Stage::Following(following) = &mut self.stage else { return };
+        let RoleState::Following(following) = &mut self.role_state else { return };
         let Some(leader) = following.leader.filter(|_| is_promised) else { return };
         let durable = durable.min(following.received);
-        if !following.owes_answer && durable <= following.told {
+        if !following.is_response_due && durable <= following.durable_reported {
             return;
         }
-        following.told = durable;
-        following.owes_answer = false;
+        following.durable_reported = durable;
+        following.is_response_due = false;
         let (sent, received) = (following.sent, following.received);
         let conflict = following.conflict.take();
         let answer = Appended { ballot, sent, received, durable, conflict };
         self.send(leader, Message::Appended(answer));
     }
 
-    /// Whether a snapshot that a leader sends is to be installed. From then on, until
-    /// [`Raft::on_installed`], no entries are taken.
+    /// Returns whether a snapshot from a leader should be installed. If so, the replica accepts no
+    /// entries until [`Raft::on_installed`] is called.
     pub fn install(
         &mut self,
         now: Moment,
@@ -159,8 +169,8 @@ impl Raft {
         is_wanted
     }
 
-    /// The shard holds a snapshot, durably, in place of what it had; or, if there is none, what it
-    /// had before.
+    /// Reports the end of an installation. With `Some`, the snapshot has durably replaced the
+    /// shard's data. With `None`, the shard is unchanged.
     pub fn on_installed(&mut self, now: Moment, snapshot: Option<(LogId, StoredMembership)>) {
         self.advance(now);
         self.is_installing = false;
@@ -176,17 +186,17 @@ impl Raft {
         self.members.reset(membership, position.index);
         self.committed = self.committed.max(position.index);
         self.applied = self.applied.max(position.index);
-        if let Stage::Following(following) = &mut self.stage {
+        if let RoleState::Following(following) = &mut self.role_state {
             following.received = following.received.max(position.index);
-            following.owes_answer = true;
+            following.is_response_due = true;
         }
     }
 }
 
-/// What became of a message's entries.
-struct Taken {
-    /// The last of them, whether or not it was there.
+/// The result of accepting the entries of an append request.
+struct AcceptedEntries {
+    /// Index of the last entry in the request, whether or not the log already had it.
     upto: LogIndex,
-    /// Whether any was not.
+    /// Whether any entry was new.
     is_new: bool,
 }

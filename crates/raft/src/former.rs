@@ -1,6 +1,6 @@
-//! The names that version 0.1.0 had.
+//! Aliases for the names that version 0.1.0 used.
 
-#![expect(non_upper_case_globals, reason = "they stand for variants")]
+#![expect(non_upper_case_globals, reason = "they are aliases of enum variants")]
 
 pub use crate::{ReadMode as Trust, VoteReason as Why};
 

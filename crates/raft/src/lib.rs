@@ -1,30 +1,31 @@
-//! The consensus of one group of replicas, and nothing else: Raft (Ongaro and Ousterhout, "In
-//! Search of an Understandable Consensus Algorithm", 2014; Ongaro's thesis of the same year for
-//! changes of members, transfers and reads) as a state machine.
+//! Consensus for one group of replicas: Raft as a state machine (Ongaro and Ousterhout, "In Search
+//! of an Understandable Consensus Algorithm", 2014; Ongaro's thesis of the same year for membership
+//! changes, leadership transfers and reads).
 //!
-//! It has no disk, no network, no clock and no thread. Whoever drives it says what happened, with
-//! the present [`Moment`], and then carries out what is to be done:
+//! This crate has no disk, network, clock or threads. The caller reports each event with the
+//! current [`Moment`], and then performs the resulting actions:
 //!
-//! 1. [`Raft::take_write`] says what is to be *written* to the log, as one operation with a number.
-//!    When it has survived a loss of power, [`Raft::on_durable`] is told that number. Operations
-//!    become durable in order.
-//! 2. [`Raft::take_output`] says what is to be *sent*. Whatever must not be said before something
-//!    is durable is not in there before it is. Messages may be lost, doubled, delayed and reordered.
-//!    It also names entries that are to be fetched from the disk, and replicas that need a snapshot.
+//! 1. [`Raft::take_write`] returns the changes to *write* to the log, as one numbered operation.
+//!    Once the operation is durable, the caller passes its number to [`Raft::on_durable`].
+//!    Operations become durable in order.
+//! 2. [`Raft::take_output`] returns the messages to *send*. A message that depends on a write is
+//!    withheld until that write is durable. Messages may be lost, duplicated, delayed and
+//!    reordered. The output also lists entries to fetch from disk, and replicas that need a
+//!    snapshot.
 //!
-//! Entries up to [`Raft::to_apply`] are to be applied, in order. So a seed replays a run of a whole
-//! cluster in memory, which is how it is tested.
+//! The caller applies the entries up to [`Raft::to_apply`], in order. Because there is no I/O, a
+//! seed reproduces a run of a whole cluster in memory, which is how the crate is tested.
 //!
-//! Where it departs from the paper:
+//! Differences from the paper:
 //!
-//! - A term has no single candidate. A [`Ballot`], which is a term and a replica, takes the place
-//!   of the term and of the memory of whom one voted for: a replica promises itself to the highest
-//!   ballot that it has heard of. One ballot has one leader by construction, and votes that would
-//!   have been split go to the higher replica.
-//! - A replica that wants to lead asks first whether it would be elected (*pre-vote*), and nobody
-//!   votes against a leader that was heard within the *lease*. So a leader that a majority has
-//!   answered of late may answer reads by itself.
-//! - A leader that no majority answers any more gives up by itself.
+//! - A term can have several candidates. A [`Ballot`], which is a term and a replica, replaces both
+//!   the current term and the recorded vote: a replica promises itself to the highest ballot that
+//!   it has seen. Each ballot has one leader by construction, and votes that would have been split
+//!   go to the higher replica.
+//! - A candidate first asks whether it would be elected (*pre-vote*), and no replica votes against
+//!   a leader that it has heard from within the *lease*. A leader to which a majority has responded
+//!   recently can therefore serve reads without contacting other replicas.
+//! - A leader steps down when a majority stops responding.
 //! - Entries are applied only once they are on the replica's own disk, so a shard is never ahead of
 //!   its log.
 

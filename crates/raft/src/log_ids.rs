@@ -1,4 +1,4 @@
-//! The names of all entries of a log, in a few words.
+//! A compact representation of the ids of all entries in a log.
 
 use std::collections::VecDeque;
 
@@ -6,19 +6,20 @@ use breccia_types::LogIndex;
 
 use crate::ballot::{Ballot, LogId};
 
-/// The names of the entries of a log. A leadership writes entries that follow each other, so it is
-/// enough to know where each began.
+/// The ids of the entries in a log. Each leader writes consecutive entries, so only the first index
+/// of each ballot is stored.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LogIds {
-    /// The last entry before the first: purged, or what a snapshot covers.
+    /// The entry that precedes the first: the last one that was purged or that a snapshot covers.
     base: LogId,
     last: LogIndex,
-    /// Oldest first. Every entry after the base is in the last run that begins at or before it.
-    runs: VecDeque<Run>,
+    /// Runs of entries with the same ballot, oldest first. Every entry after the base belongs to
+    /// the last run that begins at or before it.
+    runs: VecDeque<BallotRun>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Run {
+struct BallotRun {
     first: LogIndex,
     ballot: Ballot,
 }
@@ -42,18 +43,18 @@ impl LogIds {
         self.runs.back().map_or(self.base, |run| LogId::new(run.ballot, self.last))
     }
 
-    /// Takes in entries of one leadership that follow the last, up to `last`.
+    /// Extends the log up to index `last` with entries of one ballot.
     pub fn extend(&mut self, ballot: Ballot, last: LogIndex) {
         if last <= self.last {
             return;
         }
         if self.runs.back().is_none_or(|run| run.ballot != ballot) {
-            self.runs.push_back(Run { first: self.last.next(), ballot });
+            self.runs.push_back(BallotRun { first: self.last.next(), ballot });
         }
         self.last = last;
     }
 
-    /// Who wrote the entry at an index; `None` before the base and after the end.
+    /// The ballot of the entry at `index`, or `None` before the base and after the end.
     #[must_use]
     pub fn ballot_at(&self, index: LogIndex) -> Option<Ballot> {
         if index == self.base.index {
@@ -65,20 +66,20 @@ impl LogIds {
         self.runs.iter().rev().find(|run| run.first <= index).map(|run| run.ballot)
     }
 
-    /// The name of the entry at an index.
+    /// The id of the entry at `index`.
     #[must_use]
     pub fn at(&self, index: LogIndex) -> Option<LogId> {
         self.ballot_at(index).map(|ballot| LogId::new(ballot, index))
     }
 
-    /// Whether the log has this entry, or it is the base.
+    /// Whether `id` is an entry of the log or its base.
     #[must_use]
     pub fn has(&self, id: LogId) -> bool {
         self.ballot_at(id.index) == Some(id.ballot)
     }
 
-    /// The last entry that neither lies after `bound` nor was written by a later leadership: two
-    /// logs that differ at `bound` agree there at the latest, or earlier.
+    /// The last entry whose index and ballot do not exceed those of `bound`. Two logs that differ
+    /// at `bound` match at most up to this entry.
     #[must_use]
     pub fn last_within(&self, bound: LogId) -> LogId {
         let mut end = self.last;
@@ -91,16 +92,16 @@ impl LogIds {
         self.base
     }
 
-    /// Forgets the entries after `index`, which is not before the base.
+    /// Removes the entries after `index`, which must not be before the base.
     pub fn truncate(&mut self, index: LogIndex) {
-        debug_assert!(index >= self.base.index, "what is purged cannot be taken back");
+        debug_assert!(index >= self.base.index, "purged entries cannot be truncated");
         while self.runs.back().is_some_and(|run| run.first > index) {
             self.runs.pop_back();
         }
         self.last = self.last.min(index);
     }
 
-    /// Forgets the entries up to this one, which becomes the base.
+    /// Removes the entries up to and including `upto`, which becomes the base.
     pub fn purge(&mut self, upto: LogId) {
         if upto.index <= self.base.index {
             return;
@@ -120,7 +121,7 @@ impl LogIds {
     }
 }
 
-/// The index before this one; 0 before 0.
+/// The index before `index`, saturating at 0.
 pub(crate) const fn previous(index: LogIndex) -> LogIndex {
     LogIndex::new(index.get().saturating_sub(1))
 }

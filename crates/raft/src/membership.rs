@@ -1,4 +1,4 @@
-//! Who belongs to a group, and what a majority of it is.
+//! The members of a group, and how their majorities are computed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,27 +6,28 @@ use breccia_types::{NodeId, ReplicaId};
 
 use crate::ballot::LogId;
 
-/// The replicas of a group: those that vote, and learners, which only receive the log.
+/// The replicas of a group: voters, and learners, which only receive the log.
 ///
-/// While the voters change there are two sets of them, the old and the new one, and everything
-/// needs a majority of both.
+/// While the voters change, there is an old and a new set of them (joint consensus), and every
+/// decision needs a majority of both.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Membership {
     voters: Vec<BTreeSet<ReplicaId>>,
     nodes: BTreeMap<ReplicaId, NodeId>,
 }
 
-/// A membership, and the entry that made it so.
+/// A membership, and the id of the entry that introduced it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct StoredMembership {
-    /// `None` if no entry did: the replica knows of none yet.
+    /// The id of the entry, or `None` if the replica does not know of any membership yet.
     pub log_id: Option<LogId>,
     /// The replicas.
     pub membership: Membership,
 }
 
 impl Membership {
-    /// The replicas and their nodes, and which of them vote. `None` if a voter has no node.
+    /// Creates a membership from the sets of voters and the node of each replica. Returns `None` if
+    /// a voter has no node.
     #[must_use]
     pub fn new(
         voters: Vec<BTreeSet<ReplicaId>>,
@@ -37,7 +38,8 @@ impl Membership {
         is_sound.then_some(Self { voters, nodes })
     }
 
-    /// The sets of voters: one, or the old and the new one. None if nothing is known.
+    /// The sets of voters: one, or the old and the new one during a change. Empty if the membership
+    /// is unknown.
     #[must_use]
     pub fn voter_sets(&self) -> &[BTreeSet<ReplicaId>] {
         &self.voters
@@ -49,7 +51,7 @@ impl Membership {
         &self.nodes
     }
 
-    /// All replicas that vote, in whichever set.
+    /// All replicas that vote in any set.
     #[must_use]
     pub fn voters(&self) -> BTreeSet<ReplicaId> {
         self.voters.iter().flatten().copied().collect()
@@ -61,7 +63,7 @@ impl Membership {
         self.voters.iter().any(|set| set.contains(&replica))
     }
 
-    /// Whether the replica is the only one that votes.
+    /// Whether the replica is the only voter.
     #[must_use]
     pub fn is_alone(&self, replica: ReplicaId) -> bool {
         !self.voters.is_empty()
@@ -74,7 +76,7 @@ impl Membership {
         self.voters.len() > 1
     }
 
-    /// The most that a majority of each set has reached; `None` if there is no voter.
+    /// The highest value that a majority of each set has reached, or `None` if there are no voters.
     pub(crate) fn reached<T: Ord + Copy>(&self, of: impl Fn(ReplicaId) -> T) -> Option<T> {
         let of_set = |set: &BTreeSet<ReplicaId>| {
             let mut values: Vec<T> = set.iter().map(|voter| of(*voter)).collect();
@@ -85,7 +87,7 @@ impl Membership {
         each?.into_iter().min()
     }
 
-    /// Whether these are a majority of each set.
+    /// Whether `replicas` includes a majority of each set.
     pub(crate) fn is_majority(&self, replicas: &BTreeSet<ReplicaId>) -> bool {
         self.reached(|voter| replicas.contains(&voter)) == Some(true)
     }

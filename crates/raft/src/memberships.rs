@@ -1,37 +1,38 @@
-//! The memberships that the log has brought, of which the last one holds.
+//! The memberships in the log, of which the last is in effect.
 
 use breccia_types::{LogIndex, ReplicaId};
 
 use crate::ballot::LogId;
 use crate::membership::{Membership, StoredMembership};
 
-/// The last membership that is committed, and those after it. A membership holds as soon as its
-/// entry is in the log, and no longer if that is taken back.
+/// The last committed membership and the uncommitted ones after it. A membership takes effect as
+/// soon as its entry is in the log, and is reverted if that entry is truncated.
 #[derive(Debug, Clone)]
-pub(crate) struct Memberships {
+pub(crate) struct MembershipHistory {
     committed: StoredMembership,
-    /// In the order of the log.
+    /// Uncommitted memberships, in log order.
     later: Vec<StoredMembership>,
 }
 
-impl Memberships {
+impl MembershipHistory {
     pub(crate) const fn new(committed: StoredMembership, later: Vec<StoredMembership>) -> Self {
         Self { committed, later }
     }
 
-    /// The one that holds.
+    /// The membership that is in effect.
     pub(crate) fn effective(&self) -> &StoredMembership {
         self.later.last().unwrap_or(&self.committed)
     }
 
-    /// Whether a replica may be needed as a leader: it votes in the membership that holds, or in one
-    /// before it that may come back. Only it may have the entry that ends its vote.
+    /// Whether a replica may be needed as the leader: it votes in the effective membership, or in
+    /// an earlier one that a truncation may restore. It may be the only replica that has the entry
+    /// that removes its vote.
     pub(crate) fn may_elect(&self, replica: ReplicaId) -> bool {
         let mut all = self.later.iter().chain([&self.committed]);
         all.any(|stored| stored.membership.is_voter(replica))
     }
 
-    /// Whether the one that holds is committed.
+    /// Whether the effective membership is committed.
     pub(crate) const fn is_settled(&self) -> bool {
         self.later.is_empty()
     }
@@ -40,12 +41,12 @@ impl Memberships {
         self.later.push(StoredMembership { log_id: Some(log_id), membership });
     }
 
-    /// Takes back those after an index.
+    /// Discards the memberships after index `after`.
     pub(crate) fn truncate(&mut self, after: LogIndex) {
         self.later.retain(|stored| stored.log_id.is_some_and(|id| id.index <= after));
     }
 
-    /// Takes note that everything up to an index is committed.
+    /// Records that all entries up to `upto` are committed.
     pub(crate) fn commit(&mut self, upto: LogIndex) {
         let is_committed =
             |stored: &StoredMembership| stored.log_id.is_some_and(|id| id.index <= upto);
@@ -55,7 +56,7 @@ impl Memberships {
         }
     }
 
-    /// Starts from a snapshot's membership; later ones stay if their entries do.
+    /// Restarts from a snapshot's membership. Later memberships are kept if their entries are.
     pub(crate) fn reset(&mut self, committed: StoredMembership, upto: LogIndex) {
         self.later.retain(|stored| stored.log_id.is_some_and(|id| id.index > upto));
         self.committed = committed;

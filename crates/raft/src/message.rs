@@ -1,4 +1,4 @@
-//! What the replicas of a group say to each other.
+//! The messages that the replicas of a group exchange.
 
 use breccia_types::{LogIndex, ReplicaId};
 use bytes::Bytes;
@@ -10,25 +10,25 @@ use crate::moment::Moment;
 /// An entry of the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogEntry {
-    /// Its name.
+    /// The id of the entry.
     pub id: LogId,
-    /// What it says.
+    /// The content of the entry.
     pub content: Content,
 }
 
-/// What an entry says.
+/// The content of a log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Content {
-    /// Nothing: the first entry of every leadership.
+    /// The no-op entry with which every leadership begins.
     Blank,
-    /// Commands, in whatever encoding.
+    /// Commands, in an encoding that is opaque to this crate.
     Commands(Bytes),
-    /// Who belongs to the group from here on.
+    /// The membership of the group from this entry on.
     Members(Membership),
 }
 
 impl LogEntry {
-    /// How many bytes the entry takes, roughly.
+    /// The approximate size of the entry in bytes.
     #[must_use]
     pub const fn bytes(&self) -> usize {
         match &self.content {
@@ -38,94 +38,94 @@ impl LogEntry {
     }
 }
 
-/// A message on its way.
+/// An outgoing message and its recipient.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Envelope {
-    /// Whom it is for.
+    /// The recipient.
     pub to: ReplicaId,
-    /// What it says.
+    /// The message.
     pub message: Message,
 }
 
-/// A message.
+/// A message between replicas.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Message {
     /// A leader's entries, or its heartbeat.
     Append(Append),
-    /// What a replica has of the leader's log.
+    /// The response to [`Message::Append`].
     Appended(Appended),
-    /// A candidate wants to be elected, or to know whether it would be.
+    /// A candidate's request for a vote or a pre-vote.
     Vote(VoteRequest),
-    /// The answer.
+    /// The response to [`Message::Vote`].
     Voted(Voted),
-    /// The leader wants the receiver to be elected in its place, at once.
+    /// A request from the leader that the recipient start an election immediately.
     TakeOver {
-        /// The leader's.
+        /// The leader's ballot.
         ballot: Ballot,
     },
 }
 
-/// Entries, or none.
+/// A request to append entries. Without entries, the request is a heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Append {
-    /// The leader's.
+    /// The leader's ballot.
     pub ballot: Ballot,
-    /// The entry before the first.
+    /// The id of the entry that precedes `entries`.
     pub previous: LogId,
     /// Consecutive entries.
     pub entries: Vec<LogEntry>,
-    /// Up to where the log is committed.
+    /// The leader's commit index.
     pub committed: LogIndex,
-    /// When it was sent, by the leader's time.
+    /// Send time, by the leader's clock.
     pub sent: Moment,
 }
 
-/// What a replica has.
+/// A replica's response to [`Append`], which reports how much of the leader's log it has.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Appended {
-    /// The highest ballot that the replica has promised itself to. If it is above the leader's,
-    /// the rest says nothing.
+    /// The highest ballot that the replica has promised itself to. If it is higher than the
+    /// leader's, the other fields are meaningless.
     pub ballot: Ballot,
-    /// When the last message was sent that this answers, by the leader's time.
+    /// Send time of the latest request that this response covers, by the leader's clock.
     pub sent: Moment,
-    /// Up to here it has the leader's log.
+    /// Last index at which the replica's log is known to match the leader's.
     pub received: LogIndex,
-    /// Up to here it will still have it after a loss of power.
+    /// Last matching index that is durable on the replica.
     pub durable: LogIndex,
-    /// The last message did not fit: the logs agree here or before.
+    /// Set if the last request was rejected: the logs match at most up to this entry.
     pub conflict: Option<LogId>,
 }
 
-/// A candidate's question.
+/// A candidate's request for a vote.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VoteRequest {
-    /// In which it wants to lead.
+    /// The ballot that the candidate is campaigning for.
     pub ballot: Ballot,
-    /// The last entry of its log.
+    /// The last entry of the candidate's log.
     pub last: LogId,
-    /// Why it asks.
+    /// The reason for the request.
     pub why: VoteReason,
 }
 
-/// Why a candidate asks.
+/// The reason for a vote request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum VoteReason {
-    /// To know whether it would be elected. Nothing is promised.
+    /// The candidate asks whether it would be elected. The voter promises nothing.
     PreVote,
-    /// To be elected, since no leader is heard.
+    /// The candidate has not heard from a leader within the election timeout.
     ElectionTimeout,
-    /// To be elected, since the leader wants that.
+    /// The leader asked the candidate to take over.
     Transfer,
 }
 
-/// A voter's answer.
+/// A voter's response to a [`VoteRequest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Voted {
-    /// The ballot that was asked for.
+    /// The ballot in the request.
     pub ballot: Ballot,
-    /// What the question was.
+    /// The reason in the request.
     pub why: VoteReason,
-    /// Whether it has, or would have, the vote.
+    /// Whether the vote is granted or, for a pre-vote, would be granted.
     pub granted: bool,
     /// The highest ballot that the voter has promised itself to.
     pub promised: Ballot,

@@ -1,32 +1,32 @@
-//! Time as the group is told it.
+//! The time and the timeouts that the caller supplies.
 
 use std::time::Duration;
 
-/// An instant of one process, in microseconds after one that its driver has chosen. Moments of
-/// different processes are never compared.
+/// A point in time within one process, in microseconds since an origin that the caller chooses.
+/// Moments of different processes are never compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Moment(u64);
 
 impl Moment {
-    /// So many microseconds after the driver's origin.
+    /// The moment `micros` microseconds after the origin.
     #[must_use]
     pub const fn new(micros: u64) -> Self {
         Self(micros)
     }
 
-    /// Microseconds after the driver's origin.
+    /// Microseconds since the origin.
     #[must_use]
     pub const fn micros(self) -> u64 {
         self.0
     }
 
-    /// The moment so much later.
+    /// The moment `wait` after this one.
     #[must_use]
     pub fn after(self, wait: Duration) -> Self {
         Self(self.0.saturating_add(micros_of(wait)))
     }
 
-    /// How long ago an earlier moment was; zero if it was not.
+    /// The time elapsed since `earlier`, or zero if `earlier` is not before this moment.
     #[must_use]
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_micros(self.0.saturating_sub(earlier.0))
@@ -37,15 +37,15 @@ fn micros_of(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// How long things take in a group. The same in all its replicas.
+/// The timing parameters of a group, which must be the same on all its replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pace {
-    /// How often a leader that has nothing to say is heard.
+    /// Interval between the heartbeats of an idle leader.
     pub heartbeat: Duration,
-    /// For how long after it heard its leader a replica votes for no other.
+    /// Time after a message from the leader during which a replica votes for no other candidate.
     pub lease: Duration,
-    /// How long of this a leader relies on: less, as clocks do not run alike.
+    /// The part of `lease` that a leader relies on. It is shorter, to allow for clock drift.
     pub lease_trusted: Duration,
-    /// By how much the time varies after which a replica wants to lead itself.
+    /// Range of the random delay that is added to election timeouts.
     pub spread: Duration,
 }

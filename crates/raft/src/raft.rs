@@ -1,4 +1,4 @@
-//! One replica of a group.
+//! The Raft state machine of one replica.
 
 use std::time::Duration;
 
@@ -6,129 +6,130 @@ use breccia_types::{LogIndex, ReplicaId};
 
 use crate::ballot::{Ballot, LogId};
 use crate::electing::Campaign;
-use crate::following::Following;
-use crate::leading::Leading;
+use crate::following::FollowerState;
+use crate::leading::LeaderState;
 use crate::log_ids::LogIds;
 use crate::membership::StoredMembership;
-use crate::memberships::Memberships;
+use crate::memberships::MembershipHistory;
 use crate::message::{Envelope, LogEntry, Message};
 use crate::moment::{Moment, Pace};
-use crate::writes::{Write, WriteNumber, Writes};
+use crate::writes::{PendingWrites, Write, WriteNumber};
 
-/// One replica of a group, without the group's data.
+/// The consensus state of one replica, excluding the replicated data.
 #[derive(Debug)]
 pub struct Raft {
     pub(crate) id: ReplicaId,
     pub(crate) pace: Pace,
     pub(crate) now: Moment,
-    /// The state of a small generator of numbers, from which waits are drawn.
-    dice: u64,
-    /// The highest ballot that this replica has promised itself to: it takes nothing from a lower
-    /// one.
+    /// State of the random number generator from which timeouts are drawn.
+    rng_state: u64,
+    /// The highest ballot that this replica has promised itself to. Messages with a lower ballot
+    /// are rejected.
     pub(crate) promised: Ballot,
-    /// The highest term heard of.
+    /// The highest term that this replica has seen.
     pub(crate) term_seen: u64,
     pub(crate) log: LogIds,
-    pub(crate) members: Memberships,
+    pub(crate) members: MembershipHistory,
     pub(crate) committed: LogIndex,
     pub(crate) applied: LogIndex,
-    pub(crate) writes: Writes,
-    pub(crate) stage: Stage,
-    /// When a leader was last heard.
+    pub(crate) writes: PendingWrites,
+    pub(crate) role_state: RoleState,
+    /// Time of the last message from a leader.
     pub(crate) heard: Option<Moment>,
-    /// When this replica wants to lead if it hears from no leader.
+    /// Time at which this replica starts an election unless it hears from a leader.
     pub(crate) election_due: Moment,
-    /// Before this moment a leader of the time before the restart may count on this replica.
+    /// Earliest time at which this replica may vote. Until then, a leader may still hold a lease
+    /// that this replica granted before it restarted.
     pub(crate) votes_from: Moment,
     pub(crate) may_campaign: bool,
     /// Whether a snapshot is being installed.
     pub(crate) is_installing: bool,
-    /// Whether the log takes no entries at the moment.
+    /// Whether the log is currently unable to accept entries.
     pub(crate) is_full: bool,
-    /// A committed entry for which a leader had another.
+    /// Index of a committed entry that conflicts with a leader's entry.
     pub(crate) contradicted: Option<LogIndex>,
     pub(crate) outbox: Vec<Envelope>,
-    /// Answers that must not leave before the promise in them is durable.
+    /// Messages that are withheld until the promise that they carry is durable.
     pub(crate) held: Vec<Envelope>,
 }
 
 #[derive(Debug)]
-pub(crate) enum Stage {
-    Following(Following),
+pub(crate) enum RoleState {
+    Following(FollowerState),
     Campaigning(Campaign),
-    Leading(Box<Leading>),
+    Leading(Box<LeaderState>),
 }
 
-/// What a replica is to its group.
+/// The role of a replica in its group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Role {
-    /// It receives the log and does not vote.
+    /// Receives the log but does not vote.
     Learner,
-    /// It receives the log and votes.
+    /// Receives the log and votes.
     Follower,
-    /// It wants to lead.
+    /// Is campaigning to become the leader.
     Candidate,
-    /// It orders the log.
+    /// Orders the entries of the log.
     Leader,
 }
 
-/// What a replica finds when it is started.
+/// The persistent state from which a replica starts.
 #[derive(Debug, Clone)]
 pub struct Restored {
     /// The highest ballot on disk.
     pub promised: Ballot,
-    /// The entries of the log.
+    /// The ids of the entries in the log.
     pub log: LogIds,
-    /// The entry up to which everything is applied; not before the log's base.
+    /// Index of the last applied entry. Must not be before the log's base.
     pub applied: LogIndex,
-    /// The membership at that entry.
+    /// The membership as of the last applied entry.
     pub membership: StoredMembership,
-    /// Those that later entries bring.
+    /// The memberships in later entries.
     pub memberships: Vec<StoredMembership>,
 }
 
-/// The entries of the log, as far as they can be had without waiting.
+/// Non-blocking access to the entries of the log.
 pub trait Entries {
-    /// Consecutive entries from `first` on, up to `bytes_max` bytes, but one at least. `None` if
-    /// they have to be read from the disk.
+    /// Returns consecutive entries starting at `first`, up to `bytes_max` bytes but at least one
+    /// entry. Returns `None` if they must be read from disk.
     fn get(&self, first: LogIndex, bytes_max: usize) -> Option<Vec<LogEntry>>;
 }
 
-/// What is to be done, in this order.
+/// The actions that the caller must perform, in field order.
 #[derive(Debug, Default)]
 pub struct Output {
-    /// To be sent.
+    /// Messages to send.
     pub messages: Vec<Envelope>,
-    /// Entries from these on are to be read from the disk for these replicas, and
-    /// [`Raft::on_fetched`] told.
+    /// Replicas that need entries from disk, each with the first index that it needs. The caller
+    /// reads the entries and passes them to [`Raft::on_fetched`].
     pub fetches: Vec<(ReplicaId, LogIndex)>,
-    /// Replicas that need a snapshot; [`Raft::on_snapshot_sent`] is to be told what became of it.
+    /// Replicas that need a snapshot. The caller reports each result to [`Raft::on_snapshot_sent`].
     pub snapshots: Vec<ReplicaId>,
 }
 
 impl Raft {
-    /// A replica that starts now. The `seed` decides how long it waits before it wants to lead;
-    /// each replica and each start has another.
+    /// Starts a replica. `seed` randomizes its election timeouts, and must differ for each replica
+    /// and each start.
     #[must_use]
     pub fn start(id: ReplicaId, pace: Pace, seed: u64, restored: Restored, now: Moment) -> Self {
         let Restored { promised, log, applied, membership, memberships } = restored;
         let last = log.last();
         let promised = promised.max(last.ballot);
-        // A replica that never took part in anything has nothing to keep to.
+        // A replica that has never voted or stored an entry cannot have granted a lease.
         let was_used = promised.term > 0 || last.ballot.term > 0;
         let mut raft = Self {
             id,
             pace,
             now,
-            dice: seed,
+            rng_state: seed,
             promised,
             term_seen: promised.term,
-            members: Memberships::new(membership, memberships),
+            members: MembershipHistory::new(membership, memberships),
             committed: applied.max(log.base().index),
             applied,
-            writes: Writes::new(last.index),
+            writes: PendingWrites::new(last.index),
             log,
-            stage: Stage::Following(Following::default()),
+            role_state: RoleState::Following(FollowerState::default()),
             heard: None,
             election_due: now,
             votes_from: if was_used { now.after(pace.lease) } else { now },
@@ -146,23 +147,23 @@ impl Raft {
         raft
     }
 
-    /// Whether this replica is the only voter, and no other can have led since it last did: then
-    /// nobody counts on it.
+    /// Whether this replica is the only voter, and no other replica can have been the leader since
+    /// it last was. In that case, no other leader holds a lease from it.
     pub(crate) fn leads_nobody_else(&self) -> bool {
         let is_own = self.promised.term == 0 || self.promised.replica == self.id;
         is_own && self.members.effective().membership.is_alone(self.id)
     }
 
-    /// Time passes. To be called several times in a heartbeat.
+    /// Advances time. Must be called several times per heartbeat interval.
     pub fn tick(&mut self, now: Moment) {
         self.advance(now);
-        match &self.stage {
-            Stage::Leading(_) => self.tick_leading(),
-            Stage::Following(_) | Stage::Campaigning(_) => self.tick_electing(),
+        match &self.role_state {
+            RoleState::Leading(_) => self.tick_leading(),
+            RoleState::Following(_) | RoleState::Campaigning(_) => self.tick_electing(),
         }
     }
 
-    /// A message came from another replica.
+    /// Handles a message from another replica.
     pub fn step(&mut self, now: Moment, from: ReplicaId, message: Message) {
         self.advance(now);
         match message {
@@ -174,7 +175,7 @@ impl Raft {
         }
     }
 
-    /// A write will survive a loss of power, and so will all before it.
+    /// Reports that write `number` and all earlier writes are durable.
     pub fn on_durable(&mut self, now: Moment, number: WriteNumber) {
         self.advance(now);
         self.writes.on_durable(number);
@@ -182,96 +183,96 @@ impl Raft {
             self.outbox.append(&mut self.held);
             self.on_votes_asked();
         }
-        match &self.stage {
-            Stage::Leading(_) => self.advance_committed(),
-            Stage::Campaigning(_) => self.count_own_vote(),
-            Stage::Following(_) => {}
+        match &self.role_state {
+            RoleState::Leading(_) => self.advance_committed(),
+            RoleState::Campaigning(_) => self.count_own_vote(),
+            RoleState::Following(_) => {}
         }
     }
 
-    /// Everything up to an entry is applied, and visible.
+    /// Reports that all entries up to `upto` are applied and visible.
     pub fn on_applied(&mut self, upto: LogIndex) {
         self.applied = self.applied.max(upto);
     }
 
-    /// The log no longer has the entries up to this one, which was applied and is durable in the
-    /// shard.
+    /// Reports that the entries up to and including `upto` were purged from the log. They must be
+    /// applied, and durable in the shard.
     pub fn on_purged(&mut self, upto: LogId) {
-        debug_assert!(upto.index <= self.applied, "only what is applied is purged");
+        debug_assert!(upto.index <= self.applied, "only applied entries may be purged");
         self.log.purge(upto);
     }
 
-    /// What is to be written to the log now, if anything is. Its entries must be found there when
-    /// [`Raft::take_output`] is called; whether they are durable does not matter for that.
+    /// Takes the pending changes to the log, if there are any. Their entries must be readable from
+    /// the log when [`Raft::take_output`] is called, but need not be durable by then.
     #[must_use]
     pub fn take_write(&mut self) -> Option<Write> {
         self.writes.take()
     }
 
-    /// What else is to be done now.
+    /// Takes the pending messages, fetches and snapshots.
     #[must_use]
     pub fn take_output(&mut self, entries: &impl Entries) -> Output {
         let mut output = Output::default();
         self.replicate(entries, &mut output);
-        self.answer_leader();
+        self.respond_to_leader();
         output.messages.append(&mut self.outbox);
         output
     }
 
-    /// Says whether the log has no room for a leader's entries at the moment. They are refused then,
-    /// and sent again.
+    /// Sets whether the log is currently unable to accept a leader's entries. While the log is
+    /// full, entries are rejected, and the leader sends them again.
     pub const fn set_full(&mut self, is_full: bool) {
         self.is_full = is_full;
     }
 
-    /// Whether the replica may want to lead. It may when it starts.
+    /// Sets whether the replica may start an election. The initial value is `true`.
     pub const fn set_may_campaign(&mut self, may: bool) {
         self.may_campaign = may;
     }
 
-    /// The entry up to which everything may be applied: it is committed, and in this replica's log
-    /// on disk, so that the shard is never ahead of its log.
+    /// Index of the last entry that may be applied. That entry is committed and also durable in
+    /// this replica's log, so the shard is never ahead of its log.
     #[must_use]
     pub fn to_apply(&self) -> LogIndex {
         self.committed.min(self.writes.durable())
     }
 
-    /// The replica.
+    /// The id of this replica.
     #[must_use]
     pub const fn id(&self) -> ReplicaId {
         self.id
     }
 
-    /// The highest ballot that it has promised itself to.
+    /// The highest ballot that this replica has promised itself to.
     #[must_use]
     pub const fn ballot(&self) -> Ballot {
         self.promised
     }
 
-    /// What it is to its group.
+    /// The role of this replica.
     #[must_use]
     pub fn role(&self) -> Role {
-        match &self.stage {
-            Stage::Leading(_) => Role::Leader,
-            Stage::Campaigning(_) => Role::Candidate,
-            Stage::Following(_) if self.members.effective().membership.is_voter(self.id) => {
+        match &self.role_state {
+            RoleState::Leading(_) => Role::Leader,
+            RoleState::Campaigning(_) => Role::Candidate,
+            RoleState::Following(_) if self.members.effective().membership.is_voter(self.id) => {
                 Role::Follower
             }
-            Stage::Following(_) => Role::Learner,
+            RoleState::Following(_) => Role::Learner,
         }
     }
 
-    /// The leader, as far as it is known.
+    /// The current leader, if this replica knows it.
     #[must_use]
     pub const fn leader(&self) -> Option<ReplicaId> {
-        match &self.stage {
-            Stage::Leading(_) => Some(self.id),
-            Stage::Following(following) => following.leader,
-            Stage::Campaigning(_) => None,
+        match &self.role_state {
+            RoleState::Leading(_) => Some(self.id),
+            RoleState::Following(following) => following.leader,
+            RoleState::Campaigning(_) => None,
         }
     }
 
-    /// The names of the log's entries.
+    /// The ids of the entries in the log.
     #[must_use]
     pub const fn log(&self) -> &LogIds {
         &self.log
@@ -283,40 +284,41 @@ impl Raft {
         self.committed
     }
 
-    /// When a leader was last heard, other than this replica.
+    /// Time of the last message from a leader other than this replica.
     #[must_use]
     pub const fn heard(&self) -> Option<Moment> {
         self.heard
     }
 
-    /// The membership that holds, committed or not.
+    /// The effective membership, which may not be committed yet.
     #[must_use]
     pub fn membership(&self) -> &StoredMembership {
         self.members.effective()
     }
 
-    /// Whether that is committed.
+    /// Whether the effective membership is committed.
     #[must_use]
     pub const fn is_membership_committed(&self) -> bool {
         self.members.is_settled()
     }
 
-    /// A committed entry for which a leader had another. Some replica has then lost what it had
-    /// promised or acknowledged, with its disk or because it does not sync; this one must stop.
+    /// Index of a committed entry that conflicts with a leader's entry, if there is one. Some
+    /// replica has then lost data that it had promised or acknowledged, because it lost its disk or
+    /// does not sync. This replica must stop.
     #[must_use]
     pub const fn contradicted(&self) -> Option<LogIndex> {
         self.contradicted
     }
 
-    /// Takes the time of an event. No two events have the same.
+    /// Advances the clock for an event, so that no two events have the same time.
     pub(crate) fn advance(&mut self, now: Moment) {
         self.now = now.max(Moment::new(self.now.micros() + 1));
     }
 
-    /// A wait of up to so long (splitmix64, Steele, Lea and Flood, 2014).
+    /// Draws a random duration of up to `longest` (splitmix64, Steele, Lea and Flood, 2014).
     pub(crate) fn draw(&mut self, longest: Duration) -> Duration {
-        self.dice = self.dice.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut drawn = self.dice;
+        self.rng_state = self.rng_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mut drawn = self.rng_state;
         drawn = (drawn ^ (drawn >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         drawn = (drawn ^ (drawn >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         drawn ^= drawn >> 31;
@@ -328,7 +330,7 @@ impl Raft {
         self.outbox.push(Envelope { to, message });
     }
 
-    /// Takes entries as committed.
+    /// Advances the commit index to `upto`.
     pub(crate) fn commit(&mut self, upto: LogIndex) {
         if upto > self.committed {
             self.committed = upto;
@@ -336,17 +338,17 @@ impl Raft {
         }
     }
 
-    /// Promises this replica to a ballot above all before.
+    /// Promises this replica to a ballot that is higher than all earlier ones.
     pub(crate) fn promise(&mut self, ballot: Ballot) {
-        debug_assert!(ballot > self.promised, "promises only grow");
+        debug_assert!(ballot > self.promised, "promised ballots only increase");
         self.promised = ballot;
         self.term_seen = self.term_seen.max(ballot.term);
         self.writes.promise(ballot);
     }
 
-    /// Follows a leader, or nobody for now.
+    /// Becomes a follower of `leader`, or waits for a leader if that is `None`.
     pub(crate) fn follow(&mut self, leader: Option<ReplicaId>) {
-        self.stage = Stage::Following(Following::of(leader, self.committed));
+        self.role_state = RoleState::Following(FollowerState::of(leader, self.committed));
         self.election_due = self.now.after(self.pace.lease + self.draw(self.pace.spread));
     }
 }

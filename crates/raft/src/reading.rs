@@ -1,26 +1,29 @@
-//! When a leader may answer a read that must see everything acknowledged before it.
+//! Linearizable reads: when a leader may serve a read that must see all acknowledged writes.
 
 use breccia_types::{LogIndex, ReplicaId};
 
 use crate::moment::Moment;
-use crate::raft::{Raft, Stage};
+use crate::raft::{Raft, RoleState};
 
-/// What a leader goes by when it reads.
+/// The way in which a leader confirms its leadership before a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum ReadMode {
-    /// A majority that answered of late votes for nobody else for a while.
+    /// Rely on the lease: a majority that responded recently votes for no other candidate for a
+    /// while.
     #[default]
     Lease,
-    /// Only a majority that answers after the read came. For machines that may be paused.
+    /// Require a response from a majority after the read arrives. Use this mode on machines that
+    /// may be paused.
     Strict,
 }
 
 impl Raft {
-    /// When the latest message was sent that a majority has answered: at that moment this replica
-    /// led for certain. `None` if it does not lead, or no majority has answered yet.
+    /// Send time of the latest message that a majority has responded to. This replica was certainly
+    /// the leader at that time. `None` if it is not the leader, or if no majority has responded
+    /// yet.
     #[must_use]
     pub fn quorum_acked(&self) -> Option<Moment> {
-        let Stage::Leading(leading) = &self.stage else { return None };
+        let RoleState::Leading(leading) = &self.role_state else { return None };
         let acked = |replica| match leading.peers.get(&replica) {
             Some(progress) => progress.acked,
             None => (replica == self.id).then_some(self.now),
@@ -28,10 +31,11 @@ impl Raft {
         self.members.effective().membership.reached(acked).flatten()
     }
 
-    /// Whether this leader has no majority without another replica, of those that answered of late.
+    /// Whether this leader needs `replica` for a majority, counting only replicas that responded
+    /// recently.
     #[must_use]
     pub fn depends_on(&self, replica: ReplicaId) -> bool {
-        let Stage::Leading(leading) = &self.stage else { return false };
+        let RoleState::Leading(leading) = &self.role_state else { return false };
         let acked = |other| match leading.peers.get(&other) {
             _ if other == replica => None,
             Some(progress) => progress.acked,
@@ -41,21 +45,22 @@ impl Raft {
         majority.is_none_or(|at| at.after(self.pace.lease) < self.now)
     }
 
-    /// When this replica led for certain, and had applied everything that was acknowledged before;
-    /// `None` if it does not lead, or has not applied all that earlier leaders acknowledged.
+    /// The latest time at which this replica was certainly the leader and had applied all writes
+    /// acknowledged until then. `None` if it is not the leader, or has not applied everything that
+    /// earlier leaders acknowledged.
     #[must_use]
     pub fn led_at(&self) -> Option<Moment> {
-        match &self.stage {
-            Stage::Leading(leading) if self.applied >= leading.first => self.quorum_acked(),
+        match &self.role_state {
+            RoleState::Leading(leading) if self.applied >= leading.first => self.quorum_acked(),
             _ => None,
         }
     }
 
-    /// Until when this leader leads for certain, by its lease; `None` if it does not know so, or
-    /// has not applied everything that leaders before it acknowledged.
+    /// The time at which this leader's lease expires. `None` if it has no lease, or has not applied
+    /// everything that earlier leaders acknowledged.
     #[must_use]
     pub fn lease_until(&self) -> Option<Moment> {
-        let Stage::Leading(leading) = &self.stage else { return None };
+        let RoleState::Leading(leading) = &self.role_state else { return None };
         if leading.is_lease_void || self.applied < leading.first {
             return None;
         }
@@ -65,21 +70,21 @@ impl Raft {
         self.quorum_acked().map(|acked| acked.after(self.pace.lease_trusted))
     }
 
-    /// A read came. Returns what [`Raft::read`] is to be told.
+    /// Registers the arrival of a read, and returns the arrival time to pass to [`Raft::read`].
     pub fn ask(&mut self, now: Moment) -> Moment {
         self.advance(now);
         self.now
     }
 
-    /// Up to where everything must be applied before a read may be answered that came at `asked`.
-    /// `None` if that is not known yet: try again after the next event.
+    /// Returns the read index: the entry that must be applied before serving a read that arrived at
+    /// `asked`. `None` means that the index is not known yet; retry after the next event.
     ///
-    /// A leader that still leads after the read came has committed everything that was
-    /// acknowledged before, by whomever.
+    /// A replica that is still the leader after the read arrived has committed every write that any
+    /// leader acknowledged before the read.
     pub fn read(&mut self, now: Moment, asked: Moment, mode: ReadMode) -> Option<LogIndex> {
         self.now = self.now.max(now);
         let acked = self.quorum_acked();
-        let Stage::Leading(leading) = &mut self.stage else { return None };
+        let RoleState::Leading(leading) = &mut self.role_state else { return None };
         if self.committed < leading.first {
             return None;
         }
@@ -90,7 +95,7 @@ impl Raft {
         if acked.is_some_and(is_certain) {
             return Some(self.committed);
         }
-        leading.wanted = leading.wanted.max(Some(asked));
+        leading.read_arrived = leading.read_arrived.max(Some(asked));
         None
     }
 }

@@ -1,4 +1,4 @@
-//! What a leader sends to each of the others.
+//! The leader's side of log replication: the messages for each of the other replicas.
 
 use breccia_types::{LogIndex, ReplicaId};
 
@@ -6,11 +6,11 @@ use crate::ballot::LogId;
 use crate::log_ids::LogIds;
 use crate::message::{Append, Envelope, LogEntry, Message};
 use crate::moment::{Moment, Pace};
-use crate::progress::{LONG_MESSAGE_BYTES, MESSAGE_BYTES_MAX, Progress, Wanted};
-use crate::raft::{Entries, Output, Raft, Stage};
+use crate::progress::{LONG_MESSAGE_BYTES, MESSAGE_BYTES_MAX, NextSend, ReplicationProgress};
+use crate::raft::{Entries, Output, Raft, RoleState};
 
-/// What is the same in all messages of one moment.
-struct Sending<'a> {
+/// The values that all messages produced at one moment share.
+struct SendContext<'a> {
     ballot: crate::Ballot,
     log: &'a LogIds,
     committed: LogIndex,
@@ -20,17 +20,17 @@ struct Sending<'a> {
 
 impl Raft {
     pub(crate) fn replicate(&mut self, entries: &impl Entries, output: &mut Output) {
-        let Stage::Leading(leading) = &mut self.stage else { return };
+        let RoleState::Leading(leading) = &mut self.role_state else { return };
         let (now, pace) = (self.now, &self.pace);
         let (ballot, log, committed) = (self.promised, &self.log, self.committed);
-        let sending = Sending { ballot, log, committed, now, pace };
+        let context = SendContext { ballot, log, committed, now, pace };
         for (replica, progress) in &mut leading.peers {
-            while let Some(wanted) = progress.wants(log) {
-                let goes_on = match wanted {
-                    Wanted::Entries { previous } => {
-                        sending.entries((*replica, progress), previous, entries, output)
+            while let Some(next) = progress.wants(log) {
+                let goes_on = match next {
+                    NextSend::Entries { previous } => {
+                        context.entries((*replica, progress), previous, entries, output)
                     }
-                    Wanted::Snapshot => {
+                    NextSend::Snapshot => {
                         progress.on_installing();
                         output.snapshots.push(*replica);
                         false
@@ -40,49 +40,52 @@ impl Raft {
                     break;
                 }
             }
-            // Without further entries, news of what is committed goes out at the next tick.
-            let has_news = leading.is_tick && progress.told() < committed;
-            if has_news || progress.is_quiet(now, pace, leading.wanted) {
+            // If there are no more entries to send, a new commit index is sent at the next tick.
+            let has_news = leading.is_tick && progress.commit_sent() < committed;
+            if has_news || progress.is_heartbeat_due(now, pace, leading.read_arrived) {
                 progress.on_sent(now, committed);
                 let known = log.at(progress.matched).unwrap_or_else(|| log.base());
-                output.messages.push(sending.append(*replica, known, Vec::new()));
+                output.messages.push(context.append(*replica, known, Vec::new()));
             }
         }
         leading.is_tick = false;
     }
 
-    /// Entries were read from the disk for a replica, or could not be: then none.
+    /// Delivers the entries that were read from disk for a replica. The list is empty if they could
+    /// not be read.
     pub fn on_fetched(&mut self, now: Moment, to: ReplicaId, found: (LogIndex, Vec<LogEntry>)) {
         self.advance(now);
         let (first, entries) = found;
-        let Stage::Leading(leading) = &mut self.stage else { return };
+        let RoleState::Leading(leading) = &mut self.role_state else { return };
         let Some(progress) = leading.peers.get_mut(&to) else { return };
         let previous = LogIndex::new(first.get().saturating_sub(1));
         if !progress.on_fetched(first) || entries.is_empty() {
             return;
         }
         let Some(previous) = self.log.at(previous) else { return };
-        // They may have been taken back while they were read, if this leadership is a new one.
+        // If this leadership is new, the entries may have been truncated while they were being
+        // read.
         if !entries.iter().all(|entry| self.log.has(entry.id)) {
             return;
         }
-        let sending = Sending {
+        let context = SendContext {
             ballot: self.promised,
             log: &self.log,
             committed: self.committed,
             now: self.now,
             pace: &self.pace,
         };
-        let envelope = sending.send((to, progress), previous, entries);
+        let envelope = context.send((to, progress), previous, entries);
         self.outbox.push(envelope);
     }
 }
 
-impl Sending<'_> {
-    /// Sends entries that follow `previous`. Whether there may be more to be sent at once.
+impl SendContext<'_> {
+    /// Sends the entries that follow `previous`. Returns whether there may be more to send
+    /// immediately.
     fn entries(
         &self,
-        peer: (ReplicaId, &mut Progress),
+        peer: (ReplicaId, &mut ReplicationProgress),
         previous: LogId,
         entries: &impl Entries,
         output: &mut Output,
@@ -106,16 +109,16 @@ impl Sending<'_> {
         if progress.must_wait(bytes) {
             return false;
         }
-        // Long entries that nobody takes are missed late. So the replica is asked without them first.
-        let is_asked = progress.is_probing() && bytes > LONG_MESSAGE_BYTES;
-        let found = if is_asked { Vec::new() } else { found };
+        // The loss of a long message is detected late, so probe the replica without entries first.
+        let is_empty_probe = progress.is_probing() && bytes > LONG_MESSAGE_BYTES;
+        let found = if is_empty_probe { Vec::new() } else { found };
         output.messages.push(self.send((replica, progress), previous, found));
         true
     }
 
     fn send(
         &self,
-        (replica, progress): (ReplicaId, &mut Progress),
+        (replica, progress): (ReplicaId, &mut ReplicationProgress),
         previous: LogId,
         entries: Vec<LogEntry>,
     ) -> Envelope {

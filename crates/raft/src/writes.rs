@@ -1,4 +1,4 @@
-//! What is written to the log, and how much of it will survive a loss of power.
+//! Pending writes to the log, and how much of the log is durable.
 
 use std::collections::VecDeque;
 
@@ -8,25 +8,26 @@ use crate::ballot::{Ballot, LogId};
 use crate::log_ids::previous;
 use crate::message::LogEntry;
 
-/// A change of what is on disk.
+/// A change to the log on disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
-    /// The replica has promised itself to a ballot. Must be synced whatever the policy is.
+    /// The replica has promised itself to a ballot. This change must be synced regardless of the
+    /// fsync policy.
     Promise(Ballot),
-    /// The entries after this one are taken back.
+    /// Removes the entries after this one.
     Truncate(LogId),
-    /// Entries follow the last.
+    /// Appends entries to the log.
     Append(Vec<LogEntry>),
-    /// A snapshot takes the place of the whole log, which continues after this entry.
+    /// Replaces the whole log with a snapshot. The log continues after this entry.
     Reset(LogId),
 }
 
-/// Numbers the writes of one run of a replica.
+/// The sequence number of a write within one run of a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct WriteNumber(u64);
 
 impl WriteNumber {
-    /// The write of this number; the first is 1.
+    /// Creates a write number. The first write has number 1.
     #[must_use]
     pub const fn new(raw: u64) -> Self {
         Self(raw)
@@ -36,44 +37,45 @@ impl WriteNumber {
 /// Changes that are written together, in this order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Write {
-    /// What [`Raft::on_durable`](crate::Raft::on_durable) is to be told.
+    /// The number to pass to [`Raft::on_durable`](crate::Raft::on_durable).
     pub number: WriteNumber,
-    /// At least one.
+    /// The changes; never empty.
     pub changes: Vec<Change>,
 }
 
 #[derive(Debug)]
-pub(crate) struct Writes {
+pub(crate) struct PendingWrites {
     changes: Vec<Change>,
     next: WriteNumber,
-    /// Handed out and not durable yet, with the last index of the log that each completes.
-    on_the_way: VecDeque<(WriteNumber, LogIndex)>,
-    /// The last entry that the changes so far bring.
+    /// Writes that were handed to the caller and are not durable yet, each with the last index that
+    /// it makes durable.
+    in_flight: VecDeque<(WriteNumber, LogIndex)>,
+    /// Last index of the log once all changes so far are written.
     end: LogIndex,
     durable: LogIndex,
-    /// The write that the latest promise is in, until that is durable.
+    /// The write that contains the latest promise, until that write is durable.
     promise: Option<WriteNumber>,
 }
 
-impl Writes {
-    /// Nothing to be written yet, and a log that is on disk up to `end`.
+impl PendingWrites {
+    /// Starts with no pending writes and a log that is on disk up to `end`.
     pub(crate) const fn new(end: LogIndex) -> Self {
         Self {
             changes: Vec::new(),
             next: WriteNumber(1),
-            on_the_way: VecDeque::new(),
+            in_flight: VecDeque::new(),
             end,
             durable: end,
             promise: None,
         }
     }
 
-    /// The last entry that will survive a loss of power.
+    /// Index of the last durable entry.
     pub(crate) const fn durable(&self) -> LogIndex {
         self.durable
     }
 
-    /// Whether the latest promise will.
+    /// Whether the latest promise is durable.
     pub(crate) const fn is_promise_durable(&self) -> bool {
         self.promise.is_none()
     }
@@ -99,15 +101,15 @@ impl Writes {
 
     pub(crate) fn reset(&mut self, to: LogId) {
         self.changes.push(Change::Reset(to));
-        // What a snapshot covers is in the shard, and durable there.
+        // The entries that a snapshot covers are already durable in the shard.
         self.cut(previous(to.index));
         (self.end, self.durable) = (to.index, to.index);
     }
 
-    /// What was on its way after an index completes nothing any more, even if entries with the
-    /// same indexes follow.
+    /// Ensures that writes in flight make nothing after `index` durable, even if new entries reuse
+    /// those indexes.
     fn cut(&mut self, index: LogIndex) {
-        for (_, end) in &mut self.on_the_way {
+        for (_, end) in &mut self.in_flight {
             *end = index.min(*end);
         }
         self.end = self.end.min(index);
@@ -120,13 +122,13 @@ impl Writes {
         }
         let number = self.next;
         self.next = WriteNumber(number.0 + 1);
-        self.on_the_way.push_back((number, self.end));
+        self.in_flight.push_back((number, self.end));
         Some(Write { number, changes: std::mem::take(&mut self.changes) })
     }
 
-    /// Takes note that a write, and so all before it, will survive a loss of power.
+    /// Records that write `number`, and therefore every earlier write, is durable.
     pub(crate) fn on_durable(&mut self, number: WriteNumber) {
-        while let Some((_, end)) = self.on_the_way.pop_front_if(|(earlier, _)| *earlier <= number) {
+        while let Some((_, end)) = self.in_flight.pop_front_if(|(earlier, _)| *earlier <= number) {
             self.durable = self.durable.max(end);
         }
         self.promise.take_if(|promise| *promise <= number);
@@ -147,7 +149,7 @@ mod tests {
 
     #[test]
     fn entries_that_were_taken_back_and_came_again_are_not_durable_by_their_first_write() {
-        let mut writes = Writes::new(LogIndex::new(4));
+        let mut writes = PendingWrites::new(LogIndex::new(4));
         writes.append(entry(1, 5));
         let first = writes.take().expect("a write").number;
         writes.truncate(entry(1, 4).id);
@@ -163,7 +165,7 @@ mod tests {
 
     #[test]
     fn a_promise_is_durable_with_its_own_write() {
-        let mut writes = Writes::new(LogIndex::default());
+        let mut writes = PendingWrites::new(LogIndex::default());
         writes.append(entry(1, 1));
         let first = writes.take().expect("a write").number;
         writes.promise(Ballot::new(2, ReplicaId::new(2)));
@@ -177,7 +179,7 @@ mod tests {
 
     #[test]
     fn a_snapshot_is_durable_though_its_log_is_not_written_yet() {
-        let mut writes = Writes::new(LogIndex::new(4));
+        let mut writes = PendingWrites::new(LogIndex::new(4));
         writes.append(entry(1, 5));
         let stale = writes.take().expect("a write").number;
         writes.reset(entry(3, 9).id);
