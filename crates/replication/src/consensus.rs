@@ -1,4 +1,5 @@
-//! The facade between those who propose commands and those who agree on and apply them.
+//! The interface between the code that proposes commands and the code that replicates and applies
+//! them.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -9,22 +10,22 @@ use breccia_types::{Command, NodeId, Outcome, ReplicaId};
 use thiserror::Error;
 use tokio::sync::oneshot;
 
-/// One shard's log, as its leader offers it.
+/// The operations that a shard's leader offers on its log.
 pub trait ShardConsensus: Send + Sync {
-    /// Puts commands into the log, in this order and next to each other. They are queued
-    /// when this returns; awaiting the proposal only waits for the outcomes. Dropping the
+    /// Appends commands to the log, consecutively and in order. The commands are already queued
+    /// when this method returns; awaiting the proposal only waits for the outcomes. Dropping the
     /// proposal does not withdraw the commands.
     fn propose(&self, commands: Vec<Command>) -> Proposal;
 
-    /// Waits until a read of this replica sees everything that was acknowledged before this
+    /// Waits until a read from this replica sees every write that was acknowledged before this
     /// call.
     fn read_barrier(&self) -> ReadBarrier;
 
-    /// How the shard stands.
+    /// The current status of the shard's log.
     fn status(&self) -> ConsensusStatus;
 }
 
-/// Why an entry was not applied.
+/// The reason why an entry was not applied.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ApplyError {
@@ -32,38 +33,39 @@ pub enum ApplyError {
     /// commands may be retried.
     #[error("storage is temporarily unavailable: {reason}")]
     ReadOnly {
-        /// What was found.
+        /// A description of the cause.
         reason: String,
     },
-    /// The shard's data cannot be trusted any more.
+    /// The shard's data can no longer be trusted.
     #[error("the shard is out of service: {reason}")]
     Quarantined {
-        /// What was found.
+        /// A description of the cause.
         reason: String,
     },
     /// Storage failed; whether the entry survives is unknown.
     #[error("storage failed: {reason}")]
     Storage {
-        /// What was found.
+        /// A description of the cause.
         reason: String,
     },
 }
 
-/// Why a proposal has no outcomes.
+/// The reason why a proposal returned no outcomes.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ProposeError {
-    /// Too much waits already. Nothing was queued.
-    #[error("too much waits for the log")]
+    /// The proposal queue is full. Nothing was queued.
+    #[error("too many writes are queued for the log")]
     Busy,
     /// The commands are too large for one entry. Nothing was queued.
     #[error(
-        "{commands} commands of {bytes} bytes are too much at once, at most {PROPOSAL_BYTES_MAX} bytes go together"
+        "{commands} commands of {bytes} bytes in total exceed the limit of {PROPOSAL_BYTES_MAX} \
+         bytes per proposal"
     )]
     TooLarge {
-        /// How many commands.
+        /// The number of commands.
         commands: usize,
-        /// Their bytes.
+        /// The total size of the commands in bytes.
         bytes: usize,
     },
     /// The log is closed. Nothing was queued.
@@ -72,95 +74,95 @@ pub enum ProposeError {
     /// The entry was not applied.
     #[error(transparent)]
     Apply(#[from] ApplyError),
-    /// Nothing more will be heard of the commands; they may or may not have been applied.
+    /// The commands may or may not have been applied, and no outcome will be reported.
     #[error("the outcome is unknown")]
     Unknown,
-    /// Another replica orders the shard's writes, or none does. Nothing was queued.
-    #[error("this replica does not lead the shard")]
+    /// This replica is not the leader. Nothing was queued.
+    #[error("this replica is not the leader of the shard")]
     NotLeader {
-        /// The replica that does, as far as this one knows.
+        /// The current leader, if this replica knows it.
         leader: Option<LeaderHint>,
     },
-    /// The leader has not heard from a majority for too long, or only just became the leader.
-    /// Nothing was written; it may be sent again a little later.
-    #[error("no majority of the shard's replicas answers")]
+    /// The leader has not heard from a majority for too long, or was only just elected. Nothing was
+    /// written, so the proposal can be retried shortly.
+    #[error("cannot reach a majority of the shard's replicas")]
     NoQuorum,
-    /// The replica failed and is being restarted, or has been given up. Nothing was written.
+    /// The replica failed, and is being restarted or has been quarantined. Nothing was written.
     #[error("the replica failed: {reason}")]
     Failed {
-        /// How.
+        /// A description of the failure.
         reason: String,
     },
 }
 
-/// Where a shard's leader probably is.
+/// The probable leader of a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct LeaderHint {
-    /// The leader.
+    /// The leader's replica.
     pub replica: ReplicaId,
-    /// The node that holds it.
+    /// The leader's node.
     pub node: NodeId,
 }
 
-/// Why a replica cannot serve a read that sees everything acknowledged.
+/// The reason why a replica cannot serve a linearizable read.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ReadError {
-    /// Too many reads wait already.
-    #[error("too many reads wait")]
+    /// Too many reads are already waiting.
+    #[error("too many reads are waiting")]
     Busy,
     /// The log is closed.
     #[error("the log is closed")]
     Closed,
-    /// Another replica leads the shard, or none does.
-    #[error("this replica does not lead the shard")]
+    /// This replica is not the leader.
+    #[error("this replica is not the leader of the shard")]
     NotLeader {
-        /// The replica that does, as far as this one knows.
+        /// The current leader, if this replica knows it.
         leader: Option<LeaderHint>,
     },
-    /// The leader could not make sure that it still is one; a little later it may.
-    #[error("no majority of the shard's replicas answers")]
+    /// The leader could not confirm its leadership. A retry may succeed shortly.
+    #[error("cannot reach a majority of the shard's replicas")]
     NoQuorum,
-    /// The replica failed and is being restarted, or has been given up.
+    /// The replica failed, and is being restarted or has been quarantined.
     #[error("the replica failed: {reason}")]
     Failed {
-        /// How.
+        /// A description of the failure.
         reason: String,
     },
 }
 
-/// How a shard's log stands.
+/// The status of a shard's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConsensusStatus {
-    /// Whether this node orders the shard's writes.
+    /// Whether this node is the shard's leader.
     pub is_leader: bool,
-    /// Replicas that hold the shard, this one included.
+    /// The number of replicas of the shard, including this one.
     pub replicas: usize,
-    /// Commands that wait to enter the log.
+    /// The number of commands that are queued for the log.
     pub waiting: usize,
 }
 
-/// Commands on their way through the log.
+/// A future that resolves to the outcomes of proposed commands.
 #[derive(Debug)]
-#[must_use = "the outcomes come by awaiting"]
-pub struct Proposal(State);
+#[must_use = "await the proposal to get its outcomes"]
+pub struct Proposal(ProposalState);
 
 #[derive(Debug)]
-enum State {
+enum ProposalState {
     Waiting(oneshot::Receiver<Result<Vec<Outcome>, ProposeError>>),
     Refused(Option<ProposeError>),
 }
 
 impl Proposal {
-    /// A proposal that was refused at once.
+    /// Creates a proposal that fails immediately with `error`.
     pub const fn refused(error: ProposeError) -> Self {
-        Self(State::Refused(Some(error)))
+        Self(ProposalState::Refused(Some(error)))
     }
 
     pub(crate) const fn waiting(
         receiver: oneshot::Receiver<Result<Vec<Outcome>, ProposeError>>,
     ) -> Self {
-        Self(State::Waiting(receiver))
+        Self(ProposalState::Waiting(receiver))
     }
 }
 
@@ -169,19 +171,19 @@ impl Future for Proposal {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         match &mut self.0 {
-            State::Refused(error) => {
+            ProposalState::Refused(error) => {
                 Poll::Ready(Err(error.take().unwrap_or(ProposeError::Unknown)))
             }
-            State::Waiting(receiver) => Pin::new(receiver)
+            ProposalState::Waiting(receiver) => Pin::new(receiver)
                 .poll(context)
                 .map(|received| received.unwrap_or(Err(ProposeError::Unknown))),
         }
     }
 }
 
-/// The wait for a read barrier.
+/// A future that resolves when a linearizable read may begin.
 #[derive(Debug)]
-#[must_use = "a read may only start when the barrier is passed"]
+#[must_use = "await the barrier before reading"]
 pub struct ReadBarrier(BarrierState);
 
 #[derive(Debug)]
@@ -192,12 +194,13 @@ enum BarrierState {
 }
 
 impl ReadBarrier {
-    /// A barrier that is passed: this replica holds everything acknowledged.
+    /// Creates a barrier that succeeds immediately, for a replica that has every acknowledged
+    /// write.
     pub const fn passed() -> Self {
         Self(BarrierState::Passed)
     }
 
-    /// A barrier that is not passed.
+    /// Creates a barrier that fails immediately with `error`.
     pub const fn refused(error: ReadError) -> Self {
         Self(BarrierState::Refused(Some(error)))
     }

@@ -1,4 +1,4 @@
-//! When a write counts as done.
+//! The fsync policy, which decides when a write is acknowledged.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,19 +6,21 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-/// When a write is acknowledged.
+/// The policy that decides when writes are synced to disk and acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum FsyncPolicy {
-    /// When it would survive a loss of power.
+    /// Acknowledge a write after it has been synced, so that it survives a power failure.
     #[default]
     Always,
-    /// When the operating system has it; a loss of power loses at most this much time.
+    /// Acknowledge a write once the operating system has it, and sync at this interval. A power
+    /// failure loses at most the writes of the last interval.
     Interval(Duration),
-    /// When the operating system has it, which decides when it reaches the disk.
+    /// Acknowledge a write once the operating system has it, and let the operating system decide
+    /// when to write it to disk.
     Never,
 }
 
-/// A policy that is none of the known ones.
+/// The error for text that is not a valid [`FsyncPolicy`].
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("unknown fsync policy {text:?}: use always, interval:<milliseconds> or never")]
 pub struct UnknownFsyncPolicy {

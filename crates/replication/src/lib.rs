@@ -1,8 +1,8 @@
-//! The log of each shard behind one facade, [`ShardConsensus`].
+//! The replicated log of each shard, with the interface [`ShardConsensus`].
 //!
-//! Whoever proposes a command never sees how many replicas agree on it. The one
-//! implementation is [`raft`]: each shard is a group of its own, and all groups of a node share
-//! one log, so that one fsync serves everything that waits.
+//! The code that proposes a command does not depend on the number of replicas. The only
+//! implementation is [`raft`]: each shard is a separate Raft group, and all groups on a node share
+//! one log, so that one fsync covers all pending writes.
 
 pub mod consensus;
 pub mod fsync;

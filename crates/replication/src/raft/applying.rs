@@ -1,10 +1,11 @@
-//! From the log to the state machine, on the threads that apply.
+//! Applies committed entries to the state machine, on the apply threads.
 //!
-//! What is committed is drained into batches, decoded, and applied. Proposers hear of an entry as
-//! soon as its batch is visible.
+//! Committed entries are collected into batches, decoded and applied. Proposers receive their
+//! outcomes as soon as the batch is visible.
 //!
-//! What is committed while a replica waits for a thread goes to the end of the queue. So no shard keeps a thread to
-//! itself, and the clients of one round of the log have all their replies, and write again, while the next is applied.
+//! Entries that are committed while a replica waits for a thread go into a new job at the end of
+//! the queue. No shard can therefore monopolize a thread, and the clients of one log round receive
+//! all their replies, and can write again, while the next round is applied.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
@@ -15,29 +16,29 @@ use breccia_types::{Entry, LogIndex, Outcome, ShardId};
 
 use super::log::{Damage, LogError, Record};
 use super::machine::{Position, ReplicaMachine};
-use super::proposing::answer;
-use super::replica::{Replica, State};
+use super::proposing::reply_to_proposals;
+use super::replica::{Replica, ReplicaState};
 use super::{clock, codec};
 use crate::consensus::ApplyError;
 
-/// The most entries that a replica applies before others have their turn.
+/// Maximum number of entries that a replica applies before it yields to other replicas.
 const TURN_ENTRIES_MAX: u64 = 256;
 /// Bytes of entries after which a batch is closed.
 const BATCH_BYTES_MAX: usize = 1 << 20;
-/// How long after it applied entries a replica lets others gather for which nobody waits. Applied
-/// together, each costs less.
-const GATHERING: Duration = Duration::from_millis(20);
-/// Entries that do not gather any longer.
-const GATHERED_ENTRIES_MAX: u64 = 64;
+/// Time for which a replica accumulates entries that no client is waiting for, counted from the
+/// last apply. Larger batches cost less per entry.
+const BATCHING_DELAY: Duration = Duration::from_millis(20);
+/// Number of accumulated entries at which they are applied without further delay.
+const DELAYED_ENTRIES_MAX: u64 = 64;
 /// How long a replica waits after a transient storage error before it retries.
 const DISK_FULL_PAUSE: Duration = Duration::from_millis(250);
 
 /// Entries that are applied together.
-struct Batch {
+struct ApplyBatch {
     entries: Vec<Entry>,
-    /// All of them, those without commands too.
+    /// The ids of all entries, including those without commands.
     ids: Vec<(LogId, HasCommands)>,
-    /// Where the machine is then.
+    /// The position of the state machine after this batch.
     position: Position,
     bytes: usize,
 }
@@ -49,8 +50,8 @@ enum HasCommands {
 }
 
 impl Replica {
-    /// Has the machine apply what is committed, unless it is at it.
-    pub(crate) fn apply_what_is_committed(&self, state: &mut State) {
+    /// Schedules a job that applies committed entries, unless one is already queued or running.
+    pub(crate) fn apply_what_is_committed(&self, state: &mut ReplicaState) {
         let now = clock::now();
         if !state.is_applying && now >= state.apply_from && self.is_applying_due(state, now) {
             let furthest = state.position.log_id.index.get().saturating_add(TURN_ENTRIES_MAX);
@@ -66,9 +67,9 @@ impl Replica {
         }
     }
 
-    /// Whether committed entries are to be applied now. Clients wait for what they proposed; other
-    /// nodes wait for nothing but the cluster's own tables.
-    fn is_applying_due(&self, state: &State, now: Moment) -> bool {
+    /// Whether committed entries should be applied now. Clients wait for their own proposals; on
+    /// other nodes, only the meta shard has waiters.
+    fn is_applying_due(&self, state: &ReplicaState, now: Moment) -> bool {
         let applied = state.position.log_id.index.get();
         let ahead = state.raft.to_apply().get().saturating_sub(applied);
         let is_awaited = state.raft.role() == Role::Leader
@@ -77,10 +78,10 @@ impl Replica {
         is_due(ahead, is_awaited, now.since(state.applied_at))
     }
 
-    /// Applies the entries up to one, in as many batches as that takes.
+    /// Applies the entries up to `upto`, in as many batches as necessary.
     fn apply(&self, machine: &mut dyn ReplicaMachine, upto: LogIndex) {
         while let Some(position) = self.position_before(upto) {
-            let batch = self.gather(position, upto).map_err(|error| on_log_error(&error));
+            let batch = self.read_batch(position, upto).map_err(|error| on_log_error(&error));
             match batch.and_then(|batch| self.apply_batch(machine, batch)) {
                 Ok(()) => {}
                 Err(ApplyError::ReadOnly { reason }) => {
@@ -96,7 +97,7 @@ impl Replica {
         }
     }
 
-    /// Where the machine is; `None` if it has reached this entry, and so its turn is over.
+    /// The position of the state machine, or `None` if it has reached `upto`, which ends the job.
     fn position_before(&self, upto: LogIndex) -> Option<Position> {
         let mut state = self.state.lock();
         let is_stopped = self.published.is_stopped();
@@ -110,13 +111,13 @@ impl Replica {
         None
     }
 
-    fn gather(&self, position: Position, upto: LogIndex) -> Result<Batch, LogError> {
+    fn read_batch(&self, position: Position, upto: LogIndex) -> Result<ApplyBatch, LogError> {
         let first = position.log_id.index.next();
         let found = match self.log.get(first, BATCH_BYTES_MAX) {
             Some(found) => found,
             None => self.log.read(first..upto.next(), BATCH_BYTES_MAX)?,
         };
-        let mut batch = Batch { entries: Vec::new(), ids: Vec::new(), position, bytes: 0 };
+        let mut batch = ApplyBatch { entries: Vec::new(), ids: Vec::new(), position, bytes: 0 };
         let wanted = found.into_iter().take_while(|entry| entry.id.index <= upto);
         for entry in wanted {
             let (group, record) = (self.log.key(), Record::Entry(entry.id.index.get()));
@@ -133,13 +134,13 @@ impl Replica {
     fn apply_batch(
         &self,
         machine: &mut dyn ReplicaMachine,
-        batch: Batch,
+        batch: ApplyBatch,
     ) -> Result<(), ApplyError> {
-        let Batch { entries, ids, position, bytes } = batch;
+        let ApplyBatch { entries, ids, position, bytes } = batch;
         let count = entries.len();
         let outcomes = machine.apply(entries, position.encode())?;
         if outcomes.len() != count {
-            let reason = "the state machine lost outcomes".to_owned();
+            let reason = "the state machine returned the wrong number of outcomes".to_owned();
             return Err(ApplyError::Quarantined { reason });
         }
         self.progress.on_disk_free();
@@ -153,25 +154,26 @@ impl Replica {
             state.raft.on_applied(last.index);
             state.take_proposed(last, now)
         });
-        // Outside of the lock: each answer wakes a task.
-        answer(waiting.unwrap_or_default(), with_outcomes(ids, outcomes));
+        // Reply outside the lock, because each reply wakes a task.
+        reply_to_proposals(waiting.unwrap_or_default(), with_outcomes(ids, outcomes));
         Ok(())
     }
 }
 
-/// What it means for a replica that its log cannot be read.
+/// Converts a failure to read the log into the error with which the replica pauses or stops.
 pub(super) fn on_log_error(error: &LogError) -> ApplyError {
     if let LogError::Store(error) = error
         && let Some(reason) = error.transient_reason()
     {
         return ApplyError::ReadOnly { reason };
     }
-    ApplyError::Quarantined { reason: format!("its log cannot be read: {error}") }
+    ApplyError::Quarantined { reason: format!("cannot read the log: {error}") }
 }
 
-/// Whether a replica applies the entries that it is `ahead` by, if it last applied some so long ago.
+/// Whether to apply now, given the number of unapplied entries, whether anything is waiting for
+/// them, and the time since the last apply.
 fn is_due(ahead: u64, is_awaited: bool, since_last: Duration) -> bool {
-    ahead > 0 && (is_awaited || ahead >= GATHERED_ENTRIES_MAX || since_last >= GATHERING)
+    ahead > 0 && (is_awaited || ahead >= DELAYED_ENTRIES_MAX || since_last >= BATCHING_DELAY)
 }
 
 fn with_outcomes(
@@ -186,7 +188,7 @@ fn with_outcomes(
     ids.into_iter().map(of_entry).collect()
 }
 
-impl Batch {
+impl ApplyBatch {
     fn push(&mut self, entry: LogEntry) -> Result<(), DecodeError> {
         self.bytes += entry.bytes();
         let has_commands = match entry.content {
@@ -216,15 +218,15 @@ mod tests {
 
     #[test]
     fn entries_gather_for_a_moment_where_nobody_waits_for_them() {
-        let (soon, late) = (Duration::from_millis(1), GATHERING);
+        let (soon, late) = (Duration::from_millis(1), BATCHING_DELAY);
         let table = [
             // ahead, awaited, since the last, due
             (0, true, late, false),
             (1, true, soon, true),
             (1, false, soon, false),
             (1, false, late, true),
-            (GATHERED_ENTRIES_MAX - 1, false, soon, false),
-            (GATHERED_ENTRIES_MAX, false, soon, true),
+            (DELAYED_ENTRIES_MAX - 1, false, soon, false),
+            (DELAYED_ENTRIES_MAX, false, soon, true),
         ];
         for (ahead, is_awaited, since_last, expected) in table {
             let due = is_due(ahead, is_awaited, since_last);

@@ -1,7 +1,7 @@
-//! Changes of a group's replicas and of its leader.
+//! Membership changes and leadership transfers.
 //!
-//! A change is made against the membership that was seen, so that two who decide at the same
-//! time cannot both succeed.
+//! A change specifies the membership version that it is based on, so two concurrent changes cannot
+//! both succeed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,106 +10,106 @@ use breccia_types::{NodeId, ReplicaId};
 use thiserror::Error;
 use tokio::time::Instant;
 
-use super::replica::{Replica, State};
-use super::shared::Shared;
+use super::replica::{Replica, ReplicaState};
+use super::shared::ReplicaShared;
 use super::status::{Leadership, Members, MembersVersion, members_of};
 use crate::consensus::LeaderHint;
 
-/// Entries that a learner may lack to become a voter.
+/// Maximum number of entries by which a learner may be behind when it is promoted.
 pub const PROMOTE_LAG_MAX: u64 = 4_096;
-/// Entries that a replica may lack to be handed the leadership: it must catch up within an
-/// election timeout, while nothing is served.
+/// Maximum number of entries by which the target of a leadership transfer may be behind. It must
+/// catch up within an election timeout, during which no requests are served.
 const TRANSFER_LAG_MAX: u64 = 256;
 
 /// A change of a group's replicas.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ReplicaChange {
-    /// A new replica receives the log from now on. It does not vote.
+    /// Adds a replica that receives the log but does not vote.
     AddLearner {
-        /// Its id, never used before.
+        /// The id of the new replica, which must never have been used before.
         replica: ReplicaId,
-        /// The node that holds it.
+        /// The node that holds the new replica.
         node: NodeId,
     },
-    /// Learners that have caught up vote from now on, all at once.
+    /// Promotes learners that have caught up to voters, all at once.
     Promote {
-        /// Which.
+        /// The learners to promote.
         replicas: BTreeSet<ReplicaId>,
     },
-    /// Voters only receive the log from now on, all at once. Not the leader.
+    /// Demotes voters to learners, all at once.
     Demote {
-        /// Which.
+        /// The voters to demote, which must not include the leader.
         replicas: BTreeSet<ReplicaId>,
     },
-    /// A learner that has caught up takes the place of a voter.
+    /// Replaces a voter with a learner that has caught up.
     Replace {
-        /// The voter that leaves the group. Not the leader.
+        /// The voter that leaves the group, which must not be the leader.
         old: ReplicaId,
         /// The learner.
         new: ReplicaId,
     },
-    /// A voter or learner leaves the group. Not the leader.
+    /// Removes a voter or learner from the group.
     Remove {
-        /// Which.
+        /// The replica to remove, which must not be the leader.
         replica: ReplicaId,
     },
 }
 
-/// Why a group's replicas were not changed.
+/// The reason why a membership change or leadership transfer failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ChangeError {
-    /// Another replica leads the group, or none does.
-    #[error("this replica does not lead the shard")]
+    /// This replica is not the leader.
+    #[error("this replica is not the leader of the shard")]
     NotLeader {
-        /// The replica that does, as far as this one knows.
+        /// The current leader, if this replica knows it.
         leader: Option<LeaderHint>,
     },
-    /// The group's membership is not the one that was seen.
-    #[error("the shard's replicas were changed meanwhile")]
+    /// The membership no longer has the expected version.
+    #[error("the shard's replicas have changed in the meantime")]
     Outdated,
-    /// Another change, or a transfer of leadership, is under way.
-    #[error("another change of the shard's replicas is under way")]
+    /// Another membership change or leadership transfer is in progress.
+    #[error("another change of the shard's replicas is in progress")]
     InProgress,
-    /// The replica is not one with which that can be done.
+    /// The replica does not have the role that the change requires.
     #[error("{replica} is not a {needed} of the shard")]
     NotA {
-        /// Which.
+        /// The replica.
         replica: ReplicaId,
-        /// What it would have to be.
+        /// The required role.
         needed: &'static str,
     },
-    /// The replica lacks too much of the log.
-    #[error("{replica} lacks {lag} entries")]
+    /// The replica is too far behind.
+    #[error("{replica} is behind by {lag} entries")]
     Behind {
-        /// Which.
+        /// The replica.
         replica: ReplicaId,
-        /// How many entries it lacks.
+        /// The number of entries by which the replica is behind.
         lag: u64,
     },
-    /// The replica has not answered of late.
-    #[error("{replica} does not answer")]
+    /// The replica has not responded recently.
+    #[error("{replica} is not responding")]
     Silent {
-        /// Which.
+        /// The replica.
         replica: ReplicaId,
     },
-    /// The leader cannot leave its group: hand the leadership over first.
-    #[error("the leader cannot leave the shard")]
+    /// The leader cannot be removed or demoted. Transfer leadership first.
+    #[error("the leader cannot be removed or demoted; transfer leadership first")]
     LeaderMustMove,
-    /// The change did not come about in time. It may still, or be undone.
-    #[error("the change did not come about in time")]
+    /// The change did not finish in time. It may still complete or be reverted.
+    #[error("the change did not finish in time")]
     TimedOut,
-    /// What became of the change is not known.
+    /// The outcome of the change is unknown.
     #[error("the outcome of the change is unknown: {reason}")]
     Unknown {
-        /// What happened.
+        /// A description of the cause.
         reason: String,
     },
 }
 
-/// Who is to vote, and who is to belong to the group.
+/// The voters and members that a change should result in.
 #[derive(Clone)]
-struct Wanted {
+struct TargetMembership {
     voters: BTreeSet<ReplicaId>,
     nodes: BTreeMap<ReplicaId, NodeId>,
     leavers: Leavers,
@@ -117,7 +117,7 @@ struct Wanted {
 
 /// Carries out a change, if the membership is still `expected`.
 pub(crate) async fn change_replicas(
-    shared: &Shared,
+    shared: &ReplicaShared,
     change: ReplicaChange,
     expected: MembersVersion,
 ) -> Result<MembersVersion, ChangeError> {
@@ -129,7 +129,7 @@ pub(crate) async fn change_replicas(
         if state.raft.membership().log_id != expected.log_id {
             return Err(ChangeError::Outdated);
         }
-        let Wanted { voters, nodes, leavers } = wanted.clone();
+        let TargetMembership { voters, nodes, leavers } = wanted.clone();
         let begun = state.raft.change_members(now, voters, nodes, leavers);
         begun.map(|begun| (begun, wanted)).map_err(|refused| match refused {
             ChangeRefused::NotLeading => ChangeError::NotLeader { leader: state.leader() },
@@ -138,13 +138,13 @@ pub(crate) async fn change_replicas(
         })
     });
     let (begun, wanted) = begun.ok_or(none)??;
-    let is_over = |state: &State| {
+    let is_over = |state: &ReplicaState| {
         let members = members_of(&state.raft);
         let is_newer = members.version.log_id >= Some(begun);
         (is_newer && !members.is_changing).then(|| match wanted.is_met_by(&members) {
             true => Ok(members.version),
             false => {
-                let reason = "another leader finished it, and in another way".to_owned();
+                let reason = "another leader finished it with a different result".to_owned();
                 Err(ChangeError::Unknown { reason })
             }
         })
@@ -152,8 +152,12 @@ pub(crate) async fn change_replicas(
     replica.wait_until(is_over).await
 }
 
-/// Decides what the group is to be.
-fn plan(replica: &Replica, state: &State, change: ReplicaChange) -> Result<Wanted, ChangeError> {
+/// Validates a change and computes the resulting membership.
+fn plan(
+    replica: &Replica,
+    state: &ReplicaState,
+    change: ReplicaChange,
+) -> Result<TargetMembership, ChangeError> {
     if state.raft.role() != Role::Leader {
         return Err(ChangeError::NotLeader { leader: state.leader() });
     }
@@ -166,7 +170,7 @@ fn plan(replica: &Replica, state: &State, change: ReplicaChange) -> Result<Wante
         if of.contains_key(&replica) { Ok(()) } else { Err(ChangeError::NotA { replica, needed }) }
     };
     let Members { voters, learners, .. } = &members;
-    let mut wanted = Wanted {
+    let mut wanted = TargetMembership {
         voters: voters.keys().copied().collect(),
         nodes: voters.iter().chain(learners).map(|(replica, node)| (*replica, *node)).collect(),
         leavers: Leavers::Learn,
@@ -209,7 +213,7 @@ fn plan(replica: &Replica, state: &State, change: ReplicaChange) -> Result<Wante
     Ok(wanted)
 }
 
-impl Wanted {
+impl TargetMembership {
     fn is_met_by(&self, members: &Members) -> bool {
         let belongs = |replica: &ReplicaId| {
             members.voters.contains_key(replica) || members.learners.contains_key(replica)
@@ -227,8 +231,11 @@ impl Wanted {
     }
 }
 
-/// Hands the leadership to another voter, and waits until it leads.
-pub(crate) async fn transfer_leader(shared: &Shared, to: ReplicaId) -> Result<(), ChangeError> {
+/// Transfers leadership to another voter, and waits until that voter is the leader.
+pub(crate) async fn transfer_leader(
+    shared: &ReplicaShared,
+    to: ReplicaId,
+) -> Result<(), ChangeError> {
     let _changing = shared.changing.try_lock().map_err(|_| ChangeError::InProgress)?;
     let none = ChangeError::NotLeader { leader: None };
     let replica = shared.replica().ok_or_else(|| none.clone())?;
@@ -247,17 +254,22 @@ pub(crate) async fn transfer_leader(shared: &Shared, to: ReplicaId) -> Result<()
         Ok(())
     });
     begun.ok_or(none)??;
-    let leads = |state: &State| (state.raft.leader() == Some(to)).then_some(Ok(()));
+    let leads = |state: &ReplicaState| (state.raft.leader() == Some(to)).then_some(Ok(()));
     let moved = replica.wait_until(leads).await;
     if moved == Err(ChangeError::TimedOut) {
-        tracing::warn!(shard = %shared.shard, %to, "the leadership did not move in time");
+        tracing::warn!(shard = %shared.shard, %to, "the leadership transfer timed out");
     }
     moved
 }
 
 impl Replica {
-    /// Whether another replica answers, and lacks no more than so many entries.
-    fn is_close(&self, state: &State, replica: ReplicaId, lag: u64) -> Result<(), ChangeError> {
+    /// Checks that another replica is responding and is at most `lag` entries behind.
+    fn is_close(
+        &self,
+        state: &ReplicaState,
+        replica: ReplicaId,
+        lag: u64,
+    ) -> Result<(), ChangeError> {
         let peer = state.raft.peers().find(|(peer, _)| *peer == replica).map(|(_, peer)| peer);
         let (Some(PeerProgress { matched, acked: Some(acked) }), lag_max) = (peer, lag) else {
             return Err(ChangeError::Silent { replica });
@@ -269,18 +281,18 @@ impl Replica {
         if lag > lag_max { Err(ChangeError::Behind { replica, lag }) } else { Ok(()) }
     }
 
-    /// Waits until something is so, as far as this replica knows.
+    /// Waits until `check` returns a result for this replica's state.
     async fn wait_until<T>(
         &self,
-        is_so: impl Fn(&State) -> Option<Result<T, ChangeError>>,
+        check: impl Fn(&ReplicaState) -> Option<Result<T, ChangeError>>,
     ) -> Result<T, ChangeError> {
         let deadline = Instant::now() + self.shared.timing.transfer_timeout();
         loop {
             let moved = self.moved.notified();
             tokio::pin!(moved);
-            // From here on no change is missed.
+            // Register before checking, so that no change is missed.
             moved.as_mut().enable();
-            if let Some(result) = self.look(&is_so) {
+            if let Some(result) = self.inspect(&check) {
                 return result;
             }
             if self.published.leadership() == Leadership::Stopped {

@@ -1,4 +1,4 @@
-//! The time that groups are told: microseconds since the process first asked.
+//! The monotonic clock of all Raft groups, in microseconds since an origin within this process.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -8,13 +8,13 @@ use tokio::time::Instant;
 
 fn origin() -> Instant {
     static ORIGIN: OnceLock<Instant> = OnceLock::new();
-    // Not at the very beginning, so that what was "long ago" has a moment, too.
+    // The origin lies in the past, so that times before the first call can be represented too.
     *ORIGIN.get_or_init(|| Instant::now().checked_sub(HEAD_START).unwrap_or_else(Instant::now))
 }
 
 const HEAD_START: Duration = Duration::from_secs(60);
 
-/// The present moment.
+/// The current time.
 pub(crate) fn now() -> Moment {
     Moment::new(u64::try_from(origin().elapsed().as_micros()).unwrap_or(u64::MAX))
 }

@@ -1,19 +1,20 @@
-//! How what the groups persist and send is encoded: positions, ballots, memberships, entries.
+//! The encoding of the data that groups store and send: log ids, ballots, memberships and entries.
 //!
-//! Shared by the log on disk and the messages between replicas, each of which adds its own
+//! The log on disk and the messages between replicas share this encoding, and each adds its own
 //! version byte.
 //!
 //! ```text
 //! ballot      term varint | replica varint
 //! log id      ballot | index varint
-//! vote        ballot | 0 (or 1: written by earlier versions, of no meaning now)
+//! vote        ballot | 0 (earlier versions also wrote 1; ignored)
 //! membership  sets of voters: count, each (count, replica varint ...)
 //!             nodes: count, each (replica varint | node u64 BE)
 //! stored      flag [log id] | membership
 //! entry       log id | 0                                blank
 //!                    | 1 | length varint | payload      commands
 //!                    | 2 | membership                   a change of replicas
-//! payload     timestamp zigzag | count, each (service varint | flag [id, 16 bytes] | length | bytes)
+//! payload     timestamp zigzag | count, each
+//!             (service varint | flag [id, 16 bytes] | length | bytes)
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,13 +43,13 @@ pub fn take_ballot(from: &mut Reader) -> Result<Ballot, DecodeError> {
     Ok(Ballot::new(term, ReplicaId::new(from.take_varint()?)))
 }
 
-/// Writes a position.
+/// Writes a log id.
 pub fn put_log_id(to: &mut Writer<'_>, log_id: &LogId) {
     put_ballot(to, log_id.ballot);
     to.put_varint(log_id.index.get());
 }
 
-/// Reads a position.
+/// Reads a log id.
 ///
 /// # Errors
 /// [`DecodeError`] if the bytes are not what [`put_log_id`] writes.
@@ -63,23 +64,23 @@ pub fn put_vote(to: &mut Writer<'_>, promised: Ballot) {
     to.put_bool(false);
 }
 
-/// Reads what [`put_vote`] wrote, or an earlier version.
+/// Reads a vote that [`put_vote`] or an earlier version wrote.
 ///
 /// # Errors
-/// [`DecodeError`] if the bytes are none of that.
+/// [`DecodeError`] if the bytes are not a valid vote.
 pub fn take_vote(from: &mut Reader) -> Result<Ballot, DecodeError> {
     let promised = take_ballot(from)?;
     from.take_bool()?;
     Ok(promised)
 }
 
-/// Writes which replicas belong to a group, and since which position.
+/// Writes a membership and the id of the entry that introduced it.
 pub fn put_stored_membership(to: &mut Writer<'_>, stored: &StoredMembership) {
     to.put_option(stored.log_id.as_ref(), put_log_id);
     put_membership(to, &stored.membership);
 }
 
-/// Reads which replicas belong to a group.
+/// Reads a membership and the id of the entry that introduced it.
 ///
 /// # Errors
 /// [`DecodeError`] if the bytes are not what [`put_stored_membership`] writes.
@@ -115,12 +116,12 @@ pub fn take_entry(from: &mut Reader) -> Result<LogEntry, DecodeError> {
         BLANK => Content::Blank,
         COMMANDS => Content::Commands(from.take_bytes()?),
         MEMBERSHIP => Content::Members(take_membership(from)?),
-        tag => return Err(DecodeError::UnknownTag { at, field: "kind of entry", tag }),
+        tag => return Err(DecodeError::UnknownTag { at, field: "entry kind", tag }),
     };
     Ok(LogEntry { id, content })
 }
 
-/// Encodes what a leader took in: the instant and the commands of one entry.
+/// Encodes the payload of an entry: its timestamp and its commands.
 #[must_use]
 pub fn encode_payload(timestamp: Timestamp, commands: &[Command]) -> Bytes {
     let bytes: usize = commands.iter().map(|command| command.payload.len() + 24).sum();
@@ -131,7 +132,7 @@ pub fn encode_payload(timestamp: Timestamp, commands: &[Command]) -> Bytes {
     Bytes::from(encoded)
 }
 
-/// Decodes a payload into the entry at a position; the commands share its memory.
+/// Decodes the payload of the entry at `index`. The commands share the payload's memory.
 ///
 /// # Errors
 /// [`DecodeError`] if the bytes are not what [`encode_payload`] writes.

@@ -1,12 +1,12 @@
-//! Cuts the log when it has grown past its budget.
+//! Purges old entries when a log exceeds its budget.
 //!
-//! The log may be cut up to what is durable in the shard; to move that forwards, the shard is
-//! flushed. Half of the budget is always kept, so that a
-//! replica that was away for a moment is caught up from the log and not by a copy of
-//! everything. A leader keeps more, up to a limit, for those that are behind.
+//! Only entries that are durable in the shard can be purged, so the shard is flushed first if
+//! necessary. Half of the budget is kept, so that a replica that was briefly offline catches up
+//! from the log instead of from a snapshot. A leader keeps more, up to a limit, for replicas that
+//! are behind.
 //!
-//! While all nodes are there and little is written, nobody needs what was written before: it goes, so
-//! that a node at rest takes little more of the disk than its rows.
+//! While all nodes are online and little is written, no replica needs the older entries. They are
+//! purged, so that an idle node uses little more disk space than its rows need.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,24 +22,24 @@ use super::machine::{Position, unreadable};
 use super::replica::Replica;
 use crate::consensus::ApplyError;
 
-/// Between two flushes of a shard for its log's sake.
+/// Minimum interval between the flushes of a shard that log compaction triggers.
 const FLUSH_PAUSE: Duration = Duration::from_secs(2);
-/// How many budgets of log a leader keeps for replicas that are behind.
+/// Maximum log size that a leader keeps for replicas that are behind, as a multiple of the budget.
 const KEPT_FOR_OTHERS_MAX: u64 = 4;
-/// How finely positions are told apart: marks per budget.
+/// Number of marks per budget, which sets the granularity of purges.
 const MARKS_PER_BUDGET: u64 = 16;
-/// A log rests when less than a mark's worth was written to it in this time.
-const REST_AFTER: Duration = Duration::from_secs(30);
-/// What a log at rest may hold without being cut.
-const REST_BYTES: u64 = 1 << 20;
+/// A log is idle if no more than one mark's worth of bytes was written during this period.
+const IDLE_AFTER: Duration = Duration::from_secs(30);
+/// Bytes that an idle log may hold without being purged.
+const IDLE_BYTES: u64 = 1 << 20;
 
-/// How long logs may get before they are cut, in bytes of entries. A leader keeps up to four
+/// Log sizes above which old entries are purged, in bytes of entries. A leader keeps up to four
 /// times as much while a replica is behind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogLimits {
-    /// The log of one shard.
+    /// The limit for the log of one shard.
     pub shard_bytes_max: u64,
-    /// The logs of all shards of a node, which share it evenly.
+    /// The limit for all logs of a node, which its shards share evenly.
     pub node_bytes_max: u64,
 }
 
@@ -48,11 +48,11 @@ pub struct LogLimits {
 pub(crate) struct LogBudget {
     limits: LogLimits,
     shares: AtomicU64,
-    /// Whether some node is away, which may need what was written before it left.
+    /// Whether any node is offline and may need older entries.
     is_one_away: AtomicBool,
 }
 
-/// One shard's share of its node's log; given back when dropped.
+/// One shard's share of the node's log budget, which is released on drop.
 #[derive(Debug)]
 pub(crate) struct LogShare(Arc<LogBudget>);
 
@@ -92,23 +92,23 @@ impl Drop for LogShare {
 
 pub(crate) struct Compaction {
     share: LogShare,
-    /// Positions and the bytes applied until then, oldest first.
+    /// Log indexes, each with the total bytes applied up to it, oldest first.
     marks: VecDeque<(u64, u64)>,
     /// When the last flush began, and its task.
     flushed: Option<(Instant, JoinHandle<()>)>,
-    rest: Rest,
+    idle: IdleWatch,
 }
 
-/// Sees that a log rests.
-struct Rest {
+/// Detects that a log is idle.
+struct IdleWatch {
     since: Instant,
-    /// The position then, and the bytes applied until it.
+    /// The applied index at `since`, and the total bytes applied up to it.
     at: (u64, u64),
-    /// Up to where the log goes because it rests.
+    /// The index up to which the log can be purged because it is idle.
     upto: Option<u64>,
 }
 
-/// What to do next.
+/// The next compaction step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
     Nothing,
@@ -116,7 +116,7 @@ enum Step {
     Purge { upto: u64 },
 }
 
-/// What is known when it is decided what to do.
+/// The inputs to a compaction decision.
 struct Situation {
     applied: u64,
     bytes_applied: u64,
@@ -127,21 +127,21 @@ struct Situation {
     durable: u64,
     /// The last entry that a live export covers.
     exported: Option<u64>,
-    /// The last entry that all others have, on a leader.
+    /// On a leader, the last entry that all other replicas have.
     everywhere: Option<u64>,
 }
 
 impl Compaction {
     pub(crate) fn new(share: LogShare) -> Self {
-        let rest = Rest { since: Instant::now(), at: (0, 0), upto: None };
-        Self { share, marks: VecDeque::new(), flushed: None, rest }
+        let idle = IdleWatch { since: Instant::now(), at: (0, 0), upto: None };
+        Self { share, marks: VecDeque::new(), flushed: None, idle }
     }
 
-    /// Does what is due, in the background if it takes time.
+    /// Performs the next step. A flush runs in the background.
     pub(crate) fn perform(&mut self, replica: &Arc<Replica>) {
         let situation = Situation::of(replica);
         replica.exports.on_purged(LogIndex::new(situation.purged));
-        self.watch_rest(&situation, Instant::now());
+        self.watch_idle(&situation, Instant::now());
         match self.decide(&situation) {
             Step::Nothing => {}
             Step::Flush if self.has_just_flushed() => {}
@@ -169,7 +169,7 @@ impl Compaction {
         }
         let bytes_purged = self.marks.front().map_or(now.bytes_applied, |(_, bytes)| *bytes);
         let kept = now.bytes_applied.saturating_sub(bytes_purged);
-        let wanted = if kept > budget { self.last_with(budget / 2, now) } else { self.rest.upto };
+        let wanted = if kept > budget { self.last_with(budget / 2, now) } else { self.idle.upto };
         let Some(wanted) = wanted else { return Step::Nothing };
         let mut upto = now.exported.map_or(wanted, |exported| exported.min(wanted));
         if kept <= budget.saturating_mul(KEPT_FOR_OTHERS_MAX) {
@@ -184,31 +184,31 @@ impl Compaction {
         }
     }
 
-    /// The last mark after which so many bytes were applied.
+    /// The last mark after which at least `bytes_after` bytes were applied.
     fn last_with(&self, bytes_after: u64, now: &Situation) -> Option<u64> {
         let mut old = self.marks.iter().rev();
         let found = old.find(|(_, bytes)| now.bytes_applied.saturating_sub(*bytes) >= bytes_after);
         found.map(|(index, _)| *index)
     }
 
-    /// Lets a log at rest go up to where it was when the rest began.
-    fn watch_rest(&mut self, now: &Situation, at: Instant) {
-        if at.duration_since(self.rest.since) < REST_AFTER {
+    /// Allows an idle log to be purged up to the index at which the idle period began.
+    fn watch_idle(&mut self, now: &Situation, at: Instant) {
+        if at.duration_since(self.idle.since) < IDLE_AFTER {
             return;
         }
-        let (index, bytes) = self.rest.at;
+        let (index, bytes) = self.idle.at;
         let written = now.bytes_applied.saturating_sub(bytes);
-        let rests = index > 0
+        let is_idle = index > 0
             && written <= self.share.bytes() / MARKS_PER_BUDGET
-            && now.log_bytes > written.saturating_add(REST_BYTES)
+            && now.log_bytes > written.saturating_add(IDLE_BYTES)
             && !self.share.is_one_away();
-        let upto = rests.then_some(index);
-        self.rest = Rest { since: at, at: (now.applied, now.bytes_applied), upto };
+        let upto = is_idle.then_some(index);
+        self.idle = IdleWatch { since: at, at: (now.applied, now.bytes_applied), upto };
     }
 
     fn mark(&mut self, now: &Situation, budget: u64) {
         if self.marks.is_empty() {
-            // What a log held when its replica was opened counts, too.
+            // Also count the entries that the log held when the replica was opened.
             self.marks.push_back((now.purged, 0));
         }
         let step = budget / MARKS_PER_BUDGET;
@@ -224,7 +224,7 @@ impl Compaction {
 
 impl Situation {
     fn of(replica: &Replica) -> Self {
-        let (purged, everywhere) = replica.look(|state| {
+        let (purged, everywhere) = replica.inspect(|state| {
             let is_leader = state.raft.role() == Role::Leader;
             let matched = state.raft.peers().map(|(_, peer)| peer.matched.get()).min();
             (state.raft.log().base().index.get(), matched.filter(|_| is_leader))
@@ -242,28 +242,28 @@ impl Situation {
 }
 
 impl Replica {
-    /// Makes what the shard holds durable, so that its log may be cut.
+    /// Makes the shard's data durable, so that its log can be purged.
     async fn flush(&self) {
-        let flushed = self.machine.beside(|store| store.durable_position()).await;
+        let flushed = self.machine.with_store(|store| store.durable_position()).await;
         let position =
             flushed.and_then(|found| found.map(Position::decode).transpose().map_err(unreadable));
         match position {
             Ok(Some(position)) => self.progress.on_durable(position.log_id.index),
             Ok(None) => {}
             Err(ApplyError::ReadOnly { reason }) => {
-                tracing::warn!(shard = %self.shared.shard, %reason, "the log cannot be cut");
+                tracing::warn!(shard = %self.shared.shard, %reason, "cannot truncate the log");
             }
             Err(_) if self.progress.is_closing() => {}
             Err(error) => self.fail(&error),
         }
     }
 
-    /// Forgets the log up to an entry, which is durable in the shard.
+    /// Purges the log up to `upto`, which must be durable in the shard.
     fn purge(&self, upto: LogIndex) {
         self.on(|state, _| {
             if let Some(upto) = state.raft.log().at(upto) {
                 state.raft.on_purged(upto);
-                // If the log has failed, whoever writes next learns of it.
+                // If the log has failed, the next write reports the error.
                 let _ = self.log.purge(upto);
             }
         });
@@ -342,7 +342,7 @@ mod tests {
             for (times, applied) in [(1, 10), (2, 60), (3, 62)] {
                 let now = large(applied);
                 assert_eq!(compaction.decide(&now), Step::Nothing, "after {applied}");
-                compaction.watch_rest(&now, begun + REST_AFTER * times);
+                compaction.watch_idle(&now, begun + IDLE_AFTER * times);
             }
             let expected = if is_one_away { Step::Nothing } else { Step::Purge { upto: 60 } };
             assert_eq!(compaction.decide(&large(62)), expected);

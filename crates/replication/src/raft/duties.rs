@@ -1,4 +1,4 @@
-//! What is to be done for a running replica from time to time.
+//! Periodic tasks for a running replica: health, timeouts and log compaction.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,21 +10,21 @@ use tokio::time::Instant;
 
 use super::clock;
 use super::compaction::{Compaction, LogShare};
-use super::replica::{Replica, State};
-use super::shared::{GroupHealth, Shared};
+use super::replica::{Replica, ReplicaState};
+use super::shared::{GroupHealth, ReplicaShared};
 
-/// Done at every heartbeat.
+/// The tasks that run once per heartbeat interval.
 pub(crate) struct Duties {
     compaction: Compaction,
     stall: StallWatch,
 }
 
-/// Sees that what a majority has is not being applied.
+/// Detects that committed entries are not being applied.
 struct StallWatch {
     applied: LogIndex,
-    /// Since when nothing was applied although something could be.
+    /// Time since which nothing has been applied although work was pending.
     since: Instant,
-    /// When leadership was last asked to move.
+    /// Time of the last attempt to transfer leadership.
     moved: Option<Instant>,
 }
 
@@ -34,7 +34,8 @@ impl Duties {
         Self { compaction: Compaction::new(log), stall }
     }
 
-    /// Does what is due. `disk_full` says why the log waits for room, if it does.
+    /// Runs the tasks that are due. `disk_full` is the reason why the log is waiting for storage,
+    /// if it is.
     pub(crate) fn perform(&mut self, replica: &Arc<Replica>, disk_full: Option<String>) {
         let shared = &replica.shared;
         let is_stalled = self.stall.is_stalled(replica, disk_full.is_some());
@@ -57,20 +58,21 @@ impl Duties {
 impl StallWatch {
     fn is_stalled(&mut self, replica: &Replica, is_disk_full: bool) -> bool {
         let applied = replica.progress.applied();
-        // What a majority has may be stuck on the way to this replica's own disk, and so may what it
-        // has not even taken in.
-        let committed = replica.look(|state| state.raft.committed());
-        // On a full disk that is no reason to hand over: if most disks are full nobody could take
-        // over, and reads would end.
-        let is_asked = !is_disk_full && replica.is_asked.load(Ordering::Acquire);
-        if applied != self.applied || (committed <= applied && !is_asked) {
+        // Committed entries may be stuck on their way to this replica's own disk, and so may
+        // proposals that the log writer has not collected yet.
+        let committed = replica.inspect(|state| state.raft.committed());
+        // On a full disk, uncollected proposals are no reason to transfer leadership: if most disks
+        // are full, no replica could take over, and reads would fail too.
+        let is_supply_requested =
+            !is_disk_full && replica.is_supply_requested.load(Ordering::Acquire);
+        if applied != self.applied || (committed <= applied && !is_supply_requested) {
             self.applied = applied;
             self.since = Instant::now();
         }
         self.since.elapsed() > replica.shared.timing.apply_stall_max
     }
 
-    fn move_leadership(&mut self, shared: &Shared, state: &mut State) {
+    fn move_leadership(&mut self, shared: &ReplicaShared, state: &mut ReplicaState) {
         let pause = shared.timing.transfer_timeout();
         if self.moved.is_some_and(|moved| moved.elapsed() < pause) {
             return;
@@ -78,15 +80,22 @@ impl StallWatch {
         self.moved = Some(Instant::now());
         let shard = shared.shard;
         let Some(target) = best_successor(state, pause) else {
-            return tracing::error!(%shard, "the leader does not apply, and no other could lead");
+            return tracing::error!(
+                %shard,
+                "the leader is not applying entries, and no other replica can take over"
+            );
         };
-        tracing::warn!(%shard, to = %target, "the leader does not apply: it hands over");
+        tracing::warn!(
+            %shard,
+            to = %target,
+            "the leader is not applying entries; transferring leadership"
+        );
         state.raft.transfer(clock::now(), target);
     }
 }
 
-/// The other voter whose log reaches furthest, of those that answered of late.
-fn best_successor(state: &State, late: Duration) -> Option<ReplicaId> {
+/// The voter with the longest matching log among those that responded within `late`.
+fn best_successor(state: &ReplicaState, late: Duration) -> Option<ReplicaId> {
     let membership = &state.raft.membership().membership;
     let now = clock::now();
     let voters = state.raft.peers().filter(|(replica, _)| membership.is_voter(*replica));

@@ -1,27 +1,30 @@
-//! How old the data of a replica may be that does not lead.
+//! Bounds the staleness of a replica that is not the leader.
 //!
-//! That a leader was heard says nothing about it: the message may have been on its way for
-//! long, its sender may have been deposed, and what it names may not be applied yet. So each
-//! answer of a replica carries its own time, a [`Stamp`], and each request of a leader returns
-//! the newest stamp that it had received, in a [`Voucher`]:
+//! Recent contact with a leader does not bound staleness: the message may have been delayed, its
+//! sender may have been deposed, and its entries may not be applied yet. Each response from a
+//! replica therefore carries a [`ReplicaStamp`] from the replica's own clock, and each request from
+//! a leader echoes the newest stamp that it has received, in a [`FreshnessProof`]:
 //!
 //! ```text
 //! replica  ------- s ---------------------------- now
-//!                    \ stamp        / voucher: s, r - q, i
+//!                    \ stamp        / proof: s, r - q, i
 //! leader   --- q ---- r ---------- m
 //! ```
 //!
-//! At r the leader received the stamp s, and at m it wrote the voucher. Until q it led for
-//! certain, because a majority has answered a message that it sent then. Whatever anyone
-//! acknowledged before q was therefore acknowledged by it or by an earlier leader, and lies at
-//! or before i, the last entry that it had applied at m, provided that it had applied one of
-//! its own term. As s was before r, all that was acknowledged before `s - (r - q)`, or before s
-//! if q is later than r, lies there too. A replica that has applied i is thus at most as old as that instant. A message that was
-//! delayed returns an old stamp; a leader that was deposed vouches for an ever older q; and a
-//! replica that does not apply does not reach i.
+//! The leader received the stamp s at time r, and issued the proof at time m. It was certainly the
+//! leader until q, because a majority responded to a message that it sent then. Every write
+//! acknowledged before q was therefore acknowledged by this leader or an earlier one. Such a write
+//! lies at or before i, the last entry that the leader had applied at m, provided that it had
+//! applied an entry of its own term. Because s was before r, the same holds for every write
+//! acknowledged before `s - (r - q)`, or before s if q is later than r. A replica that has applied
+//! i is thus up to date as of that time.
 //!
-//! No clock is compared with another; only their rates must be alike. A machine that is
-//! suspended, and whose monotonic clock stands still meanwhile, is younger than it knows.
+//! A delayed message echoes an old stamp, a deposed leader proves an increasingly old q, and a
+//! replica that does not apply entries never reaches i.
+//!
+//! Clocks are never compared with each other; only their rates must be similar. If a machine is
+//! suspended and its monotonic clock stops in the meantime, its replicas underestimate their
+//! staleness.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,13 +33,13 @@ use breccia_types::LogIndex;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::progress::Progress;
+use super::progress::ApplyProgress;
 
-/// Tells the runs of a replica apart, each of which counts its time from its start.
+/// Identifies one run of a replica. Each run measures time from its own start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Run(u64);
+pub(crate) struct RunId(u64);
 
-impl Run {
+impl RunId {
     pub(crate) const fn new(number: u64) -> Self {
         Self(number)
     }
@@ -46,49 +49,50 @@ impl Run {
     }
 }
 
-/// A replica's own time.
+/// A reading of a replica's own clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Stamp {
-    pub(crate) run: Run,
+pub(crate) struct ReplicaStamp {
+    pub(crate) run: RunId,
     /// Microseconds since the run began.
     pub(crate) micros: u64,
 }
 
-/// A leader's word: nothing was acknowledged before `lead_age` before `echo` that lies after
-/// `applied`.
+/// A leader's guarantee that every write acknowledged at least `lead_age` before `echo` lies at or
+/// before the index `applied`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Voucher {
-    /// The newest stamp that the leader had from the replica.
-    pub(crate) echo: Stamp,
-    /// How long before it received that it had led for certain; zero if it did later.
+pub(crate) struct FreshnessProof {
+    /// The newest stamp that the leader had received from the replica.
+    pub(crate) echo: ReplicaStamp,
+    /// Time from the last confirmation of leadership to the arrival of `echo`; zero if the
+    /// confirmation came later.
     pub(crate) lead_age: Duration,
-    /// The last entry that it had applied.
+    /// The last entry that the leader had applied.
     pub(crate) applied: LogIndex,
 }
 
-/// What one run of a replica knows of its age.
+/// Tracks the staleness of one run of a replica.
 pub(crate) struct Freshness {
-    run: Run,
+    run: RunId,
     started: Instant,
-    progress: Arc<Progress>,
-    tracker: Mutex<Tracker>,
+    progress: Arc<ApplyProgress>,
+    tracker: Mutex<FreshnessTracker>,
 }
 
 impl Freshness {
-    /// That of a run that starts now.
-    pub(crate) fn start(run: Run, progress: Arc<Progress>) -> Self {
+    /// Starts tracking a run that begins now.
+    pub(crate) fn start(run: RunId, progress: Arc<ApplyProgress>) -> Self {
         Self { run, started: Instant::now(), progress, tracker: Mutex::default() }
     }
 
-    /// The replica's time, for a leader to return.
-    pub(crate) fn stamp(&self) -> Stamp {
-        Stamp { run: self.run, micros: self.micros() }
+    /// The replica's current time, for a leader to echo.
+    pub(crate) fn stamp(&self) -> ReplicaStamp {
+        ReplicaStamp { run: self.run, micros: self.micros() }
     }
 
-    /// Takes a leader's word, whether or not the replica follows it. A stamp that is not of
-    /// this run counts for nothing.
-    pub(crate) fn on_voucher(&self, voucher: &Voucher) {
-        let Voucher { echo, lead_age, applied } = *voucher;
+    /// Records a leader's proof, whether or not the replica follows that leader. A proof whose
+    /// stamp is not from this run is ignored.
+    pub(crate) fn on_proof(&self, proof: &FreshnessProof) {
+        let FreshnessProof { echo, lead_age, applied } = *proof;
         if echo.run != self.run || echo.micros > self.micros() {
             return;
         }
@@ -98,13 +102,13 @@ impl Freshness {
         }
     }
 
-    /// How old what is applied may be; `None` if that is not known.
+    /// An upper bound on the staleness of the applied data, or `None` if no bound is known.
     pub(crate) fn staleness(&self) -> Option<Duration> {
         let reached = self.tracker.lock().reached(self.applied());
         reached.map(|since| since.elapsed())
     }
 
-    /// For how long the run has lasted.
+    /// The time since the run began.
     pub(crate) fn age(&self) -> Duration {
         self.started.elapsed()
     }
@@ -118,26 +122,28 @@ impl Freshness {
     }
 }
 
-/// Which instant what is applied has reached.
+/// Tracks the time as of which the applied data is up to date.
 #[derive(Debug, Default)]
-struct Tracker {
-    /// Everything acknowledged before it is applied.
+struct FreshnessTracker {
+    /// Every write that was acknowledged before this time has been applied.
     reached: Option<Instant>,
-    awaited: Option<Awaited>,
+    awaited: Option<PendingProof>,
 }
 
-/// Everything acknowledged before `since` is applied once `applied` is.
+/// A proof that takes effect once the entry `applied` has been applied: the replica then has every
+/// write that was acknowledged before `since`.
 #[derive(Debug, Clone, Copy)]
-struct Awaited {
+struct PendingProof {
     since: Instant,
     applied: LogIndex,
 }
 
-impl Tracker {
-    /// Takes an instant that is reached when the entry `needed` is applied.
+impl FreshnessTracker {
+    /// Records that the replica is up to date as of `since` once the entry `needed` has been
+    /// applied.
     ///
-    /// One that is awaited gives way only to one that is both newer and no harder to reach.
-    /// Otherwise a replica that is always a little behind would chase each newest instant and
+    /// A pending proof is replaced only by one that is at least as new and needs no later entry.
+    /// Otherwise, a replica that is always slightly behind would keep chasing the newest proof and
     /// never reach any.
     fn offer(&mut self, since: Instant, needed: LogIndex, applied: LogIndex) {
         self.settle(applied);
@@ -145,13 +151,13 @@ impl Tracker {
             self.reached = self.reached.max(Some(since));
             return;
         }
-        let keeps = |awaited: Awaited| awaited.applied < needed || since < awaited.since;
+        let keeps = |awaited: PendingProof| awaited.applied < needed || since < awaited.since;
         if !self.awaited.is_some_and(keeps) {
-            self.awaited = Some(Awaited { since, applied: needed });
+            self.awaited = Some(PendingProof { since, applied: needed });
         }
     }
 
-    /// The newest instant that is reached with the entry `applied`.
+    /// The latest time as of which the replica is up to date, given that it has applied `applied`.
     fn reached(&mut self, applied: LogIndex) -> Option<Instant> {
         self.settle(applied);
         self.reached

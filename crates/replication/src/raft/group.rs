@@ -1,4 +1,4 @@
-//! A shard's replica on this node, as the layers above see it.
+//! The handle through which higher layers use a shard's replica on this node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::change::{self, ChangeError, ReplicaChange};
 use super::opening::OpenError;
-use super::shared::Shared;
+use super::shared::ReplicaShared;
 use super::status::{GroupStatus, Leadership, MembersVersion, Role};
 use super::supervise::Supervisor;
 use crate::consensus::{
@@ -19,14 +19,15 @@ use crate::consensus::{
 };
 use breccia_raft::ReadMode;
 
-/// How long proposals that were taken before the close may take to come about.
+/// Time that closing allows for proposals that were already accepted to finish.
 const CLOSE_GRACE: Duration = Duration::from_secs(2);
-/// How often it is looked whether they have.
+/// Interval at which closing checks whether those proposals have finished.
 const CLOSE_POLL: Duration = Duration::from_millis(5);
 
-/// A shard's replica: proposes and reads as its leader, follows otherwise.
+/// A shard's replica. It serves proposals and reads while it is the leader, and follows the leader
+/// otherwise.
 pub struct RaftGroup {
-    shared: Arc<Shared>,
+    shared: Arc<ReplicaShared>,
     supervisor: Mutex<Option<JoinHandle<()>>>,
 }
 
@@ -36,66 +37,66 @@ impl RaftGroup {
         let shared = Arc::clone(&supervisor.shared);
         let (first, opened) = oneshot::channel();
         let supervisor = Mutex::new(Some(tokio::spawn(supervisor.run(first))));
-        let lost = || Err(OpenError::Log { reason: "the replica's task ended".to_owned() });
+        let lost = || Err(OpenError::Log { reason: "the replica's task exited".to_owned() });
         let opened = opened.await.unwrap_or_else(|_| lost());
         (Self { shared, supervisor }, opened)
     }
 
-    /// The shard.
+    /// The id of the shard.
     #[must_use]
     pub fn shard(&self) -> ShardId {
         self.shared.shard
     }
 
-    /// The replica.
+    /// The id of this replica.
     #[must_use]
     pub fn replica(&self) -> ReplicaId {
         self.shared.id
     }
 
-    /// How the replica stands.
+    /// The current status of the replica.
     #[must_use]
     pub fn group_status(&self) -> GroupStatus {
         self.shared.status()
     }
 
-    /// Whether this replica leads, or else who does. Cheap: for every request.
+    /// The current leader, as this replica knows it. Cheap enough to call for every request.
     #[must_use]
     pub fn leadership(&self) -> Leadership {
         let replica = self.shared.replica();
         replica.map_or(Leadership::Stopped, |replica| replica.published.leadership())
     }
 
-    /// The term in which this replica leads, if it does.
+    /// The current term if this replica is the leader, and `None` otherwise.
     #[must_use]
     pub fn leads_in(&self) -> Option<u64> {
         self.shared.replica()?.leads_in()
     }
 
-    /// How old what this replica has applied may be: a read without a barrier sees all that was
-    /// acknowledged longer ago, by whichever leader. `None` if that is not known, as long as
-    /// the replica has not caught up since it was started.
+    /// An upper bound on the staleness of this replica: a read without a barrier sees every write
+    /// that any leader acknowledged longer ago than this. `None` until the replica has caught up
+    /// after starting.
     #[must_use]
     pub fn staleness(&self) -> Option<Duration> {
         self.shared.replica()?.staleness()
     }
 
-    /// How long ago this replica last heard from a leader, or from a majority if it leads.
-    /// `None` if that never was. It is no bound on what a read may miss.
+    /// The time since this replica last heard from a leader or, if it is the leader, from a
+    /// majority. `None` if it never has. This is not a bound on staleness.
     #[must_use]
     pub fn since_contact(&self) -> Option<Duration> {
         self.shared.replica()?.published.since_contact()
     }
 
-    /// Whether a read of this replica sees everything that was acknowledged before this call, so
-    /// that it need not wait for [`ShardConsensus::read_barrier`].
+    /// Whether a read from this replica sees every write that was acknowledged before this call, so
+    /// that the read need not wait for [`ShardConsensus::read_barrier`].
     #[must_use]
     pub fn may_read(&self) -> bool {
         self.shared.replica().is_some_and(|replica| replica.published.may_read())
     }
 
-    /// Waits until a read of this replica sees everything that was acknowledged before this
-    /// call. [`ShardConsensus::read_barrier`] is this with [`ReadMode::Lease`].
+    /// Waits until a read from this replica sees every write that was acknowledged before this
+    /// call. [`ShardConsensus::read_barrier`] calls this method with [`ReadMode::Lease`].
     pub fn read_barrier_in(&self, mode: ReadMode) -> ReadBarrier {
         match self.shared.replica() {
             Some(replica) => replica.read_barrier(mode),
@@ -103,13 +104,13 @@ impl RaftGroup {
         }
     }
 
-    /// Changes the group's replicas, if they still are as in `expected`
-    /// ([`GroupStatus::members`]). Returns the name of the new state. Not cancel-safe: a
-    /// change that is given up may come about.
+    /// Changes the group's replicas if the membership still has the version `expected` (see
+    /// [`GroupStatus::members`]), and returns the new version. Not cancel-safe: the change may take
+    /// effect even if the future is dropped.
     ///
     /// # Errors
-    /// [`ChangeError`]; only after [`ChangeError::TimedOut`] and [`ChangeError::Unknown`] may
-    /// something have been changed.
+    /// [`ChangeError`]. The membership may have changed only after [`ChangeError::TimedOut`] or
+    /// [`ChangeError::Unknown`].
     pub async fn change_replicas(
         &self,
         change: ReplicaChange,
@@ -118,19 +119,19 @@ impl RaftGroup {
         change::change_replicas(&self.shared, change, expected).await
     }
 
-    /// Hands the leadership to another voter and waits until it leads. Nothing is served
-    /// meanwhile.
+    /// Transfers leadership to another voter and waits until that voter is the leader. No requests
+    /// are served in the meantime.
     ///
     /// # Errors
-    /// [`ChangeError::NotLeader`], [`ChangeError::NotA`], [`ChangeError::Behind`],
-    /// [`ChangeError::InProgress`]; [`ChangeError::TimedOut`] if some replica still may be
+    /// [`ChangeError::NotLeader`], [`ChangeError::NotA`], [`ChangeError::Behind`] or
+    /// [`ChangeError::InProgress`]. After [`ChangeError::TimedOut`], another replica may still be
     /// elected.
     pub async fn transfer_leader(&self, to: ReplicaId) -> Result<(), ChangeError> {
         change::transfer_leader(&self.shared, to).await
     }
 
-    /// Refuses new proposals, gives those that wait a moment, and ends the replica. A second
-    /// call returns at once.
+    /// Rejects new proposals, gives pending ones a short time to finish, and stops the replica. A
+    /// second call returns immediately.
     pub async fn close(&self) {
         self.shared.queue.close();
         let deadline = Instant::now() + CLOSE_GRACE;
@@ -147,7 +148,7 @@ impl RaftGroup {
         }
     }
 
-    /// Whether proposals are on their way.
+    /// Whether any proposals are queued or in flight.
     fn is_busy(&self) -> bool {
         let replica = self.shared.replica();
         replica.is_some_and(|replica| self.shared.queue.waiting() > 0 || replica.has_proposed())

@@ -1,4 +1,5 @@
-//! Snapshots of a shard, as the consensus asks for them and takes them.
+//! Catches up replicas that are behind: fetches entries from disk, and sends and installs
+//! snapshots.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,28 +10,28 @@ use thiserror::Error;
 
 use super::applying::on_log_error;
 use super::machine::{Position, ReplicaMachine, unreadable};
-use super::proposing::answer;
-use super::replica::{Replica, State};
+use super::proposing::reply_to_proposals;
+use super::replica::{Replica, ReplicaState};
 use super::snapshot::Incoming;
 use super::transfer::{self, Route};
-use super::wire::Address;
+use super::wire::MessageAddress;
 use crate::consensus::ApplyError;
 
-/// Bytes of entries that are read from the disk together for a replica that is behind.
+/// Bytes of entries that are read from disk at a time for a replica that is behind.
 const FETCHED_BYTES: usize = 1 << 20;
-/// How long a replica without room waits before it tries to install a snapshot again.
+/// Delay before a snapshot installation is retried after a transient storage error.
 const DISK_FULL_PAUSE: Duration = Duration::from_millis(250);
 
-/// Why a snapshot was not installed.
+/// The reason why a snapshot was not installed.
 #[derive(Debug, Error)]
 pub(crate) enum NotInstalled {
-    /// It is not that of the replica's leader, or another one is being installed.
-    #[error("the replica does not take it at the moment")]
+    /// The snapshot is not from the replica's leader, or another one is being installed.
+    #[error("the replica cannot accept the snapshot at the moment")]
     Unwanted,
-    /// Its files are not what they were.
-    #[error("it is not whole: {reason}")]
+    /// The snapshot's files are damaged.
+    #[error("the snapshot failed verification: {reason}")]
     Damaged {
-        /// What was found.
+        /// A description of the damage.
         reason: String,
     },
     /// The replica stopped.
@@ -39,7 +40,7 @@ pub(crate) enum NotInstalled {
 }
 
 impl Replica {
-    /// Reads entries that are no longer in memory, for a replica that lacks them.
+    /// Reads entries that are no longer in memory, for a replica that needs them.
     pub(crate) fn fetch(&self, to: ReplicaId, first: LogIndex) {
         let (me, log) = (self.me.clone(), self.log.clone());
         self.runtime.spawn_blocking(move || {
@@ -55,13 +56,13 @@ impl Replica {
     }
 
     /// Sends the shard's files to a replica that is too far behind for the log.
-    pub(crate) fn send_snapshot(&self, to: ReplicaId, state: &State) {
+    pub(crate) fn send_snapshot(&self, to: ReplicaId, state: &ReplicaState) {
         let (Some(me), Some(node)) = (self.me.upgrade(), state.node_of(to)) else { return };
         let (shard, from) = (self.shared.shard, self.shared.id);
         let route = Route {
             transport: self.peers.transport(),
             node,
-            address: Address { shard, from, to },
+            address: MessageAddress { shard, from, to },
             traffic: Arc::clone(&self.traffic),
         };
         let ballot = state.raft.ballot();
@@ -70,14 +71,14 @@ impl Replica {
                 Ok(export) => match transfer::send(&route, ballot, &export).await {
                     Ok(()) => Some(export.index()),
                     Err(error) => {
-                        tracing::debug!(%shard, %to, %error, "a snapshot did not arrive");
+                        tracing::debug!(%shard, %to, %error, "cannot send a snapshot");
                         None
                     }
                 },
                 Err(error @ ApplyError::Quarantined { .. }) => return me.fail(&error),
                 Err(error) => {
-                    // The replica itself is well.
-                    tracing::warn!(%shard, %error, "the shard is not exported");
+                    // The replica itself is healthy.
+                    tracing::warn!(%shard, %error, "cannot export a snapshot");
                     None
                 }
             };
@@ -88,7 +89,7 @@ impl Replica {
         });
     }
 
-    /// Puts a snapshot in the place of what the shard holds, if its sender leads.
+    /// Replaces the shard's data with a snapshot, if the sender is the leader.
     pub(crate) async fn install(
         &self,
         from: ReplicaId,
@@ -99,7 +100,7 @@ impl Replica {
         let decoded = Position::decode(position.clone()).map_err(|_| NotInstalled::Unwanted)?;
         let incoming = Arc::new(incoming);
         let files = Arc::clone(&incoming);
-        let checked = self.machine.beside(move |store| store.check(files.folder())).await;
+        let checked = self.machine.with_store(move |store| store.check(files.folder())).await;
         checked.map_err(|error| NotInstalled::Damaged { reason: error.to_string() })?;
         let wanted = self.on(|state, now| {
             let is_wanted = state.raft.install(now, from, ballot, decoded.log_id);
@@ -115,7 +116,7 @@ impl Replica {
             let (me, incoming) = (self.me.clone(), Arc::clone(&incoming));
             let installing = self.machine.with(move |machine| {
                 let installed = machine.install(incoming.folder(), incoming.position());
-                // As a job of the machine, so that no entry is applied in between.
+                // This runs within the same job, so that no entry is applied in between.
                 if installed.is_ok()
                     && let Some(replica) = me.upgrade()
                 {
@@ -144,7 +145,7 @@ impl Replica {
     ) -> Result<(), ApplyError> {
         self.progress.on_disk_free();
         if machine.position()?.as_ref() != Some(expected) {
-            let reason = "an installed snapshot is at another position".to_owned();
+            let reason = "the installed snapshot has an unexpected position".to_owned();
             return Err(ApplyError::Quarantined { reason });
         }
         let position = Position::decode(expected.clone()).map_err(unreadable)?;
@@ -158,7 +159,7 @@ impl Replica {
             state.raft.on_installed(now, Some(snapshot));
             state.take_proposed(position.log_id, now)
         });
-        answer(waiting.unwrap_or_default(), Vec::new());
+        reply_to_proposals(waiting.unwrap_or_default(), Vec::new());
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! The seam to a shard's state machine, and the position that says how far it is.
+//! The interface to a shard's state machine, and the position that records its progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -14,21 +14,21 @@ use crate::consensus::ApplyError;
 
 const POSITION_VERSION: u8 = 1;
 
-/// A replica's data, as its log sees it.
+/// The state machine to which a replica applies its log.
 ///
-/// A *position* says how far the log is applied. To the machine it is opaque bytes, which it
-/// must write in the same batch as what they stand for, so that whatever survives a loss of
-/// power is a prefix of the log with the position that belongs to it.
+/// A *position* records how far the log has been applied. The machine treats it as opaque bytes,
+/// and must write it in the same batch as the entries that it covers. The state that survives a
+/// power failure is then always a prefix of the log, with the matching position.
 pub trait ReplicaMachine: Send + 'static {
-    /// The position of what is visible; `None` if nothing was ever applied or installed.
+    /// The position of the visible data, or `None` if nothing was ever applied or installed.
     ///
     /// # Errors
-    /// [`ApplyError`], if it cannot be read.
+    /// [`ApplyError`] if the position cannot be read.
     fn position(&self) -> Result<Option<Bytes>, ApplyError>;
 
-    /// Applies entries and takes the position, all visible together when this returns. There
-    /// may be no entry, when only the position moves. One list of outcomes per entry, one
-    /// outcome per command.
+    /// Applies entries and stores the position; both become visible atomically before this method
+    /// returns. `entries` is empty if only the position advances. Returns one list of outcomes per
+    /// entry, with one outcome per command.
     ///
     /// # Errors
     /// [`ApplyError::ReadOnly`] after a transient error such as a full disk: nothing is visible,
@@ -39,52 +39,53 @@ pub trait ReplicaMachine: Send + 'static {
         position: Bytes,
     ) -> Result<Vec<Vec<Outcome>>, ApplyError>;
 
-    /// What the machine writes to.
+    /// The store that the machine writes to.
     fn store(&self) -> Arc<dyn ReplicaStore>;
 
-    /// Replaces everything by what [`ReplicaStore::export`] wrote elsewhere, and
-    /// [`ReplicaStore::check`] found whole. When this returns, it survives a loss of power; a
-    /// crash before that leaves the old data or the new, never a part. The files may be moved
-    /// away.
+    /// Replaces all data with files that [`ReplicaStore::export`] wrote on another replica and that
+    /// [`ReplicaStore::check`] verified. The new data is durable when this method returns. An
+    /// earlier crash leaves either the old data or the new, never a mixture. The implementation may
+    /// move the files.
     ///
     /// # Errors
-    /// [`ApplyError`]; the old data is then still there. After [`ApplyError::ReadOnly`] the
-    /// files must be, too: the same call comes again a little later.
+    /// [`ApplyError`], in which case the old data is intact. After [`ApplyError::ReadOnly`], the
+    /// files must also be intact, because the call is retried shortly.
     fn install(&mut self, from: &Path, position: &Bytes) -> Result<(), ApplyError>;
 }
 
-/// A replica's data, for what takes long: it is done beside the machine, which goes on applying
-/// entries.
+/// Slow operations on a replica's data. They run concurrently with the state machine, which
+/// continues to apply entries.
 pub trait ReplicaStore: Send + Sync + 'static {
-    /// Makes what is visible survive a loss of power, and returns its position, or a later one
-    /// that does.
+    /// Makes the visible data durable, and returns its position or a later durable one.
     ///
     /// # Errors
-    /// [`ApplyError`]; what was applied may be lost.
+    /// [`ApplyError`], in which case applied entries may be lost.
     fn durable_position(&self) -> Result<Option<Bytes>, ApplyError>;
 
-    /// Writes what is visible as files into the folder, which exists and is empty, without
-    /// folders in it. The machine stands still until `on_settled` is called, once, with the
-    /// position of what will be in the files.
+    /// Exports the visible data as files, without subdirectories, into `into`, which is an existing
+    /// empty directory. The state machine is paused until `on_settled` is called. The
+    /// implementation calls it once, with the position of the exported data.
     ///
     /// # Errors
-    /// [`ApplyError`]; the folder is then removed by the caller. The replica goes on, except
-    /// after [`ApplyError::Quarantined`].
+    /// [`ApplyError`], in which case the caller removes the directory. The replica keeps running,
+    /// except after [`ApplyError::Quarantined`].
     fn export(&self, into: &Path, on_settled: &mut dyn FnMut(Bytes)) -> Result<(), ApplyError>;
 
-    /// Reads all of what [`ReplicaStore::export`] wrote elsewhere, and makes sure that it is whole.
+    /// Reads all files that [`ReplicaStore::export`] wrote on another replica, and verifies that
+    /// they are intact.
     ///
     /// # Errors
-    /// [`ApplyError`], if it is not, or cannot be read. The replica goes on.
+    /// [`ApplyError`] if the files are damaged or cannot be read. The replica keeps running.
     fn check(&self, from: &Path) -> Result<(), ApplyError>;
 }
 
-/// Opens the machines of a node's replicas: at start, and again after a replica failed.
+/// Opens the state machines of a node's replicas, at startup and after a replica fails.
 pub trait MachineSource: Send + Sync + 'static {
-    /// The machine of a replica, empty if it never was here.
+    /// Opens the state machine of a replica. The machine is empty if the replica is new to this
+    /// node.
     ///
     /// # Errors
-    /// [`ApplyError`], if there is something that cannot be opened.
+    /// [`ApplyError`] if existing data cannot be opened.
     fn open(
         &self,
         shard: ShardId,
@@ -92,9 +93,9 @@ pub trait MachineSource: Send + Sync + 'static {
     ) -> Result<Box<dyn ReplicaMachine>, ApplyError>;
 }
 
-/// The position to be written into a shard that is fresh, or was kept by a log of another
-/// kind up to `index`: with it the shard starts as a group of one voter, `replica` on `node`,
-/// whose log begins after `index`.
+/// The initial position for a new shard, or for a shard that another kind of log maintained up to
+/// `index`. With this position, the shard starts as a group whose only voter is `replica` on
+/// `node`, and whose log begins after `index`.
 #[must_use]
 pub fn bootstrap_position(replica: ReplicaId, node: NodeId, index: LogIndex) -> Bytes {
     let log_id = LogId::new(Ballot::new(0, replica), index);
@@ -108,12 +109,12 @@ pub fn bootstrap_position(replica: ReplicaId, node: NodeId, index: LogIndex) -> 
 /// The index of the last entry that a position covers.
 ///
 /// # Errors
-/// [`DecodeError`] if the bytes are no position.
+/// [`DecodeError`] if the bytes are not a valid position.
 pub fn position_index(position: &Bytes) -> Result<LogIndex, DecodeError> {
     Position::decode(position.clone()).map(|position| position.log_id.index)
 }
 
-/// How far a log is applied.
+/// The point up to which a replica has applied its log.
 ///
 /// ```text
 /// version u8 = 1 | timestamp zigzag | log id | stored membership
@@ -124,7 +125,7 @@ pub(crate) struct Position {
     pub(crate) log_id: LogId,
     /// The last membership applied.
     pub(crate) membership: StoredMembership,
-    /// The latest instant that any applied command had.
+    /// The latest timestamp of any applied command.
     pub(crate) timestamp: Timestamp,
 }
 
@@ -149,9 +150,9 @@ impl Position {
     }
 }
 
-/// What it means that a machine's position cannot be read.
+/// Converts a failure to decode a state machine's position into an [`ApplyError`].
 pub(crate) fn unreadable(error: DecodeError) -> ApplyError {
-    ApplyError::Quarantined { reason: format!("its position cannot be read: {error}") }
+    ApplyError::Quarantined { reason: format!("cannot read the applied position: {error}") }
 }
 
 #[cfg(test)]

@@ -1,13 +1,13 @@
 //! A shard's log as a Raft group.
 //!
 //! ```text
-//! propose -> proposals ..asked by the log's writer..> proposing ─┐           ┌─> log, then on_durable
-//! read    -> reading ────────────────────────────────────────────┼> replica ─┼─> peers
-//! another node -> receive ───────────────────────────────────────┘           └─> applying -> machine
+//! propose -> proposals ..log writer collects..> proposing ─┐           ┌─> log, then on_durable
+//! read    -> reading ──────────────────────────────────────┼> replica ─┼─> peers
+//! another node -> receive ─────────────────────────────────┘           └─> applying -> machine
 //! ```
 //!
-//! What the replicas of a group agree on, and when, is decided by [`breccia_raft`], which knows
-//! neither disks nor networks; this is what drives it.
+//! [`breccia_raft`] makes all consensus decisions but performs no I/O. This module drives it, and
+//! connects it to the disk and the network.
 
 pub mod codec;
 pub mod log;
@@ -46,9 +46,9 @@ mod receive;
 mod wire;
 
 mod freshness;
+mod proofs;
 mod snapshot;
 mod transfer;
-mod vouchers;
 
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,4 @@
-//! How a replica starts: from what its machine and its log hold.
+//! Starts a replica from the contents of its state machine and its log.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -14,49 +14,49 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 
 use super::clock;
-use super::freshness::{Freshness, Run};
+use super::freshness::{Freshness, RunId};
 use super::log::{GroupLog, LogError, SharedLog};
 use super::machine::{MachineSource, Position, unreadable};
 use super::peers::Peers;
 use super::pool::ApplyPool;
-use super::progress::Progress;
-use super::published::{Published, Seen};
-use super::replica::{Replica, State};
-use super::shared::Shared;
+use super::progress::ApplyProgress;
+use super::proofs::ProofIssuer;
+use super::published::{PublishedState, WatchedState};
+use super::replica::{Replica, ReplicaState};
+use super::shared::ReplicaShared;
 use super::snapshot::Exports;
 use super::transfer::Traffic;
-use super::vouchers::Vouchers;
 use crate::consensus::ApplyError;
 
-/// Bytes of the log that are looked through at a time for members.
+/// Bytes of the log that are read at a time when scanning for membership entries.
 const SCANNED_BYTES: usize = 4 << 20;
 
-/// Why a replica cannot be opened.
+/// The reason why a replica cannot be opened.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum OpenError {
-    /// Its state machine cannot be.
-    #[error("the state machine cannot be opened: {0}")]
+    /// The replica's state machine cannot be opened.
+    #[error("cannot open the state machine: {0}")]
     Machine(#[from] ApplyError),
-    /// Its log cannot be.
-    #[error("the log cannot be opened: {reason}")]
+    /// The replica's log cannot be opened.
+    #[error("cannot open the log: {reason}")]
     Log {
-        /// What was found.
+        /// A description of the cause.
         reason: String,
     },
-    /// The timing contradicts itself.
-    #[error("no leader could be elected with such a timing")]
+    /// The timing parameters are inconsistent.
+    #[error("the timing parameters would not allow a leader to be elected")]
     Timing,
-    /// A folder for snapshots cannot be made.
-    #[error("a folder cannot be made: {reason}")]
+    /// A snapshot directory cannot be created, or an apply thread cannot be started.
+    #[error("cannot create a snapshot directory or start an apply thread: {reason}")]
     Folder {
-        /// Why.
+        /// A description of the cause.
         reason: String,
     },
-    /// Another replica of the shard is on the node already.
-    #[error("{replica} of the shard is on the node already")]
+    /// The node already has another replica of the shard.
+    #[error("this node already has replica {replica} of the shard")]
     Occupied {
-        /// Which.
+        /// The existing replica.
         replica: ReplicaId,
     },
 }
@@ -67,21 +67,24 @@ impl From<LogError> for OpenError {
     }
 }
 
-/// What all replicas of a node share.
-pub(crate) struct Surroundings {
+/// The resources that all replicas of a node share.
+pub(crate) struct NodeContext {
     pub(crate) log: Arc<SharedLog>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) machines: Arc<dyn MachineSource>,
     pub(crate) pool: ApplyPool,
     pub(crate) traffic: Arc<Traffic>,
-    /// Where exports lie.
+    /// The directory for exported snapshots.
     pub(crate) outgoing: PathBuf,
 }
 
-impl Surroundings {
+impl NodeContext {
     /// Starts a run of a replica.
-    pub(crate) async fn open(&self, shared: &Arc<Shared>) -> Result<Arc<Replica>, OpenError> {
-        let Shared { shard, id, timing, .. } = **shared;
+    pub(crate) async fn open(
+        &self,
+        shared: &Arc<ReplicaShared>,
+    ) -> Result<Arc<Replica>, OpenError> {
+        let ReplicaShared { shard, id, timing, .. } = **shared;
         let machine = self.pool.open(Arc::clone(&self.machines), shard, id).await?;
         let position = machine.with(|machine| machine.position()).await?;
         let position = position.map(Position::decode).transpose().map_err(unreadable)?;
@@ -91,9 +94,9 @@ impl Surroundings {
         let lost = |error: tokio::task::JoinError| OpenError::Log { reason: error.to_string() };
         let (log, restored) = opened.map_err(lost)??;
         shared.clock.advance_past(position.timestamp);
-        let progress = Arc::new(Progress::default());
-        // What a machine holds when it is opened has not all survived: it may have been opened
-        // before, by the same process.
+        let progress = Arc::new(ApplyProgress::default());
+        // The data in a newly opened state machine is not necessarily durable, because the same
+        // process may have had it open before.
         progress.on_durable(restored.log.base().index);
         progress.on_applied(position.log_id.index);
         progress.on_bytes_applied(usize::try_from(log.bytes()).unwrap_or(usize::MAX));
@@ -106,14 +109,14 @@ impl Surroundings {
             peers: Arc::clone(&self.peers),
             traffic: Arc::clone(&self.traffic),
             runtime: Handle::current(),
-            freshness: Freshness::start(Run::new(rand::random()), Arc::clone(&progress)),
+            freshness: Freshness::start(RunId::new(rand::random()), Arc::clone(&progress)),
             progress,
             exports: Arc::new(exports),
-            published: Published::default(),
-            is_asked: AtomicBool::new(false),
+            published: PublishedState::default(),
+            is_supply_requested: AtomicBool::new(false),
             moved: Notify::new(),
             ended: watch::Sender::new(None),
-            state: Mutex::new(State::new(raft, position)),
+            state: Mutex::new(ReplicaState::new(raft, position)),
             me: me.clone(),
         }))
     }
@@ -124,7 +127,7 @@ impl Surroundings {
     }
 }
 
-impl State {
+impl ReplicaState {
     fn new(raft: Raft, position: Position) -> Self {
         Self {
             raft,
@@ -136,15 +139,15 @@ impl State {
             stuck_since: None,
             unready_since: None,
             reads: Vec::new(),
-            vouchers: Vouchers::default(),
+            proofs: ProofIssuer::default(),
             last_led_at: None,
             addresses: BTreeMap::new(),
-            seen: Seen::default(),
+            seen: WatchedState::default(),
         }
     }
 }
 
-/// Reads what a replica's log holds, and brings it to where the machine is. Blocks.
+/// Reads a replica's log and aligns it with the state machine's position. Blocks on disk I/O.
 fn restore(
     log: &SharedLog,
     shard: ShardId,
@@ -157,12 +160,15 @@ fn restore(
     let ids = match ids {
         Some(ids) if ids.base().index > applied.index => {
             let first = ids.base().index;
-            let reason = format!("it begins after {first}, and the shard holds only {applied}");
+            let reason = format!(
+                "it begins after entry {first}, but the shard has applied only up to {applied}"
+            );
             return Err(OpenError::Log { reason });
         }
         Some(ids) if ids.has(applied) => ids,
-        // The shard is ahead: of a snapshot whose log was not begun yet, or of a log that was not
-        // synced. What the log has beyond is not known to follow.
+        // The shard is ahead of the log, either because the log was not yet reset after a snapshot
+        // or because the log was not synced. Any later entries in the log are not known to follow
+        // the shard's position.
         _ => {
             log.begin(applied)?;
             LogIds::new(applied)
@@ -173,7 +179,7 @@ fn restore(
     Ok((log, Restored { promised, log: ids, applied: applied.index, membership, memberships }))
 }
 
-/// The memberships that the log brings after an entry.
+/// The memberships in the entries after index `applied`.
 fn memberships_after(
     log: &GroupLog,
     applied: LogIndex,

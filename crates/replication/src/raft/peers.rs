@@ -1,12 +1,12 @@
-//! The ways from this node's replicas to those of other nodes.
+//! Outgoing message streams from this node's replicas to those on other nodes.
 //!
-//! All shards share one stream to each node, and one more for long entries, which would hold up the
-//! heartbeats of all. Whatever gathers while a frame is being sent goes into the next, so that the
-//! more there is to say, the less each message costs.
+//! All shards share one stream to each node, plus a second one for long messages, which would
+//! otherwise delay every shard's heartbeats. Messages that accumulate while a frame is being sent
+//! go into the next frame, so the cost per message falls as the load rises.
 //!
-//! What cannot be sent is dropped: the consensus says it again. It misses long entries late, so it is
-//! told when some were dropped. A node that cannot be reached is tried with growing pauses, and costs
-//! nothing in between.
+//! Messages that cannot be sent are dropped, and Raft sends them again. Raft would detect the loss
+//! of a long message late, so it is notified when one is dropped. An unreachable node is retried
+//! with exponential backoff, and costs nothing between attempts.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
@@ -20,123 +20,126 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
-use super::freshness::{Stamp, Voucher};
-use super::receive::Receiver;
-use super::wire::{self, Address};
+use super::freshness::{FreshnessProof, ReplicaStamp};
+use super::receive::PeerReceiver;
+use super::wire::{self, MessageAddress};
 
-/// The pauses between attempts to reach a node: this, doubling, up to the longest.
+/// Initial delay between attempts to reach a node. The delay doubles up to [`PAUSE_MAX`].
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// How long opening a stream may take.
+/// Timeout for opening a stream.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Bytes of messages after which a frame is closed.
 const FRAME_BYTES: usize = 512 << 10;
-/// Bytes that may wait for a node, beyond which messages are dropped. One may exceed it. Long ones
-/// are not counted: there is one of each shard at most, and its entries are in memory anyway.
+/// Bytes that may be queued for a node before messages are dropped. A single message may exceed
+/// this limit. Long messages are not counted: there is at most one per shard, and its entries are
+/// in memory anyway.
 const WAITING_BYTES_MAX: usize = 32 << 20;
-/// What a message takes apart from its entries.
-const PARCEL_BYTES: usize = 64;
+/// Estimated size of a message without its entries.
+const MESSAGE_OVERHEAD_BYTES: usize = 64;
 
-/// A message on its way, with what goes with it so that replicas know how old they are.
+/// A Raft message with its address and the data from which replicas determine their staleness.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Parcel {
+pub(crate) struct PeerMessage {
     pub(crate) shard: ShardId,
     pub(crate) from: ReplicaId,
     pub(crate) to: ReplicaId,
     pub(crate) message: Message,
-    pub(crate) voucher: Option<Voucher>,
-    pub(crate) stamp: Stamp,
+    pub(crate) proof: Option<FreshnessProof>,
+    pub(crate) stamp: ReplicaStamp,
 }
 
-/// The ways to all nodes.
+/// The outgoing message queues for all other nodes.
 pub(crate) struct Peers {
     transport: Arc<dyn Transport>,
     runtime: Handle,
-    /// Told when a way was opened.
-    receiver: OnceLock<Weak<Receiver>>,
-    ways: Mutex<BTreeMap<(NodeId, IsLong), Arc<Way>>>,
+    /// Notified when messages to a node may have been lost.
+    receiver: OnceLock<Weak<PeerReceiver>>,
+    queues: Mutex<BTreeMap<(NodeId, IsLong), Arc<PeerQueue>>>,
 }
 
 type IsLong = bool;
 
-/// What waits for one node.
+/// The outgoing queue of one stream to one node.
 #[derive(Default)]
-struct Way {
-    waiting: Mutex<Waiting>,
+struct PeerQueue {
+    waiting: Mutex<PendingMessages>,
     arrived: Notify,
 }
 
 #[derive(Default)]
-struct Waiting {
-    parcels: Vec<Parcel>,
+struct PendingMessages {
+    messages: Vec<PeerMessage>,
     bytes: usize,
-    /// The node cannot be reached for now.
+    /// Whether the node is currently unreachable.
     is_down: bool,
     is_closed: bool,
 }
 
-impl Parcel {
+impl PeerMessage {
     pub(crate) fn bytes(&self) -> usize {
         let entries = match &self.message {
             Message::Append(append) => append.entries.iter().map(LogEntry::bytes).sum(),
             _ => 0,
         };
-        PARCEL_BYTES + entries
+        MESSAGE_OVERHEAD_BYTES + entries
     }
 
-    /// Whether it has a way of its own.
+    /// Whether this message uses the stream for long messages.
     pub(crate) fn is_long(&self) -> bool {
         self.bytes() > LONG_MESSAGE_BYTES
     }
 
-    pub(crate) const fn address(&self) -> Address {
-        Address { shard: self.shard, from: self.from, to: self.to }
+    pub(crate) const fn address(&self) -> MessageAddress {
+        MessageAddress { shard: self.shard, from: self.from, to: self.to }
     }
 }
 
 impl Peers {
-    /// No way yet. To be called within the runtime that is to carry them.
+    /// Creates the set without any queues. Must be called within the runtime that will run the
+    /// sender tasks.
     pub(crate) fn new(transport: Arc<dyn Transport>) -> Self {
-        let (receiver, ways) = (OnceLock::new(), Mutex::default());
-        Self { transport, runtime: Handle::current(), receiver, ways }
+        let (receiver, queues) = (OnceLock::new(), Mutex::default());
+        Self { transport, runtime: Handle::current(), receiver, queues }
     }
 
-    /// Names who is told when a way was opened anew.
-    pub(crate) fn report_to(&self, receiver: &Arc<Receiver>) {
-        // A second call would name the same.
+    /// Sets the receiver to notify when messages may have been lost.
+    pub(crate) fn report_to(&self, receiver: &Arc<PeerReceiver>) {
+        // A second call would pass the same receiver.
         let _ = self.receiver.set(Arc::downgrade(receiver));
     }
 
-    /// What carries the ways.
+    /// The transport that carries the streams.
     pub(crate) fn transport(&self) -> Arc<dyn Transport> {
         Arc::clone(&self.transport)
     }
 
     /// Sends a message, or drops it.
-    pub(crate) fn send(&self, node: NodeId, parcel: Parcel) {
-        self.way(node, false).push(parcel);
+    pub(crate) fn send(&self, node: NodeId, message: PeerMessage) {
+        self.queue(node, false).push(message);
     }
 
-    /// Sends a long message, or drops it. One that is needed for a majority goes before others.
-    pub(crate) fn send_long(&self, node: NodeId, parcel: Parcel, is_needed: bool) {
-        self.way(node, true).push_long(parcel, is_needed);
+    /// Sends a long message, or drops it. A message that is needed for a majority goes to the front
+    /// of the queue.
+    pub(crate) fn send_long(&self, node: NodeId, message: PeerMessage, is_needed: bool) {
+        self.queue(node, true).push_long(message, is_needed);
     }
 
-    fn way(&self, node: NodeId, is_long: IsLong) -> Arc<Way> {
-        let mut ways = self.ways.lock();
-        let way = ways.entry((node, is_long)).or_insert_with(|| {
-            let way = Arc::new(Way::default());
-            self.runtime.spawn(Carrier::new(self, node, is_long, &way).run());
-            way
+    fn queue(&self, node: NodeId, is_long: IsLong) -> Arc<PeerQueue> {
+        let mut queues = self.queues.lock();
+        let queue = queues.entry((node, is_long)).or_insert_with(|| {
+            let queue = Arc::new(PeerQueue::default());
+            self.runtime.spawn(PeerSender::new(self, node, is_long, &queue).run());
+            queue
         });
-        Arc::clone(way)
+        Arc::clone(queue)
     }
 
-    /// Ends all ways.
+    /// Closes all queues.
     pub(crate) fn close(&self) {
-        for way in self.ways.lock().values() {
-            way.waiting.lock().is_closed = true;
-            way.arrived.notify_one();
+        for queue in self.queues.lock().values() {
+            queue.waiting.lock().is_closed = true;
+            queue.arrived.notify_one();
         }
     }
 }
@@ -147,41 +150,42 @@ impl Drop for Peers {
     }
 }
 
-impl Way {
-    fn push(&self, parcel: Parcel) {
-        let bytes = parcel.bytes();
+impl PeerQueue {
+    fn push(&self, message: PeerMessage) {
+        let bytes = message.bytes();
         let mut waiting = self.waiting.lock();
         let is_full = waiting.bytes > 0 && waiting.bytes + bytes > WAITING_BYTES_MAX;
         if waiting.is_down || waiting.is_closed || is_full {
             return;
         }
-        let was_empty = waiting.parcels.is_empty();
+        let was_empty = waiting.messages.is_empty();
         waiting.bytes += bytes;
-        waiting.parcels.push(parcel);
+        waiting.messages.push(message);
         drop(waiting);
         if was_empty {
             self.arrived.notify_one();
         }
     }
 
-    /// In the place of what waits for the same replica, which was given up.
-    fn push_long(&self, parcel: Parcel, is_needed: bool) {
+    /// Queues a long message. It replaces any queued message for the same replica, which Raft has
+    /// already given up on.
+    fn push_long(&self, message: PeerMessage, is_needed: bool) {
         let mut waiting = self.waiting.lock();
         if waiting.is_down || waiting.is_closed {
             return;
         }
-        let place = waiting.parcels.iter().position(|waits| waits.address() == parcel.address());
+        let place = waiting.messages.iter().position(|waits| waits.address() == message.address());
         if let Some(place) = place {
-            waiting.parcels.remove(place);
+            waiting.messages.remove(place);
         }
-        let at = if is_needed { 0 } else { place.unwrap_or(waiting.parcels.len()) };
-        waiting.parcels.insert(at, parcel);
-        waiting.bytes = waiting.parcels.iter().map(Parcel::bytes).sum();
+        let at = if is_needed { 0 } else { place.unwrap_or(waiting.messages.len()) };
+        waiting.messages.insert(at, message);
+        waiting.bytes = waiting.messages.iter().map(PeerMessage::bytes).sum();
         drop(waiting);
         self.arrived.notify_one();
     }
 
-    /// Waits until something waits. `false` when the way is closed.
+    /// Waits until a message is queued. Returns `false` if the queue is closed.
     async fn arrived(&self) -> bool {
         loop {
             {
@@ -189,37 +193,37 @@ impl Way {
                 if waiting.is_closed {
                     return false;
                 }
-                if !waiting.parcels.is_empty() {
+                if !waiting.messages.is_empty() {
                     return true;
                 }
             }
-            // A notification that came since the look is kept for this wait.
+            // A notification that arrived since the check above is stored for this wait.
             self.arrived.notified().await;
         }
     }
 
-    /// What goes into the next frame.
-    fn take(&self) -> Vec<Parcel> {
+    /// Takes the messages for the next frame.
+    fn take(&self) -> Vec<PeerMessage> {
         let mut waiting = self.waiting.lock();
         let mut bytes = 0;
-        let fits = waiting.parcels.iter().take_while(|parcel| {
+        let fits = waiting.messages.iter().take_while(|message| {
             let fits = bytes < FRAME_BYTES;
-            bytes += parcel.bytes();
+            bytes += message.bytes();
             fits
         });
         let count = fits.count();
-        let taken: Vec<_> = waiting.parcels.drain(..count).collect();
-        let left = waiting.bytes.saturating_sub(taken.iter().map(Parcel::bytes).sum());
+        let taken: Vec<_> = waiting.messages.drain(..count).collect();
+        let left = waiting.bytes.saturating_sub(taken.iter().map(PeerMessage::bytes).sum());
         waiting.bytes = left;
         taken
     }
 
-    /// Drops what waits, and what comes for a while.
-    async fn rest(&self, pause: Duration) {
+    /// Drops the queued messages, and all that arrive during `pause`.
+    async fn back_off(&self, pause: Duration) {
         let set = |is_down: bool| {
             let mut waiting = self.waiting.lock();
             let is_closed = waiting.is_closed;
-            *waiting = Waiting { is_down, is_closed, ..Waiting::default() };
+            *waiting = PendingMessages { is_down, is_closed, ..PendingMessages::default() };
         };
         set(true);
         tokio::time::sleep(pause).await;
@@ -227,70 +231,73 @@ impl Way {
     }
 }
 
-/// Carries what waits for a node there.
-struct Carrier {
+/// The task that sends the messages of one queue to its node.
+struct PeerSender {
     transport: Arc<dyn Transport>,
-    receiver: Option<Weak<Receiver>>,
+    receiver: Option<Weak<PeerReceiver>>,
     node: NodeId,
     lane: Lane,
-    way: Arc<Way>,
+    queue: Arc<PeerQueue>,
 }
 
-impl Carrier {
-    fn new(peers: &Peers, node: NodeId, is_long: bool, way: &Arc<Way>) -> Self {
+impl PeerSender {
+    fn new(peers: &Peers, node: NodeId, is_long: bool, queue: &Arc<PeerQueue>) -> Self {
         Self {
             transport: Arc::clone(&peers.transport),
             receiver: peers.receiver.get().cloned(),
             node,
             lane: if is_long { Lane::Bulk } else { Lane::Control },
-            way: Arc::clone(way),
+            queue: Arc::clone(queue),
         }
     }
 
     async fn run(self) {
         let mut pause = PAUSE_MIN;
-        while self.way.arrived().await {
+        while self.queue.arrived().await {
             let open = Open { method: wire::MESSAGES, header: Bytes::new(), lane: self.lane };
             let opening = self.transport.open(self.node, open);
             match tokio::time::timeout(OPEN_TIMEOUT, opening).await {
                 Ok(Ok(duplex)) => {
                     pause = PAUSE_MIN;
                     if self.lane == Lane::Control {
-                        self.tell_of_loss();
+                        self.report_loss();
                     }
-                    self.carry(duplex).await;
+                    self.send_frames(duplex).await;
                 }
-                Ok(Err(error)) => tracing::debug!(node = %self.node, %error, "not reached"),
-                Err(_) => tracing::debug!(node = %self.node, "not reached in time"),
+                Ok(Err(error)) => {
+                    tracing::debug!(node = %self.node, %error, "cannot reach the node")
+                }
+                Err(_) => tracing::debug!(node = %self.node, "timed out connecting to the node"),
             }
-            self.way.rest(pause).await;
+            self.queue.back_off(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
-            // Short ones are missed soon, and would only be lost again.
+            // The loss of short messages is detected quickly, and resending them now would only
+            // lose them again.
             if self.lane == Lane::Bulk {
-                self.tell_of_loss();
+                self.report_loss();
             }
         }
     }
 
-    /// Tells the replicas that what they have sent to the node may be lost.
-    fn tell_of_loss(&self) {
+    /// Notifies the replicas that their messages to the node may have been lost.
+    fn report_loss(&self) {
         if let Some(receiver) = self.receiver.as_ref().and_then(Weak::upgrade) {
             receiver.on_lost(self.node);
         }
     }
 
-    /// Sends frames until the stream breaks or the way is closed.
-    async fn carry(&self, duplex: Duplex) {
+    /// Sends frames until the stream breaks or the queue is closed.
+    async fn send_frames(&self, duplex: Duplex) {
         let Duplex { sender, mut receiver } = duplex;
         loop {
             tokio::select! {
-                // The other side says nothing: the stream is lost.
+                // The other node never sends on this stream, so any result means that it is broken.
                 _ = receiver.receive() => return,
-                is_open = self.way.arrived() => if !is_open {
+                is_open = self.queue.arrived() => if !is_open {
                     return;
                 }
             }
-            let frame = wire::encode_frame(&self.way.take());
+            let frame = wire::encode_frame(&self.queue.take());
             if sender.send(frame).await.is_err() {
                 return;
             }
@@ -306,7 +313,7 @@ mod tests {
 
     #[test]
     fn a_long_message_that_is_needed_for_a_majority_goes_before_all_others() {
-        let way = Way::default();
+        let queue = PeerQueue::default();
         for (shard, is_needed, expected) in [
             (1, false, &[1_u32][..]),
             (2, false, &[1, 2]),
@@ -316,17 +323,18 @@ mod tests {
             (2, true, &[2, 3, 1]),
         ] {
             let replica = ReplicaId::new(1);
-            let parcel = Parcel {
+            let message = PeerMessage {
                 shard: ShardId::new(shard),
                 from: replica,
                 to: replica,
                 message: Message::TakeOver { ballot: Ballot::new(1, replica) },
-                voucher: None,
-                stamp: Stamp::default(),
+                proof: None,
+                stamp: ReplicaStamp::default(),
             };
-            way.push_long(parcel, is_needed);
-            let waiting = way.waiting.lock();
-            let order: Vec<_> = waiting.parcels.iter().map(|parcel| parcel.shard.get()).collect();
+            queue.push_long(message, is_needed);
+            let waiting = queue.waiting.lock();
+            let order: Vec<_> =
+                waiting.messages.iter().map(|message| message.shard.get()).collect();
             assert_eq!(order, expected, "{shard} {is_needed}");
         }
     }

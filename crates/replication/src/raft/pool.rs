@@ -1,5 +1,5 @@
-//! The threads on which state machines run, so that a stalled write never holds up the
-//! runtime that carries heartbeats and votes.
+//! Runs state machines on dedicated threads, so that a stalled write never blocks the runtime that
+//! handles heartbeats and votes.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,12 +9,12 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use super::machine::{MachineSource, ReplicaMachine, ReplicaStore};
-use super::threads::Threads;
+use super::threads::ApplyThreads;
 use crate::consensus::ApplyError;
 
-/// A few threads that apply entries, of each shard on one at a time.
+/// A pool of threads that apply entries. Each shard uses one thread at a time.
 pub struct ApplyPool {
-    threads: Arc<Threads>,
+    threads: Arc<ApplyThreads>,
 }
 
 impl fmt::Debug for ApplyPool {
@@ -24,56 +24,57 @@ impl fmt::Debug for ApplyPool {
 }
 
 impl ApplyPool {
-    /// Starts the threads, at least one. They end when the pool and all replicas that use it
-    /// are gone.
+    /// Starts `threads` threads, but at least one. They exit when the pool and all replicas that
+    /// use it have been dropped.
     ///
     /// # Errors
-    /// The operating system's, if a thread cannot be started.
+    /// The operating system's error, if a thread cannot be started.
     pub fn start(threads: usize) -> std::io::Result<Self> {
-        Ok(Self { threads: Arc::new(Threads::start(threads)?) })
+        Ok(Self { threads: Arc::new(ApplyThreads::start(threads)?) })
     }
 
-    /// Opens a replica's machine, after all jobs of the shard's last one.
+    /// Opens a replica's state machine, after all jobs of the shard's previous machine have
+    /// finished.
     pub(crate) async fn open(
         &self,
         source: Arc<dyn MachineSource>,
         shard: ShardId,
         replica: ReplicaId,
     ) -> Result<MachineHandle, ApplyError> {
-        let jobs = Jobs { threads: Arc::clone(&self.threads), shard };
+        let jobs = ShardJobs { threads: Arc::clone(&self.threads), shard };
         let machine = run(&jobs, move || source.open(shard, replica)).await??;
         Ok(MachineHandle { jobs, machine: Arc::new(Mutex::new(Some(machine))) })
     }
 }
 
-/// Where the jobs of a shard go.
+/// The destination of one shard's jobs.
 #[derive(Clone)]
-struct Jobs {
-    threads: Arc<Threads>,
+struct ShardJobs {
+    threads: Arc<ApplyThreads>,
     shard: ShardId,
 }
 
-/// A replica's machine and the threads it runs on.
+/// A replica's state machine and the threads that it runs on.
 #[derive(Clone)]
 pub(crate) struct MachineHandle {
-    jobs: Jobs,
-    /// Locked by its jobs, and by whoever wants the machine to stand still for a moment. Empty
-    /// once it is retired.
+    jobs: ShardJobs,
+    /// The state machine, or `None` once it is retired. It is locked by its jobs, and by callers
+    /// that pause it briefly.
     machine: Arc<Mutex<Option<Box<dyn ReplicaMachine>>>>,
 }
 
-/// A machine that stands still until this is dropped.
-pub(crate) struct Held<'a>(MutexGuard<'a, Option<Box<dyn ReplicaMachine>>>);
+/// A guard that keeps a state machine paused until it is dropped.
+pub(crate) struct HeldMachine<'a>(MutexGuard<'a, Option<Box<dyn ReplicaMachine>>>);
 
-impl Held<'_> {
-    /// What the machine writes to.
+impl HeldMachine<'_> {
+    /// The store that the machine writes to.
     pub(crate) fn store(&self) -> Result<Arc<dyn ReplicaStore>, ApplyError> {
         self.0.as_ref().map(|machine| machine.store()).ok_or_else(closed)
     }
 }
 
 impl MachineHandle {
-    /// Runs a job on the machine, after all that were given before.
+    /// Runs a job on the machine after all earlier jobs, and returns its result.
     pub(crate) async fn with<T: Send + 'static>(
         &self,
         job: impl FnOnce(&mut dyn ReplicaMachine) -> Result<T, ApplyError> + Send + 'static,
@@ -86,13 +87,14 @@ impl MachineHandle {
         run(&self.jobs, job).await?
     }
 
-    /// Waits until the machine has done what it is at, and holds it there. Blocks.
-    pub(crate) fn hold(&self) -> Held<'_> {
-        Held(self.machine.lock())
+    /// Blocks until the machine has finished its current job, and then keeps it paused.
+    pub(crate) fn hold(&self) -> HeldMachine<'_> {
+        HeldMachine(self.machine.lock())
     }
 
-    /// Does what may take long with the machine's store, beside the machine.
-    pub(crate) async fn beside<T: Send + 'static>(
+    /// Runs a slow job on the machine's store, on a blocking thread and concurrently with the
+    /// machine.
+    pub(crate) async fn with_store<T: Send + 'static>(
         &self,
         job: impl FnOnce(&dyn ReplicaStore) -> Result<T, ApplyError> + Send + 'static,
     ) -> Result<T, ApplyError> {
@@ -100,7 +102,7 @@ impl MachineHandle {
         tokio::task::spawn_blocking(move || job(store.as_ref())).await.map_err(|_| lost())?
     }
 
-    /// Has a job run on the machine, after all that were given before.
+    /// Queues a job to run on the machine after all earlier jobs, without waiting for it.
     pub(crate) fn start(&self, job: impl FnOnce(&mut dyn ReplicaMachine) + Send + 'static) {
         let machine = Arc::clone(&self.machine);
         self.jobs.threads.push(self.jobs.shard, move || {
@@ -110,22 +112,22 @@ impl MachineHandle {
         });
     }
 
-    /// Drops the machine, after all jobs that were given before. When this returns, nothing
-    /// that is still left of the replica's run can touch its data, and it may be opened again.
+    /// Drops the machine after all earlier jobs. When this method returns, no remaining part of the
+    /// replica's run can access its data, so the data may be opened again.
     pub(crate) async fn retire(&self) {
         let machine = Arc::clone(&self.machine);
-        // A panic while it is dropped leaves it dropped.
+        // The machine is gone even if dropping it panics.
         let _ = run(&self.jobs, move || drop(machine.lock().take())).await;
     }
 }
 
 async fn run<T: Send + 'static>(
-    jobs: &Jobs,
+    jobs: &ShardJobs,
     job: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ApplyError> {
     let (reply, result) = oneshot::channel();
     jobs.threads.push(jobs.shard, move || {
-        // The replica may have been closed meanwhile.
+        // The replica may have been closed in the meantime.
         let _ = reply.send(job());
     });
     result.await.map_err(|_| lost())

@@ -1,13 +1,13 @@
-//! What a running replica's state machine has got done, for those who watch it.
+//! The progress of a running replica's state machine.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use breccia_types::LogIndex;
 use parking_lot::Mutex;
 
-/// Written by whoever applies entries.
+/// Progress that the apply jobs publish for other tasks to read.
 #[derive(Debug, Default)]
-pub(crate) struct Progress {
+pub(crate) struct ApplyProgress {
     applied: AtomicU64,
     durable: AtomicU64,
     /// Bytes of entries applied since the replica was opened.
@@ -16,7 +16,7 @@ pub(crate) struct Progress {
     disk_full: Mutex<Option<String>>,
 }
 
-impl Progress {
+impl ApplyProgress {
     pub(crate) fn on_applied(&self, index: LogIndex) {
         self.applied.store(index.get(), Ordering::Release);
     }
@@ -62,7 +62,7 @@ impl Progress {
         self.closing.load(Ordering::Acquire)
     }
 
-    /// Why entries wait to be applied, if they wait for room.
+    /// The transient storage error that prevents entries from being applied, if there is one.
     pub(crate) fn disk_full(&self) -> Option<String> {
         self.disk_full.lock().clone()
     }

@@ -1,4 +1,4 @@
-//! What waits for a shard's log: bounded in commands per shard and in bytes per node.
+//! The queue of proposals for a shard's log, limited in commands per shard and in bytes per node.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,18 +14,18 @@ use tokio::sync::oneshot;
 
 use crate::consensus::{Proposal, ProposeError};
 
-/// Bytes of commands that wait or are on their way to a majority, in all shards of the node.
+/// The bytes of commands that are queued or being replicated, across all shards of the node.
 #[derive(Debug, Default)]
 pub(crate) struct ByteBudget(AtomicUsize);
 
-/// What the commands of an entry take of the budget; given back when dropped.
+/// An entry's share of the byte budget, which is released on drop.
 #[derive(Debug)]
-struct Charge {
+struct BudgetCharge {
     budget: Arc<ByteBudget>,
     bytes: usize,
 }
 
-impl Drop for Charge {
+impl Drop for BudgetCharge {
     fn drop(&mut self) {
         self.budget.0.fetch_sub(self.bytes, Ordering::AcqRel);
     }
@@ -43,32 +43,32 @@ impl ByteBudget {
 
 /// The queue in front of a shard's log.
 pub(crate) struct ProposalQueue {
-    state: Mutex<State>,
+    state: Mutex<QueueState>,
     budget: Arc<ByteBudget>,
 }
 
 #[derive(Default)]
-struct State {
-    waiting: VecDeque<Waiting>,
-    /// How many commands these have.
+struct QueueState {
+    waiting: VecDeque<QueuedProposal>,
+    /// The total number of commands in `waiting`.
     commands: usize,
     is_closed: bool,
 }
 
-/// Commands that were proposed together, and where their outcomes go.
-struct Waiting {
+/// Commands that were proposed together, with the channel for their outcomes.
+struct QueuedProposal {
     commands: Vec<Command>,
-    reply: Reply,
+    reply: OutcomeSender,
 }
 
-/// Where the outcomes of a proposal go.
-type Reply = oneshot::Sender<Result<Vec<Outcome>, ProposeError>>;
+/// The channel that receives the outcomes of a proposal.
+type OutcomeSender = oneshot::Sender<Result<Vec<Outcome>, ProposeError>>;
 
-/// Who expects to hear of an entry.
-pub(crate) struct Expecting {
-    /// How many outcomes each proposal has, and where they go.
-    proposals: Vec<(usize, Reply)>,
-    _charge: Charge,
+/// The channels of all proposals in one entry.
+pub(crate) struct PendingReplies {
+    /// The number of commands in each proposal, and its channel.
+    proposals: Vec<(usize, OutcomeSender)>,
+    _charge: BudgetCharge,
 }
 
 impl ProposalQueue {
@@ -76,7 +76,7 @@ impl ProposalQueue {
         Self { state: Mutex::default(), budget }
     }
 
-    /// Queues commands, or refuses them at once.
+    /// Queues commands, or rejects them immediately.
     pub(crate) fn push(&self, commands: Vec<Command>) -> Proposal {
         let (reply, receiver) = oneshot::channel();
         let mut state = self.state.lock();
@@ -87,51 +87,51 @@ impl ProposalQueue {
         if bytes > PROPOSAL_BYTES_MAX {
             return Proposal::refused(ProposeError::TooLarge { commands: commands.len(), bytes });
         }
-        // However many commands they are, they may wait alone.
+        // An empty queue accepts a proposal with any number of commands.
         let has_room =
             state.commands == 0 || state.commands + commands.len() <= PROPOSALS_WAITING_MAX;
         if !has_room || !self.budget.take(bytes) {
             return Proposal::refused(ProposeError::Busy);
         }
         state.commands += commands.len();
-        state.waiting.push_back(Waiting { commands, reply });
+        state.waiting.push_back(QueuedProposal { commands, reply });
         Proposal::waiting(receiver)
     }
 
-    /// Takes the commands of the next entry, if any wait: whole proposals, in order. Their bytes
-    /// count until they are answered.
-    pub(crate) fn take_entry(&self) -> Option<(Vec<Command>, Expecting)> {
+    /// Takes the commands for the next entry, if any are queued: whole proposals, in order. Their
+    /// bytes count against the budget until the replies are sent.
+    pub(crate) fn take_entry(&self) -> Option<(Vec<Command>, PendingReplies)> {
         let (taken, bytes) = self.state.lock().take_entry();
         let (mut all, mut proposals) = (Vec::new(), Vec::with_capacity(taken.len()));
-        for Waiting { commands, reply } in taken {
+        for QueuedProposal { commands, reply } in taken {
             proposals.push((commands.len(), reply));
             all.extend(commands);
         }
-        let charge = Charge { budget: Arc::clone(&self.budget), bytes };
-        (!proposals.is_empty()).then_some((all, Expecting { proposals, _charge: charge }))
+        let charge = BudgetCharge { budget: Arc::clone(&self.budget), bytes };
+        (!proposals.is_empty()).then_some((all, PendingReplies { proposals, _charge: charge }))
     }
 
-    /// Answers everything that waits with an error.
+    /// Fails all queued proposals with `error`.
     pub(crate) fn refuse_all(&self, error: &ProposeError) {
-        while let Some((_, expecting)) = self.take_entry() {
-            expecting.answer(Err(error.clone()));
+        while let Some((_, replies)) = self.take_entry() {
+            replies.send(Err(error.clone()));
         }
     }
 
-    /// Refuses what comes from now on; what waits may still be taken.
+    /// Rejects all further proposals. Queued proposals can still be taken.
     pub(crate) fn close(&self) {
         self.state.lock().is_closed = true;
     }
 
-    /// How many commands wait.
+    /// The number of queued commands.
     pub(crate) fn waiting(&self) -> usize {
         self.state.lock().commands
     }
 }
 
-impl State {
-    /// Takes what the next entry holds, and the bytes that leave the queue with it.
-    fn take_entry(&mut self) -> (Vec<Waiting>, usize) {
+impl QueueState {
+    /// Removes the proposals for the next entry, and returns them with their size in bytes.
+    fn take_entry(&mut self) -> (Vec<QueuedProposal>, usize) {
         let (mut taken, mut commands, mut bytes) = (Vec::new(), 0, 0);
         while let Some(next) = self.waiting.front() {
             let next_bytes = bytes_of(&next.commands);
@@ -149,27 +149,27 @@ impl State {
     }
 }
 
-impl Expecting {
-    /// How many proposals the entry has.
+impl PendingReplies {
+    /// The number of proposals in the entry.
     pub(crate) const fn proposals(&self) -> usize {
         self.proposals.len()
     }
 
-    /// Gives each proposal its outcomes, or all of them the error.
-    pub(crate) fn answer(self, result: Result<Vec<Outcome>, ProposeError>) {
+    /// Sends each proposal its outcomes, or sends the error to all of them.
+    pub(crate) fn send(self, result: Result<Vec<Outcome>, ProposeError>) {
         let mut outcomes = result.map(Vec::into_iter);
         for (commands, reply) in self.proposals {
             let answer = match &mut outcomes {
                 Ok(outcomes) => Ok(outcomes.by_ref().take(commands).collect()),
                 Err(error) => Err(error.clone()),
             };
-            // A client that went away no longer wants its answer.
+            // The client may have stopped waiting.
             let _ = reply.send(answer);
         }
     }
 }
 
-/// Bytes that commands take while they wait; never 0, so that a queue without bytes is empty.
+/// The bytes that commands occupy in the queue. Never 0, so a queue without bytes is empty.
 fn bytes_of(commands: &[Command]) -> usize {
     commands.iter().map(|command| command.payload.len() + size_of::<Command>()).sum::<usize>() + 1
 }
@@ -193,8 +193,8 @@ mod tests {
         let _kept = [(1, half), (1, half), (3, ENTRY_BYTES_MAX)]
             .map(|(count, bytes)| queue.push(commands(count, bytes)));
         for commands in [1, 1, 3] {
-            let (taken, expecting) = queue.take_entry().expect("an entry");
-            assert_eq!((taken.len(), expecting.proposals()), (commands, 1));
+            let (taken, replies) = queue.take_entry().expect("an entry");
+            assert_eq!((taken.len(), replies.proposals()), (commands, 1));
         }
         assert_eq!(queue.waiting(), 0);
     }

@@ -1,13 +1,14 @@
-//! From proposals to entries, and from outcomes to answers.
+//! Turns proposals into log entries, and returns their outcomes to the proposers.
 //!
-//! Proposals gather until the node's log is about to be written, and then become one entry: the
-//! slower the log, the more of them share an entry and a flush. A leader takes none before it has
-//! applied an entry of its own leadership: then its clock is past every timestamp of its predecessors,
-//! and timestamps grow along the log. Nor does it take any before the node has compared its clock with
-//! the others': what a timestamp lets expire is gone for good.
+//! Proposals accumulate until the node's log is about to be written, and then become one entry. The
+//! slower the log, the more proposals share an entry and an fsync. A leader accepts no proposals
+//! until it has applied an entry of its own leadership. Its clock is then past every timestamp of
+//! earlier leaders, so timestamps increase along the log. It also waits until the node has compared
+//! its clock with those of the other nodes, because data that a wrong timestamp expires is lost
+//! permanently.
 //!
-//! While entries wait for room on the disk, proposals are refused. Those that were in an entry by
-//! then hear that their outcome is unknown: the entry is written when there is room again.
+//! While entries are waiting for disk space, new proposals are rejected. Proposals that are already
+//! in an entry get an unknown outcome, because the entry is written once space is available.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -17,27 +18,27 @@ use breccia_types::{Command, Outcome};
 
 use super::codec;
 use super::log::Supplied;
-use super::proposals::Expecting;
-use super::replica::{Replica, State};
+use super::proposals::PendingReplies;
+use super::replica::{Replica, ReplicaState};
 use super::status::Leadership;
 use crate::consensus::{ApplyError, LeaderHint, Proposal, ProposeError};
 
-/// Entries of a shard that may be in its log without being committed. What comes then waits, and
-/// shares the next entry.
+/// Maximum number of uncommitted entries in a shard's log. Further proposals wait and share the
+/// next entry.
 const ENTRIES_UNCOMMITTED_MAX: u64 = 64;
 
-/// How long a replica that alone votes waits for others to tell the time.
+/// Time that a sole voter waits to compare its clock with those of its learners.
 const LEARNERS_HEARD_WITHIN: Duration = Duration::from_secs(3);
 
-/// An entry of this replica's own, and who expects to hear of it.
-pub(crate) struct Proposed {
+/// An entry that this replica proposed, with the channels for its outcomes.
+pub(crate) struct ProposedEntry {
     pub(crate) id: LogId,
     pub(crate) since: Moment,
-    pub(crate) expecting: Expecting,
+    pub(crate) replies: PendingReplies,
 }
 
 impl Replica {
-    /// Queues commands, or refuses them at once.
+    /// Queues commands, or rejects them immediately.
     pub(crate) fn propose(&self, commands: Vec<Command>) -> Proposal {
         match self.published.leadership() {
             Leadership::Own => {}
@@ -52,56 +53,58 @@ impl Replica {
         let proposal = self.shared.queue.push(commands);
         self.ask_writer();
         if self.published.is_stopped() {
-            // It ended meanwhile, and looks at the queue no more.
+            // The replica stopped in the meantime and no longer reads the queue.
             self.shared.queue.refuse_all(&self.not_running());
         }
         proposal
     }
 
-    /// Whether entries of this replica's own are on their way.
+    /// Whether any entries that this replica proposed are still pending.
     pub(crate) fn has_proposed(&self) -> bool {
-        self.look(|state| !state.proposed.is_empty())
+        self.inspect(|state| !state.proposed.is_empty())
     }
 
-    /// Why nothing can be done when the run is over.
+    /// The error for requests that arrive after the run has ended.
     pub(crate) fn not_running(&self) -> ProposeError {
         self.shared.not_running()
     }
 
-    /// Has the log's writer come for what waits (`LogUser::supply`, in `replica.rs`), unless it is going to.
+    /// Asks the log writer to collect the queued proposals (`LogUser::supply` in `replica.rs`),
+    /// unless it has already been asked.
     fn ask_writer(&self) {
-        if !self.is_asked.swap(true, Ordering::AcqRel)
+        if !self.is_supply_requested.swap(true, Ordering::AcqRel)
             && let Some(me) = self.me.upgrade()
         {
             self.log.ask(me);
         }
     }
 
-    /// Puts what waits into the log, as one entry.
-    pub(crate) fn enter_proposals(&self, state: &mut State, now: Moment) -> Supplied {
+    /// Appends queued proposals to the log as one entry.
+    pub(crate) fn enter_proposals(&self, state: &mut ReplicaState, now: Moment) -> Supplied {
         if !self.takes_proposals(state) {
             return Supplied::default();
         }
-        let Some((commands, expecting)) = self.shared.queue.take_entry() else {
+        let Some((commands, replies)) = self.shared.queue.take_entry() else {
             return Supplied::default();
         };
-        let proposals = expecting.proposals();
+        let proposals = replies.proposals();
         let reserved = u32::try_from(commands.len()).unwrap_or(u32::MAX);
         let payload = codec::encode_payload(self.shared.clock.timestamp(reserved), &commands);
         match state.raft.propose(now, payload) {
             Some(id) => {
                 state.stuck_since.get_or_insert(now);
                 state.unready_since = None;
-                state.proposed.push_back(Proposed { id, since: now, expecting });
+                state.proposed.push_back(ProposedEntry { id, since: now, replies });
             }
-            None => expecting.answer(Err(ProposeError::NotLeader { leader: None })),
+            None => replies.send(Err(ProposeError::NotLeader { leader: None })),
         }
         let replicas = state.raft.membership().membership.nodes().len();
         Supplied { proposals, replicas: u32::try_from(replicas).unwrap_or(u32::MAX) }
     }
 
-    /// Sees to it that what waits is entered as soon as it can be, or refused if another leads.
-    pub(crate) fn ask_for_proposals(&self, state: &State) {
+    /// Arranges for queued proposals to be appended as soon as possible, or rejects them if this
+    /// replica is not the leader.
+    pub(crate) fn ask_for_proposals(&self, state: &ReplicaState) {
         if self.shared.queue.waiting() == 0 {
             return;
         }
@@ -113,9 +116,10 @@ impl Replica {
         }
     }
 
-    /// Whether proposals can be entered now. A leader of others has heard them, so that its node's
-    /// clock settles in a moment. One that alone votes may never hear those that learn.
-    fn takes_proposals(&self, state: &State) -> bool {
+    /// Whether proposals can be appended now. A leader that other voters elected is in contact with
+    /// them, so its node's clock settles quickly. A sole voter may never hear from its learners, so
+    /// it waits only for a limited time.
+    fn takes_proposals(&self, state: &ReplicaState) -> bool {
         let needs_nobody = || {
             let members = &state.raft.membership().membership;
             let has_others = members.nodes().len() > 1;
@@ -125,10 +129,10 @@ impl Replica {
         state.takes_proposals() && (self.shared.clock.is_settled() || needs_nobody())
     }
 
-    /// Gives up what has waited for too long.
-    pub(crate) fn check_proposals(&self, state: &mut State, now: Moment) {
-        let patience = self.shared.timing.reply_timeout();
-        let is_late = |since: &Moment| now.since(*since) > patience;
+    /// Fails the proposals that have waited too long.
+    pub(crate) fn check_proposals(&self, state: &mut ReplicaState, now: Moment) {
+        let timeout = self.shared.timing.reply_timeout();
+        let is_late = |since: &Moment| now.since(*since) > timeout;
         let disk_full = self.shared.disk_full();
         let is_leader = state.raft.role() == Role::Leader;
         let is_ready = !is_leader || self.takes_proposals(state);
@@ -140,12 +144,12 @@ impl Replica {
         } else if state.unready_since.as_ref().is_some_and(is_late) {
             self.shared.queue.refuse_all(&ProposeError::NoQuorum);
         }
-        // Whether another leader keeps them may show later, or never.
+        // This replica may never learn whether another leader keeps these entries.
         let is_given_up = !is_leader || (disk_full.is_some() && is_stuck);
         while is_given_up
             && let Some(late) = state.proposed.pop_front_if(|proposed| is_late(&proposed.since))
         {
-            late.expecting.answer(Err(ProposeError::Unknown));
+            late.replies.send(Err(ProposeError::Unknown));
         }
         if state.proposed.is_empty() {
             state.stuck_since = None;
@@ -153,24 +157,24 @@ impl Replica {
     }
 }
 
-impl State {
+impl ReplicaState {
     fn takes_proposals(&self) -> bool {
         let last = self.raft.log().last().index.get();
         let uncommitted = last.saturating_sub(self.raft.committed().get());
         self.raft.takes_proposals() && uncommitted < ENTRIES_UNCOMMITTED_MAX
     }
 
-    /// The leader, if it is another replica.
+    /// The leader and its node, if both are known.
     pub(crate) fn leader(&self) -> Option<LeaderHint> {
         let replica = self.raft.leader()?;
         Some(LeaderHint { replica, node: self.node_of(replica)? })
     }
 
-    /// Takes those that expect to hear of an entry up to this one.
-    pub(crate) fn take_proposed(&mut self, applied: LogId, now: Moment) -> Vec<Proposed> {
-        // Not in the order of the log: a leadership that was lost and won again writes over the end
-        // of its earlier one.
-        let is_applied = |proposed: &Proposed| proposed.id.index <= applied.index;
+    /// Removes and returns the proposed entries whose indexes are at most that of `applied`.
+    pub(crate) fn take_proposed(&mut self, applied: LogId, now: Moment) -> Vec<ProposedEntry> {
+        // The list may not be in log order: a replica that lost and regained leadership may have
+        // overwritten the last entries of its earlier leadership.
+        let is_applied = |proposed: &ProposedEntry| proposed.id.index <= applied.index;
         let all = std::mem::take(&mut self.proposed).into_iter();
         let (taken, left): (Vec<_>, Vec<_>) = all.partition(is_applied);
         self.proposed = left.into();
@@ -181,16 +185,20 @@ impl State {
     }
 }
 
-/// Answers proposals whose places in the log were applied, with the outcomes that were found there.
-pub(crate) fn answer(proposed: Vec<Proposed>, mut applied: Vec<(LogId, Vec<Outcome>)>) {
-    for Proposed { id, expecting, .. } in proposed {
+/// Replies to the proposals whose indexes have been applied, with the outcomes of the entries at
+/// those indexes.
+pub(crate) fn reply_to_proposals(
+    proposed: Vec<ProposedEntry>,
+    mut applied: Vec<(LogId, Vec<Outcome>)>,
+) {
+    for ProposedEntry { id, replies, .. } in proposed {
         let found = applied.binary_search_by_key(&id.index, |(applied, _)| applied.index);
         let found = found.ok().and_then(|at| applied.get_mut(at));
-        expecting.answer(match found {
+        replies.send(match found {
             Some((applied, outcomes)) if *applied == id => Ok(std::mem::take(outcomes)),
-            // Another leader's entry stands in its place: nothing was done.
+            // Another leader's entry replaced this one, so the proposal had no effect.
             Some(_) => Err(ProposeError::NotLeader { leader: None }),
-            // A snapshot covers it, whatever it is.
+            // A snapshot covers this index, so it is unknown which entry was applied there.
             None => Err(ProposeError::Unknown),
         });
     }

@@ -1,4 +1,4 @@
-//! What every request wants to know of a replica, without waiting for its lock.
+//! The replica state that every request needs, readable without the replica's lock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -8,41 +8,42 @@ use arc_swap::ArcSwap;
 use breccia_raft::{LogId, Role};
 
 use super::clock;
-use super::replica::State;
+use super::replica::ReplicaState;
 use super::status::Leadership;
 use crate::consensus::LeaderHint;
 
-/// Written under the replica's lock, read by everyone.
-pub(crate) struct Published {
+/// Replica state that is written under the replica's lock and read without it.
+pub(crate) struct PublishedState {
     leadership: ArcSwap<Leadership>,
     is_stopped: AtomicBool,
-    /// Until when reads may be answered without asking, in microseconds of the process's clock.
+    /// End of the read lease, in microseconds of the process's clock.
     lease_until: AtomicU64,
-    /// When a leader, or a majority if this replica leads, was last heard; 0 is never.
+    /// Time of the last contact with the leader or, on the leader, with a majority. 0 means never.
     contact: AtomicU64,
 }
 
-/// What others wait for: who leads, and who belongs to the group for good.
+/// The state whose changes wake waiting tasks: the leader, the membership, and whether the
+/// membership is committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Seen {
+pub(crate) struct WatchedState {
     leadership: Leadership,
     members: Option<LogId>,
     is_settled: bool,
 }
 
-impl Seen {
+impl WatchedState {
     pub(crate) const fn leadership(&self) -> Leadership {
         self.leadership
     }
 }
 
-impl Default for Seen {
+impl Default for WatchedState {
     fn default() -> Self {
         Self { leadership: Leadership::Other(None), members: None, is_settled: false }
     }
 }
 
-impl Default for Published {
+impl Default for PublishedState {
     fn default() -> Self {
         Self {
             leadership: ArcSwap::from_pointee(Leadership::Other(None)),
@@ -53,9 +54,9 @@ impl Default for Published {
     }
 }
 
-impl Published {
-    /// Takes over how the replica stands. Whether anything that others wait for has changed.
-    pub(crate) fn update(&self, state: &mut State) -> bool {
+impl PublishedState {
+    /// Publishes the replica's current state. Returns whether the [`WatchedState`] has changed.
+    pub(crate) fn update(&self, state: &mut ReplicaState) -> bool {
         let raft = &state.raft;
         let lease = raft.lease_until().map_or(0, |until| until.micros());
         self.lease_until.store(lease, Ordering::Release);
@@ -71,7 +72,7 @@ impl Published {
             Role::Learner | Role::Follower | Role::Candidate => Leadership::Other(hint),
         };
         let is_settled = raft.is_membership_committed();
-        let seen = Seen { leadership, members: raft.membership().log_id, is_settled };
+        let seen = WatchedState { leadership, members: raft.membership().log_id, is_settled };
         if seen == state.seen {
             return false;
         }
@@ -82,7 +83,7 @@ impl Published {
         true
     }
 
-    /// The run is over.
+    /// Marks the run as ended.
     pub(crate) fn stop(&self) {
         self.is_stopped.store(true, Ordering::Release);
         self.lease_until.store(0, Ordering::Release);
@@ -92,7 +93,7 @@ impl Published {
         self.is_stopped.load(Ordering::Acquire)
     }
 
-    /// Who leads.
+    /// The current leader, as this replica knows it.
     pub(crate) fn leadership(&self) -> Leadership {
         match self.is_stopped() {
             true => Leadership::Stopped,
@@ -100,19 +101,19 @@ impl Published {
         }
     }
 
-    /// Whether this replica leads for certain at this moment, and has applied all that was
-    /// acknowledged, so that a read need not ask anyone.
+    /// Whether this replica is certainly the leader now and has applied every acknowledged write,
+    /// so that a read need not contact other replicas.
     pub(crate) fn may_read(&self) -> bool {
         match self.lease_until.load(Ordering::Acquire) {
             0 => false,
-            // An event that was under way when the run ended may have published a lease since.
+            // An event that was in progress when the run ended may have published a lease since.
             _ if self.is_stopped() => false,
             u64::MAX => true,
             until => clock::now().micros() < until,
         }
     }
 
-    /// How long ago a leader, or a majority if this replica leads, was last heard.
+    /// The time since the last contact with the leader or, on the leader, with a majority.
     pub(crate) fn since_contact(&self) -> Option<Duration> {
         let at = self.contact.load(Ordering::Relaxed);
         (at > 0).then(|| clock::now().since(breccia_raft::Moment::new(at)))

@@ -1,7 +1,8 @@
 //! The read barrier of a shard.
 //!
-//! A leader whose lease is beyond doubt reads at once. Otherwise a read waits until a majority has
-//! answered a message that was sent after it came; all reads that wait share that round.
+//! A leader with a valid lease reads immediately. Otherwise, a read waits until a majority has
+//! responded to a message that was sent after the read arrived. All waiting reads share that round
+//! trip.
 
 pub use breccia_raft::ReadMode;
 use breccia_raft::{Moment, Role};
@@ -9,15 +10,15 @@ use breccia_types::LogIndex;
 use tokio::sync::oneshot;
 
 use super::clock;
-use super::replica::{Replica, State};
+use super::replica::{Replica, ReplicaState};
 use super::status::Leadership;
 use crate::consensus::{ProposeError, ReadBarrier, ReadError};
 
-/// Reads that may wait for one shard's barrier.
+/// Maximum number of reads that may wait at one shard's barrier.
 const READS_WAITING_MAX: usize = 65_536;
 
 impl From<ProposeError> for ReadError {
-    /// Why nothing can be read while the replica does not run.
+    /// Converts the error of a replica that is not running.
     fn from(error: ProposeError) -> Self {
         match error {
             ProposeError::Closed => Self::Closed,
@@ -26,17 +27,18 @@ impl From<ProposeError> for ReadError {
     }
 }
 
-/// A read that waits.
+/// A read that is waiting at the barrier.
 pub(crate) struct WaitingRead {
     asked: Moment,
     mode: ReadMode,
-    /// What must be applied; `None` until this replica is known to lead.
+    /// The index that must be applied, or `None` until this replica has confirmed its leadership.
     needed: Option<LogIndex>,
     reply: oneshot::Sender<Result<(), ReadError>>,
 }
 
 impl Replica {
-    /// Waits until a read of this replica sees everything acknowledged before this call.
+    /// Waits until a read from this replica sees every write that was acknowledged before this
+    /// call.
     pub(crate) fn read_barrier(&self, mode: ReadMode) -> ReadBarrier {
         if mode == ReadMode::Lease && self.published.may_read() {
             return ReadBarrier::passed();
@@ -47,7 +49,7 @@ impl Replica {
             }
             let (reply, receiver) = oneshot::channel();
             let asked = state.raft.ask(now);
-            // Has the others asked, if that is needed.
+            // This triggers a round of heartbeats if one is needed.
             let needed = state.raft.read(now, asked, mode);
             state.reads.push(WaitingRead { asked, mode, needed, reply });
             ReadBarrier::waiting(receiver)
@@ -55,12 +57,12 @@ impl Replica {
         entered.unwrap_or_else(|| ReadBarrier::refused(self.not_running().into()))
     }
 
-    /// Answers reads whose barrier is passed, or never will be.
-    pub(crate) fn answer_reads(&self, state: &mut State) {
+    /// Completes the reads that have passed the barrier, and fails those that never will.
+    pub(crate) fn answer_reads(&self, state: &mut ReplicaState) {
         if state.reads.is_empty() {
             return;
         }
-        let State { raft, reads, position, seen, .. } = state;
+        let ReplicaState { raft, reads, position, seen, .. } = state;
         if raft.role() != Role::Leader {
             let leader = match seen.leadership() {
                 Leadership::Other(hint) => hint,
@@ -71,15 +73,15 @@ impl Replica {
             }
             return;
         }
-        let (now, patience) = (clock::now(), self.shared.timing.reply_timeout());
+        let (now, timeout) = (clock::now(), self.shared.timing.reply_timeout());
         let mut waiting = Vec::new();
         for mut read in reads.drain(..) {
             read.needed = read.needed.or_else(|| raft.read(now, read.asked, read.mode));
             let is_applied = |needed: LogIndex| needed <= position.log_id.index;
-            // A client that went away no longer wants to read.
+            // Send errors are ignored, because the client may have stopped waiting.
             if read.needed.is_some_and(is_applied) {
                 let _ = read.reply.send(Ok(()));
-            } else if now.since(read.asked) > patience {
+            } else if now.since(read.asked) > timeout {
                 let _ = read.reply.send(Err(ReadError::NoQuorum));
             } else {
                 waiting.push(read);

@@ -1,4 +1,4 @@
-//! What other nodes' replicas say to those of this node.
+//! Delivers messages and snapshots from other nodes to the replicas on this node.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -15,26 +15,26 @@ use tokio::sync::Semaphore;
 use super::duties::Duties;
 use super::replica::Replica;
 use super::transfer::{self, Traffic};
-use super::wire::{self, Address};
+use super::wire::{self, MessageAddress};
 
-/// The replicas that run on this node, and what delivers messages to them.
-pub(crate) struct Receiver {
-    hosted: RwLock<BTreeMap<ShardId, Hosted>>,
+/// The replicas that run on this node, to which incoming messages are delivered.
+pub(crate) struct PeerReceiver {
+    hosted: RwLock<BTreeMap<ShardId, HostedReplica>>,
     traffic: Arc<Traffic>,
     incoming: PathBuf,
-    /// Numbers the folders of snapshots that arrive.
+    /// Counter that names the directories of incoming snapshots.
     count: AtomicU64,
 }
 
 #[derive(Clone)]
-struct Hosted {
+struct HostedReplica {
     replica: Arc<Replica>,
     duties: Arc<Mutex<Duties>>,
-    /// At most one snapshot arrives for a replica at a time.
+    /// Limits a replica to one incoming snapshot at a time.
     arriving: Arc<Semaphore>,
 }
 
-impl Receiver {
+impl PeerReceiver {
     pub(crate) fn new(traffic: Arc<Traffic>, incoming: PathBuf) -> Self {
         Self { hosted: RwLock::default(), traffic, incoming, count: AtomicU64::new(0) }
     }
@@ -42,21 +42,24 @@ impl Receiver {
     /// Delivers a shard's messages to this run of its replica from now on.
     pub(crate) fn host(&self, replica: Arc<Replica>, duties: Duties) {
         let (duties, arriving) = (Arc::new(Mutex::new(duties)), Arc::new(Semaphore::new(1)));
-        self.hosted.write().insert(replica.shared.shard, Hosted { replica, duties, arriving });
+        self.hosted
+            .write()
+            .insert(replica.shared.shard, HostedReplica { replica, duties, arriving });
     }
 
-    /// Delivers nothing to the shard any more.
+    /// Stops delivering messages to the shard.
     pub(crate) fn forget(&self, shard: ShardId) {
         self.hosted.write().remove(&shard);
     }
 
-    fn all(&self) -> Vec<Hosted> {
+    fn all(&self) -> Vec<HostedReplica> {
         self.hosted.read().values().cloned().collect()
     }
 
-    /// Time passes. At every heartbeat it is said whether the log waits for room.
+    /// Ticks all replicas. Once per heartbeat interval, `heartbeat` is `Some` and contains the
+    /// reason why the log is waiting for storage, if it is.
     pub(crate) fn tick(&self, heartbeat: Option<Option<String>>) {
-        for Hosted { replica, duties, .. } in self.all() {
+        for HostedReplica { replica, duties, .. } in self.all() {
             replica.tick();
             if let Some(disk_full) = &heartbeat {
                 duties.lock().perform(&replica, disk_full.clone());
@@ -64,46 +67,53 @@ impl Receiver {
         }
     }
 
-    /// What was sent to a node may be lost.
+    /// Reports that messages sent to `node` may have been lost.
     pub(crate) fn on_lost(&self, node: NodeId) {
         for hosted in self.all() {
             hosted.replica.on_lost(node);
         }
     }
 
-    fn find(&self, address: Address) -> Option<Hosted> {
+    fn find(&self, address: MessageAddress) -> Option<HostedReplica> {
         let hosted = self.hosted.read().get(&address.shard).cloned();
         hosted.filter(|hosted| hosted.replica.shared.id == address.to)
     }
 
     fn on_frame(&self, from: NodeId, frame: Bytes) {
-        let parcels = match wire::decode_frame(frame) {
-            Ok(parcels) => parcels,
+        let messages = match wire::decode_frame(frame) {
+            Ok(messages) => messages,
             Err(error) => {
-                return tracing::error!(%from, %error, "messages from another node cannot be read");
+                return tracing::error!(%from, %error, "cannot decode messages from another node");
             }
         };
-        for parcel in parcels {
-            // Whoever speaks to a replica that is not here hears nothing, and does not count on it.
-            match self.find(parcel.address()) {
-                Some(hosted) => hosted.replica.on_parcel(from, parcel),
-                None => tracing::trace!(%from, shard = %parcel.shard, to = %parcel.to, "not here"),
+        for message in messages {
+            // A message for a replica that is not on this node gets no response, so the sender does
+            // not count on that replica.
+            match self.find(message.address()) {
+                Some(hosted) => hosted.replica.on_message(from, message),
+                None => tracing::trace!(
+                    %from,
+                    shard = %message.shard,
+                    to = %message.to,
+                    "dropping a message for an unknown replica"
+                ),
             }
         }
     }
 
     async fn on_snapshot(&self, header: Bytes, duplex: Duplex) {
-        let address = match Address::decode(header) {
+        let address = match MessageAddress::decode(header) {
             Ok(address) => address,
             Err(error) => return transfer::refuse(&error.to_string(), &duplex).await,
         };
-        let Some(Hosted { replica, arriving, .. }) = self.find(address) else {
-            let reason = format!("{} of {} is not on the node", address.to, address.shard);
+        let Some(HostedReplica { replica, arriving, .. }) = self.find(address) else {
+            let reason =
+                format!("replica {} of shard {} is not on this node", address.to, address.shard);
             return transfer::refuse(&reason, &duplex).await;
         };
         let permits = (self.traffic.start_receiving(), arriving.try_acquire_owned().ok());
         let (Some(_permit), Some(_arriving)) = permits else {
-            return transfer::refuse("too many snapshots are on their way", &duplex).await;
+            return transfer::refuse("too many snapshots are being received", &duplex).await;
         };
         let number = self.count.fetch_add(1, Ordering::Relaxed);
         let name = format!("{}-{}-{number}", address.shard, address.to);
@@ -111,9 +121,9 @@ impl Receiver {
     }
 }
 
-/// The handler over the node's receiver.
+/// The transport handler that passes incoming streams to the node's [`PeerReceiver`].
 #[derive(Clone)]
-pub(crate) struct ReceiverHandler(pub(crate) Arc<Receiver>);
+pub(crate) struct ReceiverHandler(pub(crate) Arc<PeerReceiver>);
 
 impl Handler for ReceiverHandler {
     fn on_call(
@@ -122,7 +132,7 @@ impl Handler for ReceiverHandler {
         method: Method,
         _body: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, Refusal>> {
-        tracing::warn!(from = %from.node, %method, "another version's call");
+        tracing::warn!(from = %from.node, %method, "rejecting a call from another version");
         Box::pin(std::future::ready(Err(Refusal(Bytes::new()))))
     }
 
@@ -142,7 +152,11 @@ impl Handler for ReceiverHandler {
                     }
                 }
                 wire::SNAPSHOT => receiver.on_snapshot(header, duplex).await,
-                _ => tracing::warn!(from = %from.node, %method, "another version's stream"),
+                _ => tracing::warn!(
+                    from = %from.node,
+                    %method,
+                    "rejecting a stream from another version"
+                ),
             }
         })
     }

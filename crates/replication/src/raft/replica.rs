@@ -1,9 +1,9 @@
-//! One run of a replica: from opening its log and its machine until it is closed or fails.
+//! One run of a replica, from opening its log and state machine until it is closed or fails.
 //!
-//! Whatever happens to the replica happens under one short lock: [`Replica::on`] tells the
-//! consensus of the event, and then [carries out](Replica::handle_ready) what that says. Nothing waits in
-//! there. What is to be written goes to the node's log, which says when it is durable; what is to be
-//! sent goes to the [`Peers`]; entries are applied on threads of their own.
+//! Every event is handled under one short lock: [`Replica::on`] passes the event to [`Raft`], and
+//! [`Replica::handle_ready`] performs the resulting actions. Nothing blocks under the lock. Writes
+//! go to the node's log, which reports when they are durable, messages go to [`Peers`], and entries
+//! are applied on separate threads.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -20,71 +20,72 @@ use super::clock;
 use super::freshness::Freshness;
 use super::log::{GroupLog, LogError, LogUser, Supplied};
 use super::machine::Position;
-use super::peers::{Parcel, Peers};
+use super::peers::{PeerMessage, Peers};
 use super::pool::MachineHandle;
-use super::progress::Progress;
-use super::proposing::Proposed;
-use super::published::{Published, Seen};
+use super::progress::ApplyProgress;
+use super::proofs::ProofIssuer;
+use super::proposing::ProposedEntry;
+use super::published::{PublishedState, WatchedState};
 use super::reading::WaitingRead;
-use super::shared::Shared;
+use super::shared::ReplicaShared;
 use super::snapshot::Exports;
 use super::transfer::Traffic;
-use super::vouchers::Vouchers;
 use crate::consensus::ApplyError;
 
 /// A running replica.
 pub(crate) struct Replica {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<ReplicaShared>,
     pub(crate) log: GroupLog,
     pub(crate) machine: MachineHandle,
     pub(crate) peers: Arc<Peers>,
     pub(crate) traffic: Arc<Traffic>,
     pub(crate) runtime: Handle,
-    pub(crate) progress: Arc<Progress>,
+    pub(crate) progress: Arc<ApplyProgress>,
     pub(crate) exports: Arc<Exports>,
     pub(crate) freshness: Freshness,
-    pub(crate) published: Published,
-    /// Whether the log's writer is going to ask for proposals.
-    pub(crate) is_asked: AtomicBool,
-    /// Woken when another leads, or the members change.
+    pub(crate) published: PublishedState,
+    /// Whether the log writer has been asked to collect this replica's proposals.
+    pub(crate) is_supply_requested: AtomicBool,
+    /// Notified when the leader or the membership changes.
     pub(crate) moved: Notify,
-    /// Why the run is over.
+    /// The reason why this run ended, once it has.
     pub(crate) ended: watch::Sender<Option<String>>,
-    pub(crate) state: Mutex<State>,
+    pub(crate) state: Mutex<ReplicaState>,
     pub(crate) me: Weak<Replica>,
 }
 
-/// What changes while a replica runs.
-pub(crate) struct State {
+/// The mutable state of a running replica.
+pub(crate) struct ReplicaState {
     pub(crate) raft: Raft,
-    /// How far the machine is.
+    /// The position of the state machine.
     pub(crate) position: Position,
-    /// Whether a job that applies entries waits or runs.
+    /// Whether a job that applies entries is queued or running.
     pub(crate) is_applying: bool,
-    /// When it last did.
+    /// Time at which entries were last applied.
     pub(crate) applied_at: Moment,
-    /// Before this moment there is no use in trying, since there is no room.
+    /// Earliest time at which to retry applying after a transient storage error.
     pub(crate) apply_from: Moment,
-    /// Entries of this replica's own on their way, oldest first.
-    pub(crate) proposed: VecDeque<Proposed>,
-    /// Since when entries are on their way and none has been answered.
+    /// Entries that this replica proposed and has not applied yet, oldest first.
+    pub(crate) proposed: VecDeque<ProposedEntry>,
+    /// Time since which proposed entries have been pending without any of them completing.
     pub(crate) stuck_since: Option<Moment>,
-    /// Since when this replica leads and takes no proposals.
+    /// Time since which this replica has been the leader but unable to accept proposals.
     pub(crate) unready_since: Option<Moment>,
     pub(crate) reads: Vec<WaitingRead>,
-    pub(crate) vouchers: Vouchers,
-    /// The latest [`State::led_at`] of this run, which still bounds the age of the replica's data
-    /// after it has lost the leadership.
+    pub(crate) proofs: ProofIssuer,
+    /// The latest [`ReplicaState::led_at`] of this run, which still bounds the age of the replica's
+    /// data after it has lost the leadership.
     pub(crate) last_led_at: Option<Moment>,
-    /// Where replicas are that this one's membership does not name yet.
+    /// The nodes of replicas that are not in this replica's membership yet.
     pub(crate) addresses: BTreeMap<ReplicaId, NodeId>,
-    /// What was last published.
-    pub(crate) seen: Seen,
+    /// The leadership and membership that were last published.
+    pub(crate) seen: WatchedState,
 }
 
 impl Replica {
-    /// Tells the consensus of an event, and carries out what follows. `None` once the run is over.
-    pub(crate) fn on<T>(&self, event: impl FnOnce(&mut State, Moment) -> T) -> Option<T> {
+    /// Runs `event` under the lock and performs the resulting actions. Returns `None` if the run
+    /// has ended.
+    pub(crate) fn on<T>(&self, event: impl FnOnce(&mut ReplicaState, Moment) -> T) -> Option<T> {
         let mut state = self.state.lock();
         if self.published.is_stopped() {
             return None;
@@ -94,34 +95,34 @@ impl Replica {
             self.handle_ready(&mut state);
             result
         };
-        // A defect in one replica's state must not take the node's log along, whose thread this
-        // may be.
+        // This may run on the log writer's thread, and a bug in one replica must not stop the log
+        // of the whole node.
         match catch_unwind(AssertUnwindSafe(run)) {
             Ok(result) => Some(result),
             Err(_) => {
-                self.end("a defect: its consensus panicked".to_owned());
+                self.end("internal error: the consensus code panicked".to_owned());
                 None
             }
         }
     }
 
-    /// Time passes.
+    /// Advances the replica's timers.
     pub(crate) fn tick(&self) {
         self.on(|state, now| {
-            // Before the tick, at which a leader without a majority steps down.
+            // Record this before the tick, in which a leader without a majority steps down.
             state.last_led_at = state.last_led_at.max(state.led_at());
             state.raft.tick(now);
         });
     }
 
-    /// Looks at the replica's state.
-    pub(crate) fn look<T>(&self, look: impl FnOnce(&State) -> T) -> T {
-        look(&self.state.lock())
+    /// Reads the replica's state under the lock.
+    pub(crate) fn inspect<T>(&self, inspect: impl FnOnce(&ReplicaState) -> T) -> T {
+        inspect(&self.state.lock())
     }
 
-    /// Ends the run because something failed.
+    /// Ends the run because of an error.
     pub(crate) fn fail(&self, error: &ApplyError) {
-        tracing::error!(shard = %self.shared.shard, %error, "the replica stops");
+        tracing::error!(shard = %self.shared.shard, %error, "stopping the replica after an error");
         self.end(error.to_string());
     }
 
@@ -135,9 +136,9 @@ impl Replica {
         self.moved.notify_waiters();
     }
 
-    /// Ends the replica. Waits for a machine that is busy.
+    /// Stops the replica, and waits for the state machine to finish its current work.
     pub(crate) async fn close(&self) {
-        self.end("it is closed".to_owned());
+        self.end("the replica is closed".to_owned());
         self.progress.on_closing();
         self.exports.forget();
         {
@@ -149,10 +150,10 @@ impl Replica {
         self.machine.retire().await;
     }
 
-    /// Carries out what the consensus wants.
-    fn handle_ready(&self, state: &mut State) {
+    /// Performs the actions that `Raft` has requested.
+    fn handle_ready(&self, state: &mut ReplicaState) {
         if let Some(index) = state.raft.contradicted() {
-            let reason = format!("a leader contradicts the committed entry {index}");
+            let reason = format!("a leader's log conflicts with committed entry {index}");
             return self.fail(&ApplyError::Quarantined { reason });
         }
         if let Some(write) = state.raft.take_write()
@@ -162,8 +163,8 @@ impl Replica {
             return self.end(error.to_string());
         }
         let output = state.raft.take_output(&self.log);
-        // Before anything is sent: a lease must not be relied on once another replica was asked to
-        // take over.
+        // Publish before sending: reads must stop relying on the lease before another replica is
+        // asked to take over.
         let has_moved = self.published.update(state);
         self.carry_out(state, output);
         self.apply_what_is_committed(state);
@@ -174,7 +175,7 @@ impl Replica {
         }
     }
 
-    fn carry_out(&self, state: &State, output: Output) {
+    fn carry_out(&self, state: &ReplicaState, output: Output) {
         for envelope in output.messages {
             self.post(state, envelope);
         }
@@ -186,30 +187,30 @@ impl Replica {
         }
     }
 
-    fn post(&self, state: &State, envelope: Envelope) {
+    fn post(&self, state: &ReplicaState, envelope: Envelope) {
         let Envelope { to, message } = envelope;
         let Some(node) = state.node_of(to) else { return };
         let applied = state.position.log_id.index;
-        let voucher = match message {
+        let proof = match message {
             Message::Append(_) => {
-                state.led_at().and_then(|led| state.vouchers.write(to, led, applied))
+                state.led_at().and_then(|led| state.proofs.issue(to, led, applied))
             }
             _ => None,
         };
         let (shard, from) = (self.shared.shard, self.shared.id);
         let stamp = self.freshness.stamp();
-        let parcel = Parcel { shard, from, to, message, voucher, stamp };
-        match parcel.is_long() {
-            true => self.peers.send_long(node, parcel, state.raft.depends_on(to)),
-            false => self.peers.send(node, parcel),
+        let peer_message = PeerMessage { shard, from, to, message, proof, stamp };
+        match peer_message.is_long() {
+            true => self.peers.send_long(node, peer_message, state.raft.depends_on(to)),
+            false => self.peers.send(node, peer_message),
         }
     }
 
-    /// A message came from a replica on a node.
-    pub(crate) fn on_parcel(&self, node: NodeId, parcel: Parcel) {
-        let Parcel { from, message, voucher, stamp, .. } = parcel;
-        if let Some(voucher) = voucher {
-            self.freshness.on_voucher(&voucher);
+    /// Handles a message from a replica on `node`.
+    pub(crate) fn on_message(&self, node: NodeId, peer_message: PeerMessage) {
+        let PeerMessage { from, message, proof, stamp, .. } = peer_message;
+        if let Some(proof) = proof {
+            self.freshness.on_proof(&proof);
         }
         let is_full = self.log.is_full();
         self.on(|state, now| {
@@ -217,9 +218,9 @@ impl Replica {
                 state.addresses.insert(from, node);
             }
             if let Message::Appended(_) = message
-                && state.vouchers.on_stamp(from, stamp, now)
+                && state.proofs.on_stamp(from, stamp, now)
             {
-                // It was started again, and what was on its way to it is lost.
+                // The sender has restarted, so the messages in flight to it are lost.
                 state.raft.on_unreachable(from);
             }
             state.raft.set_full(is_full);
@@ -227,7 +228,7 @@ impl Replica {
         });
     }
 
-    /// What was sent to a node may be lost.
+    /// Reports that messages sent to `node` may have been lost.
     pub(crate) fn on_lost(&self, node: NodeId) {
         self.on(|state, _| {
             let nodes = state.raft.membership().membership.nodes();
@@ -239,14 +240,15 @@ impl Replica {
     }
 }
 
-impl State {
+impl ReplicaState {
     /// The node that holds another replica.
     pub(crate) fn node_of(&self, replica: ReplicaId) -> Option<NodeId> {
         let nodes = self.raft.membership().membership.nodes();
         nodes.get(&replica).or_else(|| self.addresses.get(&replica)).copied()
     }
 
-    /// When this replica led for certain, and had applied all that was acknowledged before.
+    /// The latest time at which this replica was certainly the leader and had applied all writes
+    /// acknowledged until then.
     pub(crate) fn led_at(&self) -> Option<Moment> {
         self.raft.led_at()
     }
@@ -254,7 +256,7 @@ impl State {
 
 impl LogUser for Replica {
     fn supply(&self) -> Supplied {
-        self.is_asked.store(false, Ordering::Release);
+        self.is_supply_requested.store(false, Ordering::Release);
         self.on(|state, now| self.enter_proposals(state, now)).unwrap_or_default()
     }
 

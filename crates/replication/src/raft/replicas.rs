@@ -13,35 +13,35 @@ use super::compaction::{LogBudget, LogLimits};
 use super::group::RaftGroup;
 use super::log::SharedLog;
 use super::machine::MachineSource;
-use super::opening::{OpenError, Surroundings};
+use super::opening::{NodeContext, OpenError};
 use super::peers::Peers;
 use super::pool::ApplyPool;
 use super::proposals::ByteBudget;
-use super::receive::{Receiver, ReceiverHandler};
-use super::shared::Shared;
+use super::receive::{PeerReceiver, ReceiverHandler};
+use super::shared::ReplicaShared;
 use super::supervise::Supervisor;
 use super::ticker;
 use super::timing::Timing;
 use super::transfer::{SnapshotsSent, Traffic, TrafficLimits};
 
-/// What a node's replicas are given.
+/// The configuration of a node's replicas.
 pub struct ReplicasConfig {
-    /// How to reach the others.
+    /// The transport to other nodes.
     pub transport: Arc<dyn Transport>,
-    /// Where the state machines come from.
+    /// The source of the state machines.
     pub machines: Arc<dyn MachineSource>,
     /// The node's clock.
     pub clock: Arc<NodeClock>,
-    /// Threads that apply entries.
+    /// The number of threads that apply entries.
     pub apply_threads: usize,
-    /// The same on all nodes.
+    /// The timing parameters, which must be the same on all nodes.
     pub timing: Timing,
-    /// What snapshots may take.
+    /// Limits on snapshot transfers.
     pub traffic: TrafficLimits,
-    /// A folder for snapshots on their way, on the same file system as the shards. What is in
-    /// it at the start is removed.
+    /// The directory for snapshots in transit, on the same file system as the shards. Its contents
+    /// are removed at startup.
     pub snapshots: PathBuf,
-    /// How long the logs may get.
+    /// Limits on the size of the logs.
     pub log_limits: LogLimits,
 }
 
@@ -49,22 +49,23 @@ pub struct ReplicasConfig {
 pub struct Replicas {
     timing: Timing,
     clock: Arc<NodeClock>,
-    around: Arc<Surroundings>,
-    receiver: Arc<Receiver>,
+    context: Arc<NodeContext>,
+    receiver: Arc<PeerReceiver>,
     traffic: Arc<Traffic>,
     budget: Arc<ByteBudget>,
     log_budget: Arc<LogBudget>,
     groups: RwLock<BTreeMap<ShardId, Arc<RaftGroup>>>,
     ticker: Mutex<Option<JoinHandle<()>>>,
-    /// Held while replicas come and go.
+    /// Held while a replica is being opened, removed or closed.
     opening: tokio::sync::Mutex<()>,
 }
 
 impl Replicas {
-    /// The messages that [`Replicas::handler`] is to be given.
+    /// The transport methods that must be routed to [`Replicas::handler`].
     pub const METHODS: std::ops::RangeInclusive<u8> = 1..=6;
 
-    /// No replica yet, over the node's shared log. To be called within a runtime.
+    /// Creates an empty set of replicas on the node's shared log. Must be called within a Tokio
+    /// runtime.
     ///
     /// # Errors
     /// [`OpenError::Folder`] or [`OpenError::Timing`].
@@ -76,13 +77,13 @@ impl Replicas {
         let outgoing = emptied(&config.snapshots, "outgoing").map_err(folder)?;
         let incoming = emptied(&config.snapshots, "incoming").map_err(folder)?;
         let traffic = Arc::new(Traffic::new(config.traffic));
-        let receiver = Arc::new(Receiver::new(Arc::clone(&traffic), incoming));
+        let receiver = Arc::new(PeerReceiver::new(Arc::clone(&traffic), incoming));
         let peers = Arc::new(Peers::new(config.transport));
         peers.report_to(&receiver);
         let heartbeat = config.timing.heartbeat;
         let ticking = ticker::run(Arc::downgrade(&receiver), Arc::downgrade(&log), heartbeat);
         let ticker = Mutex::new(Some(tokio::spawn(ticking)));
-        let around = Arc::new(Surroundings {
+        let context = Arc::new(NodeContext {
             log,
             peers,
             machines: config.machines,
@@ -93,7 +94,7 @@ impl Replicas {
         Ok(Self {
             timing: config.timing,
             clock: config.clock,
-            around,
+            context,
             receiver,
             traffic,
             budget: Arc::default(),
@@ -104,35 +105,34 @@ impl Replicas {
         })
     }
 
-    /// What takes the messages of other nodes' replicas.
+    /// The handler for messages from replicas on other nodes.
     #[must_use]
     pub fn handler(&self) -> Arc<dyn Handler> {
         Arc::new(ReceiverHandler(Arc::clone(&self.receiver)))
     }
 
-    /// What went to other nodes' replicas as snapshots.
+    /// Statistics on the snapshots sent to other nodes.
     #[must_use]
     pub fn snapshots_sent(&self) -> SnapshotsSent {
         self.traffic.sent()
     }
 
-    /// Says whether some node is away. What it may need of the logs is kept then, even if they are at
-    /// rest.
+    /// Sets whether any node is offline. While one is, idle logs keep the entries that it may need.
     pub fn set_one_away(&self, is_one_away: bool) {
         self.log_budget.set_one_away(is_one_away);
     }
 
-    /// Whether a message is for [`Replicas::handler`].
+    /// Whether [`Replicas::handler`] handles this method.
     #[must_use]
     pub fn takes(method: Method) -> bool {
         Self::METHODS.contains(&method.0)
     }
 
-    /// Opens a replica, or makes one that was never here: empty, to be filled by its leader.
-    /// One that fails to open is tried again in the background; its status says so.
+    /// Opens a replica, or creates an empty one for its leader to fill. A replica that fails to
+    /// open is retried in the background, and its status reports the failure.
     ///
     /// # Errors
-    /// [`OpenError::Occupied`] if another replica of the shard is here.
+    /// [`OpenError::Occupied`] if this node already has another replica of the shard.
     pub async fn open(
         &self,
         shard: ShardId,
@@ -144,7 +144,7 @@ impl Replicas {
             let occupied = OpenError::Occupied { replica: present };
             return if present == replica { Ok(group) } else { Err(occupied) };
         }
-        let shared = Arc::new(Shared::new(
+        let shared = Arc::new(ReplicaShared::new(
             shard,
             replica,
             self.timing,
@@ -153,13 +153,13 @@ impl Replicas {
         ));
         let supervisor = Supervisor {
             shared,
-            around: Arc::clone(&self.around),
+            context: Arc::clone(&self.context),
             receiver: Arc::clone(&self.receiver),
             log_budget: Arc::clone(&self.log_budget),
         };
         let (group, opened) = RaftGroup::start(supervisor).await;
         if let Err(error) = opened {
-            tracing::error!(%shard, %replica, %error, "a replica cannot be opened");
+            tracing::error!(%shard, %replica, %error, "cannot open a replica");
         }
         let group = Arc::new(group);
         self.groups.write().insert(shard, Arc::clone(&group));
@@ -178,17 +178,17 @@ impl Replicas {
         self.groups.read().values().cloned().collect()
     }
 
-    /// Closes a shard's replica and removes its log. Its data is the caller's to remove, and
-    /// its id must never be used again.
+    /// Closes a shard's replica and removes its log. The caller must remove the replica's data, and
+    /// must never reuse its id.
     ///
     /// # Errors
-    /// [`OpenError::Log`] if the log cannot be removed; the replica is closed all the same.
+    /// [`OpenError::Log`] if the log cannot be removed. The replica is closed regardless.
     pub async fn remove(&self, shard: ShardId) -> Result<(), OpenError> {
         let _opening = self.opening.lock().await;
         let removed = self.groups.write().remove(&shard);
         let Some(group) = removed else { return Ok(()) };
         group.close().await;
-        let destroyed = self.around.destroy(shard, group.replica()).await;
+        let destroyed = self.context.destroy(shard, group.replica()).await;
         destroyed.map_err(|error| OpenError::Log { reason: error.to_string() })
     }
 
@@ -197,17 +197,17 @@ impl Replicas {
         let _opening = self.opening.lock().await;
         let groups = std::mem::take(&mut *self.groups.write());
         futures::future::join_all(groups.values().map(|group| group.close())).await;
-        self.around.peers.close();
+        self.context.peers.close();
         let ticker = self.ticker.lock().take();
         if let Some(ticker) = ticker {
             ticker.abort();
-            // Cancelled, or over already. When it is, it holds no replica and no log.
+            // Once the task has been canceled or has finished, it holds no replica and no log.
             let _ = ticker.await;
         }
     }
 }
 
-/// A folder without what an earlier run left in it.
+/// Creates a directory, removing anything that an earlier run left in it.
 fn emptied(root: &Path, name: &str) -> std::io::Result<PathBuf> {
     let folder = root.join(name);
     match std::fs::remove_dir_all(&folder) {

@@ -1,4 +1,4 @@
-//! What stays of a shard's replica while it is stopped and started again.
+//! The state of a shard's replica that persists across restarts of the replica.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,52 +12,54 @@ use super::replica::Replica;
 use super::timing::Timing;
 use crate::consensus::ProposeError;
 
-/// How a replica is, apart from its role.
+/// The health of a replica, independent of its role.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum GroupHealth {
-    /// It runs.
+    /// The replica is running normally.
     Running,
-    /// It runs, but entries wait for room, in the log or to be applied.
+    /// The replica is running, but logging or applying entries is blocked by a full disk or another
+    /// transient storage error.
     NoRoom {
-        /// What the storage says.
+        /// The storage error.
         reason: String,
     },
-    /// It runs, but what a majority has is not being applied.
+    /// The replica is running, but is not applying committed entries.
     Stalled,
-    /// It failed and is being started again.
+    /// The replica failed and is being restarted.
     Restarting {
-        /// How it failed.
+        /// A description of the failure.
         reason: String,
-        /// How often it failed of late.
+        /// The number of recent failures.
         failures: usize,
     },
-    /// It failed so often that it was given up; an operator must look at it.
+    /// The replica failed too often and is no longer restarted. An operator must intervene.
     Quarantined {
-        /// How it failed the last time.
+        /// A description of the last failure.
         reason: String,
     },
-    /// It is closed.
+    /// The replica is closed.
     Closed,
 }
 
-/// Shared between a group's handle, its supervisor and the present run.
-pub(crate) struct Shared {
+/// The state that a group's handle, its supervisor and the current run share.
+pub(crate) struct ReplicaShared {
     pub(crate) shard: ShardId,
     pub(crate) id: ReplicaId,
     pub(crate) timing: Timing,
     pub(crate) clock: Arc<NodeClock>,
     pub(crate) queue: ProposalQueue,
-    /// Held by the one change of replicas or leadership that is under way.
+    /// Held during a membership change or leadership transfer, so that only one runs at a time.
     pub(crate) changing: tokio::sync::Mutex<()>,
     replica: RwLock<Option<Arc<Replica>>>,
     health: Mutex<GroupHealth>,
-    /// Whether the health is [`GroupHealth::NoRoom`]: asked for every proposal.
+    /// Whether the health is [`GroupHealth::NoRoom`]. Kept separately because every proposal checks
+    /// it.
     is_disk_full: AtomicBool,
     closing: watch::Sender<bool>,
 }
 
-impl Shared {
+impl ReplicaShared {
     pub(crate) fn new(
         shard: ShardId,
         id: ReplicaId,
@@ -79,7 +81,7 @@ impl Shared {
         }
     }
 
-    /// The replica's present run.
+    /// The replica's current run, if it is running.
     pub(crate) fn replica(&self) -> Option<Arc<Replica>> {
         self.replica.read().clone()
     }
@@ -97,23 +99,23 @@ impl Shared {
         let is_disk_full = matches!(health, GroupHealth::NoRoom { .. });
         self.is_disk_full.store(is_disk_full, Ordering::Release);
         if *current != health {
-            tracing::info!(shard = %self.shard, replica = %self.id, ?health, "health");
+            tracing::info!(shard = %self.shard, replica = %self.id, ?health, "health changed");
             *current = health;
         }
     }
 
-    /// Why nothing can be proposed while the replica does not run.
+    /// The error for proposals that arrive while the replica is not running.
     pub(crate) fn not_running(&self) -> ProposeError {
         match self.health() {
             GroupHealth::Closed => ProposeError::Closed,
             GroupHealth::Restarting { reason, .. } | GroupHealth::Quarantined { reason } => {
                 ProposeError::Failed { reason }
             }
-            _ => ProposeError::Failed { reason: "it is being started".to_owned() },
+            _ => ProposeError::Failed { reason: "it is still starting".to_owned() },
         }
     }
 
-    /// Why entries wait for room, if they do.
+    /// The reason why entries are waiting for storage, if they are.
     pub(crate) fn disk_full(&self) -> Option<String> {
         if !self.is_disk_full.load(Ordering::Acquire) {
             return None;
@@ -124,15 +126,15 @@ impl Shared {
         }
     }
 
-    /// Asks the group's tasks to end.
+    /// Asks the group's tasks to stop.
     pub(crate) fn close(&self) {
         self.closing.send_replace(true);
         self.queue.close();
     }
 
-    /// Waits until the tasks are asked to end.
+    /// Waits until the group's tasks are asked to stop.
     pub(crate) async fn closed(&self) {
-        // Fails only when the sender is gone, which `self` holds.
+        // This fails only if the sender is dropped, and `self` owns the sender.
         let _ = self.closing.subscribe().wait_for(|is_closing| *is_closing).await;
     }
 }

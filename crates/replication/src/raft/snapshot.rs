@@ -1,7 +1,7 @@
-//! The files of a shard, on their way to a replica that is too far behind for the log.
+//! Snapshots of a shard's files, for replicas that are too far behind to catch up from the log.
 //!
-//! They are exported when one is sent, and kept for a while because a broken transfer asks again at
-//! once.
+//! The files are exported on demand, and kept for a while because a failed transfer is retried
+//! immediately.
 
 use std::fmt;
 use std::io;
@@ -19,10 +19,10 @@ use super::machine::{Position, unreadable};
 use super::pool::MachineHandle;
 use crate::consensus::ApplyError;
 
-/// How long an export is offered again after it was made.
+/// Time for which an export can be reused after it was created.
 const EXPORT_KEPT: Duration = Duration::from_secs(60);
 
-/// The files of a shard at one position. They are removed with the last reference.
+/// The files of a shard at one position. They are removed when the last reference is dropped.
 pub(crate) struct Export {
     folder: Folder,
     position: Bytes,
@@ -36,11 +36,11 @@ pub(crate) struct Incoming {
     position: Bytes,
 }
 
-/// A folder that is removed when dropped, by a thread that may wait for the disk.
+/// A directory that is removed on drop, on a thread that may block.
 pub(crate) struct Folder(PathBuf);
 
 impl Folder {
-    /// Makes an empty folder.
+    /// Creates an empty directory.
     pub(crate) fn create(path: PathBuf) -> io::Result<Self> {
         std::fs::create_dir_all(&path)?;
         Ok(Self(path))
@@ -56,7 +56,7 @@ impl Drop for Folder {
         let folder = std::mem::take(&mut self.0);
         let remove = move || {
             if let Err(error) = std::fs::remove_dir_all(&folder) {
-                tracing::warn!(folder = %folder.display(), %error, "a folder was not removed");
+                tracing::warn!(folder = %folder.display(), %error, "cannot remove a directory");
             }
         };
         match Handle::try_current() {
@@ -112,20 +112,20 @@ pub(crate) struct Exports {
     shard: ShardId,
     replica: ReplicaId,
     root: PathBuf,
-    /// How soon a broken transfer is tried again.
+    /// Time within which a failed transfer is retried.
     retry: Duration,
-    /// Held while one is made, so that two who want one share it.
+    /// Held while an export is being created, so that concurrent callers share it.
     making: tokio::sync::Mutex<()>,
     current: Mutex<Current>,
-    /// Numbers the folders.
+    /// Counter that names the export directories.
     count: AtomicU64,
-    /// The last entry that the log no longer has.
+    /// The last entry that was purged from the log.
     purged: AtomicU64,
 }
 
 #[derive(Debug, Default)]
 struct Current {
-    /// Where the shard stood when the export was begun that is being made.
+    /// The applied index of the export that is being created, if there is one.
     begun: Option<LogIndex>,
     offer: Option<Offer>,
 }
@@ -137,7 +137,7 @@ struct Offer {
 }
 
 impl Exports {
-    /// No exports yet; their folders will lie in `root`.
+    /// Starts without any exports. Their directories will be created in `root`.
     pub(crate) fn new(shard: ShardId, replica: ReplicaId, root: PathBuf, retry: Duration) -> Self {
         Self {
             shard,
@@ -151,18 +151,18 @@ impl Exports {
         }
     }
 
-    /// Offers nothing any more.
+    /// Discards the current export.
     pub(crate) fn forget(&self) {
         self.current.lock().offer = None;
     }
 
-    /// The log begins after this entry. Nothing older is offered from now on.
+    /// Records that the log begins after `index`. Older exports are no longer offered.
     pub(crate) fn on_purged(&self, index: LogIndex) {
         self.purged.fetch_max(index.get(), Ordering::AcqRel);
     }
 
-    /// The index after which a replica that is getting an export, or will, needs the log. An
-    /// export that is offered no longer is dropped here.
+    /// The index after which the log must be kept for a replica that is receiving an export or is
+    /// about to. Also drops an expired export.
     pub(crate) fn floor(&self) -> Option<LogIndex> {
         let mut current = self.current.lock();
         let is_on_its_way = |offer: &Offer| {
@@ -176,7 +176,7 @@ impl Exports {
         offered.into_iter().chain(current.begun).min()
     }
 
-    /// The files of the shard: those offered already if the log continues after them.
+    /// Returns an export of the shard. The current export is reused if the log continues after it.
     pub(crate) async fn get(
         self: &Arc<Self>,
         machine: &MachineHandle,
@@ -185,8 +185,8 @@ impl Exports {
         if let Some(export) = self.offered() {
             return Ok(export);
         }
-        // What is on the disk by then need not be written while the machine stands still.
-        machine.beside(|store| store.durable_position()).await?;
+        // Flush first, so that less must be written while the state machine is paused.
+        machine.with_store(|store| store.durable_position()).await?;
         let (exports, machine) = (Arc::clone(self), machine.clone());
         let made = tokio::task::spawn_blocking(move || exports.make(&machine)).await;
         made.unwrap_or_else(|error| Err(ApplyError::Storage { reason: error.to_string() }))
@@ -203,8 +203,8 @@ impl Exports {
         })
     }
 
-    /// Makes an export and offers it. Blocks for as long as the shard's bytes take to be read; the
-    /// machine stands still only until it is settled which they are.
+    /// Creates an export and offers it. Blocks while the shard's data is read, but pauses the state
+    /// machine only until the export's position is fixed.
     fn make(&self, machine: &MachineHandle) -> Result<Arc<Export>, ApplyError> {
         let number = self.count.fetch_add(1, Ordering::Relaxed);
         let folder = self.root.join(format!("{}-{}-{number}", self.shard, self.replica));
@@ -221,7 +221,8 @@ impl Exports {
         let mut current = self.current.lock();
         current.begun = None;
         exported?;
-        let unsettled = || ApplyError::Storage { reason: "an export never settled".to_owned() };
+        let unsettled =
+            || ApplyError::Storage { reason: "the export did not report its position".to_owned() };
         let (position, index) = settled.ok_or_else(unsettled)?;
         let index = index.map_err(unreadable)?;
         let export = Arc::new(Export { folder, position, index, made: Instant::now() });

@@ -1,4 +1,4 @@
-//! How a shard's replica stands, in our own words.
+//! The status of a shard's replica, in this crate's own types.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,44 +7,45 @@ use breccia_raft::{LogId, Raft};
 use breccia_types::{LogIndex, NodeId, ReplicaId, ShardId};
 
 use super::clock;
-use super::replica::{Replica, State};
-use super::shared::{GroupHealth, Shared};
+use super::replica::{Replica, ReplicaState};
+use super::shared::{GroupHealth, ReplicaShared};
 use crate::consensus::LeaderHint;
 
-/// What a replica is to its group.
+/// The role of a replica in its group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Role {
-    /// It receives the log and does not vote.
+    /// Receives the log but does not vote.
     Learner,
-    /// It receives the log and votes.
+    /// Receives the log and votes.
     Follower,
-    /// It wants to lead.
+    /// Is campaigning to become the leader.
     Candidate,
-    /// It orders the shard's writes.
+    /// Orders the shard's writes.
     Leader,
-    /// It does not run.
+    /// Is not running.
     Stopped,
 }
 
-/// Who leads a group, as one of its replicas knows it.
+/// The leader of a group, as one of its replicas knows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Leadership {
-    /// This replica.
+    /// This replica is the leader.
     Own,
-    /// Another, if this one knows which.
+    /// This replica is not the leader. Holds the leader, if it is known.
     Other(Option<LeaderHint>),
-    /// This replica does not run.
+    /// This replica is not running.
     Stopped,
 }
 
-/// Names a state of a group's membership: changes are made against the one that was seen.
+/// The version of a group's membership. A change must specify the version that it is based on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MembersVersion {
     pub(crate) log_id: Option<LogId>,
 }
 
 impl MembersVersion {
-    /// The term and the index of the entry that made the membership; 0, 0 if none did.
+    /// The term and index of the entry that introduced the membership, or `(0, 0)` if there is
+    /// none.
     #[must_use]
     pub fn position(&self) -> (u64, u64) {
         self.log_id.map_or((0, 0), |id| (id.ballot.term, id.index.get()))
@@ -54,11 +55,11 @@ impl MembersVersion {
 /// The replicas of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Members {
-    /// Names this state.
+    /// The version of this membership.
     pub version: MembersVersion,
-    /// Those that vote, and their nodes; while that changes, the old and the new ones.
+    /// The voters and their nodes. During a change, this includes both the old and the new voters.
     pub voters: BTreeMap<ReplicaId, NodeId>,
-    /// Those that only receive the log, and their nodes.
+    /// The learners, which only receive the log, and their nodes.
     pub learners: BTreeMap<ReplicaId, NodeId>,
     /// Whether the voters are being changed, or a change is not known to be committed.
     pub is_changing: bool,
@@ -67,57 +68,57 @@ pub struct Members {
 /// Another replica, as the leader sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerStatus {
-    /// Which.
+    /// The id of the replica.
     pub replica: ReplicaId,
-    /// The last entry that it is known to have.
+    /// The last entry that the replica is known to have.
     pub matched: Option<LogIndex>,
-    /// Entries that it does not have yet.
+    /// The number of entries by which the replica is behind.
     pub lag: u64,
-    /// How long ago it last answered.
+    /// The time since the replica last responded.
     pub since_heard: Option<Duration>,
 }
 
-/// How a replica stands.
+/// The status of a replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupStatus {
     /// The shard.
     pub shard: ShardId,
     /// The replica.
     pub replica: ReplicaId,
-    /// What it is to its group.
+    /// The replica's role.
     pub role: Role,
-    /// The term it is in.
+    /// The replica's current term.
     pub term: u64,
-    /// The leader that it knows of.
+    /// The leader, if the replica knows it.
     pub leader: Option<LeaderHint>,
-    /// The last entry of its log.
+    /// The last entry of the replica's log.
     pub last_index: LogIndex,
-    /// The last entry that it knows a majority to have.
+    /// The last entry known to be committed.
     pub committed: LogIndex,
     /// The last entry that is visible.
     pub applied: LogIndex,
-    /// The last entry known to survive a loss of power in the shard, without its log.
+    /// The last entry known to be durable in the shard itself, independent of the log.
     pub durable: LogIndex,
-    /// The last entry that the log no longer holds.
+    /// The last entry that was purged from the log.
     pub purged: LogIndex,
-    /// Its group.
+    /// The members of the group.
     pub members: Members,
-    /// The others, if this is the leader.
+    /// The other replicas, if this replica is the leader.
     pub peers: Vec<PeerStatus>,
-    /// How long ago it last heard from a leader; for a leader, from a majority. `None` if that
-    /// never was. Says nothing about the age of what it has applied.
+    /// The time since the replica last heard from a leader or, if it is the leader, from a
+    /// majority. `None` if it never has. This is not a bound on staleness.
     pub since_contact: Option<Duration>,
-    /// How long ago something may have been acknowledged that this replica has not applied; if it has
-    /// not caught up since it was started, for how long it has run.
+    /// An upper bound on the replica's staleness. If the replica has not caught up since it
+    /// started, this is the time since the start.
     pub behind: Duration,
-    /// Commands that wait to enter the log.
+    /// The number of commands that are queued for the log.
     pub waiting: usize,
-    /// How it is, apart from its role.
+    /// The replica's health.
     pub health: GroupHealth,
 }
 
-impl Shared {
-    /// How the replica stands, whether it runs or not.
+impl ReplicaShared {
+    /// The status of the replica, whether or not it is running.
     pub(crate) fn status(&self) -> GroupStatus {
         let running = self.replica();
         let mut status = running.as_ref().map_or_else(|| self.stopped(), |run| run.status());
@@ -154,7 +155,7 @@ impl Shared {
 impl Replica {
     fn status(&self) -> GroupStatus {
         let behind = self.staleness().unwrap_or_else(|| self.freshness.age());
-        self.look(|state| {
+        self.inspect(|state| {
             let raft = &state.raft;
             let is_stopped = self.published.is_stopped();
             GroupStatus {
@@ -178,17 +179,17 @@ impl Replica {
         })
     }
 
-    /// The term in which the replica leads, if it does.
+    /// The current term if this replica is the leader, and `None` otherwise.
     pub(crate) fn leads_in(&self) -> Option<u64> {
-        let term = self.look(|State { raft, .. }| {
+        let term = self.inspect(|ReplicaState { raft, .. }| {
             (raft.role() == breccia_raft::Role::Leader).then(|| raft.ballot().term)
         });
         term.filter(|_| !self.published.is_stopped())
     }
 
-    /// How old what the replica has applied may be; `None` if that is not known.
+    /// An upper bound on the staleness of the applied data, or `None` if no bound is known.
     pub(crate) fn staleness(&self) -> Option<Duration> {
-        let led = self.look(|state| state.led_at().max(state.last_led_at));
+        let led = self.inspect(|state| state.led_at().max(state.last_led_at));
         let as_leader = led.map(|led| clock::now().since(led));
         // Each bound stays true when the role changes, because nothing that is applied is undone.
         as_leader.into_iter().chain(self.freshness.staleness()).min()
@@ -206,7 +207,7 @@ impl From<breccia_raft::Role> for Role {
     }
 }
 
-/// The members by which the replica goes, and whether they are there to stay.
+/// The replica's effective membership, and whether it is still changing.
 pub(crate) fn members_of(raft: &Raft) -> Members {
     let stored = raft.membership();
     let membership = &stored.membership;

@@ -1,5 +1,5 @@
-//! Keeps a replica running: opens it, and starts it again with growing pauses when it failed, until
-//! it has failed too often. Transient storage errors do not count as failures.
+//! Keeps a replica running: opens it, and restarts it with exponential backoff after a failure,
+//! until it has failed too often. Transient storage errors do not count as failures.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,36 +10,36 @@ use tokio::time::Instant;
 
 use super::compaction::LogBudget;
 use super::duties::Duties;
-use super::opening::{OpenError, Surroundings};
-use super::receive::Receiver;
+use super::opening::{NodeContext, OpenError};
+use super::receive::PeerReceiver;
 use super::replica::Replica;
-use super::shared::{GroupHealth, Shared};
+use super::shared::{GroupHealth, ReplicaShared};
 
-/// Failures within [`FAILURES_WINDOW`] after which a replica is given up.
+/// Number of failures within [`FAILURES_WINDOW`] at which a replica is quarantined.
 const FAILURES_MAX: usize = 5;
-/// How long a failure counts.
+/// Period during which a failure counts.
 const FAILURES_WINDOW: Duration = Duration::from_secs(600);
-/// How long a state machine may take to finish what it does when its replica is closed.
-const CLOSE_PATIENCE: Duration = Duration::from_secs(5);
-/// The longest pause before a failed replica is started again.
+/// Time that a state machine has to finish its work when its replica is closed.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum delay before a failed replica is restarted.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// Runs one replica.
 pub(crate) struct Supervisor {
-    pub(crate) shared: Arc<Shared>,
-    pub(crate) around: Arc<Surroundings>,
-    pub(crate) receiver: Arc<Receiver>,
+    pub(crate) shared: Arc<ReplicaShared>,
+    pub(crate) context: Arc<NodeContext>,
+    pub(crate) receiver: Arc<PeerReceiver>,
     pub(crate) log_budget: Arc<LogBudget>,
 }
 
-enum Ended {
+enum RunOutcome {
     Closed,
     Failed(String),
 }
 
 impl Supervisor {
-    /// Runs the replica until it is closed or given up. Tells `first` how the first attempt
-    /// to open it went.
+    /// Runs the replica until it is closed or quarantined. Sends the result of the first attempt to
+    /// open it to `first`.
     pub(crate) async fn run(self, first: oneshot::Sender<Result<(), OpenError>>) {
         let mut first = Some(first);
         let mut failures = Vec::new();
@@ -50,8 +50,8 @@ impl Supervisor {
             }
             let reason = match opened {
                 Ok(replica) => match self.watch(replica).await {
-                    Ended::Closed => break,
-                    Ended::Failed(reason) => reason,
+                    RunOutcome::Closed => break,
+                    RunOutcome::Failed(reason) => reason,
                 },
                 Err(error) => error.to_string(),
             };
@@ -67,7 +67,7 @@ impl Supervisor {
     }
 
     async fn open(&self) -> Result<Arc<Replica>, OpenError> {
-        let replica = self.around.open(&self.shared).await?;
+        let replica = self.context.open(&self.shared).await?;
         self.shared.set_replica(Some(Arc::clone(&replica)));
         self.shared.set_health(GroupHealth::Running);
         self.receiver.host(Arc::clone(&replica), Duties::new(self.log_budget.share()));
@@ -77,42 +77,43 @@ impl Supervisor {
     }
 
     /// Waits for the end of a run.
-    async fn watch(&self, replica: Arc<Replica>) -> Ended {
+    async fn watch(&self, replica: Arc<Replica>) -> RunOutcome {
         let mut ended = replica.ended.subscribe();
         let ended = tokio::select! {
-            () = self.shared.closed() => Ended::Closed,
+            () = self.shared.closed() => RunOutcome::Closed,
             reason = ended.wait_for(Option::is_some) => {
                 let reason = reason.ok().and_then(|reason| reason.clone());
-                Ended::Failed(reason.unwrap_or_else(|| "its run is gone".to_owned()))
+                let unknown = || "it stopped unexpectedly".to_owned();
+                RunOutcome::Failed(reason.unwrap_or_else(unknown))
             }
         };
         self.receiver.forget(self.shared.shard);
         self.shared.set_replica(None);
         let closing = replica.close();
         tokio::pin!(closing);
-        if matches!(ended, Ended::Failed(_)) {
-            // Before it has ended it cannot be started again.
+        if matches!(ended, RunOutcome::Failed(_)) {
+            // The replica cannot be restarted until this run has closed.
             tokio::select! {
                 () = &mut closing => return ended,
                 () = self.shared.closed() => {}
             }
         }
-        if tokio::time::timeout(CLOSE_PATIENCE, closing).await.is_err() {
-            tracing::error!(shard = %self.shared.shard, "the state machine hangs");
+        if tokio::time::timeout(CLOSE_TIMEOUT, closing).await.is_err() {
+            tracing::error!(shard = %self.shared.shard, "the state machine did not stop in time");
         }
         ended
     }
 
-    /// Waits before the next attempt. `false` if there shall be none.
+    /// Waits before the next attempt. Returns `false` if the replica must not be restarted.
     async fn pause(&self, reason: String, failures: usize) -> bool {
-        let Shared { shard, id, .. } = *self.shared;
+        let ReplicaShared { shard, id, .. } = *self.shared;
         if failures >= FAILURES_MAX {
-            tracing::error!(%shard, replica = %id, %reason, failures, "the replica is given up");
+            tracing::error!(%shard, replica = %id, %reason, failures, "quarantining the replica");
             self.shared.set_health(GroupHealth::Quarantined { reason });
             self.shared.closed().await;
             return false;
         }
-        tracing::warn!(%shard, replica = %id, %reason, failures, "the replica is started again");
+        tracing::warn!(%shard, replica = %id, %reason, failures, "restarting the replica");
         self.shared.set_health(GroupHealth::Restarting { reason, failures });
         let doublings = u32::try_from(failures.saturating_sub(1)).unwrap_or(u32::MAX);
         let factor = 2_u32.saturating_pow(doublings);

@@ -1,8 +1,9 @@
-//! Threads that share one queue of jobs, and run those of a shard one after the other.
+//! The apply threads, which share one job queue and run the jobs of each shard sequentially.
 //!
-//! RocksDB takes one write at a time, so threads that apply short batches side by side mostly wait for each other, on
-//! processors that connections need. Hence only half of the threads take jobs at once. The others stand by for jobs
-//! that have waited for [`PATIENCE`]: behind a slow function, or because the first half cannot keep up.
+//! RocksDB accepts one write at a time, so threads that apply short batches in parallel mostly wait
+//! for each other, and use CPU time that connections need. Only half of the threads therefore take
+//! jobs immediately. The others are on standby for jobs that have waited for [`STANDBY_DELAY`],
+//! either behind a slow function or because the first half cannot keep up.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -12,27 +13,29 @@ use std::time::{Duration, Instant};
 use breccia_types::ShardId;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-/// Longer than a round of the log takes to apply under load.
-const PATIENCE: Duration = Duration::from_millis(5);
+/// Time that a job waits before a standby thread takes it. This is longer than applying one log
+/// round takes under load.
+const STANDBY_DELAY: Duration = Duration::from_millis(5);
 
-/// The threads. When this is dropped they do what waits, and end.
-pub(crate) struct Threads(Arc<Shared>);
+/// A handle to the apply threads. When it is dropped, they finish the queued jobs and exit.
+pub(crate) struct ApplyThreads(Arc<ThreadsShared>);
 
 #[derive(Default)]
-struct Shared {
-    queue: Mutex<Queue>,
+struct ThreadsShared {
+    queue: Mutex<JobQueue>,
     for_eager: Condvar,
     for_standby: Condvar,
 }
 
 #[derive(Default)]
-struct Queue {
-    /// Oldest first. A replica has one job that applies entries, and one for each caller that awaits it.
+struct JobQueue {
+    /// Queued jobs, oldest first. A replica has at most one job that applies entries, plus one for
+    /// each caller that awaits its state machine.
     waiting: VecDeque<Job>,
     running: BTreeSet<ShardId>,
-    /// How many jobs have come.
+    /// The total number of jobs ever queued.
     pushed: u64,
-    /// Whether a thread that stands by has stopped looking.
+    /// Whether a standby thread has stopped polling and must be woken.
     is_one_asleep: bool,
     is_closed: bool,
 }
@@ -43,8 +46,8 @@ struct Job {
     work: Box<dyn FnOnce() + Send>,
 }
 
-impl Threads {
-    /// Starts them, at least one.
+impl ApplyThreads {
+    /// Starts `count` threads, but at least one.
     pub(crate) fn start(count: usize) -> std::io::Result<Self> {
         let threads = Self(Arc::default());
         for number in 0..count.max(1) {
@@ -55,7 +58,7 @@ impl Threads {
         Ok(threads)
     }
 
-    /// Has a job run after all that were given before for its shard. A panic ends only the job.
+    /// Queues a job to run after all earlier jobs of its shard. A panic ends only that job.
     pub(crate) fn push(&self, shard: ShardId, work: impl FnOnce() + Send + 'static) {
         let job = Job { shard, since: Instant::now(), work: Box::new(work) };
         let mut queue = self.0.queue.lock();
@@ -70,7 +73,7 @@ impl Threads {
     }
 }
 
-impl Drop for Threads {
+impl Drop for ApplyThreads {
     fn drop(&mut self) {
         self.0.queue.lock().is_closed = true;
         self.0.for_eager.notify_all();
@@ -78,7 +81,7 @@ impl Drop for Threads {
     }
 }
 
-impl Shared {
+impl ThreadsShared {
     fn take_all(&self) {
         let mut queue = self.queue.lock();
         loop {
@@ -94,15 +97,17 @@ impl Shared {
         let (mut queue, mut seen) = (self.queue.lock(), 0);
         loop {
             match queue.next() {
-                Some((at, since)) if queue.is_closed || since.elapsed() >= PATIENCE => {
+                Some((at, since)) if queue.is_closed || since.elapsed() >= STANDBY_DELAY => {
                     self.run(&mut queue, at);
                 }
-                Some((_, since)) => drop(self.for_standby.wait_until(&mut queue, since + PATIENCE)),
+                Some((_, since)) => {
+                    drop(self.for_standby.wait_until(&mut queue, since + STANDBY_DELAY))
+                }
                 None if queue.is_closed => return,
-                // Under load it is cheaper to look now and then than to be woken for each job.
+                // Under load, polling is cheaper than a wakeup for each job.
                 None if queue.pushed != seen || !queue.waiting.is_empty() => {
                     seen = queue.pushed;
-                    self.for_standby.wait_for(&mut queue, PATIENCE);
+                    self.for_standby.wait_for(&mut queue, STANDBY_DELAY);
                 }
                 None => {
                     queue.is_one_asleep = true;
@@ -112,21 +117,21 @@ impl Shared {
         }
     }
 
-    fn run(&self, queue: &mut MutexGuard<'_, Queue>, at: usize) {
+    fn run(&self, queue: &mut MutexGuard<'_, JobQueue>, at: usize) {
         let Some(Job { shard, work, .. }) = queue.waiting.remove(at) else { return };
         queue.running.insert(shard);
-        // Whoever waits for the job learns of a panic by its missing reply.
+        // A caller that awaits the job detects a panic by the missing reply.
         let _ = MutexGuard::unlocked(queue, || catch_unwind(AssertUnwindSafe(work)));
         queue.running.remove(&shard);
-        // Other threads may have passed over the shard's next job.
+        // Other threads may have skipped the shard's next job.
         if !queue.waiting.is_empty() {
             self.for_eager.notify_one();
         }
     }
 }
 
-impl Queue {
-    /// Where the oldest job is that can run now, and since when it waits.
+impl JobQueue {
+    /// The queue index and the enqueue time of the oldest job that can run now.
     fn next(&self) -> Option<(usize, Instant)> {
         let mut jobs = self.waiting.iter().enumerate();
         jobs.find(|(_, job)| !self.running.contains(&job.shard)).map(|(at, job)| (at, job.since))
@@ -144,7 +149,8 @@ mod tests {
     #[test]
     fn a_job_that_does_not_end_holds_up_its_own_shard_only() {
         for count in 2..=5 {
-            let (threads, (done, finished)) = (Threads::start(count).expect("starts"), channel());
+            let (threads, (done, finished)) =
+                (ApplyThreads::start(count).expect("starts"), channel());
             let push = |shard| {
                 let done = done.clone();
                 threads.push(ShardId::new(shard), move || done.send(shard).expect("is heard"));
@@ -169,7 +175,8 @@ mod tests {
     #[test]
     fn jobs_of_a_shard_run_in_order_also_after_a_panic_and_at_the_end() {
         for count in 0..=4 {
-            let (threads, (done, finished)) = (Threads::start(count).expect("starts"), channel());
+            let (threads, (done, finished)) =
+                (ApplyThreads::start(count).expect("starts"), channel());
             threads.push(ShardId::new(0), || std::panic::resume_unwind(Box::new(())));
             for number in 0..30_000 {
                 let done = done.clone();

@@ -1,25 +1,26 @@
-//! How long things may take in a shard's Raft group, and what follows from that.
+//! The timing parameters of Raft groups, and the timeouts derived from them.
 
 use std::time::Duration;
 
 use breccia_raft::Pace;
 
-/// The timing of a node's groups; the same on every node of a cluster.
+/// The timing parameters of a node's groups, which must be the same on every node of a cluster.
 ///
 /// A leader that dies is replaced after `election_timeout_max` plus a random time of up to the
 /// difference between the two election timeouts: 1.25 to 1.75 s by default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
-    /// How often a leader that has nothing to say is heard.
+    /// Interval between the heartbeats of an idle leader.
     pub heartbeat: Duration,
-    /// How much `election_timeout_max` is above this is by how much replicas differ in when they
-    /// want to lead.
+    /// Determines the random part of the election timeout, which ranges up to
+    /// `election_timeout_max` minus this value.
     pub election_timeout_min: Duration,
-    /// For how long after it heard its leader a replica votes for no other, nor wants to lead.
+    /// Time after a message from the leader during which a replica neither votes for another
+    /// candidate nor starts an election.
     pub election_timeout_max: Duration,
-    /// How long a leader may fail to apply what a majority has before it gives up leading.
+    /// Time for which a leader may fail to apply committed entries before it transfers leadership.
     pub apply_stall_max: Duration,
-    /// The pause before a failed replica is started again; doubles with every failure.
+    /// Delay before a failed replica is restarted. The delay doubles with every failure.
     pub restart_pause: Duration,
 }
 
@@ -36,24 +37,25 @@ impl Default for Timing {
 }
 
 impl Timing {
-    /// How old a majority's last word may be for the leader to read without asking again.
+    /// Time after a majority's last response during which the leader reads without contacting other
+    /// replicas.
     ///
-    /// A quarter less than what the followers keep to, for clocks that do not run alike.
+    /// This is a quarter less than the lease that followers honor, to allow for clock drift.
     fn lease_trusted(&self) -> Duration {
         self.election_timeout_max * 3 / 4
     }
 
-    /// How long a reply in a stream may take before the stream is given up.
+    /// Time to wait for a response from other replicas before giving up.
     pub(crate) fn reply_timeout(&self) -> Duration {
         self.election_timeout_max * 2
     }
 
-    /// How long a transfer of leadership may take: two elections.
+    /// Timeout for a leadership transfer, long enough for two elections.
     pub(crate) fn transfer_timeout(&self) -> Duration {
         self.election_timeout_max * 4
     }
 
-    /// What the consensus of a group is told.
+    /// The timing parameters in the form that `breccia_raft` takes.
     pub(crate) fn pace(&self) -> Pace {
         Pace {
             heartbeat: self.heartbeat,
@@ -63,7 +65,7 @@ impl Timing {
         }
     }
 
-    /// Whether elections can come about at all.
+    /// Whether elections can succeed with these parameters.
     pub(crate) fn is_possible(&self) -> bool {
         !self.heartbeat.is_zero()
             && self.heartbeat * 2 <= self.election_timeout_min

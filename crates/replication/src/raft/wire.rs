@@ -1,25 +1,25 @@
-//! The messages between replicas.
+//! The wire format of messages between replicas.
 //!
-//! One stream goes from each node to each other, and carries the messages of all their shards. Every
-//! message says whom it is for, so that no replica ever takes one that was meant for another, a
-//! predecessor on the same node above all.
+//! One stream from each node to each other node carries the messages of all their shards. Every
+//! message names its recipient, so a replica never accepts a message that was meant for another, in
+//! particular for its predecessor on the same node.
 //!
 //! ```text
 //! frame     version u8 = 3 | messages, each: length varint | message
 //! message   shard varint | from replica varint | to replica varint | kind u8 | body
-//! append    1 | flag [voucher] | ballot | previous log id | committed varint | sent varint
+//! append    1 | flag [proof] | ballot | previous log id | committed varint | sent varint
 //!             | count, entries
 //! appended  2 | stamp | ballot | sent varint | received varint | durable varint
 //!             | flag [conflicting log id]
-//! vote      3 | ballot | last log id | why u8: 0 would you, 1 silence, 2 taking over
-//! voted     4 | ballot | why u8 | granted flag | promised ballot
+//! vote      3 | ballot | last log id | reason u8: 0 pre-vote, 1 election timeout, 2 transfer
+//! voted     4 | ballot | reason u8 | granted flag | promised ballot
 //! take over 5 | ballot
 //! stamp     run u64 BE | microseconds varint
-//! voucher   stamp | age of the lead varint, microseconds | applied index varint
+//! proof     stamp | lead age varint, microseconds | applied index varint
 //! ```
 //!
-//! Versions 1 and 2 had a stream for each replica; they are refused. A snapshot has a stream of its
-//! own, which begins with the frame's version, the shard and both replicas.
+//! Versions 1 and 2, which used one stream per replica, are rejected. A snapshot uses its own
+//! stream, which begins with the frame version, the shard and both replicas.
 
 use std::time::Duration;
 
@@ -30,8 +30,8 @@ use breccia_types::{LogIndex, ReplicaId, ShardId};
 use bytes::Bytes;
 
 use super::codec;
-use super::freshness::{Run, Stamp, Voucher};
-use super::peers::Parcel;
+use super::freshness::{FreshnessProof, ReplicaStamp, RunId};
+use super::peers::PeerMessage;
 
 const VERSION: u8 = 3;
 const APPEND: u8 = 1;
@@ -40,20 +40,20 @@ const VOTE: u8 = 3;
 const VOTED: u8 = 4;
 const TAKE_OVER: u8 = 5;
 
-/// The messages of all replicas of a node to those of another: a stream, one way.
+/// The one-way stream that carries the messages from all replicas on one node to those on another.
 pub(crate) const MESSAGES: Method = Method(1);
-/// A shard's files: a stream.
+/// The stream that carries a snapshot.
 pub(crate) const SNAPSHOT: Method = Method(6);
 
-/// Whom a snapshot is for.
+/// The shard, sender and recipient of a message or snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct Address {
+pub(crate) struct MessageAddress {
     pub(crate) shard: ShardId,
     pub(crate) from: ReplicaId,
     pub(crate) to: ReplicaId,
 }
 
-impl Address {
+impl MessageAddress {
     pub(crate) fn encode(&self) -> Bytes {
         encoded(|to| {
             to.put_u8(VERSION);
@@ -87,46 +87,46 @@ pub(crate) fn encoded(put: impl FnOnce(&mut Writer<'_>)) -> Bytes {
     Bytes::from(bytes)
 }
 
-/// Encodes messages that go to a node together.
-pub(crate) fn encode_frame(parcels: &[Parcel]) -> Bytes {
-    let bytes: usize = parcels.iter().map(Parcel::bytes).sum();
+/// Encodes messages for one node as a frame.
+pub(crate) fn encode_frame(messages: &[PeerMessage]) -> Bytes {
+    let bytes: usize = messages.iter().map(PeerMessage::bytes).sum();
     let mut frame = Vec::with_capacity(bytes + 1);
     frame.push(VERSION);
     let mut message = Vec::new();
-    for parcel in parcels {
+    for peer_message in messages {
         message.clear();
-        put_parcel(&mut Writer::new(&mut message), parcel);
+        put_message(&mut Writer::new(&mut message), peer_message);
         Writer::new(&mut frame).put_bytes(&message);
     }
     Bytes::from(frame)
 }
 
-/// Decodes what [`encode_frame`] wrote; entries share its memory.
+/// Decodes a frame that [`encode_frame`] wrote. The entries share the frame's memory.
 ///
 /// # Errors
-/// [`DecodeError`], and nothing of the frame is to be used then.
-pub(crate) fn decode_frame(frame: Bytes) -> Result<Vec<Parcel>, DecodeError> {
+/// [`DecodeError`], in which case no part of the frame may be used.
+pub(crate) fn decode_frame(frame: Bytes) -> Result<Vec<PeerMessage>, DecodeError> {
     let mut from = Reader::versioned(frame, VERSION)?;
-    let mut parcels = Vec::new();
+    let mut messages = Vec::new();
     while from.remaining() > 0 {
         let mut message = Reader::new(from.take_bytes()?);
-        parcels.push(take_parcel(&mut message)?);
+        messages.push(take_message(&mut message)?);
         message.finish()?;
     }
-    Ok(parcels)
+    Ok(messages)
 }
 
-fn put_parcel(to: &mut Writer<'_>, parcel: &Parcel) {
-    parcel.address().put(to);
-    match &parcel.message {
+fn put_message(to: &mut Writer<'_>, peer_message: &PeerMessage) {
+    peer_message.address().put(to);
+    match &peer_message.message {
         Message::Append(append) => {
             to.put_u8(APPEND);
-            to.put_option(parcel.voucher.as_ref(), put_voucher);
+            to.put_option(peer_message.proof.as_ref(), put_proof);
             put_append(to, append);
         }
         Message::Appended(answer) => {
             to.put_u8(APPENDED);
-            put_stamp(to, parcel.stamp);
+            put_stamp(to, peer_message.stamp);
             put_appended(to, answer);
         }
         Message::Vote(VoteRequest { ballot, last, why }) => {
@@ -149,12 +149,12 @@ fn put_parcel(to: &mut Writer<'_>, parcel: &Parcel) {
     }
 }
 
-fn take_parcel(from: &mut Reader) -> Result<Parcel, DecodeError> {
-    let Address { shard, from: sender, to } = Address::take(from)?;
-    let (mut voucher, mut stamp) = (None, Stamp::default());
+fn take_message(from: &mut Reader) -> Result<PeerMessage, DecodeError> {
+    let MessageAddress { shard, from: sender, to } = MessageAddress::take(from)?;
+    let (mut proof, mut stamp) = (None, ReplicaStamp::default());
     let message = match from.take_u8()? {
         APPEND => {
-            voucher = from.take_option(take_voucher)?;
+            proof = from.take_option(take_proof)?;
             Message::Append(take_append(from)?)
         }
         APPENDED => {
@@ -173,9 +173,9 @@ fn take_parcel(from: &mut Reader) -> Result<Parcel, DecodeError> {
             promised: codec::take_ballot(from)?,
         }),
         TAKE_OVER => Message::TakeOver { ballot: codec::take_ballot(from)? },
-        tag => return Err(from.unknown("message", tag)),
+        tag => return Err(from.unknown("message kind", tag)),
     };
-    Ok(Parcel { shard, from: sender, to, message, voucher, stamp })
+    Ok(PeerMessage { shard, from: sender, to, message, proof, stamp })
 }
 
 fn put_append(to: &mut Writer<'_>, append: &Append) {
@@ -196,7 +196,7 @@ fn take_append(from: &mut Reader) -> Result<Append, DecodeError> {
     })
 }
 
-/// Entries that follow each other: the consensus relies on it.
+/// Decodes entries and checks that they are consecutive, which `Raft` relies on.
 fn take_entries(from: &mut Reader) -> Result<Vec<LogEntry>, DecodeError> {
     let at = from.position();
     let entries = from.take_many(4, codec::take_entry)?;
@@ -241,32 +241,32 @@ fn take_why(from: &mut Reader) -> Result<VoteReason, DecodeError> {
         0 => Ok(VoteReason::PreVote),
         1 => Ok(VoteReason::ElectionTimeout),
         2 => Ok(VoteReason::Transfer),
-        tag => Err(from.unknown("reason of a vote", tag)),
+        tag => Err(from.unknown("vote reason", tag)),
     }
 }
 
-fn put_stamp(to: &mut Writer<'_>, stamp: Stamp) {
+fn put_stamp(to: &mut Writer<'_>, stamp: ReplicaStamp) {
     to.put_array(&stamp.run.get().to_be_bytes());
     to.put_varint(stamp.micros);
 }
 
-fn take_stamp(from: &mut Reader) -> Result<Stamp, DecodeError> {
-    let run = Run::new(u64::from_be_bytes(from.take_array()?));
-    Ok(Stamp { run, micros: from.take_varint()? })
+fn take_stamp(from: &mut Reader) -> Result<ReplicaStamp, DecodeError> {
+    let run = RunId::new(u64::from_be_bytes(from.take_array()?));
+    Ok(ReplicaStamp { run, micros: from.take_varint()? })
 }
 
-fn put_voucher(to: &mut Writer<'_>, voucher: &Voucher) {
-    put_stamp(to, voucher.echo);
-    // Rounded up: never younger than it is.
-    let lead_age = voucher.lead_age.as_nanos().div_ceil(1_000);
+fn put_proof(to: &mut Writer<'_>, proof: &FreshnessProof) {
+    put_stamp(to, proof.echo);
+    // Round up, so that the age is never understated.
+    let lead_age = proof.lead_age.as_nanos().div_ceil(1_000);
     to.put_varint(u64::try_from(lead_age).unwrap_or(u64::MAX));
-    to.put_varint(voucher.applied.get());
+    to.put_varint(proof.applied.get());
 }
 
-fn take_voucher(from: &mut Reader) -> Result<Voucher, DecodeError> {
+fn take_proof(from: &mut Reader) -> Result<FreshnessProof, DecodeError> {
     let echo = take_stamp(from)?;
     let lead_age = Duration::from_micros(from.take_varint()?);
-    Ok(Voucher { echo, lead_age, applied: LogIndex::new(from.take_varint()?) })
+    Ok(FreshnessProof { echo, lead_age, applied: LogIndex::new(from.take_varint()?) })
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What can go wrong in the shared log.
+//! Errors of the shared log.
 
 use std::io;
 
@@ -8,56 +8,56 @@ use thiserror::Error;
 
 use super::record::{GroupKey, Record};
 
-/// A failure of the shared log. A group that gets one is over; its replica may be made anew
-/// unless the log itself is out of service, which ends the process.
+/// An error of the shared log. The affected group stops. Its replica can be rebuilt, unless the log
+/// itself is out of service, which ends the process.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum LogError {
-    /// A record is not what was written. An operator replaces the replica.
+    /// A record is corrupt. An operator must replace the replica.
     #[error("{record} of {group} is corrupt: {damage}")]
     Corrupt {
-        /// Whose record it is.
+        /// The group that owns the record.
         group: GroupKey,
-        /// Which record it is.
+        /// The corrupt record.
         record: Record,
-        /// What is wrong with it.
+        /// The kind of damage.
         damage: Damage,
     },
-    /// An entry that must be there is not. An operator replaces the replica.
+    /// A required entry is missing. An operator must replace the replica.
     #[error("entry {index} of {group} is missing")]
     Missing {
-        /// Whose entry it is.
+        /// The group that owns the entry.
         group: GroupKey,
-        /// Its index.
+        /// The index of the entry.
         index: u64,
     },
-    /// An operation does not fit the log: it would leave a hole, or change what was purged.
-    #[error("index {index} does not fit the log of {group}, which ends at {last:?}")]
+    /// An operation would leave a gap in the log, or change purged entries.
+    #[error("cannot write at index {index} in the log of {group}, whose last index is {last:?}")]
     Misplaced {
-        /// Whose log it is.
+        /// The group that owns the log.
         group: GroupKey,
-        /// Where the operation begins.
+        /// The index at which the operation begins.
         index: u64,
         /// The log's last index.
         last: Option<u64>,
     },
-    /// What was written last is not on disk yet. Try again.
-    #[error("the log of {group} is not written to its end yet")]
+    /// The latest writes are not on disk yet. The caller should retry.
+    #[error("the log of {group} still has pending writes")]
     Unwritten {
-        /// Whose log it is.
+        /// The group that owns the log.
         group: GroupKey,
     },
-    /// The group's records were removed. Replicas are never made again under the same id.
+    /// The group's records were removed. A replica id is never reused.
     #[error("the log of {group} was destroyed")]
     Destroyed {
-        /// Whose log it was.
+        /// The group that owned the log.
         group: GroupKey,
     },
     /// The log is closed. Nothing was queued.
     #[error("the log is closed")]
     Closed,
-    /// A write or sync failed, now or earlier: nothing is written any more.
-    #[error("the log is out of service since a write failed: {cause}")]
+    /// A write or sync failed, now or earlier, and the log accepts no more writes.
+    #[error("the log is out of service because a write failed: {cause}")]
     OutOfService {
         /// The first failure.
         cause: StoreError,
@@ -65,39 +65,39 @@ pub enum LogError {
     /// The database could not be read.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// A read did not finish, because the process ends or for a defect.
+    /// A read did not finish, because the process is exiting or because of a bug.
     #[error("a read of the log did not finish")]
     Interrupted,
 }
 
-/// What is wrong with a record.
+/// The kind of damage in a corrupt record.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum Damage {
-    /// There are too few bytes for any record.
-    #[error("it ends too early")]
+    /// The record is shorter than any valid record.
+    #[error("it is truncated")]
     Short,
-    /// The bytes, or the key under which they lie, are not those that were written.
+    /// The record or its key differs from what was written.
     #[error("its checksum does not match")]
     Checksum,
-    /// The checksum is right but the version is not known.
+    /// The checksum matches, but the format version is unknown.
     #[error("it has format {found}; this version reads format {known}")]
     Version {
         /// The version byte found.
         found: u8,
-        /// The version byte known.
+        /// The version byte that this build reads.
         known: u8,
     },
-    /// The checksum is right but the fields are not.
+    /// The checksum matches, but the fields cannot be decoded.
     #[error(transparent)]
     Fields(#[from] DecodeError),
-    /// It says of itself to be at another index.
-    #[error("it says to be at index {found}")]
+    /// The entry contains an index that differs from the one in its key.
+    #[error("it contains index {found}")]
     Index {
         /// The index found.
         found: u64,
     },
-    /// Its key is not one that this version writes.
+    /// The record's key is not one that this version writes.
     #[error("its key is malformed")]
     Key,
 }

@@ -1,19 +1,19 @@
-//! The one log of a node, shared by all its Raft groups.
+//! The node's log, which all of its Raft groups share.
 //!
-//! An fsync costs the same whether one group waits for it or all do. So one thread writes for
-//! all of them: it takes what waits in the queue, writes it as one batch with one fsync, tells
-//! those who waited, in order, and takes what has gathered meanwhile. Right before it writes it asks
-//! the replicas that have proposals for one entry each, so entries are as large as the log is slow.
-//! Votes take the same way, since a vote must never overtake the entries before it.
+//! An fsync costs the same whether one group waits for it or all do, so one thread writes for all
+//! of them. It takes the queued operations, writes them as one batch with one fsync, notifies the
+//! waiters in order, and repeats with the operations that arrived in the meantime. Just before each
+//! write, it collects one entry from each replica that has proposals, so entries grow as the log
+//! slows down. Votes use the same queue, because a vote must never overtake the entries before it.
 //!
-//! A group's entries are in memory from the moment of their append until they are written,
-//! and longer if there is room. Reads come from there; only a follower that lags makes its
-//! leader read the database.
+//! A group's entries stay in memory from their append until they are written, and longer if the
+//! memory budget allows. Reads are served from memory; a leader reads the database only for a
+//! follower that is behind.
 //!
 //! After a transient error, such as a full disk, the writer waits until the database has recovered
-//! and retries the write; callers keep waiting. Any other write or sync that fails is the end: everyone who waits is told,
-//! everything later is refused, and the process should be restarted. Nothing can be said of
-//! what is on disk then, except by reading it again.
+//! and retries the write; callers keep waiting. Any other failed write or sync is fatal: all
+//! waiters are notified, all later operations are rejected, and the process should be restarted.
+//! The state on disk is then unknown until it is read again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,10 +24,10 @@ use breccia_types::{ReplicaId, ShardId};
 use parking_lot::Mutex;
 
 use crate::fsync::FsyncPolicy;
-use group::state::GroupState;
-use queue::Queue;
+use group::state::GroupLogState;
+use queue::LogQueue;
 use tail::TailBudget;
-use writer::Shared;
+use writer::LogShared;
 
 mod error;
 mod group;
@@ -44,14 +44,14 @@ pub use queue::{LogUser, Supplied};
 pub use record::{GroupKey, Record};
 pub use writer::{LogEvent, SharedLogCounters};
 
-/// What an operator chooses.
+/// The settings of the shared log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SharedLogOptions {
-    /// When an append counts as durable. A vote is always synced: forgetting one could elect
-    /// two leaders in one term.
+    /// The policy that decides when an append counts as durable. A vote is always synced, because
+    /// losing one could elect two leaders in one term.
     pub fsync: FsyncPolicy,
-    /// What the ends of all groups' logs may take in memory, in bytes. Beyond it each group
-    /// still keeps 64 KiB and what is not written yet.
+    /// Memory budget for the most recent entries of all groups, in bytes. When it is exceeded, each
+    /// group still keeps 64 KiB and its unwritten entries.
     pub tail_bytes_max: usize,
 }
 
@@ -63,25 +63,25 @@ impl Default for SharedLogOptions {
 
 /// The log of a node.
 pub struct SharedLog {
-    shared: Arc<Shared>,
+    shared: Arc<LogShared>,
     budget: Arc<TailBudget>,
-    groups: Mutex<BTreeMap<GroupKey, Arc<GroupState>>>,
+    groups: Mutex<BTreeMap<GroupKey, Arc<GroupLogState>>>,
     writer: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl SharedLog {
-    /// Starts the writer thread, which tells `on_event` what happens to the log.
+    /// Starts the writer thread, which reports events to `on_event`.
     ///
     /// # Errors
-    /// The operating system's, if no thread can be started.
+    /// The operating system's error, if the thread cannot be started.
     pub fn open(
         store: Arc<dyn LogStore>,
         options: &SharedLogOptions,
         on_event: impl FnMut(LogEvent<'_>) + Send + 'static,
     ) -> std::io::Result<Self> {
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(LogShared {
             store,
-            queue: Queue::default(),
+            queue: LogQueue::default(),
             counters: SharedLogCounters::default(),
             disk_full: Mutex::default(),
         });
@@ -94,8 +94,8 @@ impl SharedLog {
         })
     }
 
-    /// One group's log, empty if it is not there. Reads the database the first time: not for
-    /// a thread that must not wait.
+    /// Returns one group's log, which is empty if the group is new. The first call for a group
+    /// blocks while it reads the database.
     ///
     /// # Errors
     /// [`LogError::Corrupt`], [`LogError::Missing`], [`LogError::Store`] or
@@ -106,19 +106,19 @@ impl SharedLog {
         Ok(GroupLog::new(Arc::clone(&self.shared), state))
     }
 
-    /// Removes all records of a group, for good: a replica is never made again under the same
-    /// id. Every later operation on the group fails.
+    /// Permanently removes all records of a group; a replica id is never reused. Every later
+    /// operation on the group fails.
     ///
     /// # Errors
-    /// [`LogError::Closed`] or [`LogError::OutOfService`]: whether the records are still
-    /// there after a restart is unknown.
+    /// [`LogError::Closed`] or [`LogError::OutOfService`]. The records may or may not still exist
+    /// after a restart.
     pub async fn destroy(&self, shard: ShardId, replica: ReplicaId) -> Result<(), LogError> {
         let key = GroupKey { shard, replica };
         let state = Arc::clone(
             self.groups
                 .lock()
                 .entry(key)
-                .or_insert_with(|| Arc::new(GroupState::empty(key, Arc::clone(&self.budget)))),
+                .or_insert_with(|| Arc::new(GroupLogState::empty(key, Arc::clone(&self.budget)))),
         );
         let destroyed = state.destroy(&self.shared.queue)?;
         destroyed.await.unwrap_or(Err(LogError::Closed))
@@ -127,7 +127,7 @@ impl SharedLog {
     /// The groups that have records in the database, in order. Reads the database.
     ///
     /// # Errors
-    /// [`LogError::Store`], or [`LogError::Corrupt`] if a key is none of the log's.
+    /// [`LogError::Store`], or [`LogError::Corrupt`] if a key is not a valid log key.
     pub fn groups(&self) -> Result<Vec<GroupKey>, LogError> {
         let mut found = Vec::new();
         let mut from = GroupKey::of(&[0; 12]);
@@ -144,14 +144,15 @@ impl SharedLog {
         Ok(found)
     }
 
-    /// Bytes of the entries of each group that was asked for since the start.
+    /// The size in bytes of the entries of each group that has been accessed since the log was
+    /// opened.
     #[must_use]
     pub fn sizes(&self) -> Vec<(GroupKey, u64)> {
         self.groups.lock().iter().map(|(key, state)| (*key, state.bytes())).collect()
     }
 
-    /// Gives back the room of entries that were purged, where it pays. To be called every few seconds,
-    /// by a thread that may wait.
+    /// Reclaims the disk space of purged entries when that is worthwhile. Call this every few
+    /// seconds from a thread that may block.
     ///
     /// # Errors
     /// [`LogError::Store`]
@@ -182,33 +183,33 @@ impl SharedLog {
         self.shared.store.write_stall()
     }
 
-    /// What the log has done.
+    /// The log's activity counters.
     #[must_use]
     pub fn counters(&self) -> &SharedLogCounters {
         &self.shared.counters
     }
 
-    /// Refuses new operations, writes and syncs those that wait, and ends the writer. Blocks
-    /// until then. The database stays open while any [`GroupLog`] is left. A second call
-    /// returns at once.
+    /// Rejects new operations, writes and syncs the queued ones, and blocks until the writer has
+    /// exited. The database stays open while any [`GroupLog`] exists. A second call returns
+    /// immediately.
     pub fn close(&self) {
         self.shared.queue.close();
         let writer = self.writer.lock().take();
         if let Some(writer) = writer
             && writer.join().is_err()
         {
-            tracing::error!("the writer of the log panicked");
+            tracing::error!("the log writer panicked");
         }
     }
 
-    fn state(&self, key: GroupKey) -> Result<Arc<GroupState>, LogError> {
-        // Held while the database is read, so that a group has one state and no other.
+    fn state(&self, key: GroupKey) -> Result<Arc<GroupLogState>, LogError> {
+        // Hold the lock while reading the database, so that each group has exactly one state.
         let mut groups = self.groups.lock();
         if let Some(state) = groups.get(&key) {
             return Ok(Arc::clone(state));
         }
         let store = self.shared.store.as_ref();
-        let state = Arc::new(GroupState::load(key, store, Arc::clone(&self.budget))?);
+        let state = Arc::new(GroupLogState::load(key, store, Arc::clone(&self.budget))?);
         groups.insert(key, Arc::clone(&state));
         Ok(state)
     }

@@ -1,4 +1,4 @@
-//! What waits for the log's writer, in order.
+//! The queue of operations for the log writer.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,27 +10,28 @@ use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 
 use super::error::LogError;
-use super::group::state::GroupState;
+use super::group::state::GroupLogState;
 
-/// Bytes that wait after which groups take no further entries from their leaders. A vote waits
-/// behind everything that waits, so this must be written in far less than an election takes.
+/// Queued bytes at which groups stop accepting entries from their leaders. A vote waits behind all
+/// queued operations, so writing this much must take far less time than an election.
 const QUEUE_BYTES_MAX: usize = 16 << 20;
-/// What one write takes from the queue, in bytes, unless a single operation is larger.
+/// Maximum bytes in one batch, unless a single operation is larger.
 const BATCH_BYTES_MAX: usize = 4 << 20;
-/// What one write takes from the queue, in operations.
+/// Maximum number of operations in one batch.
 const BATCH_OPERATIONS_MAX: usize = 4_096;
 
-/// What replicas had when they were asked for it.
+/// A summary of the proposals that the writer collected from replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Supplied {
-    /// Proposals, each of one client.
+    /// The number of proposals, each from one client.
     pub proposals: usize,
-    /// How many replicas write them, this one included; the most, if groups differ.
+    /// The number of replicas that write these proposals, including this one. If groups differ,
+    /// this is the maximum.
     pub replicas: u32,
 }
 
 impl Supplied {
-    /// What two replicas had.
+    /// Combines the summaries of two replicas.
     pub(super) fn join(self, other: Self) -> Self {
         Self {
             proposals: self.proposals.saturating_add(other.proposals),
@@ -39,93 +40,102 @@ impl Supplied {
     }
 }
 
-/// A replica, as its log sees it. Called on the writer's thread, which serves all replicas: must
-/// not wait for anything.
+/// The callbacks from the log to a replica. They run on the writer thread, which serves all
+/// replicas, so they must not block.
 pub trait LogUser: Send + Sync {
-    /// The writer is about to write: what the replica has is to be queued now.
+    /// Called just before the writer writes, so that the replica can queue its pending proposals.
     fn supply(&self) -> Supplied;
 
-    /// This write of the replica, and all before it, will survive a loss of power; or as much as
-    /// the policy on fsyncs promises.
+    /// Called when write `number` and all earlier writes of the replica are as durable as the fsync
+    /// policy requires.
     fn on_durable(&self, number: WriteNumber);
 
-    /// Nothing is written any more.
+    /// Called when the log has stopped accepting writes.
     fn on_log_failed(&self, error: LogError);
 }
 
-/// How much an operation wants from the policy on fsyncs.
+/// The durability that an operation requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Promise {
-    /// It survives a loss of power when it is done, whatever the policy is.
+pub(super) enum SyncRequirement {
+    /// The operation is synced regardless of the fsync policy.
     Synced,
-    /// What the policy says.
+    /// The fsync policy decides whether the operation is synced.
     Policy,
-    /// Nothing: it may be lost, together with everything after it.
+    /// The operation needs no sync. It may be lost, together with all later operations.
     Lazy,
 }
 
-/// Who waits for an operation.
-pub(super) enum Done {
+/// The party to notify when an operation completes.
+pub(super) enum Completion {
     User(Arc<dyn LogUser>, WriteNumber),
     Reply(oneshot::Sender<Result<(), LogError>>),
     Nobody,
 }
 
 /// One operation on the log.
-pub(super) struct Operation {
+pub(super) struct QueuedOperation {
     pub(super) changes: Vec<LogOp>,
-    pub(super) promise: Promise,
-    pub(super) done: Done,
-    /// For entries: whose they are, and the number of their append.
-    pub(super) append: Option<(Arc<GroupState>, u64)>,
+    pub(super) sync: SyncRequirement,
+    pub(super) completion: Completion,
+    /// For an append: the group, and the sequence number of the append.
+    pub(super) append: Option<(Arc<GroupLogState>, u64)>,
     pub(super) entries: u64,
 }
 
 /// Operations taken from the queue.
 #[derive(Default)]
-pub(super) struct Batch {
-    pub(super) operations: Vec<Operation>,
+pub(super) struct LogBatch {
+    pub(super) operations: Vec<QueuedOperation>,
     pub(super) bytes: usize,
 }
 
-/// What a wait for work came to.
+/// The result of waiting for work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Waited {
+pub(super) enum WaitOutcome {
     Work,
-    /// Nothing came in time.
+    /// No work arrived before the timeout.
     Idle,
     /// The queue is closed and empty.
     Closed,
 }
 
-/// The queue in front of the log's one writer.
+/// The queue in front of the log writer.
 #[derive(Default)]
-pub(super) struct Queue {
-    state: Mutex<State>,
+pub(super) struct LogQueue {
+    state: Mutex<QueueState>,
     arrived: Condvar,
 }
 
 #[derive(Default)]
-struct State {
-    waiting: VecDeque<Operation>,
+struct QueueState {
+    waiting: VecDeque<QueuedOperation>,
     bytes: usize,
-    /// Replicas that have something to write, and are asked for it when it can be written.
+    /// Replicas with pending proposals, which the writer collects just before its next write.
     asked: Vec<Arc<dyn LogUser>>,
-    /// Why nothing is taken in any more.
+    /// The reason why the queue no longer accepts operations.
     end: Option<LogError>,
 }
 
-impl Operation {
-    /// Changes for which nobody waits, and which may be lost.
+impl QueuedOperation {
+    /// Creates an operation that has no waiter and may be lost.
     pub(super) const fn lazy(changes: Vec<LogOp>) -> Self {
-        Self { changes, promise: Promise::Lazy, done: Done::Nobody, append: None, entries: 0 }
+        Self {
+            changes,
+            sync: SyncRequirement::Lazy,
+            completion: Completion::Nobody,
+            append: None,
+            entries: 0,
+        }
     }
 
-    /// Changes that survive a loss of power when the reply comes.
+    /// Creates an operation that is durable when the returned channel completes.
     pub(super) fn synced(changes: Vec<LogOp>) -> (Self, oneshot::Receiver<Result<(), LogError>>) {
         let (reply, receiver) = oneshot::channel();
-        let done = Done::Reply(reply);
-        (Self { changes, promise: Promise::Synced, done, append: None, entries: 0 }, receiver)
+        let completion = Completion::Reply(reply);
+        (
+            Self { changes, sync: SyncRequirement::Synced, completion, append: None, entries: 0 },
+            receiver,
+        )
     }
 
     fn bytes(&self) -> usize {
@@ -133,34 +143,34 @@ impl Operation {
     }
 }
 
-impl Done {
+impl Completion {
     pub(super) fn complete(self, result: Result<(), LogError>) {
         match (self, result) {
             (Self::User(user, number), Ok(())) => user.on_durable(number),
             (Self::User(user, _), Err(error)) => user.on_log_failed(error),
-            // Whoever waited may have gone away.
+            // The waiter may have stopped waiting.
             (Self::Reply(reply), result) => drop(reply.send(result)),
             (Self::Nobody, _) => {}
         }
     }
 }
 
-impl Batch {
-    fn push(&mut self, operation: Operation) {
+impl LogBatch {
+    fn push(&mut self, operation: QueuedOperation) {
         self.bytes += operation.bytes();
         self.operations.push(operation);
     }
 
-    fn is_full(&self, next: &Operation) -> bool {
+    fn is_full(&self, next: &QueuedOperation) -> bool {
         let bytes = self.bytes + next.bytes();
         !self.operations.is_empty()
             && (bytes > BATCH_BYTES_MAX || self.operations.len() >= BATCH_OPERATIONS_MAX)
     }
 }
 
-impl Queue {
-    /// Queues an operation. If it is refused whoever waits for it is not told.
-    pub(super) fn push(&self, operation: Operation) -> Result<(), LogError> {
+impl LogQueue {
+    /// Queues an operation. If the operation is rejected, its waiter is not notified.
+    pub(super) fn push(&self, operation: QueuedOperation) -> Result<(), LogError> {
         let mut state = self.state.lock();
         if let Some(end) = &state.end {
             return Err(end.clone());
@@ -175,8 +185,8 @@ impl Queue {
         Ok(())
     }
 
-    /// Has a replica asked for what it has ([`LogUser::supply`]), right before the next write. So what it has gathered
-    /// by then shares that write.
+    /// Schedules a call to [`LogUser::supply`] just before the next write, so that all proposals
+    /// that the replica has accumulated by then share that write.
     pub(super) fn ask(&self, user: Arc<dyn LogUser>) {
         let mut state = self.state.lock();
         if let Some(end) = state.end.clone() {
@@ -191,33 +201,33 @@ impl Queue {
         }
     }
 
-    /// Whether so much waits that no more should be brought which can come later.
+    /// Whether the queue is so long that callers should defer any writes that can wait.
     pub(super) fn is_full(&self) -> bool {
         self.state.lock().bytes >= QUEUE_BYTES_MAX
     }
 
-    /// Waits for something to do, but no longer than `patience`.
-    pub(super) fn wait(&self, patience: Duration) -> Waited {
+    /// Waits for work, for at most `timeout`.
+    pub(super) fn wait(&self, timeout: Duration) -> WaitOutcome {
         let mut state = self.state.lock();
-        let is_idle = |state: &mut State| {
+        let is_idle = |state: &mut QueueState| {
             state.waiting.is_empty() && state.asked.is_empty() && state.end.is_none()
         };
-        self.arrived.wait_while_for(&mut state, is_idle, patience);
+        self.arrived.wait_while_for(&mut state, is_idle, timeout);
         match (state.waiting.is_empty() && state.asked.is_empty(), state.end.is_some()) {
-            (false, _) => Waited::Work,
-            (true, true) => Waited::Closed,
-            (true, false) => Waited::Idle,
+            (false, _) => WaitOutcome::Work,
+            (true, true) => WaitOutcome::Closed,
+            (true, false) => WaitOutcome::Idle,
         }
     }
 
-    /// The replicas that are to be asked for what they have.
+    /// Takes the replicas whose proposals must be collected.
     pub(super) fn take_asked(&self) -> Vec<Arc<dyn LogUser>> {
         std::mem::take(&mut self.state.lock().asked)
     }
 
-    /// Takes what waits, up to the limits of a batch.
-    pub(super) fn take(&self) -> Batch {
-        let (mut batch, mut state) = (Batch::default(), self.state.lock());
+    /// Takes queued operations, up to the limits of a batch.
+    pub(super) fn take(&self) -> LogBatch {
+        let (mut batch, mut state) = (LogBatch::default(), self.state.lock());
         while let Some(operation) =
             state.waiting.pop_front_if(|operation| !batch.is_full(operation))
         {
@@ -227,20 +237,20 @@ impl Queue {
         batch
     }
 
-    /// Waits until the queue is closed, but no longer than `patience`; whether it is.
-    pub(super) fn wait_for_close(&self, patience: Duration) -> bool {
+    /// Waits at most `timeout` for the queue to close, and returns whether it is closed.
+    pub(super) fn wait_for_close(&self, timeout: Duration) -> bool {
         let mut state = self.state.lock();
-        self.arrived.wait_while_for(&mut state, |state| state.end.is_none(), patience);
+        self.arrived.wait_while_for(&mut state, |state| state.end.is_none(), timeout);
         state.end.is_some()
     }
 
-    /// Takes nothing in from now on. What waits is still written.
+    /// Rejects all further operations. Queued operations are still written.
     pub(super) fn close(&self) {
         self.end_with(LogError::Closed);
     }
 
-    /// Takes nothing in from now on, and returns what waited.
-    pub(super) fn poison(&self, error: LogError) -> Vec<Operation> {
+    /// Rejects all further operations, and returns the queued ones.
+    pub(super) fn poison(&self, error: LogError) -> Vec<QueuedOperation> {
         self.end_with(error.clone());
         let (asked, waiting) = {
             let mut state = self.state.lock();
@@ -254,7 +264,7 @@ impl Queue {
 
     fn end_with(&self, error: LogError) {
         let mut state = self.state.lock();
-        // What a failed log says goes on to be true when it is closed.
+        // A failed log keeps reporting its failure after it is closed.
         if !matches!(state.end, Some(LogError::OutOfService { .. })) {
             state.end = Some(error);
         }

@@ -1,4 +1,4 @@
-//! How the log's records lie on disk: keys, versions, checksums.
+//! The on-disk format of log records: keys, versions and checksums.
 //!
 //! ```text
 //! key      shard u32 BE | replica u64 BE | 1 | index u64 BE    an entry
@@ -8,8 +8,8 @@
 //! record   version, 1 byte | crc32c u32 BE of key, version and body | body
 //! ```
 //!
-//! The bodies are those of [`codec`](crate::raft::codec). The checksum covers the key, so a
-//! record that lies in a wrong place is as corrupt as one with a flipped bit.
+//! [`codec`](crate::raft::codec) defines the bodies. The checksum covers the key, so a record that
+//! is stored under the wrong key is detected just like one with a flipped bit.
 
 use std::fmt;
 use std::ops::Range;
@@ -29,15 +29,15 @@ const PREFIX_BYTES: usize = 12;
 const ENTRY: u8 = 1;
 const VOTE: u8 = 2;
 const PURGED: u8 = 3;
-/// Above every kind.
+/// A byte greater than every record kind.
 const END: u8 = 0xff;
 
-/// A replica of a shard: one Raft log among those that the node's log holds.
+/// Identifies one replica's Raft log within the node's shared log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GroupKey {
     /// The shard.
     pub shard: ShardId,
-    /// Its replica on this node.
+    /// The shard's replica on this node.
     pub replica: ReplicaId,
 }
 
@@ -50,7 +50,7 @@ pub enum Record {
     Vote,
     /// The last purged position.
     Purged,
-    /// What lies under a key that none of these has.
+    /// A record whose key matches no other variant.
     Unknown,
 }
 
@@ -76,7 +76,7 @@ impl GroupKey {
         key
     }
 
-    /// Where the entries of a range of indexes lie.
+    /// The key range of the entries in a range of indexes.
     pub(super) fn entries(self, range: Range<u64>) -> Bounds {
         Bounds {
             lower: self.key(Record::Entry(range.start)),
@@ -84,17 +84,17 @@ impl GroupKey {
         }
     }
 
-    /// Where all entries lie.
+    /// The key range of all entries of the group.
     pub(super) fn all_entries(self) -> Bounds {
         Bounds { lower: self.key(Record::Entry(0)), upper: self.key(Record::Vote) }
     }
 
-    /// Where all records lie.
+    /// The key range of all records of the group.
     pub(super) fn records(self) -> Bounds {
         Bounds { lower: self.prefix(), upper: self.key(Record::Unknown) }
     }
 
-    /// Where the records of this and all later groups lie.
+    /// The key range of this group and all later groups.
     pub(super) fn onward(self) -> Bounds {
         Bounds { lower: self.prefix(), upper: vec![END; PREFIX_BYTES + 1] }
     }
@@ -109,7 +109,7 @@ impl GroupKey {
         })
     }
 
-    /// The next group there can be.
+    /// The next possible group in key order.
     pub(super) const fn next(self) -> Option<Self> {
         let Self { shard, replica } = self;
         match (replica.get().checked_add(1), shard.get().checked_add(1)) {
@@ -161,7 +161,7 @@ pub(super) fn read_purged(group: GroupKey, value: Bytes) -> Result<LogId, LogErr
     read(group, Record::Purged, value, take_log_id)
 }
 
-/// The key under which a record lies.
+/// The key of a record.
 pub(super) fn key_of(group: GroupKey, record: Record) -> Vec<u8> {
     group.key(record)
 }
@@ -175,7 +175,7 @@ pub(super) fn index_of(group: GroupKey, key: &[u8]) -> Result<u64, LogError> {
         .ok_or_else(|| group.corrupt(Record::Unknown, Damage::Key))
 }
 
-/// The entry in a row, and its index.
+/// Decodes the entry in a row, and checks its index against the key.
 pub(super) fn entry_of(group: GroupKey, row: LogRow) -> Result<LogEntry, LogError> {
     let index = index_of(group, &row.key)?;
     read_entry(group, index, row.value)

@@ -1,53 +1,54 @@
-//! How often the log is written.
+//! Paces the writes to the log.
 //!
-//! A write costs nearly as much for one command as for fifty: an fsync, messages to the other
-//! nodes and back, and a dozen threads that wake up on the way. So while many clients write at
-//! once, a round does not begin as soon as something waits, but lets more of them share it. They
-//! wait little longer, and where nodes are short of processor time they wait less.
+//! A write costs nearly as much for one command as for fifty: an fsync, a round trip to the other
+//! nodes, and a dozen thread wakeups. While many clients are writing, the writer therefore delays
+//! each round so that more of them share it. This adds little latency, and reduces latency on nodes
+//! that are short of CPU time.
 
 use std::time::{Duration, Instant};
 
 use super::queue::Supplied;
 
-/// Proposals in a round, on average, for which a round waits. One client that writes a batch to all
-/// shards makes fewer, unless there are many shards.
+/// Average number of proposals per round at which rounds are delayed. A single client that writes a
+/// batch to all shards stays below this, unless there are many shards.
 const MANY: usize = 10;
 
-/// What no round is made to last beyond.
+/// Maximum duration to which a round is extended.
 const ROUND_MAX: Duration = Duration::from_millis(3);
 
-/// The rounds until now.
+/// Computes the delay before the next round from the recent rounds.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Rounds {
-    /// When the last one began.
+pub(super) struct RoundPacer {
+    /// Start time of the last round.
     began: Instant,
-    /// How long it wrote, with what came before and after.
+    /// Duration of the last round's write, including the work before and after it.
     took: Duration,
-    /// Proposals in those that had any: each round counts half as much as the next.
+    /// Moving average of the proposals in rounds that had any. Each round weighs half as much as
+    /// the next.
     proposals: usize,
-    /// How many writes long a round is at least.
+    /// Minimum duration of a round, as a multiple of `took`.
     writes: u32,
 }
 
-impl Rounds {
+impl RoundPacer {
     pub(super) const fn new(now: Instant) -> Self {
         Self { began: now, took: Duration::ZERO, proposals: 0, writes: 0 }
     }
 
-    /// A round that began then has ended.
+    /// Records a round that ran from `began` to `now`.
     pub(super) fn on_round(&mut self, began: Instant, now: Instant, supplied: Supplied) {
         self.began = began;
         self.took = now.saturating_duration_since(began);
         if supplied.proposals > 0 {
             self.proposals = (self.proposals + supplied.proposals).div_ceil(2);
-            // Found by measuring nodes that share two cores: four is best for three replicas. A
-            // single one sends no messages, and does best without a pause.
+            // Measured on nodes that share two cores: four is best for three replicas. A single
+            // replica sends no messages, and performs best without a delay.
             self.writes =
                 if supplied.replicas > 1 { supplied.replicas.saturating_add(1) } else { 1 };
         }
     }
 
-    /// How long to wait before the next one begins.
+    /// The delay before the next round begins.
     pub(super) fn pause(&self, now: Instant) -> Duration {
         if self.proposals < MANY {
             return Duration::ZERO;
@@ -68,7 +69,7 @@ mod tests {
     /// The pause right after rounds with these numbers of proposals, each of which wrote for `took`.
     fn pause(replicas: u32, proposals: &[usize], took: Duration) -> Duration {
         let began = Instant::now();
-        let mut rounds = Rounds::new(began);
+        let mut rounds = RoundPacer::new(began);
         for &proposals in proposals {
             rounds.on_round(began, began + took, Supplied { proposals, replicas });
         }

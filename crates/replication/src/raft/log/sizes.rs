@@ -1,13 +1,13 @@
-//! How many bytes a group's log takes, without remembering every entry's size.
+//! Tracks the size of a group's log without storing the size of every entry.
 
 use std::collections::VecDeque;
 
-/// Entries are counted together up to this many bytes; a cut through them is estimated.
+/// Maximum bytes of entries in one segment. The size of part of a segment is estimated.
 const SEGMENT_BYTES: u64 = 256 << 10;
 
 /// The bytes of a log, by ranges of indexes.
 #[derive(Debug, Default)]
-pub(super) struct Sizes {
+pub(super) struct LogSizes {
     segments: VecDeque<Segment>,
     bytes: u64,
 }
@@ -20,8 +20,8 @@ struct Segment {
     bytes: u64,
 }
 
-impl Sizes {
-    /// The sizes of a log of which only the sum is known.
+impl LogSizes {
+    /// Starts from a log of which only the total size is known.
     pub(super) fn restored(first: u64, end: u64, bytes: u64) -> Self {
         Self { segments: VecDeque::from([Segment { first, end, bytes }]), bytes }
     }
@@ -37,7 +37,7 @@ impl Sizes {
         before.map(|segment| segment.share(segment.first, end)).sum()
     }
 
-    /// Counts an entry that follows the last.
+    /// Adds an entry at the end of the log.
     pub(super) fn push(&mut self, index: u64, bytes: u64) {
         self.bytes += bytes;
         match self.segments.back_mut() {
@@ -49,7 +49,7 @@ impl Sizes {
         }
     }
 
-    /// Forgets the entries before `end`.
+    /// Removes the entries before `end`.
     pub(super) fn purge(&mut self, end: u64) {
         while let Some(segment) = self.segments.front_mut() {
             let gone = segment.share(segment.first, end);
@@ -63,7 +63,7 @@ impl Sizes {
         }
     }
 
-    /// Forgets the entries from `start` on.
+    /// Removes the entries from `start` on.
     pub(super) fn truncate(&mut self, start: u64) {
         while let Some(segment) = self.segments.back_mut() {
             let gone = segment.share(start, segment.end);
@@ -79,7 +79,8 @@ impl Sizes {
 }
 
 impl Segment {
-    /// The bytes of a part of the segment, as if all its entries were equal.
+    /// Estimates the bytes in part of the segment, assuming that all its entries have the same
+    /// size.
     fn share(&self, start: u64, end: u64) -> u64 {
         let part = end.min(self.end).saturating_sub(start.max(self.first));
         let all = self.end - self.first;
@@ -94,7 +95,7 @@ mod tests {
 
     #[test]
     fn bytes_follow_appends_purges_and_truncations() {
-        let mut sizes = Sizes::default();
+        let mut sizes = LogSizes::default();
         for index in 1..=100 {
             sizes.push(index, SEGMENT_BYTES / 4);
         }
@@ -119,7 +120,7 @@ mod tests {
 
     #[test]
     fn a_restored_sum_is_shared_out_evenly() {
-        let mut sizes = Sizes::restored(10, 20, 1_000);
+        let mut sizes = LogSizes::restored(10, 20, 1_000);
         assert_eq!(sizes.bytes_before(15), 500);
         sizes.purge(12);
         sizes.truncate(18);

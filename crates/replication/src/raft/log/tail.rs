@@ -1,5 +1,5 @@
-//! The end of a group's log in memory: what is not written yet, and what followers that keep
-//! up ask for.
+//! The in-memory tail of a group's log: unwritten entries, and the recent entries that up-to-date
+//! followers need.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use breccia_raft::LogEntry;
 
-/// What one group keeps at most, in bytes, apart from what is not written yet.
+/// Maximum bytes that one group keeps, not counting unwritten entries.
 const GROUP_BYTES_MAX: usize = 4 << 20;
-/// What one group may keep even when all groups together are over their budget, in bytes.
+/// Bytes that one group may keep even when the shared budget is exceeded.
 const GROUP_BYTES_MIN: usize = 64 << 10;
 
 /// The memory that the tails of all groups share.
@@ -31,14 +31,14 @@ impl TailBudget {
 
 /// Consecutive entries at the end of a log.
 ///
-/// Every entry that is not written yet is in here: only written ones are evicted, from the
-/// front, and the entries of a log are written in their order.
+/// The tail contains every unwritten entry, because only written entries are evicted, from the
+/// front, and the entries of a log are written in order.
 #[derive(Debug)]
-pub(super) struct Tail {
+pub(super) struct LogTail {
     entries: VecDeque<TailEntry>,
     bytes: usize,
     budget: Arc<TailBudget>,
-    /// The last append that the database has.
+    /// Sequence number of the last append that was written to the database.
     written: u64,
 }
 
@@ -46,12 +46,12 @@ pub(super) struct Tail {
 struct TailEntry {
     entry: LogEntry,
     bytes: usize,
-    /// Which append brought it. Not its index: an index that was truncated comes again, and
-    /// that its former entry was written says nothing of the present one.
+    /// Sequence number of the append that added this entry. The index would not do: a truncated
+    /// index is reused, and its new entry may be unwritten although the old one was written.
     append: u64,
 }
 
-impl Tail {
+impl LogTail {
     pub(super) const fn new(budget: Arc<TailBudget>) -> Self {
         Self { entries: VecDeque::new(), bytes: 0, budget, written: 0 }
     }
@@ -61,20 +61,20 @@ impl Tail {
         self.entries.front().map(|entry| entry.entry.id.index.get())
     }
 
-    /// The last append that the database has.
+    /// Sequence number of the last append that was written to the database.
     pub(super) const fn written(&self) -> u64 {
         self.written
     }
 
-    /// Takes in the entry after the last. Appends are numbered upwards from 1.
+    /// Adds an entry at the end. Appends are numbered from 1.
     pub(super) fn push(&mut self, entry: LogEntry, bytes: usize, append: u64) {
         self.bytes += bytes;
         self.budget.bytes.fetch_add(bytes, Ordering::Relaxed);
         self.entries.push_back(TailEntry { entry, bytes, append });
     }
 
-    /// Clones the entries of `start..end` while they fit `left` bytes, which shrinks. The
-    /// first is cloned even if it does not, if `into` is empty.
+    /// Clones the entries in `start..end` while they fit in `left` bytes, and subtracts their size
+    /// from `left`. If `into` is empty, the first entry is cloned regardless of its size.
     pub(super) fn copy(&self, start: u64, end: u64, left: &mut usize, into: &mut Vec<LogEntry>) {
         let skipped = self.first().and_then(|first| start.checked_sub(first));
         let Some(skipped) = skipped.and_then(|count| usize::try_from(count).ok()) else {
@@ -89,20 +89,20 @@ impl Tail {
         }
     }
 
-    /// Everything up to this append is in the database.
+    /// Records that all appends up to `append` were written to the database.
     pub(super) fn on_written(&mut self, append: u64) {
         self.written = self.written.max(append);
         self.evict();
     }
 
-    /// Forgets the entries before `end`.
+    /// Removes the entries before `end`.
     pub(super) fn purge(&mut self, end: u64) {
         while self.first().is_some_and(|first| first < end) {
             self.pop_front();
         }
     }
 
-    /// Forgets the entries from `start` on.
+    /// Removes the entries from `start` on.
     pub(super) fn truncate(&mut self, start: u64) {
         while let Some(entry) =
             self.entries.pop_back_if(|entry| entry.entry.id.index.get() >= start)
@@ -132,7 +132,7 @@ impl Tail {
     }
 }
 
-impl Drop for Tail {
+impl Drop for LogTail {
     fn drop(&mut self) {
         self.budget.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
     }
@@ -150,11 +150,11 @@ mod tests {
         LogEntry { id, content: Content::Blank }
     }
 
-    fn tail(bytes_max: usize) -> Tail {
-        Tail::new(Arc::new(TailBudget::new(bytes_max)))
+    fn tail(bytes_max: usize) -> LogTail {
+        LogTail::new(Arc::new(TailBudget::new(bytes_max)))
     }
 
-    fn copied(tail: &Tail, start: u64, end: u64, mut left: usize) -> Vec<u64> {
+    fn copied(tail: &LogTail, start: u64, end: u64, mut left: usize) -> Vec<u64> {
         let mut into = Vec::new();
         tail.copy(start, end, &mut left, &mut into);
         into.iter().map(|entry| entry.id.index.get()).collect()

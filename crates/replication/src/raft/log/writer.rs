@@ -1,4 +1,4 @@
-//! The one thread that writes the log: what gathered while it wrote shares its next fsync.
+//! The log writer thread. Operations that arrive during one write share the next fsync.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -11,46 +11,46 @@ use breccia_store::{Durability, LogStore, StoreError};
 use parking_lot::Mutex;
 
 use super::error::LogError;
-use super::queue::{Batch, Operation, Promise, Queue, Supplied, Waited};
-use super::rounds::Rounds;
+use super::queue::{LogBatch, LogQueue, QueuedOperation, Supplied, SyncRequirement, WaitOutcome};
+use super::rounds::RoundPacer;
 use crate::fsync::FsyncPolicy;
 
-/// How often the writer looks around when there is nothing to do.
+/// Interval at which an idle writer wakes for periodic checks.
 const IDLE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How often a full disk is looked at again.
+/// Interval at which a full disk is checked again.
 const DISK_FULL_PAUSE: Duration = Duration::from_millis(250);
 
-/// Something that happened to the log as a whole.
+/// An event that affects the whole log.
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub enum LogEvent<'a> {
     /// The disk is full, or a write had another transient error. Queued operations are written once
     /// the cause is gone; none is lost or reported as done before. Repeated for each failed write.
     NoRoom {
-        /// What was found, and what to do.
+        /// The cause and its remedy.
         reason: &'a str,
     },
     /// The log can be written again.
     Room,
-    /// A write or sync failed, and everyone who waited has been told. The last event.
+    /// A write or sync failed, and all waiters have been notified. No further events follow.
     Failed {
-        /// How.
+        /// The failure.
         error: &'a LogError,
     },
 }
 
-/// Told what happens, on the writer's thread.
+/// The callback for log events, which runs on the writer thread.
 pub(super) type OnEvent = Box<dyn FnMut(LogEvent<'_>) + Send>;
 
-/// What the shared log has done since it was opened.
+/// Counters of the shared log's activity since it was opened.
 #[derive(Debug, Default)]
 pub struct SharedLogCounters {
     /// Entries written.
     pub entries: AtomicU64,
     /// Bytes written: keys and records of all kinds.
     pub bytes: AtomicU64,
-    /// Operations: what replicas had to write at once, purges, removals.
+    /// Operations written: replica writes, purges and removals.
     pub operations: AtomicU64,
     /// Batches written.
     pub writes: AtomicU64,
@@ -60,32 +60,33 @@ pub struct SharedLogCounters {
     pub busy_micros: AtomicU64,
 }
 
-/// What the writer and those who queue share.
-pub(super) struct Shared {
+/// The state that the writer shares with the code that queues operations.
+pub(super) struct LogShared {
     pub(super) store: Arc<dyn LogStore>,
-    pub(super) queue: Queue,
+    pub(super) queue: LogQueue,
     pub(super) counters: SharedLogCounters,
-    /// Why only the little is written that keeps the groups in service, or nothing.
+    /// The transient error that the log is waiting out, if any. In the meantime, the log writes at
+    /// most the few records that keep the groups in service.
     pub(super) disk_full: Mutex<Option<String>>,
 }
 
 /// Starts the writer.
 pub(super) fn start(
-    shared: Arc<Shared>,
+    shared: Arc<LogShared>,
     policy: FsyncPolicy,
     on_event: OnEvent,
 ) -> std::io::Result<JoinHandle<()>> {
-    let mut writer = Writer {
+    let mut writer = LogWriter {
         shared,
         policy,
         on_event: Some(on_event),
         synced_at: Instant::now(),
-        looked_at: Instant::now(),
+        checked_at: Instant::now(),
         is_dirty: false,
-        rounds: Rounds::new(Instant::now()),
+        rounds: RoundPacer::new(Instant::now()),
     };
     std::thread::Builder::new().name("raft-log".into()).spawn(move || {
-        // A defect must not leave callers waiting for a thread that is gone.
+        // A panic must not leave callers waiting for a thread that has exited.
         if catch_unwind(AssertUnwindSafe(|| writer.run())).is_err() {
             let detail = "the writer panicked".to_owned();
             writer.fail(Vec::new(), StoreError::Io { operation: "write the log", detail });
@@ -93,20 +94,20 @@ pub(super) fn start(
     })
 }
 
-struct Writer {
-    shared: Arc<Shared>,
+struct LogWriter {
+    shared: Arc<LogShared>,
     policy: FsyncPolicy,
     /// `None` once the log has failed.
     on_event: Option<OnEvent>,
     synced_at: Instant,
-    /// When there was last looked for room.
-    looked_at: Instant,
-    /// Whether something was written since that is not known to survive a loss of power.
+    /// Time of the last check for disk space.
+    checked_at: Instant,
+    /// Whether data has been written since the last sync.
     is_dirty: bool,
-    rounds: Rounds,
+    rounds: RoundPacer,
 }
 
-impl Writer {
+impl LogWriter {
     fn run(&mut self) {
         if self.shared.store.is_disk_full() {
             let found = "the disk was full when the log was opened";
@@ -115,15 +116,15 @@ impl Writer {
             ));
         }
         loop {
-            let waited = self.shared.queue.wait(self.patience());
-            if waited == Waited::Work {
-                self.let_gather();
+            let waited = self.shared.queue.wait(self.wait_timeout());
+            if waited == WaitOutcome::Work {
+                self.delay_round();
             }
             let started = Instant::now();
             match waited {
-                Waited::Closed => break,
-                Waited::Idle => {}
-                Waited::Work => {
+                WaitOutcome::Closed => break,
+                WaitOutcome::Idle => {}
+                WaitOutcome::Work => {
                     let asked = self.shared.queue.take_asked();
                     let supplied = asked.iter().map(|user| user.supply());
                     let supplied = supplied.fold(Supplied::default(), Supplied::join);
@@ -147,15 +148,15 @@ impl Writer {
     }
 
     /// Waits until the next round is due.
-    fn let_gather(&self) {
+    fn delay_round(&self) {
         let pause = self.rounds.pause(Instant::now());
         if !pause.is_zero() {
             std::thread::sleep(pause);
         }
     }
 
-    /// How long to wait for operations before something else must be done.
-    fn patience(&self) -> Duration {
+    /// Time to wait for operations before a sync or a periodic check is due.
+    fn wait_timeout(&self) -> Duration {
         match self.policy {
             FsyncPolicy::Interval(interval) if self.is_dirty => {
                 interval.saturating_sub(self.synced_at.elapsed()).min(IDLE_INTERVAL)
@@ -164,7 +165,7 @@ impl Writer {
         }
     }
 
-    fn write(&mut self, mut batch: Batch) {
+    fn write(&mut self, mut batch: LogBatch) {
         let durability = self.durability(&batch);
         let mut changes = Vec::new();
         for operation in &mut batch.operations {
@@ -183,7 +184,7 @@ impl Writer {
             if let Some((group, append)) = operation.append {
                 group.on_written(append);
             }
-            operation.done.complete(Ok(()));
+            operation.completion.complete(Ok(()));
         }
     }
 
@@ -219,11 +220,11 @@ impl Writer {
 
     /// Recovers a log that was opened on a full disk, or that a background flush has stopped.
     fn recheck_disk_full(&mut self) {
-        let is_time = self.looked_at.elapsed() >= DISK_FULL_PAUSE;
+        let is_time = self.checked_at.elapsed() >= DISK_FULL_PAUSE;
         if !is_time || self.has_failed() {
             return;
         }
-        self.looked_at = Instant::now();
+        self.checked_at = Instant::now();
         if self.shared.store.is_disk_full() || self.shared.store.is_interrupted() {
             match self.shared.store.recover() {
                 Ok(()) => self.on_disk_free(),
@@ -236,32 +237,32 @@ impl Writer {
     fn on_disk_full(&mut self, reason: &str) {
         tracing::error!(%reason, "the log is waiting for storage");
         *self.shared.disk_full.lock() = Some(reason.to_owned());
-        self.tell(LogEvent::NoRoom { reason });
+        self.notify(LogEvent::NoRoom { reason });
     }
 
     fn on_disk_free(&mut self) {
         if self.shared.disk_full.lock().take().is_some() {
             tracing::info!("the log is writable again");
-            self.tell(LogEvent::Room);
+            self.notify(LogEvent::Room);
         }
     }
 
-    fn tell(&mut self, event: LogEvent<'_>) {
+    fn notify(&mut self, event: LogEvent<'_>) {
         if let Some(on_event) = &mut self.on_event {
             on_event(event);
         }
     }
 
-    fn durability(&self, batch: &Batch) -> Durability {
-        let is_synced = batch.operations.iter().any(|operation| match operation.promise {
-            Promise::Synced => true,
-            Promise::Policy => self.policy == FsyncPolicy::Always,
-            Promise::Lazy => false,
+    fn durability(&self, batch: &LogBatch) -> Durability {
+        let is_synced = batch.operations.iter().any(|operation| match operation.sync {
+            SyncRequirement::Synced => true,
+            SyncRequirement::Policy => self.policy == FsyncPolicy::Always,
+            SyncRequirement::Lazy => false,
         });
         if is_synced { Durability::Synced } else { Durability::Buffered }
     }
 
-    fn count(&self, batch: &Batch, durability: Durability) {
+    fn count(&self, batch: &LogBatch, durability: Durability) {
         let counters = &self.shared.counters;
         let add = |counter: &AtomicU64, count: usize| {
             counter.fetch_add(u64::try_from(count).unwrap_or(0), Ordering::Relaxed);
@@ -300,14 +301,14 @@ impl Writer {
         self.on_event.is_none()
     }
 
-    /// Ends the log. Nothing is tried again: after a failed fsync the operating system may
-    /// report success for pages that it has dropped.
-    fn fail(&mut self, operations: Vec<Operation>, cause: StoreError) {
+    /// Takes the log out of service. Nothing is retried, because after a failed fsync the operating
+    /// system may report success for pages that it has dropped.
+    fn fail(&mut self, operations: Vec<QueuedOperation>, cause: StoreError) {
         tracing::error!(error = %cause, "the log is out of service: a write failed");
         let error = LogError::OutOfService { cause };
         let waiting = self.shared.queue.poison(error.clone());
         for operation in operations.into_iter().chain(waiting) {
-            operation.done.complete(Err(error.clone()));
+            operation.completion.complete(Err(error.clone()));
         }
         if let Some(mut on_event) = self.on_event.take() {
             on_event(LogEvent::Failed { error: &error });

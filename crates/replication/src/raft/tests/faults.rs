@@ -12,8 +12,8 @@ use tokio::time::Instant;
 
 use super::support::{Cluster, SHARD, assert_once, replica, wait_for};
 use crate::consensus::{ApplyError, ProposeError};
-use crate::raft::freshness::Stamp;
-use crate::raft::peers::Parcel;
+use crate::raft::freshness::ReplicaStamp;
+use crate::raft::peers::PeerMessage;
 use crate::raft::wire;
 use crate::raft::{GroupHealth, Role};
 
@@ -191,7 +191,7 @@ async fn a_message_for_another_replica_is_not_taken() {
     let handler = cluster.replicas(1).expect("a node").handler();
     let peer = Peer { node: NodeId::new(7), incarnation: 1 };
     // From a leader of a much later term.
-    let parcel = |to: u64| Parcel {
+    let peer_message = |to: u64| PeerMessage {
         shard: SHARD,
         from: replica(7),
         to: replica(to),
@@ -202,12 +202,12 @@ async fn a_message_for_another_replica_is_not_taken() {
             committed: LogIndex::default(),
             sent: Moment::default(),
         }),
-        voucher: None,
-        stamp: Stamp::default(),
+        proof: None,
+        stamp: ReplicaStamp::default(),
     };
     let deliver = async |to: u64| {
         let (ours, _sent, incoming) = duplex(1);
-        let frame = wire::encode_frame(&[parcel(to)]);
+        let frame = wire::encode_frame(&[peer_message(to)]);
         incoming.send(Ok(frame)).await.expect("a stream");
         drop(incoming);
         handler.on_open(peer, wire::MESSAGES, Bytes::new(), ours).await;

@@ -17,10 +17,10 @@ use bytes::Bytes;
 use crate::raft::codec;
 use crate::raft::wire::encoded;
 
-/// The most files of a snapshot.
+/// Maximum number of files in a snapshot.
 const FILES_MAX: usize = 100_000;
 
-/// What a snapshot consists of.
+/// The description of a snapshot, which is sent before its files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Manifest {
     pub(super) ballot: Ballot,
@@ -31,13 +31,13 @@ pub(super) struct Manifest {
 /// A file of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct FileEntry {
-    /// A plain name, without folders.
+    /// A file name without directories.
     pub(super) name: String,
-    /// In bytes.
+    /// The file's size in bytes.
     pub(super) size: u64,
 }
 
-/// What the sender says.
+/// A frame from the sender.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Frame {
     Manifest(Manifest),
@@ -45,7 +45,7 @@ pub(super) enum Frame {
     End { checksum: u32 },
 }
 
-/// What the receiver says at the end.
+/// The receiver's final response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Verdict {
     Done,
@@ -105,7 +105,7 @@ fn take_manifest(from: &mut Reader) -> Result<Manifest, DecodeError> {
     Ok(Manifest { ballot, position, files })
 }
 
-/// Whether a name stays in the folder it is put into.
+/// Whether `name` is a plain file name that cannot escape its directory.
 fn is_plain(name: &str) -> bool {
     let mut components = Path::new(name).components();
     let first = components.next();

@@ -1,14 +1,14 @@
-//! A shard's files on their way to another replica.
+//! Transfers a shard's snapshot to another replica.
 //!
 //! ```text
 //! sender                                         receiver
 //!   manifest: ballot, position, names and sizes ->
-//!   for each file: chunks, then its checksum  -> writes into a folder of its own
-//!                                             <- what became of it
+//!   for each file: chunks, then its checksum  -> writes into its own directory
+//!                                             <- verdict: done or refused
 //! ```
 //!
-//! The receiver installs only what is complete, has the right checksums and is synced. When
-//! anything breaks, its folder goes and the sender starts again from the beginning.
+//! The receiver installs a snapshot only after all files are complete, verified and synced. After
+//! any failure, it removes the directory, and the sender starts again from the beginning.
 
 mod manifest;
 mod receive;

@@ -17,30 +17,30 @@ use crate::raft::installing::NotInstalled;
 use crate::raft::replica::Replica;
 use crate::raft::snapshot::{Folder, Incoming};
 
-/// How long the sender may be silent.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Timeout for receiving the next frame.
+const FRAME_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Error)]
 enum ReceiveError {
-    #[error("the sender was silent for too long")]
+    #[error("timed out waiting for the sender")]
     Silent,
     #[error("the stream was lost: {0}")]
     Lost(#[from] TransportError),
     #[error("the stream ended early")]
     Ended,
-    #[error("a frame cannot be read: {0}")]
+    #[error("cannot decode a frame: {0}")]
     Unreadable(#[from] DecodeError),
-    #[error("a frame came out of order")]
+    #[error("a frame arrived out of order")]
     OutOfOrder,
     #[error("{name} is damaged")]
     Damaged { name: String },
-    #[error("a file cannot be written: {0}")]
+    #[error("cannot write a file: {0}")]
     Io(#[from] std::io::Error),
     #[error(transparent)]
     NotInstalled(#[from] NotInstalled),
 }
 
-/// Receives a snapshot into a folder of its own and has it installed.
+/// Receives a snapshot into its own directory and installs it.
 pub(crate) async fn receive(
     replica: &Arc<Replica>,
     from: ReplicaId,
@@ -51,17 +51,17 @@ pub(crate) async fn receive(
     let verdict = match receive_all(replica, from, folder, &mut receiver).await {
         Ok(()) => Verdict::Done,
         Err(error) => {
-            tracing::warn!(%error, "a snapshot was not received");
+            tracing::warn!(%error, "cannot receive a snapshot");
             Verdict::Refused(error.to_string())
         }
     };
-    // If the sender is gone, it starts again.
+    // If the sender has disconnected, it will start again.
     let _ = sender.send(verdict.encode()).await;
 }
 
-/// Tells the sender why its snapshot is not taken.
+/// Tells the sender why its snapshot is rejected.
 pub(crate) async fn refuse(reason: &str, duplex: &Duplex) {
-    // If the sender is gone, it has no use for a reason.
+    // The sender may already have disconnected.
     let _ = duplex.sender.send(Verdict::Refused(reason.to_owned()).encode()).await;
 }
 
@@ -71,7 +71,8 @@ async fn receive_all(
     folder: PathBuf,
     receiver: &mut MessageReceiver,
 ) -> Result<(), ReceiveError> {
-    let Frame::Manifest(Manifest { ballot, position, files }) = hear(receiver).await? else {
+    let Frame::Manifest(Manifest { ballot, position, files }) = receive_frame(receiver).await?
+    else {
         return Err(ReceiveError::OutOfOrder);
     };
     tokio::fs::create_dir_all(&folder).await?;
@@ -81,7 +82,7 @@ async fn receive_all(
     }
     File::open(folder.path()).await?.sync_all().await?;
     let (incoming, replica) = (Incoming::new(folder, position), Arc::clone(replica));
-    // Goes on though the connection breaks: a replica must not be left in the middle of it.
+    // Install in a separate task, so that a broken connection cannot interrupt the installation.
     let installing = tokio::spawn(async move { replica.install(from, ballot, incoming).await });
     Ok(installing.await.unwrap_or(Err(NotInstalled::Stopped))?)
 }
@@ -94,7 +95,7 @@ async fn receive_file(
     let mut file = File::create_new(folder.join(&entry.name)).await?;
     let (mut size, mut computed) = (0_u64, 0);
     loop {
-        match hear(receiver).await? {
+        match receive_frame(receiver).await? {
             Frame::Chunk(chunk) => {
                 size = size.saturating_add(u64::try_from(chunk.len()).unwrap_or(u64::MAX));
                 if size > entry.size {
@@ -113,8 +114,8 @@ async fn receive_file(
     }
 }
 
-async fn hear(receiver: &mut MessageReceiver) -> Result<Frame, ReceiveError> {
-    let waiting = tokio::time::timeout(PATIENCE, receiver.receive());
+async fn receive_frame(receiver: &mut MessageReceiver) -> Result<Frame, ReceiveError> {
+    let waiting = tokio::time::timeout(FRAME_TIMEOUT, receiver.receive());
     let message: Bytes = match waiting.await {
         Ok(Some(message)) => message?,
         Ok(None) => return Err(ReceiveError::Ended),

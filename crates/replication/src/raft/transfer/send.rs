@@ -16,42 +16,43 @@ use tokio::io::AsyncReadExt;
 use super::Traffic;
 use super::manifest::{FileEntry, Frame, Manifest, Verdict};
 use crate::raft::snapshot::Export;
-use crate::raft::wire::{self, Address};
+use crate::raft::wire::{self, MessageAddress};
 
 /// Bytes of a chunk.
 const CHUNK_BYTES: usize = 256 << 10;
-/// How long the receiver may take for a window of chunks.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// How long it may take to install what it has received, beside the reading of it.
-const INSTALL_PATIENCE: Duration = Duration::from_secs(300);
-/// How fast it reads at least what it has received, to make sure that it is whole.
+/// Timeout for sending a frame, which may have to wait for the receiver to consume a window of
+/// chunks.
+const FRAME_TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout for the receiver to install a snapshot, not counting the time to verify it.
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(300);
+/// The minimum rate assumed for the receiver's verification of a snapshot.
 const READ_BYTES_PER_SECOND_MIN: u64 = 16 << 20;
 
-/// How long opening the stream may take.
-const OPEN_PATIENCE: Duration = Duration::from_secs(5);
+/// Timeout for opening the stream.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Where a snapshot goes.
+/// The destination of a snapshot.
 pub(crate) struct Route {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) node: NodeId,
-    pub(crate) address: Address,
+    pub(crate) address: MessageAddress,
     pub(crate) traffic: Arc<Traffic>,
 }
 
-/// Why a snapshot was not installed by its receiver.
+/// The reason why sending a snapshot failed.
 #[derive(Debug, Error)]
 pub(crate) enum SendError {
-    #[error("the receiver does not answer")]
+    #[error("the receiver is not responding")]
     Silent,
     #[error(transparent)]
     Transport(#[from] TransportError),
-    #[error("the receiver went away")]
+    #[error("the receiver disconnected")]
     Gone,
-    #[error("its answer cannot be read: {0}")]
+    #[error("cannot decode the receiver's response: {0}")]
     Unreadable(#[from] DecodeError),
-    #[error("it was refused: {0}")]
+    #[error("the receiver rejected the snapshot: {0}")]
     Refused(String),
-    #[error("a file cannot be read: {0}")]
+    #[error("cannot read a file: {0}")]
     Io(#[from] std::io::Error),
 }
 
@@ -61,19 +62,19 @@ pub(crate) async fn send(route: &Route, ballot: Ballot, export: &Export) -> Resu
     let files = list(export).await?;
     let header = route.address.encode();
     let open = Open { method: wire::SNAPSHOT, header, lane: Lane::Bulk };
-    let opening = tokio::time::timeout(OPEN_PATIENCE, route.transport.open(route.node, open));
+    let opening = tokio::time::timeout(OPEN_TIMEOUT, route.transport.open(route.node, open));
     let Duplex { sender, mut receiver } = opening.await.map_err(|_| SendError::Silent)??;
     route.traffic.on_begun();
     let bytes: u64 = files.iter().map(|file| file.size).sum();
-    let patience = INSTALL_PATIENCE + Duration::from_secs(bytes / READ_BYTES_PER_SECOND_MIN);
+    let timeout = INSTALL_TIMEOUT + Duration::from_secs(bytes / READ_BYTES_PER_SECOND_MIN);
     let manifest = Manifest { ballot, position: export.position().clone(), files };
     let verdict = tokio::select! {
         biased;
-        // A verdict before the end is a refusal.
+        // A verdict that arrives before the last frame is a rejection.
         verdict = receiver.receive() => verdict,
         sent = send_all(&route.traffic, &sender, export, manifest) => {
             sent?;
-            let waiting = tokio::time::timeout(patience, receiver.receive());
+            let waiting = tokio::time::timeout(timeout, receiver.receive());
             waiting.await.map_err(|_| SendError::Silent)?
         }
     };
@@ -90,7 +91,7 @@ async fn send_all(
     manifest: Manifest,
 ) -> Result<(), SendError> {
     let files = manifest.files.clone();
-    say(sender, &Frame::Manifest(manifest)).await?;
+    send_frame(sender, &Frame::Manifest(manifest)).await?;
     for file in files {
         send_file(traffic, sender, export.folder().join(&file.name)).await?;
     }
@@ -109,16 +110,16 @@ async fn send_file(
         let limit = u64::try_from(CHUNK_BYTES).unwrap_or(u64::MAX);
         (&mut file).take(limit).read_to_end(&mut chunk).await?;
         if chunk.is_empty() {
-            return say(sender, &Frame::End { checksum }).await;
+            return send_frame(sender, &Frame::End { checksum }).await;
         }
         checksum = crc32c::crc32c_append(checksum, &chunk);
         traffic.pace(chunk.len()).await;
-        say(sender, &Frame::Chunk(Bytes::from(chunk))).await?;
+        send_frame(sender, &Frame::Chunk(Bytes::from(chunk))).await?;
     }
 }
 
-async fn say(sender: &MessageSender, frame: &Frame) -> Result<(), SendError> {
-    let sending = tokio::time::timeout(PATIENCE, sender.send(frame.encode()));
+async fn send_frame(sender: &MessageSender, frame: &Frame) -> Result<(), SendError> {
+    let sending = tokio::time::timeout(FRAME_TIMEOUT, sender.send(frame.encode()));
     sending.await.map_err(|_| SendError::Silent)?.map_err(|_| SendError::Gone)
 }
 
@@ -127,7 +128,7 @@ async fn list(export: &Export) -> std::io::Result<Vec<FileEntry>> {
     let mut entries = tokio::fs::read_dir(export.folder()).await?;
     while let Some(entry) = entries.next_entry().await? {
         let name = entry.file_name().into_string();
-        let name = name.map_err(|_| std::io::Error::other("a file's name is not text"))?;
+        let name = name.map_err(|_| std::io::Error::other("a file name is not valid UTF-8"))?;
         files.push(FileEntry { name, size: entry.metadata().await?.len() });
     }
     files.sort_by(|one, other| one.name.cmp(&other.name));

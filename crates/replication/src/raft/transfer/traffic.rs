@@ -1,4 +1,4 @@
-//! How much of a node's bandwidth and disk snapshots may take.
+//! Limits the bandwidth and concurrency of a node's snapshot transfers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,14 +8,15 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-/// Limits of the snapshots that leave and reach a node.
+/// Limits on a node's outgoing and incoming snapshots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TrafficLimits {
-    /// Bytes per second that all snapshots leaving the node may take together.
+    /// Combined bandwidth of all outgoing snapshots, in bytes per second.
     pub bytes_per_second: u64,
-    /// Snapshots that may leave at the same time; further ones wait.
+    /// Maximum number of concurrent outgoing snapshots. Further ones wait.
     pub sending_max: usize,
-    /// Snapshots that may arrive at the same time; further ones are refused, and come again.
+    /// Maximum number of concurrent incoming snapshots. Further ones are rejected, and their
+    /// senders retry.
     pub receiving_max: usize,
 }
 
@@ -25,22 +26,22 @@ impl Default for TrafficLimits {
     }
 }
 
-/// What a node has sent of snapshots since it was opened, those that broke off included.
+/// Totals of the snapshots that a node has sent since it was opened, including interrupted ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SnapshotsSent {
-    /// How many were begun.
+    /// The number of transfers that were started.
     pub count: u64,
-    /// Bytes of their files.
+    /// The number of file bytes that were sent.
     pub bytes: u64,
 }
 
-/// A node's snapshots on their way.
+/// The state of a node's snapshot transfers.
 #[derive(Debug)]
 pub(crate) struct Traffic {
     bytes_per_second: u64,
     sending: Arc<Semaphore>,
     receiving: Arc<Semaphore>,
-    /// When the bytes promised so far will have left.
+    /// Time at which all bytes admitted so far will have been sent.
     free_at: Mutex<Option<Instant>>,
     begun: AtomicU64,
     bytes_sent: AtomicU64,
@@ -58,22 +59,22 @@ impl Traffic {
         }
     }
 
-    /// Waits until another snapshot may leave.
+    /// Waits for a permit to send a snapshot.
     pub(crate) async fn start_sending(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.sending).acquire_owned().await.ok()
     }
 
-    /// Lets another snapshot in, unless there are as many as may be.
+    /// Returns a permit to receive a snapshot, or `None` if the limit is reached.
     pub(crate) fn start_receiving(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.receiving).try_acquire_owned().ok()
     }
 
-    /// Notes that another snapshot is on its way.
+    /// Counts the start of an outgoing transfer.
     pub(crate) fn on_begun(&self) {
         self.begun.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// What was sent.
+    /// The totals of outgoing transfers.
     pub(crate) fn sent(&self) -> SnapshotsSent {
         SnapshotsSent {
             count: self.begun.load(Ordering::Relaxed),
@@ -81,7 +82,7 @@ impl Traffic {
         }
     }
 
-    /// Waits until this many bytes may leave.
+    /// Waits until the rate limit allows `bytes` to be sent.
     pub(crate) async fn pace(&self, bytes: usize) {
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
         self.bytes_sent.fetch_add(bytes, Ordering::Relaxed);

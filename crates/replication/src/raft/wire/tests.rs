@@ -2,7 +2,7 @@ use breccia_raft::{Ballot, Content, LogId};
 
 use super::*;
 
-const STAMP: Stamp = Stamp { run: Run::new(u64::MAX - 1), micros: 1 << 40 };
+const STAMP: ReplicaStamp = ReplicaStamp { run: RunId::new(u64::MAX - 1), micros: 1 << 40 };
 
 fn ballot() -> Ballot {
     Ballot::new(4, ReplicaId::new(2))
@@ -12,18 +12,18 @@ fn log_id(index: u64) -> LogId {
     LogId::new(Ballot::new(3, ReplicaId::new(8)), LogIndex::new(index))
 }
 
-fn parcel(message: Message) -> Parcel {
+fn peer_message(message: Message) -> PeerMessage {
     let (from, to) = (ReplicaId::new(1), ReplicaId::new(u64::MAX));
     let lead_age = Duration::from_micros(40);
-    let (voucher, stamp) = match message {
+    let (proof, stamp) = match message {
         Message::Append(_) => {
-            let voucher = Voucher { echo: STAMP, lead_age, applied: LogIndex::new(7) };
-            (Some(voucher), Stamp::default())
+            let proof = FreshnessProof { echo: STAMP, lead_age, applied: LogIndex::new(7) };
+            (Some(proof), ReplicaStamp::default())
         }
         Message::Appended(_) => (None, STAMP),
-        _ => (None, Stamp::default()),
+        _ => (None, ReplicaStamp::default()),
     };
-    Parcel { shard: ShardId::new(300), from, to, message, voucher, stamp }
+    PeerMessage { shard: ShardId::new(300), from, to, message, proof, stamp }
 }
 
 fn append(indexes: &[u64]) -> Message {
@@ -37,7 +37,7 @@ fn append(indexes: &[u64]) -> Message {
     })
 }
 
-fn all() -> Vec<Parcel> {
+fn all() -> Vec<PeerMessage> {
     let answer = |conflict| {
         let (received, durable) = (LogIndex::new(9), LogIndex::new(8));
         Message::Appended(Appended {
@@ -64,16 +64,16 @@ fn all() -> Vec<Parcel> {
         voted(VoteReason::ElectionTimeout, false),
         Message::TakeOver { ballot: ballot() },
     ];
-    messages.into_iter().map(parcel).collect()
+    messages.into_iter().map(peer_message).collect()
 }
 
 #[test]
 fn messages_come_back_in_their_order_and_no_part_of_a_frame_does() {
-    let parcels = all();
-    let frame = encode_frame(&parcels);
-    assert_eq!(decode_frame(frame), Ok(parcels.clone()));
-    for parcel in parcels {
-        let frame = encode_frame(&[parcel]);
+    let messages = all();
+    let frame = encode_frame(&messages);
+    assert_eq!(decode_frame(frame), Ok(messages.clone()));
+    for peer_message in messages {
+        let frame = encode_frame(&[peer_message]);
         for end in 2..frame.len() {
             assert!(decode_frame(frame.slice(..end)).is_err());
         }
@@ -93,7 +93,7 @@ fn a_frame_of_another_version_is_refused() {
 #[test]
 fn entries_that_do_not_follow_each_other_are_refused() {
     for indexes in [[9, 11], [9, 9], [9, 8]] {
-        let frame = encode_frame(&[parcel(append(&indexes))]);
+        let frame = encode_frame(&[peer_message(append(&indexes))]);
         assert!(matches!(decode_frame(frame), Err(DecodeError::OutOfRange { .. })));
     }
 }
@@ -101,7 +101,7 @@ fn entries_that_do_not_follow_each_other_are_refused() {
 #[test]
 fn the_age_in_a_voucher_is_never_rounded_down() {
     let lead_age = Duration::from_nanos(1_001);
-    let voucher = Voucher { echo: STAMP, lead_age, applied: LogIndex::new(7) };
-    let taken = take_voucher(&mut Reader::new(encoded(|to| put_voucher(to, &voucher))));
-    assert_eq!(taken, Ok(Voucher { lead_age: Duration::from_micros(2), ..voucher }));
+    let proof = FreshnessProof { echo: STAMP, lead_age, applied: LogIndex::new(7) };
+    let taken = take_proof(&mut Reader::new(encoded(|to| put_proof(to, &proof))));
+    assert_eq!(taken, Ok(FreshnessProof { lead_age: Duration::from_micros(2), ..proof }));
 }

@@ -10,62 +10,63 @@ use breccia_types::LogIndex;
 use super::error::LogError;
 use super::queue::{LogUser, Supplied};
 use super::record::{self, GroupKey};
-use super::writer::Shared;
+use super::writer::LogShared;
 use reading::read;
-use state::GroupState;
+use state::GroupLogState;
 
 mod reading;
 pub(super) mod state;
 
-/// How long a start waits for what an earlier run of the replica left on its way to the disk.
-const WRITER_PATIENCE: Duration = Duration::from_secs(5);
+/// Time that a starting replica waits for the writes of its previous run to reach the disk.
+const WRITER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One replica's part of a [`SharedLog`](super::SharedLog). Clones see the same log.
 #[derive(Clone)]
 pub struct GroupLog {
-    shared: Arc<Shared>,
-    state: Arc<GroupState>,
+    shared: Arc<LogShared>,
+    state: Arc<GroupLogState>,
 }
 
 impl GroupLog {
-    pub(super) const fn new(shared: Arc<Shared>, state: Arc<GroupState>) -> Self {
+    pub(super) const fn new(shared: Arc<LogShared>, state: Arc<GroupLogState>) -> Self {
         Self { shared, state }
     }
 
-    /// Which group this is.
+    /// The key of this group.
     #[must_use]
     pub fn key(&self) -> GroupKey {
         self.state.key()
     }
 
-    /// Bytes of the entries. What was found at the start is estimated by the database; of what was
-    /// appended since, a cut by a purge or a truncation is off by a quarter of a mebibyte at most.
+    /// The approximate size of the entries in bytes. The database estimates the size of the entries
+    /// that existed at startup. For entries appended since, a purge or truncation introduces an
+    /// error of at most 256 KiB.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.state.bytes()
     }
 
-    /// Takes changes in, which are found here from now on, and queues them for the writer. `user`
-    /// is told when they are written.
+    /// Queues changes for the writer, and makes them visible to reads immediately. `user` is
+    /// notified when they are written.
     ///
     /// # Errors
-    /// [`LogError`]: they will not be, and `user` is not told.
+    /// [`LogError`] if the changes will not be written. `user` is then not notified.
     pub fn write(&self, write: Write, user: Arc<dyn LogUser>) -> Result<(), LogError> {
         self.state.write(write, user, &self.shared.queue)
     }
 
-    /// Has the writer ask for what there is to be written, right before it writes next.
+    /// Asks the writer to call [`LogUser::supply`] just before its next write.
     pub fn ask(&self, user: Arc<dyn LogUser>) {
         self.shared.queue.ask(user);
     }
 
-    /// Whether so much waits for the writer that a follower should take no more.
+    /// Whether the writer's queue is so long that a follower should accept no more entries.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.shared.queue.is_full()
     }
 
-    /// Forgets all entries: the log continues after this one.
+    /// Removes all entries. The log continues after the entry `after`.
     ///
     /// # Errors
     /// [`LogError`], if the log is closed or out of service.
@@ -73,7 +74,7 @@ impl GroupLog {
         self.state.begin(after, &self.shared.queue)
     }
 
-    /// Forgets the entries up to this one.
+    /// Removes the entries up to and including `upto`.
     ///
     /// # Errors
     /// [`LogError`], if the log is closed or out of service.
@@ -81,8 +82,8 @@ impl GroupLog {
         self.state.purge(upto, &self.shared.queue)
     }
 
-    /// The entries of a range that the log has, up to so many bytes, but one at least if there is
-    /// any. Reads the disk: not for a thread that must not wait.
+    /// Reads the entries in `range` that the log has, up to `bytes_max` bytes but at least one if
+    /// there is any. May block on disk I/O.
     ///
     /// # Errors
     /// [`LogError::Corrupt`], [`LogError::Missing`], [`LogError::Store`] or
@@ -96,12 +97,13 @@ impl GroupLog {
         read(&self.state, self.shared.store.as_ref(), range, bytes_max)
     }
 
-    /// The ballot that was last promised, and the names of all entries. `None` if nothing was ever
-    /// written. All of it is on disk: what is still on its way there, of an earlier run in the same
-    /// process, is waited for. Blocks, for seconds at most.
+    /// Returns the last promised ballot and the ids of all entries, which are `None` if no entry
+    /// was ever written. Everything returned is on disk: this method first waits for the pending
+    /// writes of an earlier run in the same process, so it may block for several seconds.
     ///
     /// # Errors
-    /// [`LogError::Unwritten`] if it does not get there, and those of [`GroupLog::read`].
+    /// [`LogError::Unwritten`] if those writes do not finish in time, and the errors of
+    /// [`GroupLog::read`].
     pub fn restore(&self) -> Result<(Ballot, Option<LogIds>), LogError> {
         if !self.state.is_written()? {
             self.wait_for_writer()?;
@@ -112,34 +114,34 @@ impl GroupLog {
         let base = purged.unwrap_or_default();
         let mut ids = LogIds::new(base);
         if last.index > base.index {
-            let first = self.name_of(base.index.next())?;
+            let first = self.id_at(base.index.next())?;
             self.find_runs(first, last, &mut ids)?;
         }
         Ok((promised, Some(ids)))
     }
 
-    /// Waits until everything is written that was queued before.
+    /// Waits until all previously queued operations have been written.
     fn wait_for_writer(&self) -> Result<(), LogError> {
         let (sender, receiver) = mpsc::channel();
         let nothing = Write { number: WriteNumber::default(), changes: Vec::new() };
-        self.write(nothing, Arc::new(Waiter(sender)))?;
+        self.write(nothing, Arc::new(WriteWaiter(sender)))?;
         let late = LogError::Unwritten { group: self.key() };
-        receiver.recv_timeout(WRITER_PATIENCE).unwrap_or(Err(late))
+        receiver.recv_timeout(WRITER_TIMEOUT).unwrap_or(Err(late))
     }
 
-    /// Takes in the names of the entries from one to another. Ballots only grow along the log, so
-    /// what lies between two of the same leadership is of it, too.
+    /// Adds the ids from `first` to `last` by binary search. Ballots never decrease along the log,
+    /// so all entries between two entries with the same ballot have that ballot too.
     fn find_runs(&self, first: LogId, last: LogId, ids: &mut LogIds) -> Result<(), LogError> {
         if first.ballot == last.ballot {
             ids.extend(last.ballot, last.index);
             return Ok(());
         }
         let middle = LogIndex::new(u64::midpoint(first.index.get(), last.index.get()));
-        self.find_runs(first, self.name_of(middle)?, ids)?;
-        self.find_runs(self.name_of(middle.next())?, last, ids)
+        self.find_runs(first, self.id_at(middle)?, ids)?;
+        self.find_runs(self.id_at(middle.next())?, last, ids)
     }
 
-    fn name_of(&self, index: LogIndex) -> Result<LogId, LogError> {
+    fn id_at(&self, index: LogIndex) -> Result<LogId, LogError> {
         let (group, missing) =
             (self.key(), LogError::Missing { group: self.key(), index: index.get() });
         let key = record::key_of(group, record::Record::Entry(index.get()));
@@ -155,15 +157,15 @@ impl Entries for GroupLog {
 }
 
 /// Waits for one write.
-struct Waiter(mpsc::Sender<Result<(), LogError>>);
+struct WriteWaiter(mpsc::Sender<Result<(), LogError>>);
 
-impl LogUser for Waiter {
+impl LogUser for WriteWaiter {
     fn supply(&self) -> Supplied {
         Supplied::default()
     }
 
     fn on_durable(&self, _number: WriteNumber) {
-        // Whoever waited may have gone away.
+        // The waiter may have timed out.
         let _ = self.0.send(Ok(()));
     }
 

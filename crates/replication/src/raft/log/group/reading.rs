@@ -1,55 +1,55 @@
-//! A read of a group's log: from memory where memory has it, from the database before that.
+//! Reads a group's log: recent entries from memory, and older ones from the database.
 
 use std::ops::Range;
 
 use breccia_raft::LogEntry;
 use breccia_store::{LogStore, ScanLimits};
 
-use super::state::{GroupState, next_index};
+use super::state::{GroupLogState, next_index};
 use crate::raft::log::error::LogError;
 use crate::raft::log::record::{self, GroupKey};
 
-/// How much one look into the database returns, in bytes, unless one entry alone is larger.
+/// Maximum bytes that one database lookup returns, unless a single entry is larger.
 pub(super) const CHUNK_BYTES: usize = 1 << 20;
 
-/// A read under way: what it has, and what it still wants.
-struct Reading {
+/// A read in progress: the entries collected so far, and the remaining range.
+struct LogRead {
     entries: Vec<LogEntry>,
     next: u64,
-    /// Fixed at the start: what is appended meanwhile is no part of the read.
+    /// The end of the range. It is fixed when the read starts, so later appends are excluded.
     end: u64,
     bytes_left: usize,
     truncations: u64,
 }
 
-/// How a read goes on.
-enum Step {
+/// The next step of a read.
+enum ReadStep {
     Finished,
-    /// With entries of the database.
+    /// Read this range from the database.
     Store(Range<u64>),
-    /// From the start: entries were taken back since, and others may have come.
+    /// Start again, because entries were truncated and may have been replaced.
     Restart,
 }
 
-/// Entries of the database, each with its bytes.
-type Found = Vec<(LogEntry, usize)>;
+/// Entries read from the database, each with its size in bytes.
+type StoredEntries = Vec<(LogEntry, usize)>;
 
-/// The entries of a range that the log has, up to so many bytes, but one at least if there is
-/// any. Runs until no truncation interferes, that is, not longer than leaders change. Reads the
-/// disk: not for a thread that must not wait.
+/// Reads the entries in `range` that the log has, up to `bytes_max` bytes but at least one if there
+/// is any. A truncation restarts the read, so it repeats only while leaders keep changing. May
+/// block on disk I/O.
 pub(super) fn read(
-    state: &GroupState,
+    state: &GroupLogState,
     store: &dyn LogStore,
     range: Range<u64>,
     bytes_max: usize,
 ) -> Result<Vec<LogEntry>, LogError> {
     loop {
-        let mut reading = Reading::start(state, &range, bytes_max)?;
+        let mut reading = LogRead::start(state, &range, bytes_max)?;
         loop {
             match reading.step(state)? {
-                Step::Finished => return Ok(reading.entries),
-                Step::Restart => break,
-                Step::Store(wanted) => {
+                ReadStep::Finished => return Ok(reading.entries),
+                ReadStep::Restart => break,
+                ReadStep::Store(wanted) => {
                     let bytes_max = reading.bytes_left.min(CHUNK_BYTES);
                     let found = look_up(state.key(), store, wanted.clone(), bytes_max)?;
                     reading.accept(state, &wanted, found)?;
@@ -59,50 +59,55 @@ pub(super) fn read(
     }
 }
 
-impl Reading {
-    fn start(state: &GroupState, range: &Range<u64>, bytes_max: usize) -> Result<Self, LogError> {
-        let present = state.present()?;
+impl LogRead {
+    fn start(
+        state: &GroupLogState,
+        range: &Range<u64>,
+        bytes_max: usize,
+    ) -> Result<Self, LogError> {
+        let current = state.current()?;
         Ok(Self {
             entries: Vec::new(),
             next: range.start,
-            end: range.end.min(next_index(present.last.as_ref())),
+            end: range.end.min(next_index(current.last.as_ref())),
             bytes_left: bytes_max,
-            truncations: present.truncations,
+            truncations: current.truncations,
         })
     }
 
-    fn step(&mut self, state: &GroupState) -> Result<Step, LogError> {
-        let present = state.present()?;
-        if present.truncations != self.truncations {
-            return Ok(Step::Restart);
+    fn step(&mut self, state: &GroupLogState) -> Result<ReadStep, LogError> {
+        let current = state.current()?;
+        if current.truncations != self.truncations {
+            return Ok(ReadStep::Restart);
         }
-        if self.next < present.first {
-            // Purged, perhaps since the read began. What it has would precede a gap.
+        if self.next < current.first {
+            // The next entry was purged, possibly during this read, so the collected entries would
+            // precede a gap.
             self.entries.clear();
-            self.next = present.first;
+            self.next = current.first;
         }
         if self.next >= self.end || (self.bytes_left == 0 && !self.entries.is_empty()) {
-            return Ok(Step::Finished);
+            return Ok(ReadStep::Finished);
         }
-        let in_memory = present.tail.first().unwrap_or_else(|| next_index(present.last.as_ref()));
+        let in_memory = current.tail.first().unwrap_or_else(|| next_index(current.last.as_ref()));
         if self.next < in_memory {
-            return Ok(Step::Store(self.next..self.end.min(in_memory)));
+            return Ok(ReadStep::Store(self.next..self.end.min(in_memory)));
         }
-        present.tail.copy(self.next, self.end, &mut self.bytes_left, &mut self.entries);
-        Ok(Step::Finished)
+        current.tail.copy(self.next, self.end, &mut self.bytes_left, &mut self.entries);
+        Ok(ReadStep::Finished)
     }
 
-    /// Takes what the database had, unless the log changed under the look-up: then the next
-    /// step finds that out.
+    /// Adds the entries from a database lookup, unless the log changed during the lookup. In that
+    /// case, the next step detects the change.
     fn accept(
         &mut self,
-        state: &GroupState,
+        state: &GroupLogState,
         wanted: &Range<u64>,
-        found: Found,
+        found: StoredEntries,
     ) -> Result<(), LogError> {
         {
-            let present = state.present()?;
-            if present.truncations != self.truncations || present.first > self.next {
+            let current = state.current()?;
+            if current.truncations != self.truncations || current.first > self.next {
                 return Ok(());
             }
         }
@@ -118,7 +123,7 @@ impl Reading {
             self.entries.push(entry);
         }
         if self.next < wanted.end && self.bytes_left < CHUNK_BYTES {
-            // The look-up ended because the next entry does not fit.
+            // The lookup ended because the next entry does not fit.
             self.bytes_left = 0;
         }
         Ok(())
@@ -130,7 +135,7 @@ fn look_up(
     store: &dyn LogStore,
     wanted: Range<u64>,
     bytes_max: usize,
-) -> Result<Found, LogError> {
+) -> Result<StoredEntries, LogError> {
     let limits = ScanLimits { rows_max: usize::MAX, bytes_max };
     let rows = store.scan(&group.entries(wanted), limits)?;
     let decode = |row: breccia_store::LogRow| {

@@ -1,4 +1,4 @@
-//! What is known of a group's log without asking the database.
+//! The in-memory state of a group's log.
 
 use std::sync::Arc;
 
@@ -8,49 +8,51 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use crate::raft::log::error::LogError;
-use crate::raft::log::queue::{Done, LogUser, Operation, Promise, Queue};
+use crate::raft::log::queue::{Completion, LogQueue, LogUser, QueuedOperation, SyncRequirement};
 use crate::raft::log::record::{self, GroupKey, Record};
-use crate::raft::log::sizes::Sizes;
-use crate::raft::log::tail::{Tail, TailBudget};
+use crate::raft::log::sizes::LogSizes;
+use crate::raft::log::tail::{LogTail, TailBudget};
 
-/// The ballot that was promised, the last purged position, and the last entry or else that.
-type Ends = (Option<Ballot>, Option<LogId>, Option<LogId>);
+/// The promised ballot, the last purged entry, and the last entry (or the last purged entry if the
+/// log is empty).
+type LogEnds = (Option<Ballot>, Option<LogId>, Option<LogId>);
 
-/// A purge of fewer entries than this, and of fewer bytes than the next, is written together
-/// with a later one. Until then a restart finds its entries again, which does no harm.
+/// A purge of fewer entries than this, and of fewer bytes than [`PURGE_BYTES_MIN`], is deferred and
+/// written with a later purge. Until then, a restart finds the purged entries again, which is
+/// harmless.
 const PURGE_ENTRIES_MIN: u64 = 1_000;
 const PURGE_BYTES_MIN: u64 = 1 << 20;
 
-/// A group's log as of the last operation, written or not.
+/// The state of a group's log after its latest operation, whether or not that has been written.
 ///
-/// Each operation joins the queue and changes the state under one lock, so that the queue
-/// holds a group's operations in the order in which its state went through them.
-pub(in crate::raft::log) struct GroupState {
+/// Each operation is queued and changes the state under the same lock, so the queue holds a group's
+/// operations in the order in which they changed the state.
+pub(in crate::raft::log) struct GroupLogState {
     key: GroupKey,
-    present: Mutex<Present>,
+    current: Mutex<CurrentLog>,
 }
 
-pub(super) struct Present {
+pub(super) struct CurrentLog {
     promised: Option<Ballot>,
     purged: Option<LogId>,
     /// The index of the first entry, or of the one that comes next if there is none.
     pub(super) first: u64,
     /// The last entry, or the last purged if there is none.
     pub(super) last: Option<LogId>,
-    pub(super) tail: Tail,
-    sizes: Sizes,
+    pub(super) tail: LogTail,
+    sizes: LogSizes,
     appends: u64,
-    /// How often entries were taken back: a read that sees this change starts again.
+    /// The number of truncations so far. A read restarts if this changes.
     pub(super) truncations: u64,
-    /// Before which index the database has purged, or has been told to.
+    /// Index before which a purge has been written to the database or queued.
     purged_on_disk: u64,
-    /// Bytes purged that the database has not been told of.
+    /// Bytes of purged entries whose purge has not been queued yet.
     purged_bytes_left: u64,
     is_destroyed: bool,
 }
 
-impl GroupState {
-    /// Reads what the database has of a group.
+impl GroupLogState {
+    /// Loads a group's state from the database.
     pub(in crate::raft::log) fn load(
         key: GroupKey,
         store: &dyn LogStore,
@@ -64,179 +66,181 @@ impl GroupState {
         let last = last_on_disk(key, store)?;
         let end = last.as_ref().map_or(first, |last| last.index.get() + 1);
         let bytes = store.range_bytes(&key.entries(first..end))?;
-        let present = Present {
+        let current = CurrentLog {
             promised,
             purged,
             first,
             last: last.or(purged),
-            sizes: Sizes::restored(first, end, bytes),
+            sizes: LogSizes::restored(first, end, bytes),
             purged_on_disk: first,
-            ..Present::new(Tail::new(budget))
+            ..CurrentLog::new(LogTail::new(budget))
         };
-        Ok(Self { key, present: Mutex::new(present) })
+        Ok(Self { key, current: Mutex::new(current) })
     }
 
-    /// A group of which the database is not asked.
+    /// Creates an empty state without reading the database.
     pub(in crate::raft::log) fn empty(key: GroupKey, budget: Arc<TailBudget>) -> Self {
-        Self { key, present: Mutex::new(Present::new(Tail::new(budget))) }
+        Self { key, current: Mutex::new(CurrentLog::new(LogTail::new(budget))) }
     }
 
     pub(super) const fn key(&self) -> GroupKey {
         self.key
     }
 
-    /// The state, unless the group was destroyed.
-    pub(super) fn present(&self) -> Result<MutexGuard<'_, Present>, LogError> {
-        let present = self.present.lock();
-        if present.is_destroyed {
+    /// Locks the state. Fails if the group was destroyed.
+    pub(super) fn current(&self) -> Result<MutexGuard<'_, CurrentLog>, LogError> {
+        let current = self.current.lock();
+        if current.is_destroyed {
             return Err(LogError::Destroyed { group: self.key });
         }
-        Ok(present)
+        Ok(current)
     }
 
-    /// Whether the group is there.
+    /// Fails if the group was destroyed.
     pub(in crate::raft::log) fn check(&self) -> Result<(), LogError> {
-        self.present().map(|_| ())
+        self.current().map(|_| ())
     }
 
-    /// What a start goes by.
-    pub(super) fn ends(&self) -> Result<Ends, LogError> {
-        let present = self.present()?;
-        Ok((present.promised, present.purged, present.last))
+    /// The values from which a replica is restored.
+    pub(super) fn ends(&self) -> Result<LogEnds, LogError> {
+        let current = self.current()?;
+        Ok((current.promised, current.purged, current.last))
     }
 
     /// Whether every write that was queued is in the database.
     pub(super) fn is_written(&self) -> Result<bool, LogError> {
-        let present = self.present()?;
-        Ok(present.tail.written() == present.appends)
+        let current = self.current()?;
+        Ok(current.tail.written() == current.appends)
     }
 
-    /// Bytes of the entries. Those that a restart found are estimated by the database.
+    /// The size of the entries in bytes. The database estimates the size of those that existed at
+    /// startup.
     pub(in crate::raft::log) fn bytes(&self) -> u64 {
-        self.present.lock().sizes.bytes()
+        self.current.lock().sizes.bytes()
     }
 
-    /// Entries from an index on, if they are in memory.
+    /// The entries from index `first` on, if they are in memory.
     pub(super) fn in_memory(&self, first: u64, bytes_max: usize) -> Option<Vec<LogEntry>> {
-        let present = self.present().ok()?;
+        let current = self.current().ok()?;
         let (mut found, mut left) = (Vec::new(), bytes_max);
-        if present.tail.first().is_some_and(|in_memory| in_memory <= first) {
-            present.tail.copy(first, u64::MAX, &mut left, &mut found);
+        if current.tail.first().is_some_and(|in_memory| in_memory <= first) {
+            current.tail.copy(first, u64::MAX, &mut left, &mut found);
         }
         (!found.is_empty()).then_some(found)
     }
 
-    /// The database has everything up to this append.
+    /// Records that all appends up to `append` were written to the database.
     pub(in crate::raft::log) fn on_written(&self, append: u64) {
-        self.present.lock().tail.on_written(append);
+        self.current.lock().tail.on_written(append);
     }
 
-    /// Takes changes in and queues them as one operation. `user` is told when they are written, or
-    /// by the error here that they never will be.
+    /// Applies changes to the in-memory state and queues them as one operation. `user` is notified
+    /// when they are written. If this method returns an error, they never will be.
     pub(super) fn write(
         self: &Arc<Self>,
         write: Write,
         user: Arc<dyn LogUser>,
-        queue: &Queue,
+        queue: &LogQueue,
     ) -> Result<(), LogError> {
-        let mut present = self.present()?;
-        present.check(self.key, &write.changes)?;
-        let number = present.appends + 1;
-        present.appends = number;
-        let mut operation = Operation {
+        let mut current = self.current()?;
+        current.check(self.key, &write.changes)?;
+        let number = current.appends + 1;
+        current.appends = number;
+        let mut operation = QueuedOperation {
             changes: Vec::new(),
-            promise: Promise::Policy,
-            done: Done::User(user, write.number),
+            sync: SyncRequirement::Policy,
+            completion: Completion::User(user, write.number),
             append: Some((Arc::clone(self), number)),
             entries: 0,
         };
         for change in write.changes {
             match change {
                 Change::Promise(ballot) => {
-                    operation.promise = Promise::Synced;
+                    operation.sync = SyncRequirement::Synced;
                     operation.changes.push(record::vote_record(self.key, ballot));
-                    present.promised = Some(ballot);
+                    current.promised = Some(ballot);
                 }
                 Change::Truncate(after) => {
-                    operation.changes.extend(present.truncate(self.key, after));
+                    operation.changes.extend(current.truncate(self.key, after));
                 }
                 Change::Append(entries) => {
                     operation.entries += u64::try_from(entries.len()).unwrap_or(u64::MAX);
                     for entry in entries {
-                        operation.changes.push(present.append(self.key, entry, number));
+                        operation.changes.push(current.append(self.key, entry, number));
                     }
                 }
-                Change::Reset(to) => operation.changes.extend(present.reset(self.key, to)),
+                Change::Reset(to) => operation.changes.extend(current.reset(self.key, to)),
             }
         }
-        // The writer reports it as written by taking the lock that is held here.
+        // The writer needs the lock that is held here to mark the append as written.
         queue.push(operation)
     }
 
-    /// Forgets all entries: the log continues after this one.
-    pub(super) fn begin(&self, after: LogId, queue: &Queue) -> Result<(), LogError> {
-        let mut present = self.present()?;
-        let changes = present.reset(self.key, after).into();
-        queue.push(Operation::lazy(changes))
+    /// Removes all entries. The log continues after the entry `after`.
+    pub(super) fn begin(&self, after: LogId, queue: &LogQueue) -> Result<(), LogError> {
+        let mut current = self.current()?;
+        let changes = current.reset(self.key, after).into();
+        queue.push(QueuedOperation::lazy(changes))
     }
 
-    /// Forgets the entries up to `upto`.
-    pub(super) fn purge(&self, upto: LogId, queue: &Queue) -> Result<(), LogError> {
-        let mut present = self.present()?;
+    /// Removes the entries up to and including `upto`.
+    pub(super) fn purge(&self, upto: LogId, queue: &LogQueue) -> Result<(), LogError> {
+        let mut current = self.current()?;
         let end = upto.index.get() + 1;
-        if end <= next_index(present.purged.as_ref()) {
+        if end <= next_index(current.purged.as_ref()) {
             return Ok(());
         }
-        let bytes = present.purged_bytes_left + present.sizes.bytes_before(end);
-        // An append that follows a purge of everything would leave a hole on disk if the
-        // purge were not written before it.
-        let is_worth_writing = end >= next_index(present.last.as_ref())
-            || end - present.purged_on_disk >= PURGE_ENTRIES_MIN
+        let bytes = current.purged_bytes_left + current.sizes.bytes_before(end);
+        // A purge of the whole log must be written now, or the next append would leave a gap on
+        // disk.
+        let is_worth_writing = end >= next_index(current.last.as_ref())
+            || end - current.purged_on_disk >= PURGE_ENTRIES_MIN
             || bytes >= PURGE_BYTES_MIN;
-        present.purged_bytes_left = bytes;
+        current.purged_bytes_left = bytes;
         if is_worth_writing {
             let changes = vec![
-                LogOp::DeleteRange(self.key.entries(present.purged_on_disk..end)),
+                LogOp::DeleteRange(self.key.entries(current.purged_on_disk..end)),
                 record::purged_record(self.key, &upto),
             ];
-            queue.push(Operation::lazy(changes))?;
-            present.purged_on_disk = end;
-            present.purged_bytes_left = 0;
+            queue.push(QueuedOperation::lazy(changes))?;
+            current.purged_on_disk = end;
+            current.purged_bytes_left = 0;
         }
-        present.purged = Some(upto);
-        present.first = present.first.max(end);
-        present.tail.purge(end);
-        present.sizes.purge(end);
-        if next_index(present.last.as_ref()) <= end {
-            present.last = Some(upto);
+        current.purged = Some(upto);
+        current.first = current.first.max(end);
+        current.tail.purge(end);
+        current.sizes.purge(end);
+        if next_index(current.last.as_ref()) <= end {
+            current.last = Some(upto);
         }
         Ok(())
     }
 
-    /// Ends the group and queues the removal of its records.
+    /// Marks the group as destroyed and queues the removal of its records.
     pub(in crate::raft::log) fn destroy(
         &self,
-        queue: &Queue,
+        queue: &LogQueue,
     ) -> Result<oneshot::Receiver<Result<(), LogError>>, LogError> {
-        let mut present = self.present.lock();
-        let (operation, receiver) = Operation::synced(vec![LogOp::DeleteRange(self.key.records())]);
+        let mut current = self.current.lock();
+        let (operation, receiver) =
+            QueuedOperation::synced(vec![LogOp::DeleteRange(self.key.records())]);
         queue.push(operation)?;
-        present.is_destroyed = true;
-        present.tail.truncate(0);
-        present.sizes.truncate(0);
+        current.is_destroyed = true;
+        current.tail.truncate(0);
+        current.sizes.truncate(0);
         Ok(receiver)
     }
 }
 
-impl Present {
-    fn new(tail: Tail) -> Self {
+impl CurrentLog {
+    fn new(tail: LogTail) -> Self {
         Self {
             promised: None,
             purged: None,
             first: 0,
             last: None,
             tail,
-            sizes: Sizes::default(),
+            sizes: LogSizes::default(),
             appends: 0,
             truncations: 0,
             purged_on_disk: 0,
@@ -245,7 +249,7 @@ impl Present {
         }
     }
 
-    /// Whether changes fit the log, each after those before it: what does not fit must change
+    /// Checks that each change is valid after the preceding ones, so that an invalid write changes
     /// nothing. The first entry of an empty log may have any index.
     fn check(&self, key: GroupKey, changes: &[Change]) -> Result<(), LogError> {
         let misplaced = |index| {
@@ -282,7 +286,7 @@ impl Present {
         Ok(())
     }
 
-    /// Takes in the entry after the last.
+    /// Adds an entry at the end of the log.
     fn append(&mut self, key: GroupKey, entry: LogEntry, append: u64) -> LogOp {
         let index = entry.id.index.get();
         if self.last.is_none() {
@@ -295,7 +299,7 @@ impl Present {
         change
     }
 
-    /// Takes back the entries after this one.
+    /// Removes the entries that follow `after`.
     fn truncate(&mut self, key: GroupKey, after: LogId) -> Option<LogOp> {
         let (start, end) = (after.index.get() + 1, next_index(self.last.as_ref()));
         if start >= end {
@@ -308,7 +312,7 @@ impl Present {
         Some(LogOp::DeleteRange(key.entries(start..end)))
     }
 
-    /// Forgets all entries: the log continues after this one.
+    /// Removes all entries. The log continues after the entry `to`.
     fn reset(&mut self, key: GroupKey, to: LogId) -> [LogOp; 2] {
         self.truncations += 1;
         self.tail.truncate(0);
@@ -320,13 +324,13 @@ impl Present {
     }
 }
 
-/// The index after a position; 0 after none.
+/// The index after `log_id`, or 0 for `None`.
 pub(super) fn next_index(log_id: Option<&LogId>) -> u64 {
     log_id.map_or(0, |log_id| log_id.index.get() + 1)
 }
 
-/// The index of the first entry, or of the one that comes next. What was purged last must be
-/// right before it.
+/// The index of the first entry on disk, or of the next entry if there is none. It must directly
+/// follow the last purged entry.
 fn first_on_disk(
     key: GroupKey,
     store: &dyn LogStore,
