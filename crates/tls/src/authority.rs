@@ -18,20 +18,20 @@ use rustls::sign::CertifiedKey;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// Why there are no keys.
+/// An error in creating, reading or using keys.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum KeyError {
-    /// They cannot be made, or not be used.
-    #[error("the keys cannot be used: {reason}")]
+    /// The keys cannot be created or used.
+    #[error("cannot use the keys: {reason}")]
     Unusable {
-        /// Why not.
+        /// A description of the cause.
         reason: String,
     },
-    /// What was kept or sent are no keys.
-    #[error("these are no keys: {reason}")]
+    /// The stored or received data is not a valid set of keys.
+    #[error("invalid keys: {reason}")]
     Damaged {
-        /// What is wrong.
+        /// A description of the problem.
         reason: &'static str,
     },
 }
@@ -40,14 +40,15 @@ pub enum KeyError {
 pub(crate) struct Authority {
     pub(crate) id: AuthorityId,
     pub(crate) certificate: CertificateDer<'static>,
-    /// Its key, certified by the authority before: whoever trusts only that one trusts this one.
+    /// This CA's key, cross-signed by the previous CA, so that clients that trust only the previous
+    /// CA also trust this one.
     bridge: Option<CertificateDer<'static>>,
-    /// The certificate of the authority before, which a join token may name.
+    /// The certificate of the previous CA, which a join token may refer to.
     pub(crate) before: Option<CertificateDer<'static>>,
     issuer: Issuer<'static, KeyPair>,
 }
 
-/// The same as it is kept and sent; all in base64.
+/// The stored and transmitted form of an [`Authority`]. All fields are in base64.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Stored {
     certificate: String,
@@ -58,7 +59,7 @@ pub(crate) struct Stored {
     before: Option<String>,
 }
 
-/// From when to when a certificate counts, in seconds since 1970.
+/// The validity period of a certificate, in seconds since 1970.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Validity {
     pub(crate) from: u64,
@@ -66,12 +67,13 @@ pub(crate) struct Validity {
 }
 
 impl Validity {
-    /// From 2020 to 2120: whatever clocks say, and however long a cluster was switched off.
+    /// From 2020 to 2120, so that neither a wrong clock nor a long shutdown invalidates a
+    /// certificate.
     pub(crate) const ALWAYS: Self = Self { from: 1_577_836_800, until: 4_733_510_400 };
 }
 
 impl Authority {
-    /// A new one, to follow another if there is one.
+    /// Creates a CA, as the successor of `before` if that is given.
     pub(crate) fn new(before: Option<&Self>) -> Result<Self, KeyError> {
         let key = new_key()?;
         let params = params(&key);
@@ -91,8 +93,8 @@ impl Authority {
         Self { id, certificate, bridge, before, issuer: Issuer::new(params(&key), key) }
     }
 
-    /// A certificate for these names, with a key of its own. The chain includes the bridge, but no
-    /// self-signed certificate: NSS would follow that and never try the bridge.
+    /// Issues a certificate with a new key for `names`. The chain includes the bridge but no
+    /// self-signed certificate, because NSS would follow the latter and never try the bridge.
     pub(crate) fn certify(
         &self,
         names: Vec<SanType>,
@@ -111,7 +113,8 @@ impl Authority {
         CertifiedKey::from_der(chain, key, &default_provider()).map_err(|error| unusable(&error))
     }
 
-    /// A secret for one purpose, which every node can derive, and nobody else.
+    /// Derives a secret for one purpose from the CA key, so only nodes of the cluster can compute
+    /// it.
     pub(crate) fn secret(&self, purpose: &[u8]) -> Result<[u8; 32], KeyError> {
         let (mut secret, purpose) = ([0; 32], [purpose]);
         let extracted = Salt::new(HKDF_SHA256, b"breccia");
@@ -130,7 +133,7 @@ impl Authority {
         }
     }
 
-    /// Its certificate, in PEM form.
+    /// The CA's certificate in PEM format.
     pub(crate) fn pem(&self) -> String {
         let text = STANDARD.encode(&self.certificate);
         let lines =
@@ -145,7 +148,9 @@ impl TryFrom<Stored> for Authority {
 
     fn try_from(stored: Stored) -> Result<Self, KeyError> {
         let decoded = |text: &str| {
-            STANDARD.decode(text).map_err(|_| KeyError::Damaged { reason: "there is no base64" })
+            STANDARD
+                .decode(text)
+                .map_err(|_| KeyError::Damaged { reason: "a field is not valid base64" })
         };
         let certificate = CertificateDer::from(decoded(&stored.certificate)?);
         let bridge = stored.bridge.as_deref().map(decoded).transpose()?.map(CertificateDer::from);
@@ -167,13 +172,13 @@ fn new_key() -> Result<KeyPair, KeyError> {
     Ok(KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?)
 }
 
-/// Names a certificate.
+/// The id of a CA, which is the SHA-256 digest of its certificate.
 pub(crate) fn id_of(certificate: &CertificateDer<'_>) -> AuthorityId {
     let digest = digest::digest(&digest::SHA256, certificate);
     AuthorityId::new(digest.as_ref().try_into().unwrap_or_default())
 }
 
-/// What an authority says of itself, which follows from its key.
+/// The parameters of a CA certificate, which depend only on its key.
 fn params(key: &KeyPair) -> CertificateParams {
     let digest = digest::digest(&digest::SHA256, key.public_key_raw());
     let short: String = digest.as_ref().iter().take(4).map(|byte| format!("{byte:02x}")).collect();

@@ -1,4 +1,4 @@
-//! The certificates by which clients know the nodes of a cluster.
+//! The certificates that nodes present to clients.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -13,15 +13,15 @@ use crate::authority::{KeyError, Validity};
 use crate::keyring::Keyring;
 
 const DAY: u64 = 24 * 60 * 60;
-/// How long a certificate counts. Some clients take none that counts for longer than 398 days.
+/// Lifetime of a certificate in seconds. Some clients reject lifetimes of more than 398 days.
 const LASTS: u64 = 90 * DAY;
-/// How late clients' clocks may be.
+/// Seconds by which certificates are backdated, for clients whose clocks are behind.
 const BEFORE: u64 = 2 * DAY;
-/// Addresses of this machine for which there are certificates at a time.
+/// Maximum number of local addresses for which certificates are cached.
 const ADDRESSES_MAX: usize = 64;
 
-/// What a node shows clients: for each of its addresses a certificate that is made anew every day,
-/// and whenever other keys sign.
+/// The certificates that a node presents to clients, one for each local address. Each is reissued
+/// daily and whenever the signing CA changes.
 #[derive(Debug)]
 pub struct ClientCertificate {
     names: Vec<String>,
@@ -36,13 +36,14 @@ struct Made {
 }
 
 impl ClientCertificate {
-    /// For a node that clients call by these names or addresses, beside those of its sockets.
+    /// Creates the set for a node that clients reach by these host names or IP addresses, in
+    /// addition to its socket addresses.
     #[must_use]
     pub fn new(names: Vec<String>) -> Self {
         Self { names, made: Mutex::default() }
     }
 
-    /// The one for clients that have reached the node at an address of its own.
+    /// Returns the certificate for clients that connected to the local address `address`.
     ///
     /// # Errors
     /// [`KeyError::Unusable`].
@@ -74,7 +75,7 @@ impl ClientCertificate {
     fn names_at(&self, address: IpAddr) -> Vec<SanType> {
         let near = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST), address];
         let named = self.names.iter().map(String::as_str).chain(["localhost"]);
-        // A name that no certificate can have is one that no client can ask for.
+        // Skip names that are invalid in a certificate, because no client can request them.
         let named = named.filter_map(|name| match name.parse() {
             Ok(address) => Some(SanType::IpAddress(address)),
             Err(_) => name.try_into().ok().map(SanType::DnsName),

@@ -1,12 +1,12 @@
-//! Gossip that only nodes of the cluster can read or send.
+//! Encrypts and authenticates gossip, so that only nodes of the cluster can read or send it.
 //!
 //! ```text
 //! 1 | authority, its first 4 bytes | salt, 16 bytes | nonce, 12 bytes | AES-256-GCM
 //! ```
 //!
-//! Each run of a node has a key of its own, derived from the cluster's by the salt: so none is used
-//! for more messages than random nonces allow. Old messages may be played back, which tells nodes
-//! nothing that they have not heard.
+//! Each run of a node has its own key, derived from the CA key and the salt, so no key is used for
+//! more messages than is safe with random nonces. Old messages can be replayed, but they give nodes
+//! no new information.
 
 use std::fmt;
 
@@ -20,10 +20,10 @@ const PURPOSE: &[u8] = b"gossip";
 const NAME_BYTES: usize = 4;
 const SALT_BYTES: usize = 16;
 const HEAD_BYTES: usize = 1 + NAME_BYTES + SALT_BYTES + NONCE_LEN;
-/// How much longer a message is when it is sealed, in bytes.
+/// The number of bytes that sealing adds to a message.
 pub const SEAL_BYTES: usize = HEAD_BYTES + 16;
 
-/// Seals what a node says, and opens what others say.
+/// Seals a node's outgoing gossip and opens incoming gossip.
 pub struct GossipSeal {
     keyring: Keyring,
     head: [u8; 1 + NAME_BYTES + SALT_BYTES],
@@ -31,7 +31,7 @@ pub struct GossipSeal {
 }
 
 impl GossipSeal {
-    /// By the keys of a cluster.
+    /// Creates a seal from a cluster's keys.
     ///
     /// # Errors
     /// [`KeyError::Unusable`].
@@ -45,7 +45,7 @@ impl GossipSeal {
         Ok(Self { keyring, head, key })
     }
 
-    /// A message as it is sent.
+    /// Encrypts a message for sending.
     ///
     /// # Errors
     /// [`KeyError::Unusable`].
@@ -58,7 +58,7 @@ impl GossipSeal {
         Ok([&self.head[..], &nonce[..], &sealed[..]].concat())
     }
 
-    /// The message, if a node of the cluster has sealed it.
+    /// Decrypts a datagram. Returns `None` unless a node of the cluster sealed it.
     #[must_use]
     pub fn open(&self, datagram: &[u8]) -> Option<Vec<u8>> {
         let (head, rest) = datagram.split_first_chunk::<{ 1 + NAME_BYTES + SALT_BYTES }>()?;
@@ -76,7 +76,7 @@ impl GossipSeal {
     }
 }
 
-/// Whether a datagram is sealed. Plain gossip begins otherwise.
+/// Whether a datagram is sealed. Plain gossip begins with a different byte.
 #[must_use]
 pub fn is_sealed(datagram: &[u8]) -> bool {
     datagram.first() == Some(&VERSION)

@@ -1,14 +1,15 @@
-//! Join tokens: all that a new node needs to become one of a cluster.
+//! Join tokens, which contain everything that a new node needs to join a cluster.
 //!
 //! ```text
-//! "brj_" base64url( 1 | end, seconds since 1970, u64 BE | authority, 32 bytes
-//!                   | HMAC-SHA-256 of all before, 32 bytes | "host:port,host:port"
-//!                   | the first 4 bytes of the SHA-256 of all before )
+//! "brj_" base64url( 1 | expiry, seconds since 1970, u64 BE | authority, 32 bytes
+//!                   | HMAC-SHA-256 of the preceding bytes, 32 bytes | "host:port,host:port"
+//!                   | the first 4 bytes of the SHA-256 of the preceding bytes )
 //! ```
 //!
-//! Every node can tell by the cluster's keys whether a token was made by one that has them, so
-//! none is kept anywhere. The authority's digest tells the new node whom to show it to. The HMAC is by the newest
-//! authority, so a rotation ends older tokens as it begins, and they do not get the new key.
+//! Any node can verify a token with the cluster's keys, so tokens are not stored. The CA digest
+//! lets the new node authenticate the cluster before it presents the token. The HMAC key is derived
+//! from the newest CA, so a rotation revokes older tokens as soon as it begins, and they cannot be
+//! used to obtain the new key.
 
 use std::fmt;
 use std::str::FromStr;
@@ -23,47 +24,50 @@ use thiserror::Error;
 use crate::authority::KeyError;
 use crate::keyring::Keyring;
 
-/// What a join token begins with.
+/// The prefix of every join token.
 pub const BEGINS: &str = "brj_";
 const VERSION: u8 = 1;
 const PURPOSE: &[u8] = b"join tokens";
 const PURPOSE_OF_MEMBERS: &[u8] = b"members";
 const SIGNED_BYTES: usize = 1 + 8 + 32;
 const MAC_BYTES: usize = 32;
-/// Tells half a token from a whole one.
+/// Length of the checksum that detects a truncated token.
 const CHECK_BYTES: usize = 4;
 
-/// Lets nodes join for a while.
+/// A join token, which lets nodes join until it expires.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Invitation {
-    /// Where nodes of the cluster are.
+    /// The peer addresses of some nodes of the cluster.
     pub addresses: Vec<String>,
-    /// By which they prove that they are.
+    /// The CA with which those nodes authenticate.
     pub authority: AuthorityId,
     ends: u64,
     mac: [u8; MAC_BYTES],
 }
 
-/// Why a join token counts for nothing.
+/// The reason why a join token is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum InvitationError {
-    /// Something of it is missing, or it is something else.
-    #[error("this is no whole join token: copy all that `breccia join-token` prints")]
-    Malformed,
-    /// Its time is over.
-    #[error("the join token has ended: `breccia join-token` makes a new one")]
-    Ended,
-    /// It was made by keys that this cluster does not have.
+    /// The text is truncated or is not a join token.
     #[error(
-        "the join token is not of this cluster, or its keys were replaced since: `breccia join-token` makes a new one"
+        "the join token is incomplete or malformed: copy all of the output of `breccia join-token`"
+    )]
+    Malformed,
+    /// The token has expired.
+    #[error("the join token has expired: create a new one with `breccia join-token`")]
+    Ended,
+    /// The token was not created with this cluster's current keys.
+    #[error(
+        "the join token belongs to another cluster, or was revoked by a CA rotation: create a new \
+         one with `breccia join-token`"
     )]
     Foreign,
 }
 
 impl Invitation {
-    /// Lets nodes join until a moment, by way of these addresses.
+    /// Creates a token that lets nodes join through `addresses` until `ends`.
     ///
     /// # Errors
     /// [`KeyError::Unusable`].
@@ -77,7 +81,8 @@ impl Invitation {
         Ok(Self { addresses, ..Self::by(&newest.secret(PURPOSE)?, keyring.signing(), ends) })
     }
 
-    /// What a node shows that has the key which signs, and lacks the next. It depends on nobody's clock.
+    /// Creates the token with which a member that has the signing key requests the next key. This
+    /// token never expires, so it does not depend on any clock.
     ///
     /// # Errors
     /// [`KeyError::Unusable`].
@@ -91,7 +96,7 @@ impl Invitation {
         Self { addresses: Vec::new(), authority, ends, mac }
     }
 
-    /// Makes sure that it counts now.
+    /// Checks that the token is valid for `keyring` at the time `now`.
     ///
     /// # Errors
     /// [`InvitationError`].

@@ -1,4 +1,4 @@
-//! The authorities whose certificates count in a cluster.
+//! The certificate authorities that a cluster trusts.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,16 +8,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::authority::{Authority, KeyError, Stored};
 
-/// The private keys of a cluster: whoever has them is one of its nodes.
+/// The private keys of a cluster. Any process that has them can act as one of its nodes.
 ///
-/// Serialized, it is secret. Its `Debug` output is not.
+/// The serialized form is secret; the `Debug` output is not.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(try_from = "StoredKeyring", into = "StoredKeyring")]
 pub struct Keyring {
     cluster: ClusterId,
-    /// Is among them.
+    /// The CA that signs certificates, which is always in `authorities`.
     signing: AuthorityId,
-    /// The newest last; never empty.
+    /// The CAs, oldest first; never empty.
     authorities: Vec<Arc<Authority>>,
 }
 
@@ -32,7 +32,7 @@ struct StoredKeyring {
 const FORMAT: u32 = 1;
 
 impl Keyring {
-    /// Makes the keys of a new cluster, or of one that had none.
+    /// Creates the keys for a new cluster, or for one that had none.
     ///
     /// # Errors
     /// [`KeyError::Unusable`].
@@ -41,7 +41,7 @@ impl Keyring {
         Ok(Self { cluster, signing: authority.id, authorities: vec![Arc::new(authority)] })
     }
 
-    /// The same with one authority more, which is to take the place of the others.
+    /// Returns a copy with an additional new CA, which is intended to replace the others.
     ///
     /// # Errors
     /// [`KeyError::Unusable`].
@@ -52,7 +52,8 @@ impl Keyring {
         Ok(extended)
     }
 
-    /// What of these and other keys a cluster has agreed on. `None`: some are missing.
+    /// Builds the keyring that the cluster has agreed on from this keyring and `other`. Returns
+    /// `None` if a required CA is in neither.
     #[must_use]
     pub fn agreed(&self, other: Option<&Self>, on: &Authorities) -> Option<Self> {
         let known =
@@ -63,7 +64,7 @@ impl Keyring {
         Some(Self { cluster: self.cluster, signing, authorities })
     }
 
-    /// The same without authorities whose place those have taken that a cluster has agreed on.
+    /// Returns a copy without the CAs that the agreed ones have replaced.
     #[must_use]
     pub fn without_replaced(&self, on: &Authorities) -> Self {
         let is_replaced = |authority: &&Arc<Authority>| !on.trusted.contains(&authority.id);
@@ -71,7 +72,7 @@ impl Keyring {
         Self { cluster: self.cluster, signing: on.signing, authorities }
     }
 
-    /// Whether both are among these, and one was made before the other.
+    /// Whether both CAs are in this keyring, and `one` was created before `than`.
     #[must_use]
     pub fn is_older(&self, one: AuthorityId, than: AuthorityId) -> bool {
         self.ids().into_iter().skip_while(|id| *id != one).skip(1).any(|id| id == than)
@@ -89,13 +90,13 @@ impl Keyring {
         self.signing
     }
 
-    /// All of them, the newest last.
+    /// The ids of all CAs, oldest first.
     #[must_use]
     pub fn ids(&self) -> Vec<AuthorityId> {
         self.authorities.iter().map(|authority| authority.id).collect()
     }
 
-    /// What clients are to trust, in PEM form: no secret.
+    /// The CA certificates that clients should trust, in PEM format. They are not secret.
     #[must_use]
     pub fn certificates(&self) -> String {
         self.authorities.iter().map(|authority| authority.pem()).collect()
@@ -107,7 +108,7 @@ impl Keyring {
 
     pub(crate) fn signer(&self) -> Result<&Authority, KeyError> {
         let signer = self.authorities().find(|authority| authority.id == self.signing);
-        signer.ok_or(KeyError::Damaged { reason: "the key that signs is missing" })
+        signer.ok_or(KeyError::Damaged { reason: "the signing key is missing" })
     }
 }
 
@@ -116,7 +117,7 @@ impl TryFrom<StoredKeyring> for Keyring {
 
     fn try_from(stored: StoredKeyring) -> Result<Self, KeyError> {
         if stored.format != FORMAT {
-            return Err(KeyError::Damaged { reason: "they are of another version" });
+            return Err(KeyError::Damaged { reason: "unsupported format version" });
         }
         let authorities = stored.authorities.into_iter();
         let authorities = authorities.map(|stored| Authority::try_from(stored).map(Arc::new));
@@ -202,9 +203,9 @@ mod tests {
         let keyring = Keyring::new(ClusterId::new([7; 16])).expect("keys");
         let stored = serde_json::to_string(&keyring).expect("serializes");
         for (from, to, told) in [
-            (r#""format":1"#, r#""format":2"#, "another version"),
-            (r#""key":""#, r#""key":"?"#, "no base64"),
-            (r#""key":""#, r#""key":"AAAA"#, "cannot be used"),
+            (r#""format":1"#, r#""format":2"#, "unsupported format version"),
+            (r#""key":""#, r#""key":"?"#, "not valid base64"),
+            (r#""key":""#, r#""key":"AAAA"#, "cannot use the keys"),
         ] {
             let error = serde_json::from_str::<Keyring>(&stored.replace(from, to));
             let error = error.expect_err("damaged").to_string();

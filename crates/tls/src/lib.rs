@@ -1,8 +1,8 @@
-//! The keys of a cluster: what its nodes prove who they are by, and what clients know them by.
+//! A cluster's keys and certificates, with which nodes authenticate to each other and to clients.
 //!
-//! Every node has the key of the cluster's certificate authority, and makes its own certificates
-//! by it whenever it needs one. So none is kept, renewed or late, and whoever has the key is a
-//! node of the cluster.
+//! Every node has the private key of the cluster's certificate authority (CA), and issues its own
+//! certificates whenever it needs them. Certificates therefore never need to be stored or renewed,
+//! and any process that has the key can act as a node of the cluster.
 
 pub mod keyring;
 

@@ -1,4 +1,5 @@
-//! TLS between nodes: each shows a certificate with its own name, and expects the other's.
+//! Mutual TLS between nodes: each presents a certificate with its own name, and verifies the
+//! other's.
 
 use std::fmt;
 use std::io;
@@ -26,26 +27,27 @@ use tokio_rustls::{LazyConfigAcceptor, TlsConnector, TlsStream};
 use crate::authority::{KeyError, Validity, id_of, unusable};
 use crate::keyring::Keyring;
 
-/// The name that every node's certificate has beside its own: for those who do not know yet who is
-/// there.
+/// An additional name in every node's certificate, for connections to a node whose id is not known
+/// yet.
 const ANY_NODE: &str = "node.breccia.internal";
 /// The first byte of a TLS connection.
 pub const FIRST_BYTE: u8 = 0x16;
 
-/// How a node begins TLS with others, and they with it.
+/// A node's TLS configuration for outgoing and incoming peer connections.
 #[derive(Clone)]
 pub struct PeerTls {
     dial: TlsConnector,
-    /// `None`: it has nothing to show.
+    /// The server configuration, or `None` if the node has no certificate.
     accept: Option<Arc<ServerConfig>>,
     verifier: Arc<dyn ServerCertVerifier>,
 }
 
-/// A node, as certificates name it.
+/// The identity of a node in its certificate.
 pub type Named = (ClusterId, NodeId);
 
 impl PeerTls {
-    /// For a node that has the keys of its cluster. It shows a new certificate.
+    /// Creates the configuration for a node that has its cluster's keys, with a newly issued
+    /// certificate.
     ///
     /// # Errors
     /// [`KeyError::Unusable`].
@@ -71,7 +73,7 @@ impl PeerTls {
         );
         let of_nodes = verifier.build().map_err(|error| unusable(&error))?;
         let dial = dialing(of_nodes.clone(), Some(&own))?;
-        // Whoever has no certificate may show a join token.
+        // A peer without a certificate may present a join token instead.
         let verifier = WebPkiClientVerifier::builder_with_provider(trusted, Arc::clone(&provider));
         let verifier =
             verifier.allow_unauthenticated().build().map_err(|error| unusable(&error))?;
@@ -83,7 +85,8 @@ impl PeerTls {
         Ok(Self { dial, accept: Some(Arc::new(accept)), verifier: of_nodes })
     }
 
-    /// For a node without keys, which knows by whom those are certified who may give it some.
+    /// Creates the configuration for a node without keys, which trusts only nodes that `authority`
+    /// has certified.
     ///
     /// # Errors
     /// [`KeyError::Unusable`].
@@ -92,7 +95,7 @@ impl PeerTls {
         Ok(Self { dial: dialing(verifier.clone(), None)?, accept: None, verifier })
     }
 
-    /// Whether the certificate of a node, with those of its issuers behind it, would be taken now.
+    /// Whether a node's certificate, followed by those of its issuers, would be accepted now.
     #[must_use]
     pub fn trusts(&self, chain: &[CertificateDer<'_>]) -> bool {
         let verify = || {
@@ -103,10 +106,11 @@ impl PeerTls {
         verify().is_some()
     }
 
-    /// Begins TLS as the side that dialed, with a node that is known, or with any of the cluster.
+    /// Performs the client side of the handshake with the node `to`, or with any node of the
+    /// cluster if `to` is `None`.
     ///
     /// # Errors
-    /// What breaks the connection; [`describe`] says more of what is wrong with the other side.
+    /// The error that ended the handshake. [`describe`] explains TLS errors.
     pub async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         socket: S,
@@ -119,10 +123,11 @@ impl PeerTls {
     }
 }
 
-/// Begins TLS as the side that was dialed. Tells `asked` for whom, also if this node has nothing to show.
+/// Performs the server side of the handshake. Calls `asked` with the node that the peer wants to
+/// reach, even if this node has no certificate.
 ///
 /// # Errors
-/// What breaks the connection.
+/// The error that ended the handshake.
 pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     tls: Option<&PeerTls>,
     socket: S,
@@ -137,14 +142,14 @@ pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     Ok(TlsStream::Server(begun.into_stream(config).await?))
 }
 
-/// The certificate that the other side has proved to have, and those of its issuers; none of a guest.
+/// The certificate chain that the peer authenticated with. Empty for a peer without keys.
 #[must_use]
 pub fn shown<S>(stream: &TlsStream<S>) -> Vec<CertificateDer<'static>> {
     let (_, state) = stream.get_ref();
     state.peer_certificates().unwrap_or_default().to_vec()
 }
 
-/// Whether a certificate is that of a node.
+/// Whether a certificate names the given node.
 #[must_use]
 pub fn is_of(certificate: &CertificateDer<'_>, node: Named) -> bool {
     let name = ServerName::try_from(name_of(node));
@@ -152,19 +157,20 @@ pub fn is_of(certificate: &CertificateDer<'_>, node: Named) -> bool {
     name.is_ok_and(|name| parsed.is_ok_and(|parsed| verify_server_name(&parsed, &name).is_ok()))
 }
 
-/// What TLS says is wrong with the other side.
+/// Explains a failed handshake. Returns `None` if `error` is not a TLS error.
 #[must_use]
 pub fn describe(error: &io::Error) -> Option<String> {
     let error: &Error = error.get_ref()?.downcast_ref()?;
     let said = match error {
         Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
-            "it is of another cluster, or the cluster's keys were replaced since"
+            "the peer belongs to another cluster, or the cluster's CA has been rotated"
         }
         Error::InvalidCertificate(
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-        ) => "another node is there",
+        ) => "a different node is at this address",
         Error::AlertReceived(AlertDescription::UnknownCA | AlertDescription::DecryptError) => {
-            "it takes this node for one of another cluster, or the cluster's keys were replaced since"
+            "the peer rejected this node's certificate: the peer belongs to another cluster, or \
+             the cluster's CA has been rotated"
         }
         error => return Some(format!("TLS failed: {error}")),
     };
@@ -185,7 +191,7 @@ fn dialing(
         }
         None => config.with_no_client_auth(),
     };
-    // Replaced keys count no more, also for those who were known by them.
+    // A resumed session would let a peer that authenticated with replaced keys reconnect.
     config.resumption = Resumption::disabled();
     Ok(TlsConnector::from(Arc::new(config)))
 }
@@ -200,7 +206,8 @@ fn read_name(name: &str) -> Option<Named> {
     Some((ClusterId::parse(cluster)?, NodeId::new(node)))
 }
 
-/// Nodes' certificates count at any time: a node with a wrong clock learns the right time from others.
+/// A fixed time at which node certificates are valid, so that a node with a wrong clock can connect
+/// and learn the correct time.
 #[derive(Debug)]
 struct AnyTime;
 
@@ -211,7 +218,7 @@ impl TimeProvider for AnyTime {
     }
 }
 
-/// Trusts those who are certified by one authority, which they show with their own certificate.
+/// Trusts peers that are certified by one CA, whose certificate they present with their own.
 struct Pinned {
     authority: AuthorityId,
     provider: Arc<CryptoProvider>,
@@ -242,7 +249,7 @@ impl ServerCertVerifier for Pinned {
         _: &CertificateDer<'_>,
         _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Err(Error::General("nodes speak TLS 1.3".to_owned()))
+        Err(Error::General("connections between nodes require TLS 1.3".to_owned()))
     }
 
     fn verify_tls13_signature(
@@ -318,7 +325,7 @@ mod tests {
         assert_eq!(meet(&here, Some(&there), Some(node)).await, (None, None, Some(node)));
         let other = (keyring.cluster(), NodeId::new(2));
         let (dialed, ..) = meet(&here, Some(&there), Some(other)).await;
-        assert_eq!(dialed.as_deref(), Some("another node is there"));
+        assert_eq!(dialed.as_deref(), Some("a different node is at this address"));
         // Of the same cluster's name, even.
         let stranger = of(&self::keyring(), NodeId::new(1));
         for (dialing, accepting) in [(&here, &stranger), (&stranger, &here)] {
