@@ -1,14 +1,14 @@
-//! Membership by gossip: nodes tell each other what they have heard.
+//! Membership by gossip, in which nodes exchange what they know about each other.
 //!
-//! chitchat's Scuttlebutt carries what nodes say of themselves, and its phi-accrual detector
-//! (Hayashibara et al., "The phi accrual failure detector", SRDS 2004) says who has fallen
-//! silent. This module adds what a database needs on top: silence means *suspect* before it
-//! means *dead*; a node that leaves says so; only the latest run of a node counts; and nodes
-//! that have been apart for longer than chitchat remembers find each other again.
+//! chitchat's Scuttlebutt protocol spreads the information that nodes announce, and its phi accrual
+//! detector (Hayashibara et al., "The phi accrual failure detector", SRDS 2004) identifies silent
+//! nodes. This module adds what a database needs: a silent node is *suspect* before it is *dead*, a
+//! node announces when it leaves, only the latest run of a node counts, and nodes reconnect after a
+//! partition that lasted longer than chitchat remembers them.
 //!
-//! chitchat forgets a silent run soon ([`GossipTiming::run_kept`]), because every datagram
-//! names every run: a process that restarts every few seconds must not fill it. The table
-//! remembers nodes, not runs, and for longer.
+//! chitchat forgets a silent run quickly ([`GossipTiming::run_kept`]), because every datagram lists
+//! every run, and a process that restarts every few seconds must not fill the datagram. The table
+//! remembers nodes rather than runs, and keeps them longer.
 
 mod fields;
 mod sealing;
@@ -30,28 +30,28 @@ use tokio::sync::watch;
 use crate::membership::Membership;
 use crate::view::{Incarnation, Load, NodeInfo, View};
 pub use sealing::Sealing;
-use service::{Service, Told};
+use service::{Announcement, Service};
 use udp::BoundUdp;
 
-/// Who gossips, with whom.
+/// The configuration of a [`GossipMembership`].
 #[derive(Debug, Clone)]
 pub struct GossipConfig {
-    /// The cluster's identity. Nodes of other clusters are not heard.
+    /// The cluster's identity. Messages from other clusters are ignored.
     pub cluster: String,
     /// This node.
     pub node: NodeId,
-    /// This run of it; larger than any before.
+    /// The current run of this node, which must be larger than all earlier ones.
     pub incarnation: Incarnation,
-    /// What it says of itself. The others gossip with its `peer_addr`.
+    /// The information that this node announces. Other nodes send gossip to its `peer_addr`.
     pub info: NodeInfo,
-    /// Some nodes of the cluster, `host:port`. Names are resolved again every minute. None
-    /// for a cluster's first node.
+    /// Some nodes of the cluster, as `host:port`. Names are resolved again every minute. Empty for
+    /// a cluster's first node.
     pub seeds: Vec<String>,
-    /// When silence means something.
+    /// The gossip interval and the failure detection timeouts.
     pub timing: GossipTiming,
 }
 
-/// How often nodes gossip, and when silence means something.
+/// The gossip interval and the failure detection timeouts.
 #[derive(Debug, Clone, Copy)]
 pub struct GossipTiming {
     /// How often a node gossips, each time with up to three others; 500 ms by default.
@@ -79,28 +79,28 @@ impl Default for GossipTiming {
     }
 }
 
-/// Why gossip could not start.
+/// The reason why gossip could not start.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum GossipError {
-    /// The library did not come up.
-    #[error("gossip could not start")]
+    /// The gossip library failed to start.
+    #[error("cannot start gossip")]
     Start {
-        /// What it says.
+        /// The library's error.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
 }
 
-/// Membership by gossip. When it is dropped gossip stops, and the others find out by silence.
+/// Membership by gossip. Dropping this value stops gossip, and other nodes then detect the silence.
 #[derive(Debug)]
 pub struct GossipMembership {
     view: watch::Receiver<Arc<View>>,
-    told: watch::Sender<Told>,
+    announcement: watch::Sender<Announcement>,
 }
 
 impl GossipMembership {
-    /// Starts to gossip through a socket, which should be bound to the port number on which
-    /// peers are served by TCP.
+    /// Starts gossiping on `socket`, which should be bound to the same port number as the TCP peer
+    /// listener.
     ///
     /// # Errors
     /// [`GossipError::Start`].
@@ -109,7 +109,8 @@ impl GossipMembership {
         Self::start_sealed(config, socket, sealing).await
     }
 
-    /// The same for a node that keeps its gossip from others, as is said at the time.
+    /// Starts gossiping like [`Self::start`], and seals messages according to the current value of
+    /// `sealing`.
     ///
     /// # Errors
     /// [`GossipError::Start`].
@@ -129,10 +130,11 @@ impl GossipMembership {
         let handle = spawn_chitchat(chitchat_config(&config), fields, transport)
             .await
             .map_err(|error| GossipError::Start { source: error.into() })?;
-        let (told, heard) = watch::channel(Told { info: config.info.clone(), leaves: false });
+        let (announcement, heard) =
+            watch::channel(Announcement { info: config.info.clone(), leaves: false });
         let (service, view) = Service::new(config, handle, heard);
         tokio::spawn(service.run());
-        Ok(Self { view, told })
+        Ok(Self { view, announcement })
     }
 }
 
@@ -143,19 +145,21 @@ impl Membership for GossipMembership {
     }
 
     fn set_client_addresses(&self, http: Option<SocketAddr>, resp: Option<SocketAddr>) {
-        self.told.send_modify(|told| {
-            told.info.http_addr = http;
-            told.info.resp_addr = resp;
+        self.announcement.send_modify(|announcement| {
+            announcement.info.http_addr = http;
+            announcement.info.resp_addr = resp;
         });
     }
 
     fn set_load(&self, load: Load) {
-        self.told.send_if_modified(|told| std::mem::replace(&mut told.info.load, load) != load);
+        self.announcement.send_if_modified(|announcement| {
+            std::mem::replace(&mut announcement.info.load, load) != load
+        });
     }
 
     async fn leave(&self) {
-        self.told.send_modify(|told| told.leaves = true);
-        // The view ends with the service, whether that has left or has failed.
+        self.announcement.send_modify(|announcement| announcement.leaves = true);
+        // The view's channel closes when the service exits, whether it has left or failed.
         let _ = self.view.clone().wait_for(|_| false).await;
     }
 }

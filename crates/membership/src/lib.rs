@@ -1,8 +1,8 @@
-//! Who is alive and where: a static list, or gossip.
+//! Tracks which nodes are alive and their addresses, from a static list or by gossip.
 //!
-//! Both answer with a [`View`] that changes under way, behind the [`Membership`] trait. The
-//! view is one node's opinion. It may be late and two nodes may differ: what must be agreed
-//! on (who holds what, who is allowed in) is in the meta shard, not here.
+//! Both implement the [`Membership`] trait, which publishes a changing [`View`]. The view is local
+//! to one node: it may be out of date, and two nodes may disagree. Facts that need agreement, such
+//! as the placement and which nodes are members, are in the meta shard.
 
 pub mod membership;
 pub mod view;

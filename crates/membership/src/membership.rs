@@ -1,4 +1,4 @@
-//! The one way in which the rest of a node sees who else there is.
+//! The interface through which the rest of a node learns about other nodes.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -8,21 +8,21 @@ use tokio::sync::watch;
 
 use crate::view::{Load, View};
 
-/// Who is alive and where, as this node sees it.
+/// The liveness and addresses of all nodes, as this node sees them.
 #[async_trait]
 pub trait Membership: Send + Sync + 'static {
-    /// The view, now and whenever it changes. The channel closes when no change will come: the
-    /// last handle was dropped, gossip has ended after [`Membership::leave`], or it has failed.
+    /// Subscribes to the view. The channel closes when the view can no longer change: the last
+    /// handle was dropped, or gossip has stopped after [`Membership::leave`] or a failure.
     fn watch(&self) -> watch::Receiver<Arc<View>>;
 
-    /// Tells the others where clients reach this node: by HTTP, and by the Redis protocol.
+    /// Announces this node's client addresses for HTTP and the Redis protocol.
     fn set_client_addresses(&self, http: Option<SocketAddr>, resp: Option<SocketAddr>);
 
-    /// Tells the others how loaded this node is.
+    /// Announces this node's load.
     fn set_load(&self, load: Load);
 
-    /// Tells the others that this process ends, so that they need not find out, and stops.
-    /// Returns once they have had time to hear of it: a few gossip intervals. Cancel-safe:
-    /// once polled it goes on by itself.
+    /// Announces that this process is exiting, so that other nodes need not detect it, and stops.
+    /// Returns after a few gossip intervals, which gives the announcement time to spread.
+    /// Cancel-safe: once polled, the operation continues in the background.
     async fn leave(&self);
 }

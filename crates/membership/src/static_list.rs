@@ -1,4 +1,5 @@
-//! Membership by a list. Who is alive is told by those who hold connections.
+//! Membership from a static list. The code that holds the connections reports which nodes are
+//! alive.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -12,38 +13,39 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::membership::Membership;
-use crate::table::{Patience, Presence, Sighting, Table};
+use crate::table::{Observation, Presence, Table, Timeouts};
 use crate::view::{Incarnation, Load, NodeInfo, View};
 
-/// How often the clock is looked at while a node's patience lasts.
-const LOOKS_PER_DEATH: u32 = 8;
+/// Number of timeout checks per `dead_after` period.
+const CHECKS_PER_TIMEOUT: u32 = 8;
 
-/// Who there is.
+/// The configuration of a [`StaticMembership`].
 #[derive(Debug, Clone)]
 pub struct StaticConfig {
     /// This node.
     pub node: NodeId,
-    /// This run of it.
+    /// The current run of this node.
     pub incarnation: Incarnation,
-    /// What is known of it.
+    /// This node's addresses, zone and load.
     pub info: NodeInfo,
-    /// The other nodes, until [`StaticMembership::set_peers`] says otherwise. They are suspected
+    /// The other nodes, until [`StaticMembership::set_peers`] replaces them. They are suspected
     /// until they are connected.
     pub peers: BTreeMap<NodeId, NodeInfo>,
     /// How long a node may be without a connection before it is dead; 5 s is a good choice.
     pub dead_after: Duration,
 }
 
-/// What has become of the connection to a node.
+/// The state of the connection to a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Link {
-    /// It stands, with this run of the node.
+    /// The connection to this run of the node is established.
     Up(Incarnation),
-    /// It is lost, or could not be made.
+    /// The connection was lost or could not be established.
     Down,
 }
 
-/// Membership by a list. It has no voice: what it is told of this node, only this node sees.
+/// Membership from a static list. It sends no messages, so updates to this node's information are
+/// visible only locally.
 #[derive(Debug)]
 pub struct StaticMembership(Arc<Shared>);
 
@@ -68,29 +70,29 @@ struct Peer {
 }
 
 impl StaticMembership {
-    /// Starts to keep the list. Must be called within a tokio runtime, which has its clock.
+    /// Starts tracking the listed nodes. Must be called within a Tokio runtime, which runs the
+    /// timer.
     #[must_use]
     pub fn start(config: StaticConfig) -> Self {
         let StaticConfig { node, incarnation, info, peers, dead_after } = config;
-        let patience = Patience { dead_after, forget_after: None };
-        let mut table = Table::new(node, patience);
+        let timeouts = Timeouts { dead_after, forget_after: None };
+        let mut table = Table::new(node, timeouts);
         table.set_local(incarnation, info.clone());
         let mut state = State { table, incarnation, info, peers: BTreeMap::new() };
         state.set_peers(Instant::now(), peers);
         let view = watch::Sender::new(Arc::new(state.table.view().clone()));
         let shared = Arc::new(Shared { state: Mutex::new(state), view });
-        tokio::spawn(keep_time(Arc::downgrade(&shared), dead_after / LOOKS_PER_DEATH));
+        tokio::spawn(keep_time(Arc::downgrade(&shared), dead_after / CHECKS_PER_TIMEOUT));
         Self(shared)
     }
 
-    /// Takes another list of the other nodes. Of those that were on the last one the
-    /// connections are still known.
+    /// Replaces the list of other nodes. Nodes that remain on the list keep their connection state.
     pub fn set_peers(&self, peers: BTreeMap<NodeId, NodeInfo>) {
         self.0.change(|state| state.set_peers(Instant::now(), peers));
     }
 
-    /// Takes in what has become of the connection to a node. What is said of a node that is
-    /// not on the list, or of a run that a later one has ended, changes nothing.
+    /// Reports the state of the connection to a node. Reports about an unlisted node or a
+    /// superseded run do not make that node alive.
     pub fn report(&self, node: NodeId, link: Link) {
         self.0.change(|state| {
             if let Some(peer) = state.peers.get_mut(&node) {
@@ -117,12 +119,12 @@ impl Membership for StaticMembership {
         self.0.change(|state| state.info.load = load);
     }
 
-    /// Returns at once: the others learn it from their connections.
+    /// Returns immediately, because other nodes detect the closed connections.
     async fn leave(&self) {}
 }
 
 impl Shared {
-    /// Makes a change and publishes the view if it is another one then.
+    /// Applies a change, and publishes the view if it differs.
     fn change(&self, change: impl FnOnce(&mut State)) {
         let mut state = self.state.lock();
         change(&mut state);
@@ -154,7 +156,7 @@ impl State {
     fn look(&mut self, now: Instant) {
         self.table.set_local(self.incarnation, self.info.clone());
         let connected = |(node, peer): (&NodeId, &Peer)| match peer.link {
-            Link::Up(incarnation) => Some(Sighting {
+            Link::Up(incarnation) => Some(Observation {
                 node: *node,
                 incarnation,
                 info: peer.info.clone(),
@@ -166,7 +168,7 @@ impl State {
     }
 }
 
-/// Looks now and then, since silence becomes death by nothing but time.
+/// Updates the view periodically, because suspected nodes become dead without any event.
 async fn keep_time(shared: Weak<Shared>, every: Duration) {
     loop {
         sleep(every).await;

@@ -1,4 +1,5 @@
-//! From sightings of nodes to who is alive. Pure: time comes in as an argument.
+//! Derives the liveness of nodes from observations. The code is pure: time is passed as an
+//! argument.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,18 +9,18 @@ use tokio::time::Instant;
 
 use crate::view::{Incarnation, MEMBERS_MAX, Member, MemberState, NodeInfo, View};
 
-/// How long silence must last to mean something.
+/// The timeouts after which a silent node changes state.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Patience {
+pub(crate) struct Timeouts {
     /// How long a node is suspected before it is dead.
     pub(crate) dead_after: Duration,
-    /// How long a dead node is remembered; for ever if there is no limit.
+    /// How long a dead node is remembered; forever if `None`.
     pub(crate) forget_after: Option<Duration>,
 }
 
-/// One run of a node, as it appears at one moment.
+/// An observation of one run of a node.
 #[derive(Debug, Clone)]
-pub(crate) struct Sighting {
+pub(crate) struct Observation {
     pub(crate) node: NodeId,
     pub(crate) incarnation: Incarnation,
     pub(crate) info: NodeInfo,
@@ -28,64 +29,68 @@ pub(crate) struct Sighting {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Presence {
-    /// It is heard of.
+    /// The run has been heard from recently.
     Live,
-    /// It is not.
+    /// The run has not been heard from recently.
     Silent,
-    /// It has said that it leaves.
+    /// The run has announced that it is leaving.
     Left,
 }
 
 #[derive(Debug)]
 pub(crate) struct Table {
     local: NodeId,
-    patience: Patience,
+    timeouts: Timeouts,
     view: View,
 }
 
 impl Table {
-    /// A table in which there is only the local node.
-    pub(crate) fn new(local: NodeId, patience: Patience) -> Self {
-        Self { local, patience, view: View::default() }
+    /// Creates an empty table for the node `local`.
+    pub(crate) fn new(local: NodeId, timeouts: Timeouts) -> Self {
+        Self { local, timeouts, view: View::default() }
     }
 
     pub(crate) const fn view(&self) -> &View {
         &self.view
     }
 
-    /// The local node is always alive.
+    /// Updates the local node, which is always alive.
     pub(crate) fn set_local(&mut self, incarnation: Incarnation, info: NodeInfo) {
         let member = Member { incarnation, info, state: MemberState::Alive };
         self.view.members.insert(self.local, member);
     }
 
-    /// A node that ought to be there and has not been seen yet.
+    /// Adds a node that is expected but has not been seen yet, as a suspect.
     pub(crate) fn expect(&mut self, now: Instant, node: NodeId, info: NodeInfo) {
         let state = MemberState::Suspect { since: now };
         let member = Member { incarnation: Incarnation::default(), info, state };
         self.view.members.entry(node).or_insert(member);
     }
 
-    /// A node that there is no longer.
+    /// Removes a node that no longer exists.
     pub(crate) fn forget(&mut self, node: NodeId) {
         if node != self.local {
             self.view.members.remove(&node);
         }
     }
 
-    /// Takes in everything that is seen at one moment. Of a node's runs the latest counts
-    /// that is heard of; none before the latest that ever was.
-    pub(crate) fn observe(&mut self, now: Instant, sightings: Vec<Sighting>) {
-        let mut best: BTreeMap<NodeId, Sighting> = BTreeMap::new();
-        for sighting in sightings {
-            let known = self.view.members.get(&sighting.node);
-            let outdated = known.is_some_and(|known| sighting.incarnation < known.incarnation);
-            if sighting.presence == Presence::Silent || outdated || sighting.node == self.local {
+    /// Applies all observations made at one moment. For each node, the latest run that is not
+    /// silent is used. Runs older than the latest one ever seen are ignored.
+    pub(crate) fn observe(&mut self, now: Instant, observations: Vec<Observation>) {
+        let mut best: BTreeMap<NodeId, Observation> = BTreeMap::new();
+        for observation in observations {
+            let known = self.view.members.get(&observation.node);
+            let outdated = known.is_some_and(|known| observation.incarnation < known.incarnation);
+            if observation.presence == Presence::Silent
+                || outdated
+                || observation.node == self.local
+            {
                 continue;
             }
-            let rank = |sighting: &Sighting| (sighting.incarnation, sighting.info.peer_addr);
-            if best.get(&sighting.node).is_none_or(|other| rank(other) < rank(&sighting)) {
-                best.insert(sighting.node, sighting);
+            let rank =
+                |observation: &Observation| (observation.incarnation, observation.info.peer_addr);
+            if best.get(&observation.node).is_none_or(|other| rank(other) < rank(&observation)) {
+                best.insert(observation.node, observation);
             }
         }
         let silent: Vec<NodeId> =
@@ -93,16 +98,16 @@ impl Table {
         for node in silent {
             self.on_silence(now, node);
         }
-        for sighting in best.into_values() {
-            match sighting.presence {
-                Presence::Live => self.on_live(sighting),
-                Presence::Left | Presence::Silent => self.on_left(now, &sighting),
+        for observation in best.into_values() {
+            match observation.presence {
+                Presence::Live => self.on_live(observation),
+                Presence::Left | Presence::Silent => self.on_left(now, &observation),
             }
         }
     }
 
-    fn on_live(&mut self, sighting: Sighting) {
-        let Sighting { node, incarnation, info, .. } = sighting;
+    fn on_live(&mut self, observation: Observation) {
+        let Observation { node, incarnation, info, .. } = observation;
         let known = self.view.members.contains_key(&node);
         if known || self.view.members.len() < MEMBERS_MAX || self.forget_longest_dead() {
             let member = Member { incarnation, info, state: MemberState::Alive };
@@ -110,9 +115,9 @@ impl Table {
         }
     }
 
-    fn on_left(&mut self, now: Instant, sighting: &Sighting) {
-        if let Some(member) = self.view.members.get_mut(&sighting.node) {
-            member.incarnation = sighting.incarnation;
+    fn on_left(&mut self, now: Instant, observation: &Observation) {
+        if let Some(member) = self.view.members.get_mut(&observation.node) {
+            member.incarnation = observation.incarnation;
             if !matches!(member.state, MemberState::Dead { .. }) {
                 member.state = MemberState::Dead { since: now };
             }
@@ -127,13 +132,13 @@ impl Table {
         match member.state {
             MemberState::Alive => member.state = MemberState::Suspect { since: now },
             MemberState::Suspect { since } => {
-                if now.duration_since(since) >= self.patience.dead_after {
+                if now.duration_since(since) >= self.timeouts.dead_after {
                     member.state = MemberState::Dead { since };
                 }
             }
             MemberState::Dead { since } => {
                 let silent = now.duration_since(since);
-                if self.patience.forget_after.is_some_and(|patience| silent >= patience) {
+                if self.timeouts.forget_after.is_some_and(|timeout| silent >= timeout) {
                     self.view.members.remove(&node);
                 }
             }

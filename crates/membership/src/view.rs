@@ -1,4 +1,4 @@
-//! What one node knows of all nodes.
+//! One node's view of the cluster's nodes.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,19 +7,20 @@ use std::net::SocketAddr;
 use breccia_types::NodeId;
 use tokio::time::Instant;
 
-/// The most nodes that a view holds. Beyond it the one that is dead for longest is forgotten,
-/// and if none is dead a new node is not seen.
+/// Maximum number of nodes in a view. At this limit, the node that has been dead longest is
+/// forgotten. If no node is dead, new nodes are ignored.
 pub const MEMBERS_MAX: usize = 1_000;
 /// The longest name of a zone, in bytes. A node with a longer one appears without a zone.
 pub const ZONE_BYTES_MAX: usize = 255;
 
-/// One run of a node's process. A later one is larger, and puts an end to all before it.
+/// Identifies one run of a node's process. A later run has a larger number, and supersedes all
+/// earlier ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Incarnation(u64);
 
 impl Incarnation {
-    /// The incarnation of this number. Count it up on disk at each start, or take the
-    /// microseconds of the start.
+    /// Creates an incarnation. Use a counter on disk that increases at each start, or the start
+    /// time in microseconds.
     #[must_use]
     pub const fn new(raw: u64) -> Self {
         Self(raw)
@@ -38,15 +39,15 @@ impl fmt::Display for Incarnation {
     }
 }
 
-/// All nodes that are known, the one that looks included.
+/// All known nodes, including the local one.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct View {
-    /// By identity.
+    /// The nodes, by id.
     pub members: BTreeMap<NodeId, Member>,
 }
 
 impl View {
-    /// Whether a node is known and nothing speaks against its being alive.
+    /// Whether a node is known and is neither suspected nor dead.
     #[must_use]
     pub fn is_alive(&self, node: NodeId) -> bool {
         self.members.get(&node).is_some_and(|member| member.state == MemberState::Alive)
@@ -69,46 +70,47 @@ impl View {
     }
 }
 
-/// What is known of one node.
+/// The known state of one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// Its latest run.
+    /// The node's latest run.
     pub incarnation: Incarnation,
-    /// What it says of itself; if it is dead, what it said last.
+    /// The information that the node last announced.
     pub info: NodeInfo,
-    /// Whether it is alive.
+    /// The node's liveness.
     pub state: MemberState,
 }
 
 /// Whether a node is alive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MemberState {
-    /// It is heard of.
+    /// The node has been heard from recently.
     Alive,
-    /// It is not heard of and probably dead. Do not send it what others can do as well.
+    /// The node has not been heard from recently, and is probably dead. Prefer other nodes for work
+    /// that they can do.
     Suspect {
-        /// When this began.
+        /// Time at which the node was first suspected.
         since: Instant,
     },
-    /// It has not been heard of for long, or has said that it leaves.
+    /// The node has been silent for a long time, or has announced that it is leaving.
     Dead {
-        /// When it was first suspected, or left.
+        /// Time at which the node was first suspected, or left.
         since: Instant,
     },
 }
 
-/// What a node says of itself.
+/// The information that a node announces about itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeInfo {
-    /// Where other nodes reach it, by TCP; gossip goes to the same port by UDP.
+    /// The TCP address for other nodes. Gossip uses the same port over UDP.
     pub peer_addr: SocketAddr,
-    /// Where clients reach it by HTTP and gRPC, if they do.
+    /// The address for HTTP and gRPC clients, if there is one.
     pub http_addr: Option<SocketAddr>,
-    /// Where clients reach it by the Redis protocol, if they do.
+    /// The address for Redis clients, if there is one.
     pub resp_addr: Option<SocketAddr>,
-    /// What it fails together with; empty if nobody has said. At most [`ZONE_BYTES_MAX`].
+    /// The node's failure zone, or empty if none is configured. At most [`ZONE_BYTES_MAX`] bytes.
     pub zone: String,
-    /// How loaded it is.
+    /// The node's load.
     pub load: Load,
 }
 
@@ -126,15 +128,15 @@ impl NodeInfo {
     }
 }
 
-/// How loaded a node is.
+/// The shard counts and disk usage that a node reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Load {
-    /// Replicas of shards that it holds.
+    /// The number of replicas that the node holds.
     pub shards: u64,
-    /// Shards that it leads.
+    /// The number of shards that the node leads.
     pub leaders: u64,
-    /// Free space where its data is, in bytes.
+    /// Free space on the file system of the node's data directory, in bytes.
     pub disk_free_bytes: u64,
-    /// All space where its data is, in bytes.
+    /// Total size of the file system of the node's data directory, in bytes.
     pub disk_bytes: u64,
 }

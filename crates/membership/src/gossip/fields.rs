@@ -1,7 +1,7 @@
-//! What a node says of itself, as the keys and values that chitchat carries.
+//! Encodes a node's information as the keys and values that chitchat carries.
 //!
-//! A build ignores keys that it does not know, and takes a value that it cannot read for
-//! none, so that nodes of different builds can gossip.
+//! Unknown keys are ignored and unreadable values are treated as absent, so that nodes of different
+//! versions can gossip.
 
 use chitchat::NodeState;
 
@@ -14,7 +14,7 @@ const SHARDS: &str = "shards";
 const LEADERS: &str = "leaders";
 const DISK_FREE_BYTES: &str = "disk_free_bytes";
 const DISK_BYTES: &str = "disk_bytes";
-/// Present once the process has said that it ends.
+/// Present once the process has announced that it is exiting.
 pub(super) const LEFT: &str = "left";
 
 /// The keys and values of a node.
@@ -35,7 +35,7 @@ pub(super) fn of(info: &NodeInfo) -> Vec<(String, String)> {
     .to_vec()
 }
 
-/// What the keys and values of a node say.
+/// Decodes a node's information from its keys and values.
 pub(super) fn read(state: &NodeState) -> NodeInfo {
     let address = |key| state.get(key).and_then(|text| text.parse().ok());
     let number = |key| state.get(key).and_then(|text| text.parse().ok()).unwrap_or(0);

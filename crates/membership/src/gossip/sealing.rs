@@ -1,11 +1,12 @@
-//! Gossip that only nodes of the cluster send and read, once they have its keys.
+//! Seals gossip once nodes have the cluster's keys, so that only they can send and read it.
 //!
-//! A sealed message is longer, and chitchat fills datagrams: one that does not fit goes in two.
+//! Sealing makes a message longer, and chitchat fills whole datagrams, so a message that no longer
+//! fits is split in two.
 //!
 //! ```text
 //! 0 | message
-//! 1 | its number, u64 BE | first half
-//! 2 | its number, u64 BE | second half
+//! 1 | message id, u64 BE | first half
+//! 2 | message id, u64 BE | second half
 //! ```
 
 use std::collections::HashMap;
@@ -18,23 +19,24 @@ use tokio::time::Instant;
 
 /// The largest payload of a UDP datagram over IPv4, in bytes.
 pub(super) const DATAGRAM_BYTES_MAX: usize = 65_507;
-/// Halves that wait for the other.
+/// Maximum number of message halves that may wait for their other half.
 const HALVES_MAX: usize = 64;
 
 const WHOLE: u8 = 0;
 const FIRST: u8 = 1;
 const SECOND: u8 = 2;
 
-/// How a node keeps its gossip from others.
+/// A node's settings for sealing gossip.
 #[derive(Debug, Clone, Default)]
 pub struct Sealing {
-    /// By the cluster's keys, if the node has them.
+    /// The seal, if the node has the cluster's keys.
     pub seal: Option<Arc<GossipSeal>>,
-    /// Since when all that is said must be sealed; `None` while some nodes may lack the keys.
+    /// Time from which unsealed messages are rejected; `None` while some nodes may not have the
+    /// keys.
     pub asked_from: Option<Instant>,
 }
 
-/// Halves of messages, by who sent them.
+/// Incomplete messages, by sender.
 #[derive(Default)]
 pub(super) struct Halves(HashMap<SocketAddr, (u64, u8, Vec<u8>)>);
 
@@ -54,7 +56,8 @@ impl Sealing {
             .collect()
     }
 
-    /// The message that a datagram completes. `None`: it is half of one, or from somebody else.
+    /// Returns the message that a datagram completes, or `None` if the other half is missing or the
+    /// datagram is not accepted.
     pub(super) fn unpack(
         &self,
         datagram: &[u8],

@@ -1,4 +1,4 @@
-//! The task between chitchat and the view.
+//! The task that updates the view from chitchat's state.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -10,19 +10,19 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tracing::{error, info};
 
 use super::{GossipConfig, GossipTiming, fields};
-use crate::table::{Patience, Presence, Sighting, Table};
+use crate::table::{Observation, Presence, Table, Timeouts};
 use crate::view::{Incarnation, NodeInfo, View};
 
-/// Gossip intervals that the others get to hear that a node leaves.
+/// Gossip intervals that a leaving node waits for its announcement to spread.
 const LEAVE_INTERVALS: u32 = 2;
 /// Gossip intervals between two attempts to reach a dead node.
 const REACH_OUT_INTERVALS: usize = 10;
 
-/// What a node is told to tell the others.
+/// The state that this node announces to the others.
 #[derive(Debug, Clone)]
-pub(super) struct Told {
+pub(super) struct Announcement {
     pub(super) info: NodeInfo,
-    /// That it leaves.
+    /// Whether this node is leaving.
     pub(super) leaves: bool,
 }
 
@@ -31,7 +31,7 @@ pub(super) struct Service {
     incarnation: Incarnation,
     timing: GossipTiming,
     table: Table,
-    told: watch::Receiver<Told>,
+    announcement: watch::Receiver<Announcement>,
     view: watch::Sender<Arc<View>>,
     ticks: usize,
 }
@@ -40,19 +40,19 @@ impl Service {
     pub(super) fn new(
         config: GossipConfig,
         chitchat: ChitchatHandle,
-        told: watch::Receiver<Told>,
+        announcement: watch::Receiver<Announcement>,
     ) -> (Self, watch::Receiver<Arc<View>>) {
         let GossipConfig { node, incarnation, timing, .. } = config;
-        let patience =
-            Patience { dead_after: timing.dead_after, forget_after: Some(timing.forget_after) };
-        let mut table = Table::new(node, patience);
+        let timeouts =
+            Timeouts { dead_after: timing.dead_after, forget_after: Some(timing.forget_after) };
+        let mut table = Table::new(node, timeouts);
         table.set_local(incarnation, config.info);
         let (view, watched) = watch::channel(Arc::new(table.view().clone()));
-        let service = Self { chitchat, incarnation, timing, table, told, view, ticks: 0 };
+        let service = Self { chitchat, incarnation, timing, table, announcement, view, ticks: 0 };
         (service, watched)
     }
 
-    /// Runs until the node leaves or the handle is dropped; the view ends with it.
+    /// Runs until the node leaves or the handle is dropped, and then closes the view's channel.
     pub(super) async fn run(mut self) {
         let mut tick = interval(self.timing.gossip_interval);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -61,11 +61,11 @@ impl Service {
         loop {
             tokio::select! {
                 _ = tick.tick() => self.reach_out(),
-                changed = self.told.changed() => {
+                changed = self.announcement.changed() => {
                     if changed.is_err() {
                         break;
                     }
-                    if self.tell().await.leaves {
+                    if self.announce().await.leaves {
                         self.leave().await;
                         break;
                     }
@@ -81,8 +81,8 @@ impl Service {
 
     /// Publishes the view if it has changed.
     async fn look(&mut self) {
-        let sightings = self.chitchat.with_chitchat(|chitchat| sightings(chitchat)).await;
-        self.table.observe(Instant::now(), sightings);
+        let observations = self.chitchat.with_chitchat(|chitchat| observations(chitchat)).await;
+        self.table.observe(Instant::now(), observations);
         let view = self.table.view();
         self.view.send_if_modified(|published| {
             let changed = **published != *view;
@@ -94,10 +94,10 @@ impl Service {
         });
     }
 
-    /// Says of this node what it has last been told to say.
-    async fn tell(&mut self) -> Told {
-        let told = self.told.borrow_and_update().clone();
-        let said = fields::of(&told.info);
+    /// Passes the latest announcement to chitchat.
+    async fn announce(&mut self) -> Announcement {
+        let announcement = self.announcement.borrow_and_update().clone();
+        let said = fields::of(&announcement.info);
         self.chitchat
             .with_chitchat(|chitchat| {
                 for (key, value) in &said {
@@ -105,12 +105,12 @@ impl Service {
                 }
             })
             .await;
-        self.table.set_local(self.incarnation, told.info.clone());
-        told
+        self.table.set_local(self.incarnation, announcement.info.clone());
+        announcement
     }
 
-    /// Greets one dead node now and then, each in its turn. chitchat does so only while it
-    /// remembers the node, and a partition may last longer.
+    /// Periodically contacts one dead node, in rotation. chitchat does so only while it remembers
+    /// the node, and a partition may last longer.
     fn reach_out(&mut self) {
         self.ticks = self.ticks.wrapping_add(1);
         let dead = self.table.view().dead().count();
@@ -121,7 +121,7 @@ impl Service {
         let view = self.table.view();
         let node = view.dead().nth(turn).and_then(|(node, _)| view.members.get(&node));
         if let Some(member) = node {
-            // Fails only if gossip has stopped, which the loop learns by itself.
+            // This fails only if gossip has stopped, which the main loop detects separately.
             let _ = self.chitchat.gossip(member.info.peer_addr);
         }
     }
@@ -139,9 +139,9 @@ impl Service {
 }
 
 /// Every run of every node that chitchat knows.
-fn sightings(chitchat: &Chitchat) -> Vec<Sighting> {
+fn observations(chitchat: &Chitchat) -> Vec<Observation> {
     let live: HashSet<&ChitchatId> = chitchat.live_nodes().collect();
-    let sighting = |(id, state): (&ChitchatId, &chitchat::NodeState)| {
+    let observation = |(id, state): (&ChitchatId, &chitchat::NodeState)| {
         let presence = if state.contains_key(fields::LEFT) {
             Presence::Left
         } else if live.contains(id) {
@@ -149,24 +149,29 @@ fn sightings(chitchat: &Chitchat) -> Vec<Sighting> {
         } else {
             Presence::Silent
         };
-        Some(Sighting {
+        Some(Observation {
             node: NodeId::new(id.node_id.parse().ok()?),
             incarnation: Incarnation::new(id.generation_id),
             info: fields::read(state),
             presence,
         })
     };
-    chitchat.node_states().iter().filter_map(sighting).collect()
+    chitchat.node_states().iter().filter_map(observation).collect()
 }
 
 fn log_transitions(before: &View, after: &View) {
     for (node, member) in &after.members {
         let known = before.members.get(node).map(|member| (member.incarnation, member.state));
         if known != Some((member.incarnation, member.state)) {
-            info!(%node, incarnation = %member.incarnation, state = ?member.state, "member");
+            info!(
+                %node,
+                incarnation = %member.incarnation,
+                state = ?member.state,
+                "member state changed"
+            );
         }
     }
     for node in before.members.keys().filter(|node| !after.members.contains_key(node)) {
-        info!(%node, "member forgotten");
+        info!(%node, "member removed from the view");
     }
 }

@@ -1,7 +1,7 @@
-//! chitchat's messages through a UDP socket that its owner has bound.
+//! A chitchat transport over a UDP socket that the caller has already bound.
 //!
-//! chitchat binds by itself. A node must bind first, to learn the port or to be told that it
-//! is taken, and serves peers by TCP on the same number.
+//! chitchat normally binds its own socket. A node must bind first, to learn the port or find out
+//! that it is in use, because it also serves peers on the same TCP port.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -17,12 +17,12 @@ use tracing::{debug, warn};
 
 use super::sealing::{DATAGRAM_BYTES_MAX, Halves, Sealing};
 
-/// Failures in a row after which the socket is taken for broken.
+/// Consecutive failures after which the socket is considered broken.
 const FAILURES_MAX: u32 = 100;
 /// How long to wait after a failure.
 const FAILURE_PAUSE: Duration = Duration::from_millis(100);
 
-/// Hands out its socket to the first who asks.
+/// A transport that hands its socket to the first caller of `open`.
 pub(super) struct BoundUdp {
     socket: Mutex<Option<UdpSocket>>,
     sealing: watch::Receiver<Sealing>,
@@ -70,7 +70,7 @@ impl Socket for GossipSocket {
                 Ok(received) => received,
                 Err(error) if self.failures < FAILURES_MAX => {
                     self.failures += 1;
-                    debug!(%error, "receiving gossip failed");
+                    debug!(%error, "cannot receive gossip");
                     sleep(FAILURE_PAUSE).await;
                     continue;
                 }
@@ -80,12 +80,12 @@ impl Socket for GossipSocket {
             let datagram = self.received.get(..length).unwrap_or_default();
             let message = self.sealing.borrow().unpack(datagram, from, &mut self.halves);
             let Some(message) = message else {
-                debug!(%from, length, "half a message, or not sealed by a node of the cluster");
+                debug!(%from, length, "gossip is incomplete or not sealed with the cluster's keys");
                 continue;
             };
             match ChitchatMessage::deserialize(&mut message.as_slice()) {
                 Ok(message) => return Ok((from, message)),
-                Err(error) => warn!(%from, length, %error, "not gossip"),
+                Err(error) => warn!(%from, length, %error, "cannot decode a gossip message"),
             }
         }
     }

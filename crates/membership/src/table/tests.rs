@@ -12,16 +12,16 @@ fn addr(port: u16) -> SocketAddr {
 }
 
 fn table() -> Table {
-    let patience = Patience { dead_after: DEAD_AFTER, forget_after: Some(FORGET_AFTER) };
-    let mut table = Table::new(NodeId::new(1), patience);
+    let timeouts = Timeouts { dead_after: DEAD_AFTER, forget_after: Some(FORGET_AFTER) };
+    let mut table = Table::new(NodeId::new(1), timeouts);
     table.set_local(Incarnation::new(1), NodeInfo::at(addr(1)));
     table
 }
 
-fn sighting(node: u64, incarnation: u64, presence: Presence) -> Sighting {
+fn observation(node: u64, incarnation: u64, presence: Presence) -> Observation {
     let info = NodeInfo::at(addr(u16::try_from(incarnation).expect("small")));
     let incarnation = Incarnation::new(incarnation);
-    Sighting { node: NodeId::new(node), incarnation, info, presence }
+    Observation { node: NodeId::new(node), incarnation, info, presence }
 }
 
 fn state(table: &Table, node: u64) -> Option<MemberState> {
@@ -36,8 +36,8 @@ fn incarnation(table: &Table, node: u64) -> u64 {
 fn a_silent_node_is_suspected_then_dead_then_forgotten_and_alive_again_once_it_is_heard() {
     let mut table = table();
     let start = Instant::now();
-    let live = || vec![sighting(2, 1, Presence::Live)];
-    let silent = || vec![sighting(2, 1, Presence::Silent)];
+    let live = || vec![observation(2, 1, Presence::Live)];
+    let silent = || vec![observation(2, 1, Presence::Silent)];
     table.observe(start, silent());
     assert_eq!(state(&table, 2), None, "never heard of");
     table.observe(start, live());
@@ -62,9 +62,9 @@ fn a_silent_node_is_suspected_then_dead_then_forgotten_and_alive_again_once_it_i
 fn a_later_run_replaces_the_earlier_and_the_earlier_never_comes_back() {
     let mut table = table();
     let now = Instant::now();
-    let [old, new] = [3, 4].map(|run| sighting(2, run, Presence::Live));
+    let [old, new] = [3, 4].map(|run| observation(2, run, Presence::Live));
     table.observe(now, vec![old.clone()]);
-    let not_yet_heard = sighting(2, 4, Presence::Silent);
+    let not_yet_heard = observation(2, 4, Presence::Silent);
     table.observe(now, vec![old.clone(), not_yet_heard]);
     assert_eq!((incarnation(&table, 2), state(&table, 2)), (3, Some(MemberState::Alive)));
     table.observe(now, vec![new, old.clone()]);
@@ -79,14 +79,14 @@ fn a_node_that_leaves_is_dead_at_once_until_its_next_run() {
     let mut table = table();
     let now = Instant::now();
     let later = now + Duration::from_secs(1);
-    table.observe(now, vec![sighting(3, 1, Presence::Left)]);
+    table.observe(now, vec![observation(3, 1, Presence::Left)]);
     assert_eq!(state(&table, 3), None, "it left before we came");
-    table.observe(now, vec![sighting(2, 1, Presence::Live)]);
-    table.observe(now, vec![sighting(2, 1, Presence::Left)]);
-    table.observe(later, vec![sighting(2, 1, Presence::Left)]);
+    table.observe(now, vec![observation(2, 1, Presence::Live)]);
+    table.observe(now, vec![observation(2, 1, Presence::Left)]);
+    table.observe(later, vec![observation(2, 1, Presence::Left)]);
     assert_eq!(state(&table, 2), Some(MemberState::Dead { since: now }));
-    let next = sighting(2, 2, Presence::Live);
-    table.observe(later, vec![sighting(2, 1, Presence::Left), next]);
+    let next = observation(2, 2, Presence::Live);
+    table.observe(later, vec![observation(2, 1, Presence::Left), next]);
     assert_eq!(state(&table, 2), Some(MemberState::Alive));
 }
 
@@ -95,10 +95,10 @@ fn when_the_table_is_full_the_longest_dead_make_room_and_else_nobody_does() {
     let mut table = table();
     let now = Instant::now();
     let count = u64::try_from(MEMBERS_MAX).expect("small");
-    let all: Vec<_> = (2..=count).map(|node| sighting(node, 1, Presence::Live)).collect();
+    let all: Vec<_> = (2..=count).map(|node| observation(node, 1, Presence::Live)).collect();
     table.observe(now, all.clone());
     assert_eq!(table.view().members.len(), MEMBERS_MAX);
-    let with = |node| [all.clone(), vec![sighting(node, 1, Presence::Live)]].concat();
+    let with = |node| [all.clone(), vec![observation(node, 1, Presence::Live)]].concat();
     table.observe(now, with(count + 1));
     assert_eq!(state(&table, count + 1), None);
     let without_2 = |at| {
@@ -124,12 +124,12 @@ proptest! {
         let mut now = Instant::now();
         for moment in seen {
             let before = table.view().clone();
-            let sightings = moment.into_iter().map(|(node, run, presence)| {
+            let observations = moment.into_iter().map(|(node, run, presence)| {
                 let all = [Presence::Live, Presence::Silent, Presence::Left];
-                sighting(node, run, all[usize::from(presence)])
+                observation(node, run, all[usize::from(presence)])
             });
             now += Duration::from_secs(2);
-            table.observe(now, sightings.collect());
+            table.observe(now, observations.collect());
             prop_assert_eq!(state(&table, 1), Some(MemberState::Alive));
             prop_assert_eq!(incarnation(&table, 1), 1);
             for (node, member) in &table.view().members {
