@@ -1,4 +1,4 @@
-//! Compiles the `.proto` files: no `protoc` is needed.
+//! Compiles the `.proto` files without `protoc`.
 
 use std::error::Error;
 use std::path::PathBuf;
@@ -14,7 +14,7 @@ const FILES: [&str; 8] = [
     "breccia/v1/access.proto",
 ];
 
-/// The messages that REST and `--json` write as JSON, with the names of their fields.
+/// The messages that REST and `--json` serialize as JSON, under their protobuf field names.
 const AS_JSON: [&str; 13] = [
     "NodeStatus",
     "MemoryStatus",

@@ -1,7 +1,7 @@
 //! Conversions between the messages and the types of `breccia-types`.
 //!
-//! A message that says what its `.proto` file does not allow is an error, as a node refuses it.
-//! Clients meet that only in answers of a node of a later version.
+//! Converting a message that its `.proto` file does not allow returns the error with which a node
+//! would reject it. Clients see such messages only in responses from a newer version.
 
 use std::time::Duration;
 
@@ -13,8 +13,8 @@ use breccia_types::{
 
 use crate::v1;
 
-/// A duration as messages have it, rounded up: less than a millisecond is not none, which nodes
-/// refuse.
+/// Converts a duration to whole milliseconds for a message. The result is rounded up, so that less
+/// than a millisecond does not become 0, which nodes reject.
 #[must_use]
 pub fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
@@ -24,7 +24,7 @@ fn invalid(argument: &'static str, reason: impl Into<String>) -> RequestError {
     RequestError::InvalidArgument { argument, reason: reason.into() }
 }
 
-/// Converts enums that have the same names in messages, beside `Unspecified`.
+/// Converts enums whose variants have the same names in messages, apart from `Unspecified`.
 macro_rules! enums {
     ($($name:ident { $($variant:ident),* })*) => { $(
         impl From<$name> for v1::$name {
@@ -146,7 +146,7 @@ impl TryFrom<v1::Expiry> for Expiry {
             Some(When::TtlMs(millis)) => Ok(Self::After(Duration::from_millis(millis))),
             Some(When::AtMicros(micros)) => Ok(Self::At(Timestamp::from_micros(micros))),
             Some(When::Never(true)) => Ok(Self::Never),
-            Some(When::Never(false)) => Err(invalid("never", "it must be true, or absent")),
+            Some(When::Never(false)) => Err(invalid("never", "it must be true if it is set")),
             None => Err(invalid("when", "it is missing")),
         }
     }
@@ -174,7 +174,7 @@ impl TryFrom<v1::Function> for Function {
         let digest = function.digest[..].try_into().map(ModuleDigest::new);
         Ok(Self {
             kind: kind.ok_or_else(|| invalid("kind", "it is missing"))?,
-            digest: digest.map_err(|_| invalid("digest", "it must have 32 bytes"))?,
+            digest: digest.map_err(|_| invalid("digest", "it must be 32 bytes long"))?,
             name: function.name,
             version: function.version,
             module_bytes: function.module_bytes,
@@ -196,7 +196,7 @@ impl From<FunctionLimits> for v1::FunctionLimits {
     }
 }
 
-/// What is absent is as by default.
+/// Absent limits get their default values.
 impl From<v1::FunctionLimits> for FunctionLimits {
     fn from(limits: v1::FunctionLimits) -> Self {
         let default = Self::default();

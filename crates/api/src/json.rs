@@ -1,11 +1,11 @@
-//! The fields of messages that JSON writes otherwise than protobuf.
+//! Serializers for the fields whose JSON form differs from their protobuf form.
 
 use serde::{Serialize, Serializer};
 
 use crate::v1::Severity;
 
 impl Severity {
-    /// Its name in JSON and for people.
+    /// Returns the name of the severity, as shown in JSON and on the command line.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {

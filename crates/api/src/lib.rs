@@ -1,5 +1,5 @@
-//! The gRPC interface of Breccia: the messages, clients and servers of package
-//! `breccia.v1`. The `.proto` files say what each of them means.
+//! The gRPC interface of Breccia: the messages, clients and servers of the package `breccia.v1`.
+//! The `.proto` files document each of them.
 
 mod convert;
 mod json;
@@ -14,24 +14,27 @@ pub mod v1 {
 
 pub use convert::millis;
 
-/// The `.proto` files, compiled: an encoded `google.protobuf.FileDescriptorSet` that is
-/// complete (imports included). Server reflection answers from it.
+/// The compiled `.proto` files, as an encoded `google.protobuf.FileDescriptorSet` that includes all
+/// imports. Server reflection is served from it.
 pub const FILE_DESCRIPTOR_SET: &[u8] = tonic::include_file_descriptor_set!("breccia");
 
-/// Response metadata that names an error for programs, such as `unknown-table`.
+/// Response metadata with the machine-readable code of an error, such as `unknown-table`.
 pub const CODE_METADATA: &str = "breccia-code";
-/// Metadata of a read, in REST a header: what it must have seen. `linearizable` is everything that
-/// was acknowledged before, `strict` the same without trusting clocks, `stale:MILLISECONDS` what
-/// was acknowledged longer ago than that, and any replica that has it may answer.
+/// Request metadata (in REST, a header) that sets the consistency of a read:
+///
+/// - `linearizable` sees every write that was acknowledged before the read.
+/// - `strict` gives the same guarantee without relying on clocks.
+/// - `stale:MILLISECONDS` sees every write that was acknowledged more than that long ago, and can
+///   be served by any replica that has those writes.
 pub const CONSISTENCY_METADATA: &str = "breccia-consistency";
-/// Request metadata that names a call of a program's own service, any text: sent again with the same name, the
-/// call counts once.
+/// Request metadata with the request id of a call to an application's own service. The id can be
+/// any text. A call that is retried with the same id is applied only once.
 pub const REQUEST_ID_METADATA: &str = "breccia-request-id";
-/// Request metadata, in REST a header, with the value `allow`: the versions that the request writes
-/// may be any distance in the future.
+/// Request metadata (in REST, a header) whose value `allow` lets the request write versions any
+/// distance in the future.
 pub const FUTURE_VERSIONS_METADATA: &str = "breccia-future-versions";
-/// Request metadata of a scan that has no deadline as a whole: how many milliseconds each page may
-/// take, instead of 30 seconds.
+/// Request metadata for a scan that has no overall deadline: the timeout of each page in
+/// milliseconds. The default is 30 seconds.
 pub const PAGE_TIMEOUT_METADATA: &str = "breccia-page-timeout-ms";
 /// Response metadata that says who must act: `retry`, `fix` or `operator`.
 pub const ACTOR_METADATA: &str = "breccia-actor";
