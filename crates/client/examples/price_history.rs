@@ -1,5 +1,5 @@
-//! Keeps prices with their history: `cargo run -p breccia-client --example price_history --
-//! 127.0.0.1:7400`, with the addresses of some nodes.
+//! Stores prices with their history. Run it with the addresses of one or more nodes: `cargo run -p
+//! breccia-client --example price_history -- 127.0.0.1:7400`.
 
 use anyhow::Result;
 use breccia_client::{Client, Code, Command, Error, Partition, Table, TableOptions, Timestamp};
@@ -18,7 +18,7 @@ async fn main() -> Result<()> {
     let client = Client::connect(addresses).await?;
     let prices = open_or_create(&client).await?;
 
-    // The stores of a product lie together, so their prices can change together.
+    // All keys of a product have the same partition key, so its prices can change atomically.
     prices.put("shoe/berlin", "79.90").version(JANUARY).await?;
     let reduced =
         ["shoe/berlin", "shoe/hamburg"].map(|key| Command::put(key, "74.90").version(JUNE));

@@ -1,4 +1,5 @@
-//! Who may do what, for admins. The answers are the messages of the service `Access`.
+//! Managing users, permissions and the cluster's certificate authority (CA). The responses are the
+//! messages of the gRPC service `Access`.
 
 use std::time::Duration;
 
@@ -15,23 +16,23 @@ pub use breccia_api::v1::{
     RotateAuthorityResponse, SecureResponse, Token, User, UsersResponse, WhoAmIResponse,
 };
 
-/// A question with the answer `A`.
+/// A request `Q` with the response `A` that is always safe to retry.
 type Question<Q, A> = Request<Call<Q, A, Repeats>>;
-/// A change of a user. Made again it changes nothing.
+/// A change to a user. Repeating it has no further effect.
 type UserChange = Request<Call<v1::ChangeUserRequest, ChangeUserResponse, Sets>>;
 
 impl Client {
-    /// Who this client is to the cluster, and what it may do.
+    /// Returns the user that this client is signed in as, with the user's permissions.
     pub fn who_am_i(&self) -> Question<v1::WhoAmIRequest, WhoAmIResponse> {
         Call::new(self, "/breccia.v1.Access/WhoAmI", None, v1::WhoAmIRequest {})
     }
 
-    /// All users, and whether they must sign in.
+    /// Lists all users, and reports whether users must sign in.
     pub fn users(&self) -> Question<v1::UsersRequest, UsersResponse> {
         Call::new(self, "/breccia.v1.Access/Users", None, v1::UsersRequest {})
     }
 
-    /// Adds a user, who may do nothing yet.
+    /// Creates a user without any permissions.
     ///
     /// ```no_run
     /// # async fn example(client: breccia_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -49,32 +50,33 @@ impl Client {
         self.change_user(name, Change::Create(Create {}))
     }
 
-    /// Forgets a user, who is signed out everywhere.
+    /// Removes a user, who is signed out on all nodes.
     pub fn remove_user(&self, name: &str) -> UserChange {
         self.change_user(name, Change::Remove(Remove {}))
     }
 
-    /// Gives a user a right.
+    /// Grants a permission to a user.
     pub fn grant(&self, user: &str, grant: Grant) -> UserChange {
         self.change_user(user, Change::Grant(grant.into()))
     }
 
-    /// Takes a right away, named as it was given.
+    /// Revokes a permission, which must be specified exactly as it was granted.
     pub fn revoke(&self, user: &str, grant: Grant) -> UserChange {
         self.change_user(user, Change::Revoke(grant.into()))
     }
 
-    /// Lets a user sign in with this password, and with no other.
+    /// Sets a user's password, replacing any previous one.
     pub fn set_password(&self, user: &str, password: String) -> UserChange {
         self.change_user(user, Change::Password(password))
     }
 
-    /// Lets a user sign in with no password.
+    /// Removes a user's password, which disables password sign-in. Tokens still work.
     pub fn remove_password(&self, user: &str) -> UserChange {
         self.change_user(user, Change::RemovePassword(Remove {}))
     }
 
-    /// Makes a token for a user. Only this answer has it.
+    /// Creates a token for a user that expires after `lasts`, or never if that is `None`. The
+    /// token's secret is returned only in this response.
     pub fn create_token(
         &self,
         user: &str,
@@ -85,12 +87,12 @@ impl Client {
         Call::new(self, "/breccia.v1.Access/CreateToken", None, message)
     }
 
-    /// Ends a token of a user, named by its id.
+    /// Revokes the user's token with this id.
     pub fn revoke_token(&self, user: &str, id: &str) -> UserChange {
         self.change_user(user, Change::RevokeToken(id.to_owned()))
     }
 
-    /// Says whether users must sign in.
+    /// Sets whether users must sign in.
     pub fn secure(
         &self,
         mode: AccessMode,
@@ -99,19 +101,20 @@ impl Client {
         Call::new(self, "/breccia.v1.Access/Secure", None, message)
     }
 
-    /// The certificate authority of the cluster, without its secrets.
+    /// Describes the cluster's certificate authority, without its private keys.
     pub fn authority(&self) -> Question<v1::AuthorityRequest, AuthorityResponse> {
         Call::new(self, "/breccia.v1.Access/Authority", None, v1::AuthorityRequest {})
     }
 
-    /// Begins to replace it; [`Client::authority`] tells when that is done.
+    /// Starts to replace the cluster's certificate authority. [`Client::authority`] shows when the
+    /// rotation has finished.
     pub fn rotate_authority(
         &self,
     ) -> Request<Call<v1::RotateAuthorityRequest, RotateAuthorityResponse, Asks>> {
         Call::new(self, "/breccia.v1.Access/RotateAuthority", None, v1::RotateAuthorityRequest {})
     }
 
-    /// Makes all that new nodes need to join, for a while.
+    /// Creates a token with which new nodes can join the cluster. The token expires after `lasts`.
     pub fn create_join_token(
         &self,
         lasts: Duration,

@@ -1,5 +1,5 @@
-//! How a cluster stands, and what an operator changes about it. The answers are the messages of
-//! the services `Admin` and `Operations`.
+//! Inspecting and operating a cluster. The responses are the messages of the gRPC services `Admin`
+//! and `Operations`.
 
 use breccia_api::v1;
 
@@ -13,14 +13,14 @@ pub use breccia_api::v1::{
     ShardsResponse, UpgradeResponse,
 };
 
-/// A question with the answer `A`.
+/// A request `Q` with the response `A` that is always safe to retry.
 type Question<Q, A> = Request<Call<Q, A, Repeats>>;
-/// An order with the answer `A`. Given again it changes nothing.
+/// An idempotent change `Q` with the response `A`.
 type Order<Q, A> = Request<Call<Q, A, Sets>>;
 
 impl Client {
-    /// How the node that answers stands: a certain one if the client was made by
-    /// [`connect_to`](crate::ClientBuilder::connect_to).
+    /// Returns the status of the node that receives the request. To choose that node, create the
+    /// client with [`connect_to`](crate::ClientBuilder::connect_to).
     ///
     /// ```no_run
     /// # async fn example() -> Result<(), breccia_client::Error> {
@@ -33,17 +33,18 @@ impl Client {
         Call::new(self, "/breccia.v1.Admin/Status", None, v1::StatusRequest {})
     }
 
-    /// The nodes of the cluster, and how each stands.
+    /// Lists the nodes of the cluster with their status.
     pub fn nodes(&self) -> Question<v1::NodesRequest, NodesResponse> {
         Call::new(self, "/breccia.v1.Admin/Nodes", None, v1::NodesRequest {})
     }
 
-    /// The shards, their leaders and replicas.
+    /// Lists the shards with their leaders and replicas.
     pub fn shards(&self) -> Question<v1::ShardsRequest, ShardsResponse> {
         Call::new(self, "/breccia.v1.Admin/Shards", None, v1::ShardsRequest {})
     }
 
-    /// What an operator should know, worst first, and what to do about each.
+    /// Lists findings that an operator should know about, most severe first, each with a
+    /// recommended action.
     ///
     /// ```no_run
     /// # async fn example(client: breccia_client::Client) -> Result<(), breccia_client::Error> {
@@ -57,13 +58,13 @@ impl Client {
         Call::new(self, "/breccia.v1.Admin/Doctor", None, v1::DoctorRequest {})
     }
 
-    /// Moves all shards off a node, named by its id or one of its addresses. Answers its id at
-    /// once; [`Client::shards`] shows when it is empty.
+    /// Starts to move all shards off a node, given by its id or one of its addresses. Returns the
+    /// node's id immediately; [`Client::shards`] shows when the node is empty.
     pub fn drain(&self, node: &str) -> Order<v1::DrainRequest, DrainResponse> {
         self.set_drained(node, true)
     }
 
-    /// Keeps a node in the cluster that is being drained.
+    /// Cancels the drain of a node, so that it stays in the cluster.
     pub fn cancel_drain(&self, node: &str) -> Order<v1::DrainRequest, DrainResponse> {
         self.set_drained(node, false)
     }
@@ -73,21 +74,21 @@ impl Client {
         Call::new(self, "/breccia.v1.Admin/Drain", None, message)
     }
 
-    /// Sets how many replicas each shard has, 1 to 9, while there are as many nodes; `None`
-    /// only asks.
+    /// Sets the target number of replicas per shard, from 1 to 9, which applies as far as there are
+    /// enough nodes. With `None`, only returns the current setting.
     pub fn replicas(&self, count: Option<u32>) -> Order<v1::ConfigureRequest, ConfigureResponse> {
         let message = v1::ConfigureRequest { replicas: count };
         Call::new(self, "/breccia.v1.Admin/Configure", None, message)
     }
 
-    /// How far a rolling upgrade is.
+    /// Reports the progress of a rolling upgrade.
     pub fn upgrade(&self) -> Order<v1::UpgradeRequest, UpgradeResponse> {
         let message = v1::UpgradeRequest { finish: false };
         Call::new(self, "/breccia.v1.Operations/Upgrade", None, message)
     }
 
-    /// Enables what the new version brings, once all nodes run it. Older versions are refused
-    /// from then on.
+    /// Enables the features of the new version, once all nodes run it. Afterward, the cluster
+    /// rejects nodes that run older versions.
     pub fn finish_upgrade(&self) -> Order<v1::UpgradeRequest, UpgradeResponse> {
         let message = v1::UpgradeRequest { finish: true };
         Call::new(self, "/breccia.v1.Operations/Upgrade", None, message)

@@ -1,4 +1,4 @@
-//! Several commands that are applied together or not at all.
+//! Atomic batches of commands.
 
 use std::time::Duration;
 
@@ -29,20 +29,20 @@ use crate::request::{Caller, Operation, WriteOperation};
 pub struct Command(Wire);
 
 impl Command {
-    /// Writes a row, or a version of it. In a monoid table the value is an operand as text,
+    /// Writes a row, or a version of a row. For a monoid table, the value is an operand as text,
     /// which replaces the state.
     pub fn put(key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Self {
         let content = Some(v1::command::put::Content::Value(value.into()));
         Self(Wire::Put(v1::command::Put { key: key_of(key), content, ..Default::default() }))
     }
 
-    /// Removes a row.
+    /// Deletes a row.
     pub fn delete(key: impl AsRef<[u8]>) -> Self {
         Self(Wire::Delete(v1::command::Delete { key: key_of(key), ..Default::default() }))
     }
 
-    /// Writes `new` (`None`: no row) if `expected` is there (`None`: no row). If something else
-    /// is, nothing of the batch is applied.
+    /// Writes `new` if the row's value is `expected`. In both, `None` stands for no row. If the row
+    /// has another value, no command of the batch is applied.
     pub fn compare_and_set(
         key: impl AsRef<[u8]>,
         expected: Option<Bytes>,
@@ -58,14 +58,14 @@ impl Command {
         Self(Wire::Merge(v1::command::Merge { key: key_of(key), content }))
     }
 
-    /// How long the row lives, in whole milliseconds, rounded up; by default as long as the
-    /// table says. Plain tables only; no change to what writes no value.
+    /// Sets the row's time to live, rounded up to whole milliseconds. The default is the table's
+    /// time to live. Plain tables only; has no effect on a delete or merge.
     pub fn ttl(self, ttl: Duration) -> Self {
         self.expiry(Expiry::After(ttl))
     }
 
-    /// When the row expires; by default as the table says. Plain tables only; no change to
-    /// what writes no value.
+    /// Sets when the row expires. By default, the table's time to live applies. Plain tables only;
+    /// has no effect on a delete or merge.
     pub fn expiry(mut self, when: Expiry) -> Self {
         if let Wire::Put(v1::command::Put { expiry, .. })
         | Wire::CompareAndSet(v1::command::CompareAndSet { expiry, .. }) = &mut self.0
@@ -75,8 +75,8 @@ impl Command {
         self
     }
 
-    /// The version's instant, in a versioned table; now by default. No change to what writes
-    /// no version.
+    /// Sets the timestamp of the version in a versioned table. The default is the current time. Has
+    /// no effect on a compare-and-set or merge.
     pub const fn version(mut self, instant: Timestamp) -> Self {
         if let Wire::Put(v1::command::Put { version_micros, .. })
         | Wire::Delete(v1::command::Delete { version_micros, .. }) = &mut self.0
@@ -104,24 +104,24 @@ fn key_of(key: impl AsRef<[u8]>) -> Bytes {
     Bytes::copy_from_slice(key.as_ref())
 }
 
-/// What a command of a batch did.
+/// The result of one command of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reply {
-    /// It put a row.
+    /// The command wrote a row.
     Put {
-        /// The instant at which it was written; the version, in a versioned table.
+        /// The timestamp of the write. In a versioned table, this is the version.
         version: Timestamp,
     },
-    /// It deleted.
+    /// The command deleted a row, if it existed.
     Deleted {
-        /// Whether there was a row.
+        /// Whether the row existed.
         existed: bool,
     },
-    /// It found what it expected.
+    /// The compare-and-set found the expected value.
     Swapped,
-    /// It merged.
+    /// The command merged an operand.
     Merged {
-        /// The instant at which it was merged.
+        /// The timestamp of the merge.
         version: Timestamp,
     },
 }
@@ -143,10 +143,10 @@ impl Reply {
     }
 }
 
-/// Applies several commands together or not at all. Answers one reply per command, in order.
+/// Applies several commands atomically. Returns one reply per command, in order.
 #[derive(Debug, Clone)]
 pub struct Batch {
-    /// That of the first command, if there is one.
+    /// The slot of the first command, if there is one.
     pub(crate) slot: Option<Slot>,
     pub(crate) message: v1::BatchRequest,
 }

@@ -1,4 +1,4 @@
-//! Carries one request to a node, and to others until one answers or `retry` says stop.
+//! Sends a request to a node, and retries on other nodes until one responds or `retry` gives up.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,14 +16,14 @@ use crate::node::Node;
 use crate::retry::{Repetition, Tries, broken_off};
 use crate::topology::{Address, Target};
 
-/// How a request is sent.
+/// The options for sending a request.
 #[derive(Debug, Clone)]
 pub struct Call {
     pub(crate) target: Target,
     pub(crate) repetition: Repetition,
-    /// How long it may take, all its tries together.
+    /// The time limit for all attempts together.
     pub(crate) deadline: Duration,
-    /// Metadata that goes with it: what a read must have seen, or an option of a write.
+    /// The metadata to send: the consistency of a read, or an option of a write.
     pub(crate) metadata: Option<(&'static str, AsciiMetadataValue)>,
 }
 
@@ -43,7 +43,7 @@ impl Call {
     }
 }
 
-/// Sends a request until it is answered.
+/// Sends a request, and retries it until it succeeds or must not be retried again.
 pub(crate) async fn send_until_answered<M, T, F>(
     cluster: &Arc<Cluster>,
     call: &Call,
@@ -66,7 +66,7 @@ where
     }
 }
 
-/// The tries at one request: where the next goes, and when.
+/// The attempts at one request. Decides where and when to send the next one.
 pub(crate) struct Attempts<'a> {
     cluster: &'a Arc<Cluster>,
     target: Target,
@@ -86,17 +86,17 @@ impl<'a> Attempts<'a> {
         Self { cluster, target, tries, deadline, avoid: None, is_stale_read, too_stale: None }
     }
 
-    /// The node to ask next.
+    /// Chooses the node for the next attempt.
     pub(crate) fn node(&self) -> Result<Node, Error> {
         self.cluster.node_for(self.target, self.avoid.as_ref())
     }
 
-    /// The time that is left.
+    /// The time until the deadline.
     pub(crate) fn left(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
     }
 
-    /// Waits for a node's answer, but not beyond the deadline.
+    /// Waits for a node's response, until the deadline at the latest.
     pub(crate) async fn within<T>(
         &self,
         node: &Node,
@@ -112,10 +112,10 @@ impl<'a> Attempts<'a> {
         }
     }
 
-    /// Notes that a node did not answer, and waits until it is time for the next try.
+    /// Records a failed attempt, and waits until it is time for the next one.
     ///
     /// # Errors
-    /// The request's error, if there is none.
+    /// The request's final error, if there will be no further attempt.
     pub(crate) async fn failed(&mut self, node: &Node, failure: Failure) -> Result<(), Error> {
         if let Failure::Refused { code: Code::ShardUnavailable, status, .. } = &failure
             && self.is_stale_read

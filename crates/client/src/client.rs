@@ -1,4 +1,4 @@
-//! The client: where tables are opened, created, listed and dropped.
+//! The client, which opens, creates, lists and drops tables.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::request::Request;
 use crate::table::Table;
 use crate::tables::{CreateTable, DropTable, ListTables, OpenTable, SetColumns, TableDescription};
 
-/// A client of one cluster. Clones share its connections, one to each node.
+/// A client for one cluster. Clones share its connections, one to each node.
 #[derive(Debug, Clone)]
 pub struct Client(Arc<Cluster>);
 
@@ -21,17 +21,18 @@ impl Client {
         Self(cluster)
     }
 
-    /// Connects to the cluster of the nodes at `addresses`: `host:port`, as `--http` has it.
+    /// Connects to a cluster, given the addresses of one or more of its nodes. Each address is a
+    /// node's `--http` address, as `host:port`.
     ///
     /// # Errors
-    /// As those of [`ClientBuilder::connect`].
+    /// See [`ClientBuilder::connect`].
     pub async fn connect<A: AsRef<str>>(
         addresses: impl IntoIterator<Item = A>,
     ) -> Result<Self, Error> {
         Self::builder().connect(addresses).await
     }
 
-    /// A client with other limits than the defaults.
+    /// Returns a builder for a client with credentials, TLS or custom limits.
     pub fn builder() -> ClientBuilder {
         ClientBuilder::default()
     }
@@ -39,21 +40,22 @@ impl Client {
     /// Opens a table.
     ///
     /// # Errors
-    /// [`Error::Refused`] with [`Code::UnknownTable`](crate::Code::UnknownTable) if there is
-    /// none of this name.
+    /// [`Error::Refused`] with [`Code::UnknownTable`](crate::Code::UnknownTable) if the table does
+    /// not exist.
     pub fn table(&self, name: &str) -> Request<OpenTable> {
         let message = v1::DescribeTableRequest { name: name.to_owned() };
         self.request(OpenTable { message })
     }
 
-    /// Opens a table that is described already, such as by [`Client::tables`]: nothing is asked.
-    /// Requests take a detour if its partition rule is another one.
+    /// Opens a table from an existing description, such as one from [`Client::tables`], without
+    /// sending a request. If the description has the wrong partition rule, requests take an extra
+    /// hop between nodes.
     #[must_use]
     pub fn described_table(&self, description: TableDescription) -> Table {
         Table::new(Arc::clone(&self.0), description)
     }
 
-    /// All tables, by name.
+    /// Lists all tables, sorted by name.
     pub fn tables(&self) -> Request<ListTables> {
         self.request(ListTables)
     }
@@ -77,27 +79,27 @@ impl Client {
     ///
     /// # Errors
     /// [`Error::Refused`] with [`Code::TableExists`](crate::Code::TableExists) or
-    /// [`Code::InvalidTable`](crate::Code::InvalidTable). It carries no request id: after
-    /// [`Error::OutcomeUnknown`] look whether the table is there.
+    /// [`Code::InvalidTable`](crate::Code::InvalidTable). The request has no request id, so after
+    /// [`Error::OutcomeUnknown`], check whether the table exists.
     pub fn create_table(&self, name: &str, options: TableOptions) -> Request<CreateTable> {
         let options = Some((&options).into());
         let message = v1::CreateTableRequest { name: name.to_owned(), options };
         self.request(CreateTable { message })
     }
 
-    /// Drops a table with all its rows.
+    /// Drops a table and all its rows.
     ///
     /// # Errors
     /// [`Error::Refused`] with [`Code::UnknownTable`](crate::Code::UnknownTable) or
-    /// [`Code::TableProtected`](crate::Code::TableProtected). It carries no request id: after
-    /// [`Error::OutcomeUnknown`] look whether the table is there.
+    /// [`Code::TableProtected`](crate::Code::TableProtected). The request has no request id, so
+    /// after [`Error::OutcomeUnknown`], check whether the table exists.
     pub fn drop_table(&self, name: &str) -> Request<DropTable> {
         let message = v1::DropTableRequest { name: name.to_owned() };
         self.request(DropTable { message })
     }
 
-    /// Notes which columns the JSON values of a table have, and how its keys are made from
-    /// them, such as `{carrier}/{flight}`; what was noted before is forgotten.
+    /// Declares the columns of a table's JSON values, and the template that builds its keys from
+    /// them, such as `{carrier}/{flight}`. Replaces any earlier declaration.
     ///
     /// # Errors
     /// [`Error::Refused`] with [`Code::UnknownTable`](crate::Code::UnknownTable) or

@@ -1,5 +1,5 @@
-//! What a client knows of its cluster, and how it keeps that fresh: a request that finds it
-//! old has it learned anew in the background. A client that is not used asks nothing.
+//! The client's view of its cluster. A request that finds the view outdated starts a refresh in the
+//! background, so an idle client sends nothing.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,16 +18,16 @@ use crate::node::Node;
 use crate::retry::Repetition;
 use crate::topology::{Address, Target, Topology};
 
-/// How old what is known may be before it is learned anew.
+/// How old the topology may be before it is refreshed.
 const FRESH_FOR: Duration = Duration::from_secs(10);
-/// The same while a shard has no leader, or after a node did not answer as it should.
+/// The shorter age limit while a shard has no leader, or after a request to a node has failed.
 const FRESH_FOR_IN_TROUBLE: Duration = Duration::from_secs(1);
-/// How long learning may take in the background. Nodes wait two seconds for each other.
+/// How long a background refresh may take. Nodes wait two seconds for each other.
 const LEARN_DEADLINE: Duration = Duration::from_secs(5);
-/// How long a node that could not be reached is asked only if there is no other. Doubles each
-/// time that it could not be reached again.
+/// How long an unreachable node is used only as a last resort. The time doubles with each
+/// consecutive failure.
 const DOUBT_FIRST: Duration = Duration::from_secs(2);
-/// How often it doubles: 32 s is the longest.
+/// How many times `DOUBT_FIRST` doubles. The longest time is 32 s.
 const DOUBT_DOUBLINGS_MAX: u32 = 4;
 
 #[derive(Debug)]
@@ -35,7 +35,7 @@ pub(crate) struct Cluster {
     pub(crate) config: Config,
     given: Vec<Address>,
     known: RwLock<Known>,
-    /// At most one per address of `known` and `given`.
+    /// At most one entry for each address in `known` and `given`.
     contacts: Mutex<HashMap<Address, Contact>>,
     is_learning: AtomicBool,
 }
@@ -53,11 +53,11 @@ struct Contact {
     doubt: Option<Doubt>,
 }
 
-/// That a node could not be reached.
+/// Records that a node could not be reached.
 #[derive(Debug, Clone, Copy)]
 struct Doubt {
     since: Instant,
-    /// How often it could not be reached, one time after the other.
+    /// The number of consecutive failures.
     failures: u32,
 }
 
@@ -67,7 +67,8 @@ impl Doubt {
         self.since.elapsed() < DOUBT_FIRST * 2u32.pow(doublings)
     }
 
-    /// The doubt after one more failure. What fails while a doubt holds is a consequence of it.
+    /// Returns the doubt after one more failure. Failures while a doubt holds have the same cause,
+    /// so they do not count.
     fn after(earlier: Option<Self>) -> Self {
         match earlier {
             Some(doubt) if doubt.holds() => doubt,
@@ -80,8 +81,7 @@ impl Doubt {
 }
 
 impl Cluster {
-    /// A cluster of which nothing is known but addresses of nodes. To be followed by
-    /// [`Cluster::learn`].
+    /// Creates a cluster of which only some node addresses are known. Call [`Cluster::learn`] next.
     pub(crate) fn new(config: Config, given: Vec<Address>) -> Self {
         let known =
             Known { topology: Arc::default(), learned_at: Instant::now(), is_in_doubt: false };
@@ -94,8 +94,8 @@ impl Cluster {
         }
     }
 
-    /// A node that answers for its whole cluster, of which nothing else is ever learned: it is
-    /// always said to be learning.
+    /// Creates a cluster that sends every request to one node. `is_learning` stays set, so the
+    /// topology is never fetched.
     pub(crate) fn of_one(config: Config, node: Node) -> Self {
         let cluster = Self::new(config, vec![Arc::clone(&node.address)]);
         let contact = Contact { node: node.clone(), doubt: None };
@@ -107,7 +107,7 @@ impl Cluster {
         Arc::clone(&self.known.read().topology)
     }
 
-    /// The node to ask. `avoid` is asked only if there is no other.
+    /// Chooses the node for a request. `avoid` is chosen only if there is no other node.
     pub(crate) fn node_for(
         self: &Arc<Self>,
         target: Target,
@@ -131,14 +131,14 @@ impl Cluster {
         Ok(node)
     }
 
-    /// Remembers that a node answered.
+    /// Records that a node responded.
     pub(crate) fn trust(&self, node: &Node) {
         if let Some(contact) = self.contacts.lock().get_mut(&node.address) {
             contact.doubt = None;
         }
     }
 
-    /// Remembers what a failure says about a node, and about what is known of the cluster.
+    /// Records what a failure implies about the node and about the topology.
     pub(crate) fn note(&self, node: &Node, failure: &Failure) {
         if failure.is_of_the_node()
             && let Some(contact) = self.contacts.lock().get_mut(&node.address)
@@ -150,7 +150,7 @@ impl Cluster {
         }
     }
 
-    /// Has the cluster learned anew in the background if what is known is old.
+    /// Refreshes the topology in the background if it is outdated.
     fn learn_if_old(self: &Arc<Self>) {
         if !self.is_old() || self.is_learning.swap(true, Ordering::AcqRel) {
             return;
@@ -158,8 +158,8 @@ impl Cluster {
         let cluster = Arc::clone(self);
         tokio::spawn(async move {
             if let Err(error) = cluster.learn(LEARN_DEADLINE).await {
-                // What is known stays, and a later request tries again.
-                tracing::debug!(%error, "the cluster could not be learned anew");
+                // The old topology is kept, and a later request tries again.
+                tracing::debug!(%error, "cannot refresh the cluster's topology");
             }
         });
     }
@@ -171,7 +171,8 @@ impl Cluster {
         known.learned_at.elapsed() > fresh_for
     }
 
-    /// Asks a node who leads what. One at a time: `is_learning` is set, and reset at the end.
+    /// Fetches the topology from a node. Only one fetch runs at a time: `is_learning` must be set,
+    /// and is cleared at the end.
     pub(crate) async fn learn(self: &Arc<Self>, deadline: Duration) -> Result<(), Error> {
         let learned = self.ask(deadline).await;
         let result = self.take_over(learned);

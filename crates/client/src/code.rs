@@ -1,21 +1,21 @@
-//! The names of a server's refusals.
+//! The error codes with which a server rejects requests.
 
 use std::fmt;
 
 /// Generates [`Code`] from one table of names.
 macro_rules! codes {
     ($($(#[$doc:meta])* $variant:ident = $name:literal,)*) => {
-        /// Why a server refused a request, as its metadata `breccia-code` names it.
+        /// The reason why a server rejected a request, from its metadata `breccia-code`.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
         #[non_exhaustive]
         pub enum Code {
             $($(#[$doc])* $variant,)*
-            /// A name that this version of the client does not know.
+            /// A code that this version of the client does not know.
             Other,
         }
 
         impl Code {
-            /// The name in kebab case, as every front end of the server shows it.
+            /// Returns the code in kebab case, as the server's front ends report it.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
@@ -37,79 +37,80 @@ macro_rules! codes {
 codes! {
     /// No table has this name.
     UnknownTable = "unknown-table",
-    /// A table of this name exists already.
+    /// A table with this name already exists.
     TableExists = "table-exists",
     /// The table belongs to the system.
     TableProtected = "table-protected",
-    /// The table was dropped while the request was on its way.
+    /// The table was dropped during the request.
     TableDropped = "table-dropped",
-    /// There are as many tables as there may be.
+    /// The cluster has the maximum number of tables.
     TooManyTables = "too-many-tables",
     /// The table's name or options are not valid.
     InvalidTable = "invalid-table",
-    /// The table's kind does not have this operation.
+    /// This kind of table does not support the operation.
     WrongKind = "wrong-kind",
-    /// The key is longer than a key may be.
+    /// The key exceeds the size limit.
     KeyTooLong = "key-too-long",
-    /// The value is longer than a value may be.
+    /// The value exceeds the size limit.
     ValueTooLong = "value-too-long",
-    /// The batch is larger than one atomic batch may be.
+    /// The batch exceeds the limits of an atomic batch.
     BatchTooLarge = "batch-too-large",
-    /// More keys were asked for at once than may be.
+    /// The request has too many keys.
     TooManyKeys = "too-many-keys",
     /// The keys of a batch have different partition keys.
     CrossSlot = "cross-slot",
-    /// The operand is not one of the table's monoid.
+    /// The operand is not valid for the table's monoid.
     InvalidOperand = "invalid-operand",
-    /// The cursor was not made by this scan.
+    /// The cursor does not belong to this scan.
     InvalidCursor = "invalid-cursor",
-    /// The request id belongs to another write.
+    /// The request id was already used for a different write.
     RequestIdReused = "request-id-reused",
     /// Some other argument is not valid.
     InvalidArgument = "invalid-argument",
-    /// A row has nothing that a strict reduction can use.
+    /// A row has no valid input for a strict reduction.
     UnfitRow = "unfit-row",
     /// A query cannot be planned, or fails on some row.
     InvalidQuery = "invalid-query",
     /// No function has this name.
     UnknownFunction = "unknown-function",
-    /// A function is not of the kind that it is asked as.
+    /// The function's kind does not match the type of call.
     WrongFunctionKind = "wrong-function-kind",
-    /// There are as many functions as there may be.
+    /// The cluster has the maximum number of functions.
     TooManyFunctions = "too-many-functions",
-    /// A module is not one that can be deployed.
+    /// The module cannot be deployed.
     InvalidModule = "invalid-module",
-    /// A function refused, broke a limit or broke down; nothing was written.
+    /// A function returned an error, exceeded a limit or trapped. Nothing was written.
     FunctionFailed = "function-failed",
-    /// The function of a program's own service returned an error: see
+    /// A function of an application's own service returned an error; see
     /// [`Error::Status`](crate::Error::Status).
     Refused = "refused",
-    /// The function of a program's own service panicked, took too long or touched rows of
-    /// another key; nothing was written.
+    /// A function of an application's own service panicked, timed out or accessed the rows of
+    /// another key. Nothing was written.
     ServiceFailed = "service-failed",
-    /// The service has no such method, or what was asked is no node of this version.
+    /// The service has no such method, or the server is not a Breccia node of this version.
     UnknownMethod = "unknown-method",
-    /// A compare-and-set of a batch did not hold, so nothing of the batch was written.
+    /// The condition of a compare-and-set in a batch failed, so nothing in the batch was written.
     GuardFailed = "guard-failed",
-    /// It is not known who asks: see [`ClientBuilder::token`](crate::ClientBuilder::token).
+    /// The credentials are missing or wrong; see
+    /// [`ClientBuilder::token`](crate::ClientBuilder::token).
     Unauthenticated = "unauthenticated",
-    /// The user may not do it.
+    /// The user does not have a required permission.
     NotPermitted = "not-permitted",
-    /// More is waiting than may wait.
+    /// The server is overloaded.
     Busy = "busy",
-    /// The node takes no writes for now.
+    /// The node is currently rejecting writes.
     ReadOnly = "read-only",
     /// The shard cannot be reached, or is out of service.
     ShardUnavailable = "shard-unavailable",
-    /// The time was up at the server.
+    /// The deadline passed on the server.
     DeadlineExceeded = "deadline-exceeded",
-    /// The server lost contact to the shard's leader while the write was on its way.
+    /// The server lost contact with the shard's leader while the write was in flight.
     OutcomeUnknown = "outcome-unknown",
     /// The node is shutting down.
     ShuttingDown = "shutting-down",
-    /// The storage failed.
+    /// The node's storage failed.
     Storage = "storage",
-    /// A bug of the server.
+    /// The server encountered a bug.
     Internal = "internal",
 }
 

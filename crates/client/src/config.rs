@@ -1,4 +1,4 @@
-//! What a client is told when it is made.
+//! The configuration of a client, and its builder.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,12 +22,13 @@ pub(crate) struct Config {
     pub(crate) connect_timeout: Duration,
     pub(crate) tries_max: u32,
     pub(crate) credentials: Credentials,
-    /// How nodes prove who they are; not at all if `None`.
+    /// The certificates to trust, or `None` to connect without TLS.
     pub(crate) tls: Option<Trust>,
 }
 
 impl Config {
-    /// Reads `host:port`, with or without `http://`. With `https://` all nodes are asked by TLS.
+    /// Parses `host:port`, with or without `http://`. An `https://` address enables TLS for all
+    /// nodes.
     fn read_address(&mut self, text: &str) -> Result<Address, Error> {
         if text.starts_with("https://") {
             self.tls.get_or_insert_with(Trust::of_system);
@@ -36,7 +37,7 @@ impl Config {
     }
 }
 
-/// Makes a [`Client`] with other limits than the defaults.
+/// Builds a [`Client`] with credentials, TLS or custom limits.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), breccia_client::Error> {
@@ -66,27 +67,28 @@ impl Default for ClientBuilder {
 }
 
 impl ClientBuilder {
-    /// How long a request may take that does not say itself; see
-    /// [`Request::deadline`](crate::Request::deadline). 30 s by default.
+    /// Sets the deadline for requests that do not set their own with
+    /// [`Request::deadline`](crate::Request::deadline). The default is 30 s.
     pub const fn deadline(mut self, deadline: Duration) -> Self {
         self.0.deadline = deadline;
         self
     }
 
-    /// How long connecting to a node may take before another is asked; 2 s by default.
+    /// Sets how long connecting to a node may take before the client tries another. The default is
+    /// 2 s.
     pub const fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.0.connect_timeout = timeout;
         self
     }
 
-    /// How often a request is sent at most, the first time included. By default only the
-    /// deadline ends the retries; 1 turns them off.
+    /// Sets the maximum number of attempts per request, including the first. By default, only the
+    /// deadline limits retries. A value of 1 disables retries.
     pub const fn tries_max(mut self, tries: u32) -> Self {
         self.0.tries_max = tries;
         self
     }
 
-    /// Signs in with a token, such as `breccia token USER` makes.
+    /// Signs in with a token, such as one from `breccia token USER`.
     pub fn token(mut self, token: impl AsRef<str>) -> Self {
         self.0.credentials = Credentials::new(&format!("Bearer {}", token.as_ref()));
         self
@@ -99,19 +101,20 @@ impl ClientBuilder {
         self
     }
 
-    /// Connects with TLS, and trusts nodes that present one of these certificates, in PEM form, or a certificate
-    /// that one of them has issued. Without this, addresses with `https://` use the system's certificates.
+    /// Connects with TLS, and trusts nodes that present one of these PEM certificates or a
+    /// certificate issued by one of them. Without this option, `https://` addresses use the
+    /// system's certificates.
     pub fn trust(mut self, certificates: impl AsRef<[u8]>) -> Self {
         self.0.tls = Some(Trust::of_pem(certificates.as_ref()));
         self
     }
 
-    /// Asks the nodes at `addresses`, in no order, what the cluster looks like. The others
-    /// are found by that; name some more than one, in case one of them is down.
+    /// Connects to a cluster. The client fetches the topology from any of the nodes at `addresses`,
+    /// and discovers the other nodes from it. Give more than one address, in case a node is down.
     ///
     /// # Errors
-    /// [`Error::NoAddress`], [`Error::InvalidAddress`], or that of the last node asked when
-    /// none answers within the deadline.
+    /// [`Error::NoAddress`], [`Error::InvalidAddress`], or the error of the last attempt if no node
+    /// responds before the deadline.
     pub async fn connect<A: AsRef<str>>(
         mut self,
         addresses: impl IntoIterator<Item = A>,
@@ -126,9 +129,10 @@ impl ClientBuilder {
         Ok(Client::new(cluster))
     }
 
-    /// Connects to the node at `address`, and sends all requests to it; what is not its own it
-    /// forwards. This is for nodes behind a proxy or a tunnel, and for questions to a certain
-    /// node, such as [`Client::status`]. The path of a node's `admin.sock` is an address, too.
+    /// Connects to the node at `address` and sends all requests to it. The node forwards requests
+    /// to other nodes as needed. Use this for a node behind a proxy or tunnel, or to query a
+    /// specific node, as with [`Client::status`]. The address can also be the path of a node's
+    /// `admin.sock`.
     ///
     /// # Errors
     /// [`Error::InvalidAddress`], or [`Error::Unreachable`] if nothing listens there.

@@ -1,29 +1,30 @@
-//! What a read must have seen.
+//! The consistency levels of reads.
 
 use std::time::Duration;
 
 use tonic::metadata::AsciiMetadataValue;
 
-/// What a read must have seen.
+/// The consistency of a read, which determines the writes that it is guaranteed to see.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 #[non_exhaustive]
 pub enum Consistency {
-    /// Every write that was acknowledged before the read was sent. The shard's leader answers,
-    /// and trusts that clocks run at nearly the same rate.
+    /// Sees every write that was acknowledged before the read was sent. The shard's leader serves
+    /// the read, and relies on clocks running at nearly the same rate.
     #[default]
     Linearizable,
-    /// The same, and no clock is trusted: the leader asks a majority of the replicas.
+    /// Gives the same guarantee as `Linearizable` without relying on clocks. The leader contacts a
+    /// majority of the replicas.
     Strict,
-    /// Every write that was acknowledged longer than `max` before the read, in whole
-    /// milliseconds. Any replica that has them answers; such reads are spread over the replicas.
+    /// Sees every write that was acknowledged more than `max` before the read. Any replica that has
+    /// those writes can serve the read, so stale reads are spread over the replicas.
     Stale {
-        /// How old the answer may be.
+        /// The maximum staleness, rounded down to whole milliseconds.
         max: Duration,
     },
 }
 
 impl Consistency {
-    /// The metadata that asks for it, if it is not what nodes do unasked.
+    /// The metadata value that requests this consistency, or `None` for the default.
     pub(crate) fn metadata(self) -> Option<AsciiMetadataValue> {
         match self {
             Self::Linearizable => None,

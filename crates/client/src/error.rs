@@ -1,4 +1,4 @@
-//! Why a request was not answered.
+//! The errors that requests return.
 
 use std::time::Duration;
 
@@ -9,120 +9,125 @@ use tonic::Status;
 use crate::code::Code;
 use crate::tls::certificate_advice;
 
-/// Why a request was not answered. What could be tried again has been.
+/// The reason why a request failed. The client has already made all retries that are safe.
 ///
 /// Who must act:
-/// - [`Refused`](Self::Refused): whom its `actor` names.
-/// - [`Status`](Self::Status): whom the service's own documentation names.
-/// - [`Unreachable`](Self::Unreachable), [`DeadlineExceeded`](Self::DeadlineExceeded): the
-///   caller, by asking again a little later.
-/// - [`OutcomeUnknown`](Self::OutcomeUnknown): the caller, by finding out what was written.
-/// - [`NoAddress`](Self::NoAddress), [`InvalidAddress`](Self::InvalidAddress): the caller, by
-///   naming nodes; [`InvalidCertificates`](Self::InvalidCertificates): the caller.
-/// - [`Unreadable`](Self::Unreadable): an operator; client and nodes do not fit together.
-/// - [`UnfitRow`](Self::UnfitRow): the caller, by reading rows as another type.
+/// - [`Refused`](Self::Refused): the party that its `actor` names.
+/// - [`Status`](Self::Status): see the service's own documentation.
+/// - [`Unreachable`](Self::Unreachable), [`DeadlineExceeded`](Self::DeadlineExceeded): the caller,
+///   by retrying later.
+/// - [`OutcomeUnknown`](Self::OutcomeUnknown): the caller, by checking whether the write was
+///   applied.
+/// - [`NoAddress`](Self::NoAddress), [`InvalidAddress`](Self::InvalidAddress),
+///   [`InvalidCertificates`](Self::InvalidCertificates): the caller, by correcting the client's
+///   configuration.
+/// - [`Unreadable`](Self::Unreadable): an operator, because the client and the nodes are
+///   incompatible.
+/// - [`UnfitRow`](Self::UnfitRow): the caller, by deserializing rows into another type.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum Error {
     /// No address was given to connect to.
-    #[error("no address was given: name the --http address of at least one node")]
+    #[error("no address was given: specify the --http address of at least one node")]
     NoAddress,
-    /// An address cannot be read.
-    #[error("{address:?} is no address: use HOST:PORT")]
+    /// An address cannot be parsed.
+    #[error("{address:?} is not a valid address: use HOST:PORT")]
     InvalidAddress {
         /// The address given.
         address: String,
-        /// What is wrong with it.
+        /// The parse error.
         source: tonic::transport::Error,
     },
-    /// The certificates to trust cannot be read.
-    #[error("the certificates to trust cannot be read: they must be in PEM form")]
+    /// The trusted certificates cannot be parsed.
+    #[error("cannot parse the trusted certificates: they must be in PEM format")]
     InvalidCertificates {
-        /// What is wrong with them.
+        /// The parse error.
         source: tonic::transport::Error,
     },
-    /// A node understood the request and refused it. Nothing was written.
+    /// A node rejected the request. Nothing was written.
     #[error("{message} [{code}]")]
     Refused {
-        /// The reason, for programs.
+        /// The machine-readable reason.
         code: Code,
         /// Who must act.
         actor: Actor,
-        /// The reason and what to do, for people.
+        /// The human-readable reason, and what to do.
         message: String,
     },
-    /// The function of a program's own service returned this error. Nothing was written by that
-    /// call; of a request that is divided or a stream of them, other parts may have been.
+    /// A function of an application's own service returned this error. That call wrote nothing, but
+    /// if the request was split or was a stream, its other parts may have been written.
     #[error("{}", .0.message())]
     Status(Box<Status>),
     /// No node could be reached, or connections kept breaking. Nothing was written.
     #[error(
-        "no node answered in {tries} tries ({}): {}",
+        "no node responded after {tries} attempt(s) ({}): {}",
         .source.message(),
-        certificate_advice(.source).unwrap_or("are the nodes up, and can they be reached from here?")
+        certificate_advice(.source).unwrap_or("check that the nodes are running and reachable")
     )]
     Unreachable {
-        /// How often it was sent.
+        /// The number of attempts.
         tries: u32,
-        /// What came of the last try.
+        /// The error of the last attempt.
         source: Box<Status>,
     },
-    /// The time for the request is up. Nothing was written.
+    /// The request's deadline passed. Nothing was written.
     #[error(
-        "no answer within {deadline:?}: {}",
+        "no response within {deadline:?}: {}",
         .last.as_deref().and_then(certificate_advice)
-            .unwrap_or("ask again a little later, or allow more time")
+            .unwrap_or("retry later, or set a longer deadline")
     )]
     DeadlineExceeded {
-        /// How long it was given.
+        /// The time that the request was allowed.
         deadline: Duration,
-        /// What came of the last try that ended, if one did.
+        /// The error of the last attempt that finished, if any.
         #[source]
         last: Option<Box<Status>>,
     },
-    /// A write brought no answer, and may or may not have been applied: at most once, but
-    /// perhaps only a moment from now.
+    /// A write received no response, and may or may not have been applied. It is applied at most
+    /// once, but that can still happen after this error.
     #[error("{cause}; the write may or may not have been applied: {}", advice(*.request_id))]
     OutcomeUnknown {
-        /// What the write was called. Sent again with the same
-        /// [`request_id`](crate::Request::request_id) within 15 minutes of its first try, it
-        /// is applied once all the same. `None` for what has no request id.
+        /// The write's request id, or `None` if it has none. A retry with the same
+        /// [`request_id`](crate::Request::request_id) within 15 minutes of the first attempt does
+        /// not apply the write twice.
         request_id: Option<RequestId>,
-        /// What ended the tries.
+        /// The error that ended the retries.
         cause: Box<Error>,
     },
-    /// A node answered what this client cannot read. A write was applied.
-    #[error("a node's answer cannot be read ({what}): is it of another version than this client?")]
+    /// A node sent a response that this client cannot decode. If the request was a write, it was
+    /// applied.
+    #[error("cannot decode a node's response ({what}): the node may run another version")]
     Unreadable {
-        /// What is missing or unknown.
+        /// The part of the response that is missing or unknown.
         what: &'static str,
     },
-    /// A row of a query is not of the type that it is to be read as.
-    #[error("the row {row} is not of the type that it is read as: {source}")]
+    /// A row of a query result cannot be deserialized into the requested type.
+    #[error("cannot deserialize the row {row} into the requested type: {source}")]
     UnfitRow {
         /// The row, as JSON.
         row: String,
-        /// What does not fit.
+        /// The deserialization error.
         source: serde_json::Error,
     },
 }
 
 fn advice(request_id: Option<RequestId>) -> String {
     match request_id {
-        Some(id) => format!("read what it wrote, or send it again with the request id {id}"),
-        None => "look before sending it again".to_owned(),
+        Some(id) => format!("check whether it was, or retry with the request id {id}"),
+        None => "check whether it was before you retry".to_owned(),
     }
 }
 
 impl Error {
-    /// The refusal that a node would give.
+    /// Builds the error with which a node would reject the request.
     pub(crate) fn refused(error: &RequestError) -> Self {
         let code = Code::of_name(error.code());
         Self::Refused { code, actor: error.actor(), message: error.to_string() }
     }
 
-    /// Whether the same request may succeed a little later, without anybody's help. Never so
-    /// for [`Error::OutcomeUnknown`]: sent again as a new request, it might be applied twice.
+    /// Whether the same request may succeed later without intervention. This is never true for
+    /// [`Error::OutcomeUnknown`], because a retry with a new request id could apply the write
+    /// twice.
     #[must_use]
     pub const fn is_retryable(&self) -> bool {
         match self {
@@ -140,8 +145,8 @@ impl Error {
         }
     }
 
-    /// What is wrong with a node's certificate and how to replace it, if it is of a kind that this
-    /// client cannot accept.
+    /// Explains what is wrong with a node's certificate and how to replace it, if the error was
+    /// caused by a kind of certificate that this client cannot accept.
     #[must_use]
     pub fn certificate_advice(&self) -> Option<&'static str> {
         match self {
@@ -151,7 +156,7 @@ impl Error {
         }
     }
 
-    /// Why a node refused the request, if that is the error.
+    /// Returns the error code, if a node rejected the request.
     #[must_use]
     pub const fn code(&self) -> Option<Code> {
         match self {
@@ -162,7 +167,7 @@ impl Error {
     }
 }
 
-/// For gRPC services that ask a cluster and pass its errors on.
+/// Converts the error for gRPC services that call a cluster and pass on its errors.
 impl From<Error> for Status {
     fn from(error: Error) -> Self {
         let code = match &error {
@@ -186,7 +191,7 @@ mod tests {
         let request_id = Some(RequestId::new([7; 16]));
         let unknown = Error::OutcomeUnknown { request_id, cause: Box::new(cause) };
         let said = unknown.to_string();
-        assert!(said.contains("no answer within 1s"), "{said}");
+        assert!(said.contains("no response within 1s"), "{said}");
         assert!(said.contains("may or may not have been applied"), "{said}");
         assert!(said.contains(&RequestId::new([7; 16]).to_string()), "{said}");
         assert!(!unknown.is_retryable());

@@ -1,4 +1,4 @@
-//! Answers that come as a stream of events, of which the last says that the answer is whole.
+//! Responses that arrive as a stream of events, the last of which marks the response as complete.
 
 use futures::stream::{BoxStream, Stream, StreamExt, TryStreamExt, try_unfold};
 use tonic::Status;
@@ -6,8 +6,9 @@ use tonic::Status;
 use crate::error::Error;
 use crate::retry::broken_off;
 
-/// The events of an answer that has begun, up to the last. An answer that ends before it is an
-/// error. `event` takes them out of their messages, which are empty if a later version sent them.
+/// Streams the events of a response, up to and including the last. A response that ends earlier is
+/// an error. `event` extracts the event from a message; it finds none if a newer version sent an
+/// unknown kind of event.
 pub(crate) fn until_last<M, E>(
     messages: impl Stream<Item = Result<M, Status>> + Send + Unpin + 'static,
     event: fn(M) -> Option<E>,
@@ -25,7 +26,7 @@ where
                 return Ok(Some((event, open)));
             }
         }
-        Err(broken_off(Status::unavailable("the answer is not complete")))
+        Err(broken_off(Status::unavailable("the response is incomplete")))
     })
     .boxed()
 }

@@ -1,4 +1,4 @@
-//! What a try that brought no answer says. Pure.
+//! Classifies failed attempts. This module performs no I/O.
 
 use std::error::Error;
 
@@ -8,28 +8,28 @@ use tonic::{ConnectError, Status, TimeoutExpired};
 
 use crate::code::Code;
 
-/// How a try failed.
+/// The way in which an attempt failed.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// There was no connection to send it over.
+    /// The request was not sent, because there was no connection.
     NotSent(Status),
-    /// The connection broke, with the request under way.
+    /// The connection was lost while the request was in flight.
     Broken(Status),
-    /// A node refused it.
+    /// A node rejected the request.
     Refused {
         /// The reason.
         code: Code,
         /// Who must act.
         actor: Actor,
-        /// What it said.
+        /// The status that the node sent.
         status: Status,
     },
-    /// The deadline passed, with the request under way.
+    /// The deadline passed while the request was in flight.
     TimedOut,
 }
 
 impl Failure {
-    /// Reads a status, whether a node sent it or this process made it.
+    /// Classifies a status, whether a node sent it or this process created it.
     pub(crate) fn of(status: Status) -> Self {
         if let Some(code) = metadata(&status, CODE_METADATA).map(Code::of_name) {
             let actor = match metadata(&status, ACTOR_METADATA) {
@@ -47,7 +47,7 @@ impl Failure {
                 Self::Broken(status)
             }
             Grpc::DeadlineExceeded => Self::TimedOut,
-            // Not one of our nodes, or one of another version.
+            // The server is not a Breccia node, or runs another version.
             code => {
                 let actor = match code {
                     Grpc::ResourceExhausted | Grpc::Aborted => Actor::Retry,
@@ -59,7 +59,7 @@ impl Failure {
         }
     }
 
-    /// Whether the node that was asked may be gone.
+    /// Whether the node may be down.
     pub(crate) const fn is_of_the_node(&self) -> bool {
         match self {
             Self::NotSent(_) | Self::Broken(_) => true,
@@ -79,7 +79,7 @@ impl Failure {
         }
     }
 
-    /// Whether the node has too much to do; another would only ask it.
+    /// Whether the node is overloaded. Another node would only forward the request to it.
     pub(crate) const fn is_busy(&self) -> bool {
         matches!(self, Self::Refused { code: Code::Busy, .. })
     }

@@ -1,4 +1,4 @@
-//! Functions in WebAssembly, which run where the rows are.
+//! WebAssembly functions, which run next to the data.
 
 use breccia_api::v1;
 use breccia_types::{Function, FunctionLimits, Slot};
@@ -14,8 +14,8 @@ fn described(function: v1::Function) -> Result<Function, Error> {
 }
 
 impl Client {
-    /// Deploys a module, in WebAssembly or its text format, under a name, or a new version of
-    /// it. Answers what it is now.
+    /// Deploys a WebAssembly module, in binary or text format, under a name. If the function
+    /// already exists, this creates a new version. Returns the function's description.
     ///
     /// ```no_run
     /// # async fn example(client: breccia_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -42,12 +42,12 @@ impl Client {
         self.request(DeployFunction { message: v1::DeployFunctionRequest { name, module, limits } })
     }
 
-    /// All functions, by name.
+    /// Lists all functions, sorted by name.
     pub fn functions(&self) -> Request<ListFunctions> {
         self.request(ListFunctions)
     }
 
-    /// Removes a function. Answers what it was.
+    /// Removes a function, and returns its last description.
     ///
     /// # Errors
     /// [`Error::Refused`] with [`Code::UnknownFunction`](crate::Code::UnknownFunction).
@@ -68,7 +68,7 @@ impl Operation for DeployFunction {
     type Answer = Function;
 
     async fn run(self, caller: Caller) -> Result<Function, Error> {
-        // The same module once more is no further version.
+        // Deploying the same module again does not create another version.
         let repetition = Repetition::Recognised { request_id: None };
         let function = caller.ask(repetition, self.message, |node, request| async move {
             node.functions().deploy(request).await
@@ -77,7 +77,7 @@ impl Operation for DeployFunction {
     }
 }
 
-/// Lists all functions, by name.
+/// Lists all functions, sorted by name.
 #[derive(Debug, Clone)]
 pub struct ListFunctions;
 
@@ -110,10 +110,10 @@ impl Operation for RemoveFunction {
     }
 }
 
-/// Calls a read or write function. Answers what it returned.
+/// Calls a read or write function, and returns its result.
 #[derive(Debug, Clone)]
 pub struct CallFunction {
-    /// That of the first key, if there is one.
+    /// The slot of the first key, if there is one.
     pub(crate) slot: Option<Slot>,
     pub(crate) message: v1::CallFunctionRequest,
 }
@@ -135,7 +135,7 @@ impl Operation for CallFunction {
 }
 
 impl Request<CallFunction> {
-    /// One more argument for the function.
+    /// Appends an argument for the function.
     pub fn arg(mut self, argument: impl Into<Bytes>) -> Self {
         self.operation.message.args.push(argument.into());
         self

@@ -1,4 +1,4 @@
-//! Imports: many rows, each written by itself.
+//! Imports, which write many rows without atomicity.
 
 use breccia_api::v1;
 use breccia_api::v1::import_response::Event;
@@ -22,17 +22,18 @@ pub use breccia_api::v1::{ImportFailure, ImportSummary};
 pub struct ImportRow(v1::ImportRow);
 
 impl ImportRow {
-    /// A value; in a monoid table an operand as text.
+    /// Creates a row with a value. For a monoid table, the value is an operand as text.
     pub fn put(key: impl Into<Bytes>, value: impl Into<Bytes>) -> Self {
         Self::with(key, Content::Value(value.into()))
     }
 
-    /// An encoded state of a monoid table, as [`Row::value`](crate::Row::value) has it.
+    /// Creates a row of a monoid table from an encoded state, as in
+    /// [`Row::value`](crate::Row::value).
     pub fn put_state(key: impl Into<Bytes>, state: impl Into<Bytes>) -> Self {
         Self::with(key, Content::EncodedState(state.into()))
     }
 
-    /// That there is no such row; in a versioned table from its version on.
+    /// Creates a deletion. In a versioned table, the row is deleted from this version on.
     pub fn delete(key: impl Into<Bytes>) -> Self {
         Self::with(key, Content::Deleted(true))
     }
@@ -41,26 +42,28 @@ impl ImportRow {
         Self(v1::ImportRow { key: key.into(), content: Some(content), ..Default::default() })
     }
 
-    /// When the row expires; by default as the table says. Plain tables only.
+    /// Sets when the row expires. By default, the table's time to live applies. Plain tables only.
     pub fn expiry(mut self, expiry: Expiry) -> Self {
         self.0.expiry = Some(expiry.into());
         self
     }
 
-    /// The version's instant, in a versioned table; now by default.
+    /// Sets the timestamp of the version in a versioned table. The default is the current time.
     pub const fn version(mut self, instant: Timestamp) -> Self {
         self.0.version_micros = Some(instant.as_micros());
         self
     }
 
-    /// Where the row comes from, such as the number of a line: [`ImportFailure`] says it again.
+    /// Sets the row's place in the input, such as a line number, which [`ImportFailure`] reports if
+    /// the row is rejected.
     pub const fn line(mut self, line: u64) -> Self {
         self.0.line = line;
         self
     }
 }
 
-/// Writes many rows, each by itself. Answers how many, and which were refused.
+/// Writes many rows, each separately. Returns the number of rows written, and the rows that were
+/// rejected.
 #[derive(Debug, Clone)]
 pub struct Import<S> {
     pub(crate) table: String,
@@ -69,14 +72,14 @@ pub struct Import<S> {
 }
 
 impl<S> Request<Import<S>> {
-    /// Merges each row into what is there, in a monoid table; by default it replaces that.
+    /// Merges each row into the existing row of a monoid table, instead of replacing it.
     pub const fn merge(mut self) -> Self {
         self.operation.mode = v1::ImportMode::Merge;
         self
     }
 
-    /// Accepts versions that are more than 366 days in the future, as an export may have them. By
-    /// default such rows are rejected.
+    /// Accepts versions that are more than 366 days in the future, which an export may contain. By
+    /// default, such rows are rejected.
     pub const fn allow_future_versions(mut self) -> Self {
         self.caller.allows_future_versions = true;
         self
@@ -93,7 +96,8 @@ impl<S: Stream<Item = Vec<ImportRow>> + Send + 'static> Operation for Import<S> 
             rows: rows.into_iter().map(|row| row.0).collect(),
             ..Default::default()
         });
-        // Rows cannot be sent a second time, as they are gone from the stream: they go to a node that answers.
+        // Rows cannot be resent once they are taken from the stream, so first find a node that
+        // responds.
         let table = v1::DescribeTableRequest { name: first.table.clone() };
         let node = caller.ask(Repetition::Harmless, table, |node, request| async move {
             Ok(node.tables().describe(request).await?.map(|_| node))
@@ -122,7 +126,7 @@ impl<S: Stream<Item = Vec<ImportRow>> + Send + 'static> Operation for Import<S> 
                 .await
                 .unwrap_or(Err(Error::DeadlineExceeded { deadline, last: None })),
         };
-        // Some of the rows may be written.
+        // Some of the rows may have been written.
         ended.map_err(|cause| Error::OutcomeUnknown { request_id: None, cause: Box::new(cause) })
     }
 }

@@ -1,10 +1,10 @@
-//! The Rust client of a Breccia cluster.
+//! The Rust client for a Breccia cluster.
 //!
-//! A [`Client`] is told the address of one node or more, and learns from it which nodes there
-//! are and who leads which slot. It sends each request straight to the leader of the key's
-//! slot, spreads what any node can answer, and asks another node when one does not answer:
-//! nodes forward what is not theirs, so outdated knowledge costs a hop and is mended in the
-//! background.
+//! A [`Client`] starts from the addresses of one or more nodes, and discovers the other nodes and
+//! the leader of each slot. It sends each request directly to the leader of the key's slot, spreads
+//! requests that any node can serve across the nodes, and fails over when a node does not respond.
+//! Nodes forward requests as needed, so an outdated view of the cluster costs only an extra hop
+//! until the client refreshes it in the background.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), breccia_client::Error> {
@@ -32,8 +32,8 @@
 //!
 //! # Queries
 //!
-//! [`Client::sql`] answers questions over all tables, [`Table::reduce`] comes to one value over
-//! all rows of one. Both run where the rows are.
+//! [`Client::sql`] runs SQL queries over any tables, and [`Table::reduce`] reduces the rows of one
+//! table to a single value. Both run on the nodes that store the rows.
 //!
 //! ```no_run
 //! # async fn example(client: breccia_client::Client) -> Result<(), breccia_client::Error> {
@@ -50,14 +50,14 @@
 //! # }
 //! ```
 //!
-//! [`Table::import`] writes many rows, [`Client::deploy_function`] and [`Table::call`] are for
-//! functions in WebAssembly, [`admin`] is for those who run the cluster, and [`access`] for those who
-//! say who may do what.
+//! [`Table::import`] writes many rows. [`Client::deploy_function`] and [`Table::call`] deploy and
+//! call WebAssembly functions. The [`admin`] module is for operating the cluster, and [`access`] is
+//! for managing users and permissions.
 //!
 //! # Services of your own
 //!
-//! `breccia_build::compile_clients(&["proto/stock.proto"], "proto")` in `build.rs` makes a client
-//! of a service that was written with Breccia's toolkit:
+//! To generate a client for a service that was written with Breccia's toolkit, call
+//! `breccia_build::compile_clients(&["proto/stock.proto"], "proto")` in `build.rs`:
 //!
 //! ```ignore
 //! breccia_client::include_proto!("shop.v1");
@@ -68,22 +68,23 @@
 //!
 //! # Requests
 //!
-//! A method that asks something of the cluster returns a [`Request`], which is sent when it is
-//! awaited. Until then it takes options: every request a [`deadline`](Request::deadline), a
-//! read its [`consistency`](Request::consistency), a write its
-//! [`request_id`](Request::request_id), and some their own, such as [`ttl`](Request::ttl).
+//! A method that contacts the cluster returns a [`Request`], which is sent when it is awaited.
+//! Until then, you can set its options. Every request has a [`deadline`](Request::deadline), a read
+//! has a [`consistency`](Request::consistency), and a write has a
+//! [`request_id`](Request::request_id). Some requests have further options, such as
+//! [`ttl`](Request::ttl).
 //!
-//! # What is tried again
+//! # Retries
 //!
-//! A request that brought no answer is sent again, after a wait that grows and has jitter,
-//! until its deadline, if a node said that nothing was done, or if doing it twice is harmless.
-//! That is so for reads, and for writes of rows because each carries one request id over all
-//! its tries: the shard applies it once and repeats its first reply. A node's refusal that a
-//! retry cannot change is returned at once.
+//! The client retries a failed request until its deadline, with exponential backoff and jitter, if
+//! a node reported that the request had no effect or if the request is safe to repeat. Reads are
+//! safe to repeat. So are writes of rows, because all attempts carry the same request id: the shard
+//! applies the write once and returns its original reply. A rejection that a retry cannot change is
+//! returned immediately.
 //!
-//! A write that may have been applied, and whose tries ended without an answer, is an
-//! [`Error::OutcomeUnknown`]; no other error of a write leaves that open. See [`Error`] for who
-//! must act on which.
+//! If a write may have been applied but no attempt received a response, the error is
+//! [`Error::OutcomeUnknown`]. No other error leaves the outcome of a write in doubt. See [`Error`]
+//! for who must act on each error.
 
 mod client;
 mod request;
@@ -145,7 +146,7 @@ pub use table::Table;
 pub use tables::{CreateTable, DropTable, ListTables, OpenTable, SetColumns, TableDescription};
 pub use write::{CompareAndSet, Delete, Merge, Put};
 
-/// Includes what `breccia-build` has made of a package, such as
+/// Includes the code that `breccia-build` generated for a protobuf package, as in
 /// `breccia_client::include_proto!("shop.v1")`.
 #[macro_export]
 macro_rules! include_proto {

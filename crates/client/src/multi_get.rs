@@ -1,4 +1,4 @@
-//! Reads of many rows: one message to each node that leads some of them.
+//! Multi-gets, which group their keys by leader and send the groups concurrently.
 
 use std::collections::HashMap;
 
@@ -13,12 +13,12 @@ use crate::request::{Caller, Operation, ReadOperation};
 use crate::row::Row;
 use crate::topology::Address;
 
-/// The most keys of one message.
+/// The maximum number of keys in one message.
 const PART_KEYS_MAX: usize = 10_000;
-/// The bytes of keys after which a message ends.
+/// The total size of keys at which a message is full.
 const PART_BYTES_MAX: usize = 8 << 20;
 
-/// Reads many rows. Answers one entry per key, in the order of the keys.
+/// Reads many rows. Returns one entry per key, in the order of the keys.
 #[derive(Debug, Clone)]
 pub struct MultiGet {
     pub(crate) table: String,
@@ -50,9 +50,9 @@ impl Operation for MultiGet {
 /// The keys of one message.
 #[derive(Debug, PartialEq, Eq)]
 struct Part {
-    /// That of the first key.
+    /// The slot of the first key.
     slot: Slot,
-    /// Where the keys stand in the request.
+    /// The positions of the keys in the request.
     positions: Vec<usize>,
     keys: Vec<Bytes>,
     bytes: usize,
@@ -73,7 +73,7 @@ impl Part {
         self.keys.len() >= PART_KEYS_MAX || self.bytes >= PART_BYTES_MAX
     }
 
-    /// The rows and where they stand in the request.
+    /// Reads the rows, and returns each with its position in the request.
     async fn read(self, caller: &Caller, table: &str) -> Result<Vec<(usize, Option<Row>)>, Error> {
         let message = v1::MultiGetRequest { table: table.to_owned(), keys: self.keys };
         let response = caller.read(Some(self.slot), message, |node, request| async move {
@@ -81,15 +81,15 @@ impl Part {
         });
         let entries = response.await?.entries;
         if entries.len() != self.positions.len() {
-            return Err(Error::Unreadable { what: "a multi-get of another number of rows" });
+            return Err(Error::Unreadable { what: "a multi-get with the wrong number of rows" });
         }
         let rows = entries.into_iter().map(|entry| entry.row.map(Row::from));
         Ok(self.positions.into_iter().zip(rows).collect())
     }
 }
 
-/// Sorts keys into messages by who leads their slots; those without a known leader go
-/// together.
+/// Groups keys into messages by the leader of their slot. Keys without a known leader form one
+/// group.
 fn split<'a>(
     keys: Vec<(Slot, Bytes)>,
     leader_of: impl Fn(Slot) -> Option<&'a Address>,

@@ -21,13 +21,13 @@ use crate::config::Config;
 use crate::error::Error;
 use crate::topology::Address;
 
-/// How often a connection is probed on which an answer is awaited, and how long the probe
-/// may take: a node that went away without a word is noticed after both.
+/// The keepalive interval and timeout of a connection that is waiting for a response. A node that
+/// disappears silently is detected after their sum.
 const PROBES: Probes = Probes { every: Duration::from_secs(3), within: Duration::from_secs(3) };
-/// The same where there is no other node to ask.
+/// The keepalive settings when there is no other node to fail over to.
 const PATIENT_PROBES: Probes =
     Probes { every: Duration::from_secs(10), within: Duration::from_secs(20) };
-/// Bytes of a stream that may be on their way: no more than a page of a scan.
+/// The flow-control window of a stream, which is no larger than a page of a scan.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 
 #[derive(Clone, Copy)]
@@ -36,21 +36,21 @@ struct Probes {
     within: Duration,
 }
 
-/// A node, connected to when it is first asked, and again after the connection broke.
+/// A node. The connection is opened on first use, and reopened after it is lost.
 #[derive(Debug, Clone)]
 pub(crate) struct Node {
     pub(crate) address: Address,
     connection: Connection,
 }
 
-/// A connection whose requests say who sends them.
+/// A connection that adds credentials to each request.
 type Connection = InterceptedService<Channel, Credentials>;
 
 /// The header `authorization`, if there is one.
 #[derive(Clone, Default)]
 pub(crate) struct Credentials(Option<AsciiMetadataValue>);
 
-/// Secrets are not for logs.
+/// Omits the secret, so that it never appears in logs.
 impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.0.is_some() { "Credentials" } else { "no credentials" })
@@ -58,7 +58,8 @@ impl fmt::Debug for Credentials {
 }
 
 impl Credentials {
-    /// Those of this text. What no header can hold is refused by every node.
+    /// Creates credentials from a header value. An invalid value is replaced by one that every node
+    /// rejects.
     pub(crate) fn new(authorization: &str) -> Self {
         let value = authorization.parse().unwrap_or(AsciiMetadataValue::from_static("unreadable"));
         Self(Some(value))
@@ -81,7 +82,7 @@ impl Node {
         Ok(Self { address, connection })
     }
 
-    /// The node, if it can be reached now, to ask no other.
+    /// Connects immediately, for a client that uses only this node.
     pub(crate) async fn reached(address: Address, config: &Config) -> Result<Self, Error> {
         let endpoint = endpoint(&address, config, PATIENT_PROBES)?;
         let connected = endpoint.connect().await;
@@ -121,7 +122,7 @@ impl Node {
             .max_encoding_message_size(HTTP_BODY_BYTES_MAX)
     }
 
-    /// What calls any method.
+    /// Returns a generic gRPC client that can call any method.
     pub(crate) async fn any(&self) -> Result<Grpc<Connection>, Status> {
         let mut grpc = Grpc::new(self.connection.clone())
             .max_decoding_message_size(HTTP_BODY_BYTES_MAX)
@@ -131,7 +132,7 @@ impl Node {
     }
 }
 
-/// Reads `host:port`, with or without `http://` or `https://`.
+/// Parses `host:port`, with or without `http://` or `https://`.
 ///
 /// # Errors
 /// [`Error::InvalidAddress`].
@@ -148,7 +149,7 @@ fn named(scheme: &str, address: &str) -> Result<Endpoint, Error> {
 }
 
 fn endpoint(address: &str, config: &Config, probes: Probes) -> Result<Endpoint, Error> {
-    // `admin.sock` is a socket of this machine.
+    // `admin.sock` is a Unix domain socket.
     let endpoint = match &config.tls {
         _ if address.ends_with(".sock") => named("unix:", address)?,
         None => named("http://", address)?,

@@ -1,4 +1,4 @@
-//! Reads of one row or version, and of how many rows there are.
+//! Reads of one row, of its history, and of a table's row count.
 
 use breccia_api::v1;
 use breccia_types::{Slot, Timestamp};
@@ -28,7 +28,7 @@ impl Operation for Get {
 }
 
 impl Request<Get> {
-    /// The row as it was at this instant; versioned tables only.
+    /// Reads the row as it was at this timestamp. Versioned tables only.
     pub const fn as_of(mut self, instant: Timestamp) -> Self {
         self.operation.message.as_of_micros = Some(instant.as_micros());
         self
@@ -56,19 +56,20 @@ impl Operation for History {
 }
 
 impl Request<History> {
-    /// The oldest instant, included; no bound by default.
+    /// Sets the oldest timestamp to return (inclusive). By default, there is no bound.
     pub const fn from(mut self, instant: Timestamp) -> Self {
         self.operation.message.from_micros = Some(instant.as_micros());
         self
     }
 
-    /// The newest instant, included; no bound by default.
+    /// Sets the newest timestamp to return (inclusive). By default, there is no bound.
     pub const fn to(mut self, instant: Timestamp) -> Self {
         self.operation.message.to_micros = Some(instant.as_micros());
         self
     }
 
-    /// The most versions of the answer; 1,000 by default or if 0, at most 100,000.
+    /// Sets the maximum number of versions, at most 100,000. By default, or if it is 0, the limit
+    /// is 1,000.
     pub const fn limit(mut self, versions: u32) -> Self {
         self.operation.message.limit = versions;
         self

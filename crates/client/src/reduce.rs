@@ -1,4 +1,4 @@
-//! Reductions: one value of all rows of a table, made where the rows are.
+//! Reductions, which compute one value from the rows of a table on the nodes that store them.
 
 use std::time::Duration;
 
@@ -16,10 +16,11 @@ use crate::request::{Caller, Operation, ReadOperation, Request};
 pub use breccia_api::v1::reduce_response::Event as ReduceEvent;
 pub use breccia_api::v1::{ReduceProgress, ReduceResult};
 
-/// How long to wait before a reduction is begun again.
+/// How long to wait before retrying a reduction.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Reduces the rows of a table to one value. Answers it, and what was read for it.
+/// Reduces the rows of a table to one value. Returns the value, and the shards and rows that it
+/// covers.
 #[derive(Debug, Clone)]
 pub struct Reduce {
     pub(crate) message: v1::ReduceRequest,
@@ -32,7 +33,7 @@ impl Operation for Reduce {
 
     async fn run(self, caller: Caller) -> Result<ReduceResult, Error> {
         let (begun, deadline) = (Instant::now(), caller.reading(None).deadline);
-        // A node answers as soon as it begins, and may end before it is done.
+        // A node starts its response immediately, so it can still fail after a successful call.
         let mut tries = 1;
         loop {
             let left = deadline.saturating_sub(begun.elapsed());
@@ -53,7 +54,7 @@ impl Operation for Reduce {
 }
 
 impl Request<Reduce> {
-    /// The result of one try.
+    /// Makes one attempt, and waits for its result.
     async fn result(self) -> Result<ReduceResult, Error> {
         let mut events = self.events();
         while let Some(event) = events.try_next().await? {
@@ -64,62 +65,64 @@ impl Request<Reduce> {
         Err(Error::Unreadable { what: "a reduction without a result" })
     }
 
-    /// What a monoid takes of each row: a scalar of its JSON value, by names with dots between
-    /// them (`address.city`) or by a JSON pointer (`/a.b/0`).
+    /// Uses a scalar field of each row's JSON value as the monoid's input. The path is either
+    /// dot-separated names (`address.city`) or a JSON pointer (`/a.b/0`).
     pub fn field(self, path: impl Into<String>) -> Self {
         self.input(Input::Field(path.into()))
     }
 
-    /// Takes the key of each row, as text.
+    /// Uses the key of each row, as text, as the monoid's input.
     pub fn keys(self) -> Self {
         self.input(Input::Key(true))
     }
 
-    /// Takes the whole value of each row, as text.
+    /// Uses the whole value of each row, as text, as the monoid's input.
     pub fn values(self) -> Self {
         self.input(Input::Value(true))
     }
 
-    /// What a reduce function is given beside the rows.
+    /// Sets the argument that is passed to a reduce function in addition to the rows.
     pub fn argument(mut self, argument: impl Into<Bytes>) -> Self {
         self.operation.message.argument = argument.into();
         self
     }
 
-    /// Only keys that start so.
+    /// Restricts the reduction to keys with this prefix.
     pub fn prefix(mut self, prefix: impl AsRef<[u8]>) -> Self {
         self.operation.message.prefix = Bytes::copy_from_slice(prefix.as_ref());
         self
     }
 
-    /// The smallest key, included; no bound by default.
+    /// Sets the start of the key range (inclusive). By default, there is no bound.
     pub fn from(mut self, key: impl AsRef<[u8]>) -> Self {
         self.operation.message.from = Some(Bytes::copy_from_slice(key.as_ref()));
         self
     }
 
-    /// The end, excluded; no bound by default.
+    /// Sets the end of the key range (exclusive). By default, there is no bound.
     pub fn to(mut self, key: impl AsRef<[u8]>) -> Self {
         self.operation.message.to = Some(Bytes::copy_from_slice(key.as_ref()));
         self
     }
 
-    /// Fails at a row without a fitting input; by default such rows are skipped and counted.
+    /// Fails the reduction if a row has no valid input. By default, such rows are skipped and
+    /// counted.
     pub const fn strict(mut self) -> Self {
         self.operation.message.strict = true;
         self
     }
 
-    /// Answers without shards that cannot be read before the deadline, and names them.
+    /// Allows a result without the shards that cannot be read before the deadline. The result lists
+    /// those shards.
     pub const fn allow_partial(mut self) -> Self {
         self.operation.message.allow_partial = true;
         self
     }
 
-    /// How far the reduction is, and at last its result.
+    /// Streams the progress of the reduction, followed by its result.
     ///
     /// # Errors
-    /// Those of [`Error`], [`Error::OutcomeUnknown`] excepted.
+    /// Any [`Error`] except [`Error::OutcomeUnknown`].
     pub fn events(self) -> BoxStream<'static, Result<ReduceEvent, Error>> {
         let (caller, message) = (self.caller, self.operation.message);
         let answer = async move {

@@ -1,4 +1,4 @@
-//! A request that is being put together.
+//! The request builder, and the options that all operations share.
 
 use std::future::IntoFuture;
 use std::sync::Arc;
@@ -19,10 +19,10 @@ use crate::node::Node;
 use crate::retry::Repetition;
 use crate::topology::Target;
 
-/// A request that is being put together: it takes options, and is sent when it is awaited.
+/// A request builder. Set its options, and then await it to send it.
 ///
-/// Dropping the future of a request that was sent ends its tries; it withdraws nothing, so a
-/// write may be applied all the same.
+/// Dropping the future of a request stops its retries, but does not undo an attempt that was
+/// already sent. A write may therefore still be applied.
 #[derive(Debug, Clone)]
 #[must_use = "nothing is sent until the request is awaited"]
 pub struct Request<O> {
@@ -30,9 +30,9 @@ pub struct Request<O> {
     pub(crate) operation: O,
 }
 
-/// What a [`Request`] asks. Only this crate has operations.
+/// The operation that a [`Request`] performs. Only this crate implements operations.
 pub trait Operation: Send + 'static {
-    /// What it answers.
+    /// The result of the operation.
     type Answer: Send + 'static;
 
     #[doc(hidden)]
@@ -50,9 +50,9 @@ impl<O> Request<O> {
         Self { caller: Caller::new(cluster), operation }
     }
 
-    /// How long the request may take, all its tries together; that of the
-    /// [`ClientBuilder`](crate::ClientBuilder::deadline) by default. For a scan it counts from
-    /// page to page. Writes are given up after five minutes, reads after a day.
+    /// Sets the time limit for all attempts of the request together. The default is set with
+    /// [`ClientBuilder::deadline`](crate::ClientBuilder::deadline). For a scan, the limit applies
+    /// to each page. The limit is capped at five minutes for a write and one day for a read.
     pub const fn deadline(mut self, deadline: Duration) -> Self {
         self.caller.deadline = Some(deadline);
         self
@@ -60,7 +60,7 @@ impl<O> Request<O> {
 }
 
 impl<O: ReadOperation> Request<O> {
-    /// What the read must have seen; everything acknowledged before by default.
+    /// Sets the consistency of the read. The default is [`Consistency::Linearizable`].
     pub const fn consistency(mut self, consistency: Consistency) -> Self {
         self.caller.consistency = consistency;
         self
@@ -68,17 +68,16 @@ impl<O: ReadOperation> Request<O> {
 }
 
 impl<O: WriteOperation> Request<O> {
-    /// Names the write; a random name by default. All writes to a shard within 15 minutes that
-    /// have the same name are one: it is applied once, and each gets the first one's reply. So
-    /// a program can send a write again whose outcome it does not know, even after it was
-    /// started anew.
+    /// Sets the request id of the write, which is random by default. A shard applies a write with a
+    /// given id only once within 15 minutes, and returns the original reply to each retry. An
+    /// application can therefore retry a write whose outcome is unknown, even after a restart.
     pub const fn request_id(mut self, id: RequestId) -> Self {
         self.caller.request_id = Some(id);
         self
     }
 
     /// Accepts versions that are more than 366 days in the future, which nodes reject by default.
-    /// Later writes of such a key are dated after that version.
+    /// Later writes of such a key get timestamps after that version.
     pub const fn allow_future_versions(mut self) -> Self {
         self.caller.allows_future_versions = true;
         self
@@ -94,7 +93,7 @@ impl<O: Operation> IntoFuture for Request<O> {
     }
 }
 
-/// What sends an operation's messages.
+/// Sends the messages of an operation, with the options of its request.
 #[derive(Debug, Clone)]
 pub struct Caller {
     pub(crate) cluster: Arc<Cluster>,
@@ -116,17 +115,17 @@ impl Caller {
         }
     }
 
-    /// How long the request may take, if it was said.
+    /// The deadline that was set on the request, if any.
     pub(crate) const fn given_deadline(&self) -> Option<Duration> {
         self.deadline
     }
 
-    /// The same for another try, within what is left of the time.
+    /// Returns a copy for another attempt, with the remaining time as its deadline.
     pub(crate) fn within(&self, left: Duration) -> Self {
         Self { deadline: Some(left), ..self.clone() }
     }
 
-    /// How rows are read: those of a slot, or of all.
+    /// The options for reading the rows of one slot, or of all slots.
     pub(crate) fn reading(&self, slot: Option<Slot>) -> Call {
         let target = match (slot, self.consistency) {
             (None, _) => Target::Anyone,
@@ -136,7 +135,7 @@ impl Caller {
         self.call(target, Repetition::Harmless)
     }
 
-    /// Sends what reads rows of a slot, or of all.
+    /// Sends a read for one slot, or for all slots.
     pub(crate) async fn read<M, T, F>(
         &self,
         slot: Option<Slot>,
@@ -150,7 +149,7 @@ impl Caller {
         send_until_answered(&self.cluster, &self.reading(slot), message, send).await
     }
 
-    /// Sends what writes rows of a slot. `message` makes it of the bytes of its request id.
+    /// Sends a write for a slot. `message` builds the message from the bytes of the request id.
     pub(crate) async fn write<M, T, F>(
         &self,
         slot: Option<Slot>,
@@ -166,26 +165,26 @@ impl Caller {
         send_until_answered(&self.cluster, &call, message, send).await
     }
 
-    /// How a service's function is asked to write, with the request id beside the request.
+    /// The options for calling a service function that writes. The request id is sent as metadata.
     pub(crate) fn writing_by_name(&self, slot: Option<Slot>) -> Call {
         let (id, call) = self.writing(slot);
         let metadata = id.to_string().parse().ok().map(|name| (REQUEST_ID_METADATA, name));
         Call { metadata, ..call }
     }
 
-    /// How rows of a slot, or of many, are written.
+    /// The request id and the options for writing the rows of one slot, or of several.
     fn writing(&self, slot: Option<Slot>) -> (RequestId, Call) {
         let id = self.request_id.unwrap_or_else(|| RequestId::new(rand::random()));
         let target = slot.map_or(Target::Anyone, Target::Leader);
         (id, self.call(target, Repetition::Recognised { request_id: Some(id) }))
     }
 
-    /// How something is asked that neither reads nor writes rows.
+    /// The options for a request that neither reads nor writes rows.
     pub(crate) fn asking(&self, slot: Option<Slot>, repetition: Repetition) -> Call {
         self.call(slot.map_or(Target::Anyone, Target::Leader), repetition)
     }
 
-    /// Sends what neither reads nor writes rows.
+    /// Sends a request that neither reads nor writes rows.
     pub(crate) async fn ask<M, T, F>(
         &self,
         repetition: Repetition,

@@ -1,9 +1,9 @@
-//! Whether a request is sent again. Pure.
+//! Decides whether to retry a request. This module performs no I/O.
 //!
-//! The one question is whether a try may have written something. If not, another is safe.
-//! If so, it is safe for reads, which write nothing, and for writes with a request id, which
-//! the shard knows again: it answers as it did the first time. From the first such try on,
-//! no error may claim that nothing was written.
+//! The decision depends on whether an attempt may have written anything. If not, a retry is safe.
+//! Reads never write. A write with a request id is also safe to retry, because the shard recognizes
+//! the id and returns its original reply. Once an attempt may have written, no error may claim that
+//! nothing was written.
 
 use std::time::Duration;
 
@@ -15,38 +15,39 @@ use crate::code::Code;
 use crate::error::Error;
 use crate::failure::Failure;
 
-/// How long a read is tried at most.
+/// The maximum time for all attempts of a read.
 pub(crate) const READ_DEADLINE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
-/// How long a write is tried at most: well before shards forget its id.
+/// The maximum time for all attempts of a write, which ends well before shards forget its id.
 const WRITE_DEADLINE_MAX: Duration = Duration::from_secs(5 * 60);
 
 const _: () = assert!(WRITE_DEADLINE_MAX.as_secs() * 2 < REQUEST_ID_REMEMBERED.as_secs());
 
-/// The first wait before another try, before jitter.
+/// The wait before the first retry, without jitter.
 const WAIT_FIRST: Duration = Duration::from_millis(10);
-/// How often the wait doubles: 640 ms is the longest.
+/// How many times the wait doubles. The longest wait is 640 ms.
 const DOUBLINGS_MAX: u32 = 6;
 
-/// What happens if a request is done twice.
+/// The effect of executing a request twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Repetition {
-    /// Nothing: it reads.
+    /// None, because the request only reads.
     Harmless,
-    /// The second is known again by its request id or, without one, sets what it set before.
+    /// None, because the request id identifies the duplicate or, without an id, because the request
+    /// is idempotent.
     Recognised { request_id: Option<RequestId> },
-    /// Another answer, or another effect. It may have several steps, so that a node's refusal
-    /// to go on does not say that nothing was done.
+    /// A different response or a second effect. The request may have several steps, so even a
+    /// rejection does not prove that nothing was done.
     Harmful,
 }
 
-/// The tries at one request so far.
+/// The retry state of one request.
 #[derive(Debug)]
 pub(crate) struct Tries {
     repetition: Repetition,
     deadline: Duration,
     tries_max: u32,
     tries: u32,
-    /// Whether a try may have written.
+    /// Whether an attempt may have written.
     is_uncertain: bool,
     last: Option<Box<Status>>,
 }
@@ -67,16 +68,16 @@ impl Tries {
         }
     }
 
-    /// How long the request may take, all tries together.
+    /// The time limit for all attempts together.
     pub(crate) const fn deadline(&self) -> Duration {
         self.deadline
     }
 
-    /// Notes a try that failed. The wait before the next, of which `draw` decides the
-    /// jitter.
+    /// Records a failed attempt, and returns the wait before the next one. `draw` is a random
+    /// number that determines the jitter.
     ///
     /// # Errors
-    /// The request's error, if it is not to be tried again.
+    /// The request's final error, if it must not be retried.
     pub(crate) fn after(&mut self, failure: Failure, draw: u16) -> Result<Duration, Error> {
         self.tries = self.tries.saturating_add(1);
         self.is_uncertain |= may_have_written(self.repetition, &failure);
@@ -92,7 +93,7 @@ impl Tries {
         Ok(wait(self.tries, draw))
     }
 
-    /// The error if there is no time left for another try.
+    /// Returns the error for a request that has no time left for another attempt.
     pub(crate) fn out_of_time(&mut self) -> Error {
         let late = Error::DeadlineExceeded { deadline: self.deadline, last: self.last.take() };
         self.without_false_certainty(late)
@@ -108,7 +109,8 @@ impl Tries {
             Failure::Refused { code, actor, status } => {
                 let refused = refused(code, actor, status);
                 match code {
-                    // The shard answers so only to the first try that reached it.
+                    // These come from the first attempt that reached the shard, so no other attempt
+                    // was applied.
                     Code::GuardFailed | Code::Refused => refused,
                     _ => self.without_false_certainty(refused),
                 }
@@ -128,7 +130,7 @@ impl Tries {
     }
 }
 
-/// The error of a read that ended after it had begun to answer, and is not tried again.
+/// Returns the error for a read that failed after its response had started, and is not retried.
 pub(crate) fn broken_off(status: Status) -> Error {
     match Failure::of(status.clone()) {
         Failure::Refused { code, actor, status } => refused(code, actor, status),
@@ -140,7 +142,7 @@ fn refused(code: Code, actor: Actor, status: Status) -> Error {
     let message = status.message().to_owned();
     match code {
         Code::Refused => Error::Status(Box::new(status)),
-        // A node of another version says so, or what is no node.
+        // The server runs another version, or is not a Breccia node.
         Code::Other if status.code() == tonic::Code::Unimplemented => {
             Error::Refused { code: Code::UnknownMethod, actor, message }
         }
@@ -148,7 +150,7 @@ fn refused(code: Code, actor: Actor, status: Status) -> Error {
     }
 }
 
-/// Whether a request that failed so may have written.
+/// Whether an attempt that failed in this way may have written.
 fn may_have_written(repetition: Repetition, failure: &Failure) -> bool {
     let is_certain = match failure {
         Failure::NotSent(_) => true,
@@ -162,8 +164,7 @@ fn may_have_written(repetition: Repetition, failure: &Failure) -> bool {
     repetition != Repetition::Harmless && !is_certain
 }
 
-/// Whether the same request, sent again, may be answered. An unavailable shard may be
-/// available by way of another node.
+/// Whether a retry can succeed. An unavailable shard may be reachable through another node.
 const fn may_help(failure: &Failure) -> bool {
     match failure {
         Failure::NotSent(_) | Failure::Broken(_) => true,
@@ -173,8 +174,9 @@ const fn may_help(failure: &Failure) -> bool {
     }
 }
 
-/// The wait after try `tries`, the first being 1: doubled each time, and by `draw` somewhere
-/// in the upper half, so that those who failed together do not return together.
+/// The wait after attempt number `tries`, counting from 1. The maximum doubles each time, and
+/// `draw` picks a point in its upper half, so that clients that failed together do not retry
+/// together.
 fn wait(tries: u32, draw: u16) -> Duration {
     let longest = WAIT_FIRST * 2u32.pow(tries.saturating_sub(1).min(DOUBLINGS_MAX));
     let share = f64::from(draw) / f64::from(u16::MAX);

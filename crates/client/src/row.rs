@@ -1,4 +1,4 @@
-//! What requests answer.
+//! The rows, pages and other results that requests return.
 
 use breccia_api::v1;
 use breccia_types::Timestamp;
@@ -9,13 +9,13 @@ use bytes::Bytes;
 pub struct Row {
     /// The key, at most 65,535 bytes.
     pub key: Bytes,
-    /// The value, at most 64 MiB; in a monoid table its encoded state.
+    /// The value, at most 64 MiB. For a monoid table, this is the encoded state.
     pub value: Bytes,
-    /// The instant of this version; versioned tables only.
+    /// The timestamp of this version. Versioned tables only.
     pub version: Option<Timestamp>,
-    /// When the row expires, if it does.
+    /// The time at which the row expires, if it has an expiry.
     pub expires_at: Option<Timestamp>,
-    /// What the state says, as JSON text; monoid tables only.
+    /// The state in readable form, as JSON text. Monoid tables only.
     pub presented: Option<String>,
 }
 
@@ -35,12 +35,12 @@ fn instant(micros: Option<i64>) -> Option<Timestamp> {
     micros.map(Timestamp::from_micros)
 }
 
-/// A part of the rows that a scan finds.
+/// One page of a scan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page<R = Row> {
-    /// In the order of the scan; at least one.
+    /// The rows, in scan order. A page has at least one row.
     pub rows: Vec<R>,
-    /// Where a later scan can go on; `None` at the end of the range.
+    /// The position at which a later scan can resume, or `None` at the end of the range.
     pub cursor: Option<Cursor>,
 }
 
@@ -51,14 +51,14 @@ impl<R> Page<R> {
     }
 }
 
-/// A version of a row among those of other rows.
+/// A version of a row, with the row's key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RowVersion {
     /// The row's key.
     pub key: Bytes,
-    /// When it was written, or the instant that its writer gave it.
+    /// The time of the write, or the timestamp that the writer specified.
     pub version: Timestamp,
-    /// The value; `None` where the row was deleted.
+    /// The value, or `None` if the row was deleted at this version.
     pub value: Option<Bytes>,
 }
 
@@ -69,19 +69,19 @@ impl From<v1::RowVersion> for RowVersion {
     }
 }
 
-/// Where a scan ended, for another to go on behind it. It stays valid for ever; no node
-/// remembers it.
+/// The position at which a scan stopped, from which another scan can resume. A cursor holds no
+/// state on any node and never expires.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Cursor(pub(crate) Bytes);
 
 impl Cursor {
-    /// Reads what [`Cursor::as_bytes`] returned. What is no cursor is refused by the scan, with
+    /// Restores a cursor from the result of [`Cursor::as_bytes`]. A scan rejects invalid bytes with
     /// [`Code::InvalidCursor`](crate::Code::InvalidCursor).
     pub fn from_bytes(bytes: impl Into<Bytes>) -> Self {
         Self(bytes.into())
     }
 
-    /// The cursor as bytes to keep.
+    /// Returns the cursor as bytes that can be stored.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
@@ -91,18 +91,19 @@ impl Cursor {
 /// A version of a row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Version {
-    /// When it was written, or the instant that its writer gave it.
+    /// The time of the write, or the timestamp that the writer specified.
     pub version: Timestamp,
-    /// The value; `None` where the row was deleted.
+    /// The value, or `None` if the row was deleted at this version.
     pub value: Option<Bytes>,
 }
 
 /// Versions of one row, newest first.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VersionPage {
-    /// Newest first.
+    /// The versions, newest first.
     pub versions: Vec<Version>,
-    /// What [`to`](crate::Request::to) must be for the next page; `None` at the end.
+    /// The value to pass to [`to`](crate::Request::to) for the next page, or `None` on the last
+    /// page.
     pub next_to: Option<Timestamp>,
 }
 
@@ -119,14 +120,14 @@ impl From<v1::HistoryResponse> for VersionPage {
     }
 }
 
-/// What a compare-and-set found.
+/// The outcome of a compare-and-set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Swap {
-    /// What it expected, and it wrote the new value.
+    /// The row had the expected value, and the new value was written.
     Done,
-    /// Something else, and it wrote nothing.
+    /// The row did not have the expected value, and nothing was written.
     Refused {
-        /// The value that is there; `None` if there is no row.
+        /// The current value, or `None` if the row does not exist.
         actual: Option<Bytes>,
     },
 }

@@ -1,9 +1,8 @@
-//! Scans: rows in key order over all shards, as a stream that outlives the nodes it is read
-//! from.
+//! Scans, which stream rows in key order across all shards and survive node failures.
 //!
-//! A node streams pages, and flow control keeps a bounded number of bytes on their way while
-//! the caller works on the rows it has. Each page says where it ends. When the stream breaks,
-//! another node is asked to go on behind the last page: nodes hold nothing of a scan.
+//! A node streams pages, and flow control bounds the bytes in flight while the caller processes the
+//! rows that it has. Each page has a cursor. If the stream breaks, the client resumes after the
+//! last page on another node, which is possible because nodes keep no state for a scan.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -22,94 +21,93 @@ use crate::request::{ReadOperation, Request};
 use crate::retry::READ_DEADLINE_MAX;
 use crate::row::{Cursor, Page, Row, RowVersion};
 
-/// Reads rows in key order over all shards. No snapshot: rows written meanwhile appear if they
-/// lie ahead.
+/// Reads rows in key order across all shards. A scan is not a snapshot: a row that is written
+/// during the scan appears if the scan has not reached its key yet.
 #[derive(Debug, Clone)]
 pub struct Scan {
     pub(crate) message: v1::ScanRequest,
-    /// The most rows, if not all.
+    /// The maximum number of rows, or `None` for all rows.
     pub(crate) rows_max: Option<u64>,
 }
 
 impl ReadOperation for Scan {}
 
 impl Request<Scan> {
-    /// Only keys that start so.
+    /// Restricts the scan to keys with this prefix.
     pub fn prefix(mut self, prefix: impl AsRef<[u8]>) -> Self {
         self.operation.message.prefix = Bytes::copy_from_slice(prefix.as_ref());
         self
     }
 
-    /// The smallest key, included; no bound by default.
+    /// Sets the start of the key range (inclusive). By default, there is no bound.
     pub fn from(mut self, key: impl AsRef<[u8]>) -> Self {
         self.operation.message.from = Some(Bytes::copy_from_slice(key.as_ref()));
         self
     }
 
-    /// The end, excluded; no bound by default.
+    /// Sets the end of the key range (exclusive). By default, there is no bound.
     pub fn to(mut self, key: impl AsRef<[u8]>) -> Self {
         self.operation.message.to = Some(Bytes::copy_from_slice(key.as_ref()));
         self
     }
 
-    /// Largest key first.
+    /// Returns the rows in descending key order.
     pub fn reverse(mut self) -> Self {
         self.operation.message.set_direction(v1::Direction::Reverse);
         self
     }
 
-    /// The rows as they were at this instant; versioned tables only.
+    /// Reads the rows as they were at this timestamp. Versioned tables only.
     pub const fn as_of(mut self, instant: Timestamp) -> Self {
         self.operation.message.as_of_micros = Some(instant.as_micros());
         self
     }
 
-    /// The most rows in all; every row by default.
+    /// Sets the maximum total number of rows. By default, the scan returns all rows.
     pub const fn limit(mut self, rows: u64) -> Self {
         self.operation.rows_max = Some(rows);
         self
     }
 
-    /// The most rows of one page; 1,000 by default or if 0, at most 100,000. A page ends below
-    /// it before it has more than 1 MiB, unless its only row has.
+    /// Sets the maximum number of rows per page, at most 100,000. By default, or if it is 0, the
+    /// limit is 1,000. A page also ends before it exceeds 1 MiB, unless it has only one row.
     pub const fn page_rows(mut self, rows: u32) -> Self {
         self.operation.message.page_rows = rows;
         self
     }
 
-    /// Goes on where another scan ended, which must have had the same range and order.
+    /// Resumes after the cursor of an earlier scan, which must have had the same range and order.
     pub fn after(mut self, cursor: Cursor) -> Self {
         self.operation.message.cursor = cursor.0;
         self
     }
 
-    /// The rows one by one. After an error the stream is at its end.
+    /// Streams the rows one at a time. The stream ends after an error.
     ///
-    /// A stream that is not read to its end holds one of the 128 scans that a node serves at a
-    /// time, until it is dropped.
+    /// A paused stream holds only a cursor on the node, so it can stay open indefinitely.
     ///
     /// # Errors
-    /// Those of [`Error`], [`Error::OutcomeUnknown`] excepted.
+    /// Any [`Error`] except [`Error::OutcomeUnknown`].
     pub fn rows(self) -> BoxStream<'static, Result<Row, Error>> {
         let pages = self.pages();
         pages.map_ok(|page| stream::iter(page.rows).map(Ok)).try_flatten().boxed()
     }
 
-    /// The rows page by page, each with the cursor for a later scan to go on behind it. After
-    /// an error the stream is at its end.
+    /// Streams the rows one page at a time. Each page has a cursor from which a later scan can
+    /// resume. The stream ends after an error.
     ///
     /// # Errors
-    /// As those of [`Request::rows`].
+    /// Any [`Error`] except [`Error::OutcomeUnknown`].
     pub fn pages(self) -> BoxStream<'static, Result<Page, Error>> {
         self.pages_of::<v1::ScanPage>()
     }
 
-    /// Every version of the rows of a versioned table and every deletion, page by page: the
-    /// newest of a row first. Always in the order of keys, whatever else was asked; a limit is
-    /// looked at after each page.
+    /// Streams all versions of the rows of a versioned table, including deletions, one page at a
+    /// time. Keys are always in ascending order, and the versions of each row are newest first. A
+    /// limit is checked only after each page.
     ///
     /// # Errors
-    /// As those of [`Request::rows`].
+    /// Any [`Error`] except [`Error::OutcomeUnknown`].
     pub fn version_pages(self) -> BoxStream<'static, Result<Page<RowVersion>, Error>> {
         self.pages_of::<v1::ScanVersionsPage>()
     }
@@ -127,7 +125,7 @@ impl Request<Scan> {
     }
 }
 
-/// A message with some of the rows that a scan finds.
+/// A message that carries one page of a scan.
 trait Part: Sized + Send + 'static {
     type Row: Send + 'static;
 
@@ -173,12 +171,12 @@ impl Part for v1::ScanVersionsPage {
     }
 }
 
-/// A scan under way.
+/// A scan in progress.
 struct Pages<P> {
     cluster: Arc<Cluster>,
     call: Call,
     progress: Progress,
-    /// The stream that pages come from, and from which node.
+    /// The current stream of pages, and the node that sends it.
     open: Option<(Node, Streaming<P>)>,
 }
 
@@ -215,8 +213,9 @@ impl<P: Part> Pages<P> {
         Ok(None)
     }
 
-    /// The deadline is sent as a timeout for each page: a node would apply that of gRPC to the whole
-    /// scan. One of a day or more stands for no limit of the client's own, and is not sent.
+    /// The deadline is sent as a timeout for each page, because a node would apply a gRPC deadline
+    /// to the whole scan. A deadline of a day or more means that the client sets no limit, and is
+    /// not sent.
     fn request(&self, message: v1::ScanRequest) -> tonic::Request<v1::ScanRequest> {
         let mut request = self.call.request(message);
         if self.call.deadline < READ_DEADLINE_MAX {
@@ -227,7 +226,7 @@ impl<P: Part> Pages<P> {
     }
 }
 
-/// How far a scan has come.
+/// The position of a scan, and the number of rows that remain.
 struct Progress {
     message: v1::ScanRequest,
     rows_left: Option<u64>,
@@ -235,7 +234,7 @@ struct Progress {
 }
 
 impl Progress {
-    /// What to ask for next, if anything.
+    /// The request that resumes the scan, unless the scan has finished.
     fn next(&self) -> ControlFlow<(), v1::ScanRequest> {
         if self.is_at_end || self.rows_left == Some(0) {
             return ControlFlow::Break(());
@@ -244,7 +243,7 @@ impl Progress {
         ControlFlow::Continue(v1::ScanRequest { limit, ..self.message.clone() })
     }
 
-    /// Takes note of a page, or that there are no more.
+    /// Advances past a page. `None` means that there are no more pages.
     fn after<R>(&mut self, page: Option<&Page<R>>) {
         let Some(page) = page else {
             self.is_at_end = true;

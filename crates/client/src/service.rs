@@ -1,4 +1,4 @@
-//! Calls of services that programs bring: what `breccia-build` makes clients of.
+//! Calls to an application's own services. `breccia-build` generates clients from these types.
 
 use std::marker::PhantomData;
 
@@ -17,7 +17,8 @@ use crate::retry::{Repetition, broken_off};
 
 pub use breccia_ring::partition::{Partition, PartitionError};
 
-/// Calls a method with a request `Q`, or with each of them. Answers a reply `A`.
+/// Calls a method with a request `Q`, or with a sequence of requests, and returns a reply `A`. `K`
+/// is the kind of method, such as [`Reads`] or [`Writes`].
 #[derive(Debug, Clone)]
 pub struct Call<Q, A, K> {
     path: &'static str,
@@ -26,33 +27,34 @@ pub struct Call<Q, A, K> {
     types: PhantomData<fn(K) -> A>,
 }
 
-/// Methods that read.
+/// Marks a method that reads rows.
 #[derive(Debug, Clone, Copy)]
 pub struct Reads;
-/// Methods that read, and answer with a stream of replies. After an error it is at its end.
+/// Marks a method that reads rows and returns a stream of replies. The stream ends after an error.
 #[derive(Debug, Clone, Copy)]
 pub struct ReadsEach;
-/// Methods that write.
+/// Marks a method that writes rows.
 #[derive(Debug, Clone, Copy)]
 pub struct Writes;
-/// Methods that write, and take many requests.
+/// Marks a method that writes rows and takes a stream of requests.
 #[derive(Debug, Clone, Copy)]
 pub struct WritesEach;
-/// Methods that answer without rows of their own. Sent again only if nothing was done.
+/// Marks a method that has no rows of its own. A call is retried only if it had no effect.
 #[derive(Debug, Clone, Copy)]
 pub struct Asks;
-/// The same, where doing it twice does no harm.
+/// Marks a method that has no rows of its own and is always safe to retry.
 #[derive(Debug, Clone, Copy)]
 pub struct Repeats;
 
-/// The slot of a request; `None` if it has no key, which a node will say.
+/// Returns the slot of a request, or `None` if the request has no valid key. The node then reports
+/// the error.
 #[must_use]
 pub fn slot<Q>(request: &Q, key: impl Fn(&Q) -> Result<Partition, PartitionError>) -> Option<Slot> {
     key(request).ok().map(|partition| partition.slot())
 }
 
 impl<Q, A, K> Call<Q, A, K> {
-    /// A call of `/package.Service/Method`. Without a slot any node is asked.
+    /// Creates a call to `/package.Service/Method`. Without a slot, the call goes to any node.
     pub fn new(
         client: &Client,
         path: &'static str,
@@ -68,11 +70,12 @@ impl<Q, A> ReadOperation for Call<Q, A, ReadsEach> {}
 impl<Q, A> WriteOperation for Call<Q, A, Writes> {}
 impl<Q, A> WriteOperation for Call<Q, A, WritesEach> {}
 
-/// The same, where a second time sets what is set already.
+/// Marks a method that has no rows of its own and makes an idempotent change, so that a retry has
+/// no further effect.
 #[derive(Debug, Clone, Copy)]
 pub struct Sets;
 
-/// Methods with one request and one reply.
+/// A kind of method that has one request and one reply.
 pub trait Kind: Send + 'static {
     #[doc(hidden)]
     fn sending(caller: &Caller, slot: Option<Slot>) -> Sending;
@@ -160,7 +163,7 @@ where
         let mut attempts = Attempts::new(&caller.cluster, &call);
         loop {
             let node = attempts.node()?;
-            // No deadline goes with it: a node would take it for that of the whole stream.
+            // No deadline is sent, because a node would apply it to the whole stream.
             let request = call.request(self.request.clone());
             let beginning = async {
                 let codec = ProstCodec::<Q, A>::default();

@@ -1,4 +1,4 @@
-//! Queries in SQL.
+//! SQL queries.
 
 use std::future::ready;
 
@@ -15,7 +15,7 @@ use crate::request::{ReadOperation, Request};
 pub use breccia_api::v1::query_response::Event as QueryEvent;
 pub use breccia_api::v1::{MissingShard, QueryColumn, QueryEnd, QueryFormat};
 
-/// A query. Its answer is a stream of rows, or of all that a node says of them.
+/// An SQL query. Its result is available as a stream of rows, or as a stream of all events.
 #[derive(Debug, Clone)]
 pub struct Query {
     message: v1::QueryRequest,
@@ -24,8 +24,8 @@ pub struct Query {
 impl ReadOperation for Query {}
 
 impl Client {
-    /// Asks a query over the tables: one statement that reads. Shards filter and aggregate what
-    /// they hold, and the node that is asked does the rest.
+    /// Runs one read-only SQL statement. Shards filter and aggregate their own rows, and the node
+    /// that receives the query does the rest.
     ///
     /// ```no_run
     /// # async fn example(client: breccia_client::Client) -> Result<(), breccia_client::Error> {
@@ -52,25 +52,27 @@ impl Client {
 }
 
 impl Request<Query> {
-    /// Fails at a row that is not as its table declares it; by default such rows are left out
-    /// where the query needs what does not fit.
+    /// Fails the query if a row does not match the columns that its table declares. By default,
+    /// such a row is left out if the query needs the part that does not match.
     pub const fn strict(mut self) -> Self {
         self.operation.message.strict = true;
         self
     }
 
-    /// Answers without shards that cannot be read before the deadline. [`QueryEnd`] names them.
+    /// Allows a result without the shards that cannot be read before the deadline. [`QueryEnd`]
+    /// lists those shards.
     pub const fn allow_partial(mut self) -> Self {
         self.operation.message.allow_partial = true;
         self
     }
 
-    /// The rows one by one, each read from a JSON object: as a struct with a field for each
-    /// column, or as a `serde_json::Value`.
+    /// Streams the rows, each deserialized from a JSON object. `T` can be a struct with a field for
+    /// each column, or `serde_json::Value`.
     ///
     /// # Errors
-    /// Those of [`Error`], [`Error::OutcomeUnknown`] excepted. An error may come after rows,
-    /// which are not all then. [`Error::UnfitRow`] if a row is no `T`; the others follow.
+    /// Any [`Error`] except [`Error::OutcomeUnknown`]. An error can follow some rows, which are
+    /// then incomplete. A row that cannot be deserialized into `T` yields [`Error::UnfitRow`], and
+    /// the stream continues with the next row.
     pub fn rows<T: DeserializeOwned + Send + 'static>(
         self,
     ) -> BoxStream<'static, Result<T, Error>> {
@@ -83,11 +85,12 @@ impl Request<Query> {
         rows.try_flatten().boxed()
     }
 
-    /// All that the node says: the columns, pieces of the rows in this format, how far it is,
-    /// and at last what was read for the answer.
+    /// Streams all events of the query: the columns, chunks of rows in this format, progress, and
+    /// finally the query's statistics.
     ///
     /// # Errors
-    /// As those of [`Request::rows`].
+    /// Any [`Error`] except [`Error::OutcomeUnknown`]. An error can follow some rows, which are
+    /// then incomplete.
     pub fn events(mut self, format: QueryFormat) -> BoxStream<'static, Result<QueryEvent, Error>> {
         self.operation.message.set_format(format);
         let (caller, message) = (self.caller, self.operation.message);

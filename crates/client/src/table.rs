@@ -1,4 +1,4 @@
-//! A table, and what can be asked of its rows.
+//! A handle to a table, with the operations on its rows.
 
 use std::sync::Arc;
 
@@ -21,14 +21,15 @@ use crate::scan::Scan;
 use crate::tables::TableDescription;
 use crate::write::{CompareAndSet, Delete, Merge, Put};
 
-/// A table, opened by [`Client::table`](crate::Client::table). Clones are the same table.
+/// A handle to a table, returned by [`Client::table`](crate::Client::table). Clones refer to the
+/// same table.
 ///
-/// Stays good when the table is dropped and another of its name created. Keys have at most
-/// 65,535 bytes, values at most 64 MiB.
+/// The handle remains valid if the table is dropped and created again under the same name. Keys are
+/// limited to 65,535 bytes, and values to 64 MiB.
 ///
 /// # Errors
-/// Every request can fail as [`Error`](crate::Error) says; a node's refusals are named by
-/// [`Code`](crate::Code).
+/// Every request can fail with an [`Error`](crate::Error). [`Code`](crate::Code) lists the reasons
+/// for which a node rejects a request.
 #[derive(Debug, Clone)]
 pub struct Table {
     cluster: Arc<Cluster>,
@@ -40,13 +41,13 @@ impl Table {
         Self { cluster, description: Arc::new(description) }
     }
 
-    /// The table as it was described when it was opened.
+    /// Returns the table's description from the time when it was opened.
     #[must_use]
     pub fn description(&self) -> &TableDescription {
         &self.description
     }
 
-    /// Reads one row. Answers `None` if there is none.
+    /// Reads one row. Returns `None` if the row does not exist.
     ///
     /// ```no_run
     /// # async fn example(table: breccia_client::Table) -> Result<(), breccia_client::Error> {
@@ -55,7 +56,7 @@ impl Table {
     /// use breccia_client::Consistency;
     ///
     /// let row = table.get("alice").deadline(Duration::from_millis(200)).await?;
-    /// // From any replica that lacks only what was acknowledged in the last five seconds.
+    /// // Read from any replica that is at most five seconds behind.
     /// let consistency = Consistency::Stale { max: Duration::from_secs(5) };
     /// let row = table.get("alice").consistency(consistency).await?;
     /// # Ok(())
@@ -67,9 +68,10 @@ impl Table {
         self.request(Get { slot, message })
     }
 
-    /// Reads up to 100,000 rows, of up to 64 MiB on each node: those of one leader together,
-    /// those of several at the same time. Answers one entry per key, in the order of the
-    /// keys. Each row is read linearizably; together they are no snapshot.
+    /// Reads up to 100,000 rows, and up to 64 MiB from each node. Keys with the same leader are
+    /// read together, and different leaders are queried concurrently. Returns one entry per key, in
+    /// the order of the keys. Each read is linearizable by default, but the rows are not read from
+    /// a single snapshot.
     ///
     /// ```no_run
     /// # async fn example(table: breccia_client::Table) -> Result<(), breccia_client::Error> {
@@ -103,7 +105,7 @@ impl Table {
         self.request(History { slot, message })
     }
 
-    /// Reads rows in key order over all shards.
+    /// Reads rows in key order across all shards.
     ///
     /// ```no_run
     /// # async fn example(table: breccia_client::Table) -> Result<(), breccia_client::Error> {
@@ -121,9 +123,9 @@ impl Table {
         self.request(Scan { message, rows_max: None })
     }
 
-    /// Reduces all rows to one value, where they are: `count`, `merge` (the states of a monoid
-    /// table), a monoid such as `sum:f64`, `top:5` or `quantiles`, or `fn:` and the name of a
-    /// reduce function.
+    /// Reduces all rows to one value, on the nodes that store them. The reduction is `count`,
+    /// `merge` (for the states of a monoid table), a monoid such as `sum:f64`, `top:5` or
+    /// `quantiles`, or `fn:` followed by the name of a reduce function.
     ///
     /// ```no_run
     /// # async fn example(flights: breccia_client::Table) -> Result<(), breccia_client::Error> {
@@ -138,8 +140,8 @@ impl Table {
         self.request(Reduce { message })
     }
 
-    /// Calls a read or write function with at least one key. All keys must be of one slot.
-    /// Answers what the function returned; if it fails, nothing is written.
+    /// Calls a read or write function with at least one key. All keys must be in the same slot.
+    /// Returns the function's result. If the function fails, nothing is written.
     ///
     /// ```no_run
     /// # async fn example(visitors: breccia_client::Table) -> Result<(), breccia_client::Error> {
@@ -160,9 +162,10 @@ impl Table {
         self.request(CallFunction { slot, message })
     }
 
-    /// Writes many rows, each by itself: one that is refused does not stop the others. Items of
-    /// 100 to 10,000 rows, up to 1 MiB, travel best. They are read no faster than they are
-    /// written, and sent once: after an error some may have been written.
+    /// Writes many rows, each separately, so that a rejected row does not stop the others. Stream
+    /// items of 100 to 10,000 rows and up to 1 MiB give the best throughput. The stream is read no
+    /// faster than its rows are written. Rows are sent only once, and after an error, some of them
+    /// may have been written.
     ///
     /// ```no_run
     /// # async fn example(table: breccia_client::Table) -> Result<(), breccia_client::Error> {
@@ -171,7 +174,7 @@ impl Table {
     ///
     /// let rows = (0..1_000_000).map(|n| ImportRow::put(n.to_string(), "{}"));
     /// let imported = table.import(stream::iter(rows).chunks(1_000)).await?;
-    /// println!("{} written, {} refused", imported.rows_written, imported.rows_failed);
+    /// println!("{} written, {} rejected", imported.rows_written, imported.rows_failed);
     /// # Ok(())
     /// # }
     /// ```
@@ -184,8 +187,8 @@ impl Table {
         self.request(Count { message: v1::CountRequest { table: self.name() } })
     }
 
-    /// Writes a row, or a version of it. Answers the instant at which it was written. In a
-    /// monoid table the value is an operand as text, which replaces the state.
+    /// Writes a row, or a version of a row, and returns the timestamp of the write. For a monoid
+    /// table, the value is an operand as text, which replaces the state.
     ///
     /// ```no_run
     /// # async fn example(table: breccia_client::Table) -> Result<(), breccia_client::Error> {
@@ -199,22 +202,22 @@ impl Table {
         self.put_content(key, put_request::Content::Value(value.into()))
     }
 
-    /// Writes a row of a monoid table: an encoded state, as [`Row::value`](crate::Row::value)
-    /// has it, which replaces the state.
+    /// Replaces the state of a row in a monoid table with an encoded state, as in
+    /// [`Row::value`](crate::Row::value).
     pub fn put_state(&self, key: impl AsRef<[u8]>, state: impl Into<Bytes>) -> Request<Put> {
         self.put_content(key, put_request::Content::EncodedState(state.into()))
     }
 
-    /// Removes a row. Answers whether there was one. In a versioned table the history before
-    /// it stays readable.
+    /// Deletes a row, and returns whether it existed. In a versioned table, its earlier history
+    /// remains readable.
     pub fn delete(&self, key: impl AsRef<[u8]>) -> Request<Delete> {
         let (slot, key) = self.slot_and_key(key);
         let message = v1::DeleteRequest { table: self.name(), key, ..Default::default() };
         self.request(Delete { slot, message })
     }
 
-    /// Writes `new` (`None`: removes the row) if the row's value is `expected` (`None`: if
-    /// there is no row). Answers what was found.
+    /// Writes `new` if the row's value is `expected`, and returns the outcome. If `expected` is
+    /// `None`, the row must not exist. If `new` is `None`, the row is deleted.
     ///
     /// ```no_run
     /// # async fn example(table: breccia_client::Table) -> Result<(), breccia_client::Error> {
@@ -222,7 +225,7 @@ impl Table {
     ///
     /// match table.compare_and_set("lock", None, Some("mine".into())).await? {
     ///     Swap::Done => println!("locked"),
-    ///     Swap::Refused { actual } => println!("{actual:?} has it"),
+    ///     Swap::Refused { actual } => println!("locked by {actual:?}"),
     /// }
     /// # Ok(())
     /// # }
@@ -239,8 +242,8 @@ impl Table {
         self.request(CompareAndSet { slot, message })
     }
 
-    /// Merges an operand into a row of a monoid table: text such as `1.5`; which texts fit is
-    /// the monoid's choice. Answers the instant at which it was merged.
+    /// Merges an operand into a row of a monoid table, and returns the timestamp of the merge. The
+    /// operand is text such as `1.5`; the table's monoid determines which operands are valid.
     ///
     /// ```no_run
     /// # async fn example(visits: breccia_client::Table) -> Result<(), breccia_client::Error> {
@@ -252,15 +255,14 @@ impl Table {
         self.merge_content(key, merge_request::Content::Operand(operand.into()))
     }
 
-    /// Merges an encoded state, as [`Row::value`](crate::Row::value) has it, into a row of a
-    /// monoid table.
+    /// Merges an encoded state, as in [`Row::value`](crate::Row::value), into a row of a monoid
+    /// table.
     pub fn merge_state(&self, key: impl AsRef<[u8]>, state: impl Into<Bytes>) -> Request<Merge> {
         self.merge_content(key, merge_request::Content::EncodedOperand(state.into()))
     }
 
-    /// Applies up to 100,000 commands, of up to 64 MiB of keys and values, together or not at
-    /// all. Their keys must have the same partition key. Answers one [`Reply`](crate::Reply)
-    /// per command, in order.
+    /// Atomically applies up to 100,000 commands, with up to 64 MiB of keys and values. All keys
+    /// must have the same partition key. Returns one [`Reply`](crate::Reply) per command, in order.
     ///
     /// ```no_run
     /// # async fn example(carts: breccia_client::Table) -> Result<(), breccia_client::Error> {
@@ -272,7 +274,7 @@ impl Table {
     ///     Command::put("7/receipt", "a receipt"),
     /// ]);
     /// match paid.await {
-    ///     Err(error) if error.code() == Some(Code::GuardFailed) => println!("was not open"),
+    ///     Err(error) if error.code() == Some(Code::GuardFailed) => println!("cart not open"),
     ///     other => drop(other?),
     /// }
     /// # Ok(())

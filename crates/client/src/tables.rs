@@ -1,4 +1,4 @@
-//! What asks for tables, and changes which there are.
+//! The operations that open, list, create, change and drop tables.
 
 use breccia_api::v1;
 
@@ -7,7 +7,7 @@ use crate::request::{Caller, Operation, ReadOperation};
 use crate::retry::Repetition;
 use crate::table::Table;
 
-/// A table as the cluster describes it.
+/// The id, name and options of a table.
 pub type TableDescription = breccia_types::Table;
 
 fn described(table: v1::Table) -> Result<TableDescription, Error> {
@@ -34,7 +34,7 @@ impl Operation for OpenTable {
     }
 }
 
-/// Lists all tables, by name.
+/// Lists all tables, sorted by name.
 #[derive(Debug, Clone)]
 pub struct ListTables;
 
@@ -70,7 +70,7 @@ impl Operation for CreateTable {
     }
 }
 
-/// Drops a table with all its rows.
+/// Drops a table and all its rows.
 #[derive(Debug, Clone)]
 pub struct DropTable {
     pub(crate) message: v1::DropTableRequest,
@@ -87,7 +87,7 @@ impl Operation for DropTable {
     }
 }
 
-/// Notes which columns the JSON values of a table have, and how its keys are made.
+/// Declares the columns of a table's JSON values, and the template for its keys.
 #[derive(Debug, Clone)]
 pub struct SetColumns {
     pub(crate) message: v1::SetColumnsRequest,

@@ -1,4 +1,4 @@
-//! Which certificates the client accepts from nodes.
+//! Verifies the TLS certificates of nodes.
 
 use std::error::Error as _;
 use std::io;
@@ -14,7 +14,7 @@ use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, Sign
 use tonic::Status;
 use tonic::transport::{self, Certificate, ClientTlsConfig, Endpoint};
 
-/// How nodes prove who they are.
+/// The certificates with which the client authenticates nodes.
 #[derive(Debug, Clone)]
 pub(crate) struct Trust {
     config: ClientTlsConfig,
@@ -22,12 +22,12 @@ pub(crate) struct Trust {
 }
 
 impl Trust {
-    /// By the certificates that the system trusts.
+    /// Trusts the system's certificates.
     pub(crate) fn of_system() -> Self {
         Self { config: ClientTlsConfig::new().with_native_roots(), verifier: None }
     }
 
-    /// By these certificates. If they cannot be read, tonic reports that when it connects.
+    /// Trusts these certificates. If they cannot be parsed, tonic reports that when it connects.
     pub(crate) fn of_pem(pem: &[u8]) -> Self {
         let (config, verifier) = (ClientTlsConfig::new(), Verifier::new(pem).map(Arc::new));
         match verifier {
@@ -124,7 +124,7 @@ macro_rules! reissue {
     };
 }
 
-/// What to do, if a connection failed because of the kind of the node's certificate.
+/// Returns advice if a connection failed because of the kind of the node's certificate.
 pub(crate) fn certificate_advice(status: &Status) -> Option<&'static str> {
     let mut causes = std::iter::successors(status.source(), |&error| error.source());
     let error: &Error =
@@ -134,7 +134,7 @@ pub(crate) fn certificate_advice(status: &Status) -> Option<&'static str> {
     } else if has_no_names(error) {
         Some(reissue!("the node's certificate has no subjectAltName"))
     } else if is_fault(error, "UnsupportedCertVersion") {
-        Some(reissue!("the node's certificate is of X.509 version 1"))
+        Some(reissue!("the node's certificate is X.509 version 1"))
     } else {
         None
     }

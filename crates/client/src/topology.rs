@@ -1,14 +1,14 @@
-//! Which node leads which slot, and whom to ask. Pure.
+//! Maps slots to their leaders, and chooses the node for a request. This module performs no I/O.
 
 use std::sync::Arc;
 
 use breccia_api::v1;
 use breccia_types::{ShardId, Slot};
 
-/// A node's `host:port` of gRPC.
+/// The gRPC address of a node, as `host:port`.
 pub(crate) type Address = Arc<str>;
 
-/// Whom a request is best sent to.
+/// The preferred recipient of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Target {
     /// Any node.
@@ -19,13 +19,13 @@ pub(crate) enum Target {
     Replica(Slot),
 }
 
-/// The cluster as one of its nodes last described it. It may be outdated: any node answers
-/// any request, so a wrong guess costs a hop between nodes and nothing else.
+/// The cluster as one of its nodes last described it. The description may be outdated, but any node
+/// can serve any request, so a wrong guess costs only a hop between nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Topology {
-    /// The nodes that answered.
+    /// The reachable nodes.
     nodes: Vec<Address>,
-    /// By first slot.
+    /// The shards, sorted by first slot.
     shards: Vec<Shard>,
 }
 
@@ -79,9 +79,9 @@ impl Topology {
         &self.nodes
     }
 
-    /// The node to ask: the target, or else any node, or else one of the addresses that the
-    /// client was given. Nodes that `is_doubtful` names come last; `draw` decides among
-    /// equals.
+    /// Chooses a node: the target, or else any node, or else one of the addresses that the client
+    /// was given. Nodes for which `is_doubtful` is true come last. `draw` is a random number that
+    /// breaks ties.
     pub(crate) fn choose(
         &self,
         target: Target,

@@ -10,8 +10,8 @@ use crate::error::Error;
 use crate::request::{Caller, Operation, Request, WriteOperation};
 use crate::row::Swap;
 
-/// Writes a row, or a version of it. Answers the instant at which it was written, which is
-/// the version in a versioned table.
+/// Writes a row, or a version of a row. Returns the timestamp of the write, which is the version in
+/// a versioned table.
 #[derive(Debug, Clone)]
 pub struct Put {
     pub(crate) slot: Slot,
@@ -33,27 +33,27 @@ impl Operation for Put {
 }
 
 impl Request<Put> {
-    /// How long the row lives, in whole milliseconds, rounded up; by default as long as the
-    /// table says. Plain tables only.
+    /// Sets the row's time to live, rounded up to whole milliseconds. The default is the table's
+    /// time to live. Plain tables only.
     pub fn ttl(self, ttl: Duration) -> Self {
         self.expiry(Expiry::After(ttl))
     }
 
-    /// When the row expires; by default as the table says. Plain tables only.
+    /// Sets when the row expires. By default, the table's time to live applies. Plain tables only.
     pub fn expiry(mut self, expiry: Expiry) -> Self {
         self.operation.message.expiry = Some(expiry.into());
         self
     }
 
-    /// The version's instant, in a versioned table; now by default. A second write at the same
-    /// instant replaces the first.
+    /// Sets the timestamp of the version in a versioned table. The default is the current time. A
+    /// second write with the same timestamp replaces the first.
     pub const fn version(mut self, instant: Timestamp) -> Self {
         self.operation.message.version_micros = Some(instant.as_micros());
         self
     }
 }
 
-/// Removes a row. Answers whether there was one.
+/// Deletes a row. Returns whether the row existed.
 #[derive(Debug, Clone)]
 pub struct Delete {
     pub(crate) slot: Slot,
@@ -75,14 +75,15 @@ impl Operation for Delete {
 }
 
 impl Request<Delete> {
-    /// From which instant on the row is absent, in a versioned table; now by default.
+    /// Sets the timestamp from which the row is deleted in a versioned table. The default is the
+    /// current time.
     pub const fn version(mut self, instant: Timestamp) -> Self {
         self.operation.message.version_micros = Some(instant.as_micros());
         self
     }
 }
 
-/// Writes a row if it is as expected. Answers what was found.
+/// Writes a row if it has the expected value. Returns the outcome.
 #[derive(Debug, Clone)]
 pub struct CompareAndSet {
     pub(crate) slot: Slot,
@@ -104,19 +105,20 @@ impl Operation for CompareAndSet {
 }
 
 impl Request<CompareAndSet> {
-    /// As that of a put.
+    /// Sets the row's time to live, rounded up to whole milliseconds. The default is the table's
+    /// time to live. Plain tables only.
     pub fn ttl(self, ttl: Duration) -> Self {
         self.expiry(Expiry::After(ttl))
     }
 
-    /// As that of a put.
+    /// Sets when the row expires. By default, the table's time to live applies. Plain tables only.
     pub fn expiry(mut self, expiry: Expiry) -> Self {
         self.operation.message.expiry = Some(expiry.into());
         self
     }
 }
 
-/// Merges an operand into a row of a monoid table. Answers the instant at which it was merged.
+/// Merges an operand into a row of a monoid table. Returns the timestamp of the merge.
 #[derive(Debug, Clone)]
 pub struct Merge {
     pub(crate) slot: Slot,
