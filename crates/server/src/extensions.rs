@@ -1,4 +1,4 @@
-//! What the front ends need of a node beyond what every node has.
+//! Optional features that the front ends add to a node: SQL, functions and custom services.
 
 use breccia_node::{Node, NodeConfig};
 use breccia_toolkit::{Calls, Services};
@@ -6,16 +6,16 @@ use breccia_types::RequestError;
 #[cfg(feature = "functions")]
 use {breccia_functions::Modules, std::sync::Arc};
 
-/// What the front ends need of a node beyond what every node has: the stages of queries, and
-/// the functions of users. Every node of a cluster had better be opened with it. Cheap to
-/// clone; each node has its own.
+/// Optional features that the front ends add to a node: SQL query stages, user-defined functions
+/// and custom services. Every node of a cluster should be opened with the same extensions. Each
+/// node has its own instance, which is cheap to clone.
 #[derive(Clone, Default)]
 pub struct Extensions {
     #[cfg(feature = "functions")]
     modules: Arc<Modules>,
-    /// Those of the program, if it has any.
+    /// The application's own services, if it has any.
     services: Option<Services>,
-    /// The program's own page, in HTML.
+    /// The application's HTML page.
     pub(crate) page: Option<&'static str>,
 }
 
@@ -26,32 +26,34 @@ impl std::fmt::Debug for Extensions {
 }
 
 impl Extensions {
-    /// With the modules that a node keeps compiled, for a program that calls functions itself.
+    /// Creates extensions that share a cache of compiled modules, for an application that also
+    /// calls functions directly.
     #[cfg(feature = "functions")]
     #[must_use]
     pub const fn with_modules(modules: Arc<Modules>) -> Self {
         Self { modules, services: None, page: None }
     }
 
-    /// The same with a program's own services.
+    /// Adds the application's own services.
     #[must_use]
     pub fn with_services(self, services: Services) -> Self {
         Self { services: Some(services), ..self }
     }
 
-    /// The same with a program's own page, in HTML, which is shown at `/`.
+    /// Sets the HTML page that is served at `/`.
     #[must_use]
     pub fn with_page(self, page: Option<&'static str>) -> Self {
         Self { page, ..self }
     }
 
-    /// Whether the program has services of its own.
+    /// Whether the application has services of its own.
     #[must_use]
     pub fn has_services(&self) -> bool {
         self.services.as_ref().is_some_and(|services| !services.is_empty())
     }
 
-    /// Opens the program's own services on a node that was opened with this: makes their tables.
+    /// Opens the application's services and creates their tables. The node must have been opened
+    /// with these extensions.
     ///
     /// # Errors
     /// As [`Services::open`].
@@ -62,12 +64,12 @@ impl Extensions {
         }
     }
 
-    /// The program's own services.
+    /// Returns a handle for calling the application's services.
     pub(crate) fn services(&self, node: Node) -> Calls {
         self.services.clone().unwrap_or_default().calls(node)
     }
 
-    /// Adds what is needed to what a node is opened with.
+    /// Registers the extensions in the configuration of a node, before the node is opened.
     pub fn extend(&self, config: &mut NodeConfig) {
         if let Some(services) = &self.services {
             services.extend(config);
@@ -87,7 +89,7 @@ impl Extensions {
         }
     }
 
-    /// The functions as front ends call them.
+    /// Returns the handle through which front ends call functions.
     #[cfg(feature = "functions")]
     pub(crate) fn functions(&self, node: Node) -> breccia_functions::Functions {
         breccia_functions::Functions::new(node, Arc::clone(&self.modules))

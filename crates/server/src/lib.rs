@@ -1,5 +1,5 @@
-//! The front ends of a node: each decodes its protocol into the request vocabulary of
-//! `breccia-types`, asks the node, and encodes the answer.
+//! The front ends of a node. Each decodes its protocol into the request types of `breccia-types`,
+//! calls the node, and encodes the response.
 
 pub mod http;
 pub mod resp;

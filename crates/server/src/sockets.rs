@@ -1,4 +1,4 @@
-//! Accepts the connections of clients, whatever protocol they speak.
+//! Accepts and limits client connections, for any protocol.
 
 use std::io;
 use std::net::SocketAddr;
@@ -27,7 +27,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) struct Port {
     listener: TcpListener,
     counts: Arc<ConnectionCounts>,
-    /// What a client receives when it is rejected.
+    /// The bytes that a rejected client receives.
     rejection: &'static [u8],
     last_warning: Option<Instant>,
 }
@@ -95,7 +95,7 @@ impl Port {
             };
             match set_up(&stream) {
                 Ok(()) => return Some(Accepted { stream, peer, slot }),
-                Err(error) => tracing::debug!(%peer, %error, "a connection broke during setup"),
+                Err(error) => tracing::debug!(%peer, %error, "a connection failed during setup"),
             }
         }
     }

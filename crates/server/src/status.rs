@@ -1,27 +1,27 @@
-//! The one table that says what each error is in gRPC and in HTTP.
+//! The table that maps each error to its gRPC and HTTP status.
 
 use axum::http::StatusCode;
 use breccia_types::{Actor, RequestError};
 use tonic::Code;
 
-/// What an error is called in each protocol.
+/// The status of an error in each protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Codes {
     /// The status of a gRPC call.
     pub grpc: Code,
     /// The status of an HTTP response.
     pub http: StatusCode,
-    /// A few words that are the same for each error of its kind.
+    /// A short summary that is the same for all errors with this code.
     pub title: &'static str,
 }
 
-/// What it is called in each protocol if more is asked for than there is room for.
+/// The status of a request that the node has no capacity for.
 pub const BUSY: Codes =
     Codes { grpc: Code::ResourceExhausted, http: StatusCode::SERVICE_UNAVAILABLE, title: "Busy" };
-/// The name of [`BUSY`] for programs, as [`RequestError::code`] has it.
+/// The error code of [`BUSY`], as [`RequestError::code`] returns it.
 pub const BUSY_CODE: &str = "busy";
 
-/// What this error is called in each protocol.
+/// Returns the status of an error in each protocol.
 #[must_use]
 pub fn codes_of(error: &RequestError) -> Codes {
     use Code::{
@@ -41,7 +41,7 @@ pub fn codes_of(error: &RequestError) -> Codes {
         E::ValueTooLong { .. } => (InvalidArgument, Http::PAYLOAD_TOO_LARGE, "Value too long"),
         E::BatchTooLarge { .. } => (InvalidArgument, Http::PAYLOAD_TOO_LARGE, "Batch too large"),
         E::TooManyKeys { .. } => (InvalidArgument, Http::BAD_REQUEST, "Too many keys"),
-        E::CrossSlot => (InvalidArgument, Http::BAD_REQUEST, "Keys of several slots"),
+        E::CrossSlot => (InvalidArgument, Http::BAD_REQUEST, "Keys in different slots"),
         E::InvalidOperand { .. } => (InvalidArgument, Http::BAD_REQUEST, "Invalid operand"),
         E::InvalidCursor => (InvalidArgument, Http::BAD_REQUEST, "Invalid cursor"),
         E::InvalidArgument { .. } => (InvalidArgument, Http::BAD_REQUEST, "Invalid argument"),
@@ -67,7 +67,7 @@ pub fn codes_of(error: &RequestError) -> Codes {
         E::ShardUnavailable { .. } => (Unavailable, Http::SERVICE_UNAVAILABLE, "Shard unavailable"),
         E::ShuttingDown => (Unavailable, Http::SERVICE_UNAVAILABLE, "Shutting down"),
         E::DeadlineExceeded => (DeadlineExceeded, Http::GATEWAY_TIMEOUT, "Deadline exceeded"),
-        // Not `Unavailable` or 503: libraries send those again by themselves.
+        // Not `Unavailable` or 503, because client libraries retry those automatically.
         E::OutcomeUnknown { .. } => (Unknown, Http::BAD_GATEWAY, "Outcome unknown"),
         E::Storage { .. } => (Internal, Http::INTERNAL_SERVER_ERROR, "Storage failed"),
         _ => (Internal, Http::INTERNAL_SERVER_ERROR, "Internal error"),
@@ -75,7 +75,7 @@ pub fn codes_of(error: &RequestError) -> Codes {
     Codes { grpc, http, title }
 }
 
-/// Who must act, as programs read it.
+/// Returns the machine-readable name of an actor.
 #[must_use]
 pub const fn actor_name(actor: Actor) -> &'static str {
     match actor {

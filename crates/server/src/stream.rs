@@ -1,4 +1,4 @@
-//! A client's connection: plain text or TLS on one port, as its first byte says.
+//! A client connection. One port serves both plain text and TLS, told apart by the first byte.
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -19,30 +19,30 @@ use tokio_rustls::{Accept, TlsAcceptor};
 
 use crate::tls::{self, Certificate};
 
-/// How long a client may take to agree on keys.
+/// How long a TLS handshake may take.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
 /// How often a silent plain-text connection from another machine checks whether TLS has become
 /// required. After that it has the same time to send the responses that are in flight.
 const PLAIN_TEXT_CHECK: Duration = Duration::from_secs(1);
-/// The first byte of TLS: a record of a handshake. No command of Redis and no request of HTTP begins so.
+/// The first byte of a TLS handshake record. No Redis command or HTTP request starts with it.
 const HANDSHAKE: u8 = 0x16;
 
-/// A fatal alert of TLS, "handshake failure": the answer of a node that has no certificate.
+/// The fatal TLS alert "handshake failure", which a node without a certificate sends.
 const NO_CERTIFICATE: &[u8] = &[0x15, 3, 3, 0, 2, 2, 40];
 
-/// How a port speaks TLS.
+/// The TLS settings of a port.
 pub(crate) struct Tls {
-    /// Without it the cluster's CA gives one, once there is a CA.
+    /// The configured certificate. Without one, the cluster's CA issues one, once there is a CA.
     own: Option<Certificate>,
     protocols: &'static [&'static [u8]],
     node: Node,
-    /// What clients of other machines get that do not, if the cluster asks who they are.
+    /// The bytes that remote plain-text clients receive if the cluster requires TLS.
     refusal: &'static [u8],
 }
 
-/// A connection of a client.
+/// A client connection.
 pub(crate) struct Stream {
-    state: State,
+    state: StreamState,
     /// Present if the connection is in plain text and from another machine.
     remote_plain_text: Option<RemotePlainText>,
 }
@@ -54,8 +54,8 @@ struct RemotePlainText {
     is_forbidden: bool,
 }
 
-enum State {
-    /// Nothing has come yet.
+enum StreamState {
+    /// No input has arrived yet.
     New(TcpStream, Arc<Tls>),
     Handshake(Pin<Box<Timeout<Accept<TcpStream>>>>),
     Plain(TcpStream),
@@ -64,7 +64,7 @@ enum State {
 }
 
 impl Tls {
-    /// Speaks it with clients of one of these protocols.
+    /// Creates the settings of a port that offers these ALPN protocols.
     pub(crate) const fn new(
         own: Option<Certificate>,
         protocols: &'static [&'static [u8]],
@@ -122,14 +122,14 @@ impl RemotePlainText {
 impl Stream {
     /// A connection that has just been accepted.
     pub(crate) fn new(stream: TcpStream, tls: &Arc<Tls>) -> Self {
-        Self { state: State::New(stream, Arc::clone(tls)), remote_plain_text: None }
+        Self { state: StreamState::New(stream, Arc::clone(tls)), remote_plain_text: None }
     }
 
     /// The TCP socket, once the connection is established.
     pub(crate) fn socket(&self) -> Option<&TcpStream> {
         match &self.state {
-            State::Plain(stream) => Some(stream),
-            State::Tls(stream) => Some(stream.get_ref().0),
+            StreamState::Plain(stream) => Some(stream),
+            StreamState::Tls(stream) => Some(stream.get_ref().0),
             _ => None,
         }
     }
@@ -139,18 +139,20 @@ impl Stream {
         self.remote_plain_text.as_mut().map_or(Ok(true), |plain| plain.poll_allowed(context))
     }
 
-    /// Waits until it is known what the client speaks.
+    /// Waits for the client's first byte and, for TLS, for the handshake.
     fn poll_begun(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
             match &mut self.state {
-                State::Plain(_) | State::Tls(_) => return Poll::Ready(Ok(())),
-                State::Refused => return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into())),
-                State::Handshake(handshake) => {
-                    let agreed = ready!(handshake.as_mut().poll(context));
-                    self.state = State::Refused;
-                    self.state = State::Tls(Box::new(agreed??));
+                StreamState::Plain(_) | StreamState::Tls(_) => return Poll::Ready(Ok(())),
+                StreamState::Refused => {
+                    return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
                 }
-                State::New(stream, _) => {
+                StreamState::Handshake(handshake) => {
+                    let agreed = ready!(handshake.as_mut().poll(context));
+                    self.state = StreamState::Refused;
+                    self.state = StreamState::Tls(Box::new(agreed??));
+                }
+                StreamState::New(stream, _) => {
                     let mut first = [0];
                     ready!(stream.poll_peek(context, &mut ReadBuf::new(&mut first)))?;
                     self.begin(first == [HANDSHAKE]);
@@ -160,15 +162,17 @@ impl Stream {
     }
 
     fn begin(&mut self, is_tls: bool) {
-        let State::New(stream, tls) = std::mem::replace(&mut self.state, State::Refused) else {
+        let StreamState::New(stream, tls) =
+            std::mem::replace(&mut self.state, StreamState::Refused)
+        else {
             return;
         };
         if is_tls && let Some(acceptor) = tls.acceptor_for(&stream) {
             let handshake = timeout(HANDSHAKE_MAX, acceptor.accept(stream));
-            self.state = State::Handshake(Box::pin(handshake));
+            self.state = StreamState::Handshake(Box::pin(handshake));
         } else if is_tls || (is_remote(&stream) && tls.is_required()) {
-            // What is not read would have the system drop the answer. The rest never waits: a new connection's
-            // send buffer is empty.
+            // Unread input would make the operating system discard the response. The write never
+            // blocks, because a new connection's send buffer is empty.
             let _read = stream.try_read(&mut [0; 4 << 10]);
             let _sent = stream.try_write(if is_tls { NO_CERTIFICATE } else { tls.refusal });
         } else {
@@ -177,7 +181,7 @@ impl Stream {
                 check: Box::pin(sleep(PLAIN_TEXT_CHECK)),
                 is_forbidden: false,
             });
-            self.state = State::Plain(stream);
+            self.state = StreamState::Plain(stream);
         }
     }
 }
@@ -185,7 +189,7 @@ impl Stream {
 impl breccia_redis::front::Stream for Stream {
     fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         match &self.state {
-            State::Plain(stream) => match stream.try_write(bytes) {
+            StreamState::Plain(stream) => match stream.try_write(bytes) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(0),
                 sent => sent,
             },
@@ -205,8 +209,8 @@ impl AsyncRead for Stream {
             return Poll::Pending;
         }
         match &mut self.state {
-            State::Plain(stream) => Pin::new(stream).poll_read(context, buffer),
-            State::Tls(stream) => Pin::new(stream).poll_read(context, buffer),
+            StreamState::Plain(stream) => Pin::new(stream).poll_read(context, buffer),
+            StreamState::Tls(stream) => Pin::new(stream).poll_read(context, buffer),
             _ => Poll::Ready(Ok(())),
         }
     }
@@ -221,23 +225,23 @@ impl AsyncWrite for Stream {
         ready!(self.poll_begun(context))?;
         self.poll_allowed(context)?;
         match &mut self.state {
-            State::Plain(stream) => Pin::new(stream).poll_write(context, bytes),
-            State::Tls(stream) => Pin::new(stream).poll_write(context, bytes),
+            StreamState::Plain(stream) => Pin::new(stream).poll_write(context, bytes),
+            StreamState::Tls(stream) => Pin::new(stream).poll_write(context, bytes),
             _ => Poll::Ready(Ok(0)),
         }
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.state {
-            State::Tls(stream) => Pin::new(stream).poll_flush(context),
+            StreamState::Tls(stream) => Pin::new(stream).poll_flush(context),
             _ => Poll::Ready(Ok(())),
         }
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.state {
-            State::Plain(stream) => Pin::new(stream).poll_shutdown(context),
-            State::Tls(stream) => Pin::new(stream).poll_shutdown(context),
+            StreamState::Plain(stream) => Pin::new(stream).poll_shutdown(context),
+            StreamState::Tls(stream) => Pin::new(stream).poll_shutdown(context),
             _ => Poll::Ready(Ok(())),
         }
     }
@@ -250,8 +254,8 @@ impl AsyncWrite for Stream {
         ready!(self.poll_begun(context))?;
         self.poll_allowed(context)?;
         match &mut self.state {
-            State::Plain(stream) => Pin::new(stream).poll_write_vectored(context, slices),
-            State::Tls(stream) => Pin::new(stream).poll_write_vectored(context, slices),
+            StreamState::Plain(stream) => Pin::new(stream).poll_write_vectored(context, slices),
+            StreamState::Tls(stream) => Pin::new(stream).poll_write_vectored(context, slices),
             _ => Poll::Ready(Ok(0)),
         }
     }

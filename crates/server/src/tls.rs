@@ -1,4 +1,4 @@
-//! The certificate that clients are shown.
+//! Loads and reloads the TLS certificate that is presented to clients.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -17,9 +17,9 @@ use rustls::{CertificateError as Invalid, RootCertStore, ServerConfig};
 use thiserror::Error;
 use tokio_rustls::TlsAcceptor;
 
-/// How often the files are looked at.
+/// How often the files are checked for changes.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// How long before its end a certificate is worth a warning.
+/// How long before a certificate expires a warning is logged.
 const WARNED_BEFORE: Duration = Duration::from_secs(14 * 24 * 60 * 60);
 
 /// How to replace a certificate that clients reject.
@@ -28,8 +28,8 @@ const REISSUE: &str = "create a new one with `openssl req -x509 -key tls.key -da
     -out tls.pem` (write IP:ADDRESS for an address; add `-CA ca.pem -CAkey ca.key` to sign it \
     with your CA)";
 
-/// A certificate with its key, from two PEM files that are read again when they change. Connections that are open
-/// keep what they were shown.
+/// A certificate and its key, from two PEM files that are reloaded when they change. A reload does
+/// not affect open connections.
 #[derive(Debug, Clone)]
 pub struct Certificate(Arc<Files>);
 
@@ -42,7 +42,7 @@ struct Files {
 
 #[derive(Debug)]
 struct Now {
-    /// What was read last, whether it was of use or not.
+    /// The contents that were read last, even if they were invalid.
     read: Pair,
     shown: Arc<CertifiedKey>,
 }
@@ -53,7 +53,7 @@ struct Pair {
     key: Vec<u8>,
 }
 
-/// The key is not for logs.
+/// Omits the contents, so that the key never appears in logs.
 impl std::fmt::Debug for Pair {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Pair").finish_non_exhaustive()
@@ -68,37 +68,37 @@ pub enum CertificateError {
     Read {
         /// The file.
         path: PathBuf,
-        /// Why not.
+        /// The I/O error.
         source: io::Error,
     },
-    /// A file holds something else.
-    #[error("{path} has no {wanted} in PEM form")]
+    /// A file does not contain the expected PEM data.
+    #[error("{path} has no {wanted} in PEM format")]
     Pem {
         /// The file.
         path: PathBuf,
-        /// What was looked for.
+        /// The expected kind of data.
         wanted: &'static str,
     },
-    /// Clients would refuse it.
-    #[error("{path} has expired, by the clock of this machine: renew it")]
+    /// The certificate has expired, so clients would reject it.
+    #[error("{path} has expired according to this machine's clock: renew it")]
     Expired {
         /// The file.
         path: PathBuf,
     },
-    /// The two do not belong together, or are of an unknown kind.
+    /// The certificate and the key do not match, or are of an unsupported type.
     #[error("{certificate} and {key} cannot be used together")]
     Pair {
-        /// The file of the certificate.
+        /// The certificate file.
         certificate: PathBuf,
-        /// The file of the key.
+        /// The key file.
         key: PathBuf,
-        /// Why not.
+        /// The error from rustls.
         source: rustls::Error,
     },
 }
 
 impl Certificate {
-    /// Reads a certificate, with those of its issuers behind it, and its key.
+    /// Reads a certificate, followed by those of its issuers, and its key.
     ///
     /// # Errors
     /// [`CertificateError`].
@@ -109,8 +109,8 @@ impl Certificate {
         Ok(Self(Arc::new(Files { certificate: certificate.into(), key: key.into(), now })))
     }
 
-    /// Takes up what the files hold from now on, for ever. What cannot be used, such as one new file beside an old
-    /// one, changes nothing.
+    /// Reloads the files whenever they change, and never returns. Invalid contents, such as a new
+    /// certificate with the old key, are ignored.
     pub async fn follow(self) {
         let mut told = None;
         loop {
@@ -123,17 +123,17 @@ impl Certificate {
             let again = self.clone();
             let looked = tokio::task::spawn_blocking(move || again.look()).await;
             match looked {
-                Ok(Ok(true)) => tracing::info!("new clients are shown a new certificate"),
+                Ok(Ok(true)) => tracing::info!("reloaded the certificate for new connections"),
                 Ok(Err(error)) => {
                     let error: &dyn std::error::Error = &error;
-                    tracing::warn!(error, "clients are still shown the certificate from before");
+                    tracing::warn!(error, "cannot reload the certificate; keeping the old one");
                 }
                 Ok(Ok(false)) | Err(_) => {}
             }
         }
     }
 
-    /// Whether there was another certificate.
+    /// Reloads the files, and returns whether the certificate was replaced.
     fn look(&self) -> Result<bool, CertificateError> {
         let Files { certificate, key, now } = &*self.0;
         let read = Pair::read(certificate, key)?;
@@ -142,13 +142,13 @@ impl Certificate {
         }
         let parsed = read.parse(certificate, key);
         let mut now = now.lock();
-        // It is not tried again.
+        // Invalid contents are not parsed again.
         now.read = read;
         now.shown = Arc::new(parsed?);
         Ok(true)
     }
 
-    /// Why clients may reject it, now or soon.
+    /// Why clients may reject the certificate, now or soon.
     fn warning(&self) -> Option<String> {
         let shown = self.shown();
         match (fault_after(&shown, Duration::ZERO)?, fault_after(&shown, WARNED_BEFORE)?) {
@@ -171,7 +171,8 @@ impl Certificate {
     }
 }
 
-/// What a client that trusts nobody would say after some time: it looks at the dates first.
+/// The error that a client without any trusted roots would report `time` from now. Such a client
+/// checks the dates first.
 fn fault_after(shown: &CertifiedKey, time: Duration) -> Option<Invalid> {
     let own = ParsedCertificate::try_from(shown.cert.first()?).ok()?;
     let at = UnixTime::since_unix_epoch(Duration::from_secs(UnixTime::now().as_secs()) + time);
@@ -181,7 +182,8 @@ fn fault_after(shown: &CertifiedKey, time: Duration) -> Option<Invalid> {
     }
 }
 
-/// Whether it names no host or address, other than in its subject, which many clients ignore.
+/// Whether the certificate names no host or address except in its subject, which many clients
+/// ignore.
 fn has_no_names(shown: &CertifiedKey) -> bool {
     let own = shown.cert.first().and_then(|own| ParsedCertificate::try_from(own).ok());
     let any = ServerName::from(Ipv4Addr::UNSPECIFIED);
@@ -192,7 +194,7 @@ fn has_no_names(shown: &CertifiedKey) -> bool {
     )
 }
 
-/// Whether a certificate is of X.509 version 1, which rustls cannot parse. It has no variant for
+/// Whether a certificate is X.509 version 1, which rustls cannot parse. rustls has no variant for
 /// this error.
 fn is_version_1(certificate: &CertificateDer<'_>) -> bool {
     matches!(
@@ -202,7 +204,7 @@ fn is_version_1(certificate: &CertificateDer<'_>) -> bool {
     )
 }
 
-/// What begins one connection, with a client that speaks one of these protocols.
+/// Builds the acceptor for one connection, which offers these ALPN protocols.
 pub(crate) fn acceptor(
     shown: Arc<CertifiedKey>,
     protocols: &[&[u8]],
@@ -211,7 +213,7 @@ pub(crate) fn acceptor(
     let config = config.with_safe_default_protocol_versions()?.with_no_client_auth();
     let mut config = config.with_cert_resolver(Arc::new(SingleCertAndKey::from(shown)));
     config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
-    // No session is resumed: each client sees the certificate of the moment.
+    // Sessions are never resumed, so each client sees the current certificate.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(TlsAcceptor::from(Arc::new(config)))

@@ -1,4 +1,4 @@
-//! Who sends a request: as HTTP says it, in the header `authorization`.
+//! Authenticates requests by their `authorization` header, and checks the permissions of routes.
 
 mod origin;
 
@@ -17,10 +17,10 @@ use breccia_types::{AccessMode, RequestError, Right};
 
 use super::app::App;
 use super::grpc;
-use super::listener::Origin;
+use super::listener::ClientAddress;
 use super::rest::Problem;
 
-/// What load balancers ask without a name.
+/// Path prefixes that need no credentials, because load balancers send none.
 const FOR_ANYBODY: [&str; 2] = ["/health/", "/grpc.health.v1.Health/"];
 /// grpcurl needs reflection in order to call the health service.
 const REFLECTION: &str = "/grpc.reflection.";
@@ -31,11 +31,11 @@ const BEARER: HeaderValue = HeaderValue::from_static("Bearer realm=\"Breccia\"")
 const BEARER_INVALID: HeaderValue =
     HeaderValue::from_static("Bearer realm=\"Breccia\", error=\"invalid_token\"");
 
-/// The rights that routes need, by path and method.
+/// The permission that each route requires, by path and method.
 pub(crate) type Rights = Arc<[(&'static str, Method, Option<Right>)]>;
 
 impl App {
-    /// The same, asked by whoever sent a request.
+    /// Returns an app that acts with the identity of the request's sender.
     pub(crate) fn of(&self, request: &Extensions) -> Self {
         match request.get::<Identity>() {
             Some(identity) => self.at(self.node.asked_by(identity.clone())),
@@ -52,8 +52,8 @@ impl FromRequestParts<Self> for App {
     }
 }
 
-/// Finds out who sends a request. Strangers get no further if users must sign in. In an open cluster the header says
-/// nothing, as it always did.
+/// Authenticates a request. If users must sign in, a request without credentials is rejected. In an
+/// open cluster, the `authorization` header is ignored.
 pub(crate) async fn sign_in(State(app): State<App>, mut request: Request, next: Next) -> Response {
     if origin::is_foreign_form(&request) {
         return Problem::cross_origin().into_response();
@@ -67,7 +67,7 @@ pub(crate) async fn sign_in(State(app): State<App>, mut request: Request, next: 
     {
         return next.run(request).await;
     }
-    let from = request.extensions().get().map(|ConnectInfo(Origin(from))| *from);
+    let from = request.extensions().get().map(|ConnectInfo(ClientAddress(from))| *from);
     let signed_in = match credentials(request.headers()) {
         Some(given) => app.node.sign_in(Credentials { from, ..given }).await.map(Some),
         None if path.starts_with(REFLECTION) => Ok(None),
@@ -83,7 +83,7 @@ pub(crate) async fn sign_in(State(app): State<App>, mut request: Request, next: 
     next.run(request).await
 }
 
-/// Refuses whoever has nowhere the right that a route needs.
+/// Rejects a user who does not have the route's permission on any table or service.
 pub(crate) async fn permit(
     State((app, rights)): State<(App, Rights)>,
     request: Request,
@@ -100,7 +100,7 @@ pub(crate) async fn permit(
     next.run(request).await
 }
 
-/// Says why a request gets no further.
+/// Builds the gRPC or REST response for a rejected request.
 pub(crate) fn refuse(request: &Request, error: RequestError) -> Response {
     if grpc::is_grpc(request.headers()) {
         return grpc::status_of(&error).into_http();
@@ -119,10 +119,10 @@ pub(crate) fn refuse(request: &Request, error: RequestError) -> Response {
     response
 }
 
-/// A bearer token, or a name with a password or a token.
+/// Reads a bearer token, or a user name with a password or a token.
 fn credentials(headers: &HeaderMap) -> Option<Credentials> {
     let given = headers.get(header::AUTHORIZATION)?;
-    // Credentials that cannot be read are wrong ones.
+    // Malformed credentials are treated as wrong ones.
     let wrong = Credentials { user: None, secret: String::new(), from: None };
     let Some((scheme, text)) = given.to_str().ok().and_then(|given| given.split_once(' ')) else {
         return Some(wrong);

@@ -1,4 +1,4 @@
-//! How the cluster stands, as the messages that gRPC sends and REST writes as JSON.
+//! The status of the cluster, as the messages that gRPC sends and REST serializes as JSON.
 
 use breccia_api::v1;
 use breccia_node::status::MemoryStatus;
@@ -11,7 +11,7 @@ use breccia_types::{Level, MemberStatus, NodeId, RequestError, ShardId};
 use super::app::App;
 
 /// Replaces the reason for a failure, which may name files and addresses.
-const REASON_HIDDEN: &str = "the reason needs the permission `observe`";
+const REASON_HIDDEN: &str = "the `observe` permission is required to see the reason";
 
 pub(super) async fn status(app: &App) -> Result<v1::NodeStatus, RequestError> {
     Ok(node_status(app.status().await?, app.node.metrics()))
@@ -52,14 +52,15 @@ pub(super) fn upgrade(status: UpgradeStatus) -> v1::UpgradeResponse {
     v1::UpgradeResponse { level, next_level, nodes: nodes.collect() }
 }
 
-/// Only what a client needs in order to send requests to a node.
+/// Describes a node with only the fields that a client needs to send requests to it.
 fn node_route(node: &NodeOverview) -> v1::NodeSummary {
     let v1::NodeSummary { id, address, resp, ready, leaving, unreachable, .. } = node_summary(node);
     let unreachable = unreachable.map(|_| REASON_HIDDEN.to_owned());
     v1::NodeSummary { id, address, resp, ready, leaving, unreachable, ..Default::default() }
 }
 
-/// Only what a client needs in order to find the leader of a shard, or a replica that serves.
+/// Describes a shard with only the fields that a client needs to find its leader or a working
+/// replica.
 fn shard_route(overview: &ShardOverview) -> v1::Shard {
     let v1::Shard { name, shard, slot_first, slot_last, leader, replicas, .. } = shard(overview);
     let replicas =

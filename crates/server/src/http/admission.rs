@@ -23,9 +23,9 @@ use super::rest::Problem;
 
 /// Memory that a request in flight takes apart from its body and its response, in bytes.
 const REQUEST_BYTES: usize = 8 << 10;
-/// What hyper may buffer of an HTTP/1.1 body that is not being read, in bytes.
+/// Bytes of an unread HTTP/1.1 body that hyper may buffer.
 const HTTP1_UNREAD_BYTES: u32 = 256 << 10;
-/// What a request without a body holds while it waits, in bytes.
+/// Bytes that a request without a body holds while it waits.
 const BODILESS_BYTES: u32 = 16 << 10;
 /// How many reductions whose state can be large run at a time.
 const LARGE_REDUCTIONS_MAX: usize = 8;
@@ -42,7 +42,7 @@ pub(crate) enum Overload {
     Reductions,
 }
 
-/// The limits that all requests of a server share, beside the node's memory pool.
+/// The limits that all requests of a server share, in addition to the node's memory pool.
 #[derive(Debug)]
 pub(crate) struct Admission {
     /// A permit for each byte that requests may hold while they wait for memory.
@@ -74,7 +74,7 @@ struct RequestState {
 /// The bytes of a request's body that are in memory. A handler that reads its body as a stream
 /// releases them as it goes.
 #[derive(Debug, Clone)]
-pub(crate) struct Held(Option<RequestMemory>);
+pub(crate) struct HeldBody(Option<RequestMemory>);
 
 impl Default for Admission {
     fn default() -> Self {
@@ -93,7 +93,7 @@ impl Admission {
         permit.map(ReductionPermit).map_err(|_| Overload::Reductions)
     }
 
-    /// Grows a reservation. A request that waits for that holds up to `unread_bytes` of input
+    /// Grows a reservation. A request that waits for memory holds up to `unread_bytes` of input
     /// outside the pool, so only a limited number may wait.
     async fn grow(
         &self,
@@ -128,8 +128,8 @@ impl RequestMemory {
         self.0.request.account()
     }
 
-    /// Releases the fixed charge of the request, and that of a short body. A stream can stay idle for
-    /// hours, and cannot be evicted then.
+    /// Releases the fixed charge of the request, and that of a short body. A stream can stay idle
+    /// for hours, and cannot be evicted then.
     pub(crate) fn release_request(&self) {
         self.0.request.set(0);
         if self.0.body.bytes() <= REQUEST_BYTES {
@@ -142,8 +142,8 @@ impl RequestMemory {
     }
 }
 
-impl Held {
-    /// What the request with these extensions holds.
+impl HeldBody {
+    /// Returns the body of the request with these extensions.
     pub(crate) fn of(extensions: &Extensions) -> Self {
         Self(extensions.get().cloned())
     }
@@ -207,7 +207,7 @@ pub(crate) async fn admit(State(app): State<App>, request: Request, next: Next) 
     let admission = Arc::clone(&app.admission);
     let request = request.map(|body| charge(body, memory.clone(), admission, unread_bytes));
     let response = next.run(request).await;
-    Held(Some(memory)).overload().map_or(response, busy)
+    HeldBody(Some(memory)).overload().map_or(response, busy)
 }
 
 fn charge(body: Body, memory: RequestMemory, admission: Arc<Admission>, unread_bytes: u32) -> Body {

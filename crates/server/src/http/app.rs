@@ -1,4 +1,4 @@
-//! What every handler has at hand.
+//! The state that all handlers share.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -11,60 +11,60 @@ use tokio_util::sync::CancellationToken;
 use super::admission::Admission;
 use super::metrics::Metrics;
 
-/// What every handler has. Each request clones it several times.
+/// The state that all handlers share. Each request clones it several times.
 #[derive(Clone)]
-pub(crate) struct App(Arc<Parts>);
+pub(crate) struct App(Arc<AppState>);
 
-/// The node, and what the front end knows of itself.
+/// The node, and the front end's own state.
 #[derive(Clone)]
-pub(crate) struct Parts {
+pub(crate) struct AppState {
     pub(crate) node: Node,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) admission: Arc<Admission>,
     pub(crate) services: breccia_toolkit::Calls,
-    /// The program's own page, in HTML.
+    /// The application's HTML page.
     pub(crate) page: Option<&'static str>,
     #[cfg(feature = "functions")]
     pub(crate) functions: breccia_functions::Functions,
     #[cfg(feature = "sql")]
     pub(crate) sql: breccia_sql::Sql,
-    /// Cancelled when the server ends: what would stream for ever ends then.
+    /// Canceled when the server shuts down, to end streams that would otherwise never end.
     pub(crate) closing: CancellationToken,
 }
 
 impl Deref for App {
-    type Target = Parts;
+    type Target = AppState;
 
-    fn deref(&self) -> &Parts {
+    fn deref(&self) -> &AppState {
         &self.0
     }
 }
 
 impl App {
-    pub(crate) fn new(parts: Parts) -> Self {
-        Self(Arc::new(parts))
+    pub(crate) fn new(state: AppState) -> Self {
+        Self(Arc::new(state))
     }
 
-    /// The same by another handle of the node.
+    /// Returns a copy of the app that uses another handle of the same node.
     pub(crate) fn at(&self, node: Node) -> Self {
         let user = node.identity().user().map(str::to_owned);
-        Self::new(Parts {
+        Self::new(AppState {
             services: self.services.by(user.map_or(CalledBy::Anonymous, CalledBy::User)),
             #[cfg(feature = "functions")]
             functions: self.functions.at(node.clone()),
             node,
-            ..Parts::clone(self)
+            ..AppState::clone(self)
         })
     }
 
-    /// How the node stands. Asks the storage engine, and so may wait for the disk.
+    /// Returns the node's status. This queries the storage engine, so it may wait for the disk.
     pub(crate) async fn status(&self) -> Result<NodeStatus, RequestError> {
         let node = self.node.clone();
         blocking(move || node.status()).await
     }
 }
 
-/// Runs something that may wait for the disk, off the runtime's own threads.
+/// Runs work that may wait for the disk on a blocking thread.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, RequestError> {

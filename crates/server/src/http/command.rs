@@ -1,14 +1,14 @@
-//! A write command as gRPC and REST bring it, before it is one of the request vocabulary.
+//! Write commands as gRPC and REST receive them, and their conversion to `KvWrite`.
 
 use breccia_node::{Named, Node};
 use breccia_types::kv::{Expiry, KvReply, KvWrite};
 use breccia_types::{RequestError, RequestId, Table, TableKind, Timestamp};
 use bytes::Bytes;
 
-/// What is to be written to a row.
+/// The content to write to a row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Content {
-    /// The value; in a monoid table an operand as text.
+    /// The value or, for a monoid table, an operand as text.
     Value(Bytes),
     /// An encoded state of the table's monoid.
     EncodedState(Bytes),
@@ -40,8 +40,8 @@ pub(crate) enum RowCommand {
 }
 
 impl RowCommand {
-    /// The command as this table takes it: operands are parsed by its monoid, and what the
-    /// command leaves open is as the table says.
+    /// Converts the command to a write for `table`. The table's monoid parses operands, and the
+    /// table's defaults fill in unspecified options.
     pub(crate) fn into_write(self, table: &Table) -> Result<KvWrite, RequestError> {
         match self {
             Self::Put { key, content, expiry, version } => {
@@ -80,7 +80,7 @@ impl RowCommand {
 }
 
 impl Content {
-    /// The bytes that go to the row.
+    /// Encodes the content as the bytes to store in the row.
     fn encode(self, table: &Table) -> Result<Bytes, RequestError> {
         match (self, &table.options.kind) {
             (Self::Value(text), TableKind::Monoid(monoid)) => monoid
@@ -94,8 +94,8 @@ impl Content {
     }
 }
 
-/// Writes to the table of a name, and reads the reply. An unknown table is reported before an
-/// invalid command.
+/// Writes to the named table and decodes the reply. An unknown table is reported in preference to
+/// an invalid command.
 pub(crate) async fn write_row<T>(
     node: &Node,
     table: &str,
@@ -113,12 +113,12 @@ pub(crate) async fn write_row<T>(
 
 /// The outcome of a compare-and-set.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Swap {
+pub(crate) struct SwapOutcome {
     pub(crate) swapped: bool,
     pub(crate) actual: Option<Bytes>,
 }
 
-/// Reads the reply that a put, merge or range deletion gets: when it was applied.
+/// Extracts the timestamp from the reply to a put, merge or range deletion.
 pub(crate) fn done(reply: KvReply, table: &Table) -> Result<Timestamp, RequestError> {
     match reply {
         KvReply::Done { version } => Ok(version),
@@ -126,7 +126,7 @@ pub(crate) fn done(reply: KvReply, table: &Table) -> Result<Timestamp, RequestEr
     }
 }
 
-/// Reads the reply that a deletion gets: whether there was a row.
+/// Extracts whether the row existed from the reply to a deletion.
 pub(crate) fn deleted(reply: KvReply, table: &Table) -> Result<bool, RequestError> {
     match reply {
         KvReply::Deleted { existed } => Ok(existed),
@@ -134,15 +134,15 @@ pub(crate) fn deleted(reply: KvReply, table: &Table) -> Result<bool, RequestErro
     }
 }
 
-/// Reads the reply that a compare-and-set gets.
-pub(crate) fn swapped(reply: KvReply, table: &Table) -> Result<Swap, RequestError> {
+/// Extracts the outcome from the reply to a compare-and-set.
+pub(crate) fn swapped(reply: KvReply, table: &Table) -> Result<SwapOutcome, RequestError> {
     match reply {
-        KvReply::Swapped { swapped, actual } => Ok(Swap { swapped, actual }),
+        KvReply::Swapped { swapped, actual } => Ok(SwapOutcome { swapped, actual }),
         other => Err(unexpected(&other, table)),
     }
 }
 
-/// Reads the replies of a batch of so many commands.
+/// Extracts the individual replies from the reply to a batch, which must have one per command.
 pub(crate) fn batch(
     reply: KvReply,
     table: &Table,
@@ -154,7 +154,7 @@ pub(crate) fn batch(
     }
 }
 
-/// Removes the rows with `from <= key < to` from every shard.
+/// Deletes the rows with `from <= key < to` from every shard.
 pub(crate) async fn delete_range(
     node: &Node,
     table: &Table,
@@ -176,7 +176,7 @@ fn unexpected(reply: &KvReply, table: &Table) -> RequestError {
         }
         _ => RequestError::InvalidArgument {
             argument: "request id",
-            reason: "it was used before, for a request of another kind; draw a new one for each \
+            reason: "it was already used for a different kind of request; use a new id for each \
                      request"
                 .to_owned(),
         },

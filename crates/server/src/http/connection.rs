@@ -25,25 +25,29 @@ use self::activity::Watchdog;
 use self::socket::{ClientSocket, WatchedSocket};
 use super::admission::RequestMemory;
 use super::limits::{CONNECTION_WINDOW_BYTES, HEAD_BYTES_MAX, STREAM_WINDOW_BYTES};
-use super::listener::Origin;
+use super::listener::ClientAddress;
 use super::response::ChargedBody;
 
 /// Bytes of a response that hyper buffers before it stops asking for more. For HTTP/1.1, hyper has
 /// one setting for this and for the head of a request.
 const BUFFER_BYTES: usize = HEAD_BYTES_MAX;
 
-/// What every connection of a listener serves.
+/// The state that all connections of a listener share.
 #[derive(Clone)]
-pub(crate) struct Service {
+pub(crate) struct ConnectionContext {
     pub(crate) router: Router,
     pub(crate) node: Node,
-    /// When this is cancelled, connections finish their requests and close.
+    /// When this token is canceled, connections finish their requests and close.
     pub(crate) stop: CancellationToken,
 }
 
 /// Serves a connection until it ends.
-pub(crate) async fn serve(socket: impl ClientSocket, origin: Option<Origin>, service: Service) {
-    let Service { router, node, stop } = service;
+pub(crate) async fn serve(
+    socket: impl ClientSocket,
+    origin: Option<ClientAddress>,
+    service: ConnectionContext,
+) {
+    let ConnectionContext { router, node, stop } = service;
     let activity = Arc::new(Activity::default());
     let socket = TokioIo::new(WatchedSocket::new(socket, Arc::clone(&activity)));
     let requests = service_fn(|mut request: Request<Incoming>| {
@@ -62,7 +66,7 @@ pub(crate) async fn serve(socket: impl ClientSocket, origin: Option<Origin>, ser
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
     let mut connection = pin!(builder.serve_connection(socket, requests));
 
-    let is_remote = origin.is_some_and(|Origin(address)| !address.is_loopback());
+    let is_remote = origin.is_some_and(|ClientAddress(address)| !address.is_loopback());
     let mut watchdog = Watchdog::new(Instant::now());
     let mut checks = interval_at(Instant::now() + STALLED_AFTER, STALLED_AFTER);
     checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -73,7 +77,7 @@ pub(crate) async fn serve(socket: impl ClientSocket, origin: Option<Origin>, ser
             biased;
             ended = connection.as_mut() => {
                 if let Err(error) = ended {
-                    tracing::debug!(%error, "a connection broke");
+                    tracing::debug!(%error, "a connection failed");
                 }
                 return;
             }
@@ -84,7 +88,7 @@ pub(crate) async fn serve(socket: impl ClientSocket, origin: Option<Origin>, ser
             _ = checks.tick() => {
                 let must_sign_in = is_remote && node.access_mode() == AccessMode::Required;
                 if let Some(reason) = watchdog.check(activity.observe(must_sign_in), Instant::now()) {
-                    let client = origin.map(|Origin(address)| address);
+                    let client = origin.map(|ClientAddress(address)| address);
                     tracing::debug!(?client, ?reason, "closing a connection");
                     return;
                 }

@@ -1,5 +1,4 @@
-//! What a read must have seen, as clients say it: the header `breccia-consistency`, which in
-//! gRPC is metadata.
+//! Parses the read consistency from the header (in gRPC, the metadata) `breccia-consistency`.
 
 use std::time::Duration;
 
@@ -11,8 +10,8 @@ use super::app::App;
 pub(crate) use breccia_api::CONSISTENCY_METADATA as HEADER;
 
 impl App {
-    /// The same, whose reads see what the client asked for; everything acknowledged before if
-    /// it said nothing.
+    /// Returns an app whose reads use the requested consistency. Without the header, reads are
+    /// linearizable.
     ///
     /// # Errors
     /// [`RequestError::InvalidArgument`].
@@ -22,7 +21,7 @@ impl App {
     }
 }
 
-/// What a client asks for.
+/// Parses the value of the consistency header.
 ///
 /// # Errors
 /// [`RequestError::InvalidArgument`].

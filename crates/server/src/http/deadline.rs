@@ -1,4 +1,4 @@
-//! Until when a request must be answered, and the context in which the node works on it.
+//! Request deadlines, and the context in which the node processes a request.
 
 use std::future::Future;
 use std::time::Duration;
@@ -16,13 +16,13 @@ use tokio::time::{Instant, timeout_at};
 use super::grpc;
 use super::rest::Problem;
 
-/// The query parameter of REST.
+/// The query parameter that sets the timeout of a REST request.
 pub(crate) const TIMEOUT_PARAMETER: &str = "timeout_ms";
 const TIMEOUT_HEADER: &str = "grpc-timeout";
-/// The routes that take as long as their client keeps sending.
+/// The suffix of routes that run for as long as their client keeps sending.
 const UPLOAD_SUFFIX: &str = "/import";
 
-/// The deadline that a client set for its request, if it did, with the rest of the request's context.
+/// The deadline that the client set, if any, together with the rest of the request's context.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Deadline {
     context: RequestContext,
@@ -31,8 +31,9 @@ pub(crate) struct Deadline {
 }
 
 impl Deadline {
-    /// Runs the future in the request's context, but not beyond the deadline. Whatever a handler
-    /// streams or spawns must go through this, or the node applies its defaults.
+    /// Runs the future in the request's context, until the deadline at the latest. All work that a
+    /// handler streams or spawns must go through this method; otherwise the node applies its
+    /// defaults.
     pub(crate) async fn limit<F: Future>(self, future: F) -> Result<F::Output, RequestError> {
         let context = self.or_after(self.page_timeout).context;
         match context.deadline() {
@@ -53,19 +54,20 @@ impl Deadline {
         }
     }
 
-    /// How long the client still waits, if it said so.
+    /// The time until the deadline, if the client set one.
     pub(crate) fn time_left(self) -> Option<Duration> {
         self.context.deadline().map(|at| at.saturating_duration_since(Instant::now()))
     }
 
-    /// The deadline of a request that [`enforce`] has seen.
+    /// Returns the deadline that [`enforce`] stored in a request's extensions.
     pub(crate) fn of(extensions: &axum::http::Extensions) -> Self {
         extensions.get().copied().unwrap_or_default()
     }
 }
 
-/// Answers in time, whatever the handler does. What is streamed after that is limited only
-/// if the client set a deadline itself; the handlers see to that by [`Deadline::limit`].
+/// Responds by the deadline, even if the handler has not finished. A response body that is streamed
+/// afterward is limited only if the client set a deadline; handlers enforce that with
+/// [`Deadline::limit`].
 pub(crate) async fn enforce(mut request: Request, next: Next) -> Response {
     let is_grpc = grpc::is_grpc(request.headers());
     let refuse = |error: RequestError| match is_grpc {
@@ -96,7 +98,7 @@ fn asked_by(request: &Request, is_grpc: bool) -> Result<Deadline, RequestError> 
         None => RequestContext::default(),
         Some(value) if value == "allow" => RequestContext::default().allowing_future_versions(),
         Some(_) => {
-            let reason = "its only value is `allow`".to_owned();
+            let reason = "the only valid value is `allow`".to_owned();
             return Err(RequestError::InvalidArgument {
                 argument: FUTURE_VERSIONS_METADATA,
                 reason,
@@ -136,7 +138,7 @@ fn from_header(headers: &HeaderMap) -> Result<Option<Duration>, RequestError> {
     let timeout = value.to_str().ok().and_then(parse_grpc_timeout);
     timeout.map(Some).ok_or_else(|| RequestError::InvalidArgument {
         argument: TIMEOUT_HEADER,
-        reason: "write up to eight digits and one of the units H, M, S, m, u, n".to_owned(),
+        reason: "use up to eight digits followed by a unit: H, M, S, m, u or n".to_owned(),
     })
 }
 

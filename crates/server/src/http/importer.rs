@@ -1,4 +1,4 @@
-//! Writes rows as they come, in bounded batches, and counts what became of them.
+//! Writes the rows of an import in bounded batches as they arrive, and counts the outcomes.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use breccia_types::{Actor, RequestError, Table};
 use bytes::Bytes;
 use tokio::time::timeout;
 
-use super::admission::Held;
+use super::admission::HeldBody;
 use super::command::RowCommand;
 use super::limits::{
     IMPORT_BATCH_BYTES, IMPORT_BATCH_ROWS_MAX, IMPORT_BUSY_RETRIES_MAX,
@@ -24,54 +24,58 @@ const BUSY_PAUSE_FIRST: Duration = Duration::from_millis(20);
 pub(crate) struct Importer {
     node: Node,
     table: Arc<Table>,
-    waiting: Vec<Waiting>,
-    /// Rows, and their bytes, since the memory of their requests was last given back.
+    waiting: Vec<PendingRow>,
+    /// The number and size of the rows received since the body's memory was last released.
     held_rows: usize,
     held_bytes: usize,
-    body: Held,
+    body: HeldBody,
     /// How many of the body's held bytes belong to complete lines or messages.
     complete_bytes: usize,
-    summary: Summary,
+    summary: ImportOutcome,
 }
 
-/// Where a row comes from.
+/// The place of a row in the input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Origin {
-    /// Its position in the import.
+pub(crate) struct RowOrigin {
+    /// The row's position in the import.
     pub(crate) position: u64,
-    /// The line that it has by its client's word, or by ours if we read lines.
+    /// The row's line number. A gRPC client supplies it; for REST, the server counts the lines.
     pub(crate) line: u64,
 }
 
-/// A row that is yet to be written.
-struct Waiting {
-    origin: Origin,
+/// A row that has not been written yet.
+struct PendingRow {
+    origin: RowOrigin,
     key: Bytes,
     write: KvWrite,
 }
 
-/// What became of an import.
+/// The outcome of an import.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Summary {
+pub(crate) struct ImportOutcome {
     pub(crate) rows_written: u64,
     pub(crate) rows_failed: u64,
     pub(crate) bytes_written: u64,
-    pub(crate) failures: Vec<Failure>,
+    pub(crate) failures: Vec<RejectedRow>,
 }
 
-/// A row that was refused.
+/// A row that was rejected.
 #[derive(Debug, Clone)]
-pub(crate) struct Failure {
-    pub(crate) origin: Origin,
+pub(crate) struct RejectedRow {
+    pub(crate) origin: RowOrigin,
     pub(crate) key: Bytes,
     pub(crate) error: RequestError,
 }
 
 impl Importer {
     /// An import whose rows come from the request that holds `body`.
-    pub(crate) const fn new(node: Node, table: Arc<Table>, body: Held) -> Self {
-        let summary =
-            Summary { rows_written: 0, rows_failed: 0, bytes_written: 0, failures: Vec::new() };
+    pub(crate) const fn new(node: Node, table: Arc<Table>, body: HeldBody) -> Self {
+        let summary = ImportOutcome {
+            rows_written: 0,
+            rows_failed: 0,
+            bytes_written: 0,
+            failures: Vec::new(),
+        };
         Self {
             node,
             table,
@@ -84,18 +88,18 @@ impl Importer {
         }
     }
 
-    /// What became of the rows that no longer wait.
-    pub(crate) const fn summary(&self) -> &Summary {
+    /// The outcome of the rows that have been written or rejected so far.
+    pub(crate) const fn summary(&self) -> &ImportOutcome {
         &self.summary
     }
 
-    /// Takes a row in; writes those that wait if they are many.
+    /// Adds a row, and writes the pending rows if they fill a batch.
     ///
     /// # Errors
-    /// As [`Importer::flush`]. A row that is wrong is noted in the summary instead.
+    /// As [`Importer::flush`]. An invalid row is recorded in the summary instead.
     pub(crate) async fn add(
         &mut self,
-        origin: Origin,
+        origin: RowOrigin,
         key: Bytes,
         command: Result<RowCommand, RequestError>,
     ) -> Result<(), RequestError> {
@@ -103,7 +107,7 @@ impl Importer {
             Ok(write) => {
                 self.held_rows += 1;
                 self.held_bytes += write.bytes();
-                self.waiting.push(Waiting { origin, key, write });
+                self.waiting.push(PendingRow { origin, key, write });
             }
             Err(error) => self.refuse(origin, key, error),
         }
@@ -112,8 +116,9 @@ impl Importer {
         if is_full { self.flush().await } else { Ok(()) }
     }
 
-    /// To be called at the end of a line or message, where no part of a row is held. Refused and
-    /// blank ones fill no batch, and their bytes must be given back all the same.
+    /// Flushes if the body holds too much memory. Call this at the end of a line or message, when
+    /// no partial row is held. Rejected rows and blank lines do not fill a batch, but their memory
+    /// must still be released.
     ///
     /// # Errors
     /// As [`Importer::flush`].
@@ -122,21 +127,21 @@ impl Importer {
         if self.complete_bytes >= IMPORT_BATCH_BYTES { self.flush().await } else { Ok(()) }
     }
 
-    /// Notes a row that cannot be written.
-    fn refuse(&mut self, origin: Origin, key: Bytes, error: RequestError) {
+    /// Records a row that cannot be written.
+    fn refuse(&mut self, origin: RowOrigin, key: Bytes, error: RequestError) {
         let summary = &mut self.summary;
         summary.rows_failed = summary.rows_failed.saturating_add(1);
         if summary.failures.len() < IMPORT_FAILURES_REPORTED_MAX {
-            summary.failures.push(Failure { origin, key, error });
+            summary.failures.push(RejectedRow { origin, key, error });
         }
     }
 
-    /// Writes the rows that wait. Those that a shard is too busy for, or whose leader is lost,
-    /// are tried again: the client is held back in the meantime.
+    /// Writes the pending rows. A row is retried if its shard is busy or loses its leader, and no
+    /// more input is read in the meantime.
     ///
     /// # Errors
-    /// [`RequestError::ReadOnly`] or [`RequestError::ShuttingDown`]: no row after this one
-    /// could be written either.
+    /// [`RequestError::ReadOnly`] or [`RequestError::ShuttingDown`], because no later row could be
+    /// written either.
     async fn flush(&mut self) -> Result<(), RequestError> {
         self.write_waiting().await?;
         (self.held_rows, self.held_bytes, self.complete_bytes) = (0, 0, 0);
@@ -159,11 +164,12 @@ impl Importer {
         Ok(())
     }
 
-    /// Waits for what the client sends next. If that takes its time, the rows that are there are
-    /// written meanwhile: a client that reads a pipe may send no more for long.
+    /// Waits for more input from the client. If the client pauses, the pending rows are written in
+    /// the meantime, because a client that reads from a pipe may send nothing for a long time.
     ///
     /// # Errors
-    /// [`RequestError::DeadlineExceeded`] after too long a silence, or as [`Importer::flush`].
+    /// [`RequestError::DeadlineExceeded`] if the client is idle for too long, or as
+    /// [`Importer::flush`].
     pub(crate) async fn wait<T>(
         &mut self,
         next: impl Future<Output = T>,
@@ -183,18 +189,18 @@ impl Importer {
     ///
     /// # Errors
     /// As [`Importer::flush`].
-    pub(crate) async fn finish(mut self) -> Result<Summary, RequestError> {
+    pub(crate) async fn finish(mut self) -> Result<ImportOutcome, RequestError> {
         self.flush().await?;
         self.summary.failures.sort_by_key(|failure| failure.origin);
         Ok(self.summary)
     }
 
-    /// Writes rows once and returns those to try again.
+    /// Makes one attempt to write the rows, and returns those that must be retried.
     async fn write(
         &mut self,
-        rows: Vec<Waiting>,
+        rows: Vec<PendingRow>,
         may_retry: bool,
-    ) -> Result<Vec<Waiting>, RequestError> {
+    ) -> Result<Vec<PendingRow>, RequestError> {
         if rows.is_empty() {
             return Ok(rows);
         }
@@ -224,8 +230,8 @@ impl Importer {
     }
 }
 
-/// Whether a row that was not written, as far as is known, may be written again: also one that
-/// may have been, if twice is the same as once.
+/// Whether a failed write may be retried. A write with an unknown outcome is retried only if it is
+/// idempotent.
 fn may_repeat(write: &KvWrite, error: &RequestError) -> bool {
     match error {
         RequestError::OutcomeUnknown { .. } | RequestError::DeadlineExceeded => match write {

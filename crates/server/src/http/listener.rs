@@ -7,25 +7,25 @@ use tokio::net::UnixListener;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::connection::{Service, serve};
+use super::connection::{ConnectionContext, serve};
 use crate::sockets::{ACCEPT_PAUSE, Accepted, Port};
 use crate::stream::{Stream, Tls};
 
-/// What a client receives when it connects while too many connections are open.
+/// The response to a client that connects while too many connections are open.
 pub(crate) const TOO_MANY_CONNECTIONS: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\n\
     content-type: text/plain; charset=utf-8\r\n\
-    content-length: 57\r\n\
+    content-length: 44\r\n\
     retry-after: 1\r\n\
     connection: close\r\n\r\n\
-    too many connections are open; try again a little later.\n";
+    too many connections are open; retry later.\n";
 
-/// The machine that a request comes from.
+/// The IP address that a request comes from.
 #[derive(Clone, Copy)]
-pub(crate) struct Origin(pub(crate) IpAddr);
+pub(crate) struct ClientAddress(pub(crate) IpAddr);
 
 /// Serves a port until the service stops and its connections have ended. Dropping the future closes
 /// all connections.
-pub(crate) async fn serve_port(mut port: Port, tls: Arc<Tls>, service: Service) {
+pub(crate) async fn serve_port(mut port: Port, tls: Arc<Tls>, service: ConnectionContext) {
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
@@ -34,7 +34,7 @@ pub(crate) async fn serve_port(mut port: Port, tls: Arc<Tls>, service: Service) 
             Some(_) = connections.join_next() => continue,
         };
         let Some(Accepted { stream, peer, slot }) = accepted else { continue };
-        let origin = Origin(peer.ip().to_canonical());
+        let origin = ClientAddress(peer.ip().to_canonical());
         let serving = serve(Stream::new(stream, &tls), Some(origin), service.clone());
         connections.spawn(async move {
             serving.await;
@@ -47,7 +47,7 @@ pub(crate) async fn serve_port(mut port: Port, tls: Arc<Tls>, service: Service) 
 
 /// Serves the admin socket like [`serve_port`]. Its connections are not limited, so that the owner
 /// of a node can always reach it.
-pub(crate) async fn serve_admin_socket(listener: UnixListener, service: Service) {
+pub(crate) async fn serve_admin_socket(listener: UnixListener, service: ConnectionContext) {
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {

@@ -1,8 +1,7 @@
 //! gRPC and REST on one port, with health, reflection and metrics.
 //!
-//! Both protocols turn their requests into the same commands and scans, so that a verb
-//! means the same in each. What they answer if something goes wrong is in
-//! [`crate::status`].
+//! Both protocols convert their requests to the same commands and scans, so an operation means the
+//! same in each. [`crate::status`] maps errors to their status codes.
 
 pub mod limits;
 mod server;

@@ -1,4 +1,4 @@
-//! A reduction as gRPC and REST bring it, and how it goes on while they wait.
+//! Parses the reduction requests of gRPC and REST, runs them, and reports their progress.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,21 +18,21 @@ use super::admission::ReductionPermit;
 use super::app::App;
 use super::deadline::Deadline;
 
-/// What a node keeps of the client's time, to answer with what it has: a tenth, and no more
-/// than this.
+/// The node reserves a tenth of the client's time, but at most this much, to respond with the
+/// result that it has.
 const MARGIN_MAX: Duration = Duration::from_millis(500);
 
-/// A reduction that a client asks for.
+/// A client's request for a reduction.
 #[derive(Debug, Clone)]
-pub(crate) struct Asked {
+pub(crate) struct ReductionRequest {
     pub(crate) table: String,
-    pub(crate) by: By,
+    pub(crate) by: Reducer,
     pub(crate) scope: Scope,
 }
 
-/// What rows are reduced by.
+/// The aggregate or function that reduces the rows.
 #[derive(Debug, Clone)]
-pub(crate) enum By {
+pub(crate) enum Reducer {
     Aggregate(Aggregate),
     #[cfg(feature = "functions")]
     Function {
@@ -41,7 +41,7 @@ pub(crate) enum By {
     },
 }
 
-impl By {
+impl Reducer {
     /// Whether the state can grow with the number of rows, rather than being a number or a sketch.
     const fn has_large_state(&self, table: &Table) -> bool {
         match self {
@@ -56,43 +56,45 @@ impl By {
     }
 }
 
-/// What a reduction's name begins with if it is that of a function.
+/// The prefix that marks a reduction as a call to a function.
 #[cfg(feature = "functions")]
 const FUNCTION: &str = "fn:";
 
-/// What a reduction of this name reduces by.
-pub(crate) fn by(name: &str, input: Option<Input>, arg: Bytes) -> Result<By, RequestError> {
+/// Parses the name, input and argument of a reduction.
+pub(crate) fn by(name: &str, input: Option<Input>, arg: Bytes) -> Result<Reducer, RequestError> {
     let refuse = |argument, reason: &str| {
         Err(RequestError::InvalidArgument { argument, reason: reason.to_owned() })
     };
     #[cfg(feature = "functions")]
     if let Some(name) = name.strip_prefix(FUNCTION) {
         return match input {
-            None => Ok(By::Function { name: name.to_owned(), arg }),
-            Some(_) => refuse("input", "a function sees keys and values; it takes no input"),
+            None => Ok(Reducer::Function { name: name.to_owned(), arg }),
+            Some(_) => refuse("input", "a function reads whole rows and takes no input"),
         };
     }
     match arg.is_empty() {
-        true => aggregate(name, input).map(By::Aggregate),
-        false => refuse("argument", "only functions take one: fn:NAME"),
+        true => aggregate(name, input).map(Reducer::Aggregate),
+        false => refuse("argument", "only a function (fn:NAME) takes an argument"),
     }
 }
 
-/// The reduction of this name: `count`, `merge`, or a monoid over an input.
+/// Parses a built-in reduction: `count`, `merge`, or a monoid over an input.
 fn aggregate(name: &str, input: Option<Input>) -> Result<Aggregate, RequestError> {
     let refuse = |argument, reason: String| RequestError::InvalidArgument { argument, reason };
     match (name, input) {
         ("count", None) => Ok(Aggregate::Count),
         ("merge", None) => Ok(Aggregate::Merge),
-        ("merge", Some(_)) => {
-            Err(refuse("input", "merge takes the states of a monoid table, no input".to_owned()))
-        }
+        ("merge", Some(_)) => Err(refuse(
+            "input",
+            "merge combines a monoid table's states and takes no input".to_owned(),
+        )),
         (monoid, input) => {
             let monoid = monoid.parse().map_err(|error| {
-                refuse("reduction", format!("{error}; or merge, for monoid tables"))
+                refuse("reduction", format!("{error}; a monoid table also supports merge"))
             })?;
             let missing = || {
-                let reason = format!("{name} reduces a field, the key or the value: say which");
+                let reason =
+                    format!("{name} needs an input; specify a field, the key or the value");
                 refuse("input", reason)
             };
             Ok(Aggregate::Operands { monoid, input: input.ok_or_else(missing)? })
@@ -100,20 +102,20 @@ fn aggregate(name: &str, input: Option<Input>) -> Result<Aggregate, RequestError
     }
 }
 
-/// The field of this path.
+/// Parses a field path as the input of a reduction.
 pub(crate) fn field(path: &str) -> Result<Input, RequestError> {
     path.parse().map(Input::Field).map_err(|error: breccia_types::reduce::FieldPathError| {
         RequestError::InvalidArgument { argument: "field", reason: error.to_string() }
     })
 }
 
-/// How long a reduction may take so that its answer is there at the client's deadline.
+/// How long a reduction may take so that its result reaches the client before the deadline.
 pub(crate) fn within(deadline: Deadline) -> Duration {
     let left = deadline.time_left().unwrap_or(REQUEST_DEADLINE_DEFAULT);
     left.saturating_sub((left / 10).min(MARGIN_MAX))
 }
 
-/// What a client that waits is told.
+/// An event that is sent to the client of a reduction.
 pub(crate) enum Event {
     Progress(Progress),
     End(Reduction),
@@ -126,7 +128,7 @@ pub(crate) enum Event {
 /// `memory` covers the result until the client takes it.
 pub(crate) fn run(
     app: App,
-    asked: Asked,
+    asked: ReductionRequest,
     permit: ReductionPermit,
     memory: Reservation,
 ) -> impl Stream<Item = Result<Event, RequestError>> + Send {
@@ -139,7 +141,7 @@ pub(crate) fn run(
     }));
     let mut ticks = interval(REDUCE_PROGRESS_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    unfold(Some(Running { running, ticks, meter }), |running| async {
+    unfold(Some(RunningReduction { running, ticks, meter }), |running| async {
         let mut running = running?;
         match running.next().await {
             Ok(Event::Progress(progress)) => Some((Ok(Event::Progress(progress)), Some(running))),
@@ -148,10 +150,10 @@ pub(crate) fn run(
     })
 }
 
-/// Runs a reduction to its end.
+/// Runs a reduction to completion.
 pub(crate) async fn reduce(
     app: App,
-    asked: Asked,
+    asked: ReductionRequest,
     meter: Arc<Meter>,
     _permit: ReductionPermit,
 ) -> Result<Reduction, RequestError> {
@@ -164,11 +166,11 @@ pub(crate) async fn reduce(
             None
         };
         match &asked.by {
-            By::Aggregate(aggregate) => {
+            Reducer::Aggregate(aggregate) => {
                 app.node.reduce(&on.table, aggregate, &asked.scope, meter).await
             }
             #[cfg(feature = "functions")]
-            By::Function { name, arg } => {
+            Reducer::Function { name, arg } => {
                 app.functions.reduce(&on.table, (name, arg.clone()), &asked.scope, meter).await
             }
         }
@@ -176,13 +178,13 @@ pub(crate) async fn reduce(
     reduced.await
 }
 
-struct Running {
+struct RunningReduction {
     running: AbortOnDropHandle<Result<(Reduction, Reservation), RequestError>>,
     ticks: Interval,
     meter: Arc<Meter>,
 }
 
-impl Running {
+impl RunningReduction {
     async fn next(&mut self) -> Result<Event, RequestError> {
         tokio::select! {
             end = &mut self.running => end.map_err(RequestError::internal)?.map(|(result, _)| Event::End(result)),

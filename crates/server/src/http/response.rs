@@ -20,9 +20,9 @@ const FLUSH_CHECK: Duration = Duration::from_millis(50);
 pub(crate) struct ChargedBody {
     body: Body,
     memory: RequestMemory,
-    /// Covers what the handler has read, until that has been encoded into the first chunk.
+    /// Covers the data that the handler has read, until it has been encoded into the first chunk.
     reads: Option<Arc<Reservation>>,
-    /// Absent while the body, rather than the client, is the one that is waited for.
+    /// Absent while the response is waiting for the body rather than for the client.
     wait: Option<ClientWait>,
     /// Each chunk holds a clone.
     chunks: Arc<()>,

@@ -42,17 +42,18 @@ pub(crate) struct Scanner<R = Row> {
     has_begun: bool,
     bounds: ScanBounds,
     page: Option<CurrentPage<R>>,
-    /// Rows to read next. After a page was discarded this is what the client took of it.
+    /// The number of rows to read next. After a page is discarded, this is the number of its rows
+    /// that the client took.
     page_rows: usize,
 }
 
-/// What bounds a scan as a whole.
+/// The limits of a scan as a whole.
 pub(crate) struct ScanBounds {
-    /// The most rows, if not all.
+    /// The maximum number of rows, or `None` for all rows.
     pub(crate) rows_max: Option<u64>,
     /// When the scan must have finished.
     pub(crate) deadline: Deadline,
-    /// The account that its pages are charged to.
+    /// The account that the scan's pages are charged to.
     pub(crate) account: Account,
 }
 
@@ -71,7 +72,7 @@ struct UnsentRows<R> {
 }
 
 impl<R: Scanned + Send + 'static> Scanner<R> {
-    /// A scan of pages of `scan.limit` rows.
+    /// Starts a scan with pages of `scan.limit` rows.
     pub(crate) fn new(
         node: Node,
         pager: Pager<R>,
@@ -189,7 +190,7 @@ impl<R: Scanned + Send + 'static> CurrentPage<R> {
     fn start(page: Page<R>, memory: Arc<Reservation>) -> (Self, Page<R>, Reservation) {
         let bytes_of =
             |rows: &[R]| rows.iter().map(|row| row.bytes() + size_of::<R>()).sum::<usize>();
-        // The shards have sent more rows than the page has kept.
+        // The shards may have sent more rows than the page kept.
         memory.set(memory.bytes().min(bytes_of(&page.rows) * RESULT_COPIES));
         let account = memory.account().clone();
         let mut unsent =

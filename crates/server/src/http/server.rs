@@ -13,8 +13,8 @@ use prometheus_client::collector::Collector;
 use tokio::net::{TcpListener, UnixListener};
 use tokio_util::sync::CancellationToken;
 
-use super::app::{App, Parts};
-use super::connection::Service;
+use super::app::{App, AppState};
+use super::connection::ConnectionContext;
 use super::listener::{TOO_MANY_CONNECTIONS, serve_admin_socket, serve_port};
 use super::metrics::{Connections, Metrics, measure};
 use super::{access, admission, deadline, grpc, rest, services};
@@ -22,37 +22,38 @@ use crate::sockets::Port;
 use crate::stream::Tls;
 use crate::{Certificate, Extensions};
 
-/// What a client gets that does not speak TLS and should.
+/// The response to a plain-text client when TLS is required.
 const NO_TLS: &[u8] = b"HTTP/1.1 426 Upgrade Required\r\n\
     content-type: text/plain; charset=utf-8\r\n\
     content-length: 29\r\n\
     upgrade: TLS/1.3, HTTP/1.1\r\n\
     connection: upgrade, close\r\n\r\n\
-    this port asks for https://.\n";
+    this port requires https://.\n";
 
-/// What an embedder chooses.
+/// The configuration of the gRPC and REST server.
 #[derive(Debug)]
 pub struct Config {
-    /// Where to listen; port 0 for any free one.
+    /// The address to listen on. Port 0 selects any free port.
     pub address: SocketAddr,
-    /// The most connections at a time; further ones are rejected. A low limit on open files lowers it.
+    /// The maximum number of open connections; further ones are rejected. A low limit on open files
+    /// lowers this limit.
     pub connections_max: usize,
-    /// What other front ends have to tell on `/metrics`. Their names get the prefix
+    /// The metrics of other front ends, to serve on `/metrics`. Their names get the prefix
     /// `breccia_`.
     pub collectors: Vec<Box<dyn Collector>>,
-    /// What clients are shown that speak TLS, in place of a certificate of the cluster's CA.
+    /// The certificate to present to TLS clients, instead of one issued by the cluster's CA.
     pub tls: Option<Certificate>,
-    /// Where whoever owns the node is asked for no name, and may do everything.
+    /// The admin socket. Its clients need no credentials and have all permissions.
     pub admin: Option<UnixListener>,
-    /// What the node was opened with for its front ends.
+    /// The extensions that the node was opened with.
     pub extensions: Extensions,
-    /// What SQL queries may take.
+    /// The limits of SQL queries.
     #[cfg(feature = "sql")]
     pub sql: breccia_sql::Limits,
 }
 
 impl Config {
-    /// The defaults, at this address.
+    /// Returns the default configuration for this address.
     #[must_use]
     pub fn new(address: SocketAddr) -> Self {
         Self {
@@ -80,19 +81,19 @@ pub struct Server {
 }
 
 impl Server {
-    /// Takes the address; connections wait until [`Server::run`].
+    /// Binds the address. Connections wait until [`Server::run`] is called.
     ///
     /// # Errors
-    /// If the address cannot be listened on: it is in use, or not one of this machine.
+    /// If the address is in use, or does not belong to this machine.
     pub async fn bind(node: Node, config: Config) -> io::Result<Self> {
         Self::over(TcpListener::bind(config.address).await?, node, config)
     }
 
-    /// Takes connections of this listener; they wait until [`Server::run`]. The address of the
-    /// configuration does not count.
+    /// Uses an existing listener, and ignores the address in the configuration. Connections wait
+    /// until [`Server::run`] is called.
     ///
     /// # Errors
-    /// If the listener has no address any more.
+    /// If the listener's address cannot be read.
     pub fn over(listener: TcpListener, node: Node, config: Config) -> io::Result<Self> {
         let address = listener.local_addr()?;
         let tls = Arc::new(Tls::new(config.tls, &[b"h2", b"http/1.1"], node.clone(), NO_TLS));
@@ -105,7 +106,7 @@ impl Server {
         let functions = config.extensions.functions(node.clone());
         let services = config.extensions.services(node.clone());
         let metrics = Metrics::new(&node, services.clone(), connections, config.collectors);
-        let app = App::new(Parts {
+        let app = App::new(AppState {
             services,
             page: config.extensions.page,
             #[cfg(feature = "sql")]
@@ -124,22 +125,23 @@ impl Server {
         Ok(Self { port, tls, node, address, router: router(&app), admin, closing })
     }
 
-    /// Where it listens.
+    /// The address that the server listens on.
     #[must_use]
     pub const fn local_addr(&self) -> SocketAddr {
         self.address
     }
 
-    /// Serves until the token is cancelled; then takes no more connections, and waits up to
-    /// `SHUTDOWN_GRACE` for the requests in flight.
+    /// Serves until the token is canceled. The server then stops accepting connections, and waits
+    /// up to `SHUTDOWN_GRACE` for the requests in flight.
     ///
     /// # Errors
-    /// None at present: failed connections end by themselves.
+    /// None at present. A failed connection does not stop the server.
     pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, io::Result<()>> {
         Box::pin(async move {
             let Self { port, tls, node, address, router, admin, closing } = self;
             tracing::info!(%address, "serving gRPC and REST");
-            let service = |router| Service { router, node: node.clone(), stop: stop.clone() };
+            let service =
+                |router| ConnectionContext { router, node: node.clone(), stop: stop.clone() };
             let clients = serve_port(port, tls, service(router));
             let owner = async {
                 if let Some((listener, router)) = admin {

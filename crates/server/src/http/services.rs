@@ -1,4 +1,4 @@
-//! The services that a program brings: each method is a path of its own, for gRPC and for JSON alike.
+//! Routes for an application's own services. Each method has one path for both gRPC and JSON.
 
 use std::collections::BTreeSet;
 
@@ -17,13 +17,13 @@ pub(crate) fn router(app: &App) -> Router {
     let known = app.services.methods().map(|(service, method)| format!("/{service}/{method}"));
     let others = services.into_iter().map(|service| format!("/{service}/{{method}}"));
     let routes = known.chain(others).fold(Router::new(), |routes, path| {
-        // Each is its own path, by which requests are counted.
+        // Each method has its own route, because metrics count requests by route.
         routes.route(&path, post(answer))
     });
     routes.method_not_allowed_fallback(rest::method_not_allowed).with_state(app.clone())
 }
 
-/// Refuses who may not call a method. What its functions do is theirs to decide.
+/// Checks that the caller may call a method. The service's functions are not restricted further.
 ///
 /// # Errors
 /// As [`breccia_node::Node::check_right`].

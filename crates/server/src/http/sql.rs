@@ -1,4 +1,4 @@
-//! A query as gRPC and REST bring it, and its answer as it comes.
+//! Runs the SQL queries of gRPC and REST, and streams their results as events.
 
 use std::sync::Arc;
 
@@ -15,17 +15,17 @@ use tokio::time::{Interval, MissedTickBehavior, interval};
 
 use super::deadline::Deadline;
 
-/// A query that a client asks.
+/// A client's query.
 #[derive(Debug, Clone)]
 pub(crate) struct Query {
     pub(crate) sql: String,
     pub(crate) format: Format,
     pub(crate) asked: Asked,
-    /// When the whole answer must be there.
+    /// The deadline for the complete result.
     pub(crate) deadline: Deadline,
 }
 
-/// What a client hears of a query, in this order but for progress.
+/// The events of a query, in the order in which they occur. `Progress` can occur at any time.
 pub(crate) enum Event {
     Columns(Vec<Column>),
     Rows(Bytes),
@@ -33,22 +33,22 @@ pub(crate) enum Event {
     End(End),
 }
 
-/// A column of an answer.
+/// A column of a result.
 pub(crate) struct Column {
     pub(crate) name: String,
-    /// Its type, as Arrow names it.
+    /// The name of the column's Arrow type.
     pub(crate) data_type: String,
 }
 
-/// What was read for an answer.
+/// The statistics of a completed query.
 pub(crate) struct End {
-    /// Rows of the answer.
+    /// The number of rows in the result.
     pub(crate) rows: u64,
     pub(crate) coverage: Coverage,
     pub(crate) bytes_gathered: usize,
 }
 
-/// Runs a query. Dropping the stream ends the work on all nodes.
+/// Runs a query. Dropping the stream cancels the query on all nodes.
 pub(crate) fn run(
     sql: &Sql,
     node: Node,
@@ -61,14 +61,14 @@ pub(crate) fn run(
     let planning = async move { sql.query(&text, &asked, &meter).await };
     let mut ticks = interval(REDUCE_PROGRESS_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let state = State::Planning(planning.boxed());
-    let running = Running { state, format, ticks, meter: told };
+    let state = QueryState::Planning(planning.boxed());
+    let running = RunningQuery { state, format, ticks, meter: told };
     unfold(running, move |mut running| async move {
         let event = match deadline.limit(running.next()).await {
             Ok(event) => event?,
             Err(error) => {
-                // The work ends on all nodes.
-                running.state = State::Over;
+                // Dropping the previous state cancels the query on all nodes.
+                running.state = QueryState::Over;
                 Err(error.into())
             }
         };
@@ -76,14 +76,14 @@ pub(crate) fn run(
     })
 }
 
-struct Running {
-    state: State,
+struct RunningQuery {
+    state: QueryState,
     format: Format,
     ticks: Interval,
     meter: Arc<Meter>,
 }
 
-enum State {
+enum QueryState {
     Planning(BoxFuture<'static, Result<Answer, SqlError>>),
     Reading(Box<Reading>),
     Ending(End),
@@ -96,33 +96,33 @@ struct Reading {
     rows: u64,
 }
 
-impl Running {
+impl RunningQuery {
     async fn next(&mut self) -> Option<Result<Event, SqlError>> {
         let event = match &mut self.state {
-            State::Over => return None,
-            State::Planning(planning) => tokio::select! {
+            QueryState::Over => return None,
+            QueryState::Planning(planning) => tokio::select! {
                 answer = planning => answer.and_then(|answer| self.begin(answer)),
                 _ = self.ticks.tick() => Ok(Event::Progress(self.meter.progress())),
             },
-            State::Reading(reading) => tokio::select! {
+            QueryState::Reading(reading) => tokio::select! {
                 batch = reading.answer.batches.next() => match batch {
                     Some(batch) => batch.and_then(|batch| {
                         reading.rows += u64::try_from(batch.num_rows()).unwrap_or_default();
                         let rows = reading.encoder.encode(&batch).map_err(unwritable)?;
-                        // Without spare capacity, so that its length is what it takes in memory.
+                        // Drop spare capacity, so that the length equals the memory used.
                         Ok(Event::Rows(rows.into_boxed_slice().into()))
                     }),
                     None => self.end(),
                 },
                 _ = self.ticks.tick() => Ok(Event::Progress(self.meter.progress())),
             },
-            State::Ending(_) => match std::mem::replace(&mut self.state, State::Over) {
-                State::Ending(end) => Ok(Event::End(end)),
+            QueryState::Ending(_) => match std::mem::replace(&mut self.state, QueryState::Over) {
+                QueryState::Ending(end) => Ok(Event::End(end)),
                 _ => return None,
             },
         };
         if event.is_err() {
-            self.state = State::Over;
+            self.state = QueryState::Over;
         }
         Some(event)
     }
@@ -134,18 +134,19 @@ impl Running {
             data_type: field.data_type().to_string(),
         });
         let columns = columns.collect();
-        self.state = State::Reading(Box::new(Reading { answer, encoder, rows: 0 }));
+        self.state = QueryState::Reading(Box::new(Reading { answer, encoder, rows: 0 }));
         Ok(Event::Columns(columns))
     }
 
-    /// The last bytes of the rows.
+    /// Finishes the encoding, and returns its last bytes.
     fn end(&mut self) -> Result<Event, SqlError> {
-        let State::Reading(reading) = std::mem::replace(&mut self.state, State::Over) else {
-            return Err(unwritable("the answer has ended already"));
+        let QueryState::Reading(reading) = std::mem::replace(&mut self.state, QueryState::Over)
+        else {
+            return Err(unwritable("the result has already ended"));
         };
         let Reading { answer: Answer { schema, report, .. }, encoder, rows } = *reading;
         let last = encoder.finish(&schema).map_err(unwritable)?;
-        self.state = State::Ending(End::new(rows, &report));
+        self.state = QueryState::Ending(End::new(rows, &report));
         Ok(Event::Rows(last.into()))
     }
 }
@@ -156,12 +157,13 @@ impl End {
     }
 }
 
-/// The message of an error that is reported as `busy`. That of [`RequestError::Busy`] names a shard.
+/// The message of an error that is reported as `busy`. The message of [`RequestError::Busy`] cannot
+/// be used, because it names a shard.
 pub(crate) fn busy_message(error: &SqlError) -> Option<String> {
     matches!(error, SqlError::Busy | SqlError::Cancelled).then(|| error.to_string())
 }
 
 fn unwritable(error: impl ToString) -> SqlError {
-    let reason = format!("the answer cannot be written in this format: {}", error.to_string());
+    let reason = format!("cannot encode the result in this format: {}", error.to_string());
     RequestError::InvalidQuery { reason }.into()
 }

@@ -8,11 +8,11 @@ use breccia_types::{RequestError, Table, Timestamp};
 /// Some versions of a row, newest first.
 pub(crate) struct VersionPage {
     pub(crate) versions: Vec<Version>,
-    /// The newest instant of the next page, if there may be one.
+    /// The newest timestamp of the next page, if there may be one.
     pub(crate) next_to: Option<Timestamp>,
 }
 
-/// Reads one page, and tells where the next one starts.
+/// Reads one page, and determines where the next one starts.
 ///
 /// # Errors
 /// As `Node::history`.

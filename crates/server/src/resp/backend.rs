@@ -1,4 +1,4 @@
-//! The node, as the front end of the Redis protocol asks for it.
+//! Implements the Redis front end's `Backend` trait for a node.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub(super) struct NodeBackend {
 }
 
 impl NodeBackend {
-    /// For clients that have not signed in.
+    /// Returns the backend for clients that have not signed in.
     #[cfg_attr(not(feature = "functions"), expect(unused_variables))]
     pub(super) fn for_strangers(node: Node, extensions: &Extensions) -> Arc<dyn Backend> {
         let own = Self {
@@ -143,7 +143,7 @@ impl Backend for NodeBackend {
 
     #[cfg(feature = "functions")]
     fn call(&self, Call { function, reads, keys, args }: Call) -> Option<Pending<'_, Bytes>> {
-        // A write function may do more than read, so only a read may be FCALL_RO.
+        // FCALL_RO must not write, so it may call only read functions.
         let kind = reads.then_some(breccia_types::FunctionKind::Read);
         let asked = Asked { function, kind, keys, args, request_id: None };
         Some(Box::pin(self.functions.call(self.table(), asked)))

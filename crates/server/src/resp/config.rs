@@ -1,4 +1,4 @@
-//! What an embedder chooses.
+//! The configuration of the Redis protocol server.
 
 use std::net::SocketAddr;
 
@@ -7,25 +7,27 @@ use breccia_types::limits::CONNECTIONS_MAX;
 
 use crate::{Certificate, Extensions};
 
-/// Where the Redis protocol is served.
+/// The configuration of the Redis protocol server.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// Where to listen; port 0 for any free one.
+    /// The address to listen on. Port 0 selects any free port.
     pub address: SocketAddr,
-    /// The most connections at a time; further ones are rejected. A low limit on open files lowers it.
+    /// The maximum number of open connections; further ones are rejected. A low limit on open files
+    /// lowers this limit.
     pub connections_max: usize,
-    /// What clients are shown that speak TLS, in place of a certificate of the cluster's CA.
+    /// The certificate to present to TLS clients, instead of one issued by the cluster's CA.
     pub tls: Option<Certificate>,
-    /// What the node was opened with for its front ends.
+    /// The extensions that the node was opened with.
     pub extensions: Extensions,
-    /// Whether clients reach this node only where the cluster says, as from outside of a container.
+    /// Whether clients can reach this node only at its advertised address, for example from outside
+    /// a container.
     pub is_advertised: bool,
-    /// Of which keys SCAN, KEYS and DBSIZE tell.
+    /// Which keys SCAN, KEYS and DBSIZE cover.
     pub keys_of: KeysOf,
 }
 
 impl Config {
-    /// The defaults, at this address.
+    /// Returns the default configuration for this address.
     #[must_use]
     pub fn new(address: SocketAddr) -> Self {
         let extensions = Extensions::default();

@@ -1,4 +1,5 @@
-//! The port of the Redis protocol. It accepts connections, and gives them and the node to `breccia-redis`.
+//! The Redis protocol port. It accepts connections, and passes them and the node to
+//! `breccia-redis`.
 
 mod backend;
 mod config;

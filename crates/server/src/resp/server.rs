@@ -1,4 +1,4 @@
-//! The server: accepts connections.
+//! Accepts connections on the Redis protocol port.
 
 use std::io;
 use std::net::SocketAddr;
@@ -19,10 +19,10 @@ use super::config::Config;
 use crate::sockets::{Accepted, Port};
 use crate::stream::{Stream, Tls};
 
-/// What a client beyond the limit gets.
+/// The reply to a client that connects while too many connections are open.
 const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
-/// What a client gets that does not speak TLS and should.
-const NO_TLS: &[u8] = b"-ERR this port asks for TLS, as in redis-cli --tls\r\n";
+/// The reply to a plain-text client when TLS is required.
+const NO_TLS: &[u8] = b"-ERR this port requires TLS, as in redis-cli --tls\r\n";
 
 /// The Redis protocol of one node, on a port of its own.
 ///
@@ -45,19 +45,19 @@ pub struct Server {
 }
 
 impl Server {
-    /// Takes the address; connections wait until [`Server::run`].
+    /// Binds the address. Connections wait until [`Server::run`] is called.
     ///
     /// # Errors
-    /// If the address cannot be listened on: it is in use, or not one of this machine.
+    /// If the address is in use, or does not belong to this machine.
     pub async fn bind(node: Node, config: Config) -> io::Result<Self> {
         Self::over(TcpListener::bind(config.address).await?, node, config)
     }
 
-    /// Takes connections of this listener; they wait until [`Server::run`]. The address of the
-    /// configuration does not count.
+    /// Uses an existing listener, and ignores the address in the configuration. Connections wait
+    /// until [`Server::run`] is called.
     ///
     /// # Errors
-    /// If the listener has no address any more.
+    /// If the listener's address cannot be read.
     pub fn over(listener: TcpListener, node: Node, config: Config) -> io::Result<Self> {
         let address = listener.local_addr()?;
         let port = Port::new(listener, config.connections_max, TOO_MANY_CLIENTS);
@@ -68,24 +68,24 @@ impl Server {
         Ok(Self { front, port, tls, address })
     }
 
-    /// Where it listens.
+    /// The address that the server listens on.
     #[must_use]
     pub const fn local_addr(&self) -> SocketAddr {
         self.address
     }
 
-    /// What it has done, to be read at any time.
+    /// Returns a handle to the server's metrics, which can be read at any time.
     #[must_use]
     pub fn metrics(&self) -> Metrics {
         self.front.metrics().clone()
     }
 
-    /// Serves until the token is cancelled. Then it takes no more connections, lets each
-    /// connection finish the commands that it is at, and closes it; after `SHUTDOWN_GRACE`
-    /// it closes those that are left.
+    /// Serves until the token is canceled. The server then stops accepting connections, and closes
+    /// each connection when its current commands have finished. After `SHUTDOWN_GRACE`, it closes
+    /// the remaining connections.
     ///
     /// # Errors
-    /// None at present: failed connections end by themselves.
+    /// None at present. A failed connection does not stop the server.
     pub fn run(mut self, stop: CancellationToken) -> BoxFuture<'static, io::Result<()>> {
         Box::pin(async move {
             tracing::info!(address = %self.address, "serving the Redis protocol");
@@ -98,14 +98,14 @@ impl Server {
                 };
                 match accepted.map(|accepted| self.connection(accepted, &stop)) {
                     Some(Ok(connection)) => drop(connections.spawn(connection)),
-                    Some(Err(error)) => tracing::debug!(%error, "connection broke"),
+                    Some(Err(error)) => tracing::debug!(%error, "a connection failed"),
                     None => self.front.metrics().on_refused(),
                 }
             }
             drop(self.port);
             let ended = async { while connections.join_next().await.is_some() {} };
             if timeout(SHUTDOWN_GRACE, ended).await.is_err() {
-                tracing::warn!("connections were left at the end of the grace period");
+                tracing::warn!("connections were still open at the end of the grace period");
                 connections.abort_all();
             }
             Ok(())

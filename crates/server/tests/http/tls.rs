@@ -178,9 +178,9 @@ fn what_cannot_be_shown_is_named() {
     files.write(false);
     said("cannot be used together");
     fs::write(files.path("tls.key"), "").expect("written");
-    said("tls.key has no private key in PEM form");
+    said("tls.key has no private key in PEM format");
     fs::write(files.path("tls.pem"), "thesis").expect("written");
-    said("tls.pem has no certificate in PEM form");
+    said("tls.pem has no certificate in PEM format");
 }
 
 /// `openssl x509 -req` makes a version 1 certificate, and `openssl req` encrypts the key.

@@ -26,7 +26,8 @@ fn has_form_type(headers: &HeaderMap) -> bool {
 
 fn is_foreign(request: &Request) -> bool {
     let headers = request.headers();
-    // Browsers send this only to HTTPS and loopback addresses. It stays right behind a proxy.
+    // Browsers send this header only to HTTPS and loopback addresses. It remains correct behind a
+    // proxy.
     if let Some(site) = headers.get("sec-fetch-site") {
         return site != "same-origin" && site != "none";
     }

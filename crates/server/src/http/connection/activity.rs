@@ -1,4 +1,4 @@
-//! What happens on an HTTP connection, and the rules by which it is closed.
+//! Tracks the activity of an HTTP connection, and decides when to close it.
 
 use std::mem::{replace, take};
 use std::time::Duration;
@@ -10,13 +10,14 @@ use tokio::time::Instant;
 
 use crate::http::limits::{FIRST_REQUEST_TIME_MAX, HEADERS_TIME_MAX, PIPELINE_BLOCKED_MAX};
 
-/// What a client of HTTP/2 sends first.
+/// The first bytes that an HTTP/2 client sends.
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// A connection of HTTP/2 makes progress if it would transfer all that it holds in so many checks.
+/// An HTTP/2 connection is making progress if, at its current rate, it would transfer all the data
+/// that it holds within this many checks.
 const CHECKS_TO_DRAIN_MAX: usize = 16;
 
-/// What the socket and the requests of one connection report.
+/// The events that the socket and the requests of one connection report.
 #[derive(Debug, Default)]
 pub(crate) struct Activity(Mutex<Events>);
 
@@ -30,7 +31,7 @@ struct Events {
     has_input: bool,
     /// Whether the last write was blocked while the client had sent input that was not read.
     is_blocked_with_input: bool,
-    /// Bytes since the last check.
+    /// Bytes transferred since the last check.
     read: usize,
     written: usize,
     has_signed_in: bool,
@@ -61,7 +62,7 @@ pub(super) enum CloseReason {
     NotSignedIn,
 }
 
-/// Remembers since when each condition has held.
+/// Tracks how long each reason for closing a connection has applied.
 #[derive(Debug)]
 pub(super) struct Watchdog {
     opened: Instant,
@@ -113,7 +114,8 @@ impl Activity {
         let is_idle = events.accounts.is_empty();
         let (read, written) = (take(&mut events.read), take(&mut events.written));
         let accounts: Vec<_> = events.accounts.iter().filter_map(WeakAccount::upgrade).collect();
-        // Streams share their connection's bandwidth, so each can be slow although the client is not.
+        // Streams share their connection's bandwidth, so each can be slow although the client is
+        // not.
         let held: usize = accounts.iter().map(Account::bytes).sum();
         let is_draining =
             events.is_http2 && read + written >= PROGRESS_BYTES.max(held / CHECKS_TO_DRAIN_MAX);

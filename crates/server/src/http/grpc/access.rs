@@ -1,4 +1,4 @@
-//! The service `Access`.
+//! The gRPC service `Access`.
 
 use std::time::Duration;
 
@@ -51,7 +51,7 @@ async fn change_user(
         Change::Password(password) => node.set_password(name, Some(password)).await,
         Change::RemovePassword(_) => node.set_password(name, None).await,
         Change::RevokeToken(id) => {
-            let reason = "it is no token's id, which has 16 hexadecimal digits";
+            let reason = "expected a token id of 16 hexadecimal digits";
             let id = TokenId::parse(&id).ok_or_else(|| wire::invalid("token", reason))?;
             node.remove_token(name, id).await
         }

@@ -1,4 +1,4 @@
-//! The services `Admin` and `Operations`.
+//! The gRPC services `Admin` and `Operations`.
 
 use breccia_api::v1;
 use breccia_api::v1::admin_server::Admin;

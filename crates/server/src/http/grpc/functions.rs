@@ -1,4 +1,4 @@
-//! The service `Functions`.
+//! The gRPC service `Functions`.
 
 use breccia_api::v1;
 use breccia_api::v1::functions_server::Functions;

@@ -1,5 +1,5 @@
-//! The service `grpc.health.v1.Health`: asks the node at each check, so that it never
-//! lags behind.
+//! The gRPC service `grpc.health.v1.Health`. Each check queries the node, so it is never out of
+//! date.
 
 use std::pin::Pin;
 
@@ -20,7 +20,7 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 use crate::http::app::App;
 use crate::http::limits::HEALTH_WATCH_INTERVAL;
 
-/// All that the node serves, and what stands for all of it.
+/// The built-in services. The empty name stands for all of them.
 const SERVICES: &[&str] = &[
     "",
     KEY_VALUE,
@@ -37,7 +37,7 @@ const SERVICES: &[&str] = &[
 
 type WatchStream = Pin<Box<dyn Stream<Item = Result<HealthCheckResponse, Status>> + Send>>;
 
-/// Whether the node takes reads and writes. The empty name stands for all services.
+/// Reports whether the node accepts reads and writes. The empty name stands for all services.
 #[tonic::async_trait]
 impl Health for App {
     type WatchStream = WatchStream;
@@ -48,9 +48,9 @@ impl Health for App {
     ) -> Result<Response<HealthCheckResponse>, Status> {
         let service = request.into_inner().service;
         match status(self, &service) {
-            ServingStatus::ServiceUnknown => Err(Status::not_found(super::shortened(format!(
-                "no service {service:?} runs here"
-            )))),
+            ServingStatus::ServiceUnknown => {
+                Err(Status::not_found(super::shortened(format!("unknown service {service:?}"))))
+            }
             status => Ok(Response::new(HealthCheckResponse { status: status.into() })),
         }
     }

@@ -1,4 +1,4 @@
-//! The service `Import`.
+//! The gRPC service `Import`.
 
 use std::sync::Arc;
 
@@ -14,11 +14,11 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status, Streaming};
 
 use super::{Messages, busy, status_of, wire};
-use crate::http::admission::Held;
+use crate::http::admission::HeldBody;
 use crate::http::app::App;
 use crate::http::command::{Content, RowCommand};
 use crate::http::deadline::Deadline;
-use crate::http::importer::{Importer, Origin, Summary};
+use crate::http::importer::{ImportOutcome, Importer, RowOrigin};
 use crate::http::limits::{
     IMPORT_PROGRESS_INTERVAL, IMPORT_SILENCE_MAX, STREAM_MESSAGES_WAITING_MAX,
 };
@@ -38,7 +38,7 @@ async fn import(
     request: Request<Streaming<v1::ImportRequest>>,
 ) -> Result<Messages<v1::ImportResponse>, RequestError> {
     let deadline = Deadline::of(request.extensions());
-    let body = Held::of(request.extensions());
+    let body = HeldBody::of(request.extensions());
     let (events, receiver) = mpsc::channel(STREAM_MESSAGES_WAITING_MAX);
     let node = app.node.clone();
     let messages = request.into_inner();
@@ -46,7 +46,7 @@ async fn import(
         let import = deadline.limit(run(node, messages, body.clone(), &events));
         let result = tokio::select! {
             result = import => result.map_err(|error| status_of(&error)).flatten(),
-            // The client is gone.
+            // The client has disconnected.
             () = events.closed() => return,
         };
         let result = result.map_err(|status| body.overload().map_or(status, busy));
@@ -59,7 +59,7 @@ async fn import(
 async fn run(
     node: Node,
     mut messages: Streaming<v1::ImportRequest>,
-    body: Held,
+    body: HeldBody,
     events: &Events,
 ) -> Result<v1::ImportSummary, Status> {
     let refuse = |error: RequestError| status_of(&error);
@@ -67,7 +67,7 @@ async fn run(
     let first = timeout(IMPORT_SILENCE_MAX, messages.message()).await.map_err(late)??;
     let Some(first) = first else { return Ok(v1::ImportSummary::default()) };
     let table = node.table_now(&first.table).await.map_err(refuse)?;
-    let mut intake = Intake {
+    let mut intake = GrpcImport {
         importer: Importer::new(node, Arc::clone(&table), body),
         table,
         mode: first.mode(),
@@ -80,7 +80,7 @@ async fn run(
         if told.elapsed() >= IMPORT_PROGRESS_INTERVAL {
             told = Instant::now();
             let progress = Event::Progress(progress(intake.importer.summary()));
-            // A client that does not read misses this one; the next says more anyway.
+            // A client that is not reading misses this event, which the next one supersedes.
             let _skipped = events.try_send(Ok(event(progress)));
         }
         message = intake.importer.wait(messages.message()).await.map_err(refuse)??;
@@ -88,21 +88,24 @@ async fn run(
     intake.importer.finish().await.map(summary).map_err(refuse)
 }
 
-/// An import and where in it we are.
-struct Intake {
+/// An import in progress, with the number of rows received so far.
+struct GrpcImport {
     importer: Importer,
     table: Arc<Table>,
     mode: v1::ImportMode,
     rows: u64,
 }
 
-impl Intake {
+impl GrpcImport {
     async fn take(&mut self, message: v1::ImportRequest) -> Result<(), RequestError> {
         if !message.table.is_empty() && message.table != self.table.name {
-            return Err(wire::invalid("table", "an import goes to one table"));
+            return Err(wire::invalid(
+                "table",
+                "all messages of an import must name the same table",
+            ));
         }
         for row in message.rows {
-            let origin = Origin { position: self.rows, line: row.line };
+            let origin = RowOrigin { position: self.rows, line: row.line };
             self.rows += 1;
             let key = row.key.clone();
             self.importer.add(origin, key, command(row, self.mode)).await?;
@@ -122,7 +125,7 @@ fn command(row: v1::ImportRow, mode: v1::ImportMode) -> Result<RowCommand, Reque
             return Err(wire::invalid("deleted", "a deletion cannot be merged"));
         }
         Some(Wire::Deleted(false)) => {
-            return Err(wire::invalid("deleted", "it must be true, or absent"));
+            return Err(wire::invalid("deleted", "it must be true if it is set"));
         }
         None => return Err(wire::missing("content")),
     };
@@ -136,11 +139,11 @@ const fn event(event: Event) -> v1::ImportResponse {
     v1::ImportResponse { event: Some(event) }
 }
 
-const fn progress(summary: &Summary) -> v1::ImportProgress {
+const fn progress(summary: &ImportOutcome) -> v1::ImportProgress {
     v1::ImportProgress { rows_written: summary.rows_written, rows_failed: summary.rows_failed }
 }
 
-fn summary(summary: Summary) -> v1::ImportSummary {
+fn summary(summary: ImportOutcome) -> v1::ImportSummary {
     let failures = summary.failures.into_iter().map(|failure| v1::ImportFailure {
         row: failure.origin.position,
         line: failure.origin.line,

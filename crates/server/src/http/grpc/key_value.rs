@@ -1,4 +1,4 @@
-//! The service `KeyValue`.
+//! The gRPC service `KeyValue`.
 
 use breccia_api::v1;
 use breccia_api::v1::key_value_server::KeyValue;
@@ -10,7 +10,7 @@ use breccia_types::{RequestError, Table, Timestamp};
 use futures::stream::{self, StreamExt, TryStreamExt, try_unfold};
 use tonic::Request;
 
-use super::{Messages, Refusal, status_of, wire};
+use super::{CallRejection, Messages, status_of, wire};
 use crate::http::admission::RequestMemory;
 use crate::http::app::App;
 use crate::http::command::{self, RowCommand, write_row};
@@ -126,7 +126,7 @@ async fn batch(app: App, request: Request<v1::BatchRequest>) -> Result<v1::Batch
 async fn scan(
     app: App,
     request: Request<v1::ScanRequest>,
-) -> Result<Messages<v1::ScanPage>, Refusal> {
+) -> Result<Messages<v1::ScanPage>, CallRejection> {
     let bounds = bounds(&app, &request, Some(request.get_ref().limit).filter(|limit| *limit > 0));
     let table = app.node.table(&request.get_ref().table).await?;
     let scan = wire::scan(request.into_inner())?;
@@ -137,7 +137,7 @@ async fn scan(
 async fn scan_versions(
     app: App,
     request: Request<v1::ScanVersionsRequest>,
-) -> Result<Messages<v1::ScanVersionsPage>, Refusal> {
+) -> Result<Messages<v1::ScanVersionsPage>, CallRejection> {
     let bounds = bounds(&app, &request, None);
     let table = app.node.table(&request.get_ref().table).await?;
     let scan = wire::version_scan(request.into_inner())?;
@@ -148,8 +148,8 @@ async fn scan_versions(
 async fn reduce(
     app: App,
     request: Request<v1::ReduceRequest>,
-) -> Result<Messages<v1::ReduceResponse>, Refusal> {
-    let permit = app.admission.start_reduction().map_err(Refusal::Busy)?;
+) -> Result<Messages<v1::ReduceResponse>, CallRejection> {
+    let permit = app.admission.start_reduction().map_err(CallRejection::Busy)?;
     let within = reduction::within(Deadline::of(request.extensions()));
     let memory = RequestMemory::account_of(request.extensions(), &app).reservation();
     let asked = wire::reduction(request.into_inner(), within)?;
@@ -194,7 +194,7 @@ fn bounds<T>(app: &App, request: &Request<T>, rows_max: Option<u64>) -> ScanBoun
     ScanBounds { rows_max, deadline: Deadline::of(request.extensions()), account }
 }
 
-/// The pages of a scan, each as the messages that `to_wire` makes of it.
+/// Streams the pages of a scan, converting each to messages with `to_wire`.
 fn messages_of<R: Scanned + Send + 'static, W: Send + 'static>(
     scanner: Scanner<R>,
     to_wire: impl Fn((&RowFormats, &Table), Page<R>) -> Result<Vec<W>> + Copy + Send + 'static,

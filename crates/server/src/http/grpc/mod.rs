@@ -1,19 +1,25 @@
 //! gRPC: package `breccia.v1`, server reflection, and the standard health service.
 
-/// The methods of a service, each of which calls the free function of its name. In an `async fn` of a
-/// trait the compiler would prove for each one anew that its future can be sent, through all that a
-/// node consists of, which takes most of a minute.
+/// Implements the methods of a service, each by calling the free function of the same name. With an
+/// `async fn` in a trait, the compiler would prove separately for each method that its future is
+/// `Send`, by examining every type in a node. That takes most of a minute.
 ///
-/// Each names the right that its caller must have somewhere, if it is not enough to be signed in.
-/// What the caller does then is judged by the node.
+/// Each method names the permission that the caller must have on at least one table, unless being
+/// signed in is enough. The node then checks the specific operation.
 macro_rules! methods {
     ($($name:ident [$($right:ident)?]: $request:ty => $reply:ty),* $(,)?) => {$(
-        fn $name<'a, 'b>(&'a self, request: tonic::Request<$request>) -> super::Answering<'b, $reply>
+        fn $name<'a, 'b>(
+            &'a self,
+            request: tonic::Request<$request>,
+        ) -> super::ResponseFuture<'b, $reply>
         where
             'a: 'b,
             Self: 'b,
         {
-            fn start(app: &App, request: tonic::Request<$request>) -> super::Answering<'static, $reply> {
+            fn start(
+                app: &App,
+                request: tonic::Request<$request>,
+            ) -> super::ResponseFuture<'static, $reply> {
                 let rights: &[breccia_types::Right] = &[$(breccia_types::Right::$right)?];
                 let head = (request.extensions(), request.metadata());
                 let app = super::admit(app, head, rights.first().copied());
@@ -72,19 +78,19 @@ use super::app::App;
 use super::consistency;
 use crate::status::{BUSY, BUSY_CODE, actor_name, codes_of};
 
-/// What a method gives.
-type Answering<'a, T> = BoxFuture<'a, Result<Response<T>, Status>>;
+/// The future that a method returns.
+type ResponseFuture<'a, T> = BoxFuture<'a, Result<Response<T>, Status>>;
 
-/// The messages of a method that answers with a stream.
+/// The response messages of a streaming method.
 type Messages<T> = BoxStream<'static, Result<T, Status>>;
 
-/// Why a call is refused.
-enum Refusal {
+/// The reason why a call is rejected.
+enum CallRejection {
     Request(RequestError),
     Busy(Overload),
 }
 
-impl From<RequestError> for Refusal {
+impl From<RequestError> for CallRejection {
     fn from(error: RequestError) -> Self {
         Self::Request(error)
     }
@@ -92,8 +98,8 @@ impl From<RequestError> for Refusal {
 
 const CONTENT_TYPE: &str = "application/grpc";
 
-/// How much of an error message is sent. It travels in a trailer, where percent-encoding can triple
-/// its length, and common clients accept only 8 KiB of trailers.
+/// The maximum length of an error message. The message travels in a trailer, where percent-encoding
+/// can triple its length, and common clients accept only 8 KiB of trailers.
 const MESSAGE_BYTES_MAX: usize = 2 << 10;
 
 /// The routes of every gRPC service.
@@ -121,7 +127,7 @@ pub(crate) fn router(app: &App) -> Router {
     routes.routes().into_axum_router().reset_fallback().merge(reflection::router(app))
 }
 
-/// Every method that there is, as `package.Service/Method`.
+/// Lists every method as `package.Service/Method`.
 pub(crate) fn method_names(services: &Calls) -> HashSet<String> {
     use tonic_reflection::pb::{v1, v1alpha};
     let own = [
@@ -143,26 +149,27 @@ pub(crate) fn method_names(services: &Calls) -> HashSet<String> {
     names
 }
 
-/// Whether a request speaks gRPC.
+/// Whether a request has the gRPC content type.
 pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
     headers
         .get(header::CONTENT_TYPE)
         .is_some_and(|value| value.as_bytes().starts_with(CONTENT_TYPE.as_bytes()))
 }
 
-/// The status of an error, with its name and who must act as metadata.
+/// Converts an error to a status, with the error's code and actor as metadata.
 pub(crate) fn status_of(error: &RequestError) -> Status {
     let metadata = metadata(error.code(), error.actor());
     Status::with_metadata(codes_of(error).grpc, shortened(error.to_string()), metadata)
 }
 
-/// The status of a request that there is no room for.
+/// Returns the `busy` status for a request that the node has no capacity for.
 pub(crate) fn busy(overload: Overload) -> Status {
     let metadata = metadata(BUSY_CODE, Actor::Retry);
     Status::with_metadata(BUSY.grpc, overload.to_string(), metadata)
 }
 
-/// A message that fits into a trailer. The middle is dropped, because the end says what to do.
+/// Shortens a message to fit into a trailer. The middle is dropped, because the end says what to
+/// do.
 fn shortened(mut message: String) -> String {
     const GAP: &str = " [...] ";
     if message.len() > MESSAGE_BYTES_MAX {
@@ -181,8 +188,8 @@ fn metadata(code: &'static str, actor: Actor) -> MetadataMap {
     metadata
 }
 
-/// The app as the caller of a method has it. Methods that need the right to read are the reads: they
-/// see what the metadata asks for.
+/// Checks the caller's permission, and returns an app that acts as the caller. Methods that require
+/// the `read` permission use the consistency that the metadata requests.
 fn admit(
     app: &App,
     (extensions, metadata): (&Extensions, &MetadataMap),
@@ -195,11 +202,11 @@ fn admit(
     reading.map_err(|error| status_of(&error))
 }
 
-/// What a call returns, as tonic wants it.
-fn answer<T>(result: Result<T, impl Into<Refusal>>) -> Result<Response<T>, Status> {
+/// Converts a handler's result to tonic's types.
+fn answer<T>(result: Result<T, impl Into<CallRejection>>) -> Result<Response<T>, Status> {
     result.map(Response::new).map_err(|refusal| match refusal.into() {
-        Refusal::Request(error) => status_of(&error),
-        Refusal::Busy(overload) => busy(overload),
+        CallRejection::Request(error) => status_of(&error),
+        CallRejection::Busy(overload) => busy(overload),
     })
 }
 

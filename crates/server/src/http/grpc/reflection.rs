@@ -1,5 +1,5 @@
 //! Server reflection. Breccia's own services are public knowledge, so they are described to every
-//! client. The services of a program are described only to clients that may use the cluster.
+//! client. An application's services are described only to clients that may use the cluster.
 
 use axum::Router;
 use axum::extract::Request;
@@ -18,7 +18,7 @@ pub(super) fn router(app: &App) -> Router {
     let (public, full) = match (describing(&[]), describing(&descriptors)) {
         (Ok(public), Ok(full)) => (public, full),
         (Err(error), _) | (_, Err(error)) => {
-            tracing::error!(%error, "no server reflection: the descriptors cannot be read");
+            tracing::error!(%error, "server reflection is disabled: cannot read the descriptors");
             return Router::new();
         }
     };

@@ -1,4 +1,5 @@
-//! Calls of a program's own services: one handler for all, which passes encoded messages on.
+//! gRPC calls to an application's own services. One handler passes on the encoded messages of all
+//! methods.
 
 use axum::extract::Request;
 use axum::response::Response;
@@ -14,7 +15,7 @@ use tonic::{Code, Status, Streaming};
 
 use super::wire::request_id;
 use super::{metadata, shortened, status_of};
-use crate::http::admission::Held;
+use crate::http::admission::HeldBody;
 use crate::http::app::App;
 use crate::http::consistency;
 use crate::http::deadline::Deadline;
@@ -22,20 +23,21 @@ use crate::http::services::check;
 use breccia_api::REQUEST_ID_METADATA;
 use breccia_types::limits::HTTP_BODY_BYTES_MAX;
 
-/// Answers a call.
+/// Handles one call.
 pub(crate) async fn answer(
     app: App,
     (service, method): (&str, &str),
     request: Request,
 ) -> Response {
-    let (deadline, held) = (Deadline::of(request.extensions()), Held::of(request.extensions()));
+    let (deadline, held) = (Deadline::of(request.extensions()), HeldBody::of(request.extensions()));
     let shape = app.services.shape((service, method));
     let (service, method) = (service.to_owned(), method.to_owned());
-    let called = Called { app, service, method, deadline, held };
+    let called = ServiceCall { app, service, method, deadline, held };
     let limit = Some(HTTP_BODY_BYTES_MAX);
-    let mut grpc = Grpc::new(Encoded).apply_max_message_size_config(limit, limit);
+    let mut grpc = Grpc::new(PassThroughCodec).apply_max_message_size_config(limit, limit);
     let answer = match (shape.takes_stream, shape.gives_stream) {
-        // The answer begins at once, so that the stream may take its time.
+        // The response begins immediately, so that the default deadline does not limit the request
+        // stream.
         (true, _) => grpc.streaming(called, request).await,
         (_, true) => grpc.server_streaming(called, request).await,
         _ => grpc.unary(called, request).await,
@@ -43,16 +45,16 @@ pub(crate) async fn answer(
     answer.map(axum::body::Body::new)
 }
 
-struct Called {
+struct ServiceCall {
     app: App,
     service: String,
     method: String,
     deadline: Deadline,
-    held: Held,
+    held: HeldBody,
 }
 
-impl Called {
-    /// What the metadata of a request says.
+impl ServiceCall {
+    /// Reads the request id and the consistency from a request's metadata.
     fn caller(&self, metadata: &MetadataMap) -> Result<Caller, Status> {
         let said = |name| metadata.get(name).map(|value| value.as_bytes().to_vec());
         let id = said(REQUEST_ID_METADATA).and_then(|name| request_id(&name));
@@ -63,7 +65,7 @@ impl Called {
     }
 }
 
-impl StreamingService<Bytes> for Called {
+impl StreamingService<Bytes> for ServiceCall {
     type Response = Bytes;
     type ResponseStream = BoxStream<'static, Result<Bytes, Status>>;
     type Future = Ready<Result<tonic::Response<Self::ResponseStream>, Status>>;
@@ -79,7 +81,8 @@ impl StreamingService<Bytes> for Called {
         let app = self.app.clone();
         let reply = async move {
             let requests = request.into_inner().map(|message| {
-                // What was read waits for its calls, of which there are few at a time.
+                // A message stays in memory only until its call finishes, and few calls run at a
+                // time.
                 held.release();
                 check(&app, (&service, &method)).map_err(|error| status_of(&error))?;
                 message
@@ -94,7 +97,7 @@ impl StreamingService<Bytes> for Called {
     }
 }
 
-impl ServerStreamingService<Bytes> for Called {
+impl ServerStreamingService<Bytes> for ServiceCall {
     type Response = Bytes;
     type ResponseStream = BoxStream<'static, Result<Bytes, Status>>;
     type Future = BoxFuture<'static, Result<tonic::Response<Self::ResponseStream>, Status>>;
@@ -115,7 +118,7 @@ impl ServerStreamingService<Bytes> for Called {
     }
 }
 
-impl UnaryService<Bytes> for Called {
+impl UnaryService<Bytes> for ServiceCall {
     type Response = Bytes;
     type Future = BoxFuture<'static, Result<tonic::Response<Bytes>, Status>>;
 
@@ -145,11 +148,11 @@ fn status_of_call(error: CallError) -> Status {
     Status::with_metadata(code, message, metadata(name, actor))
 }
 
-/// Messages as they are.
+/// A codec that passes encoded messages through unchanged.
 #[derive(Debug, Clone, Copy)]
-struct Encoded;
+struct PassThroughCodec;
 
-impl Codec for Encoded {
+impl Codec for PassThroughCodec {
     type Encode = Bytes;
     type Decode = Bytes;
     type Encoder = Self;
@@ -164,7 +167,7 @@ impl Codec for Encoded {
     }
 }
 
-impl Encoder for Encoded {
+impl Encoder for PassThroughCodec {
     type Item = Bytes;
     type Error = Status;
 
@@ -174,7 +177,7 @@ impl Encoder for Encoded {
     }
 }
 
-impl Decoder for Encoded {
+impl Decoder for PassThroughCodec {
     type Item = Bytes;
     type Error = Status;
 

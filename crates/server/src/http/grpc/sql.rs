@@ -1,4 +1,4 @@
-//! The service `Sql`.
+//! The gRPC service `Sql`.
 
 use breccia_api::v1;
 use breccia_api::v1::sql_server::Sql;
@@ -8,7 +8,7 @@ use breccia_types::reduce::{Gaps, Misfits, Progress};
 use futures::stream::{StreamExt, TryStreamExt};
 use tonic::{Request, Status};
 
-use super::{Messages, Refusal, status_of, wire};
+use super::{CallRejection, Messages, status_of, wire};
 use crate::http::app::App;
 use crate::http::deadline::Deadline;
 use crate::http::reduction;
@@ -25,7 +25,7 @@ impl Sql for App {
 async fn query(
     app: App,
     request: Request<v1::QueryRequest>,
-) -> Result<Messages<v1::QueryResponse>, Refusal> {
+) -> Result<Messages<v1::QueryResponse>, CallRejection> {
     let deadline = Deadline::of(request.extensions());
     let shards = app.node.placement().shards().count();
     let request = request.into_inner();

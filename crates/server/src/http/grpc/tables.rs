@@ -1,4 +1,4 @@
-//! The service `Tables`.
+//! The gRPC service `Tables`.
 
 use breccia_api::v1;
 use breccia_api::v1::tables_server::Tables;
@@ -37,7 +37,8 @@ async fn describe(app: App, request: Request<v1::DescribeTableRequest>) -> Resul
     Ok(v1::Table::from(&*app.node.table_now(&request.get_ref().name).await?))
 }
 
-/// Descriptions of tables may be stale like rows, although they need no permission to read.
+/// Applies the requested consistency. Table descriptions can be read stale like rows, although
+/// reading them needs no permission.
 fn reading<T>(app: &App, request: &Request<T>) -> Result<App> {
     app.reading(request.metadata().get(consistency::HEADER).map(|value| value.as_bytes()))
 }

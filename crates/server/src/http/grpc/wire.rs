@@ -1,4 +1,4 @@
-//! Conversions between the messages of `breccia.v1` and the request vocabulary.
+//! Conversions between the messages of `breccia.v1` and the request types of `breccia-types`.
 
 use std::time::Duration;
 
@@ -10,9 +10,9 @@ use breccia_types::reduce::{Gaps, Input, KeyRange, Misfits, MissingShard, Progre
 use breccia_types::{RequestError, RequestId, Table, TableId, Timestamp};
 use bytes::Bytes;
 
-use crate::http::command::{Content, RowCommand, Swap, deleted, done, swapped};
+use crate::http::command::{Content, RowCommand, SwapOutcome, deleted, done, swapped};
 use crate::http::limits::SCAN_MESSAGE_BYTES;
-use crate::http::reduction::{Asked, Event, by, field};
+use crate::http::reduction::{Event, ReductionRequest, by, field};
 
 /// Generates the conversion of one `oneof content` with a value and a state.
 macro_rules! content {
@@ -33,17 +33,17 @@ content!(merge_content, v1::merge_request::Content, Operand, EncodedOperand);
 content!(batch_put_content, v1::command::put::Content, Value, EncodedState);
 content!(batch_merge_content, v1::command::merge::Content, Operand, EncodedOperand);
 
-/// An argument that must be there.
+/// Returns the error for a missing argument.
 pub(super) fn missing(argument: &'static str) -> RequestError {
     invalid(argument, "it is missing")
 }
 
-/// An argument that cannot be as it is.
+/// Returns the error for an invalid argument.
 pub(super) fn invalid(argument: &'static str, reason: &str) -> RequestError {
     RequestError::InvalidArgument { argument, reason: reason.to_owned() }
 }
 
-/// The id that a request came with: its 16 bytes, or any other name.
+/// Parses a request id. Exactly 16 bytes are used as they are; any other input is a name.
 pub(super) fn request_id(name: &[u8]) -> Option<RequestId> {
     match name.first_chunk() {
         None if name.is_empty() => None,
@@ -56,7 +56,7 @@ pub(super) fn expiry(expiry: Option<v1::Expiry>) -> Result<Option<Expiry>, Reque
     expiry.map(Expiry::try_from).transpose()
 }
 
-/// A command of a batch.
+/// Converts one command of a batch.
 pub(super) fn command(command: v1::Command) -> Result<RowCommand, RequestError> {
     use v1::command::Command as Wire;
     match command.command {
@@ -83,7 +83,7 @@ pub(super) fn command(command: v1::Command) -> Result<RowCommand, RequestError> 
     }
 }
 
-/// The reply to a command of a batch, by what the command was.
+/// Converts the reply to one command of a batch, according to the type of the command.
 pub(super) fn command_reply(
     command: &v1::Command,
     reply: KvReply,
@@ -111,7 +111,7 @@ pub(super) const fn merge_response(version: Timestamp) -> v1::MergeResponse {
     v1::MergeResponse { version_micros: version.as_micros() }
 }
 
-pub(super) fn swap_response(swap: Swap) -> v1::CompareAndSetResponse {
+pub(super) fn swap_response(swap: SwapOutcome) -> v1::CompareAndSetResponse {
     v1::CompareAndSetResponse { swapped: swap.swapped, actual: swap.actual }
 }
 
@@ -130,7 +130,7 @@ pub(super) fn row(
     })
 }
 
-/// A page as messages that clients with default limits (4 MiB) can take.
+/// Splits a page into messages that fit the default limit of gRPC clients (4 MiB).
 pub(super) fn scan_pages(
     (forms, table): (&RowFormats, &Table),
     page: kv::Page,
@@ -143,7 +143,7 @@ pub(super) fn scan_pages(
     Ok(messages.into_iter().map(|(rows, cursor)| v1::ScanPage { rows, cursor }).collect())
 }
 
-/// The same of versions.
+/// Splits a page of versions into messages, like [`scan_pages`].
 pub(super) fn version_pages(
     (forms, table): (&RowFormats, &Table),
     page: kv::Page<kv::RowVersion>,
@@ -159,8 +159,8 @@ pub(super) fn version_pages(
     Ok(messages.map(|(versions, cursor)| v1::ScanVersionsPage { versions, cursor }).collect())
 }
 
-/// Parts of a page, each with a cursor. `to_wire` makes what is sent of a row, and tells its
-/// bytes.
+/// Splits a page into parts, each with its own cursor. `to_wire` converts a row and returns its
+/// size in bytes.
 fn in_messages<R: Scanned, W>(
     table: TableId,
     page: kv::Page<R>,
@@ -188,7 +188,7 @@ fn in_messages<R: Scanned, W>(
     Ok(messages)
 }
 
-/// The scan whose pages are asked for; its total limit is no part of it.
+/// Converts a request to the scan for its first page. The total row limit is not included.
 pub(super) fn scan(request: v1::ScanRequest) -> Result<Scan, RequestError> {
     let direction = match request.direction() {
         v1::Direction::Unspecified | v1::Direction::Forward => Direction::Forward,
@@ -207,7 +207,7 @@ pub(super) fn scan(request: v1::ScanRequest) -> Result<Scan, RequestError> {
     })
 }
 
-/// The scan of versions whose pages are asked for.
+/// Converts a request to the version scan for its first page.
 pub(super) fn version_scan(request: v1::ScanVersionsRequest) -> Result<Scan, RequestError> {
     let (goes_on_in, cursor) = cursor(&request.cursor)?;
     Ok(Scan {
@@ -240,18 +240,18 @@ pub(super) fn version(version: kv::Version) -> v1::Version {
     v1::Version { version_micros: version.version.as_micros(), value: version.value }
 }
 
-/// A reduction that may take so long.
+/// Converts a request to a reduction that must finish in the time `within`.
 pub(super) fn reduction(
     request: v1::ReduceRequest,
     within: Duration,
-) -> Result<Asked, RequestError> {
+) -> Result<ReductionRequest, RequestError> {
     use v1::reduce_request::Input as Wire;
     let input = match request.input {
         None => None,
         Some(Wire::Key(true)) => Some(Input::Key),
         Some(Wire::Value(true)) => Some(Input::Value),
         Some(Wire::Key(false) | Wire::Value(false)) => {
-            return Err(invalid("input", "key and value must be true, or absent"));
+            return Err(invalid("input", "key or value must be true if it is set"));
         }
         Some(Wire::Field(path)) => Some(field(&path)?),
     };
@@ -263,10 +263,10 @@ pub(super) fn reduction(
         ..Scope::default()
     };
     let by = by(&request.reduction, input, request.argument)?;
-    Ok(Asked { table: request.table, by, scope })
+    Ok(ReductionRequest { table: request.table, by, scope })
 }
 
-/// What a client hears of a reduction of so many shards.
+/// Converts an event of a reduction to a message. `shards` is the total number of shards.
 pub(super) fn reduce_response(event: Event, shards: usize) -> v1::ReduceResponse {
     use v1::reduce_response::Event as Wire;
     let count = |shards: usize| u64::try_from(shards).unwrap_or(u64::MAX);
@@ -291,7 +291,7 @@ pub(super) fn reduce_response(event: Event, shards: usize) -> v1::ReduceResponse
     v1::ReduceResponse { event: Some(event) }
 }
 
-/// The shards that an answer lacks.
+/// Converts the list of shards that are missing from a result.
 pub(super) fn missing_shards(missing: Vec<MissingShard>) -> Vec<v1::MissingShard> {
     let missing = missing.into_iter();
     missing

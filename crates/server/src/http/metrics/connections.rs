@@ -22,10 +22,10 @@ impl Collector for Connections {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let memory = self.memory.usage();
         for (name, help, value) in [
-            ("http_connections", "Open connections of gRPC and REST", self.counts.open()),
-            ("http_connections_max", "The most connections of gRPC and REST", self.counts.max()),
+            ("http_connections", "Open gRPC and REST connections", self.counts.open()),
+            ("http_connections_max", "Limit on gRPC and REST connections", self.counts.max()),
             ("request_memory_bytes", "Memory reserved by requests", memory.reserved_bytes),
-            ("request_memory_max_bytes", "Size of the pool for requests", memory.capacity_bytes),
+            ("request_memory_max_bytes", "Size of the request memory pool", memory.capacity_bytes),
             ("request_memory_waiting", "Requests that are waiting for memory", memory.waiting),
         ] {
             let gauge = ConstGauge::new(u64::try_from(value).unwrap_or(u64::MAX));
@@ -35,7 +35,7 @@ impl Collector for Connections {
         for (name, help, value) in [
             (
                 "http_connections_rejected",
-                "Connections of gRPC and REST that were rejected because too many were open",
+                "gRPC and REST connections that were rejected because too many were open",
                 self.counts.rejected(),
             ),
             (

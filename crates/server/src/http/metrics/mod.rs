@@ -28,8 +28,8 @@ pub(crate) struct Metrics {
 }
 
 impl Metrics {
-    /// Registers the metrics of the node and its services, those of the connections and requests of this server,
-    /// and those of other front ends.
+    /// Registers the metrics of the node and its services, of this server's connections and
+    /// requests, and of other front ends.
     pub(crate) fn new(
         node: &Node,
         services: Calls,
@@ -47,7 +47,7 @@ impl Metrics {
         Self { registry, requests }
     }
 
-    /// All metrics as text. Asks the storage engine, and so may wait for the disk.
+    /// Encodes all metrics as text. This queries the storage engine, so it may wait for the disk.
     ///
     /// # Errors
     /// If a collector fails.

@@ -1,4 +1,4 @@
-//! How the node and its shards stand, read when it is asked for.
+//! The metrics of the node and its shards, which are read at each scrape.
 
 use std::fmt;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Unit;
 
-/// Tells of a node.
+/// Collects the metrics of a node.
 pub(super) struct NodeCollector {
     node: Node,
 }
@@ -47,35 +47,39 @@ impl Collector for NodeCollector {
 fn encode_node(encoder: &mut DescriptorEncoder<'_>, status: &NodeStatus) -> fmt::Result {
     let labels = [("id", status.id.as_str()), ("version", status.version.as_str())];
     let info = ConstGauge::new(1u64);
-    let mut family =
-        encoder.encode_descriptor("node_info", "Which node this is", None, MetricType::Gauge)?;
+    let mut family = encoder.encode_descriptor(
+        "node_info",
+        "Id and version of this node",
+        None,
+        MetricType::Gauge,
+    )?;
     info.encode(family.encode_family(&labels)?)?;
     let memory = &status.memory;
     for (name, help, unit, value) in [
-        ("ready", "1 if the node takes all reads and writes", None, u64::from(status.ready)),
+        ("ready", "1 if the node accepts all reads and writes", None, u64::from(status.ready)),
         (
             "read_only",
-            "1 if the node takes no writes; an operator must act",
+            "1 if the node rejects writes; an operator must act",
             None,
             u64::from(status.read_only.is_some()),
         ),
         ("uptime", "Time since the node was started", Some(Unit::Seconds), status.uptime_seconds),
-        ("tables", "Tables that there are", None, count(status.tables)),
+        ("tables", "Number of tables", None, count(status.tables)),
         (
             "memory_budget",
-            "What block cache, write buffers and the rest may take together",
+            "Total memory budget for the block cache, write buffers and all other uses",
             Some(Unit::Bytes),
             count(memory.budget_bytes),
         ),
         (
             "memory_cache",
-            "What the block cache, write buffers included, and cached rows take",
+            "Memory used by the block cache, including write buffers, and by cached rows",
             Some(Unit::Bytes),
             memory.cache_bytes,
         ),
         (
             "memory_write_buffer",
-            "What the write buffers take",
+            "Memory used by write buffers",
             Some(Unit::Bytes),
             memory.write_buffer_bytes,
         ),
@@ -83,7 +87,7 @@ fn encode_node(encoder: &mut DescriptorEncoder<'_>, status: &NodeStatus) -> fmt:
         let gauge = ConstGauge::new(value);
         gauge.encode(encoder.encode_descriptor(name, help, unit.as_ref(), MetricType::Gauge)?)?;
     }
-    let help = "What the node adds to its clock to go by the other nodes'; 0 if its clock is right";
+    let help = "Offset added to this node's clock to match the other nodes; 0 if it is correct";
     let (name, unit) = ("clock_correction", Unit::Seconds);
     let correction = ConstGauge::new(status.clock_correction_millis / 1_000);
     correction.encode(encoder.encode_descriptor(name, help, Some(&unit), MetricType::Gauge)?)
@@ -92,8 +96,8 @@ fn encode_node(encoder: &mut DescriptorEncoder<'_>, status: &NodeStatus) -> fmt:
 fn encode_disk(encoder: &mut DescriptorEncoder<'_>, space: Option<DiskSpace>) -> fmt::Result {
     let Some(space) = space else { return Ok(()) };
     for (name, help, bytes) in [
-        ("disk_free", "Free space of the disk with the data", space.free_bytes),
-        ("disk", "All space of the disk with the data", space.all_bytes),
+        ("disk_free", "Free space on the data disk", space.free_bytes),
+        ("disk", "Total size of the data disk", space.all_bytes),
     ] {
         let unit = Some(&Unit::Bytes);
         let gauge = ConstGauge::new(bytes);
@@ -125,14 +129,14 @@ fn encode_stalls(
 
 fn encode_watched(encoder: &mut DescriptorEncoder<'_>, watched: &[Watched]) -> fmt::Result {
     let gauges: [Gauge<Watched>; 4] = [
-        ("member_heard", "1 if another node is heard of", None, |member| {
+        ("member_heard", "1 if another node was heard from recently", None, |member| {
             u64::from(member.heard == Heard::Lately)
         }),
         ("member_leaders", "Shards that another node leads", None, |member| member.load.leaders),
-        ("member_disk_free", "Free space that another node has", Some(Unit::Bytes), |member| {
+        ("member_disk_free", "Free disk space on another node", Some(Unit::Bytes), |member| {
             member.load.disk_free_bytes
         }),
-        ("member_disk", "All space that another node has", Some(Unit::Bytes), |member| {
+        ("member_disk", "Total disk space on another node", Some(Unit::Bytes), |member| {
             member.load.disk_bytes
         }),
     ];
@@ -154,7 +158,7 @@ fn encode_counters(encoder: &mut DescriptorEncoder<'_>, metrics: NodeMetrics) ->
         ),
         (
             "snapshots_sent",
-            "Snapshots of shards that were begun to be sent to other nodes",
+            "Shard snapshots that this node started to send to other nodes",
             None,
             metrics.snapshots_sent,
         ),
@@ -173,11 +177,11 @@ fn encode_counters(encoder: &mut DescriptorEncoder<'_>, metrics: NodeMetrics) ->
             MetricType::Counter,
         )?)?;
     }
-    let help = "Time that the log's writer was busy";
+    let help = "Time that the log writer was busy";
     encode_seconds(encoder, "log_writer_busy", help, metrics.writer_busy_micros)
 }
 
-/// A counter of seconds.
+/// Encodes a counter of microseconds in seconds.
 pub(super) fn encode_seconds(
     encoder: &mut DescriptorEncoder<'_>,
     name: &str,
@@ -195,19 +199,19 @@ pub(super) fn encode_seconds(
 
 fn encode_routing(encoder: &mut DescriptorEncoder<'_>, metrics: RouterMetrics) -> fmt::Result {
     for (name, help, value) in [
-        ("router_forwards", "Requests sent to another node, each try counted", metrics.forwards),
-        ("router_hops", "Requests of other nodes that were passed on to a third", metrics.hops),
-        ("router_retries", "Rounds after the first of a request", metrics.retries),
-        ("router_wrong_owners", "Times that a node was asked in vain", metrics.wrong_owners),
-        ("router_unreachable", "Times that a node could not be reached", metrics.unreachable),
+        ("router_forwards", "Attempts to forward a request to another node", metrics.forwards),
+        ("router_hops", "Requests from other nodes forwarded to a third node", metrics.hops),
+        ("router_retries", "Retries of requests", metrics.retries),
+        ("router_wrong_owners", "Requests that were sent to the wrong node", metrics.wrong_owners),
+        ("router_unreachable", "Failed attempts to reach another node", metrics.unreachable),
         (
             "router_outcomes_unknown",
-            "Writes that may or may not have been applied, as their clients were told",
+            "Writes whose outcome was reported to the client as unknown",
             metrics.outcomes_unknown,
         ),
         (
             "router_refused_busy",
-            "Requests refused because too many bytes wait for other nodes",
+            "Requests rejected because too many bytes were waiting for other nodes",
             metrics.refused_busy,
         ),
     ] {
@@ -219,7 +223,7 @@ fn encode_routing(encoder: &mut DescriptorEncoder<'_>, metrics: RouterMetrics) -
 
 fn encode_shards(encoder: &mut DescriptorEncoder<'_>, shards: &[ShardStatus]) -> fmt::Result {
     let gauges: [Gauge<ShardStatus>; 9] = [
-        ("shard_leader", "1 if this node orders the shard's writes", None, |shard| {
+        ("shard_leader", "1 if this node leads the shard", None, |shard| {
             u64::from(shard.role == ShardRole::Leader)
         }),
         (
@@ -228,38 +232,40 @@ fn encode_shards(encoder: &mut DescriptorEncoder<'_>, shards: &[ShardStatus]) ->
             None,
             |shard| u64::from(shard.quarantined.is_some()),
         ),
-        ("shard_replicas", "How many nodes hold the shard", None, |shard| {
+        ("shard_replicas", "Number of nodes that hold the shard", None, |shard| {
             count(shard.voters + shard.learners)
         }),
         (
             "shard_applied_index",
-            "Index of the last log entry applied; one that stands still while commands wait \
-               is stuck",
+            "Index of the last log entry applied; the shard is stuck if this does not advance \
+             while commands are waiting",
             None,
             |shard| shard.applied,
         ),
         (
             "shard_last_index",
-            "Index of the last log entry on this node; what is applied follows it",
+            "Index of the last log entry on this node; the applied index trails it",
             None,
             |shard| shard.last_index,
         ),
-        ("shard_waiting_commands", "Commands that wait for the log", None, |shard| {
+        ("shard_waiting_commands", "Commands waiting for the log", None, |shard| {
             count(shard.waiting)
         }),
-        ("shard_rows_estimate", "Rows and versions, roughly", None, |shard| shard.rows_estimate),
-        ("shard_disk", "What the shard's files take", Some(Unit::Bytes), |shard| shard.disk_bytes),
-        ("shard_memory", "What the shard's write buffers take", Some(Unit::Bytes), |shard| {
+        ("shard_rows_estimate", "Estimated number of rows and versions", None, |shard| {
+            shard.rows_estimate
+        }),
+        ("shard_disk", "Disk space used by the shard", Some(Unit::Bytes), |shard| shard.disk_bytes),
+        ("shard_memory", "Memory used by the shard's write buffers", Some(Unit::Bytes), |shard| {
             shard.memory_bytes
         }),
     ];
     encode_each(encoder, &gauges, shards, |shard| ("shard", shard.shard.to_string()))
 }
 
-/// A name, its help and unit, and how the value is read.
+/// A gauge's name, help text and unit, and the function that reads its value.
 type Gauge<T> = (&'static str, &'static str, Option<Unit>, fn(&T) -> u64);
 
-/// Each gauge of each item, under the item's label.
+/// Encodes every gauge for every item, with the item's label.
 fn encode_each<T>(
     encoder: &mut DescriptorEncoder<'_>,
     gauges: &[Gauge<T>],

@@ -28,7 +28,7 @@ enum Protocol {
     rest,
 }
 
-/// One kind of request. Its values are bounded by the routes that there are.
+/// The labels for one kind of request. The number of routes bounds their values.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Method {
     protocol: Protocol,
@@ -48,7 +48,7 @@ pub(crate) struct Requests {
     total: Family<Outcome, Counter>,
     seconds: Family<Method, Histogram, fn() -> Histogram>,
     in_flight: Gauge,
-    /// Other names are no labels: a client could make up any number of them.
+    /// The only gRPC methods that become labels, because a client can invent any number of others.
     grpc_methods: HashSet<String>,
 }
 
@@ -63,26 +63,26 @@ impl Requests {
         };
         registry.register(
             "http_requests",
-            "Requests by method and status (gRPC: the status code's number)",
+            "Requests by method and status (for gRPC, the numeric status code)",
             requests.total.clone(),
         );
         registry.register_with_unit(
             "http_request_duration",
-            "Time until a request is answered, for streams until the answer begins",
+            "Time until the response is ready or, for a stream, until it begins",
             Unit::Seconds,
             requests.seconds.clone(),
         );
         registry.register(
             "http_requests_in_flight",
-            "Requests that are not answered yet",
+            "Requests that are being processed",
             requests.in_flight.clone(),
         );
         requests
     }
 }
 
-/// Counts a request as in flight for as long as it lives, so that one whose client goes
-/// away does not stay counted.
+/// Counts a request as in flight until it is dropped, so that a request whose client disconnects
+/// does not stay counted.
 struct InFlight(Gauge);
 
 impl InFlight {
@@ -130,7 +130,8 @@ pub(crate) async fn measure(State(app): State<App>, request: Request, next: Next
     response
 }
 
-/// The status of a call that failed at once is in the headers; else it began well.
+/// A call that failed immediately has its status in the headers. Any other call counts as
+/// successful.
 fn grpc_status(response: &Response) -> String {
     let status = response.headers().get("grpc-status").and_then(|value| value.to_str().ok());
     status.unwrap_or("0").to_owned()

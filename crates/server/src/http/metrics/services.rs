@@ -1,4 +1,4 @@
-//! What a program's own services do, read when it is asked for.
+//! The metrics of an application's own services, which are read at each scrape.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 
 use super::node::encode_seconds;
 
-/// Tells of the services of a node.
+/// Collects the metrics of a node's services.
 pub(super) struct ServicesCollector(pub(super) Calls);
 
 impl fmt::Debug for ServicesCollector {
@@ -23,7 +23,7 @@ impl Collector for ServicesCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let metrics = self.0.metrics();
         for (name, help, value) in [
-            ("service_functions", "Times that functions that write were run", metrics.functions),
+            ("service_functions", "Runs of service functions that write", metrics.functions),
             (
                 "service_functions_busy_microseconds",
                 "Deprecated: use breccia_service_functions_busy_seconds_total",
@@ -32,20 +32,20 @@ impl Collector for ServicesCollector {
             ("service_commits", "Groups of calls that were committed together", metrics.commits),
             (
                 "service_overtaken",
-                "Groups of calls that were run again, as something else was written meanwhile",
+                "Groups of calls that were run again because of a conflicting write",
                 metrics.overtaken,
             ),
-            ("service_later", "Calls for later that are done with", metrics.later),
+            ("service_later", "Scheduled calls that have completed", metrics.later),
             (
                 "service_later_failed",
-                "Times that a call for later failed, and is made again",
+                "Attempts at scheduled calls that failed and will be retried",
                 metrics.later_failed,
             ),
         ] {
             let counter = ConstCounter::new(value);
             counter.encode(encoder.encode_descriptor(name, help, None, MetricType::Counter)?)?;
         }
-        let help = "Time spent in functions that write";
+        let help = "Time spent in service functions that write";
         encode_seconds(&mut encoder, "service_functions_busy", help, metrics.function_micros)
     }
 }

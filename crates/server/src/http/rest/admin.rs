@@ -1,4 +1,4 @@
-//! How the cluster stands, and what operators do to it.
+//! The REST routes that show the status of the cluster and let operators change it.
 
 use axum::Json;
 use breccia_api::v1;
@@ -37,7 +37,7 @@ pub(super) async fn doctor(app: App) -> Result<Json<v1::DoctorResponse>, Problem
     Ok(Json(admin::doctor(&app).await?))
 }
 
-/// What is to become of a node.
+/// A request to drain a node, or to cancel the drain.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct MarkBody {
@@ -60,7 +60,7 @@ pub(super) async fn mark(
     Ok(Json(MarkedBody { id: member.node.to_cluster_name(), leaving: body.leaving }))
 }
 
-/// What holds for the whole cluster.
+/// The cluster-wide settings.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SettingsBody {

@@ -1,4 +1,4 @@
-//! Several commands in one request.
+//! The REST routes for atomic batches and multi-gets.
 
 use axum::Json;
 use breccia_node::Named;
@@ -99,7 +99,7 @@ pub(super) struct RepliesBody {
     replies: Vec<ReplyBody>,
 }
 
-/// The reply to one command; which members it has depends on the command.
+/// The reply to one command. Its fields depend on the command.
 #[derive(Debug, Serialize)]
 #[serde(untagged)]
 enum ReplyBody {

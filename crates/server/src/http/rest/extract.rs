@@ -1,4 +1,4 @@
-//! What handlers take from a request; what is wrong with it is a problem.
+//! Extractors for the parts of a REST request, which report invalid input as a `Problem`.
 
 use axum::body::{Body, to_bytes};
 use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
@@ -17,7 +17,7 @@ use crate::http::deadline::TIMEOUT_PARAMETER;
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
 const JSON: &str = "application/json";
 
-/// The parts of the path.
+/// The path parameters.
 pub(super) struct PathParts<T>(pub(super) T);
 
 impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for PathParts<T> {
@@ -31,8 +31,8 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for PathPar
     }
 }
 
-/// The parameters of the query. Unknown ones are refused, so that a typing error in a
-/// limit does not go unseen.
+/// The query parameters. Unknown parameters are rejected, so that a misspelled one is not silently
+/// ignored.
 pub(super) struct Params<T>(pub(super) T);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Params<T> {
@@ -47,16 +47,16 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Params<T> {
     }
 }
 
-/// The query without what every route understands.
+/// Removes `timeout_ms`, which every route accepts, from the query string.
 fn own_query(uri: &Uri) -> Result<Uri, Problem> {
     let pairs = uri.query().unwrap_or_default().split('&');
     let is_own = |pair: &&str| pair.split('=').next() != Some(TIMEOUT_PARAMETER);
     let own: Vec<&str> = pairs.filter(is_own).filter(|pair| !pair.is_empty()).collect();
     let text = format!("/?{}", own.join("&"));
-    text.parse().map_err(|_| invalid("query", "it cannot be read".to_owned()).into())
+    text.parse().map_err(|_| invalid("query", "it cannot be parsed".to_owned()).into())
 }
 
-/// What every handler has at hand, with reads that see what the client asked for.
+/// The app, with reads at the consistency that the client requested.
 pub(super) struct Reading(pub(super) App);
 
 impl FromRequestParts<App> for Reading {
@@ -68,7 +68,7 @@ impl FromRequestParts<App> for Reading {
     }
 }
 
-/// The client's name for this request, from the header `Idempotency-Key`.
+/// The request id, from the header `Idempotency-Key`.
 pub(super) struct Idempotency(pub(super) Option<RequestId>);
 
 impl<S: Send + Sync> FromRequestParts<S> for Idempotency {
@@ -95,8 +95,8 @@ impl<S: Send + Sync> FromRequestParts<S> for Idempotency {
     }
 }
 
-/// A body that is JSON. The content type is required: a web page of another origin cannot
-/// send it unasked.
+/// A JSON body. The content type is required, because a page of another origin cannot send it
+/// without a CORS preflight.
 pub(super) struct JsonBody<T>(pub(super) T);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonBody<T> {
@@ -112,7 +112,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonBody<T> {
     }
 }
 
-/// A body as it is, of at most `HTTP_BODY_BYTES_MAX` bytes.
+/// A raw body of at most `HTTP_BODY_BYTES_MAX` bytes.
 pub(super) struct RawBody(pub(super) Bytes);
 
 impl<S: Send + Sync> FromRequest<S> for RawBody {
@@ -133,7 +133,7 @@ async fn read_all(body: Body) -> Result<Bytes, Problem> {
         let is_limit = length_limit_reached(&error);
         match is_limit {
             true => Problem::body_too_long(HTTP_BODY_BYTES_MAX),
-            false => invalid("body", format!("it broke off: {error}")).into(),
+            false => invalid("body", format!("it is incomplete: {error}")).into(),
         }
     })
 }
@@ -143,7 +143,7 @@ fn length_limit_reached(error: &axum::Error) -> bool {
     source.is_some_and(|source| source.to_string().contains("length limit"))
 }
 
-/// Refuses a body unless its type is one of those.
+/// Rejects a body unless it has one of the expected content types.
 pub(super) fn require_type(headers: &HeaderMap, expected: &[&str]) -> Result<(), Problem> {
     let given = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let given = given.and_then(|value| value.split(';').next()).unwrap_or_default().trim();
@@ -153,13 +153,13 @@ pub(super) fn require_type(headers: &HeaderMap, expected: &[&str]) -> Result<(),
     Err(Problem::unsupported_media_type(expected.first().copied().unwrap_or(JSON)))
 }
 
-/// Whether a client asks for a media type by name, and does not rather want JSON.
+/// Whether the `Accept` header names a media type, and does not prefer JSON to it.
 pub(super) fn accepts(headers: &HeaderMap, media_type: &str) -> bool {
     let wanted = weight(headers, &[media_type]);
     wanted > 0.0 && wanted >= weight(headers, &[JSON, "application/*", "*/*"])
 }
 
-/// The weight that a client gives to the first of these ranges that it names; 0 if it names none.
+/// The quality of the first of these ranges that the `Accept` header names, or 0 if it names none.
 fn weight(headers: &HeaderMap, ranges: &[&str]) -> f32 {
     let values = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let given = values.flat_map(|value| value.split(',')).map(|range| {
@@ -173,7 +173,7 @@ fn weight(headers: &HeaderMap, ranges: &[&str]) -> f32 {
     ranges.iter().find_map(of).map_or(0.0, |(_, weight)| *weight)
 }
 
-/// An argument that cannot be as it is.
+/// Returns the error for an invalid argument.
 pub(super) const fn invalid(argument: &'static str, reason: String) -> RequestError {
     RequestError::InvalidArgument { argument, reason }
 }

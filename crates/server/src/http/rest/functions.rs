@@ -1,4 +1,4 @@
-//! Functions of users: deploying, listing, removing and calling them.
+//! The REST routes that deploy, list, remove and call user-defined functions.
 
 use std::time::Duration;
 
@@ -18,14 +18,14 @@ use super::problem::{OnlyOnce, Problem};
 use crate::http::app::App;
 
 const OCTET_STREAM: &str = "application/octet-stream";
-/// What a module may be sent as.
+/// The content types that are accepted for a module.
 const MODULE_TYPES: [&str; 3] = ["application/wasm", OCTET_STREAM, "text/plain"];
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct LimitParams {
     fuel: Option<u64>,
-    /// Of one call; `timeout_ms` is of the request.
+    /// The time limit of one function call. `timeout_ms`, in contrast, limits this request.
     time_ms: Option<u64>,
     memory_bytes: Option<u64>,
     output_bytes: Option<u64>,

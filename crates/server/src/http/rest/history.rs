@@ -1,4 +1,4 @@
-//! The versions of a row.
+//! The REST route that lists the versions of a row.
 
 use axum::Json;
 use breccia_node::Named;
@@ -29,7 +29,7 @@ pub(super) struct HistoryBody {
     next_to_micros: Option<i64>,
 }
 
-/// A version; without a value the row was deleted at that instant.
+/// A version of a row. A version without a value is a deletion.
 #[derive(Debug, Serialize)]
 struct VersionBody {
     version_micros: i64,

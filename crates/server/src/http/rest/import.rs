@@ -1,4 +1,4 @@
-//! Bulk writes: one row per line of the body.
+//! The REST route for imports, which have one row per line of the body.
 
 use axum::Json;
 use axum::body::Body;
@@ -16,11 +16,11 @@ use super::octets::Octets;
 use super::problem::{OnlyOnce, Problem};
 use super::rows::{content, expiry};
 use super::scan::NDJSON;
-use crate::http::admission::Held;
+use crate::http::admission::HeldBody;
 use crate::http::app::App;
 use crate::http::command::RowCommand;
 use crate::http::deadline::Deadline;
-use crate::http::importer::{Failure, Importer, Origin, Summary};
+use crate::http::importer::{ImportOutcome, Importer, RejectedRow, RowOrigin};
 
 const MEDIA_TYPES: [&str; 3] = [NDJSON, "application/jsonl", "application/x-jsonlines"];
 
@@ -39,7 +39,7 @@ enum Mode {
     Merge,
 }
 
-/// A row, as a line has it.
+/// One line of an import.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RowLine {
@@ -49,15 +49,16 @@ struct RowLine {
     ttl_ms: Option<u64>,
     expires_at_micros: Option<i64>,
     version_micros: Option<i64>,
-    /// The row is deleted, or in a versioned table has no value from this version on.
+    /// Deletes the row. In a versioned table, the row has no value from this version on.
     #[serde(default)]
     deleted: bool,
-    /// Scans of monoid tables write it beside the state, which they call the value.
+    /// Whether the line has a `presented` field. Scans of monoid tables write that field, and their
+    /// `value` is then an encoded state.
     #[serde(default, rename = "presented", deserialize_with = "is_there")]
     is_presented: bool,
 }
 
-/// Whatever it is.
+/// Returns true for a field with any value.
 fn is_there<'de, D: Deserializer<'de>>(member: D) -> Result<bool, D::Error> {
     IgnoredAny::deserialize(member).map(|_| true)
 }
@@ -77,7 +78,7 @@ impl RowLine {
             if has_more {
                 return Err(invalid(
                     "deleted",
-                    "a deletion has a key, and a version at most".to_owned(),
+                    "a deletion may have only a key and a version".to_owned(),
                 ));
             }
             return Ok(RowCommand::Delete { key, version });
@@ -99,7 +100,7 @@ impl RowLine {
     }
 }
 
-/// What became of an import.
+/// The outcome of an import.
 #[derive(Debug, Serialize)]
 pub(super) struct SummaryBody {
     rows_written: u64,
@@ -117,8 +118,8 @@ struct FailureBody {
     message: String,
 }
 
-impl From<Failure> for FailureBody {
-    fn from(failure: Failure) -> Self {
+impl From<RejectedRow> for FailureBody {
+    fn from(failure: RejectedRow) -> Self {
         Self {
             line: failure.origin.line,
             key: (!failure.key.is_empty()).then_some(Octets(failure.key)),
@@ -128,8 +129,8 @@ impl From<Failure> for FailureBody {
     }
 }
 
-impl From<Summary> for SummaryBody {
-    fn from(summary: Summary) -> Self {
+impl From<ImportOutcome> for SummaryBody {
+    fn from(summary: ImportOutcome) -> Self {
         Self {
             rows_written: summary.rows_written,
             rows_failed: summary.rows_failed,
@@ -151,8 +152,8 @@ pub(super) async fn import(
     }
     let table = app.node.table_now(&table).await?;
     let deadline = Deadline::of(request.extensions());
-    let intake = Intake {
-        importer: Importer::new(app.node.clone(), table, Held::of(request.extensions())),
+    let intake = RestImport {
+        importer: Importer::new(app.node.clone(), table, HeldBody::of(request.extensions())),
         mode: params.mode,
         line: 0,
     };
@@ -160,19 +161,19 @@ pub(super) async fn import(
     Ok(Json(summary.into()))
 }
 
-/// An import and where in it we are.
-struct Intake {
+/// An import in progress, with the number of lines read so far.
+struct RestImport {
     importer: Importer,
     mode: Mode,
     line: u64,
 }
 
-impl Intake {
-    async fn run(mut self, body: Body) -> Result<Summary, RequestError> {
+impl RestImport {
+    async fn run(mut self, body: Body) -> Result<ImportOutcome, RequestError> {
         let mut body = body.into_data_stream();
         let mut lines = Lines::new(HTTP_BODY_BYTES_MAX);
         while let Some(piece) = self.importer.wait(body.next()).await? {
-            let broken = |error| invalid("body", format!("it broke off: {error}"));
+            let broken = |error| invalid("body", format!("it is incomplete: {error}"));
             lines.push(&piece.map_err(broken)?);
             while let Some(line) = lines.next_line() {
                 self.take(line).await?;
@@ -187,13 +188,13 @@ impl Intake {
 
     async fn take(&mut self, line: Line) -> Result<(), RequestError> {
         self.line += 1;
-        let origin = Origin { position: self.line, line: self.line };
+        let origin = RowOrigin { position: self.line, line: self.line };
         let row = match line {
             Line::Whole(text) if text.iter().all(u8::is_ascii_whitespace) => return Ok(()),
             Line::Whole(text) => {
                 serde_json::from_slice::<RowLine>(&text).map_err(|error| error.to_string())
             }
-            Line::TooLong => Err(format!("it has more than {HTTP_BODY_BYTES_MAX} bytes")),
+            Line::TooLong => Err(format!("it is longer than {HTTP_BODY_BYTES_MAX} bytes")),
         };
         let (key, command) = match row {
             Ok(row) => (row.key.0.clone(), row.into_command(self.mode)),

@@ -1,17 +1,17 @@
-//! Splits a body that comes in pieces into lines, holding no more than one line.
+//! Splits a streamed body into lines, buffering at most one line.
 
 use bytes::{Buf, Bytes, BytesMut};
 
-/// A line without its end.
+/// A line without its terminator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Line {
-    /// The line.
+    /// The line's content.
     Whole(Bytes),
-    /// The line was longer than a line may be, and was skipped.
+    /// The line exceeded the maximum length and was skipped.
     TooLong,
 }
 
-/// The bytes of lines that are not whole yet.
+/// Buffers input until a line is complete.
 #[derive(Debug)]
 pub(super) struct Lines {
     buffer: BytesMut,
@@ -25,12 +25,12 @@ impl Lines {
         Self { buffer: BytesMut::new(), searched: 0, is_skipping: false, line_bytes_max }
     }
 
-    /// Takes in the next piece. Ask for its lines before the next one.
+    /// Appends a piece of the body. Take all complete lines before pushing the next piece.
     pub(super) fn push(&mut self, piece: &[u8]) {
         self.buffer.extend_from_slice(piece);
     }
 
-    /// The next line that is whole.
+    /// Returns the next complete line.
     pub(super) fn next_line(&mut self) -> Option<Line> {
         let unsearched = self.buffer.get(self.searched..).unwrap_or_default();
         let Some(found) = unsearched.iter().position(|byte| *byte == b'\n') else {
@@ -56,7 +56,7 @@ impl Lines {
         Some(Line::Whole(line.freeze()))
     }
 
-    /// The last line, if it lacks its end.
+    /// Returns the last line, if it has no terminator.
     pub(super) fn finish(mut self) -> Option<Line> {
         if self.buffer.is_empty() && !self.is_skipping {
             return None;

@@ -1,7 +1,7 @@
 //! REST: JSON over HTTP, described by `openapi.json`.
 //!
-//! Keys and values are bytes. In JSON they are a string if they are valid UTF-8, else an
-//! object `{"base64": "..."}`; both forms are taken everywhere ([`octets`]).
+//! Keys and values are bytes. In JSON, they are a string if they are valid UTF-8, and an object
+//! `{"base64": "..."}` otherwise. Both forms are accepted everywhere ([`octets`]).
 
 mod admin;
 mod batch;

@@ -54,10 +54,10 @@ impl<'de> Visitor<'de> for OctetsVisitor {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Octets, A::Error> {
         let entry = map.next_entry::<String, String>()?;
         let Some((name, encoded)) = entry.filter(|(name, _)| name == MEMBER) else {
-            return Err(de::Error::custom("an object in place of bytes has the member base64"));
+            return Err(de::Error::custom("an object for bytes must have the field base64"));
         };
         if map.next_key::<String>()?.is_some() {
-            return Err(de::Error::custom("an object in place of bytes has no other member"));
+            return Err(de::Error::custom("an object for bytes may have only the field base64"));
         }
         let decoded = STANDARD.decode(encoded);
         decoded.map(|bytes| Octets(bytes.into())).map_err(|error| {
@@ -66,7 +66,7 @@ impl<'de> Visitor<'de> for OctetsVisitor {
     }
 }
 
-/// How a path or a query writes keys.
+/// The encoding of keys in a path or query string.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum KeyEncoding {
@@ -78,7 +78,7 @@ pub(super) enum KeyEncoding {
 }
 
 impl KeyEncoding {
-    /// The key that is meant.
+    /// Decodes a key.
     pub(super) fn decode(self, text: String) -> Result<Bytes, RequestError> {
         match self {
             Self::Utf8 => Ok(text.into()),
@@ -87,18 +87,21 @@ impl KeyEncoding {
     }
 }
 
-/// Writes bytes for a query parameter.
+/// Encodes bytes for a query parameter.
 pub(super) fn encode_base64url(bytes: &[u8]) -> String {
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
-/// Reads a query parameter that is bytes.
+/// Decodes a query parameter that holds bytes.
 pub(super) fn decode_base64url(
     argument: &'static str,
     text: &str,
 ) -> Result<Vec<u8>, RequestError> {
     URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).map_err(|error| {
-        RequestError::InvalidArgument { argument, reason: format!("not base64url: {error}") }
+        RequestError::InvalidArgument {
+            argument,
+            reason: format!("cannot decode it as base64url: {error}"),
+        }
     })
 }
 

@@ -1,4 +1,4 @@
-//! What is not about data: health, metrics, the description of the interface.
+//! The REST routes for health checks, metrics, the welcome page and the OpenAPI document.
 
 use axum::Json;
 use axum::http::{HeaderMap, HeaderValue, Method, Uri, header};
@@ -10,14 +10,14 @@ use super::problem::Problem;
 use crate::http::app::{App, blocking};
 use crate::http::metrics::Format;
 
-/// The description of this interface.
+/// The OpenAPI document.
 pub(super) const OPENAPI: &str = include_str!("../../../openapi.json");
 
 const WELCOME: &str = "Breccia serves gRPC and REST here.\n\n\
-    /openapi.json    describes REST\n\
+    /openapi.json    describes the REST API\n\
     /v1/tables       lists the tables\n\
-    /v1/status       tells how this node stands\n\
-    /v1/doctor       tells what an operator should know\n\
+    /v1/status       shows the status of this node\n\
+    /v1/doctor       lists findings for operators\n\
     /metrics         is for Prometheus\n\
     /health/ready    is for load balancers\n\n\
     gRPC has server reflection: try `grpcurl -plaintext <address> list`.\n";
@@ -35,12 +35,12 @@ pub(super) async fn openapi() -> impl IntoResponse {
     ([(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))], OPENAPI)
 }
 
-/// The process answers.
+/// Succeeds whenever the process is responding.
 pub(super) async fn live() -> Json<HealthBody> {
     Json(HealthBody { status: "live" })
 }
 
-/// The node takes all reads and writes.
+/// Succeeds if the node accepts all reads and writes.
 pub(super) async fn ready(app: App) -> Result<Json<HealthBody>, Problem> {
     if app.node.is_ready() {
         return Ok(Json(HealthBody { status: "ready" }));
@@ -48,13 +48,13 @@ pub(super) async fn ready(app: App) -> Result<Json<HealthBody>, Problem> {
     let status = app.status().await?;
     let quarantined = status.shards.iter().filter(|shard| shard.quarantined.is_some()).count();
     let detail = match status.read_only {
-        Some(reason) => format!("the node takes no writes: {reason}"),
+        Some(reason) => format!("the node is read-only: {reason}"),
         None if quarantined > 0 => {
-            format!("{quarantined} shards are out of service; /v1/doctor says what to do")
+            format!("{quarantined} shards are out of service; see /v1/doctor for what to do")
         }
         None if app.node.is_closing() => "the node is shutting down".to_owned(),
-        None => "some shards have not heard a leader, or a majority, in the last seconds; \
-                 /v1/doctor says which"
+        None => "some shards have not heard from a leader or a majority in the last few \
+                 seconds; /v1/doctor lists them"
             .to_owned(),
     };
     Err(Problem::not_ready(detail))

@@ -25,7 +25,7 @@ pub(crate) struct Problem {
     title: &'static str,
     detail: String,
     actor: Actor,
-    /// With what a function of a service refused.
+    /// The gRPC code with which a service function rejected the call.
     grpc: Option<tonic::Code>,
 }
 
@@ -54,23 +54,23 @@ impl Problem {
         )
     }
 
-    /// There is nothing at this path.
+    /// No route matches this path.
     pub(crate) fn no_such_route(path: &str) -> Self {
         let hint = match path.contains("/rows/") {
-            true => "write a slash in a key as %2F",
-            false => "/openapi.json lists what there is",
+            true => "encode a slash in a key as %2F",
+            false => "/openapi.json lists all routes",
         };
-        let detail = format!("there is nothing at {path}; {hint}");
+        let detail = format!("no route matches {path}; {hint}");
         Self::fix(StatusCode::NOT_FOUND, "no-such-route", "No such route", detail)
     }
 
-    /// The path has other methods.
+    /// The route does not allow this HTTP method.
     pub(crate) fn method_not_allowed(method: &str) -> Self {
         Self::fix(
             StatusCode::METHOD_NOT_ALLOWED,
             "method-not-allowed",
             "Method not allowed",
-            format!("{method} is no method of this path; the Allow header lists those it has"),
+            format!("{method} is not allowed on this path; the Allow header lists its methods"),
         )
     }
 
@@ -84,13 +84,13 @@ impl Problem {
         Self { grpc: Some(grpc), ..Self::fix(status, "refused", "Refused", detail) }
     }
 
-    /// A function of a service broke down.
+    /// A service function failed.
     pub(crate) fn service_failed(detail: String) -> Self {
         let (status, title) = (StatusCode::INTERNAL_SERVER_ERROR, "Service failed");
         Self { status, code: "service-failed", title, detail, actor: Actor::Operator, grpc: None }
     }
 
-    /// The body is of a type that this route does not read.
+    /// The route does not accept the body's content type.
     pub(crate) fn unsupported_media_type(expected: &str) -> Self {
         Self::fix(
             StatusCode::UNSUPPORTED_MEDIA_TYPE,
@@ -112,17 +112,17 @@ impl Problem {
         )
     }
 
-    /// The body is longer than a body may be.
+    /// The body exceeds the size limit.
     pub(crate) fn body_too_long(bytes_max: usize) -> Self {
         Self::fix(
             StatusCode::PAYLOAD_TOO_LARGE,
             "body-too-long",
             "Body too long",
-            format!("a body has at most {bytes_max} bytes; send several requests, or an import"),
+            format!("the body exceeds {bytes_max} bytes; send several requests, or use an import"),
         )
     }
 
-    /// The node does not take all requests for now.
+    /// The node cannot accept all requests at the moment.
     pub(crate) fn not_ready(detail: String) -> Self {
         Self {
             status: StatusCode::SERVICE_UNAVAILABLE,
@@ -134,7 +134,7 @@ impl Problem {
         }
     }
 
-    /// The problem as JSON, of a request to this path.
+    /// Converts the problem to its JSON body. `instance` is the path of the request.
     pub(crate) fn into_body(self, instance: String) -> ProblemBody {
         ProblemBody {
             r#type: format!("urn:breccia:error:{}", self.code),
@@ -185,8 +185,8 @@ impl From<Overload> for Problem {
     }
 }
 
-/// The response carries the problem as an extension: only [`render_problems`] knows the
-/// path that the body names.
+/// The response carries the problem as an extension, because only [`render_problems`] knows the
+/// request path for the body.
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         let mut response = self.status.into_response();
@@ -195,8 +195,8 @@ impl IntoResponse for Problem {
     }
 }
 
-/// Whether a request must not be sent again while it is not known what became of it: it writes, and
-/// has no id by which a second time would be recognised. The handler says so.
+/// Marks a request that must not be retried while its outcome is unknown, because it is a write
+/// without a request id. The handler sets the mark.
 #[derive(Debug, Clone, Default)]
 pub(super) struct OnlyOnce(Arc<AtomicBool>);
 
@@ -205,20 +205,21 @@ impl OnlyOnce {
         self.0.store(true, Ordering::Relaxed);
     }
 
-    /// The request turns out to write nothing.
+    /// Removes the mark from a request that turns out to write nothing.
     pub(super) fn clear(&self) {
         self.0.store(false, Ordering::Relaxed);
     }
 
-    /// Clients and proxies send a request again by themselves at 502, 503 and 504. What they would do
-    /// twice has a status that they leave alone.
+    /// Clients and proxies retry automatically after 502, 503 and 504. A write that a retry could
+    /// apply twice therefore gets 409 instead.
     fn apply(&self, problem: Problem) -> Problem {
         let is_unknown = matches!(problem.code, "deadline-exceeded" | "outcome-unknown");
         if !is_unknown || !self.0.load(Ordering::Relaxed) {
             return problem;
         }
         let detail = format!(
-            "{}; read what it wrote before sending it again, or send an Idempotency-Key with each write",
+            "{}; check whether the write was applied before you retry, or send an \
+             Idempotency-Key with each write",
             problem.detail
         );
         Problem::fix(StatusCode::CONFLICT, problem.code, problem.title, detail)

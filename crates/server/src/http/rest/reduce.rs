@@ -1,4 +1,4 @@
-//! Reductions of all rows of a table.
+//! The REST route that reduces the rows of a table.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use super::extract::{JsonBody, PathParts, Reading, invalid};
 use super::octets::Octets;
 use super::problem::Problem;
 use crate::http::deadline::Deadline;
-use crate::http::reduction::{self, Asked};
+use crate::http::reduction::{self, ReductionRequest};
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -47,7 +47,7 @@ pub(super) struct ReducedBody {
     coverage: CoverageBody,
 }
 
-/// What was read for an answer.
+/// The shards and rows that a result covers.
 #[derive(Debug, Serialize)]
 pub(super) struct CoverageBody {
     shards_asked: usize,
@@ -78,10 +78,14 @@ pub(super) async fn reduce(
 }
 
 impl ReduceBody {
-    fn into_asked(self, table: String, deadline: Deadline) -> Result<Asked, RequestError> {
+    fn into_asked(
+        self,
+        table: String,
+        deadline: Deadline,
+    ) -> Result<ReductionRequest, RequestError> {
         let input = match (self.field, self.input) {
             (Some(_), Some(_)) => {
-                return Err(invalid("input", "give a field or an input, not both".to_owned()));
+                return Err(invalid("input", "specify field or input, not both".to_owned()));
             }
             (Some(path), None) => Some(reduction::field(&path)?),
             (None, Some(WholeInput::Key)) => Some(Input::Key),
@@ -98,7 +102,7 @@ impl ReduceBody {
             ..Scope::default()
         };
         let by = reduction::by(&self.reduction, input, self.argument.0)?;
-        Ok(Asked { table, by, scope })
+        Ok(ReductionRequest { table, by, scope })
     }
 }
 

@@ -1,4 +1,4 @@
-//! Every route of REST, and the router made from them.
+//! The table of REST routes, and the router that is built from it.
 
 use axum::Router;
 use axum::handler::Handler;
@@ -18,11 +18,12 @@ use crate::http::access::{Rights, permit};
 use crate::http::app::App;
 use crate::http::grpc;
 
-/// A path and its methods. The list can be read, so that a test can hold the description
-/// of the interface against it.
+/// A path and its methods. Routes are data, so that a test can compare them with the OpenAPI
+/// document.
 struct Route {
     path: &'static str,
-    /// Each with the right that whoever asks must have somewhere; `None` if it is enough to be signed in.
+    /// Each method with the permission that the caller must have on at least one table, or `None`
+    /// if being signed in is enough.
     methods: Vec<(Method, Option<Right>)>,
     handlers: MethodRouter<App>,
 }
@@ -99,7 +100,7 @@ fn routes() -> Vec<Route> {
     ]
 }
 
-/// The routes of REST, and the answer to everything that has none.
+/// Builds the REST router, with a fallback for requests that match no route.
 pub(crate) fn router(app: App) -> Router {
     let (mut router, mut rights) = (Router::new(), Vec::new());
     for Route { path, methods, handlers } in routes() {
@@ -113,7 +114,7 @@ pub(crate) fn router(app: App) -> Router {
 
 async fn fallback(headers: HeaderMap, uri: axum::http::Uri) -> Response {
     if grpc::is_grpc(&headers) {
-        return Status::unimplemented(format!("there is no method {}", uri.path())).into_http();
+        return Status::unimplemented(format!("unknown method {}", uri.path())).into_http();
     }
     pages::no_such_route(uri).await.into_response()
 }

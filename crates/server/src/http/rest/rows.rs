@@ -1,4 +1,4 @@
-//! One row: reading, writing and removing it.
+//! The REST routes that read, write and delete one row.
 
 use std::time::Duration;
 
@@ -54,7 +54,7 @@ impl RowBody {
     }
 }
 
-/// When a row expires, as bodies and queries say it. At most one may be given.
+/// Parses the expiry fields of a body or query string. At most one of them may be given.
 pub(super) fn expiry(
     ttl_ms: Option<u64>,
     expires_at_micros: Option<i64>,
@@ -65,7 +65,7 @@ pub(super) fn expiry(
         (Some(millis), None) => Ok(Some(Expiry::After(Duration::from_millis(millis)))),
         (None, Some(micros)) => Ok(Some(Expiry::At(Timestamp::from_micros(micros)))),
         (Some(_), Some(_)) => {
-            Err(invalid("ttl_ms", "give ttl_ms or expires_at_micros, not both".to_owned()))
+            Err(invalid("ttl_ms", "specify ttl_ms or expires_at_micros, not both".to_owned()))
         }
     }
 }
@@ -101,7 +101,7 @@ pub(super) async fn get(
     Ok(Json(RowBody::new((node.row_formats(), &table), row)?).into_response())
 }
 
-/// The value alone; what else there is to say is in headers.
+/// Responds with the raw value, and with the row's timestamps as headers.
 fn raw(row: kv::Row) -> Response {
     let mut headers = HeaderMap::new();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(OCTET_STREAM));
@@ -114,7 +114,7 @@ fn raw(row: kv::Row) -> Response {
     (headers, row.value).into_response()
 }
 
-/// What a body of a put is.
+/// How to interpret the body of a put.
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum ContentKind {
@@ -189,7 +189,7 @@ pub(super) async fn delete(
     Ok(Json(DeletedBody { existed }))
 }
 
-/// The parameters of routes that know a key and nothing more.
+/// The query parameters of routes whose only option is the key encoding.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct KeyParams {
@@ -259,7 +259,7 @@ pub(super) async fn merge(
     Ok(Json(WrittenBody { version_micros: version.as_micros() }))
 }
 
-/// A value or operand, or else an encoded state.
+/// Requires exactly one of a value (or operand) and an encoded state.
 pub(super) fn content(
     name: &'static str,
     value: Option<Octets>,
@@ -268,6 +268,6 @@ pub(super) fn content(
     match (value, encoded_state) {
         (Some(value), None) => Ok(Content::Value(value.0)),
         (None, Some(state)) => Ok(Content::EncodedState(state.0)),
-        _ => Err(invalid(name, format!("give {name} or encoded_state"))),
+        _ => Err(invalid(name, format!("specify exactly one of {name} and encoded_state"))),
     }
 }

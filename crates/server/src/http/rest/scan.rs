@@ -1,4 +1,4 @@
-//! Rows in key order: as pages of JSON, or all of them as a stream of lines.
+//! The REST routes for key ranges: scans, as JSON pages or an NDJSON stream, and range deletion.
 
 use axum::Json;
 use axum::body::Body;
@@ -22,7 +22,7 @@ use crate::http::command;
 use crate::http::deadline::Deadline;
 use crate::http::scanner::{ScanBounds, Scanner};
 
-/// The media type of a stream of lines.
+/// The media type of newline-delimited JSON.
 pub(super) const NDJSON: &str = "application/x-ndjson";
 
 #[derive(Debug, Deserialize)]
@@ -109,35 +109,35 @@ pub(super) async fn scan(
     Ok(Json(body.await?).into_response())
 }
 
-/// What a stream of lines has left to say.
-enum Lines {
+/// The state of an NDJSON response.
+enum ScanStreamState {
     Rows(Box<Scanner>),
     /// The last line was an error: the stream must not end as if it were complete.
     Broken,
 }
 
-/// The last line of a stream that broke off.
+/// The last line of a stream that failed.
 #[derive(Debug, Serialize)]
 pub(super) struct ErrorLine {
     pub(super) error: ProblemBody,
 }
 
-/// A stream that ended early has a last line `{"error": ...}`, and breaks off.
+/// Aborts a stream after its last line, `{"error": ...}`.
 #[derive(Debug, thiserror::Error)]
 #[error("the scan failed")]
 struct ScanFailed;
 
 fn stream(scanner: Scanner) -> Response {
-    let lines = unfold(Some(Lines::Rows(Box::new(scanner))), |lines| async {
+    let lines = unfold(Some(ScanStreamState::Rows(Box::new(scanner))), |lines| async {
         match lines? {
-            Lines::Broken => Some((Err(ScanFailed), None)),
-            Lines::Rows(mut scanner) => match next_lines(&mut scanner).await {
+            ScanStreamState::Broken => Some((Err(ScanFailed), None)),
+            ScanStreamState::Rows(mut scanner) => match next_lines(&mut scanner).await {
                 Ok(None) => None,
-                Ok(Some(lines)) => Some((Ok(lines), Some(Lines::Rows(scanner)))),
+                Ok(Some(lines)) => Some((Ok(lines), Some(ScanStreamState::Rows(scanner)))),
                 Err(error) => {
                     let error = Problem::from(error).into_body(String::new());
                     let line = line(&ErrorLine { error }).unwrap_or_default();
-                    Some((Ok(Bytes::from(line)), Some(Lines::Broken)))
+                    Some((Ok(Bytes::from(line)), Some(ScanStreamState::Broken)))
                 }
             },
         }
@@ -161,7 +161,7 @@ fn page_lines(on: (&RowFormats, &Table), page: Page) -> Result<Bytes, RequestErr
     Ok(lines.into())
 }
 
-/// A value as one line.
+/// Serializes a value as one line of JSON.
 pub(super) fn line<T: Serialize>(value: &T) -> Result<Vec<u8>, RequestError> {
     let mut line = serde_json::to_vec(value).map_err(RequestError::internal)?;
     line.push(b'\n');
@@ -180,8 +180,8 @@ pub(super) struct RangeParams {
 #[derive(Debug, Serialize)]
 pub(super) struct RangeDeletedBody {}
 
-/// Removes a range. One of its ends must be given: to empty a table by leaving both out
-/// would be too easy a mistake.
+/// Deletes a range of keys. At least one bound is required, because it would otherwise be too easy
+/// to empty a table by mistake.
 pub(super) async fn delete_range(
     app: App,
     PathParts(table): PathParts<String>,
@@ -189,7 +189,7 @@ pub(super) async fn delete_range(
     Idempotency(request_id): Idempotency,
 ) -> Result<Json<RangeDeletedBody>, Problem> {
     if params.from.is_none() && params.to.is_none() {
-        let reason = "give from, to or both; drop the table to remove all its rows".to_owned();
+        let reason = "specify from, to or both; to delete all rows, drop the table".to_owned();
         return Err(invalid("from", reason).into());
     }
     let decode = |text: String| params.key_encoding.decode(text);

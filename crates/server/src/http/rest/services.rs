@@ -1,4 +1,4 @@
-//! Calls of a program's own services with messages in JSON.
+//! JSON calls to an application's own services.
 
 use std::io;
 
@@ -20,7 +20,7 @@ use crate::http::services::check;
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const JSON_LINES: HeaderValue = HeaderValue::from_static("application/x-ndjson");
 
-/// Answers a call.
+/// Handles one call.
 pub(crate) async fn answer(
     app: App,
     (service, method): (&str, &str),
@@ -47,7 +47,7 @@ pub(crate) async fn answer(
             check(&app, (&service, &method)).map_err(io::Error::other)?;
             reply.map(|line| line + "\n").map_err(io::Error::other)
         });
-        // An error behind the first reply breaks the body off: what came is not all.
+        // An error after the first reply aborts the body, so the client sees that it is incomplete.
         return Ok(([(header::CONTENT_TYPE, JSON_LINES)], Body::from_stream(lines)).into_response());
     }
     let reply = app.services.call_json((service, method), &body, caller).await?;
@@ -69,7 +69,7 @@ impl From<JsonError> for Problem {
     }
 }
 
-/// The HTTP status that stands for a gRPC code, as gateways have it.
+/// Maps a gRPC code to an HTTP status, as gRPC gateways do.
 const fn http_of(code: Code) -> StatusCode {
     match code {
         Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => {

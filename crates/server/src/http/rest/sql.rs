@@ -1,4 +1,5 @@
-//! SQL queries: answered as one JSON document, or as a stream of NDJSON, CSV or Arrow.
+//! The REST route for SQL queries, which returns one JSON document or a stream of NDJSON, CSV or
+//! Arrow.
 
 use axum::body::Body;
 use axum::http::{Extensions, HeaderMap, HeaderName, HeaderValue, Version, header};
@@ -26,7 +27,7 @@ use crate::status::BUSY;
 
 const CSV: &str = "text/csv";
 const ARROW: &str = "application/vnd.apache.arrow.stream";
-/// Says what was read for a stream: a trailer, and a header if the rows may not be all.
+/// Reports the coverage of a stream. It is a trailer, and also a header if rows may be missing.
 const COVERAGE: &str = "breccia-coverage";
 
 #[derive(Debug, Deserialize)]
@@ -83,20 +84,22 @@ pub(super) async fn query(
     response.unwrap_or_else(failure)
 }
 
-/// One JSON object with `columns`, `rows`, `coverage` and `bytes_gathered`. It is sent only when it is
-/// complete, so that an error has its own status.
+/// Responds with one JSON object with `columns`, `rows`, `coverage` and `bytes_gathered`. The
+/// object is sent only when it is complete, so that an error gets its own status.
 async fn document(mut events: Events, mut rows: Buffer) -> Result<Response, SqlError> {
     let mut columns = Vec::new();
     let End { coverage, bytes_gathered, .. } = loop {
         let event = events.next().await;
-        match event.ok_or_else(|| RequestError::internal("the result has no end"))?? {
+        match event
+            .ok_or_else(|| RequestError::internal("the result ended without its last event"))??
+        {
             Event::Columns(named) => {
                 let body = |Column { name, data_type }| ColumnBody { name, r#type: data_type };
                 columns = named.into_iter().map(body).collect();
             }
             Event::Rows(lines) if rows.bytes() + lines.len() > QUERY_JSON_BYTES_MAX => {
                 let reason = format!(
-                    "the answer has more than {QUERY_JSON_BYTES_MAX} bytes; ask for fewer rows, \
+                    "the result is larger than {QUERY_JSON_BYTES_MAX} bytes; select fewer rows, \
                      or send the header Accept: {NDJSON}"
                 );
                 return Err(RequestError::InvalidQuery { reason }.into());
@@ -120,7 +123,7 @@ async fn document(mut events: Events, mut rows: Buffer) -> Result<Response, SqlE
     Ok(([(header::CONTENT_TYPE, json), (header::CONTENT_LENGTH, length)], body).into_response())
 }
 
-/// Lines of JSON as items of an array, with a comma in front unless they are the first.
+/// Converts lines of JSON to array items, with a leading comma unless they are the first.
 fn array_items(lines: Bytes, are_first: bool) -> Bytes {
     let mut items = Vec::from(lines);
     items.iter_mut().filter(|byte| **byte == b'\n').for_each(|byte| *byte = b',');
@@ -153,11 +156,11 @@ fn problem(error: SqlError, instance: &str) -> Value {
 /// Where a client finds out that rows are missing.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum CoverageIn {
-    /// None can be.
+    /// Partial results are not allowed, so no rows can be missing.
     Trailer,
-    /// It reads trailers, too.
+    /// The client reads trailers as well as headers.
     Either,
-    /// Over HTTP/1 trailers are sent only to who asks for them.
+    /// Over HTTP/1, trailers are sent only to clients that request them.
     Header,
 }
 
@@ -165,14 +168,14 @@ fn names_trailers(value: &HeaderValue) -> bool {
     value.to_str().is_ok_and(|value| value.to_ascii_lowercase().contains("trailers"))
 }
 
-/// What a stream of rows has left to say.
-enum Left {
+/// The state of a streamed result.
+enum QueryStreamState {
     Events(Events),
     /// The last line was an error: the stream must not end as if it were complete.
     Broken,
 }
 
-/// A stream that ended early breaks off; one of lines has a last line `{"error": ...}`.
+/// Aborts a stream that failed. An NDJSON stream first gets a last line `{"error": ...}`.
 #[derive(Debug, thiserror::Error)]
 #[error("the query failed")]
 struct QueryFailed;
@@ -183,8 +186,8 @@ async fn streamed(
     media_type: &'static str,
     coverage_in: CoverageIn,
 ) -> Result<Response, SqlError> {
-    // What is wrong before the first rows is told as every other problem is. What may lack rows waits
-    // for its end, if that fits in memory.
+    // An error before the first rows is reported like any other problem. A result that may be
+    // partial is buffered until it ends, if it fits in memory.
     let held_max = if coverage_in == CoverageIn::Trailer { 0 } else { QUERY_JSON_BYTES_MAX };
     let (mut last, mut coverage) = (None, None);
     while last.is_none()
@@ -200,8 +203,10 @@ async fn streamed(
     let is_told = coverage.is_some() || coverage_in != CoverageIn::Header;
     let held = held.into_stream().map(|rows| rows.map(Event::Rows));
     let events = held.chain(stream::iter(last.map(Ok))).chain(events).boxed();
-    let frames = unfold(Some(Left::Events(events)), move |left| async move {
-        let Left::Events(mut events) = left? else { return Some((Err(QueryFailed), None)) };
+    let frames = unfold(Some(QueryStreamState::Events(events)), move |left| async move {
+        let QueryStreamState::Events(mut events) = left? else {
+            return Some((Err(QueryFailed), None));
+        };
         loop {
             let event = match events.next().await? {
                 Ok(Event::End(end)) if !is_told => {
@@ -215,11 +220,14 @@ async fn streamed(
                 Ok(Event::End(end)) => Frame::trailers(trailers(&end)),
                 Err(error) if media_type == NDJSON => {
                     let line = line(&json!({ "error": problem(error, "") })).unwrap_or_default();
-                    return Some((Ok(Frame::data(Bytes::from(line))), Some(Left::Broken)));
+                    return Some((
+                        Ok(Frame::data(Bytes::from(line))),
+                        Some(QueryStreamState::Broken),
+                    ));
                 }
                 Err(_) => return Some((Err(QueryFailed), None)),
             };
-            return Some((Ok(frame), Some(Left::Events(events))));
+            return Some((Ok(frame), Some(QueryStreamState::Events(events))));
         }
     });
     let mut response = Response::new(Body::new(StreamBody::new(frames)));
@@ -232,15 +240,15 @@ async fn streamed(
     Ok(response)
 }
 
-/// The end of a stream whose client would not notice that rows are missing: an error, if some are.
+/// Fails a stream if rows are missing. This is for clients that would not notice otherwise.
 fn complete(end: End) -> Result<End, RequestError> {
     match end.coverage.missing.first() {
         None => Ok(end),
         Some(missing) => Err(RequestError::ShardUnavailable {
             shard: missing.shard,
             reason: format!(
-                "{}; of so many rows the others are partly sent: to have them all, send the header \
-                 TE: trailers",
+                "{}; the result is too large to report missing shards in a header, so send the \
+                 header TE: trailers to receive all rows of the other shards",
                 missing.reason
             ),
         }),

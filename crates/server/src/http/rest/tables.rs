@@ -1,4 +1,4 @@
-//! Tables: creating, describing and dropping them.
+//! The REST routes that create, describe and drop tables.
 
 use std::time::Duration;
 
