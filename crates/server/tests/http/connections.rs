@@ -56,7 +56,9 @@ async fn a_body_that_is_too_long_is_refused_before_it_is_sent() {
     let length = [("content-length", "80000000")];
     let head = head("PUT", "/v1/tables/t/rows/k", &length) + "\r\n";
     stream.write_all(head.as_bytes()).await.expect("sent");
-    Answer::read(&mut stream).await.problem(413, "body-too-long");
+    Answer::read_checked(&mut stream, "PUT", "/v1/tables/t/rows/k")
+        .await
+        .problem(413, "body-too-long");
 }
 
 /// The uploads that wait for memory must leave flow-control window to the one that has it.
@@ -138,7 +140,8 @@ async fn requests_in_flight_are_answered_when_the_server_ends() {
     server.stop.cancel();
     assert_eq!(row.len(), 23);
     stream.write_all(row).await.expect("sent");
-    assert_eq!(Answer::read(&mut stream).await.ok()["rows_written"], 1);
+    let answer = Answer::read_checked(&mut stream, "POST", "/v1/tables/t/import").await;
+    assert_eq!(answer.ok()["rows_written"], 1);
     let ended = timeout(PATIENCE, &mut server.task).await.expect("the server ends");
     ended.expect("no panic").expect("no error");
     TcpStream::connect(server.address).await.expect_err("nobody listens");

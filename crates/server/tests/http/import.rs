@@ -111,7 +111,7 @@ async fn a_body_may_come_in_pieces_that_are_no_lines() {
         stream.flush().await.expect("sent");
     }
     stream.write_all(b"0\r\n\r\n").await.expect("sent");
-    let summary = Answer::read(&mut stream).await.ok();
+    let summary = Answer::read_checked(&mut stream, "POST", "/v1/tables/t/import").await.ok();
     assert_eq!(summary["rows_written"], 2);
     assert_eq!(summary["bytes_written"], 4);
 }
@@ -125,7 +125,9 @@ async fn an_import_ends_at_the_deadline_its_client_set() {
     let head = head("POST", "/v1/tables/t/import?timeout_ms=100", &length) + "\r\n";
     stream.write_all(head.as_bytes()).await.expect("sent");
     // Rows may have been written: clients send an import again by themselves at 504.
-    Answer::read(&mut stream).await.problem(409, "deadline-exceeded");
+    Answer::read_checked(&mut stream, "POST", "/v1/tables/t/import")
+        .await
+        .problem(409, "deadline-exceeded");
 }
 
 #[tokio::test]

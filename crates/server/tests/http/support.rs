@@ -15,6 +15,8 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 
+use crate::openapi;
+
 /// How long a test waits for anything.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
 pub(crate) const JSON: (&str, &str) = ("content-type", "application/json");
@@ -93,7 +95,7 @@ impl Running {
         request.push_str(&format!("content-length: {}\r\n\r\n", body.len()));
         stream.write_all(request.as_bytes()).await.expect("sent");
         stream.write_all(body).await.expect("sent");
-        Answer::read(&mut stream).await
+        Answer::read_checked(&mut stream, method, path).await
     }
 
     pub(crate) async fn channel(&self) -> Channel {
@@ -120,6 +122,15 @@ pub(crate) struct Answer {
 }
 
 impl Answer {
+    /// Reads the response to a request, and checks it against the OpenAPI document.
+    pub(crate) async fn read_checked(stream: &mut TcpStream, method: &str, path: &str) -> Self {
+        let answer = Self::read(stream).await;
+        if let Err(failure) = openapi::check(method, path, &answer) {
+            panic!("{failure}");
+        }
+        answer
+    }
+
     /// Reads to the end of the connection.
     pub(crate) async fn read(stream: &mut TcpStream) -> Self {
         let mut raw = Vec::new();
