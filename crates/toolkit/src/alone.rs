@@ -1,4 +1,4 @@
-//! A service with its rows in memory and a clock of its own, for tests.
+//! A service with in-memory rows and its own clock, for tests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,29 +14,30 @@ use tonic::Status;
 use crate::Result;
 use crate::called_by::CalledBy;
 use crate::registry::{Method, Opened};
-use crate::service::Open;
+use crate::service::OpenService;
 use crate::snapshot::Snapshot;
 use crate::table::Tables;
 use crate::transaction::{Transaction, Written};
 use crate::view::{Failure, Scope};
 
 const SHARD: ShardId = ShardId::new(0);
-/// When the clock begins: on 1 January 2030.
+/// The initial time of the clock: January 1, 2030.
 const BEGIN: Timestamp = Timestamp::from_micros(1_893_456_000_000_000);
 
-/// A service alone: its functions run in this thread, on rows in memory, as they do on a cluster.
+/// A service without a cluster, for tests. Its functions run on the current thread, with their rows
+/// in memory.
 ///
-/// What a function writes goes the same way as there, through a commit that a replica applies.
+/// Writes take the same path as in a cluster: they become a commit that a replica applies.
 pub struct Alone<S> {
     name: &'static str,
-    open: Open<S>,
+    open: OpenService<S>,
     engine: MemoryEngine,
     machine: ShardMachine,
     now: Timestamp,
 }
 
 impl<S: Send + Sync + 'static> Alone<S> {
-    pub(crate) fn new(name: &'static str, open: Open<S>, tables: Tables) -> Self {
+    pub(crate) fn new(name: &'static str, open: OpenService<S>, tables: Tables) -> Self {
         for (id, declared) in (FIRST_USER_TABLE_ID.get()..).zip(tables.into_declared()) {
             let (name, options) = (declared.name.clone(), declared.options.lock().clone());
             declared.set(Arc::new(Table { id: TableId::new(id), name, options }));
@@ -46,10 +47,10 @@ impl<S: Send + Sync + 'static> Alone<S> {
         Self { name, open, engine, machine, now: BEGIN }
     }
 
-    /// Calls a function that writes. Its partition is that of the first row that it touches.
+    /// Calls a write function. The call's partition is that of the first row that it accesses.
     ///
     /// # Errors
-    /// The function's own, or what the cluster would tell: then nothing was written.
+    /// The function's own error, or the error that a cluster would report. Nothing is written.
     pub fn write<T>(
         &mut self,
         call: impl FnOnce(&S, &mut Transaction<'_>) -> Result<T>,
@@ -58,11 +59,11 @@ impl<S: Send + Sync + 'static> Alone<S> {
         self.run(None, |open, tx| call(&open.service, tx))?
     }
 
-    /// Runs a call, and commits what it came to. What its function returns is within.
+    /// Runs a call and commits its effects. The inner result is the function's own.
     fn run<T>(
         &mut self,
         was: Option<LaterId>,
-        call: impl FnOnce(&Open<S>, &mut Transaction<'_>) -> Result<T>,
+        call: impl FnOnce(&OpenService<S>, &mut Transaction<'_>) -> Result<T>,
     ) -> Result<Result<T>> {
         let shard = self.engine.open_shard(SHARD).map_err(broken)?;
         let snapshot = shard.snapshot();
@@ -97,10 +98,10 @@ impl<S: Send + Sync + 'static> Alone<S> {
         }
     }
 
-    /// Calls a function that reads. It may see all rows, as a reduce does.
+    /// Calls a read function. Like a reduce function, it can access all rows.
     ///
     /// # Errors
-    /// As [`Alone::write`].
+    /// The function's own error, or the error that a cluster would report.
     pub fn read<T>(&self, call: impl FnOnce(&S, &Snapshot<'_>) -> Result<T>) -> Result<T> {
         let shard = self.engine.open_shard(SHARD).map_err(broken)?;
         let snapshot = shard.snapshot();
@@ -111,11 +112,11 @@ impl<S: Send + Sync + 'static> Alone<S> {
         reply
     }
 
-    /// Lets time pass, and makes the calls for later that are due meanwhile. Those of other services are left
-    /// out.
+    /// Advances the clock, and runs the scheduled calls that become due. Calls to other services
+    /// are skipped.
     ///
     /// # Panics
-    /// If one of them fails.
+    /// If a scheduled call fails.
     pub fn advance(&mut self, by: Duration) {
         let until = self.now.saturating_add(by);
         while let Some(call) = self.next_due(until) {
@@ -129,7 +130,7 @@ impl<S: Send + Sync + 'static> Alone<S> {
                 _ => Ok(()),
             });
             let reason = made.as_ref().err().map(Status::message);
-            assert!(made.is_ok(), "{service}/{method}, called later, failed: {reason:?}");
+            assert!(made.is_ok(), "the scheduled call to {service}/{method} failed: {reason:?}");
         }
         self.now = self.now.max(until);
     }
@@ -141,7 +142,7 @@ impl<S: Send + Sync + 'static> Alone<S> {
         found.into_iter().next().filter(|call| call.id.due() <= until)
     }
 
-    /// The present instant, in microseconds since 1970.
+    /// The current time of the test clock, in microseconds since 1970.
     #[must_use]
     pub const fn now(&self) -> i64 {
         self.now.as_micros()
@@ -153,7 +154,7 @@ fn machine_of(engine: &MemoryEngine) -> ShardMachine {
     let machine = engine.open_shard(SHARD).and_then(|shard| ShardMachine::open(shard, services));
     match machine {
         Ok(machine) => machine,
-        Err(error) => unreachable!("an empty shard in memory opens: {error}"),
+        Err(error) => unreachable!("cannot open an empty in-memory shard: {error}"),
     }
 }
 
@@ -166,7 +167,9 @@ fn check(failure: Option<Failure>) -> Result<()> {
         None => Ok(()),
         Some(Failure::Store(error)) => Err(broken(error)),
         Some(Failure::Misuse(reason)) => Err(Status::internal(reason)),
-        Some(Failure::Dropped(table)) => Err(Status::not_found(format!("{table} was dropped"))),
-        Some(Failure::GivenUp) => Err(Status::cancelled("given up")),
+        Some(Failure::Dropped(table)) => {
+            Err(Status::not_found(format!("table {table} was dropped")))
+        }
+        Some(Failure::GivenUp) => Err(Status::cancelled("the call was abandoned")),
     }
 }

@@ -1,4 +1,4 @@
-//! Who has made the call that a function serves.
+//! The identity of the caller that a function is serving.
 
 use breccia_node::Node;
 use breccia_types::Level;
@@ -7,20 +7,21 @@ tokio::task_local! {
     static CALLED_BY: CalledBy;
 }
 
-/// Who has made a call.
+/// The identity of a caller.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum CalledBy {
-    /// Somebody who has not signed in, where that is allowed.
+    /// A client that has not signed in, in a cluster that allows this.
     #[default]
     Anonymous,
-    /// The user of this name.
+    /// The signed-in user with this name.
     User(String),
-    /// A function of this program: it is a call for later, or one between methods.
+    /// A function of this program, through a scheduled call or a call between methods.
     Service,
 }
 
-/// Who has made the call that this function serves. Threads and tasks that it starts are not told.
+/// Returns the caller that the current function is serving. Threads and tasks that the function
+/// starts do not inherit the caller.
 ///
 /// ```
 /// use breccia_toolkit::{CalledBy, caller};
@@ -34,13 +35,13 @@ pub fn caller() -> CalledBy {
 }
 
 impl CalledBy {
-    /// The user's name, if it is one.
+    /// The user's name, if the caller is a signed-in user.
     #[must_use]
     pub fn user(&self) -> Option<&str> {
         if let Self::User(name) = self { Some(name) } else { None }
     }
 
-    /// Runs something for which this is the [`caller`], such as a call in a test with
+    /// Runs `work` with this identity as the [`caller`], for example in a test with
     /// [`Alone`](crate::Alone).
     pub fn run<T>(&self, work: impl FnOnce() -> T) -> T {
         CALLED_BY.sync_scope(self.clone(), work)
@@ -50,7 +51,8 @@ impl CalledBy {
         CALLED_BY.scope(self, work)
     }
 
-    /// A service, once all nodes can be told so.
+    /// Returns `Service`, or `Anonymous` until the feature level guarantees that all nodes can
+    /// decode `Service`.
     pub(crate) fn service_at(node: &Node) -> Self {
         if node.cluster_level() >= Level::ACCESS_CONTROL { Self::Service } else { Self::Anonymous }
     }

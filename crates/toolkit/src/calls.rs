@@ -1,4 +1,4 @@
-//! Calls of services, as the front ends of a node make them.
+//! The interface through which a node's front ends call services.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +27,7 @@ use crate::reduction::REDUCTION_ID;
 use crate::registry::{Method, Opened, Place, Registry, Shape};
 use crate::wire::{Answer, Call, decode_answers};
 
-/// The services of a cluster, as one of its nodes calls them. Cheap to clone.
+/// A handle for calling the services of a cluster from one of its nodes. Cheap to clone.
 #[derive(Clone)]
 pub struct Calls {
     node: Node,
@@ -35,53 +35,54 @@ pub struct Calls {
     pub(crate) by: CalledBy,
 }
 
-/// How often it is looked whether a node's services are open.
+/// The interval between checks of whether the node's services are open.
 const LOOKED_EVERY: Duration = Duration::from_millis(20);
 
 /// An encoded request.
 pub(crate) struct Encoded {
     pub(crate) request: Bytes,
-    /// What tells it from others: the bytes as they came.
+    /// The request as it was received. These bytes distinguish it from other requests.
     pub(crate) identity: Bytes,
 }
 
-/// What a caller says beside its request.
+/// The options that a caller sends with its request.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Caller {
-    /// Names the call, so that it counts once however often it is sent.
+    /// The request ID, which ensures that the call is applied once even if it is sent repeatedly.
     pub id: Option<RequestId>,
-    /// How long it waits; `REQUEST_DEADLINE_DEFAULT` if `None`.
+    /// The caller's timeout; `REQUEST_DEADLINE_DEFAULT` if `None`.
     pub within: Option<Duration>,
-    /// What a read must have seen; everything that was acknowledged before it if `None`.
+    /// The consistency of a read. If `None`, the read sees all previously acknowledged writes.
     pub consistency: Option<Consistency>,
 }
 
-/// Why a call has no reply.
+/// An error from a call to a service.
 #[derive(Debug, Clone, Error)]
 #[non_exhaustive]
 pub enum CallError {
     /// The function returned an error. Nothing was written.
     #[error("{}", .0.message())]
     Refused(Status),
-    /// The function panicked, took too long, or touched rows that are not its own. Nothing was written.
+    /// The function panicked, took too long or accessed the rows of another key. Nothing was
+    /// written.
     #[error("{service}/{method} failed: {reason}")]
     Failed {
-        /// The service.
+        /// The name of the service.
         service: String,
-        /// The method.
+        /// The name of the method.
         method: String,
-        /// What happened.
+        /// The cause of the failure.
         reason: String,
     },
-    /// There is no such method.
+    /// The service or the method does not exist.
     #[error("the service {service} has no method {method}")]
     Unknown {
-        /// The service.
+        /// The name of the service.
         service: String,
-        /// The method.
+        /// The name of the method.
         method: String,
     },
-    /// The cluster did not do it.
+    /// The cluster could not complete the call.
     #[error(transparent)]
     Node(#[from] RequestError),
 }
@@ -92,7 +93,7 @@ impl Caller {
     }
 }
 
-/// What an encoded answer tells the caller.
+/// Decodes an [`Answer`] into the response or the error that the caller receives.
 pub(crate) fn reply_of(answer: Bytes, (service, method): (&str, &str)) -> Result<Bytes, CallError> {
     match Answer::decode(answer) {
         Ok(Answer::Reply(reply)) => Ok(reply),
@@ -117,13 +118,15 @@ impl Calls {
         Self { node, registry, by: CalledBy::Anonymous }
     }
 
-    /// The same for somebody, whom functions see as their [`caller`](crate::caller). No right is checked.
+    /// Returns a handle whose calls functions attribute to this [`caller`](crate::caller). No
+    /// permissions are checked.
     #[must_use]
     pub fn by(&self, by: CalledBy) -> Self {
         Self { by, ..self.clone() }
     }
 
-    /// The call as its shard remembers it. The same id on another key or method, or of another user, is another name.
+    /// The name under which the shard remembers a call. The same request ID with a different key,
+    /// method or user results in a different name.
     pub(crate) fn name_of(
         &self,
         (service, method): (&str, &str),
@@ -132,7 +135,8 @@ impl Calls {
         identity: &[u8],
     ) -> CallName {
         let Some(id) = caller.id else {
-            // Another try after a failover must find the first. Rows that ascend are written faster.
+            // A retry after a failover must find the first attempt. The ID starts with the time,
+            // because rows with ascending keys are written faster.
             let now = self.node.clock().now().as_micros().cast_unsigned();
             let id = u128::from(now) << 64 | u128::from(rand::random::<u64>());
             let name = CallName::new(RequestId::new(id.to_be_bytes()), identity);
@@ -147,13 +151,13 @@ impl Calls {
         CallName::new(RequestId::new(digest(&whole)), identity)
     }
 
-    /// What the node counts of its services.
+    /// The node's counters for its services.
     #[must_use]
     pub fn metrics(&self) -> Metrics {
         self.registry.counters.read()
     }
 
-    /// Calls a method with an encoded request, and returns the encoded reply.
+    /// Calls a method with an encoded request, and returns the encoded response.
     ///
     /// # Errors
     /// [`CallError`].
@@ -206,7 +210,7 @@ impl Calls {
             Place::Here => in_time(deadline, self.help(call, caller)).await,
             Place::Stream(_) => Err(RequestError::InvalidArgument {
                 argument: "method",
-                reason: format!("the replies of {service}/{method} are a stream"),
+                reason: format!("{service}/{method} returns a stream of responses"),
             }),
         };
         reply_of(answer?, (service, method))
@@ -220,11 +224,11 @@ impl Calls {
             Some(Method::Here { run }) => {
                 memory::caught(call.by.run_async(run(cluster, call.request))).await.encode()
             }
-            _ => Answer::Failed("it runs elsewhere".to_owned()).encode(),
+            _ => Answer::Failed("the method is not a here method".to_owned()).encode(),
         })
     }
 
-    /// A service on this node, once it is open.
+    /// Waits until the node's services are open, and returns one of them.
     async fn opened(&self, service: &str) -> Result<&Arc<dyn Opened>, RequestError> {
         while !self.registry.is_open() {
             tokio::time::sleep(LOOKED_EVERY).await;
@@ -259,7 +263,7 @@ impl Calls {
         node.ask_until(slot, reads::SERVICE_ID, call.encode(), deadline).await
     }
 
-    /// Has the leader of a slot's shard run calls that write. Returns their answers.
+    /// Runs write calls on the leader of a slot's shard, and returns their encoded answers.
     pub(crate) async fn write(
         &self,
         slot: Slot,
@@ -278,30 +282,31 @@ impl Calls {
         services.flat_map(|(name, service)| service.methods().into_iter().map(|of| (*name, of)))
     }
 
-    /// What is special about the requests and replies of a method; nothing if there is no such one.
+    /// The [`Shape`] of a method, or the default shape if the method does not exist.
     #[must_use]
     pub fn shape(&self, (service, method): (&str, &str)) -> Shape {
         let service = self.registry.services.get(service);
         service.and_then(|service| service.shape(method)).unwrap_or_default()
     }
 
-    /// The `.proto` files of the services, compiled, for server reflection.
+    /// The compiled `.proto` files of the services, for server reflection.
     pub fn descriptors(&self) -> impl Iterator<Item = &'static [u8]> {
         let all = self.registry.services.values().map(|service| service.descriptors());
         all.filter(|descriptors| !descriptors.is_empty())
     }
 
-    /// Runs a method at every shard. The answer of the whole is made here.
+    /// Runs a reduce method on every shard, and converts the combined result into the response on
+    /// this node.
     async fn reduce(&self, call: &Call, caller: Caller) -> Result<Bytes, RequestError> {
         let opening = || RequestError::ShardUnavailable {
             shard: breccia_types::ShardId::default(),
-            reason: "this node has only begun to serve; try again".to_owned(),
+            reason: "this node has only just started; try again".to_owned(),
         };
         let opened = self.opened(&call.service).await?;
         let within = caller.within.unwrap_or(REQUEST_DEADLINE_DEFAULT);
         let scope = Scope { within, ..Scope::default() };
         let node = self.node.reading(caller.consistency.unwrap_or(Consistency::Linearizable));
-        // Which table is named is of no account: the method knows its own.
+        // The table does not matter, because the method knows its own tables.
         let table = Arc::clone(node.redis_table());
         let asked = (REDUCTION_ID, call.encode());
         let reduced = node.reduce_encoded(&table, asked, &scope, &Arc::default()).await?;
@@ -315,9 +320,9 @@ impl Calls {
         let (opened, method, by) = (Arc::clone(opened), call.method.clone(), call.by.clone());
         let answering = move || match opened.method(&method) {
             Some(Method::Reduce { answer, .. }) => reads::caught(|| answer(whole)),
-            _ => Answer::Failed("it is no method that reduces".to_owned()),
+            _ => Answer::Failed("the method is not a reduce method".to_owned()),
         };
-        // What users wrote may take its time.
+        // User code may block.
         let answered = tokio::task::spawn_blocking(move || by.run(answering)).await;
         Ok(answered.map_err(|error| internal(error.to_string()))?.encode())
     }
@@ -326,7 +331,7 @@ impl Calls {
         &self.node
     }
 
-    /// The services' `.proto` files, and the names of their messages, for JSON.
+    /// The registry, which has the services' `.proto` files and message names that JSON needs.
     pub(crate) const fn registry(&self) -> &Arc<Registry> {
         &self.registry
     }

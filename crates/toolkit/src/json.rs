@@ -1,4 +1,4 @@
-//! Calls with messages in JSON, as protobuf maps them.
+//! Calls whose messages are in the protobuf JSON format.
 
 use breccia_types::RequestError;
 use breccia_types::id::digest;
@@ -12,20 +12,20 @@ use thiserror::Error;
 
 use crate::calls::{CallError, Caller, Calls, Encoded};
 
-/// Why a call in JSON has no reply.
+/// An error from a JSON call to a service.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum JsonError {
-    /// The request is not the JSON of its message.
-    #[error("the request is no {message}: {reason}")]
+    /// The request is not valid JSON for the method's request message.
+    #[error("the request is not a valid {message}: {reason}")]
     Request {
         /// The full name of the message.
         message: String,
-        /// What is wrong with it.
+        /// The reason why the request is invalid.
         reason: String,
     },
-    /// The service was made without its `.proto` files.
-    #[error("the service has no description of its messages, which JSON needs")]
+    /// The service was created without the descriptors of its `.proto` files.
+    #[error("the service does not support JSON because it has no message descriptors")]
     Undescribed,
     /// The call failed.
     #[error(transparent)]
@@ -33,8 +33,8 @@ pub enum JsonError {
 }
 
 impl Calls {
-    /// Calls a method with a request in JSON, and returns the reply in JSON. If its requests come as a
-    /// stream, there may be any number of them, one behind the other.
+    /// Calls a method with a JSON request, and returns the response as JSON. If the method accepts
+    /// a stream, `request` can contain any number of consecutive requests.
     ///
     /// # Errors
     /// [`JsonError`].
@@ -47,7 +47,7 @@ impl Calls {
         let described = self.describe(service, method)?;
         let input = described.input();
         let reply = if self.shape((service, method)).takes_stream {
-            // All requests are named by the whole, which may be long.
+            // The whole body identifies each of its requests. It may be long, so it is hashed.
             let identity = Bytes::copy_from_slice(&digest(request));
             let mut from = serde_json::Deserializer::from_slice(request);
             let mut requests = Vec::new();
@@ -57,7 +57,7 @@ impl Calls {
             }
             self.answer_each((service, method), stream::iter(requests), caller).await?
         } else {
-            // The encoding of a map has any order.
+            // The JSON text identifies the request, because maps are encoded in arbitrary order.
             let identity = Bytes::copy_from_slice(request);
             let encoded = Encoded { request: read_one(&input, request)?, identity };
             self.answer((service, method), encoded, caller).await?
@@ -65,7 +65,8 @@ impl Calls {
         write(described.output(), reply)
     }
 
-    /// The same for a method whose replies are a stream: each is a text of its own.
+    /// Calls a method that returns a stream with a JSON request. Each response is a separate JSON
+    /// text.
     ///
     /// # Errors
     /// [`JsonError`], as in [`Calls::call_stream`].
@@ -109,7 +110,7 @@ fn read<'j>(
     Ok(read.map_err(|error| misfit(message, &error))?.encode_to_vec().into())
 }
 
-/// Reads the one request that a body has. No body asks with the empty message.
+/// Reads the only request in a body. An empty body stands for the empty message.
 fn read_one(message: &MessageDescriptor, body: &[u8]) -> Result<Bytes, JsonError> {
     let body = if body.trim_ascii().is_empty() { b"{}" } else { body };
     let mut from = serde_json::Deserializer::from_slice(body);
@@ -123,7 +124,7 @@ fn write(message: MessageDescriptor, reply: Bytes) -> Result<String, JsonError> 
     let reply =
         DynamicMessage::decode(message, reply).map_err(|error| internal(error.to_string()))?;
     let mut out = serde_json::Serializer::new(Vec::new());
-    // As gRPC gateways do: who reads JSON looks for a member, whatever its value is.
+    // Default values are included, as gRPC gateways do, because JSON clients expect every field.
     let options = SerializeOptions::new().skip_default_fields(false);
     let written = reply.serialize_with_options(&mut out, &options);
     written.map_err(|error| internal(error.to_string()))?;

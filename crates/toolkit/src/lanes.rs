@@ -1,16 +1,18 @@
-//! Calls that write, at the node that leads their shard.
+//! Execution of write calls on the node that leads their shard.
 //!
-//! A shard's slots share lanes. While a commit is on its way calls gather; then those of all lanes run one
-//! after the other on one snapshot, each seeing what those before it wrote, and are committed together. So
-//! a busy key takes a group of calls per round of the log. If a group takes long to run, the other lanes go on
-//! beside it.
+//! A shard's slots are divided among lanes. Calls accumulate while a commit is in flight. The calls
+//! of all lanes then run one after another on one snapshot, each seeing the writes of the earlier
+//! ones, and are committed together. A hot key thus handles a whole group of calls per round of the
+//! log. If a group takes long to run, the other lanes continue in parallel.
 //!
-//! All are answered after the commit, refusals too: they may rest on what the group wrote. What a leader
-//! misjudges, such as a lead that it has lost, the lanes' numbers catch (see [`breccia_service::commit`]).
-//! The first group of a lead is committed even if it writes nothing, and so is the one after a commit whose
-//! outcome is unknown: an entry of before may still be on its way, and a call that is refused now may be the
-//! second try of one that it holds. For the same reason a lead that has ended decides nothing more: the next
-//! may have answered its calls.
+//! Responses are sent only after the commit. This includes rejections, because they may depend on
+//! what the group wrote. If the leader acts on outdated information, for example after losing
+//! leadership, the lane counters detect it (see [`breccia_service::commit`]).
+//!
+//! A new leader's first group is committed even if it writes nothing, and so is the group after a
+//! commit whose outcome is unknown. An earlier entry may still be in flight, and a call that is
+//! rejected now may be a retry of a call in that entry. For the same reason, a former leader
+//! decides nothing more: its successor may already have responded to its calls.
 
 mod decide;
 mod later;
@@ -35,48 +37,49 @@ use crate::registry::{Method, Registry};
 use crate::wire::{Answer, Call, encode_answers};
 use decide::Decision;
 use later::Alarm;
-use queues::{Group, Queues, Turn, Waiting};
-use watch::Ended;
+use queues::{Group, QueuedCall, Queues, Turn};
+use watch::GroupResult;
 
-/// How long to wait before a group is tried again that found no room in the log.
+/// The delay before retrying a group that did not fit in a log entry.
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// The lanes of a shard that this node leads.
-pub(crate) struct Lanes(Arc<Shared>);
+pub(crate) struct Lanes(Arc<LaneState>);
 
-/// What the write functions of a node share.
-pub(crate) struct Room {
-    /// One permit per thread that may run them at a time.
+/// The resources that all write functions on a node share.
+pub(crate) struct WriteResources {
+    /// One permit for each thread that may run write functions.
     threads: Arc<Semaphore>,
-    /// One permit per byte of the calls that wait.
+    /// One permit for each byte of the waiting calls.
     waiting: Arc<Semaphore>,
 }
 
-impl Room {
+impl WriteResources {
     pub(crate) fn new(threads: usize) -> Self {
         let threads = Arc::new(Semaphore::new(threads.clamp(1, Semaphore::MAX_PERMITS)));
         Self { threads, waiting: Arc::new(Semaphore::new(CALL_BYTES_WAITING_MAX)) }
     }
 }
 
-/// What all lanes of a lead share.
-struct Shared {
+/// The state that all lanes of a shard share while this node leads it.
+struct LaneState {
     lead: Lead,
     registry: Arc<Registry>,
-    room: Arc<Room>,
+    room: Arc<WriteResources>,
     queues: Mutex<Queues>,
-    /// Rings when a call for later is due.
+    /// Fires when a scheduled call is due.
     alarm: Alarm,
-    /// Whoever waits for calls for later whose functions do not end. They have no answer, so that the next lead
-    /// makes them again, and not this one, whose threads they hold.
+    /// The response channels of scheduled calls whose functions never returned. They get no
+    /// response, so that the next leader retries the calls rather than this one, whose threads they
+    /// still occupy.
     stuck: Mutex<Vec<oneshot::Sender<Result<Bytes, RequestError>>>>,
 }
 
-/// A call with the partition key that its request gives.
-pub(crate) struct Placed {
+/// A call together with the partition key of its request.
+pub(crate) struct PlacedCall {
     call: Call,
     partition: Vec<u8>,
-    /// The call for later that it is.
+    /// The ID of the scheduled call, if this is one.
     was: Option<LaterId>,
 }
 
@@ -85,14 +88,14 @@ impl Route for Lanes {
 
     async fn answer(&self, request: Bytes) -> Result<Bytes, RequestError> {
         let calls = Call::decode_all(request).map_err(RequestError::internal)?;
-        // They queue in their order, whatever lanes they are for.
+        // The calls are queued in order, regardless of their lanes.
         let begun: Vec<_> =
             calls.into_iter().map(|call| self.begin(call)).collect::<Result<_, _>>()?;
         let mut answers = Vec::with_capacity(begun.len());
         for call in begun {
             answers.push(match call {
-                Begun::Answered(answer) => answer,
-                Begun::Waiting(answer) => answer.await.unwrap_or(Err(LOST))?,
+                AcceptedCall::Answered(answer) => answer,
+                AcceptedCall::Waiting(answer) => answer.await.unwrap_or(Err(LOST))?,
             });
         }
         Ok(encode_answers(&answers))
@@ -106,50 +109,51 @@ impl Route for Lanes {
         true
     }
 
-    /// For the calls for later.
+    /// Scheduled calls must run even if no request arrives.
     fn begins_with_lead() -> bool {
         true
     }
 }
 
-/// A call that was taken in.
-enum Begun {
+/// A call that has been accepted.
+enum AcceptedCall {
     Answered(Bytes),
     Waiting(oneshot::Receiver<Result<Bytes, RequestError>>),
 }
 
-/// What the router takes for an answer that was lost: it asks the next leader, who knows the call by name.
+/// The error that the router treats as a lost response. It retries on the next leader, which
+/// recognizes the call by its name.
 const LOST: RequestError = RequestError::ShuttingDown;
 
 impl Lanes {
-    pub(crate) fn new(lead: Lead, registry: Arc<Registry>, room: Arc<Room>) -> Self {
+    pub(crate) fn new(lead: Lead, registry: Arc<Registry>, room: Arc<WriteResources>) -> Self {
         let (queues, alarm) = (Mutex::default(), Alarm::default());
         let stuck = Mutex::default();
-        let shared = Arc::new(Shared { lead, registry, room, queues, alarm, stuck });
+        let shared = Arc::new(LaneState { lead, registry, room, queues, alarm, stuck });
         tokio::spawn(later::run(Arc::clone(&shared)));
         Self(shared)
     }
 
     /// Queues a call.
-    fn begin(&self, call: Call) -> Result<Begun, RequestError> {
+    fn begin(&self, call: Call) -> Result<AcceptedCall, RequestError> {
         let placed = match self.0.place(call)? {
             Ok((slot, placed)) if self.0.shard_of(slot)? == self.0.lead.shard() => (slot, placed),
             Ok(_) => {
-                let reason = "the nodes have two versions of the service, which run the call in \
+                let reason = "the nodes run two versions of the service, which assign the call to \
                               different shards";
                 return Err(self.0.unavailable(reason.to_owned()));
             }
-            Err(status) => return Ok(Begun::Answered(Answer::Refused(status).encode())),
+            Err(status) => return Ok(AcceptedCall::Answered(Answer::Refused(status).encode())),
         };
-        Ok(Begun::Waiting(self.0.begin(placed)?))
+        Ok(AcceptedCall::Waiting(self.0.begin(placed)?))
     }
 }
 
-impl Shared {
-    /// Queues a call, and returns what will have its answer.
+impl LaneState {
+    /// Queues a call, and returns the channel for its response.
     fn begin(
         self: &Arc<Self>,
-        (slot, call): (Slot, Placed),
+        (slot, call): (Slot, PlacedCall),
     ) -> Result<oneshot::Receiver<Result<Bytes, RequestError>>, RequestError> {
         let lane = Lane::of(slot);
         let busy = || RequestError::Busy { shard: self.lead.shard() };
@@ -157,7 +161,7 @@ impl Shared {
         let room = Arc::clone(&self.room.waiting).try_acquire_many_owned(bytes);
         let (reply, answered) = oneshot::channel();
         let call = Arc::new(call);
-        let waiting = Waiting { lane, call, reply, _room: room.map_err(|_| busy())? };
+        let waiting = QueuedCall { lane, call, reply, _room: room.map_err(|_| busy())? };
         let mut queues = self.queues.lock();
         if !queues.push(waiting) {
             return Err(busy());
@@ -174,8 +178,9 @@ impl Shared {
         Ok(self.lead.node()?.placement().shard_of(slot))
     }
 
-    /// The slot and the key of a call, by this node's own version of the service, which runs it.
-    fn place(&self, call: Call) -> Result<Result<(Slot, Placed), Status>, RequestError> {
+    /// Determines the slot and the key of a call, using this node's version of the service because
+    /// that version runs the call.
+    fn place(&self, call: Call) -> Result<Result<(Slot, PlacedCall), Status>, RequestError> {
         if !self.registry.is_open() {
             return Err(LOST);
         }
@@ -183,7 +188,7 @@ impl Shared {
         let method = opened.and_then(|opened| opened.method(&call.method));
         let Some(Method::Write { place, .. }) = method else {
             let Call { service, method, .. } = &call;
-            let reason = format!("the node that leads it has no {service}/{method}");
+            let reason = format!("the leader does not have the method {service}/{method}");
             return Err(self.unavailable(reason));
         };
         let partition = match place(&call.request) {
@@ -192,17 +197,17 @@ impl Shared {
         };
         let slot = partition.slot();
         let partition = partition.as_bytes().to_vec();
-        Ok(Ok((slot, Placed { call, partition, was: None })))
+        Ok(Ok((slot, PlacedCall { call, partition, was: None })))
     }
 
-    /// Begins a task that serves the lanes, if one is to.
+    /// Starts a task that serves the lanes, if one is needed.
     fn begin_serving(self: &Arc<Self>, queues: &mut Queues) {
         if queues.begin() {
             tokio::spawn(Arc::clone(self).serve());
         }
     }
 
-    /// Runs calls, group by group, until none waits, or another task does so.
+    /// Runs calls group by group, until none are waiting or another task takes over.
     async fn serve(self: Arc<Self>) {
         let mut turn = Turn::HAS;
         loop {
@@ -213,20 +218,21 @@ impl Shared {
         }
     }
 
-    /// Runs a group and commits it. Afterwards all are answered, and the group is certain if all that was put into
-    /// the log for its lanes is known to be applied.
+    /// Runs a group and commits it. On return, every call has its response, and the group is
+    /// certain if everything proposed for its lanes is known to be applied.
     async fn run(self: &Arc<Self>, turn: &mut Turn, group: &mut Group) {
         let (mut tries, mut most) = (0, GROUP_CALLS_MAX);
         while tries < GROUP_TRIES_MAX {
-            // Whoever went away took what becomes of the call for unknown.
+            // A caller that has gone away treats the outcome as unknown, so its call can be
+            // dropped.
             group.calls.retain(|waiting| !waiting.reply.is_closed());
             if group.calls.is_empty() {
                 return;
             }
             tries += 1;
             let decision = match self.decide(turn, group, most).await {
-                Ok(Ended::Decided(decision)) => decision,
-                Ok(Ended::Stuck(at)) => {
+                Ok(GroupResult::Decided(decision)) => decision,
+                Ok(GroupResult::Stuck(at)) => {
                     self.give_up(group.calls.remove(at), group.is_certain());
                     continue;
                 }
@@ -239,7 +245,8 @@ impl Shared {
             }
             let commit = Commit { lanes: decision.lanes.clone(), calls: decision.calls.clone() };
             let committed = self.commit(&commit).await;
-            // Whatever became of it: what is not known to be written may be.
+            // Set the alarm regardless of the result: a commit with an unknown outcome may be
+            // applied.
             self.alarm.expect(&commit.calls);
             let committed = match committed {
                 Ok(Some(committed)) => committed,
@@ -247,8 +254,8 @@ impl Shared {
                     tokio::time::sleep(PAUSE).await;
                     continue;
                 }
-                // What one call writes may be too much, or need room on the disk that another makes. So each
-                // is committed alone.
+                // One call may write too much, or need disk space that another call frees, so each
+                // call is now committed separately.
                 Err(LeadError::Failed(
                     error @ (RequestError::ReadOnly { .. } | RequestError::BatchTooLarge { .. }),
                 )) => {
@@ -270,12 +277,12 @@ impl Shared {
                 Committed::Done => {
                     answer(group, decision);
                     tries = 0;
-                    // All that was put into the log before has been applied, or never will be.
+                    // Everything proposed earlier has been applied, or never will be.
                     group.uncertain.clear();
                 }
-                // Decided anew, on what came between.
+                // The group runs again, on a snapshot that includes the conflicting writes.
                 Committed::Overtaken => {
-                    tracing::debug!(shard = %self.lead.shard(), "a group of calls was overtaken");
+                    tracing::debug!(shard = %self.lead.shard(), "a group of calls had a conflict");
                 }
                 Committed::TableDropped { table } => refuse_writers(group, &decision, table),
             }
@@ -283,22 +290,22 @@ impl Shared {
         fail(group, &LeadError::Failed(RequestError::Busy { shard: self.lead.shard() }));
     }
 
-    /// Answers a call whose function takes too long. The lane goes on without it.
-    fn give_up(&self, Waiting { call, reply, .. }: Waiting, is_certain: bool) {
+    /// Fails a call whose function takes too long. The lane continues without it.
+    fn give_up(&self, QueuedCall { call, reply, .. }: QueuedCall, is_certain: bool) {
         let Call { service, method, .. } = &call.call;
-        tracing::error!(%service, %method, "a function takes too long: its call is given up");
+        tracing::error!(%service, %method, "abandoning a call whose function takes too long");
         if call.was.is_some() {
             return self.stuck.lock().push(reply);
         }
         let reason = format!("the function ran for more than {WRITE_TIME_MAX:?}");
         drop(reply.send(match is_certain {
             true => Ok(Answer::Failed(reason).encode()),
-            // An earlier try of the call may still count.
+            // An earlier attempt of the call may still be applied.
             false => Err(RequestError::DeadlineExceeded),
         }));
     }
 
-    /// Puts a commit into the log; `None` if the entry had no room for it.
+    /// Proposes a commit. Returns `None` if it did not fit in the log entry.
     async fn commit(&self, commit: &Commit) -> Result<Option<Committed>, LeadError> {
         match self.lead.propose(commit.command()).await? {
             Ok(reply) => Ok(Some(Committed::decode(reply).map_err(RequestError::internal)?)),
@@ -308,18 +315,18 @@ impl Shared {
     }
 }
 
-/// Answers the calls that were decided. The others stay.
+/// Responds to the calls that were decided. The others remain in the group.
 fn answer(group: &mut Group, mut decision: Decision) {
     for (at, waiting) in std::mem::take(&mut group.calls).into_iter().enumerate() {
         match decision.answers.remove(&at) {
-            // Whoever has asked may be gone.
+            // The caller may be gone.
             Some(answer) => drop(waiting.reply.send(answer)),
             None => group.calls.push(waiting),
         }
     }
 }
 
-/// Refuses the calls that write to a dropped table. The others stay.
+/// Rejects the calls that write to a dropped table. The others remain in the group.
 fn refuse_writers(group: &mut Group, decision: &Decision, table: TableId) {
     for (at, waiting) in std::mem::take(&mut group.calls).into_iter().enumerate() {
         match decision.writers_of(table).any(|writer| writer == at) {
@@ -329,7 +336,7 @@ fn refuse_writers(group: &mut Group, decision: &Decision, table: TableId) {
     }
 }
 
-/// Tells all of a group that it failed.
+/// Fails every call in a group.
 fn fail(group: &mut Group, error: &LeadError) {
     let told = match error {
         LeadError::Lost => LOST,

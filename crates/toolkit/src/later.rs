@@ -1,4 +1,4 @@
-//! Calls for later, as functions that write ask for them.
+//! The interface through which write functions schedule calls.
 
 use std::time::Duration;
 
@@ -9,26 +9,30 @@ use prost::Message;
 use crate::limits::{LATER_CALLS_MAX, LATER_REQUEST_BYTES_MAX};
 use crate::transaction::Transaction;
 
-/// An instant at which a call is made: `tx.after(time).release(request)`.
+/// A builder for a scheduled call, as in `tx.after(time).release(request)`.
 ///
-/// `breccia-build` writes a trait for each service, `StockLater`, with its methods that write.
+/// For each service, `breccia-build` generates a trait such as `StockLater`, which adds the
+/// service's write methods to this type.
 pub struct Later<'l, 't> {
     transaction: &'l mut Transaction<'t>,
     due: Timestamp,
 }
 
 impl<'t> Transaction<'t> {
-    /// A call when this time is over. It counts if this call does, and survives restarts and failover.
+    /// Schedules a call to run after a delay. The call is scheduled only if the current call
+    /// commits, and it survives restarts and failover.
     ///
-    /// On the same shard, which is where calls with the same key run, it is made exactly once. Elsewhere it
-    /// is made at least once: twice only if its reply was lost for 15 minutes. If the function refuses, that
-    /// is the end of it; if it fails, the call is made again.
+    /// A call to the same shard, which includes any call with the same key, is applied exactly
+    /// once. A call to another shard is applied at least once, and twice only if its response is
+    /// lost for 15 minutes. If the function returns an error, the call is not retried. If the call
+    /// fails, for example because the function panics, it is retried.
     pub fn after(&mut self, time: Duration) -> Later<'_, 't> {
         let due = self.timestamp().saturating_add(time);
         Later { transaction: self, due }
     }
 
-    /// The same at an instant, in microseconds since 1970; at once if that is over.
+    /// Schedules a call to run at a timestamp, in microseconds since 1970, or immediately if that
+    /// time has passed. The guarantees are those of [`Transaction::after`].
     pub fn at(&mut self, instant: i64) -> Later<'_, 't> {
         let due = Timestamp::from_micros(instant).max(self.timestamp());
         Later { transaction: self, due }
@@ -36,23 +40,24 @@ impl<'t> Transaction<'t> {
 }
 
 impl Later<'_, '_> {
-    /// Calls a method by its name. If there is no such one that writes, or the request has no key, this call
-    /// fails.
+    /// Schedules a call to a method by name. The current call fails if there is no such write
+    /// method, or if the request has no key.
     pub fn call(self, service: &str, method: &str, request: &impl Message) {
         let Self { transaction, due } = self;
         let number = transaction.later().len();
         if number >= LATER_CALLS_MAX {
-            let reason = format!("it leaves more than {LATER_CALLS_MAX} calls for later");
+            let reason = format!("the function scheduled more than {LATER_CALLS_MAX} calls");
             return transaction.misuse(reason);
         }
         let request = request.encode_to_vec();
         if request.len() > LATER_REQUEST_BYTES_MAX {
             let (bytes, most) = (request.len(), LATER_REQUEST_BYTES_MAX);
-            let reason =
-                format!("a request for later has {bytes} bytes; at most {most} are allowed");
+            let reason = format!(
+                "the request of a scheduled call has {bytes} bytes; at most {most} are allowed"
+            );
             return transaction.misuse(reason);
         }
-        // Those of one instant are made in their order.
+        // Calls that are due at the same time run in the order in which they were scheduled.
         let [.., high, low] = number.to_be_bytes();
         let [a, b, c, d, e, f] = rand::random();
         transaction.leave(LaterCall {

@@ -1,19 +1,19 @@
 //! Your own services on Breccia's shards.
 //!
-//! A [`Service`] is a set of functions over typed tables. Each call runs at the node that leads the shard
-//! of its key:
+//! A [`Service`] is a set of functions over typed tables. The kind of a method determines where its
+//! calls run:
 //!
 //! | kind | function | runs |
 //! |---|---|---|
-//! | write | `fn(&S, &mut Transaction, Q) -> Result<A>` | at the leader; what it wrote goes to the replicas |
-//! | read | `fn(&S, &Snapshot, Q) -> Result<A>` | at the leader, or at any replica if the caller allows it |
-//! | stream | `fn(&S, &Snapshot, Q, &mut Replies<A>) -> Result<()>` | at the leader, on one snapshot |
-//! | route | `async fn(&S, &M, Q) -> Result<A>` | at the leader, from memory that ends with its lead |
-//! | here | `async fn(&S, &Cluster, Q) -> Result<A>` | at the node that was asked; it calls others |
-//! | reduce | `fn(&S, &Snapshot, Q) -> Result<P>` | at every shard; partials are combined on the way back |
+//! | write | `fn(&S, &mut Transaction, Q) -> Result<A>` | on the leader of the key; its writes are replicated |
+//! | read | `fn(&S, &Snapshot, Q) -> Result<A>` | on the leader, or on any replica if the caller allows it |
+//! | stream | `fn(&S, &Snapshot, Q, &mut Replies<A>) -> Result<()>` | on the leader, reading from one snapshot |
+//! | route | `async fn(&S, &M, Q) -> Result<A>` | on the leader, with in-memory state that lasts while it leads |
+//! | here | `async fn(&S, &Cluster, Q) -> Result<A>` | on the node that received the request; calls other methods |
+//! | reduce | `fn(&S, &Snapshot, Q) -> Result<P>` | on every shard; partial results are combined on the way back |
 //!
-//! Replicas apply rows and never run a service's functions, so that these may use any crate, clock or
-//! random number, may panic, and may change from release to release.
+//! Replicas apply the written rows and never run a service's write functions. The functions can
+//! therefore use any crate, clocks and random numbers, can panic, and can change between releases.
 //!
 //! ```
 //! use breccia_toolkit::{Partition, Plain, Result, Service, Tables, Transaction};
@@ -89,5 +89,5 @@ pub use tonic::Status;
 pub use transaction::Transaction;
 pub use view::View;
 
-/// What functions of services return. An error is what the caller gets, and then nothing was written.
+/// The result of a service function. An error is returned to the caller, and nothing is written.
 pub type Result<T, E = Status> = std::result::Result<T, E>;

@@ -1,4 +1,5 @@
-//! Functions that answer from memory, at the leader of their key, and those that run on the node that was asked.
+//! Route methods, which respond from memory on the leader of their key, and here methods, which run
+//! on the node that received the request.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -20,19 +21,19 @@ use crate::reads::panicked;
 use crate::registry::{Method, Registry};
 use crate::wire::{Answer, Call};
 
-/// What a service keeps in memory for a shard.
+/// A service's in-memory state for one shard.
 pub(crate) type Memory = Arc<dyn Any + Send + Sync>;
 
-/// What the services of a node keep for a shard that it leads.
+/// The in-memory state of all services for a shard that this node leads.
 pub(crate) struct Memories {
     registry: Arc<Registry>,
     kept: Mutex<BTreeMap<String, Memory>>,
 }
 
-/// The first byte of a request that may be answered twice.
+/// The first byte of a request that is safe to retry.
 const REPEATABLE: u8 = 1;
 
-/// A call with whether it may be answered twice.
+/// Encodes a call, prefixed with whether it is safe to retry.
 pub(crate) fn encode(call: &Call, is_repeatable: bool) -> Bytes {
     [&[u8::from(is_repeatable)], &call.encode()[..]].concat().into()
 }
@@ -57,7 +58,7 @@ impl Route for Memories {
         let opened = self.registry.opened(&call.service);
         let method = opened.and_then(|opened| opened.method(&call.method));
         let Some(Method::Route { begin, run }) = method else {
-            return Ok(Answer::Failed("the leader has no such method".to_owned()).encode());
+            return Ok(Answer::Failed("the leader does not have this method".to_owned()).encode());
         };
         let memory = Arc::clone(self.kept.lock().entry(call.service).or_insert_with(|| begin()));
         Ok(caught(call.by.run_async(run(memory, call.request))).await.encode())
@@ -68,7 +69,7 @@ impl Route for Memories {
     }
 }
 
-/// Waits for a function of users. A panic is its answer, and harms nobody else.
+/// Awaits a user's function. A panic fails only this call.
 pub(crate) async fn caught(running: impl Future<Output = Result<Bytes>>) -> Answer {
     match AssertUnwindSafe(running).catch_unwind().await {
         Ok(Ok(reply)) => Answer::Reply(reply),
@@ -77,9 +78,10 @@ pub(crate) async fn caught(running: impl Future<Output = Result<Bytes>>) -> Answ
     }
 }
 
-/// The services of the cluster, as functions that run on the node that was asked call them.
+/// A handle through which a `here` method calls the services of the cluster.
 ///
-/// `breccia-build` writes a trait for each service with such functions, `StockCalls`, with its methods.
+/// For each service with `here` methods, `breccia-build` generates a trait such as `StockCalls`,
+/// which adds the service's methods to this type.
 #[derive(Clone)]
 pub struct Cluster {
     calls: Calls,
@@ -94,7 +96,7 @@ impl Cluster {
     /// Calls a method by its name.
     ///
     /// # Errors
-    /// What the function returned, or what the cluster tells.
+    /// The error that the function returned, or the error that the cluster reports.
     pub async fn call<Q: Message, A: Message + Default>(
         &self,
         service: &str,
@@ -102,7 +104,7 @@ impl Cluster {
         request: Q,
     ) -> Result<A> {
         let request = request.encode_to_vec().into();
-        // The id names the call that this one is part of.
+        // The request ID belongs to the outer call.
         let caller = Caller { id: None, ..self.caller };
         let reply = Box::pin(self.calls.call((service, method), request, caller)).await?;
         A::decode(reply).map_err(|error| Status::internal(error.to_string()))

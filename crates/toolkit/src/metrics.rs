@@ -1,26 +1,26 @@
-//! What a node counts of its services.
+//! A node's counters for its services.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Counts since the node was started, of the shards that it has led.
+/// Counters for the shards that a node has led since it started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Metrics {
-    /// Times that write functions were run.
+    /// The number of times that write functions have run.
     pub functions: u64,
-    /// Microseconds that groups of them took.
+    /// The total run time of groups of write functions, in microseconds.
     pub function_micros: u64,
-    /// Groups of calls that were committed.
+    /// The number of groups of calls that were committed.
     pub commits: u64,
-    /// Groups that were run again, as something else was written meanwhile.
+    /// The number of groups that were run again because of a conflicting write.
     pub overtaken: u64,
-    /// Calls for later that are done with.
+    /// The number of scheduled calls that have finished.
     pub later: u64,
-    /// Times that one failed, and is made again.
+    /// The number of failed attempts of scheduled calls. Each failure leads to a retry.
     pub later_failed: u64,
 }
 
-/// A [`Metrics`] that is being counted.
+/// The live counters behind [`Metrics`].
 #[derive(Default)]
 pub(crate) struct Counters {
     functions: AtomicU64,

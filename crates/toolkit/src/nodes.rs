@@ -1,4 +1,4 @@
-//! What a node is opened with so that it runs services.
+//! Configures a node to run services, and opens them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use breccia_node::{Node, NodeConfig};
 use breccia_types::{Actor, Column, RequestError, Table};
 
 use crate::calls::Calls;
-use crate::lanes::{Lanes, Room};
+use crate::lanes::{Lanes, WriteResources};
 use crate::limits::THREADS_FOR_EACH;
 use crate::memory::Memories;
 use crate::reads::Reads;
@@ -16,29 +16,30 @@ use crate::registry::{AnyService, Registry};
 use crate::replies::{self, Streams};
 use crate::table::Tables;
 
-/// How often opening the services is tried.
+/// The interval between attempts to open the services.
 const TRIED_EVERY: Duration = Duration::from_secs(1);
 
-/// The services of a node. All nodes of a cluster are opened with the same; each has a set of its own.
+/// The services of a node. All nodes of a cluster must have the same services, but each node needs
+/// its own instance of this type.
 #[derive(Clone, Default)]
 pub struct Services {
     registry: Arc<Registry>,
 }
 
 impl Services {
-    /// A set of services. Of two with the same name the later one counts.
+    /// Creates a set of services. If two have the same name, the later one is used.
     #[must_use]
     pub fn new(services: impl IntoIterator<Item = Arc<dyn AnyService>>) -> Self {
         Self { registry: Arc::new(Registry::new(services)) }
     }
 
-    /// Whether there is none.
+    /// Whether the set has no services.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.registry.services.is_empty()
     }
 
-    /// Adds what is needed to what a node is opened with.
+    /// Adds everything that the services need to a node's configuration.
     pub fn extend(&self, config: &mut NodeConfig) {
         if self.is_empty() {
             return;
@@ -46,7 +47,7 @@ impl Services {
         config.services.push(Arc::new(Reads(Arc::clone(&self.registry))));
         let known = std::mem::take(&mut config.reduce.reductions);
         config.reduce.reductions = with_services(known, Arc::clone(&self.registry));
-        let room = Arc::new(Room::new(config.threads.saturating_mul(THREADS_FOR_EACH)));
+        let room = Arc::new(WriteResources::new(config.threads.saturating_mul(THREADS_FOR_EACH)));
         let registry = Arc::clone(&self.registry);
         let for_memories = Arc::clone(&self.registry);
         let (for_streams, streams) = (Arc::clone(&self.registry), replies::slots());
@@ -56,11 +57,11 @@ impl Services {
             .with(move |lead| Streams::new(lead, Arc::clone(&for_streams), Arc::clone(&streams)));
     }
 
-    /// Opens the services on a node that was opened with them: makes their tables where they are not there.
-    /// Goes on until the cluster can answer.
+    /// Opens the services on a node that was configured with [`Services::extend`], and creates any
+    /// missing tables. Retries until the cluster is available.
     ///
     /// # Errors
-    /// If a table is another's, or of another kind; or there are too many.
+    /// If a table has another owner or is of a different kind, or if there are too many tables.
     pub async fn open(&self, node: &Node) -> Result<(), RequestError> {
         for table in node.known_tables() {
             let service = node.service_of(&table);
@@ -73,7 +74,7 @@ impl Services {
             match self.try_open(node).await {
                 Err(error) if error.actor() != Actor::Fix => {
                     if !std::mem::replace(&mut is_told, true) {
-                        tracing::warn!(%error, "the services wait for the cluster");
+                        tracing::warn!(%error, "the services are waiting for the cluster");
                     }
                     tokio::time::sleep(TRIED_EVERY).await;
                 }
@@ -102,14 +103,14 @@ impl Services {
         Ok(())
     }
 
-    /// The services as the front ends of a node call them.
+    /// Returns the handle through which a node's front ends call the services.
     #[must_use]
     pub fn calls(&self, node: Node) -> Calls {
         Calls::new(node, Arc::clone(&self.registry))
     }
 }
 
-/// Tells the cluster of the columns that a table has by now. Those of earlier versions stay.
+/// Registers a table's current columns with the cluster. Columns from earlier versions are kept.
 async fn describe(node: &Node, table: &Table, columns: Vec<Column>) -> Result<(), RequestError> {
     let mut all = table.options.columns.clone();
     for column in columns {
@@ -120,8 +121,8 @@ async fn describe(node: &Node, table: &Table, columns: Vec<Column>) -> Result<()
                 let shown = |column: &Column| format!("{:?}", column.column_type).to_lowercase();
                 let (was, is, table) = (shown(known), shown(&column), &table.name);
                 let reason = format!(
-                    "the field {:?} of the rows in {table:?} was {was} and is {is} now: give the new one \
-                     another name and number",
+                    "the field {:?} of table {table:?} changed type from {was} to {is}: give the \
+                     new field a different name and number",
                     column.name
                 );
                 return Err(RequestError::InvalidArgument { argument: "table", reason });

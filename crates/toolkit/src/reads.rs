@@ -1,4 +1,4 @@
-//! Functions that read, on any replica that may answer.
+//! Read methods, which run on any replica that the caller's consistency allows.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -16,10 +16,10 @@ use crate::snapshot::Snapshot;
 use crate::view::{Failure, Scope};
 use crate::wire::{Answer, Call};
 
-/// The id by which nodes ask each other for it.
+/// The service ID under which nodes send each other calls to read methods.
 pub(crate) const SERVICE_ID: ServiceId = ServiceId::new(6);
 
-/// Answers calls of functions that read.
+/// Serves calls to read methods.
 pub(crate) struct Reads(pub(crate) Arc<Registry>);
 
 impl Service for Reads {
@@ -28,7 +28,9 @@ impl Service for Reads {
     }
 
     fn write(&self, _: &mut ServiceContext<'_, '_>, _: Bytes) -> Result<Bytes, WriteError> {
-        Err(WriteError::Malformed { reason: "it has no writes".to_owned() })
+        Err(WriteError::Malformed {
+            reason: "the service for read methods does not accept writes".to_owned(),
+        })
     }
 
     fn knows(&self, _command: &Bytes) -> bool {
@@ -44,7 +46,7 @@ impl Service for Reads {
     ) -> Result<Bytes, ReadError> {
         let call = Call::decode(request)?;
         if !self.0.is_open() {
-            // Another node answers.
+            // The router retries on another node.
             return Err(ReadError::Refused(RequestError::ShuttingDown));
         }
         let opened = self.0.opened(&call.service).ok_or_else(|| unknown(&call))?;
@@ -74,14 +76,14 @@ impl Service for Reads {
     }
 }
 
-/// Another version of the service may be at work.
+/// The error for an unknown method. This node may run a different version of the service.
 fn unknown(call: &Call) -> ReadError {
-    let reason = format!("the node has no {}/{}", call.service, call.method);
+    let reason = format!("the node does not have the method {}/{}", call.service, call.method);
     let shard = breccia_types::ShardId::default();
     ReadError::Refused(RequestError::ShardUnavailable { shard, reason })
 }
 
-/// Runs a function of users. A panic is its answer, and harms nobody else.
+/// Runs a user's function. A panic fails only this call.
 pub(crate) fn caught(run: impl FnOnce() -> crate::Result<Bytes>) -> Answer {
     match std::panic::catch_unwind(std::panic::AssertUnwindSafe(run)) {
         Ok(Ok(reply)) => Answer::Reply(reply),

@@ -1,4 +1,4 @@
-//! Functions that see all rows: they run at every shard, and partials are combined on the way back.
+//! Reduce methods, which run on every shard and whose partial results are combined on the way back.
 
 use std::sync::Arc;
 
@@ -17,15 +17,15 @@ use crate::wire::{Answer, Call};
 /// The id of this reduction.
 pub(crate) const REDUCTION_ID: ReductionId = ReductionId::new(6);
 
-/// These reductions and those of services.
+/// Adds the reduction for services to `reductions`.
 pub(crate) fn with_services(reductions: Reductions, registry: Arc<Registry>) -> Reductions {
     reductions.with_decoder(REDUCTION_ID, move |request| {
         Ok(Box::new(ByService { call: Call::decode(request)?, registry: Arc::clone(&registry) }))
     })
 }
 
-/// A call of a method that reduces. Its partials are answers, so that an error of one shard is that of the
-/// whole.
+/// A call to a reduce method. Its partial results are encoded as [`Answer`]s, so that an error on
+/// one shard becomes the error of the whole call.
 struct ByService {
     call: Call,
     registry: Arc<Registry>,
@@ -37,7 +37,8 @@ impl ByService {
         let method = opened.and_then(|opened| opened.method(&self.call.method));
         self.call.by.run(|| method.map(use_it)).ok_or_else(|| {
             let Call { service, method, .. } = &self.call;
-            let reason = format!("a node has no {service}/{method}, or not yet");
+            let reason =
+                format!("a node does not have the method {service}/{method}, or is still starting");
             let shard = breccia_types::ShardId::default();
             ReduceError::Stated(RequestError::ShardUnavailable { shard, reason })
         })
@@ -45,7 +46,7 @@ impl ByService {
 }
 
 fn misfit() -> Answer {
-    Answer::Failed("it is no method that reduces".to_owned())
+    Answer::Failed("the method is not a reduce method".to_owned())
 }
 
 fn bounded(answer: &Answer) -> Result<Bytes, ReduceError> {
@@ -61,7 +62,7 @@ impl AnyReduce for ByService {
         "service"
     }
 
-    /// What users wrote may take its time.
+    /// User code may block.
     fn combines_at_once(&self) -> bool {
         false
     }

@@ -1,4 +1,4 @@
-//! Services whose types are forgotten: what a node has, and finds by name.
+//! The type-erased services of a node, which are looked up by name.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -17,14 +17,14 @@ use crate::transaction::Transaction;
 
 /// A [`Service`](crate::Service) of any type.
 pub trait AnyService: Send + Sync + 'static {
-    /// Its full name.
+    /// The full name of the service.
     fn name(&self) -> &'static str;
 
-    /// Its `.proto` files, compiled.
+    /// The compiled `.proto` files of the service.
     #[doc(hidden)]
     fn descriptors(&self) -> &'static [u8];
 
-    /// The names of its methods.
+    /// The names of the service's methods.
     #[doc(hidden)]
     fn methods(&self) -> Vec<&'static str>;
 
@@ -32,63 +32,63 @@ pub trait AnyService: Send + Sync + 'static {
     #[doc(hidden)]
     fn place(&self, method: &str, request: &Bytes) -> Option<Result<Place>>;
 
-    /// What is special about the requests and replies of a method; `None` if there is no such one.
+    /// The shape of a method; `None` if there is no such method.
     #[doc(hidden)]
     fn shape(&self, method: &str) -> Option<Shape>;
 
-    /// The calls that a request comes to.
+    /// Splits a request into the requests of its calls.
     #[doc(hidden)]
     fn divide(&self, method: &str, request: Bytes) -> Result<Vec<Bytes>>;
 
-    /// Combines the replies of several calls.
+    /// Combines the responses of several calls.
     #[doc(hidden)]
     fn join(&self, method: &str, replies: Vec<Bytes>) -> Result<Bytes>;
 
-    /// The service for one node.
+    /// Opens the service for one node.
     #[doc(hidden)]
     fn open(&self, tables: &mut Tables) -> Arc<dyn Opened>;
 }
 
-/// What is special about the requests and replies of a method.
+/// The properties of a method that determine how it is called.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Shape {
-    /// It writes.
+    /// Whether the method is a write method.
     pub writes: bool,
-    /// It reads rows, and does nothing else.
+    /// Whether the method only reads rows.
     pub reads: bool,
-    /// Its requests come as a stream.
+    /// Whether the method accepts a stream of requests.
     pub takes_stream: bool,
-    /// A request is divided among keys.
+    /// Whether a request is split by key.
     pub is_divided: bool,
-    /// Its replies are a stream.
+    /// Whether the method returns a stream of responses.
     pub gives_stream: bool,
 }
 
 /// Where a call runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Place {
-    /// At the leader of the key, and it may write.
+    /// On the leader of the key, with write access.
     Write(Partition),
-    /// At a replica of the key.
+    /// On a replica of the key.
     Read(Partition),
-    /// At the leader of the key, with a stream of replies.
+    /// On the leader of the key, with a stream of responses.
     Stream(Partition),
-    /// At every shard.
+    /// On every shard.
     Everywhere,
-    /// At the leader of the key, from memory.
+    /// On the leader of the key, from in-memory state.
     Route {
         /// The key.
         partition: Partition,
-        /// Whether it does no harm to answer it twice.
+        /// Whether the request is safe to retry.
         is_repeatable: bool,
     },
-    /// At the node that was asked.
+    /// On the node that received the request.
     Here,
 }
 
 /// A service on one node.
 pub trait Opened: Send + Sync {
-    /// A method; `None` if there is no such one.
+    /// Looks up a method by name.
     fn method(&self, name: &str) -> Option<Method<'_>>;
 }
 
@@ -102,47 +102,47 @@ type Routing<'m> = Box<dyn Fn(Memory, Bytes) -> BoxFuture<'m, Result<Bytes>> + S
 type Helping<'m> = Box<dyn Fn(Cluster, Bytes) -> BoxFuture<'m, Result<Bytes>> + Send + Sync + 'm>;
 type Answering<'m> = Box<dyn Fn(Bytes) -> Result<Bytes> + Send + Sync + 'm>;
 
-/// Takes one encoded reply of a stream. Whether another one is wanted.
+/// Accepts one encoded response of a stream, and returns whether more are wanted.
 pub(crate) type Take<'t> = &'t mut dyn FnMut(Bytes) -> bool;
 
 /// A method of a service on this node, over encoded messages.
 pub enum Method<'m> {
-    /// It writes.
+    /// A write method.
     Write {
         /// The key of a request.
         place: Placing<'m>,
         /// The function.
         run: Writing<'m>,
     },
-    /// It reads.
+    /// A read method.
     Read {
         /// The function.
         run: Reading<'m>,
     },
-    /// It reads, and has many replies.
+    /// A read method that returns a stream.
     Stream {
         /// The function.
         run: Streaming<'m>,
     },
-    /// It answers from memory.
+    /// A route method, which responds from in-memory state.
     Route {
-        /// What is kept for a shard at first.
+        /// Creates the initial state for a shard.
         begin: Beginning<'m>,
         /// The function.
         run: Routing<'m>,
     },
-    /// It runs where it is asked.
+    /// A here method, which runs on the node that received the request.
     Here {
         /// The function.
         run: Helping<'m>,
     },
-    /// It reduces.
+    /// A reduce method.
     Reduce {
         /// The function of one shard.
         run: Reading<'m>,
         /// Combines two partials.
         join: Joining<'m>,
-        /// Makes the answer of the whole.
+        /// Converts the combined result into the response.
         answer: Answering<'m>,
     },
 }
@@ -151,7 +151,7 @@ pub enum Method<'m> {
 #[derive(Default)]
 pub(crate) struct Registry {
     pub(crate) services: BTreeMap<&'static str, Arc<dyn AnyService>>,
-    /// Set once the node is open and the tables are there.
+    /// Set once the node is open and the tables exist.
     opened: OnceLock<BTreeMap<&'static str, Arc<dyn Opened>>>,
     /// The services' `.proto` files, read when they are first needed.
     pools: OnceLock<BTreeMap<&'static str, DescriptorPool>>,
@@ -169,7 +169,7 @@ impl Registry {
         let _ = self.opened.set(opened);
     }
 
-    /// Whether the tables are there.
+    /// Whether the services are open, which implies that their tables exist.
     pub(crate) fn is_open(&self) -> bool {
         self.opened.get().is_some()
     }
@@ -179,7 +179,7 @@ impl Registry {
         self.opened.get()?.get(name)
     }
 
-    /// The `.proto` files of a service, if it was made with them.
+    /// The `.proto` files of a service, if it was created with them.
     pub(crate) fn pool(&self, name: &str) -> Option<&DescriptorPool> {
         let read = |service: &Arc<dyn AnyService>| DescriptorPool::decode(service.descriptors());
         let all = || {

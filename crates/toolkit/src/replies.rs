@@ -1,13 +1,13 @@
-//! Replies that come as a stream.
+//! Response streams.
 //!
-//! The leader of the key runs the function once, on one snapshot, and keeps a few pages of what it returns. The
-//! node that was asked fetches them one after the other, as its client takes them. If the leader is lost so is the
-//! stream: the client asks again.
+//! The leader of the key runs the function once, on one snapshot, and buffers a few pages of its
+//! responses. The node that received the request fetches the pages one by one, as its client reads
+//! them. If the leader fails, the stream fails too, and the client must call again.
 //!
 //! ```text
-//! asked    version u8 = 1 | 1 | id, 16 bytes | call     begin, and give the first page
+//! request  version u8 = 1 | 1 | id, 16 bytes | call     start, and return the first page
 //!                         | 2 | id, 16 bytes            the next page
-//!                         | 3 | id, 16 bytes            no more
+//!                         | 3 | id, 16 bytes            close the stream
 //! page     version u8 = 1 | replies: count, bytes ... | flag [answer], at the end of the stream
 //! ```
 
@@ -40,51 +40,51 @@ const VERSION: u8 = 1;
 const BEGIN: u8 = 1;
 const NEXT: u8 = 2;
 const END: u8 = 3;
-/// Pages that are ready before somebody takes them.
+/// The number of pages that are buffered ahead of the reader.
 const PAGES_AHEAD: usize = 2;
-/// Bytes of replies after which a page is full.
+/// The size of responses, in bytes, at which a page is full.
 const PAGE_BYTES: usize = 128 << 10;
 /// While a new stream waits for a slot, one that has not been read for this long ends.
 const STALLED_AFTER: Duration = Duration::from_secs(1);
 /// How long a new stream waits for a slot before it is rejected.
 const SLOT_WAIT_MAX: Duration = Duration::from_secs(5);
-/// After how long a page goes that is not full.
+/// The time after which a page is sent even if it is not full.
 const PAGE_TIME: Duration = Duration::from_millis(50);
 
 type Id = [u8; 16];
 
-/// The streams that one lead gives.
+/// The response streams of a shard that this node leads.
 pub(crate) struct Streams {
     lead: Lead,
     registry: Arc<Registry>,
     slots: Arc<Slots>,
-    open: Arc<Mutex<BTreeMap<Id, Arc<Open>>>>,
+    open: Arc<Mutex<BTreeMap<Id, Arc<OpenStream>>>>,
 }
 
-/// A stream.
-struct Open {
+/// An open response stream.
+struct OpenStream {
     pages: tokio::sync::Mutex<mpsc::Receiver<Page>>,
     taken: Mutex<Instant>,
-    /// Tells the function that nobody waits for it any more.
+    /// Signals to the function that the stream has been abandoned.
     is_given_up: Arc<AtomicBool>,
 }
 
-impl Drop for Open {
+impl Drop for OpenStream {
     fn drop(&mut self) {
         self.is_given_up.store(true, Ordering::Relaxed);
     }
 }
 
-/// Some replies, and how the stream ended if they are the last.
+/// A batch of responses. The last page also has the result of the stream.
 #[derive(Debug, Default, Clone)]
 struct Page {
     replies: Vec<Bytes>,
     end: Option<Bytes>,
 }
 
-/// What is asked of a stream.
+/// A request to the leader concerning one stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Asked {
+enum StreamRequest {
     Begin(Call),
     Next,
     End,
@@ -127,26 +127,27 @@ impl Route for Streams {
 
     async fn answer(&self, request: Bytes) -> Result<Bytes, RequestError> {
         match decode(request).map_err(RequestError::internal)? {
-            (id, Asked::Begin(call)) => {
+            (id, StreamRequest::Begin(call)) => {
                 self.begin(id, call).await?;
                 self.next(id).await
             }
-            (id, Asked::Next) => self.next(id).await,
-            (id, Asked::End) => {
+            (id, StreamRequest::Next) => self.next(id).await,
+            (id, StreamRequest::End) => {
                 self.open.lock().remove(&id);
                 Ok(Page::default().encode())
             }
         }
     }
 
-    /// A stream can begin anew, but a page that was lost is gone.
+    /// Starting a stream is safe to retry, but a lost page cannot be fetched again.
     fn may_repeat(request: &[u8]) -> bool {
         request.get(1) == Some(&BEGIN)
     }
 }
 
 fn lost(shard: ShardId) -> RequestError {
-    let reason = "the stream ended because the leader changed, or because it was not read for too long; call the method again";
+    let reason = "the stream ended because the leader changed, or because it was not read for too \
+                  long; call the method again";
     RequestError::ShardUnavailable { shard, reason: reason.to_owned() }
 }
 
@@ -168,7 +169,7 @@ impl Streams {
         Ok(page.encode())
     }
 
-    /// Begins a stream: its function runs on a thread of its own.
+    /// Starts a stream, whose function runs on its own thread.
     async fn begin(&self, id: Id, call: Call) -> Result<(), RequestError> {
         let shard = self.lead.shard();
         if !self.registry.is_open() {
@@ -185,7 +186,7 @@ impl Streams {
             is_given_up: Arc::clone(&is_given_up),
         };
         tokio::task::spawn_blocking(move || {
-            // Kept for as long as the thread is.
+            // The slot is held until the thread finishes.
             let _slot = slot;
             let snapshot = rows.snapshot();
             let answer = run(&registry, (snapshot.as_ref(), now, &stop), &call, &to);
@@ -193,20 +194,22 @@ impl Streams {
                 Failure::Store(error) => Answer::Failed(lead.on_read_error(&error).to_string()),
                 Failure::Dropped(table) => Answer::Failed(format!("table {table} was dropped")),
                 Failure::Misuse(reason) => Answer::Failed(reason),
-                Failure::GivenUp => Answer::Failed(format!("it took over {STREAM_TIME_MAX:?}")),
+                Failure::GivenUp => {
+                    Answer::Failed(format!("the stream ran for more than {STREAM_TIME_MAX:?}"))
+                }
             });
-            // Whoever asked may be gone.
+            // The caller may be gone.
             let _ = to.blocking_send(Page { replies: Vec::new(), end: Some(answer.encode()) });
         });
         let (pages, taken) = (tokio::sync::Mutex::new(pages), Mutex::new(Instant::now()));
-        self.open.lock().insert(id, Arc::new(Open { pages, taken, is_given_up }));
+        self.open.lock().insert(id, Arc::new(OpenStream { pages, taken, is_given_up }));
         tokio::spawn(watch(Arc::downgrade(&self.open), id, Arc::clone(&self.slots)));
         Ok(())
     }
 }
 
 /// Ends a stream that is no longer read.
-async fn watch(all: Weak<Mutex<BTreeMap<Id, Arc<Open>>>>, id: Id, slots: Arc<Slots>) {
+async fn watch(all: Weak<Mutex<BTreeMap<Id, Arc<OpenStream>>>>, id: Id, slots: Arc<Slots>) {
     loop {
         tokio::time::sleep(STALLED_AFTER / 4).await;
         let Some(all) = all.upgrade() else { return };
@@ -224,7 +227,7 @@ async fn watch(all: Weak<Mutex<BTreeMap<Id, Arc<Open>>>>, id: Id, slots: Arc<Slo
     }
 }
 
-/// Runs the function, and sends its replies. Returns how it ended.
+/// Runs the function and sends its responses. Returns the result of the stream.
 fn run(
     registry: &Registry,
     (shard, now, stop): (&dyn Rows, Timestamp, &Stop),
@@ -236,11 +239,11 @@ fn run(
     let partition = match placed {
         Some(Ok(Place::Stream(partition))) => partition,
         Some(Err(status)) => return Ok(Answer::Refused(status)),
-        _ => return Ok(Answer::Failed("the leader has no such method".to_owned())),
+        _ => return Ok(Answer::Failed("the leader does not have this method".to_owned())),
     };
     let opened = registry.opened(&call.service);
     let Some(Method::Stream { run }) = opened.and_then(|opened| opened.method(&call.method)) else {
-        return Ok(Answer::Failed("the leader has no such method".to_owned()));
+        return Ok(Answer::Failed("the leader does not have this method".to_owned()));
     };
     let scope = Scope::Partition(partition.as_bytes().to_vec());
     let dropped = DroppedTables::read(shard).map_err(Failure::Store)?;
@@ -259,36 +262,36 @@ fn run(
     let running = || run(&view, call.request.clone(), &mut take).map(|()| Bytes::new());
     let answer = call.by.run(|| caught(running));
     if !page.replies.is_empty() {
-        // As above.
+        // The caller may be gone.
         let _ = to.blocking_send(page);
     }
     view.into_failure().map_or(Ok(answer), Err)
 }
 
-fn encode(id: Id, asked: &Asked) -> Bytes {
+fn encode(id: Id, asked: &StreamRequest) -> Bytes {
     let mut out = vec![VERSION];
     let mut to = Writer::new(&mut out);
     to.put_u8(match asked {
-        Asked::Begin(_) => BEGIN,
-        Asked::Next => NEXT,
-        Asked::End => END,
+        StreamRequest::Begin(_) => BEGIN,
+        StreamRequest::Next => NEXT,
+        StreamRequest::End => END,
     });
     to.put_array(&id);
-    if let Asked::Begin(call) = asked {
+    if let StreamRequest::Begin(call) = asked {
         call.put(&mut to);
     }
     out.into()
 }
 
 /// Reads what [`encode`] wrote.
-fn decode(request: Bytes) -> Result<(Id, Asked), DecodeError> {
+fn decode(request: Bytes) -> Result<(Id, StreamRequest), DecodeError> {
     let mut from = Reader::versioned(request, VERSION)?;
     let (kind, id) = (from.take_u8()?, from.take_array()?);
     let asked = match kind {
-        BEGIN => Asked::Begin(Call::take(&mut from)?),
-        NEXT => Asked::Next,
-        END => Asked::End,
-        tag => return Err(from.unknown("request for replies", tag)),
+        BEGIN => StreamRequest::Begin(Call::take(&mut from)?),
+        NEXT => StreamRequest::Next,
+        END => StreamRequest::End,
+        tag => return Err(from.unknown("stream request", tag)),
     };
     from.finish()?;
     Ok((id, asked))
@@ -314,7 +317,7 @@ impl Page {
     }
 }
 
-/// Fetches the pages of a stream. Whoever takes no more ends it.
+/// Fetches the pages of a stream. Dropping it closes the stream.
 struct Pages {
     calls: Calls,
     slot: Slot,
@@ -329,10 +332,10 @@ impl Drop for Pages {
         let runtime = tokio::runtime::Handle::try_current();
         if let (false, Ok(runtime)) = (self.is_over, runtime) {
             let (calls, slot, asked) =
-                (self.calls.clone(), self.slot, encode(self.id, &Asked::End));
+                (self.calls.clone(), self.slot, encode(self.id, &StreamRequest::End));
             let deadline = tokio::time::Instant::now() + self.within;
             runtime.spawn(async move {
-                // If this is lost it ends by itself.
+                // If this request is lost, the stream times out.
                 let _ = calls.node().route_until::<Streams>(slot, asked, deadline).await;
             });
         }
@@ -340,7 +343,7 @@ impl Drop for Pages {
 }
 
 impl Pages {
-    async fn fetch(&self, asked: &Asked) -> Result<Page, CallError> {
+    async fn fetch(&self, asked: &StreamRequest) -> Result<Page, CallError> {
         let deadline = tokio::time::Instant::now() + self.within;
         let asked = encode(self.id, asked);
         let page = self.calls.node().route_until::<Streams>(self.slot, asked, deadline).await;
@@ -351,7 +354,7 @@ impl Pages {
         Ok(Page::decode(page).map_err(RequestError::internal)?)
     }
 
-    /// What the client gets of a page, and whether that was the last.
+    /// Returns the items that the client receives from a page, and whether the page is the last.
     fn open(&self, Page { replies, end }: Page) -> (Vec<Result<Bytes, CallError>>, bool) {
         let is_last = end.is_some();
         let what = (self.what.0.as_str(), self.what.1.as_str());
@@ -361,10 +364,11 @@ impl Pages {
 }
 
 impl Calls {
-    /// Calls a method whose replies are a stream. They show one state of their rows.
+    /// Calls a method that returns a stream of responses. All responses come from one snapshot.
     ///
     /// # Errors
-    /// [`CallError`], here if there is no reply at all, and else at the end of the stream.
+    /// [`CallError`] if the call fails before its first response. A later error is the last item of
+    /// the stream.
     pub async fn call_stream(
         &self,
         (service, method): (&str, &str),
@@ -391,7 +395,7 @@ impl Calls {
         };
         let (slot, id, within) = (partition.slot(), rand::random(), caller.within());
         let mut pages = Pages { calls: self.clone(), slot, id, what, within, is_over: false };
-        let first = pages.fetch(&Asked::Begin(call)).await?;
+        let first = pages.fetch(&StreamRequest::Begin(call)).await?;
         if let (true, Some(end)) = (first.replies.is_empty(), &first.end) {
             pages.is_over = true;
             reply_of(end.clone(), (service, method))?;
@@ -400,7 +404,7 @@ impl Calls {
             let (mut pages, page) = state?;
             let page = match page {
                 Some(page) => Ok(page),
-                None => pages.fetch(&Asked::Next).await,
+                None => pages.fetch(&StreamRequest::Next).await,
             };
             let (replies, is_last) = match page {
                 Ok(page) => {
@@ -425,9 +429,9 @@ mod tests {
         let (service, method) = ("a.B".to_owned(), "C".to_owned());
         let call =
             Call { service, method, request: "q".into(), name: None, by: crate::CalledBy::Service };
-        for asked in [Asked::Begin(call), Asked::Next, Asked::End] {
+        for asked in [StreamRequest::Begin(call), StreamRequest::Next, StreamRequest::End] {
             let encoded = encode([7; 16], &asked);
-            assert_eq!(Streams::may_repeat(&encoded), matches!(asked, Asked::Begin(_)));
+            assert_eq!(Streams::may_repeat(&encoded), matches!(asked, StreamRequest::Begin(_)));
             assert_eq!(decode(encoded), Ok(([7; 16], asked)));
         }
         for end in [None, Some(Bytes::from_static(b"end"))] {

@@ -1,4 +1,4 @@
-//! A service: its functions, and where each runs.
+//! The definition of a service: its functions, and where each one runs.
 
 use std::collections::{BTreeMap, HashMap};
 use std::marker::PhantomData;
@@ -19,18 +19,20 @@ use crate::snapshot::Snapshot;
 use crate::table::Tables;
 use crate::transaction::Transaction;
 
-/// What two shards come to together.
+/// A partial result or a response that can be merged with another one of its type.
 ///
-/// Partials are combined in any order and grouping, on every node on the way back.
+/// Partial results are combined in any order and grouping, on every node on the way back to the
+/// caller.
 pub trait Combine: Sized {
-    /// Both together.
+    /// Merges two values into one.
     #[must_use]
     fn combine(self, other: Self) -> Self;
 }
 
-/// A service of type `S`: what its functions are called on, and how it opens its tables.
+/// A service whose functions are called on a value of type `S`, together with the function that
+/// creates that value and declares its tables.
 ///
-/// `breccia-build` writes the calls of these methods from a `.proto` file.
+/// `breccia-build` generates the code that builds a `Service` from a `.proto` file.
 pub struct Service<S> {
     name: &'static str,
     descriptors: &'static [u8],
@@ -59,14 +61,14 @@ type Help<S> =
     Box<dyn for<'f> Fn(&'f S, Cluster, Bytes) -> BoxFuture<'f, Result<Bytes>> + Send + Sync>;
 type Answer = Box<dyn Fn(Bytes) -> Result<Bytes> + Send + Sync>;
 
-/// What a method is made of.
+/// The functions that implement a method.
 struct Functions<S> {
     runs: Arc<Runs<S>>,
-    /// Whether its requests come as a stream.
+    /// Whether the method accepts a stream of requests.
     takes_stream: bool,
-    /// Divides a request among keys.
+    /// Splits a request by key.
     divide: Option<Divide>,
-    /// Combines the replies of the calls that a stream or a divided request comes to.
+    /// Combines the responses to the requests of a stream, or to the parts of a split request.
     join: Option<Join>,
 }
 
@@ -79,17 +81,17 @@ enum Runs<S> {
     Reduce { run: Read<S>, join: Join, answer: Answer },
 }
 
-/// Takes the replies of a function that has many.
+/// The sink for the responses of a streaming function.
 pub struct Replies<'r, A> {
     take: Take<'r>,
     types: PhantomData<fn(A)>,
 }
 
 impl<A: Message> Replies<'_, A> {
-    /// Sends these, as far as somebody wants them.
+    /// Sends the responses in order, and stops early if the client is no longer reading.
     ///
     /// # Errors
-    /// The first among them.
+    /// The first error that the iterator yields.
     pub fn send(&mut self, replies: impl IntoIterator<Item = Result<A>>) -> Result<()> {
         for reply in replies {
             if !(self.take)(encode(&reply?)) {
@@ -102,7 +104,7 @@ impl<A: Message> Replies<'_, A> {
 
 fn decode<M: Message + Default>(what: &str, bytes: &Bytes) -> Result<M> {
     M::decode(bytes.clone())
-        .map_err(|error| Status::invalid_argument(format!("{what} cannot be read: {error}")))
+        .map_err(|error| Status::invalid_argument(format!("cannot decode {what}: {error}")))
 }
 
 const REQUEST: &str = "the request";
@@ -113,11 +115,13 @@ fn encode(message: &impl Message) -> Bytes {
 }
 
 impl<S: Send + Sync + 'static> Service<S> {
-    /// A service without methods. `name` is its full name in the `.proto` file, and `descriptors` that
-    /// file and all it imports, compiled (an encoded `google.protobuf.FileDescriptorSet`); without them
-    /// it answers neither reflection nor JSON.
+    /// Creates a service without methods.
     ///
-    /// `open` runs on each node when that starts. It declares the tables, and must not wait.
+    /// `name` is the service's full name in the `.proto` file. `descriptors` is that file and all
+    /// its imports, as an encoded `google.protobuf.FileDescriptorSet`. Without descriptors, the
+    /// service supports neither reflection nor JSON.
+    ///
+    /// `open` runs on each node at startup. It declares the tables, and must not block.
     pub fn new(
         name: &'static str,
         descriptors: &'static [u8],
@@ -137,8 +141,8 @@ impl<S: Send + Sync + 'static> Service<S> {
         self.with(name, Runs::Write { place: place_of(key), run: writing(run) })
     }
 
-    /// Adds a method that writes, and whose requests come as a stream: each is a call of its own, and the
-    /// replies are combined.
+    /// Adds a write method that accepts a stream of requests. Each request is a separate call, and
+    /// the responses are combined.
     #[must_use]
     pub fn write_each<Q: Message + Default, A: Message + Default + Combine>(
         mut self,
@@ -164,7 +168,7 @@ impl<S: Send + Sync + 'static> Service<S> {
         self.with(name, Runs::Read { place: place_of(key), run: reading(run) })
     }
 
-    /// Adds a method that reads the rows of its key, and whose replies are a stream.
+    /// Adds a method that reads the rows of its key and returns a stream of responses.
     #[must_use]
     pub fn stream<Q: Message + Default, A: Message>(
         self,
@@ -179,9 +183,11 @@ impl<S: Send + Sync + 'static> Service<S> {
         self.with(name, Runs::Stream { place: place_of(key), run: Box::new(run) })
     }
 
-    /// Adds a method that answers from memory, at the leader of its key: what a shard has there begins empty with
-    /// each lead, and all such methods of the service share it. If an answer was lost it is asked for again only if
-    /// the method is repeatable.
+    /// Adds a method that responds from in-memory state on the leader of its key.
+    ///
+    /// Each shard has its own state, which all route methods of the service share and which starts
+    /// empty with each new leader. If a response is lost, the request is retried only if
+    /// `is_repeatable` is set.
     #[must_use]
     pub fn route<M, Q, A>(
         self,
@@ -197,7 +203,8 @@ impl<S: Send + Sync + 'static> Service<S> {
     {
         let run: RouteOf<S> = Box::new(move |service, memory, request| {
             Box::pin(async move {
-                let other = || Status::internal("the service keeps something else in memory");
+                let other =
+                    || Status::internal("the service's in-memory state has a different type");
                 let memory = memory.downcast::<M>().map_err(|_| other())?;
                 let answer = run(service, &memory, decode(REQUEST, &request)?).await?;
                 Ok(encode(&answer))
@@ -207,7 +214,7 @@ impl<S: Send + Sync + 'static> Service<S> {
         self.with(name, Runs::Route { place, is_repeatable, begin, run })
     }
 
-    /// Adds a method that runs on the node that was asked, and calls others.
+    /// Adds a method that runs on the node that received the request, and calls other methods.
     #[must_use]
     pub fn here<Q: Message + Default, A: Message>(
         self,
@@ -227,7 +234,8 @@ impl<S: Send + Sync + 'static> Service<S> {
         self.with(name, Runs::Here { run })
     }
 
-    /// Adds a method that sees all rows: it runs at every shard, and the partials are combined.
+    /// Adds a method that reads all rows. It runs on every shard, and the partial results are
+    /// combined.
     #[must_use]
     pub fn reduce<Q, P, A>(
         self,
@@ -246,8 +254,8 @@ impl<S: Send + Sync + 'static> Service<S> {
         self.with(name, Runs::Reduce { run, join, answer })
     }
 
-    /// Divides the requests of a method that was added: those of their elements that have the same key are a call,
-    /// at that key, and the replies are combined.
+    /// Splits the requests of a previously added method by key. The elements that share a key form
+    /// one call, and the responses are combined.
     #[must_use]
     pub fn divide<Q: Message + Default, E: 'static, A: Message + Default>(
         mut self,
@@ -273,16 +281,17 @@ impl<S: Send + Sync + 'static> Service<S> {
         self
     }
 
-    /// The service with its rows in memory, in this thread, for tests.
+    /// Opens the service for tests. It runs on the current thread, with its rows in memory.
     #[must_use]
     pub fn alone(&self) -> Alone<S> {
         let mut tables = Tables::default();
-        let open = Open { service: (self.open)(&mut tables), methods: Arc::clone(&self.methods) };
+        let open =
+            OpenService { service: (self.open)(&mut tables), methods: Arc::clone(&self.methods) };
         Alone::new(self.name, open, tables)
     }
 }
 
-/// A request for each key that its elements have, in the order in which they come.
+/// Splits a request into one request per key, in the order in which the keys first appear.
 fn divide<Q: Message + Default, E>(
     mut request: Q,
     key: impl Fn(&Q) -> Result<Partition, PartitionError>,
@@ -294,7 +303,7 @@ fn divide<Q: Message + Default, E>(
         // The key of a request is that of its first element.
         elements(&mut request).push(one);
         let partition = key(&request).map_err(|error| {
-            Status::invalid_argument(format!("{error} (number {number} of the request)"))
+            Status::invalid_argument(format!("{error} (element {number} of the request)"))
         })?;
         let place = *places.entry(partition).or_insert(parts.len());
         if place == parts.len() {
@@ -309,10 +318,12 @@ fn divide<Q: Message + Default, E>(
         *elements(&mut request) = part;
         let part = encode(&request);
         bytes += part.len();
-        // What is beside the elements goes with each part.
+        // The other fields of the request are copied into each part.
         if bytes > DIVIDED_BYTES_MAX {
-            let reason =
-                format!("its parts have over {DIVIDED_BYTES_MAX} bytes: send fewer at once");
+            let reason = format!(
+                "the parts of the split request exceed {DIVIDED_BYTES_MAX} bytes: send fewer \
+                 elements at once"
+            );
             return Err(Status::invalid_argument(reason));
         }
         encoded.push(part);
@@ -401,24 +412,25 @@ impl<S: Send + Sync + 'static> AnyService for Service<S> {
 
     fn join(&self, method: &str, replies: Vec<Bytes>) -> Result<Bytes> {
         let join = self.methods.get(method).and_then(|functions| functions.join.as_ref());
-        let join = join.ok_or_else(|| Status::unimplemented("its replies are not combined"))?;
+        let join =
+            join.ok_or_else(|| Status::unimplemented("the method does not combine responses"))?;
         let mut replies = replies.into_iter();
         let first = replies.next().unwrap_or_default();
         replies.try_fold(first, |left, right| join(left, right))
     }
 
     fn open(&self, tables: &mut Tables) -> Arc<dyn Opened> {
-        Arc::new(Open { service: (self.open)(tables), methods: Arc::clone(&self.methods) })
+        Arc::new(OpenService { service: (self.open)(tables), methods: Arc::clone(&self.methods) })
     }
 }
 
-/// A service on a node, with its tables.
-pub(crate) struct Open<S> {
+/// A service that has been opened on a node.
+pub(crate) struct OpenService<S> {
     pub(crate) service: S,
     methods: Methods<S>,
 }
 
-impl<S: Send + Sync + 'static> Opened for Open<S> {
+impl<S: Send + Sync + 'static> Opened for OpenService<S> {
     fn method(&self, name: &str) -> Option<Method<'_>> {
         let service = &self.service;
         Some(match self.methods.get(name)?.runs.as_ref() {

@@ -1,4 +1,4 @@
-//! What functions that read see: a shard as it was at one moment.
+//! The view of a read function: a shard at one point in time.
 
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,10 +14,11 @@ use crate::Result;
 use crate::view::sealed::{Look, Row};
 use crate::view::{Failure, Guard, Scope, View};
 
-/// How many versions are seen between two looks at the time.
+/// The number of versions that are visited between two checks of the deadline.
 const LOOKED_EVERY: usize = 1_024;
 
-/// The rows of a shard as they were at one moment: those of the call's partition, or in a reduce all.
+/// The rows of a shard at one point in time. A reduce function sees all rows of the shard; other
+/// functions see those of their call's partition.
 pub struct Snapshot<'s> {
     shard: &'s dyn Reader,
     now: Timestamp,
@@ -26,7 +27,7 @@ pub struct Snapshot<'s> {
 }
 
 impl<'s> Snapshot<'s> {
-    /// The rows of a shard whose tables are there, but for those that are dropped.
+    /// Creates a view of a shard. Every table is assumed to exist unless it is in `dropped`.
     pub(crate) fn new(
         (shard, dropped): (&'s dyn Reader, DroppedTables),
         now: Timestamp,
@@ -35,7 +36,7 @@ impl<'s> Snapshot<'s> {
         Self { shard, now, guard: Guard::new(scope, dropped), stop: None }
     }
 
-    /// The same, which ends when nobody waits for it any more.
+    /// Makes scans fail once the call is abandoned or its deadline has passed.
     pub(crate) fn until(self, stop: &'s Stop) -> Self {
         Self { stop: Some(stop), ..self }
     }
@@ -44,15 +45,15 @@ impl<'s> Snapshot<'s> {
         self.guard.into_failure()
     }
 
-    /// The instant at which the rows are seen, in microseconds since 1970: what has expired by then is
-    /// gone.
+    /// The timestamp of the snapshot, in microseconds since 1970. Rows that have expired by then
+    /// are not visible.
     #[must_use]
     pub const fn now(&self) -> i64 {
         self.now.as_micros()
     }
 
-    /// The bucket of the call, if its method has `buckets`: the first component of the keys that it touches. In
-    /// [`Alone`](crate::Alone) there is one bucket, 0.
+    /// The bucket of the call, if its method has `buckets`. This is the first component of the keys
+    /// that the call can access. In [`Alone`](crate::Alone), there is only bucket 0.
     #[must_use]
     pub fn bucket(&self) -> u64 {
         self.guard.bucket()
@@ -69,7 +70,8 @@ impl<'s> Snapshot<'s> {
         read(&reader).map_err(|error| self.guard.fail(Failure::Store(error)))
     }
 
-    /// Shows all versions of the rows whose keys start with a prefix, until one is refused.
+    /// Visits all versions of the rows whose keys start with a prefix, until `see` returns an
+    /// error.
     pub(crate) fn visit_versions(
         &self,
         table: &Table,

@@ -1,5 +1,5 @@
-//! Requests that come to several calls: those of a stream, and those that are divided among keys. The replies
-//! are combined.
+//! Requests that result in several calls: request streams, and requests that are split by key. The
+//! responses are combined.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -19,10 +19,10 @@ use crate::reads::caught;
 use crate::registry::{AnyService, Place};
 use crate::wire::Call;
 
-/// How many parts of a request are read at a time.
+/// The number of parts of a split read request that run concurrently.
 const READS_AT_ONCE: usize = 64;
 
-/// Calls of a stream on their way together, by shard: those of one key keep their order.
+/// A batch of a stream's calls, grouped by shard. Calls with the same key keep their order.
 #[derive(Default)]
 struct Piece {
     shards: BTreeMap<ShardId, (Slot, Vec<Call>)>,
@@ -31,11 +31,14 @@ struct Piece {
 }
 
 impl Calls {
-    /// Calls a method for each request of a stream, or each part of them, and combines the replies. If one call
-    /// fails, others may have counted; a stream with a request id can be sent again, and then counts once.
+    /// Calls a method for each request of a stream, or for each part of a split request, and
+    /// combines the responses.
+    ///
+    /// If one call fails, others may have been applied. A stream with a request ID can be sent
+    /// again, and each of its calls is then applied once.
     ///
     /// # Errors
-    /// [`CallError`], the first of any call.
+    /// The first [`CallError`] of any call.
     pub async fn call_each(
         &self,
         (service, method): (&str, &str),
@@ -61,7 +64,7 @@ impl Calls {
             let (mut piece, mut reads) = (Piece::default(), Vec::new());
             for request in requests {
                 let Encoded { request, identity } = request.map_err(CallError::Refused)?;
-                // Each of its parts is named by it, and it may be long.
+                // The request identifies each of its parts. It may be long, so it is hashed.
                 let identity = digest(&identity);
                 for request in known.divide(method, request).map_err(CallError::Refused)? {
                     let place = known.place(method, &request).ok_or_else(unknown)?;
@@ -98,7 +101,7 @@ impl Calls {
         Ok(replies.pop().unwrap_or_default())
     }
 
-    /// Runs the calls of a piece, those of each shard together. Returns their replies.
+    /// Runs a batch of calls with one request per shard, and returns their responses.
     async fn run(
         &self,
         piece: Piece,
@@ -120,7 +123,7 @@ fn numbered(id: RequestId, number: u64) -> RequestId {
     RequestId::new(digest(&[&id.as_bytes()[..], &number.to_be_bytes()].concat()))
 }
 
-/// Combines replies. What users wrote may take its time.
+/// Combines responses on a blocking thread, because user code may block.
 async fn join(
     known: &Arc<dyn AnyService>,
     (service, method): (&str, &str),

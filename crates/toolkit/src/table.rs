@@ -1,4 +1,4 @@
-//! The tables of a service: declared when it is opened, typed by their keys and values.
+//! The tables of a service, which are declared when it is opened and have typed keys and values.
 
 mod index;
 mod merged;
@@ -29,20 +29,21 @@ pub use plain::Plain;
 pub use rows::Rows;
 pub use versioned::{Version, Versioned};
 
-/// Where a service declares its tables when it is opened. Each node makes those that are not there.
+/// The set of tables that a service declares when it is opened. Each node creates any that do not
+/// exist yet.
 ///
-/// The names are those of the cluster's tables: `breccia export NAME` and SQL read them. Only the functions
-/// of the service write them.
+/// These are ordinary tables of the cluster, which `breccia export NAME` and SQL can read. Only the
+/// service's functions can write to them.
 #[derive(Default)]
 pub struct Tables {
     declared: Vec<Arc<Declared>>,
 }
 
-/// A table as it was declared, and as the cluster has it.
+/// The declaration of a table and, once the service is open, the cluster's table.
 pub(crate) struct Declared {
     pub(crate) name: String,
     pub(crate) options: Mutex<TableOptions>,
-    /// How people read its rows.
+    /// The format in which the table's rows are displayed.
     pub(crate) schema: Schema,
     table: OnceLock<Arc<Table>>,
 }
@@ -54,7 +55,7 @@ impl Declared {
         self.table.get().ok_or_else(unopened)
     }
 
-    /// Tells which table of the cluster it is.
+    /// Binds the declaration to a table of the cluster.
     pub(crate) fn set(&self, table: Arc<Table>) {
         // It is set once, when the service is opened.
         let _ = self.table.set(table);
@@ -62,12 +63,12 @@ impl Declared {
 }
 
 impl Tables {
-    /// A table with one value per key.
+    /// Declares a table with one value per key.
     pub fn plain<K: Key, V: Message + Default + Name>(&mut self, name: &str) -> Plain<K, V> {
         Plain::new(self.declare(name, TableKind::Plain, Schema::of::<K, V>()))
     }
 
-    /// A table that keeps what a key had before: one value per instant.
+    /// Declares a table that keeps the history of each key, with one value per timestamp.
     pub fn versioned<K: Key, V: Message + Default + Name>(
         &mut self,
         name: &str,
@@ -75,16 +76,17 @@ impl Tables {
         Versioned::new(self.declare(name, TableKind::Versioned, Schema::of::<K, V>()))
     }
 
-    /// A table of values that merge, such as counts and quantiles: see [`monoids`].
+    /// Declares a table of mergeable values, such as counts and quantiles. See [`monoids`].
     pub fn merged<K: Key, M: Mergeable>(&mut self, name: &str, monoid: M) -> Merged<K, M> {
         let kind = TableKind::Monoid(monoid.monoid());
         Merged::new(self.declare(name, kind, Schema::of_keys::<K>()), monoid)
     }
 
-    /// An index of a table: its keys in the order of what a function finds in their values, without those where it
-    /// finds nothing. Functions that see a whole shard read it.
+    /// Declares an index, which sorts the keys of a table by what `by` returns for their values.
+    /// Rows for which `by` returns `None` are omitted. Reduce functions can read the index.
     ///
-    /// It has the rows that are written from then on: declare it together with its table.
+    /// An index covers only rows that are written after it is declared, so declare it together with
+    /// its table.
     pub fn index<I, K, V>(
         &mut self,
         name: &str,
@@ -117,8 +119,8 @@ impl Tables {
     }
 }
 
-/// Reads the value of a row that a function sees. Newer code may have written fields that its message does
-/// not know: they stay if the function writes the row again.
+/// Decodes the value of a row for a function. Newer code may have written fields that the message
+/// does not know; they are preserved if the function writes the row back.
 fn decode_seen<V: Message + Default>(
     view: &dyn Look,
     table: &Declared,
@@ -144,7 +146,7 @@ fn unknown_to<V: Message + Default>(value: &[u8]) -> Vec<u8> {
             break;
         }
         let field = begin.get(..begin.len() - rest.len()).unwrap_or_default();
-        // One that is known leaves a trace.
+        // A known field makes the decoded message non-empty.
         if V::decode(field).is_ok_and(|known| known.encoded_len() == 0) {
             unknown.extend_from_slice(field);
         }
@@ -156,7 +158,7 @@ fn unknown_to<V: Message + Default>(value: &[u8]) -> Vec<u8> {
 fn decode<V: Message + Default>(table: &Declared, key: &[u8], value: &[u8]) -> Result<V> {
     V::decode(value).map_err(|error| {
         let name = &table.name;
-        Status::internal(format!("the row {} in {name:?} cannot be read: {error}", shown(key)))
+        Status::internal(format!("cannot decode the row {} in {name:?}: {error}", shown(key)))
     })
 }
 
@@ -164,6 +166,9 @@ fn decode<V: Message + Default>(table: &Declared, key: &[u8], value: &[u8]) -> R
 fn read_key<K: Key>(table: &Declared, key: &[u8]) -> Result<K> {
     K::decode(key).ok_or_else(|| {
         let name = &table.name;
-        Status::internal(format!("the key {} in {name:?} has other components", shown(key)))
+        Status::internal(format!(
+            "the key {} in {name:?} does not match the table's key type",
+            shown(key)
+        ))
     })
 }

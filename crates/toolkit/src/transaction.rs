@@ -1,4 +1,4 @@
-//! What functions that write see: their rows, with all that the call has written.
+//! The view of a write function: its rows, including the call's own writes.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -20,10 +20,10 @@ use crate::limits::CALL_WRITTEN_BYTES_MAX;
 use crate::view::sealed::{Look, Row};
 use crate::view::{Failure, Guard, Scope, View};
 
-/// The rows of a call's partition, to be read and written.
+/// Read and write access to the rows of a call's partition.
 ///
-/// What the call has written it sees. All of it is committed together when the function returns, and
-/// nothing if it returns an error, panics, or touches rows that are not its own.
+/// A call sees its own writes. They are committed together when the function returns. Nothing is
+/// committed if the function returns an error, panics or accesses the rows of another key.
 pub struct Transaction<'t> {
     work: Work<'t>,
     writes: Vec<KvWrite>,
@@ -33,27 +33,28 @@ pub struct Transaction<'t> {
     unknown: RefCell<Unknown>,
 }
 
-/// Of rows that were read, by table and key, the fields that their messages do not know.
+/// The fields that this version of a message does not know, for each row that was read, by table
+/// and key.
 type Unknown = BTreeMap<(TableId, Vec<u8>), Vec<u8>>;
 
-/// Bytes that a write takes in the log beside its key and value.
+/// The size of a write in the log apart from its key and value, in bytes.
 const WRITE_OVERHEAD: usize = 16;
 
-/// What a call came to.
+/// The effects of a call.
 pub(crate) struct Written<'t> {
-    /// The rows with what the call wrote, for the next one.
+    /// The rows including the call's writes, for the next call in the group.
     pub(crate) work: Work<'t>,
-    /// What it wrote.
+    /// The call's writes.
     pub(crate) writes: Vec<KvWrite>,
-    /// What it wants to be called later.
+    /// The calls that the function scheduled.
     pub(crate) later: Vec<LaterCall>,
-    /// Why it fails, whatever its function returned.
+    /// The reason why the call fails, regardless of what its function returned.
     pub(crate) failure: Option<Failure>,
 }
 
 impl<'t> Transaction<'t> {
-    /// A call on a shard that has seen the calls before it, and whose tables are there but for those that are
-    /// dropped.
+    /// Starts a call. `work` includes the writes of earlier calls. Every table is assumed to exist
+    /// unless it is in `dropped`.
     pub(crate) fn new(work: Work<'t>, scope: Scope, dropped: DroppedTables) -> Self {
         let unknown = RefCell::new(Unknown::new());
         let (writes, later, guard) = (Vec::new(), Vec::new(), Guard::new(scope, dropped));
@@ -65,23 +66,26 @@ impl<'t> Transaction<'t> {
         Written { work, writes, later, failure: guard.into_failure() }
     }
 
-    /// The instant of the call, in microseconds since 1970. Later calls on the same key have later ones.
+    /// The timestamp of the call, in microseconds since 1970. Later calls on the same key have
+    /// later timestamps.
     #[must_use]
     pub const fn now(&self) -> i64 {
         self.work.timestamp().as_micros()
     }
 
-    /// Checks a timestamp that a caller supplied for [`Versioned::put_at`](crate::Versioned::put_at).
+    /// Checks a timestamp that a caller supplied for
+    /// [`Versioned::put_at`](crate::Versioned::put_at).
     ///
     /// # Errors
-    /// `InvalidArgument`, with the likely cause, if it is more than 366 days in the future.
+    /// `InvalidArgument`, with the likely cause, if the timestamp is more than 366 days in the
+    /// future.
     pub fn check_version(&self, micros: i64) -> Result<()> {
         let problem = too_far_ahead(Timestamp::from_micros(micros), self.timestamp());
         problem.map_or(Ok(()), |problem| Err(crate::Status::invalid_argument(problem)))
     }
 
-    /// The bucket of the call, if its method has `buckets`: the first component of the keys that it touches. In
-    /// [`Alone`](crate::Alone) there is one bucket, 0.
+    /// The bucket of the call, if its method has `buckets`. This is the first component of the keys
+    /// that the call can access. In [`Alone`](crate::Alone), there is only bucket 0.
     #[must_use]
     pub fn bucket(&self) -> u64 {
         self.guard.bucket()
@@ -91,13 +95,13 @@ impl<'t> Transaction<'t> {
         self.work.timestamp()
     }
 
-    /// The instant for a version that takes the place of the newest one.
+    /// The timestamp for a version that supersedes the newest one.
     pub(crate) fn next_instant(&self, table: &Table, key: &[u8]) -> Result<Timestamp> {
         let next = kv::next_instant(&self.work, table.to_ref(), key);
         next.map_err(|error| self.guard.fail(Failure::Store(error)))
     }
 
-    /// An encoded value, with what its row has beside the fields that this version of the message knows.
+    /// Encodes a value, preserving the row's fields that this version of the message does not know.
     pub(crate) fn with_unknown(&self, table: &Table, key: &[u8], value: &impl Message) -> Bytes {
         let unknown = self.unknown.borrow();
         let fields = match unknown.is_empty() {
@@ -106,31 +110,31 @@ impl<'t> Transaction<'t> {
         };
         let value = value.encode_to_vec();
         let Some(fields) = fields else { return value.into() };
-        // Of two values of a field the last counts.
+        // If a field occurs twice, the last value wins.
         [&fields[..], &value].concat().into()
     }
 
-    /// Writes a row. What is wrong with it fails the call.
+    /// Writes a row. An invalid write fails the call.
     pub(crate) fn write(&mut self, table: &Table, key: &[u8], write: KvWrite) {
         if self.guard.check_key(table, key).is_ok() {
             self.write_row(table, key, write);
         }
     }
 
-    /// The same where it is known that the row belongs to the call.
+    /// Writes a row that is known to belong to the call, without checking its partition.
     pub(crate) fn write_row(&mut self, table: &Table, key: &[u8], write: KvWrite) {
         if !self.guard.is_whole() {
             return;
         }
         let value = write.bytes() - key.len();
         let too_long = match (key.len(), value) {
-            (key, _) if key > KEY_BYTES_MAX => Some(("a key", key, KEY_BYTES_MAX)),
-            (_, value) if value > VALUE_BYTES_MAX => Some(("a value", value, VALUE_BYTES_MAX)),
+            (key, _) if key > KEY_BYTES_MAX => Some(("the key", key, KEY_BYTES_MAX)),
+            (_, value) if value > VALUE_BYTES_MAX => Some(("the value", value, VALUE_BYTES_MAX)),
             _ => None,
         };
         if let Some((what, bytes, most)) = too_long {
             self.misuse(format!(
-                "{what} has {bytes} bytes, at {} in {:?}; at most {most} are allowed",
+                "{what} of row {} in {:?} has {bytes} bytes; at most {most} are allowed",
                 shown(key),
                 table.name
             ));
@@ -150,19 +154,19 @@ impl<'t> Transaction<'t> {
         }
     }
 
-    /// What the call wants to be called later.
+    /// The calls that the function has scheduled so far.
     pub(crate) fn later(&self) -> &[LaterCall] {
         &self.later
     }
 
-    /// Leaves a call for later.
+    /// Adds a scheduled call.
     pub(crate) fn leave(&mut self, call: LaterCall) {
         if self.guard.is_whole() && self.has_room(call.bytes()) {
             self.later.push(call);
         }
     }
 
-    /// Takes room for what goes to the log. If there is none the call fails.
+    /// Counts bytes toward the call's limit on written data. Exceeding the limit fails the call.
     fn has_room(&mut self, bytes: usize) -> bool {
         self.bytes += bytes;
         let has_room = self.bytes <= CALL_WRITTEN_BYTES_MAX;

@@ -1,4 +1,5 @@
-//! What the functions of services may see, and what must not happen unnoticed.
+//! Restricts the rows that a service function can access, and records failures that the function
+//! might ignore.
 
 use std::cell::RefCell;
 
@@ -10,8 +11,8 @@ use tonic::Status;
 
 use crate::Result;
 
-/// Rows as a function sees them: a [`Transaction`](crate::Transaction) with all that the call has written, or
-/// a [`Snapshot`](crate::Snapshot).
+/// Read access to rows: either a [`Transaction`](crate::Transaction), which includes the call's own
+/// writes, or a [`Snapshot`](crate::Snapshot).
 pub trait View: sealed::Look {}
 
 pub(crate) mod sealed {
@@ -23,15 +24,15 @@ pub(crate) mod sealed {
     /// A row: its key and its value.
     pub(crate) type Row = (Bytes, Bytes);
 
-    /// What every view can do.
+    /// The operations that every view supports.
     pub trait Look {
-        /// The value of a row, in a versioned table of its newest version.
+        /// Returns the value of a row; in a versioned table, that of its newest version.
         ///
         /// # Errors
-        /// If the key is of another partition, or the shard cannot be read.
+        /// If the key belongs to another partition, or the shard cannot be read.
         fn find(&self, table: &Table, key: &[u8]) -> Result<Option<Bytes>>;
 
-        /// The first rows behind a key whose keys start with a prefix.
+        /// Returns up to `rows` rows whose keys start with `prefix` and sort after `after`.
         ///
         /// # Errors
         /// As [`Look::find`].
@@ -43,36 +44,37 @@ pub(crate) mod sealed {
             rows: usize,
         ) -> Result<Vec<Row>>;
 
-        /// Notes the fields of a row that its message does not know, for who writes the row again.
+        /// Records the fields of a row that its message does not know, so that a write preserves
+        /// them.
         fn note_unknown(&self, _table: &Table, _key: &[u8], _fields: Vec<u8>) {}
     }
 }
 
-/// Which rows a view shows.
+/// The rows that a view can access.
 #[derive(Debug)]
 pub(crate) enum Scope {
-    /// Those with this partition key.
+    /// The rows with this partition key.
     Partition(Vec<u8>),
-    /// Those with the partition key that is touched first.
+    /// The rows with the partition key that is accessed first.
     First,
-    /// All of the shard.
+    /// All rows of the shard.
     Shard,
 }
 
-/// Why a call fails, whatever its function returns: it may have gone on all the same.
+/// A failure that overrides the function's result, because the function may have ignored the error.
 #[derive(Debug)]
 pub(crate) enum Failure {
     /// The shard cannot be read.
     Store(StoreError),
-    /// A table is dropped.
+    /// A table has been dropped.
     Dropped(TableId),
-    /// The function did what it must not do.
+    /// The function broke a rule or exceeded a limit.
     Misuse(String),
-    /// Nobody waits for it any more.
+    /// The call was abandoned, or its deadline has passed.
     GivenUp,
 }
 
-/// Keeps a function within its rows, and remembers what went wrong.
+/// Confines a function to its rows, and records the first failure.
 #[derive(Debug)]
 pub(crate) struct Guard {
     scope: RefCell<Scope>,
@@ -81,12 +83,12 @@ pub(crate) struct Guard {
 }
 
 impl Guard {
-    /// For a shard whose other tables are there.
+    /// Creates a guard. Every table is assumed to exist unless it is in `dropped`.
     pub(crate) const fn new(scope: Scope, dropped: DroppedTables) -> Self {
         Self { scope: RefCell::new(scope), failure: RefCell::new(None), dropped }
     }
 
-    /// The number of the bucket that the call is about; 0 if it is about no bucket.
+    /// The number of the call's bucket, or 0 if the call has no bucket.
     pub(crate) fn bucket(&self) -> u64 {
         match &*self.scope.borrow() {
             Scope::Partition(own) => u64::take_first(own).unwrap_or_default(),
@@ -94,7 +96,7 @@ impl Guard {
         }
     }
 
-    /// What went wrong, if anything did.
+    /// The first failure, if there was one.
     pub(crate) fn into_failure(self) -> Option<Failure> {
         self.failure.into_inner()
     }
@@ -103,19 +105,19 @@ impl Guard {
         self.failure.borrow().is_none()
     }
 
-    /// Remembers the first thing that went wrong, and tells the function.
+    /// Records a failure unless there was an earlier one, and returns the error for the function.
     pub(crate) fn fail(&self, failure: Failure) -> Status {
         let status = match &failure {
             Failure::Store(error) => Status::internal(error.to_string()),
             Failure::Dropped(table) => Status::not_found(format!("table {table} was dropped")),
             Failure::Misuse(reason) => Status::internal(reason.clone()),
-            Failure::GivenUp => Status::cancelled("nobody waits for it any more"),
+            Failure::GivenUp => Status::cancelled("the call was abandoned"),
         };
         self.failure.borrow_mut().get_or_insert(failure);
         status
     }
 
-    /// Refuses keys that begin with another partition key than the call's.
+    /// Rejects a key whose partition key differs from the call's.
     pub(crate) fn check_key(&self, table: &Table, key: &[u8]) -> Result<()> {
         let found = first_component(key);
         let mut scope = self.scope.borrow_mut();
@@ -130,27 +132,27 @@ impl Guard {
         };
         drop(scope);
         Err(self.fail(Failure::Misuse(format!(
-            "the call is about {}, and touches {} in {:?}: a call sees only rows whose first \
-             component is its own key",
+            "the call has the key {}, but accessed {} in {:?}: a call can access only rows whose \
+             first key component is its own key",
             shown(&own),
             shown(key),
             table.name
         ))))
     }
 
-    /// Refuses a scan over more than one partition.
+    /// Rejects a scan over more than one partition.
     pub(crate) fn check_prefix(&self, table: &Table, prefix: &[u8]) -> Result<()> {
         if prefix.contains(&0) || matches!(&*self.scope.borrow(), Scope::Shard) {
             return if prefix.is_empty() { Ok(()) } else { self.check_key(table, prefix) };
         }
         Err(self.fail(Failure::Misuse(format!(
-            "a scan of all of {:?}: only a reduce sees all rows; give the first component, as in \
-             `scan(view, (&key,))`",
+            "cannot scan all of {:?}: only a reduce method can scan all rows; give the first key \
+             component, as in `scan(view, (&key,))`",
             table.name
         ))))
     }
 
-    /// Refuses to read a dropped table: that its rows are gone would say nothing.
+    /// Rejects reads of a dropped table, because finding no rows would be misleading.
     pub(crate) fn check_table(&self, table: &Table) -> Result<()> {
         match self.dropped.contains(table.id) {
             true => Err(self.fail(Failure::Dropped(table.id))),

@@ -1,11 +1,11 @@
-//! What travels between the node that is asked and the one that answers.
+//! The messages between the node that receives a call and the node that runs it.
 //!
 //! ```text
-//! calls    version u8 = 1 | count, call ...      to write; one that reads goes alone, without count
+//! calls    version u8 = 1 | count, call ...      writes; a read is sent alone, without a count
 //! call     service | method | request | flags u8 [name] [user]   1: a name, 2: by a user, 4: by a service
-//! answers  version u8 = 1 | count, answer ...    to calls that write
+//! answers  version u8 = 1 | count, answer ...    to write calls
 //! answer   version u8 = 1 | 1 | reply bytes
-//!                         | 2 | code varint | message | details      the function refused
+//!                         | 2 | code varint | message | details      the function returned an error
 //!                         | 3 | reason                               the function failed
 //! ```
 
@@ -32,19 +32,20 @@ pub(crate) struct Call {
     pub(crate) service: String,
     pub(crate) method: String,
     pub(crate) request: Bytes,
-    /// Lets the call count once, however often it is sent.
+    /// Ensures that the call is applied once, even if it is sent repeatedly.
     pub(crate) name: Option<CallName>,
     pub(crate) by: CalledBy,
 }
 
-/// How a function ended.
+/// The result of running a function.
 #[derive(Debug, Clone)]
 pub(crate) enum Answer {
-    /// With its reply.
+    /// The function returned this response.
     Reply(Bytes),
-    /// With an error of its own. Nothing was written.
+    /// The function returned an error. Nothing was written.
     Refused(Status),
-    /// It panicked, took too long, or touched what is not its own. Nothing was written.
+    /// The function panicked, took too long or accessed the rows of another key. Nothing was
+    /// written.
     Failed(String),
 }
 
@@ -102,12 +103,12 @@ impl Call {
             0 => CalledBy::Anonymous,
             BY_USER => CalledBy::User(from.take_text()?),
             BY_SERVICE => CalledBy::Service,
-            _ => return Err(from.unknown("flags of a call", flags)),
+            _ => return Err(from.unknown("call flags", flags)),
         };
         Ok(Self { service, method, request, name, by })
     }
 
-    /// Bytes that it takes while it waits.
+    /// The size of the call while it is queued, in bytes.
     pub(crate) const fn bytes(&self) -> usize {
         self.request.len() + self.service.len() + self.method.len()
     }
@@ -146,14 +147,14 @@ impl Answer {
                 Self::Refused(Status::with_details(code, message, from.take_bytes()?))
             }
             FAILED => Self::Failed(from.take_text()?),
-            tag => return Err(from.unknown("answer of a service", tag)),
+            tag => return Err(from.unknown("service response", tag)),
         };
         from.finish()?;
         Ok(answer)
     }
 }
 
-/// Encodes the answers to several calls, each of them encoded.
+/// Encodes a list of answers, each of which is already encoded.
 pub(crate) fn encode_answers(answers: &[Bytes]) -> Bytes {
     let mut out = Vec::with_capacity(answers.iter().map(|answer| 8 + answer.len()).sum());
     let mut to = Writer::new(&mut out);

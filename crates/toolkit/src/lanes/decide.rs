@@ -1,4 +1,4 @@
-//! What the calls of a group come to on a snapshot. Runs on a thread that may wait.
+//! Runs a group of calls on a snapshot to determine their effects. This code may block.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -12,7 +12,7 @@ use breccia_types::{RequestError, ShardId, TableId, Timestamp};
 use bytes::Bytes;
 use tonic::Status;
 
-use super::Placed;
+use super::PlacedCall;
 use super::watch::Progress;
 use crate::limits::{
     GROUP_BYTES, GROUP_TIME, LATER_CALLS_MAX, LATER_CALLS_PER_SHARD_MAX, WRITE_REPLY_BYTES_MAX,
@@ -23,21 +23,22 @@ use crate::transaction::{Transaction, Written};
 use crate::view::{Failure, Scope};
 use crate::wire::Answer;
 
-/// What a group of calls comes to.
+/// The effects of a group of calls, and their responses.
 #[derive(Debug, Default)]
 pub(super) struct Decision {
-    /// The numbers of the group's lanes in the snapshot.
+    /// The counters of the group's lanes in the snapshot.
     pub(super) lanes: Vec<(Lane, u64)>,
-    /// What is to be committed.
+    /// The calls to commit.
     pub(super) calls: Vec<commit::Call>,
-    /// Which call of the group each of them is.
+    /// The position in the group of each call in `calls`.
     positions: Vec<usize>,
-    /// What each call is answered; those that are missing were not reached.
+    /// The response to each call, by position. Calls without one have not run.
     pub(super) answers: BTreeMap<usize, Result<Bytes, RequestError>>,
 }
 
 impl Decision {
-    /// What the calls of one lane come to, which stood at these places and are the whole group now.
+    /// Restricts the decision to one lane. Its calls were at the positions `places`, and are now
+    /// the whole group.
     pub(super) fn only(self, lane: Lane, places: &[usize]) -> Self {
         let place = |at: usize| places.binary_search(&at).ok();
         let calls = self.positions.into_iter().zip(self.calls);
@@ -47,7 +48,7 @@ impl Decision {
         Self { lanes, calls, positions, answers: answers.collect() }
     }
 
-    /// The calls that write to a table.
+    /// The positions of the calls that write to a table.
     pub(super) fn writers_of(&self, table: TableId) -> impl Iterator<Item = usize> {
         let writes = move |write: &KvWrite| write.table().is_some_and(|of| of.id == table);
         let calls = self.positions.iter().zip(&self.calls);
@@ -55,16 +56,16 @@ impl Decision {
     }
 }
 
-/// Runs calls one after the other, each on what those before it wrote. Their lanes come with the commits that
-/// they had seen before the snapshot was taken.
+/// Runs calls one after another, each seeing the writes of the earlier ones. Each lane comes with
+/// its commit counter, which was read before the snapshot was taken.
 ///
 /// # Errors
-/// What reading the shard reports.
+/// Any error from reading the shard.
 pub(super) fn decide(
     registry: &Registry,
     (id, shard, dropped): (ShardId, &dyn Reader, &DroppedTables),
     now: Timestamp,
-    (lanes, group): (Vec<(Lane, u64)>, &[std::sync::Arc<Placed>]),
+    (lanes, group): (Vec<(Lane, u64)>, &[std::sync::Arc<PlacedCall>]),
     progress: &Progress,
 ) -> Result<Decision, StoreError> {
     let mut work = Work::new(shard);
@@ -105,11 +106,11 @@ pub(super) fn decide(
         let (answer, after) = (refused.unwrap_or(Ok(answer)), written.work);
         let call = match (&answer, placed.was) {
             (Ok(Answer::Reply(reply)), was) => {
-                // Nobody asks for the reply to a call for later.
+                // No client requests the response to a scheduled call.
                 let reply = if was.is_some() { Bytes::new() } else { reply.clone() };
                 commit::Call { name, writes: written.writes, reply, later: written.later, was }
             }
-            // One for later that is refused is done with.
+            // A scheduled call is finished if its function rejects it.
             (Ok(Answer::Refused(_)), was) => commit::Call { was, ..commit::Call::default() },
             (Ok(Answer::Failed(_)) | Err(_), _) => commit::Call::default(),
         };
@@ -119,7 +120,7 @@ pub(super) fn decide(
             _ => after,
         };
         decision.answers.insert(at, answer.map(|answer| answer.encode()));
-        // One that changes nothing may as well run again.
+        // A call that changes nothing is safe to run again, so it is not committed.
         if !call.is_empty() {
             call.note(&mut work)?;
             bytes += call.bytes();
@@ -130,7 +131,7 @@ pub(super) fn decide(
     Ok(decision)
 }
 
-/// The reply that a call got before, if its shard knows it.
+/// The response to an earlier attempt of a call, if the shard remembers one.
 fn known(
     name: Option<CallName>,
     work: &Work<'_>,
@@ -142,24 +143,24 @@ fn known(
     }))
 }
 
-fn run(registry: &Registry, placed: &Placed, transaction: &mut Transaction<'_>) -> Answer {
+fn run(registry: &Registry, placed: &PlacedCall, transaction: &mut Transaction<'_>) -> Answer {
     let call = &placed.call;
     let opened = registry.opened(&call.service);
     let Some(Method::Write { run, .. }) = opened.and_then(|opened| opened.method(&call.method))
     else {
-        return Answer::Failed("it is no method that writes".to_owned());
+        return Answer::Failed("the method is not a write method".to_owned());
     };
     match caught(|| run(transaction, call.request.clone())) {
         Answer::Reply(reply) if reply.len() > WRITE_REPLY_BYTES_MAX => Answer::Failed(format!(
-            "its reply has {} bytes; at most {WRITE_REPLY_BYTES_MAX} are allowed of a write",
+            "the response has {} bytes; at most {WRITE_REPLY_BYTES_MAX} are allowed for a write",
             reply.len()
         )),
         answer => answer,
     }
 }
 
-/// Divides the calls for later whose requests are divided. Refuses a call that wants one later which nobody
-/// could make, or one too many.
+/// Splits the scheduled calls whose methods split their requests. Rejects the current call if it
+/// schedules an invalid call, or too many calls.
 fn settle(
     registry: &Registry,
     shard: ShardId,
@@ -176,23 +177,23 @@ fn settle(
             Err(status) => {
                 let LaterCall { service, method, .. } = call;
                 let reason = status.message();
-                let reason = format!("it wants to call {service}/{method} later: {reason}");
+                let reason = format!("cannot schedule a call to {service}/{method}: {reason}");
                 return Ok(Some(Ok(Answer::Failed(reason))));
             }
         }
     }
     written.later = later;
     if written.later.len() > LATER_CALLS_MAX {
-        let reason = format!("it leaves more than {LATER_CALLS_MAX} calls for later");
+        let reason = format!("the function scheduled more than {LATER_CALLS_MAX} calls");
         return Ok(Some(Ok(Answer::Failed(reason))));
     }
-    // One that leaves its successor is no more than before.
+    // A scheduled call that only schedules its successor does not increase the count.
     let is_more = written.later.len() > usize::from(is_later);
     let is_full = is_more && later::count(&written.work)? >= LATER_CALLS_PER_SHARD_MAX;
     Ok(is_full.then_some(Err(RequestError::Busy { shard })))
 }
 
-/// The calls that one for later comes to.
+/// Splits a scheduled call into one call per key, and checks that each can run.
 fn parts(registry: &Registry, call: &LaterCall) -> crate::Result<Vec<LaterCall>> {
     let missing = || Status::unimplemented("there is no such method");
     let known = registry.services.get(call.service.as_str()).ok_or_else(missing)?;
@@ -200,7 +201,7 @@ fn parts(registry: &Registry, call: &LaterCall) -> crate::Result<Vec<LaterCall>>
     let part = |(number, request): (usize, Bytes)| {
         match known.place(&call.method, &request).ok_or_else(missing)?? {
             Place::Write(_) => {}
-            _ => return Err(Status::unimplemented("only methods that write can be called later")),
+            _ => return Err(Status::unimplemented("only write methods can be scheduled")),
         }
         let id = if number == 0 { call.id } else { LaterId::new(call.id.due(), rand::random()) };
         Ok(LaterCall { id, request, ..call.clone() })
@@ -208,7 +209,7 @@ fn parts(registry: &Registry, call: &LaterCall) -> crate::Result<Vec<LaterCall>>
     requests.into_iter().enumerate().map(part).collect()
 }
 
-/// The shard without what a call wrote that is not to be: only the calls before it.
+/// Discards the writes of a failed call by rebuilding the transaction from the earlier calls.
 fn without<'s>(
     shard: &'s dyn Reader,
     before: &Decision,

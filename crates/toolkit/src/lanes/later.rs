@@ -1,9 +1,10 @@
-//! Calls for later, made when they are due by the node that leads their shard.
+//! Scheduled calls, which the leader of their shard runs when they are due.
 //!
-//! They are records of the shard. One whose key lies in the same shard takes its place in its lane, like a call
-//! of a client; the commit of what it comes to removes the record, and every replica refuses a commit whose
-//! record is gone. So it counts once, whoever takes it up. One for another shard is sent there under a name of
-//! its own, and its record is removed when the answer is there.
+//! A scheduled call is a record in its shard. If its key is in the same shard, it is queued in its
+//! lane like a client's call. The commit of its result removes the record, and every replica
+//! rejects a commit whose record is gone, so the call is applied once regardless of which leader
+//! runs it. A call for another shard is sent there with its own request ID, and its record is
+//! removed when the response arrives.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,17 +24,18 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::{LOST, Lanes, PAUSE, Placed, Shared};
+use super::{LOST, LaneState, Lanes, PAUSE, PlacedCall};
 use crate::called_by::CalledBy;
 use crate::limits::{LATER_CALLS_AT_ONCE, LATER_RETRIED_AFTER, LATER_RETRIED_AFTER_MAX};
 use crate::wire::{Answer, Call, decode_answers};
 
-/// How often all records are looked through: a commit of unknown outcome may have written some late.
+/// The interval between scans of all records. A commit with an unknown outcome may have added
+/// records late.
 const LOOKED_EVERY: Duration = Duration::from_secs(60);
-/// How long to wait at most before the clock is looked at again: it may have been set.
+/// The maximum time between readings of the clock, which may have been adjusted.
 const WAITED_MAX: Duration = Duration::from_secs(10);
 
-/// Tells when the next call for later is due.
+/// Signals when the next scheduled call is due.
 pub(super) struct Alarm {
     due: Mutex<Timestamp>,
     is_earlier: Notify,
@@ -48,7 +50,7 @@ impl Default for Alarm {
 }
 
 impl Alarm {
-    /// Takes note of what calls have left for later.
+    /// Sets the alarm for the calls that `calls` have scheduled.
     pub(super) fn expect(&self, calls: &[commit::Call]) {
         let due = calls.iter().flat_map(|call| &call.later).map(|later| later.id.due()).min();
         if due.is_some_and(|due| self.set(due)) {
@@ -56,7 +58,7 @@ impl Alarm {
         }
     }
 
-    /// Rings at an instant at the latest. Whether that is earlier than before.
+    /// Sets the alarm to fire no later than `due`. Returns whether that is earlier than before.
     fn set(&self, due: Timestamp) -> bool {
         let mut first = self.due.lock();
         let is_earlier = due < *first;
@@ -65,37 +67,37 @@ impl Alarm {
     }
 }
 
-/// Makes the calls for later of a shard for as long as this node leads it.
-pub(super) async fn run(shared: Arc<Shared>) {
+/// Runs a shard's scheduled calls for as long as this node leads the shard.
+pub(super) async fn run(shared: Arc<LaneState>) {
     let lead = shared.lead.clone();
-    let mut calls = Due::new(shared);
+    let mut calls = Scheduler::new(shared);
     tokio::select! {
         () = lead.ended() => {}
         () = calls.make() => {}
     }
 }
 
-/// How making a call ended: `Ok` if it is done with.
-type Ended = (LaterId, Result<(), String>);
+/// The result of one attempt of a scheduled call: `Ok` if the call is finished.
+type AttemptResult = (LaterId, Result<(), String>);
 
-/// The calls for later that are due.
-struct Due {
-    shared: Arc<Shared>,
-    /// Those before it are made, or held.
+/// Runs and retries the scheduled calls that are due.
+struct Scheduler {
+    shared: Arc<LaneState>,
+    /// The position of the scan. All earlier calls are finished or in `held`.
     next: LaterId,
-    /// Since when all records were looked through.
+    /// When the last scan of all records started.
     looked: Instant,
-    /// Those that are being made or wait to be made again, and how often they have failed.
+    /// The calls that are running or waiting for a retry, with their numbers of failures.
     held: BTreeMap<LaterId, u32>,
-    making: FuturesUnordered<BoxFuture<'static, Ended>>,
-    /// Those that have failed, by when they are made again.
+    making: FuturesUnordered<BoxFuture<'static, AttemptResult>>,
+    /// The failed calls, ordered by the time of their retry.
     failed: BTreeSet<(Instant, LaterId)>,
-    /// Lets the records of calls that other shards have answered be removed one after the other.
+    /// Serializes the removal of records for calls that other shards have completed.
     removing: Arc<tokio::sync::Mutex<()>>,
 }
 
-impl Due {
-    fn new(shared: Arc<Shared>) -> Self {
+impl Scheduler {
+    fn new(shared: Arc<LaneState>) -> Self {
         Self {
             shared,
             next: LaterId::FIRST,
@@ -115,7 +117,7 @@ impl Due {
             let wait = match self.begin().await {
                 Ok(wait) => wait,
                 Err(error) => {
-                    tracing::debug!(%error, "calls for later wait");
+                    tracing::debug!(%error, "scheduled calls are delayed");
                     LATER_RETRIED_AFTER
                 }
             };
@@ -133,10 +135,10 @@ impl Due {
         }
     }
 
-    /// Begins to make the calls that are due, as many as there is room for. Returns when the next is.
+    /// Starts as many due calls as the limit allows. Returns the time until the next one is due.
     async fn begin(&mut self) -> Result<Duration, LeadError> {
         let room = LATER_CALLS_AT_ONCE.saturating_sub(self.making.len());
-        // A few at a time, not each alone.
+        // Start calls in batches, not one by one.
         if room < LATER_CALLS_AT_ONCE / 2 {
             return Ok(WAITED_MAX);
         }
@@ -187,7 +189,7 @@ impl Due {
         Ok(if is_all { self.wait(NEVER, now) } else { Duration::ZERO })
     }
 
-    /// How long until a call is due, or one that failed is made again.
+    /// The time until a call is due or a failed call must be retried.
     fn wait(&self, due: Timestamp, now: Timestamp) -> Duration {
         let micros = due.as_micros().saturating_sub(now.as_micros());
         let due = Duration::from_micros(u64::try_from(micros).unwrap_or_default());
@@ -202,7 +204,7 @@ impl Due {
         self.making.push(making.map(move |ended| (id, ended)).boxed());
     }
 
-    fn note(&mut self, (id, ended): Ended) {
+    fn note(&mut self, (id, ended): AttemptResult) {
         self.shared.registry.counters.made_later(ended.is_err());
         let Err(reason) = ended else {
             self.held.remove(&id);
@@ -212,13 +214,13 @@ impl Due {
         *failures = failures.saturating_add(1);
         let pause = LATER_RETRIED_AFTER.saturating_mul(1 << (*failures - 1).min(16));
         let pause = pause.min(LATER_RETRIED_AFTER_MAX);
-        tracing::warn!(%reason, ?pause, "a call for later failed, and is made again");
+        tracing::warn!(%reason, ?pause, "a scheduled call failed and will be retried");
         self.failed.insert((Instant::now() + pause, id));
     }
 }
 
-impl Shared {
-    /// Reads the shard on a thread that may wait.
+impl LaneState {
+    /// Reads the shard on a blocking thread.
     async fn read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Work<'_>) -> Result<T, StoreError> + Send + 'static,
@@ -231,7 +233,7 @@ impl Shared {
         Ok(tokio::task::spawn_blocking(reading).await.map_err(RequestError::internal)??)
     }
 
-    /// Makes a call. It has its place in its lane when this returns.
+    /// Starts a scheduled call. A call for this shard is already queued in its lane on return.
     fn make(
         self: &Arc<Self>,
         LaterCall { id, service, method, request }: LaterCall,
@@ -258,13 +260,13 @@ impl Shared {
             }
             Err(error) => return failed(format!("{what}: {error}")),
         }
-        match self.begin((slot, Placed { was: Some(id), ..placed })) {
+        match self.begin((slot, PlacedCall { was: Some(id), ..placed })) {
             Ok(answer) => async move { check(&what, answer.await.unwrap_or(Err(LOST))) }.boxed(),
             Err(error) => failed(format!("{what}: {error}")),
         }
     }
 
-    /// Has another shard make a call.
+    /// Sends a scheduled call to another shard.
     async fn send(&self, id: LaterId, slot: Slot, call: Call) -> Result<Bytes, RequestError> {
         let of = [&self.lead.shard().get().to_be_bytes()[..], &id.as_bytes()].concat();
         let name = CallName::new(RequestId::new(digest(&of)), &call.request);
@@ -275,10 +277,10 @@ impl Shared {
         decode_answers(answers)
             .map_err(RequestError::internal)?
             .pop()
-            .ok_or_else(|| RequestError::internal("no answer"))
+            .ok_or_else(|| RequestError::internal("the shard sent no response"))
     }
 
-    /// Removes the record of a call that another shard has answered.
+    /// Removes the record of a call that another shard has completed.
     async fn remove(&self, id: LaterId) -> Result<(), LeadError> {
         let lane = Lane::ANSWERED_ELSEWHERE;
         loop {
@@ -297,13 +299,13 @@ impl Shared {
     }
 }
 
-/// Whether a call is done with: it is also if the function refused it.
+/// Returns `Ok` if a scheduled call is finished, even if its function rejected it.
 fn check(what: &str, answer: Result<Bytes, RequestError>) -> Result<(), String> {
     let answer = answer.map_err(|error| format!("{what}: {error}"))?;
     match Answer::decode(answer).map_err(|error| format!("{what}: {error}"))? {
         Answer::Reply(_) => Ok(()),
         Answer::Refused(status) => {
-            tracing::warn!("a call for later was refused, {what}: {}", status.message());
+            tracing::warn!("a scheduled call to {what} was rejected: {}", status.message());
             Ok(())
         }
         Answer::Failed(reason) => Err(format!("{what}: {reason}")),

@@ -1,4 +1,4 @@
-//! The calls that wait in the lanes of a shard, and which of them run together.
+//! The queues of a shard's lanes, and the selection of calls that run together.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -8,70 +8,70 @@ use breccia_types::RequestError;
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
-use super::Placed;
+use super::PlacedCall;
 use crate::limits::{GROUP_BYTES, GROUP_CALLS_MAX, LANE_CALLS_WAITING_MAX};
 
-/// The most groups that run or are committed at a time, those not counted that take long to run.
+/// The maximum number of groups that run or commit concurrently, not counting slow groups.
 const GROUPS_AT_ONCE: usize = 1;
 
-/// What waits.
+/// The queues of all lanes of a shard.
 #[derive(Default)]
 pub(super) struct Queues {
     lanes: BTreeMap<Lane, Queue>,
-    /// Lanes with calls of which none is in a group, in the order in which they came.
+    /// Lanes that have waiting calls and are not part of a group, in order of arrival.
     ready: VecDeque<Lane>,
-    /// Groups that are not to have others beside them.
+    /// The number of tasks that hold a [`Turn`].
     turns: usize,
 }
 
-/// What waits in a lane.
+/// The queue of one lane.
 #[derive(Default)]
 struct Queue {
-    waiting: VecDeque<Waiting>,
-    /// Whether it is ready, or calls of it are in a group.
+    waiting: VecDeque<QueuedCall>,
+    /// Whether the lane is in `ready` or is part of a group.
     is_taken: bool,
-    /// Whether all that this node has put into the log for the lane is known to be applied.
+    /// Whether everything that this node has proposed for the lane is known to be applied.
     is_certain: bool,
 }
 
 /// Calls that run together.
 pub(super) struct Group {
     pub(super) lanes: Vec<Lane>,
-    pub(super) calls: Vec<Waiting>,
-    /// Those of its lanes of which not all that this node has put into the log is known to be applied.
+    pub(super) calls: Vec<QueuedCall>,
+    /// The group's lanes for which a proposal of this node is not known to be applied.
     pub(super) uncertain: Vec<Lane>,
 }
 
 impl Group {
-    /// Whether all that was put into the log for its lanes is known to be applied.
+    /// Whether everything proposed for the group's lanes is known to be applied.
     pub(super) const fn is_certain(&self) -> bool {
         self.uncertain.is_empty()
     }
 
-    /// Takes note that what becomes of a commit is not known.
+    /// Records that the outcome of a commit is unknown.
     pub(super) fn set_uncertain(&mut self) {
         self.uncertain.clone_from(&self.lanes);
     }
 }
 
-/// Whether a task counts among those that are not to have others beside them.
+/// Whether a task counts toward [`GROUPS_AT_ONCE`], and so keeps other groups from starting.
 pub(super) struct Turn(bool);
 
 impl Turn {
     pub(super) const HAS: Self = Self(true);
 }
 
-/// A call, and who waits for its answer.
-pub(super) struct Waiting {
+/// A queued call, and the channel for its response.
+pub(super) struct QueuedCall {
     pub(super) lane: Lane,
-    pub(super) call: Arc<Placed>,
+    pub(super) call: Arc<PlacedCall>,
     pub(super) reply: oneshot::Sender<Result<Bytes, RequestError>>,
     pub(super) _room: OwnedSemaphorePermit,
 }
 
 impl Queues {
-    /// Queues a call; `false` if there is no room.
-    pub(super) fn push(&mut self, waiting: Waiting) -> bool {
+    /// Queues a call. Returns `false` if its lane is full.
+    pub(super) fn push(&mut self, waiting: QueuedCall) -> bool {
         let lane = waiting.lane;
         let queue = self.lanes.entry(lane).or_default();
         let has_room = queue.waiting.len() < LANE_CALLS_WAITING_MAX;
@@ -84,14 +84,14 @@ impl Queues {
         has_room
     }
 
-    /// Whether a task is to begin that serves them. It has its turn then.
+    /// Returns whether a new task must start serving the queues. If so, that task holds a turn.
     pub(super) fn begin(&mut self) -> bool {
         let is_to_begin = self.turns < GROUPS_AT_ONCE && !self.ready.is_empty();
         self.turns += usize::from(is_to_begin);
         is_to_begin
     }
 
-    /// The next calls; `None` if nothing waits, or others have their turn.
+    /// Takes the next group. Returns `None` if no call is waiting, or other tasks hold all turns.
     pub(super) fn next_group(&mut self, turn: &mut Turn) -> Option<Group> {
         if !turn.0 {
             *turn = Turn(self.begin());
@@ -109,7 +109,7 @@ impl Queues {
                 && bytes < GROUP_BYTES
                 && let Some(next) = queue.waiting.pop_front()
             {
-                // Else nobody waits for it any more, and it was not begun.
+                // A call whose caller is gone has not started yet, so it is dropped.
                 if !next.reply.is_closed() {
                     bytes += next.call.call.bytes();
                     group.calls.push(next);
@@ -128,7 +128,7 @@ impl Queues {
         None
     }
 
-    /// Takes note that a group is done with.
+    /// Releases the lanes of a finished group.
     pub(super) fn give_back(&mut self, lanes: &[Lane], uncertain: &[Lane]) {
         for lane in lanes {
             let Some(queue) = self.lanes.get_mut(lane) else { continue };
@@ -140,13 +140,13 @@ impl Queues {
         }
     }
 
-    /// Lets others go on beside a task.
+    /// Gives up a task's turn, so that other groups can run in parallel.
     pub(super) fn give_turn(&mut self, turn: &mut Turn) {
         self.turns -= usize::from(std::mem::replace(&mut turn.0, false));
     }
 
-    /// Takes the calls of all lanes but one out of a group, and back: they are next in their lanes. Returns where
-    /// those stood that stay.
+    /// Moves the calls of all lanes except `lane` from a group back to the front of their queues.
+    /// Returns the former positions of the calls that remain.
     pub(super) fn take_back(&mut self, group: &mut Group, lane: Lane) -> Vec<usize> {
         let (mut places, mut others) = (Vec::new(), Vec::new());
         for (at, call) in std::mem::take(&mut group.calls).into_iter().enumerate() {

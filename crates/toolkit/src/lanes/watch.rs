@@ -1,4 +1,5 @@
-//! Functions that take long: other lanes go on meanwhile, and in the end their own does.
+//! Supervision of slow functions. Other lanes continue meanwhile, and the function's own lane
+//! continues after a timeout.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,32 +12,32 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::Shared;
+use super::LaneState;
 use super::decide::{Decision, decide};
 use super::queues::{Group, Queues, Turn};
 use crate::limits::{GROUP_TIME, WRITE_TIME_MAX};
 
-/// How often it is looked whether a group gets on.
+/// The interval between checks of a group's progress.
 const LOOKED_EVERY: Duration = Duration::from_secs(1);
-/// After how long another group may begin beside it.
+/// The run time after which another group may start in parallel.
 const BRIEF: Duration = Duration::from_millis(10);
 
-/// Which call of a group runs, and since when.
-pub(super) struct Progress(Mutex<Running>);
+/// The call of a group that is currently running, and its start time.
+pub(super) struct Progress(Mutex<RunningCall>);
 
-struct Running {
+struct RunningCall {
     call: usize,
     since: Instant,
-    /// Whether no other is to begin after it.
+    /// Whether the group must stop after this call.
     is_last: bool,
 }
 
 impl Progress {
     fn new() -> Self {
-        Self(Mutex::new(Running { call: 0, since: Instant::now(), is_last: false }))
+        Self(Mutex::new(RunningCall { call: 0, since: Instant::now(), is_last: false }))
     }
 
-    /// Whether a call may begin.
+    /// Records the start of a call, and returns whether it may run.
     pub(super) fn begin(&self, call: usize) -> bool {
         let mut running = self.0.lock();
         if !running.is_last {
@@ -45,39 +46,39 @@ impl Progress {
         !running.is_last
     }
 
-    /// The call that runs now, after which no other begins.
+    /// Stops the group after the current call, and returns that call's position.
     fn last(&self) -> usize {
         let mut running = self.0.lock();
         running.is_last = true;
         running.call
     }
 
-    /// Whether a call has run for too long.
+    /// Whether the current call has run for too long.
     fn is_stuck(&self) -> bool {
         self.0.lock().since.elapsed() > WRITE_TIME_MAX
     }
 }
 
-/// How running a group ended.
-pub(super) enum Ended {
-    /// All of it, or its first part.
+/// The result of running a group.
+pub(super) enum GroupResult {
+    /// All calls of the group have run, or the first few.
     Decided(Decision),
-    /// One call took too long: the one at this position.
+    /// The call at this position took too long.
     Stuck(usize),
 }
 
-impl Shared {
-    /// Runs the functions of a group, at most so many, on a snapshot of the present rows. If one takes too long
-    /// nothing is decided, and whatever it comes to later is dropped.
+impl LaneState {
+    /// Runs up to `most` calls of a group on a snapshot of the current rows. If a function takes
+    /// too long, nothing is decided, and its eventual result is discarded.
     pub(super) async fn decide(
         self: &Arc<Self>,
         turn: &mut Turn,
         group: &mut Group,
         most: usize,
-    ) -> Result<Ended, LeadError> {
+    ) -> Result<GroupResult, LeadError> {
         let shard = self.lead.shard();
         let Ok(permit) = Arc::clone(&self.room.threads).try_acquire_owned() else {
-            // All threads run functions: one of them will be free, or its function is given up.
+            // All threads are running functions. Wait until one is free, or its call is abandoned.
             let waiting = Arc::clone(&self.room.threads).acquire_owned();
             return match tokio::time::timeout(WRITE_TIME_MAX, waiting).await {
                 Ok(Ok(permit)) => self.decide_on(turn, group, most, permit).await,
@@ -93,37 +94,38 @@ impl Shared {
         group: &mut Group,
         most: usize,
         permit: OwnedSemaphorePermit,
-    ) -> Result<Ended, LeadError> {
+    ) -> Result<GroupResult, LeadError> {
         let progress = Arc::new(Progress::new());
         let mut deciding = self.spawn(group, most, Arc::clone(&progress), permit)?;
         if let Ok(ended) = timeout(BRIEF, &mut deciding).await {
-            return ended.map_err(RequestError::internal)?.map(Ended::Decided);
+            return ended.map_err(RequestError::internal)?.map(GroupResult::Decided);
         }
         self.with_queues(|queues| queues.give_turn(turn));
         if let Ok(ended) = timeout(GROUP_TIME, &mut deciding).await {
-            return ended.map_err(RequestError::internal)?.map(Ended::Decided);
+            return ended.map_err(RequestError::internal)?.map(GroupResult::Decided);
         }
-        // The calls of other lanes do not wait for it. Some have run, and run again.
+        // The calls of other lanes do not wait for the slow call. Those that have run will run
+        // again.
         let slow = progress.last();
         let Some(lane) = group.calls.get(slow).map(|waiting| waiting.lane) else {
-            return Err(RequestError::internal("no such call").into());
+            return Err(RequestError::internal("the slow call is not in its group").into());
         };
         let places = self.with_queues(|queues| queues.take_back(group, lane));
         loop {
             match timeout(LOOKED_EVERY, &mut deciding).await {
                 Ok(ended) => {
                     let decision = ended.map_err(RequestError::internal)??;
-                    return Ok(Ended::Decided(decision.only(lane, &places)));
+                    return Ok(GroupResult::Decided(decision.only(lane, &places)));
                 }
                 Err(_) if progress.is_stuck() => {
-                    return Ok(Ended::Stuck(places.binary_search(&slow).unwrap_or_default()));
+                    return Ok(GroupResult::Stuck(places.binary_search(&slow).unwrap_or_default()));
                 }
                 Err(_) => {}
             }
         }
     }
 
-    /// Changes what waits, and has it served.
+    /// Modifies the queues, and starts a task to serve them if necessary.
     fn with_queues<T>(self: &Arc<Self>, change: impl FnOnce(&mut Queues) -> T) -> T {
         let mut queues = self.queues.lock();
         let changed = change(&mut queues);
@@ -144,7 +146,7 @@ impl Shared {
         let lanes = group.lanes.iter().map(|lane| (*lane, commits.of(*lane))).collect();
         let (registry, lead) = (Arc::clone(&self.registry), self.lead.clone());
         Ok(tokio::task::spawn_blocking(move || {
-            // Kept until it ends, though nobody may wait for it any more.
+            // The permit is held until the thread finishes, even if the call has been abandoned.
             let _permit = permit;
             let snapshot = rows.snapshot();
             lead.check()?;

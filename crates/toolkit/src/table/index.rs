@@ -1,11 +1,11 @@
-//! Indexes: the keys of a table in the order of something in their values.
+//! Indexes, which sort the keys of a table by something computed from their values.
 //!
 //! ```text
 //! row   the indexed part, as in keys | 00 | the key of the row -> nothing
 //! ```
 //!
-//! A row and its place in the index are written together, so they lie in the same shard. That is also why only a
-//! function that sees a whole shard can read an index.
+//! A row and its index entry are written together, so they are in the same shard. This is also why
+//! only a function that sees a whole shard can read an index.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -20,7 +20,8 @@ use crate::Result;
 use crate::snapshot::Snapshot;
 use crate::transaction::Transaction;
 
-/// The keys of a table in the order of something in their values: see [`Tables::index`](crate::Tables::index).
+/// The keys of a table, sorted by something computed from their values. See
+/// [`Tables::index`](crate::Tables::index).
 pub struct Index<I, K> {
     table: Arc<Declared>,
     types: PhantomData<fn() -> (I, K)>,
@@ -55,7 +56,7 @@ impl<I: Part, K: Key> Index<I, K> {
         Self { table, types: PhantomData }
     }
 
-    /// All keys of the shard with what they are sorted by, the smallest first.
+    /// Returns the indexed value and the key of each indexed row in the shard, in ascending order.
     pub fn scan<'v>(&self, shard: &'v Snapshot<'_>) -> impl Iterator<Item = Result<(I, K)>> + 'v
     where
         I: 'v,
@@ -65,7 +66,7 @@ impl<I: Part, K: Key> Index<I, K> {
         rows.map(|row| row.map(|(Entry(part, key), ())| (part, key)))
     }
 
-    /// The same, beginning with what is not smaller than this.
+    /// Like [`Index::scan`], but starts at the first indexed value that is not less than `least`.
     pub fn scan_from<'v>(
         &self,
         shard: &'v Snapshot<'_>,
@@ -82,9 +83,9 @@ impl<I: Part, K: Key> Index<I, K> {
     }
 }
 
-/// An index, as the table sees it whose rows are in it.
+/// The interface through which a table updates its indexes.
 pub(super) trait Indexing<V>: Send + Sync {
-    /// Takes note of a row that had one value and gets another.
+    /// Updates the index for a row whose value changes from `before` to `after`.
     fn note(
         &self,
         tx: &mut Transaction<'_>,
@@ -94,7 +95,7 @@ pub(super) trait Indexing<V>: Send + Sync {
     );
 }
 
-/// An index by what a function finds in a value.
+/// An index on what a function computes from a value.
 pub(super) struct By<F> {
     pub(super) table: Arc<Declared>,
     pub(super) part: F,
@@ -113,7 +114,7 @@ where
         before: Option<&V>,
         after: Option<(&V, Expiry)>,
     ) {
-        // Before the service is open nothing calls it.
+        // Functions do not run before the service is open.
         let Ok(table) = self.table.table() else { return };
         let place = |value: &V| {
             let mut place = Vec::new();
@@ -128,7 +129,7 @@ where
             tx.write_row(table, &old, table.delete(old.clone().into()));
         }
         if let Some((new, expiry)) = after {
-            // Also where it was: it may expire at another time.
+            // An unchanged entry is rewritten too, because its expiry may have changed.
             let (of, key, value) = (table.to_ref(), new.clone().into(), Bytes::new());
             let put = KvWrite::Put { table: of, key, value, expiry, version: None };
             tx.write_row(table, &new, put);

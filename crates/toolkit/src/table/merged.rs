@@ -1,4 +1,4 @@
-//! Tables of values that merge.
+//! Tables of mergeable values.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -14,8 +14,8 @@ use crate::Result;
 use crate::transaction::Transaction;
 use crate::view::View;
 
-/// A table of values that merge: [`Merged::merge`] adds to a row without reading it, so that calls on a
-/// busy row do not wait for each other's values.
+/// A table of mergeable values. [`Merged::merge`] updates a row without reading it, so calls on a
+/// hot row do not wait for each other's values.
 pub struct Merged<K, M> {
     table: Arc<Declared>,
     monoid: M,
@@ -27,12 +27,14 @@ impl<K: Key, M: Mergeable> Merged<K, M> {
         Self { table, monoid, key: PhantomData }
     }
 
-    /// Merges something into a row. What the monoid refuses, such as a number that is none, fails the call.
+    /// Merges an operand into a row. An operand that the monoid rejects, such as NaN, fails the
+    /// call.
     pub fn merge(&self, tx: &mut Transaction<'_>, key: impl AsKey<K>, operand: M::Operand<'_>) {
         self.merge_all(tx, key, [operand]);
     }
 
-    /// Merges several things into a row: they are merged with each other first, and written as one.
+    /// Merges several operands into a row. They are first merged with each other, and result in one
+    /// write.
     pub fn merge_all<'o>(
         &self,
         tx: &mut Transaction<'_>,
@@ -40,7 +42,7 @@ impl<K: Key, M: Mergeable> Merged<K, M> {
         operands: impl IntoIterator<Item = M::Operand<'o>>,
     ) {
         let key = key.encode();
-        // Before the service is open nothing calls it.
+        // Functions do not run before the service is open.
         let Ok(table) = self.table.table() else { return };
         let mut operands = operands.into_iter().peekable();
         if operands.peek().is_none() {
@@ -50,25 +52,24 @@ impl<K: Key, M: Mergeable> Merged<K, M> {
         for operand in operands {
             if let Err(error) = all.add(&self.monoid.text(operand)) {
                 let (key, name) = (shown(&key), &table.name);
-                return tx
-                    .misuse(format!("what is merged into {key} in {name:?} is refused: {error}"));
+                return tx.misuse(format!("cannot merge into {key} in {name:?}: {error}"));
             }
         }
         tx.write(table, &key, table.merge(key.clone().into(), all.encode().into()));
     }
 
-    /// Removes a row, and with it all that was merged into it.
+    /// Removes a row, including everything that was merged into it.
     pub fn remove(&self, tx: &mut Transaction<'_>, key: impl AsKey<K>) {
         let key = key.encode();
-        // Before the service is open nothing calls it.
+        // Functions do not run before the service is open.
         let Ok(table) = self.table.table() else { return };
         tx.write(table, &key, table.delete(key.clone().into()));
     }
 
-    /// What a row has come to; nothing merged if there is none.
+    /// Returns the merged value of a row, or the monoid's empty value if the row does not exist.
     ///
     /// # Errors
-    /// If the key is of another partition, or the row cannot be read.
+    /// If the key belongs to another partition, or the row cannot be read.
     pub fn get(&self, view: &impl View, key: impl AsKey<K>) -> Result<M::Value> {
         let (mut all, key) = (self.monoid.monoid().accumulator(), key.encode());
         if let Some(state) = view.find(self.table.table()?, &key)? {
@@ -77,11 +78,11 @@ impl<K: Key, M: Mergeable> Merged<K, M> {
         self.value(&all).ok_or_else(|| self.unreadable(&key))
     }
 
-    /// What all rows come to together whose keys begin with any of these: the distinct visitors of a week from
-    /// those of its days.
+    /// Returns the merged value of all rows whose keys start with any of the prefixes in `under`.
+    /// For example, the distinct visitors of a week can be computed from those of its days.
     ///
     /// # Errors
-    /// As [`Merged::get`].
+    /// If a prefix belongs to another partition, or a row cannot be read.
     pub fn total(
         &self,
         view: &impl View,
@@ -97,7 +98,7 @@ impl<K: Key, M: Mergeable> Merged<K, M> {
         self.value(&all).ok_or_else(|| self.unreadable(&[]))
     }
 
-    /// The rows whose keys begin with these components, in order.
+    /// Returns the rows whose keys start with the components in `under`, in key order.
     pub fn scan<'v>(
         &'v self,
         view: &'v impl View,
@@ -120,6 +121,6 @@ impl<K: Key, M: Mergeable> Merged<K, M> {
 
     fn unreadable(&self, key: &[u8]) -> Status {
         let name = &self.table.name;
-        Status::internal(format!("the row {} in {name:?} cannot be read", shown(key)))
+        Status::internal(format!("cannot decode the row {} in {name:?}", shown(key)))
     }
 }

@@ -1,5 +1,5 @@
-//! How values merge. Each type here is one of the cluster's monoids, with its operands and values as Rust
-//! types.
+//! The kinds of mergeable values. Each type is one of the cluster's monoids, with Rust types for
+//! its operands and values.
 
 use breccia_monoid::{LgK, Monoid, Number, NumberType, Presented, RelativeError};
 
@@ -7,22 +7,22 @@ pub use breccia_monoid::{
     Distinct as DistinctValue, MomentsValue, QuantilesValue, Scored, TopLength,
 };
 
-/// How the values of a [`Merged`](crate::Merged) table merge.
+/// A monoid that defines how the values of a [`Merged`](crate::Merged) table are merged.
 pub trait Mergeable: Send + Sync + 'static {
-    /// What is merged into a row.
+    /// The type that is merged into a row.
     type Operand<'o>;
-    /// What a row has come to.
+    /// The merged value of a row.
     type Value;
 
     /// The monoid of the table.
     #[doc(hidden)]
     fn monoid(&self) -> Monoid;
 
-    /// The operand as the monoid reads it.
+    /// Encodes an operand as the text that the monoid parses.
     #[doc(hidden)]
     fn text(&self, operand: Self::Operand<'_>) -> Vec<u8>;
 
-    /// The value that the monoid presents.
+    /// Converts the value that the monoid presents into its Rust type.
     #[doc(hidden)]
     fn value(&self, presented: Presented) -> Option<Self::Value>;
 }
@@ -60,13 +60,13 @@ macro_rules! mergeable {
 }
 
 mergeable!(
-    /// How many.
+    /// A counter.
     Count, u64 => u64,
     |_count| Monoid::Count, |times| times.to_string().into_bytes(),
     Presented::Count(count) => Some(count)
 );
 mergeable!(
-    /// An exact sum of whole numbers.
+    /// An exact sum of integers.
     Sum, i64 => i128,
     |_sum| Monoid::Sum(NumberType::I64), |number| number.to_string().into_bytes(),
     Presented::Sum(Number::Integer(sum)) => Some(sum)
@@ -84,13 +84,13 @@ mergeable!(
     Presented::Quantiles(quantiles) => Some(quantiles)
 );
 mergeable!(
-    /// How many distinct items there are, estimated within 2 %.
+    /// The number of distinct items, estimated within 2 %.
     Distinct, &'o [u8] => DistinctValue,
     |_distinct| Monoid::Distinct(LgK::default()), |item| item.to_vec(),
     Presented::Distinct(distinct) => Some(distinct)
 );
 mergeable!(
-    /// The items of highest score, so many of them.
+    /// The items with the highest scores, up to the given number of items.
     Top(TopLength), (f64, &'o [u8]) => Vec<Scored>,
     |top| Monoid::Top(top.0), |scored| [scored.0.to_string().as_bytes(), b" ", scored.1].concat(),
     Presented::Top(items) => Some(items)

@@ -28,15 +28,15 @@ impl<K: Key, V: Message + Default> Plain<K, V> {
         Self { table, indexes: RwLock::default(), types: PhantomData }
     }
 
-    /// Keeps an index from now on.
+    /// Maintains an index for all later writes.
     pub(super) fn add_index(&self, index: Box<dyn Indexing<V>>) {
         self.indexes.write().push(index);
     }
 
-    /// The value of a key.
+    /// Returns the value of a key, if the row exists.
     ///
     /// # Errors
-    /// If the key is of another partition, or the row cannot be read.
+    /// If the key belongs to another partition, or the row cannot be read.
     pub fn get(&self, view: &impl View, key: impl AsKey<K>) -> Result<Option<V>> {
         let key = key.encode();
         let found = view.find(self.table.table()?, &key)?;
@@ -48,15 +48,15 @@ impl<K: Key, V: Message + Default> Plain<K, V> {
         self.put_until(tx, key.encode(), value, Expiry::Never);
     }
 
-    /// Writes a value that is gone after some time.
+    /// Writes a value that expires after `time`.
     pub fn put_for(&self, tx: &mut Transaction<'_>, key: impl AsKey<K>, value: &V, time: Duration) {
-        // An instant, since replicas apply it later.
+        // The expiry is absolute, because replicas apply the write later.
         let until = Expiry::At(tx.timestamp().saturating_add(time));
         self.put_until(tx, key.encode(), value, until);
     }
 
     fn put_until(&self, tx: &mut Transaction<'_>, key: Vec<u8>, value: &V, expiry: Expiry) {
-        // Before the service is open nothing calls it.
+        // Functions do not run before the service is open.
         let Ok(table) = self.table.table() else { return };
         let indexes = self.indexes.read();
         if !indexes.is_empty() {
@@ -75,7 +75,7 @@ impl<K: Key, V: Message + Default> Plain<K, V> {
     /// Removes a row, and returns its value.
     ///
     /// # Errors
-    /// As [`Plain::get`].
+    /// If the key belongs to another partition, or the row cannot be read.
     pub fn take(&self, tx: &mut Transaction<'_>, key: impl AsKey<K>) -> Result<Option<V>> {
         let key = key.encode();
         let Some(value) = self.find(tx, &key)? else { return Ok(None) };
@@ -92,13 +92,13 @@ impl<K: Key, V: Message + Default> Plain<K, V> {
         found.map(|value| decode(&self.table, key, &value)).transpose()
     }
 
-    /// The rows whose keys begin with these components, in order. `()` is all rows, which only a reduce
-    /// may see.
+    /// Returns the rows whose keys start with the components in `under`, in key order. `()` selects
+    /// all rows, which only a reduce function may do.
     pub fn scan<'v>(&self, view: &'v impl View, under: impl AsPrefix<K>) -> Rows<'v, K, V> {
         Rows::new(view, Arc::clone(&self.table), under.encode_prefix())
     }
 
-    /// The rows of [`Plain::scan`] behind a key: to go on where another call ended.
+    /// Like [`Plain::scan`], but starts after the key `last`, to resume where another call stopped.
     pub fn scan_after<'v>(
         &self,
         view: &'v impl View,

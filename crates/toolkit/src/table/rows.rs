@@ -1,4 +1,4 @@
-//! The rows of a scan, read in pages as they are asked for.
+//! The rows of a scan, which are read in pages on demand.
 
 use std::collections::VecDeque;
 use std::marker::PhantomData;
@@ -12,25 +12,25 @@ use super::{Declared, decode_seen, read_key};
 use crate::Result;
 use crate::view::sealed::{Look, Row};
 
-/// Rows of the first page of a scan: most callers want few.
+/// The number of rows in the first page of a scan. Most callers need only a few.
 const PAGE_ROWS_FIRST: usize = 16;
-/// Rows of a page at most.
+/// The maximum number of rows in a page.
 const PAGE_ROWS_MAX: usize = 1_024;
 
-/// Rows in the order of their keys. Ends after an error.
+/// An iterator over rows in key order. It stops after an error.
 pub struct Rows<'v, K, V> {
     stored: Stored<'v>,
     types: PhantomData<fn() -> (K, V)>,
 }
 
-/// The same as they are stored.
+/// An iterator over encoded rows in key order.
 pub(super) struct Stored<'v> {
     view: &'v dyn Look,
     pub(super) table: Arc<Declared>,
     prefix: Vec<u8>,
     after: Option<Bytes>,
     page: VecDeque<Row>,
-    /// Rows of the next page; 0 after the last.
+    /// The number of rows to request for the next page; 0 after the last page.
     next: usize,
 }
 
@@ -40,9 +40,9 @@ impl<'v> Stored<'v> {
         Self { view, table, prefix, after: None, page, next }
     }
 
-    /// Begins with a key, or what comes next.
+    /// Starts at `key`, or at the next key if there is no such row.
     fn starting_at(self, mut key: Vec<u8>) -> Self {
-        // Without its end a key is none, and comes right before itself.
+        // Without its terminator, a key is not valid and sorts immediately before the full key.
         key.pop();
         let (page, next) = (VecDeque::new(), PAGE_ROWS_FIRST);
         Self { after: Some(key.into()), page, next, ..self }
@@ -84,13 +84,13 @@ impl<'v, K: Key, V: Message + Default> Rows<'v, K, V> {
         Self { stored: Stored::new(view, table, prefix), types: PhantomData }
     }
 
-    /// Begins with a key, or with the next one if there is no such row.
+    /// Starts the scan at `key`, or at the next key if there is no such row.
     #[must_use]
     pub fn starting_at(self, key: impl AsKey<K>) -> Self {
         Self { stored: self.stored.starting_at(key.encode()), ..self }
     }
 
-    /// Begins behind what is no whole key.
+    /// Starts after `key`, which does not have to be a complete key.
     pub(super) fn behind(self, key: Vec<u8>) -> Self {
         let stored = Stored { after: Some(key.into()), ..self.stored };
         Self { stored, ..self }

@@ -1,4 +1,4 @@
-//! How people read the rows of a service's tables: keys as text, and messages as JSON.
+//! The display format of a service's rows: keys as text, and messages as JSON.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use prost_reflect::{
     DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, SerializeOptions,
 };
 
-/// What a table's types tell of its rows.
+/// The format of a table's rows, derived from its key and value types.
 #[derive(Debug, Clone)]
 pub(crate) struct Schema {
     show: fn(&[u8]) -> Option<String>,
@@ -19,7 +19,7 @@ pub(crate) struct Schema {
     message: Option<String>,
 }
 
-/// The same with the description of the message.
+/// A [`Schema`] together with the descriptor of its message.
 pub(crate) struct Described {
     schema: Schema,
     message: Option<MessageDescriptor>,
@@ -30,12 +30,12 @@ impl Schema {
         Self { message: Some(V::full_name()), ..Self::of_keys::<K>() }
     }
 
-    /// Of a table whose values say what they are, or nothing.
+    /// The schema of a table whose values are self-describing or empty.
     pub(super) fn of_keys<K: Key>() -> Self {
         Self { show: K::show_key, parse: K::parse_key, message: None }
     }
 
-    /// Schema the message up among the files of the service, and those that come with protobuf.
+    /// Looks up the message in the service's files and among protobuf's well-known types.
     pub(crate) fn describe(&self, pool: Option<&DescriptorPool>) -> Arc<Described> {
         let found = self.message.as_deref().and_then(|name| {
             let own = pool.and_then(|pool| pool.get_message_by_name(name));
@@ -87,7 +87,8 @@ impl RowFormat for Described {
     fn show_value(&self, value: &[u8]) -> Option<String> {
         let message = DynamicMessage::decode(self.message.clone()?, value).ok()?;
         let mut out = serde_json::Serializer::new(Vec::new());
-        // Numbers are numbers, and names are those of the `.proto` file: so they are columns.
+        // Numbers stay numbers and fields keep their `.proto` names, so that they match the
+        // columns.
         let options = SerializeOptions::new()
             .stringify_64_bit_integers(false)
             .use_proto_field_name(true)

@@ -1,4 +1,4 @@
-//! Tables that keep what a key had before.
+//! Tables that keep the history of each key.
 
 use std::marker::PhantomData;
 use std::ops::RangeInclusive;
@@ -17,19 +17,20 @@ use crate::snapshot::Snapshot;
 use crate::transaction::Transaction;
 use crate::view::View;
 
-/// A table with a value per instant: the newest is the present one. Instants are microseconds since 1970.
+/// A table with one value per key and timestamp. The newest version is the current value.
+/// Timestamps are microseconds since 1970.
 pub struct Versioned<K, V> {
     table: Arc<Declared>,
     allows_future_versions: bool,
     types: PhantomData<fn() -> (K, V)>,
 }
 
-/// What a key had from an instant on.
+/// The value of a key from a given time on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Version<V> {
-    /// The instant, in microseconds since 1970.
+    /// The timestamp of the version, in microseconds since 1970.
     pub at: i64,
-    /// The value; `None` if the row was removed then.
+    /// The value, or `None` if the row was removed at that time.
     pub value: Option<V>,
 }
 
@@ -38,14 +39,16 @@ impl<K: Key, V: Message + Default> Versioned<K, V> {
         Self { table, allows_future_versions: false, types: PhantomData }
     }
 
-    /// Keeps only so many versions of a key. Counts when the table is made.
+    /// Limits the number of versions that are kept per key. Takes effect only when the table is
+    /// created.
     #[must_use]
     pub fn keep(self, versions: u32) -> Self {
         self.table.options.lock().retention.keep_versions = Some(versions);
         self
     }
 
-    /// Keeps a version for so long after a newer one took its place. Counts when the table is made.
+    /// Keeps a version for `time` after a newer one supersedes it. Takes effect only when the table
+    /// is created.
     #[must_use]
     pub fn keep_for(self, time: Duration) -> Self {
         self.table.options.lock().retention.keep_for = Some(time);
@@ -60,20 +63,20 @@ impl<K: Key, V: Message + Default> Versioned<K, V> {
         self
     }
 
-    /// The present value of a key.
+    /// Returns the current value of a key, if the row exists.
     ///
     /// # Errors
-    /// If the key is of another partition, or the row cannot be read.
+    /// If the key belongs to another partition, or the row cannot be read.
     pub fn get(&self, view: &impl View, key: impl AsKey<K>) -> Result<Option<V>> {
         let key = key.encode();
         let found = view.find(self.table.table()?, &key)?;
         found.map(|value| decode_seen(view, &self.table, &key, &value)).transpose()
     }
 
-    /// The value that a key had at an instant.
+    /// Returns the value that a key had at a given time.
     ///
     /// # Errors
-    /// As [`Versioned::get`].
+    /// If the key belongs to another partition, or the row cannot be read.
     pub fn at(&self, view: &Snapshot<'_>, key: impl AsKey<K>, instant: i64) -> Result<Option<V>> {
         let (key, table) = (key.encode(), self.table.table()?);
         view.check_key(table, &key)?;
@@ -82,10 +85,11 @@ impl<K: Key, V: Message + Default> Versioned<K, V> {
         found.map(|row| decode(&self.table, &key, &row.value)).transpose()
     }
 
-    /// What a key had within a time, newest first: at most `most` versions, and fewer if they are long.
+    /// Returns the versions of a key within a time range, newest first. The result has at most
+    /// `most` versions, and fewer if they are large.
     ///
     /// # Errors
-    /// As [`Versioned::get`].
+    /// If the key belongs to another partition, or the row cannot be read.
     pub fn history(
         &self,
         view: &Snapshot<'_>,
@@ -105,11 +109,11 @@ impl<K: Key, V: Message + Default> Versioned<K, V> {
         versions.collect()
     }
 
-    /// Shows a function all that the keys have had which begin with these components: key by key, what is newest
-    /// first.
+    /// Calls `see` for every version of the keys that start with the components in `under`, in key
+    /// order and newest first within each key.
     ///
     /// # Errors
-    /// As [`Versioned::get`].
+    /// If the key belongs to another partition, or the row cannot be read.
     pub fn each_version(
         &self,
         view: &Snapshot<'_>,
@@ -131,32 +135,34 @@ impl<K: Key, V: Message + Default> Versioned<K, V> {
         })
     }
 
-    /// Writes the value that a key has from now on.
+    /// Writes a new current version of a key.
     pub fn put(&self, tx: &mut Transaction<'_>, key: impl AsKey<K>, value: &V) {
         self.write(tx, key.encode(), None, Some(value));
     }
 
-    /// Writes the value that a key had from an instant on. Another value of the same instant is replaced.
+    /// Writes a version with the given timestamp, replacing any version with the same timestamp.
     ///
-    /// An instant more than 366 days in the future fails the call, unless the table
-    /// [allows it](Versioned::allow_future_versions). [`Transaction::check_version`] tells in advance.
+    /// A timestamp more than 366 days in the future fails the call, unless the table [allows
+    /// it](Versioned::allow_future_versions). Use [`Transaction::check_version`] to check a
+    /// timestamp in advance.
     pub fn put_at(&self, tx: &mut Transaction<'_>, key: impl AsKey<K>, instant: i64, value: &V) {
         self.write(tx, key.encode(), Some(instant), Some(value));
     }
 
-    /// Removes a row; what it had before stays.
+    /// Removes a row. Its earlier versions are kept.
     pub fn remove(&self, tx: &mut Transaction<'_>, key: impl AsKey<K>) {
         self.write(tx, key.encode(), None, None);
     }
 
     fn write(&self, tx: &mut Transaction<'_>, key: Vec<u8>, at: Option<i64>, value: Option<&V>) {
-        // Before the service is open nothing calls it.
+        // Functions do not run before the service is open.
         let Ok(table) = self.table.table() else { return };
         let version = match at {
             Some(micros) if micros > VERSION_MICROS_MAX => {
                 let (key, name) = (shown(&key), &table.name);
-                return tx
-                    .misuse(format!("{micros} is too late for a version of {key} in {name:?}"));
+                return tx.misuse(format!(
+                    "the timestamp {micros} is too large for a version of {key} in {name:?}"
+                ));
             }
             Some(micros) => match tx.check_version(micros) {
                 Err(problem) if !self.allows_future_versions => {
@@ -184,7 +190,7 @@ impl<K: Key, V: Message + Default> Versioned<K, V> {
         tx.write(table, &key, write);
     }
 
-    /// The present rows whose keys begin with these components, in order.
+    /// Returns the current rows whose keys start with the components in `under`, in key order.
     pub fn scan<'v>(&self, view: &'v impl View, under: impl AsPrefix<K>) -> Rows<'v, K, V> {
         Rows::new(view, Arc::clone(&self.table), under.encode_prefix())
     }

@@ -51,11 +51,12 @@ async fn a_named_call_counts_once_and_another_one_of_its_name_is_refused() {
 async fn a_function_that_misbehaves_fails_its_call_and_no_other() {
     let member = open(&[]).await;
     let begun = Instant::now();
-    // A lane whose log is not known yet cannot say that a call was not done. That of others is of no account.
+    // A lane whose log is not known yet cannot say that a call was not done. That of others is of
+    // no account.
     assert_eq!(ask::<u64>(&member.calls, "Add", "sleep", None).await.expect("adds"), 1);
     for (how, expected) in [
         ("panic", "the function panicked: it was asked to"),
-        ("stray", r#"the call is about "stray", and touches "elsewhere/free" in "counts""#),
+        ("stray", r#"the call has the key "stray", but accessed "elsewhere/free" in "counts""#),
         ("sleep", "the function ran for more than 10s"),
     ] {
         let asked = Instant::now();

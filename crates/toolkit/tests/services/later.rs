@@ -1,4 +1,4 @@
-//! Calls for later.
+//! Scheduled calls.
 
 use std::time::{Duration, Instant};
 
@@ -11,8 +11,8 @@ use crate::support::{ask, cluster, open, shut_down};
 async fn a_call_for_later_that_nobody_can_make_fails_the_one_that_wants_it() {
     let member = open(&[]).await;
     for (method, expected) in [
-        ("Get", "it wants to call test.Counters/Get later: only methods that write"),
-        ("Vanish", "it wants to call test.Counters/Vanish later: there is no such method"),
+        ("Get", "cannot schedule a call to test.Counters/Get: only write methods"),
+        ("Vanish", "cannot schedule a call to test.Counters/Vanish: there is no such method"),
     ] {
         let failed = ask::<u64>(&member.calls, "RefuseLater", method, None).await;
         let failed = failed.expect_err("it cannot be made").to_string();
