@@ -1,15 +1,17 @@
-//! Writes the client of a service: a function per method, whose calls go straight to the leader of their key.
+//! Generates the client of a service, with one function per method. Calls go directly to the leader
+//! of their key.
 
 use crate::generate::{documented, partition};
 use crate::methods::{Method, Runs, Service};
 
-/// The code of a client, which follows that of its messages. `module` is the client's crate.
+/// Generates the code of a client, which is appended to the messages. `module` is the path of the
+/// client crate.
 pub(crate) fn client(Service { name, full_name, methods, .. }: &Service, module: &str) -> String {
     let functions: String = methods.iter().map(|it| function(full_name, it, module)).collect();
     format!(
         r#"
-/// Calls `{full_name}` from any program. Each call goes straight to the leader of its key, and is sent again
-/// while that does no harm.
+/// A client for `{full_name}`. It sends each call directly to the leader of its key, and retries
+/// requests that are safe to retry.
 #[derive(Debug, Clone)]
 pub struct {name}Client(pub {module}::Client);
 
@@ -46,7 +48,7 @@ fn function(service: &str, method: &Method, module: &str) -> String {
              I::IntoIter: Send,\n    {{\n        {made}, None, requests)\n    }}\n"
         );
     }
-    // A request that is divided has keys of several leaders.
+    // A split request has keys with different leaders.
     let slot = match key.filter(|key| key.repeated.is_none()) {
         Some(key) => {
             let partition = partition(key, &of);

@@ -1,14 +1,15 @@
-//! Writes the code of a service: a trait with its functions, and a server of a line per method.
+//! Generates the code of a service: a trait with its functions, and a server with one line per
+//! method.
 
 use std::fmt::Write;
 
 use crate::keys::{Key, KeyPart, Presence};
 use crate::methods::{Method, Runs, Service};
 
-/// Where services find their types.
+/// The crate from which generated services take their types.
 const SERVICE: &str = "::breccia";
 
-/// The code of a service, which follows that of its messages.
+/// Generates the code of a service, which is appended to the messages.
 pub(crate) fn service(service: &Service, descriptors: &str) -> String {
     let Service { name, full_name, comment, methods } = service;
     let mut code = String::new();
@@ -17,7 +18,7 @@ pub(crate) fn service(service: &Service, descriptors: &str) -> String {
     let (later, calls) = (later(service), calls(service));
     let memory = match methods.iter().any(|method| matches!(method.runs, Runs::Route(..))) {
         true => {
-            "    /// What a shard keeps in memory while one node leads it.\n    \
+            "    /// The in-memory state of a shard, which lasts while the same node leads it.\n    \
              type Memory: Default + Send + Sync + 'static;\n"
         }
         false => "",
@@ -26,18 +27,18 @@ pub(crate) fn service(service: &Service, descriptors: &str) -> String {
         true => format!("The functions of `{full_name}`."),
         false => comment.clone(),
     };
-    // Writing to text does not fail.
+    // Writing to a `String` cannot fail.
     let _ = write!(
         code,
         r#"
 {comment}pub trait {name}: Send + Sync + 'static {{
 {memory}{functions}}}
 
-/// Runs the functions of `{full_name}` at their data.
+/// Runs the functions of `{full_name}` on the nodes that store their rows.
 pub struct {name}Server;
 
 impl {name}Server {{
-    /// The service. `open` runs on each node when it starts, and declares the tables.
+    /// Creates the service. `open` runs on each node at startup, and declares the tables.
     #[allow(clippy::new_ret_no_self)]
     pub fn new<S: {name}>(
         open: impl Fn(&mut ::breccia::Tables) -> S + Send + Sync + 'static,
@@ -52,7 +53,7 @@ impl {name}Server {{
     code
 }
 
-/// What calls the methods that write later.
+/// Generates the trait for scheduling calls to the write methods.
 fn later(Service { name, full_name, methods, .. }: &Service) -> String {
     let writes: Vec<_> =
         methods.iter().filter(|method| matches!(method.runs, Runs::Write(_))).collect();
@@ -60,7 +61,10 @@ fn later(Service { name, full_name, methods, .. }: &Service) -> String {
         return String::new();
     }
     let declared = writes.iter().map(|Method { name, proto_name, request, .. }| {
-        format!("    /// Calls `{proto_name}`.\n    fn {name}(self, request: {request});\n")
+        format!(
+            "    /// Schedules a call to `{proto_name}`.\n    \
+             fn {name}(self, request: {request});\n"
+        )
     });
     let made = writes.iter().map(|Method { name, proto_name, request, .. }| {
         format!(
@@ -71,7 +75,7 @@ fn later(Service { name, full_name, methods, .. }: &Service) -> String {
     let (declared, made) = (declared.collect::<String>(), made.collect::<String>());
     format!(
         r#"
-/// Calls of `{full_name}` for later: `tx.after(time)` and `tx.at(instant)` have these methods.
+/// Scheduled calls to `{full_name}`, available on `tx.after(time)` and `tx.at(instant)`.
 #[allow(dead_code)]
 pub trait {name}Later {{
 {declared}}}
@@ -82,7 +86,7 @@ impl {name}Later for ::breccia::Later<'_, '_> {{
     )
 }
 
-/// What calls the methods from functions that run where they are asked, if there are some.
+/// Generates the trait through which `here` methods call other methods, if the service has any.
 fn calls(Service { name, full_name, methods, .. }: &Service) -> String {
     if !methods.iter().any(|method| matches!(method.runs, Runs::Here)) {
         return String::new();
@@ -103,7 +107,7 @@ fn calls(Service { name, full_name, methods, .. }: &Service) -> String {
     let (declared, made): (String, String) = functions.unzip();
     format!(
         r#"
-/// Calls of `{full_name}` by functions that run on the node that was asked.
+/// Calls to `{full_name}` from `here` methods, available on `Cluster`.
 #[allow(dead_code)]
 pub trait {name}Calls {{
 {declared}}}
@@ -114,7 +118,7 @@ impl {name}Calls for ::breccia::Cluster {{
     )
 }
 
-/// A comment as documentation.
+/// Formats a comment as a doc comment.
 pub(crate) fn documented(comment: &str, indent: &str) -> String {
     comment.lines().map(|line| format!("{indent}/// {}\n", line.trim())).collect()
 }
@@ -195,7 +199,7 @@ fn line(method: &Method) -> String {
     line
 }
 
-/// The partition key that a request gives, by the type in `module`.
+/// Generates the expression for a request's partition key, using the `Partition` type in `module`.
 pub(crate) fn partition(Key { parts, buckets, .. }: &Key, module: &str) -> String {
     let types: Vec<_> = parts.iter().map(|part| part.key_type).collect();
     let names: Vec<_> = parts.iter().map(|part| part.path.as_str()).collect();

@@ -1,4 +1,4 @@
-//! Makes a service of a `.proto` file. In `build.rs`:
+//! Generates a service from a `.proto` file. In `build.rs`:
 //!
 //! ```no_run
 //! fn main() -> Result<(), breccia_build::Error> {
@@ -6,7 +6,8 @@
 //! }
 //! ```
 //!
-//! The methods say where they run, by options of `breccia/options.proto`, which any file can import:
+//! Each method declares where it runs with an option from `breccia/options.proto`, which any file
+//! can import:
 //!
 //! ```proto
 //! import "breccia/options.proto";
@@ -18,8 +19,8 @@
 //! }
 //! ```
 //!
-//! For each package there is a file with its messages, for each service a trait with its functions, a server
-//! that runs them on a cluster, and a client.
+//! The output is one file per package. It contains the package's messages and, for each service, a
+//! trait with its functions, a server that runs them on a cluster, and a client.
 
 mod client;
 mod generate;
@@ -32,11 +33,11 @@ use std::path::{Path, PathBuf};
 
 use prost_reflect::DescriptorPool;
 
-/// The options as a file that others import.
+/// The contents of `breccia/options.proto`, which `.proto` files import.
 pub const OPTIONS: &str = include_str!("../proto/breccia/options.proto");
 const OPTIONS_NAME: &str = "breccia/options.proto";
 
-/// Why no service was made. It names file, line and remedy.
+/// An error from code generation. Its message gives the file, the line and the fix.
 pub struct Error(String);
 
 impl fmt::Display for Error {
@@ -45,7 +46,7 @@ impl fmt::Display for Error {
     }
 }
 
-/// What `main` prints of an error.
+/// Prints the plain message, because `main` reports errors with `Debug`.
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
@@ -60,8 +61,9 @@ impl Error {
     }
 }
 
-/// Makes the services of a `.proto` file, in a build script. What it imports lies in the same folder, or comes
-/// with this crate or with protobuf.
+/// Generates the services of a `.proto` file. Call this from a build script.
+///
+/// Imported files must be in the same directory, unless they come with this crate or with protobuf.
 ///
 /// # Errors
 /// [`Error`]
@@ -70,9 +72,11 @@ pub fn compile(file: impl AsRef<Path>) -> Result<(), Error> {
     compile_all(&[file], file.parent().unwrap_or(file))
 }
 
-/// The same for several files, with the folder from which imports are named:
-/// `compile_all(&["proto/shop/v1/stock.proto"], "proto")`. Files of one package belong into one call, as each
-/// call writes its packages anew.
+/// Generates the services of several `.proto` files.
+///
+/// `imports` is the directory that import paths are relative to, as in
+/// `compile_all(&["proto/shop/v1/stock.proto"], "proto")`. Pass all files of a package in one call,
+/// because each call overwrites the code of its packages.
 ///
 /// # Errors
 /// [`Error`]
@@ -80,8 +84,8 @@ pub fn compile_all(files: &[impl AsRef<Path>], imports: impl AsRef<Path>) -> Res
     compile_for(Program::Service, files, imports.as_ref())
 }
 
-/// Makes only the messages and the clients, for a program that calls the services of another one and depends on
-/// the crate `breccia-client` alone.
+/// Generates only the messages and the clients, for a program that calls another program's services
+/// and depends only on the crate `breccia-client`.
 ///
 /// # Errors
 /// [`Error`]
@@ -89,12 +93,12 @@ pub fn compile_clients(files: &[impl AsRef<Path>], imports: impl AsRef<Path>) ->
     compile_for(Program::Client, files, imports.as_ref())
 }
 
-/// What the code is for.
+/// The kind of program that the code is generated for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Program {
-    /// A program that has the services.
+    /// A program that implements the services.
     Service,
-    /// One that calls them.
+    /// A program that only calls the services.
     Client,
 }
 
@@ -102,7 +106,8 @@ fn compile_for(program: Program, files: &[impl AsRef<Path>], imports: &Path) -> 
     let imports = if imports.as_os_str().is_empty() { Path::new(".") } else { imports };
     println!("cargo:rerun-if-changed={}", imports.display());
     let out = std::env::var_os("OUT_DIR").map(PathBuf::from);
-    let out = out.ok_or_else(|| Error("call it from build.rs: OUT_DIR is not set".to_owned()))?;
+    let out = out
+        .ok_or_else(|| Error("OUT_DIR is not set: call breccia-build from build.rs".to_owned()))?;
     compile_into(program, files, imports, &out)
 }
 
@@ -124,7 +129,7 @@ fn compile_into(
     let is_imported = |name: &str| compiler.files().any(|f| f.name() == name && f.is_import());
     let encoded = compiler.encode_file_descriptor_set();
     let pool = DescriptorPool::decode(encoded.as_slice())
-        .map_err(|error| Error::of("its descriptors cannot be read", error))?;
+        .map_err(|error| Error::of("cannot read the compiled descriptors", error))?;
 
     let mut packages: BTreeMap<String, Vec<_>> = BTreeMap::new();
     for service in pool.services().filter(|service| !is_imported(service.parent_file().name())) {
@@ -133,9 +138,9 @@ fn compile_into(
     }
     packages.keys().try_for_each(|package| methods::check_fields(&pool, package))?;
     let mut files = compiler.file_descriptor_set();
-    // Nothing is made of the options themselves.
+    // No code is generated for the options themselves.
     files.file.retain(|file| file.name() != OPTIONS_NAME);
-    // Tables tell by the names of their messages how their rows are read.
+    // Tables use the names of their messages to decode rows for display.
     let mut messages = tonic_prost_build::Config::new();
     messages.enable_type_names();
     tonic_prost_build::configure()
@@ -143,7 +148,7 @@ fn compile_into(
         .build_server(false)
         .out_dir(out)
         .compile_fds_with_config(files, messages)
-        .map_err(|error| Error::of("the messages cannot be made", error))?;
+        .map_err(|error| Error::of("cannot generate the messages", error))?;
     for (package, services) in packages {
         let descriptors = format!("{package}.bin");
         write(&out.join(&descriptors), &encoded)?;
@@ -165,18 +170,18 @@ fn compile_into(
     Ok(())
 }
 
-/// Refuses what the compiler, or a server that describes itself, would only stumble over.
+/// Rejects files that would cause obscure errors in the compiler or in server reflection.
 fn check(file: &Path, imports: &Path) -> Result<(), Error> {
     let name = file.display().to_string();
     let text = std::fs::read(file).map_err(|error| Error::of(&name, error))?;
     if text.starts_with(&[0xef, 0xbb, 0xbf]) {
         return Err(Error::of(
             &name,
-            "it begins with a byte order mark: save it as UTF-8 without one",
+            "the file starts with a byte order mark: save it as UTF-8 without one",
         ));
     }
     if file.strip_prefix(imports).is_ok_and(|within| within == Path::new("health.proto")) {
-        return Err(Error::of(&name, "gRPC's own health service has this file name: use another"));
+        return Err(Error::of(&name, "gRPC's health service uses this file name: rename the file"));
     }
     Ok(())
 }

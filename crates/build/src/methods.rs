@@ -1,4 +1,4 @@
-//! Reads where each method runs, and checks that it can.
+//! Reads and validates the options that determine where each method runs.
 
 use heck::{ToSnakeCase, ToUpperCamelCase};
 use prost_reflect::{
@@ -8,29 +8,29 @@ use prost_reflect::{
 use crate::Error;
 use crate::keys::Key;
 
-/// A service as it is to be made.
+/// A service to generate.
 pub(crate) struct Service {
-    /// Its name as a type.
+    /// The name of the Rust trait.
     pub(crate) name: String,
-    /// Its full name in the `.proto` file.
+    /// The full name in the `.proto` file.
     pub(crate) full_name: String,
     pub(crate) comment: String,
     pub(crate) methods: Vec<Method>,
 }
 
-/// A method as it is to be made.
+/// A method to generate.
 pub(crate) struct Method {
-    /// Its name as a function.
+    /// The name of the Rust function.
     pub(crate) name: String,
-    /// Its name in the `.proto` file.
+    /// The name in the `.proto` file.
     pub(crate) proto_name: String,
     pub(crate) comment: String,
     pub(crate) request: String,
     pub(crate) reply: String,
     pub(crate) runs: Runs,
-    /// Whether its requests come as a stream.
+    /// Whether the method accepts a stream of requests.
     pub(crate) takes_stream: bool,
-    /// Whether its replies are a stream.
+    /// Whether the method returns a stream of responses.
     pub(crate) gives_stream: bool,
 }
 
@@ -38,14 +38,14 @@ pub(crate) struct Method {
 pub(crate) enum Runs {
     Write(Key),
     Read(Key),
-    /// The type of its partial results.
+    /// A reduce method, with the type of its partial results.
     Reduce(String),
-    /// Its key, and whether it can be answered twice.
+    /// A route method, with its key and whether it is safe to retry.
     Route(Key, bool),
     Here,
 }
 
-const REMEDY: &str = "say where it runs: option (breccia.write).key = \"FIELD\", \
+const REMEDY: &str = "specify where the method runs: option (breccia.write).key = \"FIELD\", \
      option (breccia.read).key = \"FIELD\", option (breccia.reduce) = {}, \
      option (breccia.route).key = \"FIELD\" or option (breccia.here) = {}";
 
@@ -56,7 +56,7 @@ pub(crate) const WELL_KNOWN: &str = "google.protobuf";
 pub(crate) fn of(service: &ServiceDescriptor) -> Result<Service, Error> {
     let file = service.parent_file();
     if file.package_name().is_empty() {
-        let reason = "it has no package: write one, such as `package shop.v1;`";
+        let reason = "the file has no package: declare one, such as `package shop.v1;`";
         return Err(Error::of(file.name(), reason));
     }
     let methods = service.methods().map(|method| method_of(&method)).collect::<Result<_, _>>()?;
@@ -68,7 +68,8 @@ pub(crate) fn of(service: &ServiceDescriptor) -> Result<Service, Error> {
     })
 }
 
-/// Refuses messages with fields of other packages, as the code of each package stands alone.
+/// Rejects messages that have fields from other packages, because the code of each package is
+/// self-contained.
 pub(crate) fn check_fields(pool: &DescriptorPool, package: &str) -> Result<(), Error> {
     for message in pool.all_messages().filter(|message| message.package_name() == package) {
         for field in message.fields() {
@@ -80,7 +81,8 @@ pub(crate) fn check_fields(pool: &DescriptorPool, package: &str) -> Result<(), E
             if of != package && of != WELL_KNOWN {
                 let file = message.parent_file();
                 let reason = format!(
-                    "{}.{} is a {name}: what a service uses lies in its own package, {package}",
+                    "{}.{} has the type {name}: a service can use only types from its own package, \
+                     {package}",
                     message.name(),
                     field.name()
                 );
@@ -91,7 +93,7 @@ pub(crate) fn check_fields(pool: &DescriptorPool, package: &str) -> Result<(), E
     Ok(())
 }
 
-/// The module that is made of a part of a package's name.
+/// The name of the Rust module for one component of a package name.
 pub(crate) fn module_name(part: &str) -> String {
     identifier(&part.to_snake_case())
 }
@@ -104,12 +106,12 @@ fn method_of(method: &MethodDescriptor) -> Result<Method, Error> {
         Runs::Read(Key { repeated: None, .. }) if !takes_stream => {}
         Runs::Read(_) if !takes_stream && !gives_stream => {}
         Runs::Route(Key { repeated: Some(_), .. }, _) => {
-            return Err(at(method, "only writes and reads are divided by a repeated field"));
+            return Err(at(method, "only write and read methods can be split by a repeated field"));
         }
         Runs::Reduce(_) | Runs::Route(..) | Runs::Here if !takes_stream && !gives_stream => {}
         _ => {
-            let reason = "only the requests of a write can be a stream, and the replies of a read \
-                          of one key";
+            let reason = "only a write method can accept a stream, and only a read method with a \
+                          single key can return one";
             return Err(at(method, reason));
         }
     }
@@ -126,7 +128,7 @@ fn method_of(method: &MethodDescriptor) -> Result<Method, Error> {
     })
 }
 
-/// The option of a method, and the text of its one field.
+/// Reads the option that determines where a method runs.
 fn runs(method: &MethodDescriptor) -> Result<Runs, Error> {
     let options = method.options();
     let mut found = Vec::new();
@@ -156,7 +158,9 @@ fn runs(method: &MethodDescriptor) -> Result<Runs, Error> {
     }
     match (found.pop(), found.is_empty()) {
         (Some(runs), true) => Ok(runs),
-        (Some(_), false) => Err(at(method, "it has several options of where it runs: keep one")),
+        (Some(_), false) => {
+            Err(at(method, "several options specify where the method runs: keep only one"))
+        }
         (None, _) => Err(at(method, REMEDY)),
     }
 }
@@ -193,7 +197,8 @@ fn type_of(method: &MethodDescriptor, message: &MessageDescriptor) -> Result<Str
     }
     if message.package_name() != package {
         let name = message.full_name();
-        let reason = format!("{name} is of another package: write a message of {package} for it");
+        let reason =
+            format!("{name} is from another package: define a message in {package} instead");
         return Err(at(method, &reason));
     }
     let mut path = vec![message.name().to_upper_camel_case()];
@@ -205,7 +210,7 @@ fn type_of(method: &MethodDescriptor, message: &MessageDescriptor) -> Result<Str
     Ok(path.join("::"))
 }
 
-/// An error with the place of the method.
+/// Creates an error that gives the file, the line and the name of the method.
 pub(crate) fn at(method: &MethodDescriptor, reason: &str) -> Error {
     let file = method.parent_service().parent_file();
     let proto = file.file_descriptor_proto();
@@ -215,14 +220,14 @@ pub(crate) fn at(method: &MethodDescriptor, reason: &str) -> Error {
     Error(format!("{}:{line}: {}: {reason}", file.name(), method.name()))
 }
 
-/// The comment before something.
+/// The leading comment of the item at `path`.
 fn comment(file: &prost_reflect::prost_types::FileDescriptorProto, path: &[i32]) -> String {
     let mut info = file.source_code_info.iter().flat_map(|info| &info.location);
     let found = info.find(|location| location.path == path);
     found.map_or_else(String::new, |location| location.leading_comments().trim().to_owned())
 }
 
-/// A name that is no keyword.
+/// Escapes a name that is a Rust keyword.
 pub(crate) fn identifier(name: &str) -> String {
     match name {
         "self" | "super" | "crate" | "extern" => format!("{name}_"),

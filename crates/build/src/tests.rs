@@ -73,20 +73,27 @@ fn a_mistake_is_told_with_file_line_and_remedy() {
     };
     let key = |key: &str| method(&format!("option (breccia.read).key = \"{key}\";"));
     for (service, expected) in [
-        (method(""), "stock.proto:5: Get: say where it runs: option (breccia.write).key"),
-        (key(""), "it has no key: name a field of Reservation, which has article, pieces"),
-        (key("shelf"), "Reservation has no field \"shelf\", which its key names; it has article"),
-        (key("order"), "the key \"order\" is a message: name a field of it"),
+        (
+            method(""),
+            "stock.proto:5: Get: specify where the method runs: option (breccia.write).key",
+        ),
+        (
+            key(""),
+            "the method has no key: name a field of Reservation (available fields: article, pieces",
+        ),
+        (key("shelf"), "Reservation has no field \"shelf\" for the key (available fields: article"),
+        (key("order"), "the key \"order\" is a message: name one of its fields"),
         (key("order.shelf"), "Order has no field \"shelf\""),
-        (key("article.x"), "the key \"article.x\" goes on behind a field that is no message"),
+        (key("article.x"), "the key \"article.x\" goes through a field that is not a message"),
         (
             key("order.notes"),
-            "goes through \"notes\", of which there are many: only a repeated field",
+            "goes through \"notes\", which is a map or a nested repeated field: only a repeated \
+             field",
         ),
-        (key("price"), "\"price\" cannot be a key: use text, bytes or a whole number"),
+        (key("price"), "\"price\" cannot be a key: use a string, bytes or an integer"),
         (
             method("option (breccia.read).key = \"article\"; option (breccia.reduce) = {};"),
-            "it has several options of where it runs: keep one",
+            "several options specify where the method runs: keep only one",
         ),
         (
             method("option (breccia.reduce).partial = \"Sketch\";"),
@@ -102,7 +109,10 @@ fn a_mistake_is_told_with_file_line_and_remedy() {
         "rpc Get(Reservation) returns (stream Level) { option (breccia.write).key = \"article\"; }",
     ] {
         let error = compiled(&format!("service Stock {{ {streaming} }}")).expect_err("a stream");
-        assert!(error.contains("only the requests of a write can be a stream, and the"), "{error}");
+        assert!(
+            error.contains("only a write method can accept a stream, and only a read"),
+            "{error}"
+        );
     }
     let broken =
         compiled("service Stock { rpc Get(Nothing) returns (Level); }").expect_err("broken");
@@ -122,9 +132,9 @@ message Level { uint64 free = 1; }";
         assert!(code.expect("compiles").contains("pub trait Stock"), "{package}");
     }
     let no_package = compiled_as("", &text("")).expect_err("no package");
-    assert!(no_package.contains("it has no package: write one"), "{no_package}");
+    assert!(no_package.contains("the file has no package: declare one"), "{no_package}");
     let marked = compiled_as("a", &format!("\u{feff}{}", text("package a;"))).expect_err("a mark");
-    assert!(marked.contains("it begins with a byte order mark"), "{marked}");
+    assert!(marked.contains("the file starts with a byte order mark"), "{marked}");
 
     let well_known = compiled(
         "import \"google/protobuf/empty.proto\";
@@ -176,6 +186,7 @@ fn files_of_one_package_and_folder_make_one_module_and_other_packages_are_refuse
     let mixed = write("mixed.proto", &format!("{text}{}", service("Mixed")));
     let refused =
         compile_into(Program::Service, &[mixed], folder.path(), &out).expect_err("two packages");
-    let expected = "shop/v1/mixed.proto: Level.price is a money.Price: what a service uses lies in its own package";
+    let expected = "shop/v1/mixed.proto: Level.price has the type money.Price: a service can use \
+                    only types from its own package";
     assert!(refused.to_string().contains(expected), "{refused}");
 }
