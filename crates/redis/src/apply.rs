@@ -1,7 +1,7 @@
-//! What write commands do to rows: the same on every replica.
+//! The effects of write commands on rows, which are the same on every replica.
 //!
-//! Each reads and writes the rows that it names, and replies what Redis 7.0 would, also to the last bit
-//! of a sum of floats and the last byte of a sketch.
+//! Each command reads and writes the rows that it names. Its reply matches Redis 7.0, down to the
+//! last bit of a floating-point sum and the last byte of a sketch.
 
 use breccia_store::{StoreError, Transaction};
 use breccia_types::strings::{StringRefusal, StringReply, StringWrite};
@@ -9,22 +9,22 @@ use breccia_types::strings::{StringRefusal, StringReply, StringWrite};
 use crate::bits::{self, combine, field};
 use crate::hyperloglog;
 use crate::keys::{self, expire, rename};
-use crate::rows::{ApplyResult, Rows, Stop};
+use crate::rows::{ApplyError, ApplyResult, Rows};
 use crate::strings::{edit, get, increment, set};
 use crate::table::{self, Operands};
 
-/// Applies one command. A refused one has written nothing.
+/// Applies one command. A rejected command writes nothing.
 ///
 /// # Errors
-/// What reading the shard reports.
+/// Any error from reading the shard.
 pub fn apply(
     transaction: &mut Transaction<'_>,
     command: &StringWrite,
 ) -> Result<StringReply, StoreError> {
     match run(&mut Rows::new(transaction), command) {
         Ok(reply) => Ok(reply),
-        Err(Stop::Refused(refusal)) => Ok(StringReply::Refused(refusal)),
-        Err(Stop::Store(error)) => Err(error),
+        Err(ApplyError::Refused(refusal)) => Ok(StringReply::Refused(refusal)),
+        Err(ApplyError::Store(error)) => Err(error),
     }
 }
 
@@ -32,7 +32,7 @@ fn run(rows: &mut Rows<'_, '_>, command: &StringWrite) -> ApplyResult {
     match command {
         StringWrite::Set { key, value, condition, expiry, return_previous } => {
             let (condition, expiry, return_previous) = (*condition, *expiry, *return_previous);
-            set::apply(rows, key, value, &set::Mode { condition, expiry, return_previous })
+            set::apply(rows, key, value, &set::SetMode { condition, expiry, return_previous })
         }
         StringWrite::SetMany { pairs, only_if_none_exists } => {
             set::apply_many(rows, pairs, *only_if_none_exists)
@@ -71,7 +71,7 @@ fn run(rows: &mut Rows<'_, '_>, command: &StringWrite) -> ApplyResult {
         StringWrite::BitFields { key, steps } => field::apply(rows, key, steps),
         StringWrite::Run { command, keys, others } => match table::applied(command) {
             Some((_, apply)) => apply(rows, &Operands { keys, others }),
-            // Such a command is not decoded.
+            // Unreachable in practice, because decoding rejects unknown commands.
             None => Err(StringRefusal::Syntax.into()),
         },
     }

@@ -1,13 +1,13 @@
-//! A command as it lies in the bytes that were received.
+//! The arguments of a command, as views into the received bytes.
 
 use bytes::Bytes;
 
-/// Where an argument lies: from the first byte up to, not including, the second.
+/// The position of an argument, as a half-open range of bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Place {
-    /// Its first byte.
+pub(crate) struct ArgumentRange {
+    /// The offset of the first byte.
     pub(crate) start: usize,
-    /// The byte behind its last.
+    /// The offset after the last byte.
     pub(crate) end: usize,
 }
 
@@ -16,16 +16,16 @@ pub(crate) struct Place {
 #[derive(Clone, Copy)]
 pub(crate) struct Arguments<'a> {
     chunk: &'a Bytes,
-    places: &'a [Place],
+    places: &'a [ArgumentRange],
 }
 
 impl<'a> Arguments<'a> {
     /// The arguments at these places of a chunk.
-    pub(crate) const fn new(chunk: &'a Bytes, places: &'a [Place]) -> Self {
+    pub(crate) const fn new(chunk: &'a Bytes, places: &'a [ArgumentRange]) -> Self {
         Self { chunk, places }
     }
 
-    /// How many there are, the name included.
+    /// The number of arguments, including the command name.
     pub(crate) const fn len(&self) -> usize {
         self.places.len()
     }
@@ -38,7 +38,7 @@ impl<'a> Arguments<'a> {
         }
     }
 
-    /// The argument at a position, to be kept; empty beyond the last.
+    /// The argument at a position, as an owned slice; empty beyond the last.
     pub(crate) fn bytes(&self, at: usize) -> Bytes {
         match self.places.get(at) {
             Some(place) if place.start < place.end && place.end <= self.chunk.len() => {
@@ -54,7 +54,7 @@ impl<'a> Arguments<'a> {
         (first..self.len()).map(move |at| all.get(at))
     }
 
-    /// The arguments from a position on, to be kept.
+    /// The arguments from a position on, as owned slices.
     pub(crate) fn bytes_from(&self, first: usize) -> impl Iterator<Item = Bytes> + use<'a> {
         let all = *self;
         (first..self.len()).map(move |at| all.bytes(at))
@@ -70,7 +70,7 @@ impl<'a> Arguments<'a> {
 #[cfg(test)]
 pub(crate) struct Words {
     chunk: Bytes,
-    places: Vec<Place>,
+    places: Vec<ArgumentRange>,
 }
 
 #[cfg(test)]
@@ -82,7 +82,7 @@ impl Words {
         for word in words {
             let start = chunk.len();
             chunk.extend_from_slice(word.as_ref());
-            places.push(Place { start, end: chunk.len() });
+            places.push(ArgumentRange { start, end: chunk.len() });
         }
         Self { chunk: chunk.into(), places }
     }

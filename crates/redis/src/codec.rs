@@ -1,8 +1,8 @@
 //! The byte format of the string service's commands and replies in the log.
 //!
-//! A command is a version byte, then an operation byte and its fields in the order of the
-//! vocabulary; a reply has the same shape. Numbers of operations, replies and refusals are
-//! never used again for something else. Keys and values are decoded as slices of the entry.
+//! A command is a version byte, an operation byte, and the operation's fields in the order in which
+//! `StringWrite` declares them. A reply has the same shape. The numbers of operations, replies and
+//! rejections are never reused. Keys and values are decoded as slices of the entry.
 
 mod bits;
 mod reply;
@@ -19,11 +19,11 @@ use crate::table::flags::DENY_OOM;
 pub use reply::{decode_reply, encode_reply};
 
 const VERSION: u8 = 1;
-/// What a command's or a reply's numbers and flags take, about, in bytes.
+/// The approximate size of the numbers and flags in a command or a reply, in bytes.
 const FIELDS_BYTES: usize = 32;
-/// What a length takes, mostly, in bytes.
+/// The typical size of an encoded length, in bytes.
 const LENGTH_BYTES: usize = 2;
-/// The fewest bytes that an item of a list takes: an empty key; a pair of them.
+/// The minimum size of a list item, in bytes: an empty key, or a pair of them.
 const KEY_BYTES_MIN: usize = 1;
 const PAIR_BYTES_MIN: usize = 2;
 
@@ -60,7 +60,7 @@ pub fn encode_write(command: &StringWrite) -> Bytes {
     out.into()
 }
 
-/// The level that a shard must have before a command enters its log.
+/// The feature level that a shard must have before a command can enter its log.
 #[must_use]
 pub fn level_of(command: &Bytes) -> Level {
     match command.get(1) {
@@ -75,7 +75,7 @@ pub fn level_of(command: &Bytes) -> Level {
     }
 }
 
-/// Whether a command may be carried out on a full disk.
+/// Whether a command may be executed on a full disk.
 #[must_use]
 pub fn frees_space(command: &Bytes) -> bool {
     match decode_write(command.clone()) {
@@ -90,7 +90,7 @@ pub fn frees_space(command: &Bytes) -> bool {
 /// Decodes a command.
 ///
 /// # Errors
-/// [`DecodeError`]; the bytes are no command of a version that this build reads.
+/// [`DecodeError`] if the bytes are not a command in a version that this build can read.
 pub fn decode_write(bytes: Bytes) -> Result<StringWrite, DecodeError> {
     let mut from = Reader::versioned(bytes, VERSION)?;
     let command = match from.take_u8()? {
@@ -101,7 +101,7 @@ pub fn decode_write(bytes: Bytes) -> Result<StringWrite, DecodeError> {
     Ok(command)
 }
 
-/// Bytes of keys and values, the lengths of those in lists included.
+/// The size of a command's keys and values in bytes, including the lengths of list items.
 fn bytes_of(command: &StringWrite) -> usize {
     let others = match command {
         StringWrite::Set { value, .. }
@@ -151,7 +151,7 @@ const fn operation_of(command: &StringWrite) -> u8 {
     }
 }
 
-/// The key that is the first field, of the commands that have such a field.
+/// The key in a command's first field, if the command has such a field.
 const fn first_key(command: &StringWrite) -> Option<&Bytes> {
     match command {
         StringWrite::Set { key, .. }
@@ -239,7 +239,7 @@ fn put_fields(to: &mut Writer<'_>, command: &StringWrite) {
     }
 }
 
-/// The commands about values.
+/// Decodes the commands on values.
 fn take_value_command(from: &mut Reader, operation: u8) -> Result<StringWrite, DecodeError> {
     Ok(match operation {
         SET => StringWrite::Set {
@@ -277,7 +277,7 @@ fn take_value_command(from: &mut Reader, operation: u8) -> Result<StringWrite, D
     })
 }
 
-/// The commands about keys, expiry and sketches.
+/// Decodes the commands on keys, expiry and sketches.
 fn take_key_command(from: &mut Reader, operation: u8) -> Result<StringWrite, DecodeError> {
     Ok(match operation {
         DELETE => StringWrite::Delete { keys: take_keys(from)? },

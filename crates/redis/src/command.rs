@@ -1,4 +1,4 @@
-//! What clients can ask, read: every command is one of these values before anything is done about it.
+//! Parsed commands. Every command becomes one of these values before it is executed.
 
 use breccia_types::NodeClock;
 use breccia_types::kv::Row;
@@ -13,39 +13,39 @@ use crate::server::ServerCommand;
 use crate::strings::lcs::LcsShown;
 use crate::tables::TableCommand;
 
-/// A command, or why it is none.
+/// A parsed command, or the error from parsing it.
 pub(crate) type Parsed = Result<Command, ReplyError>;
 
-/// A command, checked as far as its words tell.
+/// A command whose arguments have been validated.
 pub(crate) enum Command {
     /// Writes rows of one slot.
     Write(StringWrite, WriteReply),
-    /// Writes rows of several slots, not atomically together; the replies are added up.
+    /// Writes rows of several slots, atomically only within each slot. The replies are summed.
     WriteScattered(Vec<StringWrite>),
-    /// Reads the row of a key, and shows something of it.
+    /// Reads the row of a key, and encodes a reply from it.
     Read(Bytes, Show),
     /// Reads several rows.
     ReadMany(ReadMany),
-    /// Asks about all keys together.
+    /// Queries the whole keyspace.
     Keyspace(KeyspaceQuery),
     /// Concerns other tables, or functions.
     Tables(TableCommand),
-    /// Asks about the connection, or changes it.
+    /// Queries or changes the connection.
     Connection(ConnectionCommand),
-    /// Asks about the server, or changes its settings.
+    /// Queries the server or changes its settings.
     Server(ServerCommand),
-    /// Has the same answer at any time.
+    /// Returns a reply that depends on no state.
     Answer(Answer),
 }
 
-/// Encodes what a command shows of a row, if there is one.
+/// Encodes the reply to a read from the row, which may not exist.
 pub(crate) type Show =
     Box<dyn FnOnce(Option<&Row>, &NodeClock, &mut Encoder) -> Result<(), ReplyError> + Send>;
 
-/// Encodes an answer that depends on nothing.
+/// Encodes a reply that depends on no state.
 pub(crate) type Answer = Box<dyn FnOnce(&mut Encoder) + Send>;
 
-/// A command that shows something of a row, if there is one.
+/// Creates a command that reads a row, which may not exist, and encodes a reply from it.
 pub(crate) fn read(
     key: Bytes,
     show: impl FnOnce(Option<&Row>, &NodeClock, &mut Encoder) + Send + 'static,
@@ -57,54 +57,54 @@ pub(crate) fn read(
     Ok(Command::Read(key, Box::new(show)))
 }
 
-/// A command whose answer depends on nothing.
+/// Creates a command whose reply depends on no state.
 pub(crate) fn answer(encode: impl FnOnce(&mut Encoder) + Send + 'static) -> Parsed {
     Ok(Command::Answer(Box::new(encode)))
 }
 
-/// A write that is replied to as it is.
+/// Creates a write whose outcome is sent to the client unchanged.
 pub(crate) const fn write(write: StringWrite) -> Parsed {
     Ok(Command::Write(write, WriteReply::Plain))
 }
 
-/// How a write's reply is shown.
+/// The conversion from a write's outcome to its reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WriteReply {
-    /// As it is.
+    /// The outcome, unchanged.
     Plain,
-    /// `OK` whatever it is.
+    /// `OK` for any outcome other than an error.
     Ok,
-    /// 1 for `Ok`, 0 for nothing.
+    /// 1 for `Ok`, and 0 for `Nil`.
     OneOrZero,
-    /// `OK`, or that the key is taken.
+    /// `OK`, or a `BUSYKEY` error if the key exists.
     Restored,
 }
 
 /// A read of several rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ReadMany {
-    /// Their values.
+    /// The values of the rows.
     Values {
-        /// Their keys.
+        /// The keys of the rows.
         keys: Vec<Bytes>,
     },
-    /// How many of them there are.
+    /// The number of rows that exist.
     Existing {
-        /// Their keys.
+        /// The keys of the rows.
         keys: Vec<Bytes>,
     },
-    /// The distinct elements in a union of sketches.
+    /// The number of distinct elements in a union of sketches.
     Distinct {
-        /// Their keys.
+        /// The keys of the rows.
         keys: Vec<Bytes>,
     },
     /// The longest common subsequence of two values.
     CommonSubsequence {
-        /// The key of one.
+        /// The key of the first value.
         first: Bytes,
-        /// The key of the other.
+        /// The key of the second value.
         second: Bytes,
-        /// What of it is shown.
+        /// The form of the reply.
         shown: LcsShown,
     },
 }

@@ -4,18 +4,18 @@ use std::fmt::{self, Write};
 
 use bytes::{BufMut, BytesMut};
 
-/// Which version of the protocol a client speaks.
+/// The version of the protocol that a client uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Protocol {
-    /// What every client speaks at first.
+    /// The version that every client starts with.
     #[default]
     Resp2,
-    /// With maps, sets and nulls of their own; after `HELLO 3`.
+    /// The version after `HELLO 3`, which has types for maps, sets and null.
     Resp3,
 }
 
 impl Protocol {
-    /// Its number.
+    /// The version number.
     pub(crate) const fn number(self) -> i64 {
         match self {
             Self::Resp2 => 2,
@@ -28,17 +28,17 @@ impl Protocol {
 #[derive(Debug, Default)]
 pub(crate) struct Encoder {
     bytes: BytesMut,
-    /// Which version of the protocol is spoken.
+    /// The protocol version of the replies.
     pub(crate) protocol: Protocol,
 }
 
 impl Encoder {
-    /// What was encoded.
+    /// The encoded replies.
     pub(crate) const fn bytes(&self) -> &BytesMut {
         &self.bytes
     }
 
-    /// How many bytes that are.
+    /// The length of the encoded replies, in bytes.
     pub(crate) fn len(&self) -> usize {
         self.bytes.len()
     }
@@ -48,12 +48,12 @@ impl Encoder {
         self.bytes.is_empty()
     }
 
-    /// Takes back everything after a length that was measured before.
+    /// Discards everything after a previously measured length.
     pub(crate) fn truncate(&mut self, length: usize) {
         self.bytes.truncate(length);
     }
 
-    /// Forgets what was encoded, and gives back memory beyond `most` bytes.
+    /// Discards the replies, and frees the buffer if its capacity exceeds `most` bytes.
     pub(crate) fn clear(&mut self, most: usize) {
         if self.bytes.capacity() > most {
             self.bytes = BytesMut::new();
@@ -61,7 +61,7 @@ impl Encoder {
         self.bytes.clear();
     }
 
-    /// Something that is encoded already.
+    /// Appends bytes that are already encoded.
     pub(crate) fn raw(&mut self, encoded: &[u8]) {
         self.bytes.extend_from_slice(encoded);
     }
@@ -87,7 +87,7 @@ impl Encoder {
         self.raw(b"\r\n");
     }
 
-    /// A whole number.
+    /// An integer.
     pub(crate) fn integer(&mut self, number: i64) {
         self.header(b':', number);
     }
@@ -105,7 +105,7 @@ impl Encoder {
         self.raw(b"\r\n");
     }
 
-    /// Several lines for people.
+    /// Multi-line text for humans.
     pub(crate) fn verbatim(&mut self, text: &str) {
         match self.protocol {
             Protocol::Resp2 => self.bulk(text.as_bytes()),
@@ -118,7 +118,7 @@ impl Encoder {
         }
     }
 
-    /// Nothing.
+    /// A null reply.
     pub(crate) fn null(&mut self) {
         match self.protocol {
             Protocol::Resp2 => self.raw(b"$-1\r\n"),
@@ -126,12 +126,12 @@ impl Encoder {
         }
     }
 
-    /// The head of an array: so many replies follow.
+    /// The header of an array. `length` replies must follow.
     pub(crate) fn array(&mut self, length: usize) {
         self.sized(b'*', length);
     }
 
-    /// The head of a map: so many pairs of replies follow.
+    /// The header of a map. `pairs` pairs of replies must follow.
     pub(crate) fn map(&mut self, pairs: usize) {
         match self.protocol {
             Protocol::Resp2 => self.sized(b'*', pairs.saturating_mul(2)),
@@ -139,7 +139,7 @@ impl Encoder {
         }
     }
 
-    /// The head of a set: so many replies follow.
+    /// The header of a set. `length` replies must follow.
     pub(crate) fn set(&mut self, length: usize) {
         match self.protocol {
             Protocol::Resp2 => self.sized(b'*', length),

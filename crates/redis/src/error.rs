@@ -1,9 +1,8 @@
-//! What clients are told when something goes wrong: the one place where errors get their
-//! RESP texts.
+//! Error replies. This is the only place where errors get their RESP texts.
 //!
-//! Where Redis has an error for it, its text is Redis's, because clients match on it. The
-//! first word is the code: `BUSY`, `TIMEOUT` and `CLUSTERDOWN` ask for another try later,
-//! `MISCONF` and `CLUSTERDOWN` for an operator, and everything else for another request.
+//! If Redis has an equivalent error, the text is the same, because clients match on it. The first
+//! word is the code: `BUSY`, `TIMEOUT` and `CLUSTERDOWN` call for a retry, `MISCONF` and
+//! `CLUSTERDOWN` for an operator, and every other code for a different request.
 
 use breccia_types::RequestError;
 use breccia_types::strings::StringRefusal;
@@ -21,7 +20,7 @@ pub(crate) enum ReplyError {
     UnknownCommand { name: String, arguments: String },
     #[error("ERR unknown subcommand '{name}'. Try {container} HELP.")]
     UnknownSubcommand { name: String, container: String },
-    #[error("ERR not done: it follows MULTI, and there are no transactions here")]
+    #[error("ERR command not executed: it follows MULTI, and transactions are not supported")]
     InTransaction,
     #[error("EXECABORT Transaction discarded because of previous errors.")]
     TransactionAborted,
@@ -78,15 +77,17 @@ pub(crate) enum ReplyError {
     NegativeKeyCount,
     #[error("ERR Number of keys can't be greater than number of args")]
     TooManyCallKeys,
-    #[error("ERR this build has no functions")]
+    #[error("ERR this build does not support functions")]
     FunctionsMissing,
-    #[error("ERR functions are removed one by one, as by `breccia fn remove {name}`")]
+    #[error(
+        "ERR functions must be removed individually, for example with `breccia fn remove {name}`"
+    )]
     Functions { name: String },
     #[error("ERR invalid cursor")]
     InvalidCursor,
-    #[error("ERR this cursor is not known any more; start the scan again from 0")]
+    #[error("ERR this cursor is no longer valid; restart the scan from 0")]
     ForgottenCursor,
-    #[error("ERR the keys take more than {KEYS_REPLY_BYTES_MAX} bytes; use SCAN")]
+    #[error("ERR the matching keys exceed {KEYS_REPLY_BYTES_MAX} bytes; use SCAN")]
     TooManyKeys,
     #[error("ERR If you want both the length and indexes, please just use IDX.")]
     LengthAndIndexes,
@@ -133,7 +134,7 @@ pub(crate) enum ReplyError {
     PasswordBits,
     #[error("ERR Client names cannot contain spaces, newlines or special characters.")]
     ClientName,
-    #[error("ERR a client name has at most {CLIENT_NAME_BYTES_MAX} bytes")]
+    #[error("ERR a client name can have at most {CLIENT_NAME_BYTES_MAX} bytes")]
     ClientNameTooLong,
     #[error("ERR Unrecognized option '{option}'")]
     ClientInfoOption { option: String },
@@ -171,7 +172,7 @@ pub(crate) enum ReplyError {
     SlotOrCount,
     #[error("ERR FUNCTION FLUSH only supports SYNC|ASYNC option")]
     FunctionFlush,
-    #[error("ERR DEBUG is not available here")]
+    #[error("ERR DEBUG is not supported")]
     NoDebug,
     #[error(
         "ERR An LFU maxmemory policy is not selected, access frequency not \
@@ -217,7 +218,7 @@ impl From<StringRefusal> for ReplyError {
     }
 }
 
-/// Client text as an error repeats it.
+/// Truncates a client's input for quoting in an error.
 pub(crate) fn shown(text: &[u8]) -> String {
     String::from_utf8_lossy(text.get(..ECHOED_BYTES_MAX).unwrap_or(text)).into_owned()
 }

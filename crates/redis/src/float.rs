@@ -1,7 +1,7 @@
 //! Decimal numbers as INCRBYFLOAT adds them.
 //!
-//! Redis has C's `long double` do it, which on x86-64 has 80 bits. Replicas must agree to the byte
-//! whatever their processors are, so these floats are computed in software.
+//! Redis uses C's `long double`, which has 80 bits on x86-64. Replicas must produce identical bytes
+//! on any processor, so these floats are computed in software.
 
 use rustc_apfloat::ieee::X87DoubleExtended;
 use rustc_apfloat::{Float, Round, Status};

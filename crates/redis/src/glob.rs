@@ -1,7 +1,7 @@
 //! Redis's glob patterns: `*`, `?`, `[a-z]`, `[^a-z]`, and `\` before a byte that stands
 //! for itself.
 
-/// Whether a whole text fits a pattern.
+/// Whether a whole text matches a pattern.
 ///
 /// Only the last `*` is ever tried again, so this takes at most `pattern * text` steps
 /// whatever the pattern.
@@ -33,14 +33,14 @@ pub(crate) fn matches(pattern: &[u8], text: &[u8]) -> bool {
     }
 }
 
-/// The bytes that every text starts with that fits the pattern.
+/// The prefix that every text matching the pattern starts with.
 pub(crate) fn literal_prefix(pattern: &[u8]) -> &[u8] {
     let special = |byte: &u8| matches!(byte, b'*' | b'?' | b'[' | b'\\');
     let end = pattern.iter().position(special).unwrap_or(pattern.len());
     pattern.get(..end).unwrap_or_default()
 }
 
-/// What of the pattern is left if its first item fits this byte.
+/// The rest of the pattern, if its first item matches this byte.
 fn one(pattern: &[u8], byte: u8) -> Option<&[u8]> {
     match pattern {
         [] => None,

@@ -1,10 +1,10 @@
 //! Inline commands: a line of words as a person types it.
 //!
-//! Words stand between blanks. `"…"` may hold blanks and the escapes `\n \r \t \b \a \xHH`
-//! and `\` before any other byte; `'…'` may hold blanks and `\'`. A closing quote ends its
-//! word: something else than a blank after it is an error.
+//! Words are separated by whitespace. `"…"` may contain whitespace, the escapes `\n \r \t \b \a
+//! \xHH`, and `\` before any other byte. `'…'` may contain whitespace and `\'`. A closing quote
+//! ends its word, and must be followed by whitespace or the end of the line.
 
-use crate::arguments::Place;
+use crate::arguments::ArgumentRange;
 
 /// A quote that is not closed, or not at the end of its word.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,7 +15,7 @@ pub(crate) struct UnbalancedQuotes;
 pub(crate) fn split(
     line: &mut [u8],
     offset: usize,
-    words: &mut Vec<Place>,
+    words: &mut Vec<ArgumentRange>,
 ) -> Result<(), UnbalancedQuotes> {
     let before = words.len();
     let mut splitter = Splitter { line, read: 0, written: 0 };
@@ -23,7 +23,7 @@ pub(crate) fn split(
         splitter.skip_blanks();
         let start = splitter.read;
         match splitter.word() {
-            Ok(Some(end)) => words.push(Place { start: offset + start, end: offset + end }),
+            Ok(Some(end)) => words.push(ArgumentRange { start: offset + start, end: offset + end }),
             Ok(None) => return Ok(()),
             Err(error) => {
                 words.truncate(before);

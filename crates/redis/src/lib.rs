@@ -1,32 +1,36 @@
-//! The Redis protocol, RESP2 and RESP3: its connections, and what its commands do to rows and reply. A Redis
-//! key is a row of the table `redis`.
+//! The Redis protocol, RESP2 and RESP3: connections, commands, their effects on rows and their
+//! replies. A Redis key is a row of the table `redis`.
 //!
-//! A folder is a family of commands. Each of its files begins with its part of the command
-//! table, and has what its commands do: `parse` makes a `Command` of the words that a
-//! client sent, which shows rows that were read, or is carried out in the log of a shard, on every
-//! replica ([`apply`]).
+//! Each directory is a family of commands. Each of its files starts with its part of the command
+//! table, followed by the implementation. `parse` turns the arguments that a client sent into a
+//! `Command`, which either encodes rows that were read, or goes through the log of a shard and is
+//! executed on every replica ([`apply`]).
 //!
-//! [`front`] has the connections. It reaches the node by a trait, because the node needs this crate to apply
-//! commands. Reads and deletes may span slots; a write that must be atomic may not.
+//! [`front`] handles the connections. It accesses the node through a trait, because the node
+//! depends on this crate to apply commands. Reads and deletes may span slots; a write that must be
+//! atomic may not.
 //!
 //! # A new command
 //!
-//! It is a line in the table of its family (with the version `""` if Redis lacks it), and a function:
+//! Add a line to the table of the command's family (with the version `""` if Redis does not have
+//! the command), and a function:
 //!
-//! * `parse(f)` for a read: `f` checks the words, and says what is shown of a row. `STRLEN`, in
-//!   `strings/get.rs`, is a small one.
-//! * `logged(level, f)` for a write: `f` has the rows, the keys and the other words, and runs on every
-//!   replica. `DELIFEQ`, in `keys/mod.rs`, is a small one.
-//!   - It must do the same on all, so the command's timestamp is its only clock.
-//!   - A refusal undoes nothing: it checks everything before it writes.
-//!   - Its level is [a new one](breccia_types::Level#a-new-level): until all nodes have it, the command is refused.
-//!   - Its caller needs the rights to read and to write its keys. Without the flag `DENY_OOM` it is taken on a
-//!     full disk, too.
+//! * `parse(f)` for a read: `f` validates the arguments, and determines the reply for a row.
+//!   `STRLEN`, in `strings/get.rs`, is a small example.
+//! * `logged(level, f)` for a write: `f` receives the rows, the keys and the other arguments, and
+//!   runs on every replica. `DELIFEQ`, in `keys/mod.rs`, is a small example.
+//!   - `f` must be deterministic, so the command's timestamp is its only clock.
+//!   - A rejection undoes nothing, so `f` must check everything before it writes.
+//!   - The command needs [a new feature level](breccia_types::Level#a-new-level), and is rejected
+//!     until all nodes support that level.
+//!   - The client needs permission to read and write the keys. Without the flag `DENY_OOM`, the
+//!     command is accepted even if the disk is full.
 //!
-//! Writes such as SET and INCRBY have a variant of `StringWrite` and their own bytes in the log. A new one needs
-//! neither.
+//! Writes such as SET and INCRBY have their own variant of `StringWrite` and their own encoding in
+//! the log. A new write command needs neither.
 //!
-//! `docs/redis.md` lists the command, and `crates/server/tests/resp.rs` tests it with a table of lines and replies.
+//! List the command in `docs/redis.md`, and test it with a table of commands and replies in
+//! `crates/server/tests/resp.rs`.
 
 pub mod front;
 pub mod limits;

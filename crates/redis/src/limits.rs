@@ -1,17 +1,17 @@
-//! Limits of this front end that no other part needs; the others are in
-//! `breccia_types::limits`.
+//! Limits that apply only to the Redis front end. Shared limits are in `breccia_types::limits`.
 
 use std::time::Duration;
 
-/// Bytes of replies after which they are sent although more follow. While a client does not read
-/// its replies, its further commands are queued and not executed.
+/// The size of buffered replies, in bytes, at which they are sent even though more follow. While a
+/// client does not read its replies, its further commands are queued and not executed.
 pub const REPLY_BYTES_HELD_MAX: usize = 1 << 20;
-/// Values of one MGET that are read together: those of them that lie in one shard are seen at
-/// one moment.
+/// The number of values of one MGET that are read together. Those in the same shard are read at the
+/// same point in time.
 pub const VALUES_READ_TOGETHER_MAX: usize = 1_024;
-/// Bytes of values after which the writes of a pipeline are handed on although more follow.
+/// The size of a pipeline's batched writes, in bytes, at which they are passed to the node even
+/// though more follow.
 pub const WRITE_BYTES_GATHERED_MAX: usize = 4 << 20;
-/// Bytes that one read from a connection may bring.
+/// The maximum size of one read from a connection, in bytes.
 pub const READ_BYTES_MAX: usize = 64 << 10;
 /// Bytes of requests that one connection may have sent without completing a command. The
 /// client sees a protocol error, and the connection is closed.
@@ -25,22 +25,23 @@ pub const QUERY_BYTES_TOTAL_MAX: usize = 1 << 30;
 /// The former limit on the unread replies of all connections.
 #[deprecated = "replies share a pool whose size follows the memory budget"]
 pub const UNREAD_BYTES_TOTAL_MAX: usize = 1 << 30;
-/// How long a client may read nothing of a reply that waits for it, before its connection is closed.
+/// The time after which a connection is closed if its client reads none of its pending replies.
 pub const UNREAD_PATIENCE: Duration = Duration::from_secs(300);
-/// Bytes of keys that one KEYS may reply. The client sees an error that names SCAN.
+/// The maximum size of the keys in a reply to KEYS, in bytes. Beyond this limit the client receives
+/// an error that recommends SCAN.
 pub const KEYS_REPLY_BYTES_MAX: usize = 64 << 20;
 /// Keys that KEYS and SCAN visit at a time.
 pub const KEYS_PAGE_ROWS: usize = 1_000;
-/// Sketches whose union PFCOUNT makes at a time.
+/// The number of sketches that PFCOUNT merges at a time.
 pub const SKETCHES_TOGETHER_MAX: usize = 64;
 /// Bytes of working memory of one LCS; one runs at a time.
 pub const LCS_BYTES_MAX: usize = 64 << 20;
 /// The longest name of a client, in bytes.
 pub const CLIENT_NAME_BYTES_MAX: usize = 1_024;
-/// Bytes of unknown text that an error repeats.
+/// The maximum length of client input that an error quotes, in bytes.
 pub const ECHOED_BYTES_MAX: usize = 128;
 
 const _: () = assert!(QUERY_BYTES_MAX > breccia_types::limits::RESP_BULK_BYTES_MAX);
 
-/// How old the answer to a read may be on a connection that said READONLY.
+/// The maximum staleness of reads on a connection that has sent READONLY.
 pub const STALENESS_MAX: Duration = Duration::from_secs(10);

@@ -1,4 +1,4 @@
-//! Numbers as Redis reads them from values and arguments, and writes them back.
+//! Parses and formats the numbers in values and arguments in the same way as Redis.
 
 use breccia_types::strings::StringRefusal;
 use rustc_apfloat::Float;
@@ -52,8 +52,8 @@ pub fn add_integers(value: Option<&[u8]>, by: i64) -> Result<i64, StringRefusal>
 
 /// A decimal number plus another, as text; no value counts as 0.
 ///
-/// The sum has the bits that Redis computes on x86-64, and is shown with up to 17 decimals, without an
-/// exponent and without trailing zeros.
+/// The sum has the bits that Redis computes on x86-64, and is shown with up to 17 decimals, without
+/// an exponent and without trailing zeros.
 ///
 /// # Errors
 /// [`StringRefusal::NotAFloat`] or [`StringRefusal::NotFinite`].
@@ -69,7 +69,7 @@ pub fn add_floats(value: Option<&[u8]>, by: &[u8]) -> Result<String, StringRefus
 /// Checks the text of a decimal number that is to be added, without adding it.
 ///
 /// # Errors
-/// [`StringRefusal::NotAFloat`]; infinity is one that only an addition refuses.
+/// [`StringRefusal::NotAFloat`]. Infinity passes this check; only the addition rejects it.
 pub fn check_float(text: &[u8]) -> Result<(), StringRefusal> {
     float::parse(text).map(drop).ok_or(StringRefusal::NotAFloat)
 }

@@ -1,8 +1,8 @@
 //! The request side of the Redis protocol: bytes to commands, without copying them.
 //!
-//! The parser remembers how far it got, so that a command that arrives in many pieces is
-//! not read again from its start with each. All its positions count from the start of the
-//! buffer; [`Parser::take`] cuts the complete commands off and moves the rest down.
+//! The parser remembers its position, so that a command that arrives in many pieces is not parsed
+//! again from its start each time. All positions are relative to the start of the buffer.
+//! [`Parser::take`] splits off the complete commands and shifts the remaining positions.
 
 use crate::number::parse_integer;
 use breccia_resources::memory::MemoryExhausted;
@@ -10,7 +10,7 @@ use breccia_types::limits::{RESP_ARGUMENTS_MAX, RESP_BULK_BYTES_MAX, RESP_INLINE
 use bytes::{Bytes, BytesMut};
 use thiserror::Error;
 
-use crate::arguments::{Arguments, Place};
+use crate::arguments::{ArgumentRange, Arguments};
 use crate::inline::{self, UnbalancedQuotes};
 use crate::limits::PIPELINE_BYTES_MAX;
 
@@ -46,39 +46,38 @@ pub(crate) enum ProtocolError {
 /// Turns a connection's bytes into commands.
 #[derive(Debug, Default)]
 pub(crate) struct Parser {
-    /// How far the buffer is read.
+    /// The offset up to which the buffer has been parsed.
     position: usize,
-    /// The arguments of the complete commands, and after them those of the one that is
-    /// not complete.
-    places: Vec<Place>,
-    /// For each complete command, where its places end.
+    /// The arguments of the complete commands, followed by those of the incomplete command.
+    places: Vec<ArgumentRange>,
+    /// For each complete command, the end of its arguments in `places`.
     ends: Vec<usize>,
-    /// Where the bytes of the complete commands end.
+    /// The offset at which the complete commands end.
     complete: usize,
-    /// What the next bytes are.
-    state: State,
+    /// The element that the parser expects next.
+    state: ParserState,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-enum State {
+enum ParserState {
     /// The start of a command.
     #[default]
     Start,
-    /// The length of an argument; so many are missing.
+    /// The length of an argument. `missing` arguments remain, including this one.
     Length { missing: usize },
-    /// An argument of so many bytes; with it so many are missing.
+    /// An argument of `length` bytes. `missing` arguments remain, including this one.
     Argument { missing: usize, length: usize },
 }
 
-/// Complete commands, one after the other.
+/// A sequence of complete commands.
 #[derive(Debug, Default)]
-pub(crate) struct Batch {
+pub(crate) struct CommandBatch {
     chunk: Bytes,
-    places: Vec<Place>,
+    places: Vec<ArgumentRange>,
     ends: Vec<usize>,
 }
 
-impl Batch {
+impl CommandBatch {
     /// The commands in order.
     pub(crate) fn commands(&self) -> impl Iterator<Item = Arguments<'_>> {
         let mut start = 0;
@@ -102,7 +101,7 @@ impl Batch {
         self.places.len()
     }
 
-    /// Gives the commands' memory back; what was kept of it lives on.
+    /// Releases the memory of the commands. Arguments that were kept remain valid.
     pub(crate) fn release(&mut self) {
         self.chunk = Bytes::new();
         self.places.clear();
@@ -111,11 +110,11 @@ impl Batch {
     }
 }
 
-/// Up to how many places memory is kept for the next batch.
+/// The maximum capacity of `places` that is kept for the next batch.
 const PLACES_KEPT_MAX: usize = 16_384;
 
 impl Parser {
-    /// Reads on until `most` commands are complete or the buffer is at its end.
+    /// Parses until `most` commands are complete or the buffer is exhausted.
     ///
     /// # Errors
     /// [`ProtocolError`]; the commands before it are complete and can be taken.
@@ -126,9 +125,9 @@ impl Parser {
     ) -> Result<(), ProtocolError> {
         while self.ends.len() < most {
             let went_on = match self.state {
-                State::Start => self.start(buffer)?,
-                State::Length { missing } => self.length(buffer, missing)?,
-                State::Argument { missing, length } => self.argument(buffer, missing, length),
+                ParserState::Start => self.start(buffer)?,
+                ParserState::Length { missing } => self.length(buffer, missing)?,
+                ParserState::Argument { missing, length } => self.argument(buffer, missing, length),
             };
             if !went_on {
                 break;
@@ -142,15 +141,15 @@ impl Parser {
         !self.ends.is_empty()
     }
 
-    /// How many arguments have been parsed and not taken yet.
+    /// The number of arguments that have been parsed and not taken yet.
     pub(crate) const fn argument_count(&self) -> usize {
         self.places.len()
     }
 
-    /// How many more bytes the argument needs that is being received; 0 if that is unknown.
+    /// The number of bytes that the current argument still needs; 0 if that is unknown.
     pub(crate) fn wanted(&self, buffer: &BytesMut) -> usize {
         match self.state {
-            State::Argument { length, .. } => {
+            ParserState::Argument { length, .. } => {
                 (self.position + length + 2).saturating_sub(buffer.len())
             }
             _ => 0,
@@ -158,21 +157,24 @@ impl Parser {
     }
 
     /// Cuts the complete commands off the buffer.
-    pub(crate) fn take(&mut self, buffer: &mut BytesMut, spent: Batch) -> Batch {
-        let Batch { mut places, mut ends, .. } = spent;
+    pub(crate) fn take(&mut self, buffer: &mut BytesMut, spent: CommandBatch) -> CommandBatch {
+        let CommandBatch { mut places, mut ends, .. } = spent;
         places.clear();
         ends.clear();
         std::mem::swap(&mut self.places, &mut places);
         std::mem::swap(&mut self.ends, &mut ends);
         let taken = ends.last().copied().unwrap_or(0);
         let shift = self.complete;
-        let down = |place: &Place| Place { start: place.start - shift, end: place.end - shift };
+        let down = |place: &ArgumentRange| ArgumentRange {
+            start: place.start - shift,
+            end: place.end - shift,
+        };
         self.places.extend(places.iter().skip(taken).map(down));
         places.truncate(taken);
         self.position -= shift;
         self.complete = 0;
         let chunk = buffer.split_to(shift).freeze();
-        Batch { chunk, places, ends }
+        CommandBatch { chunk, places, ends }
     }
 
     fn start(&mut self, buffer: &mut BytesMut) -> Result<bool, ProtocolError> {
@@ -192,7 +194,9 @@ impl Parser {
         self.position += line.len() + 2;
         match usize::try_from(count) {
             Err(_) | Ok(0) => self.skip(),
-            Ok(missing) if missing <= RESP_ARGUMENTS_MAX => self.state = State::Length { missing },
+            Ok(missing) if missing <= RESP_ARGUMENTS_MAX => {
+                self.state = ParserState::Length { missing }
+            }
             Ok(_) => return Err(ProtocolError::InvalidCount),
         }
         Ok(true)
@@ -210,7 +214,7 @@ impl Parser {
         let length = length.filter(|length| *length <= RESP_BULK_BYTES_MAX);
         let length = length.ok_or(ProtocolError::InvalidLength)?;
         self.position += line.len() + 2;
-        self.state = State::Argument { missing, length };
+        self.state = ParserState::Argument { missing, length };
         Ok(true)
     }
 
@@ -219,11 +223,11 @@ impl Parser {
         if buffer.len() < end + 2 {
             return false;
         }
-        self.places.push(Place { start: self.position, end });
+        self.places.push(ArgumentRange { start: self.position, end });
         self.position = end + 2;
         match missing - 1 {
             0 => self.complete_command(),
-            missing => self.state = State::Length { missing },
+            missing => self.state = ParserState::Length { missing },
         }
         true
     }
@@ -253,7 +257,7 @@ impl Parser {
         Ok(true)
     }
 
-    /// The line at the present position without its end, if it is there whole.
+    /// The line at the current position without its terminator, if the line is complete.
     fn line<'b>(
         &self,
         buffer: &'b BytesMut,
@@ -275,7 +279,7 @@ impl Parser {
 
     fn skip(&mut self) {
         self.complete = self.position;
-        self.state = State::Start;
+        self.state = ParserState::Start;
     }
 }
 
@@ -290,7 +294,7 @@ mod tests {
     fn fed(pieces: &[&[u8]]) -> (Vec<Vec<String>>, Result<(), ProtocolError>) {
         let (mut parser, mut buffer) = (Parser::default(), BytesMut::new());
         let mut commands = Vec::new();
-        let mut batch = Batch::default();
+        let mut batch = CommandBatch::default();
         for piece in pieces {
             buffer.extend_from_slice(piece);
             let result = parser.parse(&mut buffer, 1_000);
@@ -358,7 +362,7 @@ mod tests {
     fn no_more_commands_are_parsed_than_asked_for() {
         let (mut parser, mut buffer) = (Parser::default(), BytesMut::from("a\r\nb\r\nc\r\n"));
         parser.parse(&mut buffer, 2).expect("valid");
-        let batch = parser.take(&mut buffer, Batch::default());
+        let batch = parser.take(&mut buffer, CommandBatch::default());
         assert_eq!(batch.commands().count(), 2);
         parser.parse(&mut buffer, 2).expect("valid");
         let batch = parser.take(&mut buffer, batch);

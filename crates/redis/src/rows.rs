@@ -10,25 +10,25 @@ use thiserror::Error;
 
 const TABLE: TableRef = TableRef { id: REDIS_TABLE_ID, kind: RowKind::Plain };
 
-/// Why a command ended before its reply.
+/// The reason why a command stopped without a regular reply.
 #[derive(Debug, Error)]
-pub(crate) enum Stop {
-    /// The client is told; nothing was written.
-    #[error("refused: {0:?}")]
+pub(crate) enum ApplyError {
+    /// The command was rejected and the client receives an error. Nothing was written.
+    #[error("rejected: {0:?}")]
     Refused(StringRefusal),
     /// The shard cannot be read.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
-impl From<StringRefusal> for Stop {
+impl From<StringRefusal> for ApplyError {
     fn from(refusal: StringRefusal) -> Self {
         Self::Refused(refusal)
     }
 }
 
-/// What a command came to.
-pub(crate) type ApplyResult = Result<StringReply, Stop>;
+/// The result of applying a command.
+pub(crate) type ApplyResult = Result<StringReply, ApplyError>;
 
 /// One command's view of the table.
 pub(crate) struct Rows<'c, 't> {
@@ -48,7 +48,7 @@ impl<'c, 't> Rows<'c, 't> {
         Ok(self.get(key)?.is_some())
     }
 
-    /// The value and the expiry of a row; of no row an empty value that never expires.
+    /// The value and the expiry of a row. A missing row yields an empty value that never expires.
     pub(crate) fn get_or_empty(
         &self,
         key: &[u8],
@@ -66,12 +66,12 @@ impl<'c, 't> Rows<'c, 't> {
         self.transaction.put(TABLE, key, value, expires_at)
     }
 
-    /// The instant of the present command.
+    /// The timestamp of the current command.
     pub(crate) const fn now(&self) -> Timestamp {
         self.transaction.timestamp()
     }
 
-    /// What becomes of an expiry.
+    /// Returns a row's expiry after `change`, given its current expiry.
     pub(crate) fn expiry(
         &self,
         change: ExpiryChange,
@@ -100,7 +100,7 @@ pub(crate) fn widened(value: &[u8], length: usize) -> Vec<u8> {
     bytes
 }
 
-/// The length that a value shall have, if it may.
+/// Returns the new length of a value, or an error if it overflowed or exceeds the limit.
 pub(crate) fn checked_length(length: Option<usize>) -> Result<usize, StringRefusal> {
     length.filter(|length| *length <= VALUE_BYTES_MAX).ok_or(StringRefusal::TooLong)
 }

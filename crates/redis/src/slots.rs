@@ -24,7 +24,7 @@ pub(crate) fn check_one<'k>(keys: impl Iterator<Item = &'k [u8]>) -> Result<(), 
     }
 }
 
-/// The keys of each slot.
+/// Groups keys by slot.
 pub(crate) fn grouped(keys: impl Iterator<Item = Bytes>) -> BTreeMap<Slot, Vec<Bytes>> {
     let mut groups: BTreeMap<Slot, Vec<Bytes>> = BTreeMap::new();
     for key in keys {

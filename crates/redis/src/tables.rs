@@ -1,4 +1,4 @@
-//! Commands beyond the table `redis`: calls of functions, and rows of other tables, which Redis does
+//! Commands beyond the table `redis`: function calls, and access to other tables, which Redis does
 //! not have.
 
 use breccia_types::{Function, FunctionKind, NodeClock, RequestId};
@@ -15,28 +15,28 @@ use crate::server::help;
 use crate::table::{Spec, commands, contain, parse};
 use crate::{glob, slots};
 
-/// The keys of other tables are told to no client: they have slots by their tables' own rules.
-/// Any node forwards them.
+/// These commands report no key positions to clients, because other tables have their own partition
+/// rules. Any node forwards them.
 pub(crate) const COMMANDS: &[Spec] = commands! { Generic
     "breccia.merge" -4 [WRITE DENY_OOM FAST] NO_KEYS parse(merge),
         "" "O(1)" "Merges an operand into a row of a monoid table, once per request id.";
     "breccia.get" 3 [READ FAST] NO_KEYS parse(get),
-        "" "O(1)" "Returns a row of any table; of a monoid table what its state says.";
+        "" "O(1)" "Returns a row of any table, or the merged value of a row of a monoid table.";
 };
 
 pub(crate) const FUNCTIONS: &[Spec] = commands! { Scripting
     "fcall" -3 [WRITE DENY_OOM MOVABLE_KEYS] COUNTED parse(|words, _| call(words, false)),
-        "7.0.0" "Depends on the function that is called." "Calls a function on keys of one slot.";
+        "7.0.0" "Depends on the function that is called." "Calls a function on keys in one slot.";
     "fcall_ro" -3 [READ MOVABLE_KEYS] COUNTED parse(|words, _| call(words, true)),
         "7.0.0" "Depends on the function that is called."
-        "Calls a read function on keys of one slot.";
+        "Calls a read function on keys in one slot.";
     "function" -2 [] NO_KEYS contain(FUNCTION),
         "7.0.0" "O(N)" "Manages functions; deploy them with `breccia fn`.";
 };
 
 const FUNCTION: &[Spec] = commands! { Scripting
     "function|flush" -2 [WRITE NO_SCRIPT] NO_KEYS parse(function_flush),
-        "7.0.0" "O(N)" "Is refused when there are functions.";
+        "7.0.0" "O(N)" "Fails if any functions are deployed.";
     "function|list" -2 [NO_SCRIPT] NO_KEYS parse(function_list),
         "7.0.0" "O(N)" "Lists the functions.";
     "function|help" 2 [LOADING STALE] NO_KEYS parse(help),
@@ -125,10 +125,10 @@ fn get(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
     Ok(Command::Tables(TableCommand::Get { table, key: arguments.bytes(2) }))
 }
 
-/// Answers a command, as this node handle reads.
+/// Executes a command, with the read consistency of the given node handle.
 ///
 /// # Errors
-/// What the node reports. Nothing is encoded then.
+/// Any error from the node. Nothing is encoded in that case.
 pub(crate) async fn execute(
     node: &dyn Backend,
     command: TableCommand,
@@ -165,7 +165,7 @@ pub(crate) async fn execute(
     Ok(())
 }
 
-/// As a library of the one function that a module is.
+/// Encodes a module as a Redis library that contains one function.
 fn encode_function(encoder: &mut Encoder, function: &Function) {
     encoder.map(3);
     encoder.bulk(b"library_name");

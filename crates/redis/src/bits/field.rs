@@ -15,9 +15,9 @@ use crate::table::{Spec, commands, parse};
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Bitmap
     "bitfield" -2 [WRITE DENY_OOM] FIRST parse(bitfield),
-        "3.2.0" "O(1)" "Reads, sets and adds to numbers in the bits of a value.";
+        "3.2.0" "O(1)" "Reads, sets and increments integer bit fields in a value.";
     "bitfield_ro" -2 [READ FAST] FIRST parse(bitfield_ro),
-        "6.0.0" "O(1)" "Reads numbers in the bits of a value.";
+        "6.0.0" "O(1)" "Reads integer bit fields in a value.";
 };
 
 fn bitfield(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
@@ -121,8 +121,7 @@ fn run_step(bytes: &mut [u8], BitFieldStep { field, action }: &BitFieldStep) -> 
     let before = number.read(bytes);
     let (wanted, overflow) = match *action {
         BitFieldAction::Get => return i64::try_from(before).ok(),
-        // Redis takes what is to be set for as wide as a number can be, without a sign if the field
-        // has none.
+        // Redis treats the new value as a 64-bit number, which is unsigned if the field is.
         BitFieldAction::Set(to, overflow) if field.is_signed => (i128::from(to), overflow),
         BitFieldAction::Set(to, overflow) => (i128::from(to.cast_unsigned()), overflow),
         BitFieldAction::Increment(by, overflow) => (before + i128::from(by), overflow),
@@ -147,7 +146,7 @@ impl Number {
         Self { field, least, greatest: least + values - 1 }
     }
 
-    /// The number that takes the place of one, if one does.
+    /// Fits a number into the field according to the overflow mode; `None` if the mode is FAIL.
     fn fit(&self, number: i128, overflow: BitOverflow) -> Option<i128> {
         if (self.least..=self.greatest).contains(&number) {
             return Some(number);

@@ -23,7 +23,7 @@ pub(crate) const COMMANDS: &[Spec] = commands! { Bitmap
     "bitcount" -2 [READ] FIRST parse(bitcount),
         "2.6.0" "O(N)" "Counts the bits that are set in a value, or in a part of it.";
     "bitpos" -3 [READ] FIRST parse(bitpos),
-        "2.8.7" "O(N)" "Finds the first bit of a value that is set, or clear.";
+        "2.8.7" "O(N)" "Finds the first set or clear bit in a value.";
 };
 
 fn setbit(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
@@ -148,7 +148,7 @@ const STRIDE: usize = 4096;
 
 /// How many bits of a range are set.
 fn count(value: &[u8], range: BitRange) -> usize {
-    // Here alone Redis looks at the ends before it cuts them.
+    // Only in BITCOUNT does Redis compare the ends before it clamps them.
     if range.end.is_some_and(|end| range.start < 0 && end < range.start) {
         return 0;
     }
@@ -167,8 +167,8 @@ fn count(value: &[u8], range: BitRange) -> usize {
     usize::try_from(all - u64::from(outside)).unwrap_or(usize::MAX)
 }
 
-/// Where the first bit of a range is that is set, or clear. Behind the last byte all are clear, unless
-/// the range has an end.
+/// Where the first bit of a range is that is set, or clear. Behind the last byte all are clear,
+/// unless the range has an end.
 fn position(value: &[u8], range: BitRange, is_set: bool) -> Option<usize> {
     let bits = bits(value.len(), range);
     let (first, end) = (bits.start / 8, bits.end.div_ceil(8));
@@ -209,7 +209,8 @@ fn bits(bytes: usize, range: BitRange) -> Range<usize> {
     in_bits(start)..in_bits(end)
 }
 
-/// A byte of a value without the bits outside of a range that begins or ends in it, or is around it.
+/// A byte of a value without the bits outside of a range that begins or ends in it, or is around
+/// it.
 const fn within(bits: &Range<usize>, at: usize, byte: u8) -> u8 {
     let before = bits.start.saturating_sub(at * 8);
     let behind = (at * 8 + 8).saturating_sub(bits.end);

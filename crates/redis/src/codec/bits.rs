@@ -1,9 +1,9 @@
-//! The fields of BITOP and BITFIELD.
+//! The encoding of the fields of BITOP and BITFIELD.
 
 use breccia_types::strings::{BitField, BitFieldAction, BitFieldStep, BitOperator, BitOverflow};
 use breccia_types::wire::{DecodeError, Reader, Writer};
 
-/// The fewest bytes of a step of BITFIELD: of one that reads.
+/// The minimum size of a BITFIELD step, in bytes. A read has this size.
 pub(super) const STEP_BYTES_MIN: usize = 4;
 
 pub(super) fn put_operator(to: &mut Writer<'_>, operator: BitOperator) {

@@ -52,7 +52,7 @@ pub fn encode_reply(reply: &StringReply) -> Bytes {
 /// Decodes a reply.
 ///
 /// # Errors
-/// [`DecodeError`]; the bytes are no reply of a version that this build reads.
+/// [`DecodeError`] if the bytes are not a reply in a version that this build can read.
 pub fn decode_reply(bytes: Bytes) -> Result<StringReply, DecodeError> {
     let mut from = Reader::versioned(bytes, VERSION)?;
     let reply = match from.take_u8()? {

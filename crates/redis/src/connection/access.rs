@@ -1,4 +1,4 @@
-//! AUTH: who a client is, and which commands it may call.
+//! AUTH, and the checks of which commands a client may call.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -19,10 +19,10 @@ pub(crate) const COMMANDS: &[Spec] = commands! { Connection
         "1.0.0" "O(N)" "Signs in with a user's password, or with a token.";
 };
 
-/// What a client signs in with.
+/// The credentials that a client signs in with.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Credentials {
-    /// The user; a token does without.
+    /// The user name, which is optional for a token.
     pub(crate) user: Option<Bytes>,
     /// A password or a token.
     pub(crate) secret: Bytes,
@@ -44,13 +44,13 @@ fn auth(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
     connection(ConnectionCommand::Auth(credentials))
 }
 
-/// Who clients are that do not sign in, as Redis calls them.
+/// Redis's name for clients that have not signed in.
 pub(crate) const DEFAULT_USER: &str = "default";
 
-/// Refuses a command that its client may call on no key at all.
+/// Rejects a command that the client may not call on any key.
 ///
 /// # Errors
-/// In Redis's words.
+/// Redis's error for a missing sign-in or permission.
 pub(crate) fn check(node: &dyn Backend, spec: &Spec) -> Result<(), ReplyError> {
     if spec.flags.has(flags::NO_AUTH) {
         return Ok(());
@@ -61,10 +61,10 @@ pub(crate) fn check(node: &dyn Backend, spec: &Spec) -> Result<(), ReplyError> {
     })
 }
 
-/// Refuses a command as a whole whose parts take effect one by one, if one of them would be refused.
+/// Rejects a whole command whose parts take effect separately, if any part would be rejected.
 ///
 /// # Errors
-/// In Redis's words.
+/// Redis's error for a missing sign-in or permission.
 pub(crate) fn check_all(node: &dyn Backend, command: &Command) -> Result<(), ReplyError> {
     match command {
         Command::WriteScattered(writes) => {
@@ -78,10 +78,10 @@ pub(crate) fn check_all(node: &dyn Backend, command: &Command) -> Result<(), Rep
     Ok(())
 }
 
-/// Signs a client in, or out, if that is what its command is about.
+/// Signs a client in or out, if the command does so.
 ///
 /// # Errors
-/// In Redis's words. The client stays who it was.
+/// Redis's error for a failed sign-in. The client keeps its previous identity.
 pub(crate) async fn sign_in(
     node: &dyn Backend,
     command: &ConnectionCommand,
@@ -99,12 +99,12 @@ pub(crate) async fn sign_in(
     };
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let user = user.as_deref().map(text);
-    // Libraries name it if they are given a password alone.
+    // Libraries send the user `default` if they are given only a password.
     let is_default = user.as_deref() == Some(DEFAULT_USER);
     match node.sign_in(user.clone().filter(|_| !is_default), text(secret), from).await {
         Ok(node) => Ok(Some(node)),
         Err(RequestError::Unauthenticated { .. }) if node.is_open() => match user {
-            // Nobody needs a password, so every one will do.
+            // The cluster does not require a password, so any password is accepted.
             Some(_) if is_default => Ok(Some(node.signed_out())),
             Some(_) => Err(ReplyError::WrongPassword),
             None => Err(ReplyError::NoPasswordSet),

@@ -1,4 +1,4 @@
-//! CLIENT: the connections.
+//! CLIENT, which inspects and manages connections.
 
 use breccia_types::NodeClock;
 use bytes::Bytes;
@@ -37,11 +37,11 @@ const SUBCOMMANDS: &[Spec] = commands! { Connection
     "client|setinfo" 4 [NO_SCRIPT LOADING STALE] NO_KEYS parse(setinfo),
         "7.2.0" "O(1)" "Stores the name and version of the client library.";
     "client|reply" 3 [NO_SCRIPT LOADING STALE] NO_KEYS parse(reply),
-        "3.2.0" "O(1)" "Chooses which commands are replied to.";
+        "3.2.0" "O(1)" "Controls which commands receive replies.";
     "client|no-evict" 3 [ADMIN NO_SCRIPT LOADING STALE] NO_KEYS parse(on_or_off),
         "7.0.0" "O(1)" "Does nothing: connections are not evicted.";
     "client|no-touch" 3 [NO_SCRIPT LOADING STALE] NO_KEYS parse(on_or_off),
-        "7.2.0" "O(1)" "Does nothing: reads leave no traces.";
+        "7.2.0" "O(1)" "Does nothing: access times are not tracked.";
     "client|unblock" -3 [ADMIN NO_SCRIPT LOADING STALE] NO_KEYS parse(unblock),
         "5.0.0" "O(N)" "Returns 0: no connection is ever blocked.";
     "client|unpause" 2 [ADMIN NO_SCRIPT LOADING STALE] NO_KEYS parse(|_, _| answer(Encoder::ok)),
@@ -57,13 +57,13 @@ const SUBCOMMANDS: &[Spec] = commands! { Connection
 pub(crate) enum ClientList {
     /// All.
     All,
-    /// None is of that type.
+    /// No clients, because none has the requested type.
     Nobody,
     /// Those with these ids.
     Ids(Vec<u64>),
 }
 
-/// Which clients CLIENT KILL ends: those to which everything that is given applies.
+/// The filters of CLIENT KILL. A client is disconnected if it matches all of them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Kill {
     /// The one with this id.
@@ -82,7 +82,7 @@ pub(crate) struct Kill {
     pub(crate) old_style: bool,
 }
 
-/// What a client library tells of itself.
+/// An attribute that a client library reports about itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LibraryAttribute {
     /// Its name.
@@ -107,8 +107,8 @@ fn setname(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
     connection(ConnectionCommand::SetName(checked_name(arguments.bytes(2))?))
 }
 
-/// A name without blanks: those would break CLIENT LIST. A copy, because a name outlives
-/// by far the bytes that it came in.
+/// Validates a client name, in which spaces would break CLIENT LIST. Returns a copy, because the
+/// name outlives the buffer that it arrived in.
 pub(super) fn checked_name(name: Bytes) -> Result<Bytes, ReplyError> {
     if !name.iter().all(u8::is_ascii_graphic) {
         return Err(ReplyError::ClientName);
@@ -153,7 +153,7 @@ fn on_or_off(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
     }
 }
 
-/// Nobody is ever blocked here.
+/// Clients are never blocked, so there is nothing to unblock.
 fn unblock(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
     match arguments.len() {
         3 => {}

@@ -38,12 +38,12 @@ pub(crate) struct Client {
     /// Its last command, by position in the table.
     command: AtomicUsize,
     protocol: AtomicI64,
-    /// Whether it asked where slots are, and so wants to be told when one is elsewhere.
+    /// Whether the client has requested the slot map, and therefore expects MOVED redirects.
     follows_slots: AtomicBool,
     labels: Mutex<Labels>,
 }
 
-/// What a client told of itself.
+/// The attributes that a client has set for itself.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Labels {
     pub(crate) name: Bytes,
@@ -103,7 +103,7 @@ impl Clients {
         self.connected.lock().get(&id).cloned()
     }
 
-    /// Ends connections, and says how many.
+    /// Closes the matching connections, and returns their number.
     pub(crate) fn kill(&self, kill: &Kill, asking: u64) -> usize {
         let chosen = |client: &Client| {
             let is = |address: SocketAddr, asked: &Option<Bytes>| {
@@ -124,13 +124,13 @@ impl Clients {
 }
 
 impl Client {
-    /// Whether commands for slots that another node leads are refused with its address; those
-    /// of other clients are forwarded.
+    /// Whether the client is redirected for slots that another node leads. The commands of other
+    /// clients are forwarded.
     pub(crate) fn follows_slots(&self) -> bool {
         self.follows_slots.load(Ordering::Relaxed)
     }
 
-    /// Notes that the client asked where slots are.
+    /// Records that the client has requested the slot map.
     pub(crate) fn set_follows_slots(&self) {
         self.follows_slots.store(true, Ordering::Relaxed);
     }

@@ -1,4 +1,4 @@
-//! The commands of a connection.
+//! The commands that query or change a connection.
 
 pub(crate) mod access;
 pub(crate) mod client;
@@ -28,9 +28,9 @@ pub(crate) const COMMANDS: &[Spec] = commands! { Connection
     "ping" -1 [FAST] NO_KEYS parse(ping), "1.0.0" "O(1)" "Returns PONG, or the argument.";
     "echo" 2 [LOADING STALE FAST] NO_KEYS parse(echo), "1.0.0" "O(1)" "Returns the argument.";
     "hello" -1 [NO_SCRIPT LOADING STALE FAST NO_AUTH ALLOW_BUSY] NO_KEYS parse(hello),
-        "6.0.0" "O(1)" "Chooses the protocol version and tells about the server.";
+        "6.0.0" "O(1)" "Selects the protocol version and describes the server.";
     "select" 2 [LOADING STALE FAST] NO_KEYS parse(select),
-        "1.0.0" "O(1)" "Chooses database 0, the only one.";
+        "1.0.0" "O(1)" "Selects database 0, the only one.";
     "quit" -1 [NO_SCRIPT LOADING STALE FAST NO_AUTH ALLOW_BUSY] NO_KEYS parse(|_, _| connection(ConnectionCommand::Quit)),
         "1.0.0" "O(1)" "Closes the connection.";
     "reset" 1 [NO_SCRIPT LOADING STALE FAST NO_AUTH ALLOW_BUSY] NO_KEYS parse(|_, _| connection(ConnectionCommand::Reset)),
@@ -42,12 +42,12 @@ pub(crate) const OF_CLUSTER: &[Spec] = commands! { Cluster
     "asking" 1 [FAST] NO_KEYS parse(|_, _| answer(Encoder::ok)),
         "3.0.0" "O(1)" "Does nothing: no slot is being moved.";
     "readonly" 1 [LOADING STALE FAST] NO_KEYS parse(|_, _| connection(ConnectionCommand::ReadFrom(ReadFrom::Replicas))),
-        "3.0.0" "O(1)" "Lets replicas answer reads, which may then be up to ten seconds old.";
+        "3.0.0" "O(1)" "Allows reads from replicas, which can be up to ten seconds stale.";
     "readwrite" 1 [LOADING STALE FAST] NO_KEYS parse(|_, _| connection(ConnectionCommand::ReadFrom(ReadFrom::Leaders))),
-        "3.0.0" "O(1)" "Lets leaders alone answer reads, as at the start.";
+        "3.0.0" "O(1)" "Sends all reads to leaders, which is the default.";
 };
 
-/// A question about, or a change of, the connection.
+/// A command that queries or changes the connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ConnectionCommand {
     /// HELLO.
@@ -63,25 +63,25 @@ pub(crate) enum ConnectionCommand {
     Auth(Credentials),
     /// The user that is signed in.
     WhoAmI,
-    /// Begins anew.
+    /// Resets the connection.
     Reset,
-    /// Ends it.
+    /// Closes the connection.
     Quit,
     /// Its id.
     Id,
-    /// What there is to tell of it.
+    /// Describes this connection.
     Info,
-    /// What there is to tell of others.
+    /// Describes several connections.
     List(ClientList),
-    /// Ends others.
+    /// Closes other connections.
     Kill(Kill),
     /// Its name.
     GetName,
     /// Names it.
     SetName(Bytes),
-    /// What its client library tells of itself.
+    /// Stores an attribute of the client library.
     SetLibrary {
-        /// What is told.
+        /// The attribute to set.
         attribute: LibraryAttribute,
         /// Its value.
         value: Bytes,
@@ -97,7 +97,7 @@ pub(crate) enum ConnectionCommand {
 pub(crate) enum ReadFrom {
     /// The leader of each shard, which has seen everything acknowledged.
     Leaders,
-    /// Any that lacks nothing but what was acknowledged of late.
+    /// Any replica that is missing only recently acknowledged writes.
     Replicas,
 }
 
@@ -165,7 +165,7 @@ pub(crate) enum Next {
     Ends,
 }
 
-/// Answers.
+/// Executes a connection command.
 ///
 /// # Errors
 /// [`ReplyError::NoSuchClient`] or [`ReplyError::NoSuchUser`].
@@ -233,8 +233,8 @@ fn speak(protocol: Protocol, client: &Client, encoder: &mut Encoder) {
     client.on_protocol(protocol);
 }
 
-/// `server` is `redis`: that is the protocol's name for what answers here, and clients
-/// check `version` against Redis's. INFO tells Breccia's own version.
+/// Encodes the reply to HELLO. `server` is `redis`, as the protocol expects, and clients compare
+/// `version` with Redis's versions. INFO reports Breccia's own version.
 fn encode_hello(client: &Client, encoder: &mut Encoder) {
     encoder.map(7);
     for (name, value) in [("server", "redis"), ("version", REDIS_VERSION)] {

@@ -1,26 +1,26 @@
-//! There are no transactions yet. What a client sends between MULTI and EXEC is refused as a whole:
-//! libraries send all of it at once, and would have every command done though MULTI was refused.
+//! Transactions are not supported yet. Every command between MULTI and EXEC is rejected, because
+//! libraries send them all at once, and they would otherwise be executed although MULTI failed.
 //!
-//! Some clients stop at the refusal of MULTI, and go on with other things. Nobody can tell these
-//! from a part of the transaction, so they are not done either: the connection ends, and the client
-//! begins another one.
+//! Some clients stop when MULTI is rejected, and continue with unrelated commands. These cannot be
+//! distinguished from the transaction, so they are rejected too. The connection is then closed, and
+//! the client opens a new one.
 
 use std::time::{Duration, Instant};
 
 use crate::ReplyError;
 use crate::arguments::Arguments;
 
-/// The connection ends when the client sends nothing for this long and no command is on its way,
+/// After MULTI, the connection is closed if the client is idle for this long between commands.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
-/// or with the first command that comes this long after MULTI.
+/// The connection is closed at the first command that arrives this long after MULTI.
 const LENGTH_MAX: Duration = Duration::from_secs(10);
 
-/// When the MULTI came that a connection has not ended yet, if there is one.
+/// The arrival time of a MULTI that the client has not ended yet, if there is one.
 #[derive(Debug, Default)]
 pub(crate) struct Transaction(Option<Instant>);
 
 impl Transaction {
-    /// Why a command is not done, if it belongs to a transaction.
+    /// Returns the error for a command that belongs to a transaction.
     pub(crate) fn refuse(&mut self, arguments: Arguments<'_>) -> Option<ReplyError> {
         if arguments.is(0, "MULTI") {
             self.0.get_or_insert_with(Instant::now);
@@ -37,12 +37,12 @@ impl Transaction {
         Some(ReplyError::InTransaction)
     }
 
-    /// How long the client may be silent, if not for ever.
+    /// The idle time after which the connection is closed, if there is a limit.
     pub(crate) fn silence_max(&self) -> Option<Duration> {
         self.0.map(|_| SILENCE_MAX)
     }
 
-    /// Whether it has lasted for so long that the connection is to end.
+    /// Whether the transaction has lasted so long that the connection must be closed.
     pub(crate) fn is_too_long(&self) -> bool {
         self.0.is_some_and(|begun| begun.elapsed() > LENGTH_MAX)
     }

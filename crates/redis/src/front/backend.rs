@@ -1,4 +1,5 @@
-//! What the front end needs of its node. `server/src/resp/backend.rs` passes each of these on to `Node`.
+//! The interface between the front end and its node. `server/src/resp/backend.rs` forwards each
+//! method to `Node`.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -23,8 +24,8 @@ use super::KeysOf;
 /// A request that the node is working on.
 pub type Pending<'a, T> = BoxFuture<'a, Result<T, RequestError>>;
 
-/// A node as one client may use it. Every request checks that client's rights. Keys are those of the table
-/// `redis`, unless another is named.
+/// A handle to the node for one client. Every request checks that client's permissions. Keys belong
+/// to the table `redis` unless another table is named.
 pub trait Backend: Send + Sync {
     /// The node's clock.
     fn clock(&self) -> &NodeClock;
@@ -33,97 +34,99 @@ pub trait Backend: Send + Sync {
         MemoryPool::for_budget(MEMORY_BYTES_DEFAULT)
     }
 
-    /// Queues writes, in this order.
+    /// Queues writes in the given order.
     fn write(&self, writes: Vec<StringWrite>) -> Box<dyn InFlight>;
-    /// The same as [`get`](Self::get), or `None` if that would have to wait.
+    /// Reads a row like [`get`](Self::get), but returns `None` if the read would have to wait.
     fn get_at_once(&self, key: &Bytes) -> Result<Option<Option<Row>>, RequestError>;
-    /// The row of a key.
+    /// Reads the row of a key.
     fn get<'a>(&'a self, key: &'a [u8]) -> Pending<'a, Option<Row>>;
-    /// The rows of the first keys: as many as fit into one reply, and at least one.
+    /// Reads the rows of the leading keys: as many as fit in one reply, and at least one.
     fn multi_get<'a>(&'a self, keys: &'a [Bytes]) -> Pending<'a, Vec<Option<Row>>>;
     /// A page of rows in key order.
     fn scan(&self, scan: Scan, of: KeysOf) -> Pending<'_, Page>;
     /// The number of keys.
     fn count(&self, of: KeysOf) -> Pending<'_, u64>;
-    /// The number of all keys, with a deadline of its own.
+    /// The number of keys in the cluster, with the timeout `within` instead of the default.
     fn count_within(&self, within: Duration) -> Pending<'_, u64>;
     /// The number of keys in a slot.
     fn count_slot(&self, slot: Slot) -> Pending<'_, u64>;
-    /// Some key, unless there are none.
+    /// A random key, or `None` if there are no keys.
     fn random_key(&self) -> Pending<'_, Option<Bytes>>;
-    /// The same node, whose reads may be so old.
+    /// Returns a handle whose reads may be stale by up to `max`.
     fn reading_stale(&self, max: Duration) -> Arc<dyn Backend>;
 
-    /// A value of any table; of a monoid, what its state says.
+    /// Reads a value from any table. For a monoid table, returns the presented value.
     fn value_of(&self, table: String, key: Bytes) -> Pending<'_, Option<Bytes>>;
     /// Merges an operand into a row.
     fn merge(&self, merge: Merge) -> Pending<'_, ()>;
-    /// Calls a function; `None` if the node is built without them.
+    /// Calls a function. Returns `None` if the node is built without functions.
     fn call(&self, call: Call) -> Option<Pending<'_, Bytes>>;
     /// The deployed functions.
     fn functions(&self) -> Pending<'_, Vec<Arc<Function>>>;
 
-    /// Whether this node leads a slot, or with `or_replica` has a replica of it.
+    /// Whether this node leads a slot or, if `or_replica` is set, has a replica of it.
     fn serves(&self, slot: Slot, or_replica: bool) -> bool;
-    /// Where clients reach the leader of a slot, if that is known to be another node.
+    /// The client address of a slot's leader, if the leader is known to be another node.
     fn other_leader(&self, slot: Slot) -> BoxFuture<'_, Option<String>>;
-    /// Which nodes hold which slots.
+    /// The assignment of slots to nodes.
     fn placement(&self) -> Arc<Placement>;
-    /// The same with nodes and leaders. Asks for leaders that are not known.
+    /// The placement together with the nodes and leaders. Looks up any leaders that are unknown.
     fn topology(&self) -> BoxFuture<'_, Topology>;
-    /// What INFO shows of the node.
+    /// The node's status, for INFO.
     fn status(&self) -> Pending<'_, Status>;
 
     /// The user that the client has signed in as.
     fn user(&self) -> Option<&str>;
     /// Whether the cluster's mode is `open`.
     fn is_open(&self) -> bool;
-    /// The node for the user of a password or token.
+    /// Signs in with a password or a token, and returns a handle for that user.
     fn sign_in(
         &self,
         user: Option<String>,
         secret: String,
         from: IpAddr,
     ) -> Pending<'_, Arc<dyn Backend>>;
-    /// The node for a client that has not signed in.
+    /// Returns a handle for a client that has not signed in.
     fn signed_out(&self) -> Arc<dyn Backend>;
-    /// Refuses a client that must sign in first, or has this right nowhere.
+    /// Rejects a client that must sign in first, or that does not have this permission on anything.
     fn check(&self, right: Option<Right>) -> Result<(), RequestError>;
-    /// Refuses a client that may not read a key.
+    /// Rejects a client that may not read a key.
     fn check_read(&self, key: &[u8]) -> Result<(), RequestError>;
-    /// Refuses a client that may not do a write.
+    /// Rejects a client that may not perform a write.
     fn check_write(&self, write: &StringWrite) -> Result<(), RequestError>;
     /// Whether the client may read every key.
     fn may_read_all(&self) -> bool;
 
     /// The users of the cluster.
     fn users(&self) -> Pending<'_, Vec<Arc<User>>>;
-    /// Whether there is such a user. Checks no right.
+    /// Whether a user exists. No permission is checked.
     fn has_user<'a>(&'a self, name: &'a [u8]) -> Pending<'a, bool>;
-    /// Adds or changes a user, in one step.
+    /// Adds or changes a user atomically.
     fn set_user<'a>(&'a self, name: &'a str, changes: Vec<UserChange>) -> Pending<'a, ()>;
     /// Removes a user.
     fn remove_user<'a>(&'a self, name: &'a str) -> Pending<'a, ()>;
-    /// What is stored of a password; the same as before if the user has it already.
+    /// Hashes a password for storage. Returns the existing hash if the user already has this
+    /// password.
     fn hash_password<'a>(&'a self, name: &'a str, password: String) -> Pending<'a, PasswordHash>;
 }
 
-/// Writes on their way. Their replies come by awaiting it, in their order.
+/// Writes in flight. Awaiting this future yields their replies, in order.
 pub trait InFlight: Future<Output = Vec<Result<StringReply, RequestError>>> + Unpin + Send {
-    /// Lets later writes be queued behind these. `false` if these have to be awaited first.
+    /// Allows later writes to be queued behind these. Returns `false` if these must be awaited
+    /// first.
     fn let_follow(&mut self) -> bool;
 }
 
 /// A call of a function on keys of one slot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Call {
-    /// Its name.
+    /// The name of the function.
     pub function: String,
-    /// Whether only a read function will do.
+    /// Whether the function must be a read function.
     pub reads: bool,
     /// The keys.
     pub keys: Vec<Bytes>,
-    /// What else it gets.
+    /// The other arguments.
     pub args: Vec<Bytes>,
 }
 
@@ -136,26 +139,26 @@ pub struct Merge {
     pub key: Bytes,
     /// The operand, as text.
     pub operand: Bytes,
-    /// By which a repetition is known.
+    /// The request ID by which a retry is recognized.
     pub request_id: Option<RequestId>,
 }
 
 /// The cluster as one node sees it.
 #[derive(Debug)]
 pub struct Topology {
-    /// That node.
+    /// The node whose view this is.
     pub own: NodeId,
-    /// Which nodes hold which slots.
+    /// The assignment of slots to nodes.
     pub placement: Arc<Placement>,
     /// All nodes.
     pub members: Vec<Member>,
-    /// The leaders that are certain.
+    /// The leaders that are known for certain.
     pub leaders: BTreeMap<ShardId, NodeId>,
-    /// Whether the node answers requests at all.
+    /// Whether the node is serving requests.
     pub answers: bool,
 }
 
-/// What INFO shows of a node.
+/// The status of a node, for INFO.
 #[derive(Debug)]
 #[expect(missing_docs, reason = "as in the node's status")]
 pub struct Status {

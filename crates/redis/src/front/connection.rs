@@ -1,4 +1,4 @@
-//! One connection: reads, executes, replies, until its client or the server ends it.
+//! One connection, which reads, executes and replies until the client or the server closes it.
 
 use std::io;
 use std::sync::Arc;
@@ -14,9 +14,9 @@ use super::socket::{Socket, Stream};
 use crate::connection::clients::Registration;
 use crate::front::Front;
 use crate::limits::{QUERY_BYTES_MAX, READ_BYTES_MAX};
-use crate::parser::{Batch, Parser, ProtocolError};
+use crate::parser::{CommandBatch, Parser, ProtocolError};
 
-/// Room for one read of a client that sends little.
+/// The buffer size for one read from a client that sends little, in bytes.
 const READ_BYTES_MIN: usize = 8 << 10;
 /// Bytes that a connection may use without taking them from the node's pool. Small commands stay
 /// below this, so they never wait for memory.
@@ -28,15 +28,15 @@ const ARGUMENT_BYTES: usize = 48;
 /// After this much silence a connection frees the buffers that a pipeline has left.
 const BUFFERS_KEPT_FOR: Duration = Duration::from_millis(250);
 
-/// One connection.
+/// The state of one client connection.
 pub(crate) struct Connection {
     front: Front,
-    /// On the list of clients for as long as this lives.
+    /// Keeps the client in the list of clients until the connection is dropped.
     registration: Registration,
     socket: Socket,
     buffer: BytesMut,
     parser: Parser,
-    batch: Batch,
+    batch: CommandBatch,
     pipeline: Pipeline,
     /// Covers the buffer and the commands in flight.
     input_memory: Reservation,
@@ -57,7 +57,7 @@ impl Connection {
             socket: Socket::new(stream, &account, client.stop.clone()),
             buffer: BytesMut::new(),
             parser: Parser::default(),
-            batch: Batch::default(),
+            batch: CommandBatch::default(),
             pipeline: Pipeline::new(front.clone(), client.clone(), Arc::clone(&reply_memory)),
             input_memory: account.reservation(),
             reply_memory,
@@ -68,13 +68,13 @@ impl Connection {
         }
     }
 
-    /// Serves the client until it ends, or is ended.
+    /// Serves the client until either side closes the connection.
     pub(crate) async fn run(mut self) {
         let client = self.registration.client.id;
         self.front.metrics().on_connect();
         match charge_reads_to(Arc::clone(&self.reply_memory), self.serve()).await {
-            Ok(()) => tracing::debug!(client, "connection ended"),
-            Err(error) => tracing::debug!(client, %error, "connection broke"),
+            Ok(()) => tracing::debug!(client, "connection closed"),
+            Err(error) => tracing::debug!(client, %error, "connection failed"),
         }
         self.front.metrics().on_disconnect();
     }
@@ -118,7 +118,8 @@ impl Connection {
             Some(deadline - now)
         } else {
             self.sign_in_deadline = None;
-            // A client in the middle of a command is not silent, however long the rest takes.
+            // A client in the middle of a command does not count as idle, however long the rest
+            // takes.
             self.pipeline.silence_max().filter(|_| self.buffer.is_empty())
         };
         if let Some(silence_max) = silence_max {
@@ -179,8 +180,8 @@ impl Connection {
         }
     }
 
-    /// Makes room for the next read. The announced length of an argument is not trusted until about
-    /// half of it has arrived.
+    /// Grows the buffer for the next read. The announced length of an argument is not trusted until
+    /// about half of it has arrived.
     async fn make_room(&mut self) -> Result<(), ProtocolError> {
         if self.buffer.is_empty() && self.buffer.capacity() > READ_BYTES_MAX {
             self.buffer = BytesMut::new();

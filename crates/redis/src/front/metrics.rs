@@ -1,4 +1,4 @@
-//! What this front end has done, as numbers that INFO and `/metrics` read.
+//! The counters of the Redis front end, which INFO and `/metrics` report.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,12 +13,12 @@ use prometheus_client::metrics::gauge::ConstGauge;
 
 use crate::table;
 
-/// Counters of this front end. Cheap to clone: all clones count together.
+/// The counters of the Redis front end. Cheap to clone: all clones share the same counters.
 #[derive(Clone)]
 pub struct Metrics(Arc<Counters>);
 
 struct Counters {
-    commands: Vec<Calls>,
+    commands: Vec<CommandCounters>,
     unknown: AtomicU64,
     errors: AtomicU64,
     connections: AtomicU64,
@@ -28,9 +28,9 @@ struct Counters {
     bytes_out: AtomicU64,
 }
 
-/// The calls of one command.
+/// The number and the total duration of the calls to one command.
 #[derive(Default)]
-struct Calls {
+struct CommandCounters {
     count: AtomicU64,
     nanos: AtomicU64,
 }
@@ -38,7 +38,7 @@ struct Calls {
 impl Default for Metrics {
     fn default() -> Self {
         let mut commands = Vec::new();
-        commands.resize_with(table::all().count(), Calls::default);
+        commands.resize_with(table::all().count(), CommandCounters::default);
         Self(Arc::new(Counters {
             commands,
             unknown: AtomicU64::default(),
@@ -65,13 +65,13 @@ fn amount(bytes: usize) -> u64 {
 }
 
 impl Metrics {
-    /// Calls of each command so far, by its name. Commands never called are left out.
+    /// The number of calls to each command, by name. Commands that were never called are omitted.
     pub fn commands(&self) -> impl Iterator<Item = (&'static str, u64)> {
         self.times().map(|(name, calls, _)| (name, calls))
     }
 
-    /// The same, with the time that they took. Of commands that came together the last one has what all
-    /// writes before it waited for.
+    /// The number and the total duration of the calls to each command. In a batch, the time spent
+    /// waiting for all earlier writes is attributed to the last command.
     pub(crate) fn times(&self) -> impl Iterator<Item = (&'static str, u64, Duration)> {
         table::all()
             .zip(&self.0.commands)
@@ -97,13 +97,13 @@ impl Metrics {
         read(&self.0.connections)
     }
 
-    /// Connections at present.
+    /// Connections that are currently open.
     #[must_use]
     pub fn connected(&self) -> u64 {
         read(&self.0.connected)
     }
 
-    /// Connections refused because there were too many.
+    /// Connections rejected because of the connection limit.
     #[must_use]
     pub fn refused(&self) -> u64 {
         read(&self.0.refused)
@@ -142,7 +142,7 @@ impl Metrics {
         self.0.connected.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// Counts a connection beyond the limit.
+    /// Counts a connection that was rejected because of the connection limit.
     pub fn on_refused(&self) {
         add(&self.0.refused, 1);
     }
@@ -155,7 +155,7 @@ impl Metrics {
         add(&self.0.bytes_out, amount(bytes));
     }
 
-    /// CONFIG RESETSTAT: everything but the connections starts from 0 again.
+    /// Resets every counter except the number of open connections, for CONFIG RESETSTAT.
     pub(crate) fn reset(&self) {
         let Counters {
             commands, unknown, errors, connections, refused, bytes_in, bytes_out, ..
@@ -163,7 +163,7 @@ impl Metrics {
         for counter in [unknown, errors, connections, refused, bytes_in, bytes_out] {
             counter.store(0, Ordering::Relaxed);
         }
-        for Calls { count, nanos } in commands {
+        for CommandCounters { count, nanos } in commands {
             count.store(0, Ordering::Relaxed);
             nanos.store(0, Ordering::Relaxed);
         }
@@ -184,14 +184,14 @@ impl Collector for Metrics {
         for (name, help, value) in [
             ("resp_errors", "Error replies", self.errors()),
             ("resp_connections_accepted", "Connections accepted", self.connections()),
-            ("resp_connections_refused", "Connections beyond the limit", self.refused()),
+            ("resp_connections_refused", "Connections rejected at the limit", self.refused()),
             ("resp_received_bytes", "Bytes received", self.bytes_in()),
             ("resp_sent_bytes", "Bytes sent", self.bytes_out()),
         ] {
             let metric = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
             ConstCounter::new(value).encode(metric)?;
         }
-        let (name, help) = ("resp_connections", "Connections at present");
+        let (name, help) = ("resp_connections", "Open connections");
         let metric = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
         let connected = i64::try_from(self.connected()).unwrap_or(i64::MAX);
         ConstGauge::new(connected).encode(metric)?;

@@ -1,8 +1,8 @@
 //! The front end: from a client's bytes to its replies.
 //!
-//! A `connection` reads its socket and has the parser find commands. Its `pipeline` executes them: it hands
-//! writes to the node, reads rows, and leaves the rest to the command's family. `replies` restores their order.
-//! The node is behind [`Backend`].
+//! A `connection` reads its socket and runs the parser. Its `pipeline` executes the commands: it
+//! passes writes to the node, reads rows, and delegates everything else to the command's family.
+//! `replies` restores the order of the replies. The node is accessed through [`Backend`].
 
 mod backend;
 mod connection;
@@ -31,54 +31,54 @@ use crate::server::settings::Settings;
 pub use self::backend::{Backend, Call, InFlight, Merge, Pending, Status, Topology};
 pub use self::socket::Stream;
 
-/// What a front end is started with.
+/// The settings of a front end.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// The node's fsync policy, in its own words.
+    /// The node's fsync policy, as the node's settings spell it.
     pub fsync: String,
-    /// Whether clients reach this node only where the cluster says.
+    /// Whether clients must use this node's advertised address, not the one that they connected to.
     pub is_advertised: bool,
-    /// Of which keys SCAN, KEYS and DBSIZE tell.
+    /// The keys that SCAN, KEYS and DBSIZE cover.
     pub keys_of: KeysOf,
 }
 
-/// Of which keys a node tells.
+/// The keys that a node reports in SCAN, KEYS and DBSIZE.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum KeysOf {
-    /// All: whichever node is asked, the answer is the same.
+    /// All keys of the cluster. Every node returns the same result.
     #[default]
     Cluster,
-    /// Those in shards that the node leads, for libraries that ask every master and join the answers. For
-    /// them a node that leads slots is nobody's replica.
+    /// The keys in the shards that the node leads, for libraries that query every master and
+    /// combine the results. A node that leads slots is then never listed as a replica.
     Node,
 }
 
-/// The front end of one node. Each connection has a clone, with the node as its client may use it.
+/// The front end of one node. Each connection has a clone, with a node handle for its client.
 #[derive(Clone)]
 pub struct Front {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<FrontState>,
     pub(crate) node: Arc<dyn Backend>,
 }
 
-/// What all connections share.
-pub(crate) struct Shared {
+/// The state that all connections of a front end share.
+pub(crate) struct FrontState {
     pub(crate) options: Options,
     pub(crate) clients: Arc<Clients>,
     pub(crate) cursors: Cursors,
     pub(crate) key_count: KeyCount,
     pub(crate) metrics: Metrics,
     pub(crate) settings: Settings,
-    /// Held by the one LCS that runs.
+    /// Allows only one LCS to run at a time.
     pub(crate) lcs: Semaphore,
     /// The node's memory for requests and replies.
     pub(crate) memory: MemoryPool,
 }
 
 impl Front {
-    /// For a node as clients may use it that have not signed in.
+    /// Creates a front end. `node` is the handle for clients that have not signed in.
     #[must_use]
     pub fn new(node: Arc<dyn Backend>, options: Options) -> Self {
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(FrontState {
             clients: Arc::default(),
             cursors: Cursors::new(RESP_CURSORS_MAX),
             key_count: KeyCount::default(),
@@ -91,7 +91,8 @@ impl Front {
         Self { shared, node }
     }
 
-    /// Serves a client that connected from one address to another, until it leaves or `stop` is cancelled.
+    /// Serves a client until it disconnects or `stop` is canceled. `addresses` are the client's
+    /// address and the local address.
     #[must_use]
     pub fn serve(
         &self,
@@ -104,7 +105,7 @@ impl Front {
         Box::pin(Connection::new(self.clone(), stream, registration).run())
     }
 
-    /// What it has done.
+    /// The front end's counters.
     #[must_use]
     pub fn metrics(&self) -> &Metrics {
         &self.shared.metrics

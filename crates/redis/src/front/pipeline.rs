@@ -1,9 +1,9 @@
 //! The commands of one connection, executed together and replied to in order.
 //!
-//! Writes are gathered and handed to the node together, at the end of a batch at the latest.
-//! A read goes ahead at once unless it is of a key that a gathered write is about; what
-//! needs all keys waits for every write. So the commands on one key happen in the order in
-//! which they were sent, and a batch of writes costs one wait for the log.
+//! Writes are accumulated and passed to the node together, at the latest at the end of a batch. A
+//! read runs immediately unless a pending write affects its key. A command that covers all keys
+//! waits for every write. Commands on the same key therefore take effect in the order in which they
+//! were sent, and a batch of writes waits for the log only once.
 
 use std::collections::HashSet;
 use std::io;
@@ -28,7 +28,7 @@ use crate::keys::keyspace;
 use crate::limits::{
     REPLY_BYTES_HELD_MAX, STALENESS_MAX, VALUES_READ_TOGETHER_MAX, WRITE_BYTES_GATHERED_MAX,
 };
-use crate::parser::{Batch, ProtocolError};
+use crate::parser::{CommandBatch, ProtocolError};
 use crate::server::{self, ServerCommand};
 use crate::tables::{self, TableCommand};
 use crate::{Command, Parsed, ReplyError, slots, table};
@@ -36,7 +36,7 @@ use crate::{Command, Parsed, ReplyError, slots, table};
 /// Replies are charged in steps of this many bytes, a power of two.
 const REPLY_BYTES_STEP: usize = 8 << 10;
 
-/// The commands of one connection in flight.
+/// The in-flight commands of one connection.
 pub(crate) struct Pipeline {
     front: Front,
     client: Arc<Client>,
@@ -45,11 +45,11 @@ pub(crate) struct Pipeline {
     memory: Arc<Reservation>,
     gathered: Vec<StringWrite>,
     gathered_bytes: usize,
-    in_flight: Vec<Launched>,
+    in_flight: Vec<SubmittedWrites>,
     written: WrittenKeys,
-    calls: Calls,
+    calls: ConsecutiveCalls,
     mode: ReplyMode,
-    /// The node as this connection reads it.
+    /// The node handle for reads, which allows stale reads after READONLY.
     reader: Arc<dyn Backend>,
     read_from: ReadFrom,
     transaction: Transaction,
@@ -57,26 +57,26 @@ pub(crate) struct Pipeline {
 }
 
 /// Writes that were handed to the node together.
-enum Launched {
+enum SubmittedWrites {
     Going(Box<dyn InFlight>),
     Done(Vec<Result<StringReply, RequestError>>),
 }
 
-/// The keys that writes in flight are about. Noted only when a read asks.
+/// The keys that pending writes affect. They are recorded only when a read needs them.
 #[derive(Default)]
 struct WrittenKeys {
     keys: HashSet<Bytes>,
-    /// How many of the gathered writes are noted.
+    /// The number of gathered writes whose keys have been recorded.
     noted: usize,
-    /// A write is about all keys.
+    /// Whether a pending write affects all keys.
     all: bool,
 }
 
-/// Calls of the same command in a row, counted together.
-struct Calls {
+/// Consecutive calls to the same command, which are counted together.
+struct ConsecutiveCalls {
     position: Option<usize>,
     count: u64,
-    /// When the first began.
+    /// The start time of the first call.
     since: Instant,
 }
 
@@ -93,19 +93,19 @@ impl Pipeline {
             gathered_bytes: 0,
             in_flight: Vec::new(),
             written: WrittenKeys::default(),
-            calls: Calls { position: None, count: 0, since: Instant::now() },
+            calls: ConsecutiveCalls { position: None, count: 0, since: Instant::now() },
             mode: ReplyMode::default(),
             transaction: Transaction::default(),
             ends: false,
         }
     }
 
-    /// Whether the connection ends: its client asked for it.
+    /// Whether the connection must be closed, for example because the client sent QUIT.
     pub(crate) const fn ends(&self) -> bool {
         self.ends
     }
 
-    /// How long the client may send nothing before its connection ends, if not for ever.
+    /// The idle time after which the connection is closed, if there is a limit.
     pub(crate) fn silence_max(&self) -> Option<Duration> {
         self.transaction.silence_max()
     }
@@ -121,7 +121,7 @@ impl Pipeline {
         self.written = WrittenKeys::default();
     }
 
-    /// Whether the client has to sign in, and never has.
+    /// Whether the client must sign in and has not done so.
     pub(crate) fn is_stranger(&self) -> bool {
         self.front.node.user().is_none() && self.front.node.check(None).is_err()
     }
@@ -129,9 +129,12 @@ impl Pipeline {
     /// Executes a batch, and sends all its replies.
     ///
     /// # Errors
-    /// If the client cannot be written to, or a reply that was sent in part cannot be
-    /// completed.
-    pub(crate) async fn run(&mut self, batch: &Batch, socket: &mut Socket) -> io::Result<()> {
+    /// If writing to the client fails, or a partially sent reply cannot be completed.
+    pub(crate) async fn run(
+        &mut self,
+        batch: &CommandBatch,
+        socket: &mut Socket,
+    ) -> io::Result<()> {
         self.calls.since = Instant::now();
         for arguments in batch.commands() {
             self.step(arguments, socket).await?;
@@ -157,16 +160,16 @@ impl Pipeline {
         bytes > REPLY_BYTES_HELD_MAX || !self.memory.try_resize(bytes & !(REPLY_BYTES_STEP - 1))
     }
 
-    /// Says why the connection ends.
+    /// Sends the error with which the connection is closed.
     ///
     /// # Errors
-    /// If the client cannot be written to.
+    /// If writing to the client fails.
     pub(crate) async fn refuse(
         &mut self,
         error: ProtocolError,
         socket: &mut Socket,
     ) -> io::Result<()> {
-        tracing::debug!(client = self.client.id, %error, "ending a connection with an error");
+        tracing::debug!(client = self.client.id, %error, "closing a connection with an error");
         self.replies.error(&error);
         self.send(socket).await
     }
@@ -240,7 +243,7 @@ impl Pipeline {
         Ok(())
     }
 
-    /// Tells a client that follows slots where the slot of a command is led, if elsewhere.
+    /// Redirects a cluster-aware client with MOVED if another node leads the command's slot.
     async fn redirect(&mut self, command: Command) -> Parsed {
         if !self.client.follows_slots() {
             return Ok(command);
@@ -260,7 +263,8 @@ impl Pipeline {
             return Ok(command);
         }
         match self.front.node.other_leader(slot).await {
-            // Clients split it at the last colon, and know no brackets around an IPv6 address.
+            // Clients split the address at the last colon, and do not accept brackets around an
+            // IPv6 address.
             Some(at) => {
                 Err(ReplyError::Moved { slot: slot.get(), address: at.replace(['[', ']'], "") })
             }
@@ -268,7 +272,7 @@ impl Pipeline {
         }
     }
 
-    /// Lets leaders or replicas answer reads from now on.
+    /// Sets whether later reads go to leaders or may use replicas.
     fn read_from(&mut self, from: ReadFrom) {
         self.read_from = from;
         self.reader = match from {
@@ -277,7 +281,7 @@ impl Pipeline {
         };
     }
 
-    /// Whether this command is not replied to.
+    /// Whether the reply to the current command is suppressed.
     fn is_muted(&mut self) -> bool {
         match self.mode {
             ReplyMode::On => false,
@@ -308,20 +312,21 @@ impl Pipeline {
         }
     }
 
-    /// Hands the gathered writes to the node, after those before them: at once if these have
-    /// their place in this node's logs, else when they are done.
+    /// Passes the gathered writes to the node, after the earlier ones. This happens immediately if
+    /// the earlier writes are already queued for this node's logs, and otherwise once they
+    /// complete.
     async fn launch(&mut self) {
         if self.gathered.is_empty() {
             return;
         }
         if let Some(last) = self.in_flight.last_mut()
-            && let Launched::Going(before) = last
+            && let SubmittedWrites::Going(before) = last
             && !before.let_follow()
         {
-            *last = Launched::Done(before.await);
+            *last = SubmittedWrites::Done(before.await);
         }
         let writes = std::mem::take(&mut self.gathered);
-        self.in_flight.push(Launched::Going(self.front.node.write(writes)));
+        self.in_flight.push(SubmittedWrites::Going(self.front.node.write(writes)));
         self.gathered_bytes = 0;
         self.written.noted = 0;
     }
@@ -335,8 +340,8 @@ impl Pipeline {
         let mut outcomes = Vec::new();
         for writes in self.in_flight.drain(..) {
             let some = match writes {
-                Launched::Going(writes) => writes.await,
-                Launched::Done(outcomes) => outcomes,
+                SubmittedWrites::Going(writes) => writes.await,
+                SubmittedWrites::Done(outcomes) => outcomes,
             };
             if outcomes.is_empty() {
                 outcomes = some;
@@ -348,9 +353,10 @@ impl Pipeline {
         self.written.clear();
     }
 
-    /// Answers what is asked about the server. Without a reply, too, it may change settings.
+    /// Executes a server command. It runs even if its reply is suppressed, because it may change
+    /// settings.
     async fn server(&mut self, command: &ServerCommand, muted: bool) {
-        // The writes before a change of rights are judged by the old ones.
+        // Writes that precede a change of permissions are checked against the old permissions.
         if muted || matches!(command, ServerCommand::Acl(_)) {
             self.await_writes().await;
         }
@@ -363,7 +369,7 @@ impl Pipeline {
         }
     }
 
-    /// Answers what may concern any key, when all writes are done.
+    /// Executes a command that may access any key, after all pending writes have completed.
     async fn tables(&mut self, command: TableCommand, muted: bool) {
         self.await_writes().await;
         let encoder = self.replies.place();
@@ -375,7 +381,7 @@ impl Pipeline {
         }
     }
 
-    /// Waits for the writes in flight that are about these keys.
+    /// Waits for the pending writes if any of them affects one of these keys.
     async fn before_read<'k>(&mut self, mut keys: impl Iterator<Item = &'k Bytes>) {
         if self.replies.is_expecting() {
             self.written.note(&self.gathered);
@@ -397,8 +403,8 @@ impl Pipeline {
         Ok(())
     }
 
-    /// Replies many values, and sends them as they come: together they may be more than
-    /// fits in memory. No write is in flight.
+    /// Replies with many values, and sends them as they are read because together they may not fit
+    /// in memory. No write may be in flight.
     async fn values(&mut self, keys: &[Bytes], socket: &mut Socket) -> io::Result<()> {
         let start = self.replies.ready().len();
         let mut sent = false;
@@ -431,8 +437,8 @@ impl Pipeline {
         Ok(())
     }
 
-    /// Connection commands see every write before them done, and change how the replies
-    /// after them are encoded.
+    /// Executes a connection command after all earlier writes have completed. The command may
+    /// change how later replies are encoded.
     async fn connection(&mut self, command: &ConnectionCommand, muted: bool, socket: &mut Socket) {
         self.await_writes().await;
         self.client.on_command(self.calls.position, self.front.node.clock().now());
@@ -452,7 +458,7 @@ impl Pipeline {
         }
         let encoder = self.replies.place();
         let start = encoder.len();
-        // Replies begin again with the answer to what makes them.
+        // A command that turns replies back on gets a reply itself.
         let begins = match command {
             ConnectionCommand::Reply(ReplyMode::On) => true,
             ConnectionCommand::Reset => self.mode == ReplyMode::Off,
@@ -487,11 +493,11 @@ impl Pipeline {
 
     fn count_calls(&mut self, next: Option<usize>) {
         let now = Instant::now();
-        let Calls { position, count, since } = self.calls;
+        let ConsecutiveCalls { position, count, since } = self.calls;
         if count > 0 {
             self.front.metrics().on_commands(position, count, now.duration_since(since));
         }
-        self.calls = Calls { position: next, count: 0, since: now };
+        self.calls = ConsecutiveCalls { position: next, count: 0, since: now };
     }
 }
 
@@ -514,8 +520,8 @@ impl WrittenKeys {
     }
 }
 
-/// A browser that was lured into posting to this port: it must not get through to commands
-/// in the body of its request.
+/// Detects a browser that was tricked into posting to this port. Commands in the body of its
+/// request must not be executed.
 fn is_http(arguments: Arguments<'_>) -> bool {
     arguments.is(0, "POST") || arguments.is(0, "Host:")
 }

@@ -23,11 +23,11 @@ use crate::strings::lcs::Lcs;
 /// A value up to this many bytes is not charged until it is part of a reply.
 const UNCHARGED_BYTES_MAX: usize = 16 << 10;
 
-/// Answers a read of several rows, but that of their values, whose replies may take more than fits in
-/// memory.
+/// Executes a read of several rows. MGET is handled by the pipeline instead, because its reply may
+/// not fit in memory.
 ///
 /// # Errors
-/// What the node reports. Nothing is encoded then.
+/// Any error from the node. Nothing is encoded in that case.
 pub(crate) async fn several(
     front: &Front,
     node: &dyn Backend,
@@ -56,10 +56,10 @@ pub(crate) async fn several(
     Ok(())
 }
 
-/// One row. Rows in memory come without a wait.
+/// Reads one row. A row that is in memory is returned without waiting.
 ///
 /// # Errors
-/// What the node reports, or [`RequestError::DeadlineExceeded`].
+/// Any error from the node, or [`RequestError::DeadlineExceeded`].
 pub(crate) async fn get(node: &dyn Backend, key: &Bytes) -> Result<Option<Row>, RequestError> {
     if let Some(row) = node.get_at_once(key)? {
         let bytes = row.as_ref().map_or(0, |row| row.value.len());
@@ -70,7 +70,7 @@ pub(crate) async fn get(node: &dyn Backend, key: &Bytes) -> Result<Option<Row>, 
     in_time(node.get(key)).await
 }
 
-/// Gives a request its deadline, unless it is answered on the spot.
+/// Applies the default deadline to a request, unless the request completes immediately.
 pub(crate) async fn in_time<T>(
     request: impl Future<Output = Result<T, RequestError>>,
 ) -> Result<T, RequestError> {
@@ -83,8 +83,8 @@ pub(crate) async fn in_time<T>(
     }
 }
 
-/// The distinct elements in the union of some sketches. Of many sketches no more than a few
-/// are in memory at a time.
+/// Estimates the number of distinct elements in the union of sketches. Only a few sketches are in
+/// memory at a time.
 async fn distinct(node: &dyn Backend, keys: &[Bytes]) -> Result<u64, ReplyError> {
     let mut union: Option<Vec<u8>> = None;
     for some in keys.chunks(SKETCHES_TOGETHER_MAX) {

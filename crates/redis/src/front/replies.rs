@@ -1,4 +1,4 @@
-//! Replies in the order of their commands, although some are known later than others.
+//! Keeps replies in the order of their commands, although some are known later than others.
 
 use breccia_types::strings::StringReply;
 use breccia_types::{RequestError, ShardId, join_parts};
@@ -8,33 +8,33 @@ use crate::command::WriteReply;
 use crate::encoder::Encoder;
 use crate::error::ReplyError;
 
-/// What became of one write.
+/// The outcome of one write.
 type WriteResult = Result<StringReply, RequestError>;
 
-/// The replies of one batch. Those after a write that is in flight are held back.
+/// The replies of one batch. Replies that follow a write in flight are held back.
 pub(crate) struct Replies {
-    /// What can be sent.
+    /// Encoded replies that are ready to send.
     out: Encoder,
     /// Encoded replies that come after a reply that is not known yet.
     held: Encoder,
-    /// What comes after `out`, in order; empty if no write is in flight.
-    order: Vec<Part>,
+    /// The replies that follow `out`, in order. Empty if no write is in flight.
+    order: Vec<ReplyPart>,
     metrics: Metrics,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Part {
-    /// What is held back, up to this length.
+enum ReplyPart {
+    /// The bytes of `held` up to the offset `end`.
     Held { end: usize },
     /// The reply to the next write.
     Write(WriteReply),
-    /// The sum of the replies to so many writes.
+    /// The sum of the replies to this many writes.
     Sum(usize),
-    /// Nothing, for so many writes.
+    /// No reply for this many writes.
     Silent(usize),
 }
 
-/// Up to this many bytes an encoder's memory is kept for the next batch.
+/// The maximum capacity that an encoder keeps for the next batch, in bytes.
 const CAPACITY_KEPT_MAX: usize = 64 << 10;
 
 impl Replies {
@@ -43,24 +43,24 @@ impl Replies {
         Self { out, held, order: Vec::new(), metrics }
     }
 
-    /// Encodes a reply where it belongs.
+    /// Encodes a reply in its place in the order.
     pub(crate) fn encode(&mut self, encode: impl FnOnce(&mut Encoder)) {
         encode(self.place());
         self.placed();
     }
 
-    /// Where the next reply belongs. [`Replies::placed`] must follow.
+    /// The encoder for the next reply. A call to [`Replies::placed`] must follow.
     pub(crate) fn place(&mut self) -> &mut Encoder {
         if self.order.is_empty() { &mut self.out } else { &mut self.held }
     }
 
-    /// Notes that a reply was encoded where it belongs.
+    /// Records that a reply was written to the encoder from [`Replies::place`].
     pub(crate) fn placed(&mut self) {
         let end = self.held.len();
         match self.order.last_mut() {
             None => {}
-            Some(Part::Held { end: last }) => *last = end,
-            Some(_) => self.order.push(Part::Held { end }),
+            Some(ReplyPart::Held { end: last }) => *last = end,
+            Some(_) => self.order.push(ReplyPart::Held { end }),
         }
     }
 
@@ -69,19 +69,19 @@ impl Replies {
         self.encode(|encoder| encoder.error(error));
     }
 
-    /// Leaves room for the reply to the next write.
+    /// Reserves a place for the reply to the next write.
     pub(crate) fn expect(&mut self, shown: WriteReply) {
-        self.order.push(Part::Write(shown));
+        self.order.push(ReplyPart::Write(shown));
     }
 
-    /// Leaves room for the sum of the replies to so many writes.
+    /// Reserves a place for the sum of the replies to the next `writes` writes.
     pub(crate) fn expect_sum(&mut self, writes: usize) {
-        self.order.push(Part::Sum(writes));
+        self.order.push(ReplyPart::Sum(writes));
     }
 
-    /// Notes that so many writes are not replied to.
+    /// Records that the next `writes` writes get no reply.
     pub(crate) fn expect_nothing(&mut self, writes: usize) {
-        self.order.push(Part::Silent(writes));
+        self.order.push(ReplyPart::Silent(writes));
     }
 
     /// Whether replies to writes are expected.
@@ -89,24 +89,24 @@ impl Replies {
         !self.order.is_empty()
     }
 
-    /// Puts the replies to the writes where they belong. Nothing is held back any more.
+    /// Inserts the replies to the writes in their places, and releases all held replies.
     pub(crate) fn fill_in(&mut self, outcomes: impl IntoIterator<Item = WriteResult>) {
         let mut outcomes = outcomes.into_iter();
         let mut start = 0;
         for part in std::mem::take(&mut self.order) {
             let result = match part {
-                Part::Held { end } => {
+                ReplyPart::Held { end } => {
                     let held = self.held.bytes().get(start..end);
                     self.out.raw(held.unwrap_or_default());
                     start = end;
                     Ok(())
                 }
-                Part::Write(shown) => {
+                ReplyPart::Write(shown) => {
                     let outcome = outcomes.next().unwrap_or_else(|| Err(no_outcome()));
                     encode_reply(&mut self.out, outcome, shown)
                 }
-                Part::Sum(count) => encode_sum(&mut self.out, outcomes.by_ref().take(count)),
-                Part::Silent(count) => {
+                ReplyPart::Sum(count) => encode_sum(&mut self.out, outcomes.by_ref().take(count)),
+                ReplyPart::Silent(count) => {
                     outcomes.by_ref().take(count).for_each(drop);
                     Ok(())
                 }
@@ -118,17 +118,17 @@ impl Replies {
         self.held.clear(CAPACITY_KEPT_MAX);
     }
 
-    /// Bytes that wait to be sent.
+    /// The number of bytes that are waiting to be sent.
     pub(crate) fn len(&self) -> usize {
         self.out.len() + self.held.len()
     }
 
-    /// What can be sent.
+    /// The replies that are ready to send.
     pub(crate) const fn ready(&self) -> &Encoder {
         &self.out
     }
 
-    /// Notes that what could be sent was sent.
+    /// Records that the ready replies have been sent.
     pub(crate) fn sent(&mut self) {
         self.metrics.on_sent(self.out.len());
         self.out.clear(CAPACITY_KEPT_MAX);
@@ -145,7 +145,7 @@ impl Replies {
         self.held.clear(0);
     }
 
-    /// Lets what is held back speak the protocol that was chosen.
+    /// Makes held replies use the protocol version that the client selected.
     pub(crate) const fn align_protocols(&mut self) {
         self.held.protocol = self.out.protocol;
     }
@@ -154,7 +154,7 @@ impl Replies {
 /// Encodes the reply to a write.
 ///
 /// # Errors
-/// What the node reported, or why the write was refused.
+/// The error from the node, or the reason why the write was rejected.
 fn encode_reply(
     encoder: &mut Encoder,
     outcome: WriteResult,
@@ -183,10 +183,11 @@ fn encode_reply(
     Ok(())
 }
 
-/// Encodes the sum of the replies to several writes, all of which are taken.
+/// Encodes the sum of the replies to several writes. Consumes all outcomes.
 ///
 /// # Errors
-/// As [`join_parts`]: that nothing was done is said only if that is so of every write.
+/// As in [`join_parts`], an error claims that nothing was written only if that is true of every
+/// write.
 fn encode_sum(
     encoder: &mut Encoder,
     outcomes: impl Iterator<Item = WriteResult>,
@@ -200,7 +201,7 @@ fn encode_sum(
     Ok(())
 }
 
-/// The shard that an error is about.
+/// The shard that an error refers to.
 fn shard_of(error: &RequestError) -> ShardId {
     match error {
         RequestError::Busy { shard } | RequestError::ShardUnavailable { shard, .. } => *shard,

@@ -21,23 +21,23 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use crate::limits::{PIPELINE_BYTES_MAX, READ_BYTES_MAX, UNREAD_PATIENCE};
 use crate::parser::ProtocolError;
 
-/// How long a client that was told to end may take to read its last replies.
+/// The time that a client has to read its last replies once its connection is being closed.
 const LAST_REPLIES_GRACE: Duration = Duration::from_secs(1);
 
 /// Beyond this many bytes, input is queued only while the client has stopped reading. A client that
 /// reads slowly is held back by TCP instead, and can send any amount.
 const QUEUED_EAGERLY_BYTES: usize = 4 << 20;
 
-/// The bytes of a connection, with or without TLS below them.
+/// The byte stream of a connection, with or without TLS.
 pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + Sync {
-    /// Sends what fits at once, which may be nothing.
+    /// Sends as many bytes as possible without waiting, which may be none.
     ///
     /// # Errors
-    /// If the connection broke.
+    /// If the connection has failed.
     fn try_write(&self, bytes: &[u8]) -> io::Result<usize>;
 }
 
-/// A client's socket, and the token that ends it.
+/// A client's socket, and the token that closes it.
 pub(crate) struct Socket {
     stream: Box<dyn Stream>,
     queued: QueuedInput,
@@ -49,7 +49,7 @@ pub(crate) struct Socket {
 
 /// Input that arrived while replies were unread.
 struct QueuedInput {
-    /// Each has a capacity of [`READ_BYTES_MAX`].
+    /// The queued bytes, in chunks with a capacity of [`READ_BYTES_MAX`].
     chunks: VecDeque<BytesMut>,
     memory: Reservation,
     bytes_max: usize,
@@ -58,8 +58,8 @@ struct QueuedInput {
     overflow: Option<ProtocolError>,
 }
 
-/// What a write that is blocked waited for.
-enum Event {
+/// An event that wakes a blocked write.
+enum SocketEvent {
     Written(usize),
     Flushed,
     Received(Bytes),
@@ -84,7 +84,7 @@ impl Socket {
         self.queued.bytes_max = if is_stranger { READ_BYTES_MAX } else { PIPELINE_BYTES_MAX };
     }
 
-    /// Why input was dropped, if it was. The connection must then end with this error.
+    /// The reason why input was dropped, if it was. The connection must then close with this error.
     pub(crate) const fn overflow(&self) -> Option<ProtocolError> {
         self.queued.overflow
     }
@@ -92,7 +92,7 @@ impl Socket {
     /// Appends what the client sent. Returns 0 at the end of the connection, from either side.
     ///
     /// # Errors
-    /// If the connection broke, or the client stalled in a long command while memory is short.
+    /// If the connection has failed, or the client stalled in a long command while memory is short.
     pub(crate) async fn read(&mut self, buffer: &mut BytesMut) -> io::Result<usize> {
         if let Some(chunk) = self.queued.pop() {
             buffer.extend_from_slice(&chunk);
@@ -129,8 +129,8 @@ impl Socket {
     /// Sends everything. `memory` is set to the size of `bytes` if the client is slow to read them.
     ///
     /// # Errors
-    /// If the connection broke, or the client reads nothing: for [`UNREAD_PATIENCE`], or after it
-    /// was told to end, or while memory is short.
+    /// If the connection has failed, or the client stops reading: for [`UNREAD_PATIENCE`], after
+    /// the connection was told to close, or while memory is short.
     pub(crate) async fn write_all(&mut self, bytes: &[u8], memory: &Reservation) -> io::Result<()> {
         let sent = self.stream.try_write(bytes)?;
         match bytes.get(sent..) {
@@ -160,15 +160,15 @@ impl Socket {
                 }
             };
             match event {
-                Event::Flushed => return Ok(()),
-                Event::Written(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Event::Written(bytes) => {
+                SocketEvent::Flushed => return Ok(()),
+                SocketEvent::Written(0) => return Err(io::ErrorKind::WriteZero.into()),
+                SocketEvent::Written(bytes) => {
                     rest.advance(bytes);
                     account.on_transferred(bytes);
                     last_write = Instant::now();
                 }
-                Event::Received(bytes) => self.queued.push(&bytes).await,
-                Event::Check => {
+                SocketEvent::Received(bytes) => self.queued.push(&bytes).await,
+                SocketEvent::Check => {
                     let _wait = account.wait_for_client();
                     check(&account)?;
                     let is_past_grace = self.stop.is_cancelled()
@@ -182,24 +182,25 @@ impl Socket {
         }
     }
 
-    /// Writing comes first, so input is queued only while the client is not reading.
+    /// Polls for the next event. Writing has priority, so input is queued only while the client is
+    /// not reading.
     fn poll_event(
         &mut self,
         context: &mut Context<'_>,
         rest: &[u8],
         may_queue: bool,
-    ) -> Poll<io::Result<Event>> {
+    ) -> Poll<io::Result<SocketEvent>> {
         let stream = Pin::new(&mut *self.stream);
         let written = if rest.is_empty() {
-            stream.poll_flush(context).map_ok(|()| Event::Flushed)
+            stream.poll_flush(context).map_ok(|()| SocketEvent::Flushed)
         } else {
-            stream.poll_write(context, rest).map_ok(Event::Written)
+            stream.poll_write(context, rest).map_ok(SocketEvent::Written)
         };
         if written.is_ready() {
             return written;
         }
         if poll_check(&mut self.checks, context).is_ready() {
-            return Poll::Ready(Ok(Event::Check));
+            return Poll::Ready(Ok(SocketEvent::Check));
         }
         if self.queued.is_at_end || !may_queue {
             return Poll::Pending;
@@ -207,7 +208,7 @@ impl Socket {
         let mut bytes = [0; 16 << 10];
         let mut buffer = ReadBuf::new(&mut bytes);
         ready!(Pin::new(&mut *self.stream).poll_read(context, &mut buffer))?;
-        Poll::Ready(Ok(Event::Received(Bytes::copy_from_slice(buffer.filled()))))
+        Poll::Ready(Ok(SocketEvent::Received(Bytes::copy_from_slice(buffer.filled()))))
     }
 }
 
@@ -228,7 +229,7 @@ fn check(account: &Account) -> io::Result<()> {
 }
 
 impl QueuedInput {
-    /// Queues input; none marks the end of the connection.
+    /// Queues input. An empty slice marks the end of the connection.
     async fn push(&mut self, bytes: &[u8]) {
         self.is_at_end = bytes.is_empty();
         if self.is_at_end || self.overflow.is_some() {
@@ -256,8 +257,8 @@ impl QueuedInput {
         Some(chunk)
     }
 
-    /// The socket goes on reading and dropping input, so that the client can finish sending, read
-    /// the replies that exist, and then read the error.
+    /// Discards the queued input. The socket continues to read and drop input, so that the client
+    /// can finish sending, read the existing replies, and then read the error.
     fn drop_all(&mut self, error: ProtocolError) {
         self.chunks = VecDeque::new();
         self.memory.set(0);

@@ -1,4 +1,4 @@
-//! Which register an element falls into, and what it leaves there.
+//! Maps an element to a register and a rank.
 
 use super::sketch::REGISTERS;
 

@@ -1,4 +1,4 @@
-//! PFADD, PFCOUNT and PFMERGE: sketches of how many elements are distinct.
+//! PFADD, PFCOUNT and PFMERGE, whose sketches estimate the number of distinct elements.
 
 mod dense;
 mod estimate;
@@ -18,11 +18,11 @@ use crate::table::{Spec, commands, parse};
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Hyperloglog
     "pfadd" -2 [WRITE DENY_OOM FAST] FIRST parse(pfadd),
-        "2.8.9" "O(1)" "Adds elements to a sketch of how many are distinct.";
+        "2.8.9" "O(1)" "Adds elements to a HyperLogLog.";
     "pfcount" -2 [READ] ALL parse(pfcount),
-        "2.8.9" "O(1)" "Estimates how many distinct elements sketches have seen together.";
+        "2.8.9" "O(1)" "Estimates the number of distinct elements in a union of HyperLogLogs.";
     "pfmerge" -2 [WRITE DENY_OOM] ALL parse(pfmerge),
-        "2.8.9" "O(N)" "Merges sketches of one slot into one.";
+        "2.8.9" "O(N)" "Merges HyperLogLogs that are in the same slot.";
 };
 
 fn pfadd(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
@@ -56,7 +56,7 @@ pub(crate) fn apply_pfmerge(
     sources: &[Bytes],
 ) -> ApplyResult {
     let row = rows.get(destination)?;
-    // One source in memory at a time: what is no sketch may be large.
+    // Only one source is in memory at a time, because a value that is not a sketch may be large.
     let mut merger = sketch::Merger::new(row.as_ref().map(|row| row.value.as_ref()))?;
     for source in sources {
         if let Some(source) = rows.get(source)? {

@@ -56,8 +56,8 @@ pub fn count(values: &[&[u8]]) -> Result<u64, StringRefusal> {
     Ok(histogram.estimate())
 }
 
-/// The sketch with more elements in it, or `None` if that changes nothing. No sketch is an
-/// empty one that is not there: to add nothing to it makes one.
+/// Returns the sketch with the elements added, or `None` if nothing changes. A missing sketch is
+/// created, even if there are no elements.
 ///
 /// # Errors
 /// [`StringRefusal::NotASketch`] or [`StringRefusal::CorruptSketch`].

@@ -1,14 +1,13 @@
 //! The cursors of SCAN.
 //!
-//! Redis's cursors are numbers, and those of a scan in key order are keys. So each cursor
-//! given out is an entry here: a random number and the last key of its page. Entries stay
-//! when they are used, because clients may ask for a page again; the least recently used go
-//! first when there are too many.
+//! Redis's cursors are numbers, but a scan in key order resumes at a key. Each cursor is therefore
+//! stored here as a random number and the last key of its page. An entry is kept after use, because
+//! a client may request a page again. The least recently used entries are evicted when there are
+//! too many.
 //!
-//! A cursor that is not known (it went, or the node was restarted) is answered with an
-//! error. Redis takes any number for a cursor, but here neither alternative is harmless: to
-//! say "done" would let a client believe that it saw every key, and to start again would
-//! let it turn in circles.
+//! An unknown cursor (evicted, or from before a restart) results in an error. Redis accepts any
+//! number as a cursor, but neither alternative is safe here: reporting the end would make the
+//! client believe that it saw every key, and restarting could make it loop forever.
 
 use bytes::Bytes;
 use lru::LruCache;
@@ -27,7 +26,7 @@ pub(crate) struct Cursors {
 
 impl Cursors {
     pub(crate) fn new(most: usize) -> Self {
-        // A bounded one would take all its memory at once.
+        // A bounded cache would allocate all its memory at once.
         Self { most, known: Mutex::new(LruCache::unbounded()) }
     }
 

@@ -1,5 +1,5 @@
-//! DUMP and RESTORE, and the form in which they carry a value from one server to another, Redis among
-//! them: a type, the value as Redis's RDB files have it, a version and a checksum.
+//! DUMP and RESTORE, and the payload in which they move a value between servers, including Redis: a
+//! type, the value in Redis's RDB encoding, a version and a checksum.
 
 use breccia_types::NodeClock;
 use breccia_types::kv::Expiry;
@@ -17,9 +17,9 @@ use crate::table::{Spec, commands, parse};
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Generic
     "dump" 2 [READ KEYSPACE] FIRST parse(dump),
-        "2.6.0" "O(N)" "Returns a value in the form that RESTORE takes, here and in Redis.";
+        "2.6.0" "O(N)" "Serializes a value for RESTORE, in a format compatible with Redis.";
     "restore" -4 [WRITE DENY_OOM KEYSPACE DANGEROUS] FIRST parse(restore),
-        "2.6.0" "O(N)" "Writes a value that DUMP returned, here or in Redis.";
+        "2.6.0" "O(N)" "Writes a value that DUMP serialized, in Breccia or in Redis.";
 };
 
 fn dump(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
@@ -40,7 +40,7 @@ fn restore(arguments: Arguments<'_>, clock: &NodeClock) -> Parsed {
         } else if (arguments.is(at, "IDLETIME") || arguments.is(at, "FREQ"))
             && at + 1 < arguments.len()
         {
-            // How often and when keys were asked for is not kept.
+            // Access frequencies and times are not tracked.
             at += 1;
             integer(arguments.get(at))?;
         } else {
@@ -163,7 +163,7 @@ impl<'p> Reader<'p> {
     }
 }
 
-/// What LZF has made smaller: runs of bytes, and copies of what came before.
+/// Decompresses LZF, which consists of literal runs and references to earlier output.
 fn decompress(compressed: &[u8], length: usize) -> Result<Vec<u8>, ReplyError> {
     let mut value = Vec::new();
     let mut rest = Reader(compressed);

@@ -1,4 +1,4 @@
-//! EXPIRE, TTL and their kin, and when values expire as other commands are told.
+//! EXPIRE, TTL and related commands, and the expiry arguments of other commands.
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ pub(crate) const COMMANDS: &[Spec] = commands! { Generic
         "2.2.0" "O(1)" "Removes the expiry of a key.";
 };
 
-/// When a value expires, as SET and GETEX are told.
+/// The expiry argument of SET and GETEX.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Moment {
     SecondsFromNow(i64),
@@ -44,8 +44,9 @@ pub(crate) enum Moment {
 }
 
 impl Moment {
-    /// The expiry, which must lie after 1970 and within 64 bits of milliseconds. What is told from
-    /// now on counts from when the command is applied: until then a leader may have to be found.
+    /// Converts the argument to an expiry, which must be after 1970 and fit in 64 bits of
+    /// milliseconds. A relative expiry counts from when the command is applied, because finding a
+    /// leader may take time.
     pub(crate) fn resolve(
         self,
         command: &'static str,
@@ -69,15 +70,14 @@ impl Moment {
     }
 }
 
-/// So many milliseconds from now on, if that can be said in 64 bits of milliseconds.
+/// A duration of `millis` from now, if its end fits in 64 bits of milliseconds.
 fn after(millis: i64, command: &'static str, clock: &NodeClock) -> Result<Duration, ReplyError> {
     let is_in_range = clock.now().as_millis().checked_add(millis).is_some();
     let millis = u64::try_from(millis).ok().filter(|_| is_in_range);
     millis.map(Duration::from_millis).ok_or(ReplyError::InvalidExpiry { command })
 }
 
-/// The instant of so many milliseconds since 1970; the first or the last there is if that
-/// is out of range.
+/// Converts milliseconds since 1970 to a timestamp, saturating if they are out of range.
 fn instant(millis: i64) -> Timestamp {
     let end = if millis < 0 { Timestamp::MIN } else { Timestamp::MAX };
     Timestamp::from_millis(millis).unwrap_or(end)
@@ -106,7 +106,7 @@ fn expire_after(
 ) -> Parsed {
     let (millis, condition) = expiry_millis(arguments, (unit_millis, command))?;
     let key = arguments.bytes(1);
-    // What is over already removes the key.
+    // An expiry in the past removes the key.
     let command = if millis <= 0 {
         StringWrite::ExpireAt { key, at: Timestamp::MIN, condition }
     } else {
@@ -230,9 +230,9 @@ fn show_expiry(
     })
 }
 
-/// What TTL and EXPIRETIME answer for a key without expiry.
+/// The reply of TTL and EXPIRETIME for a key without an expiry.
 const NO_EXPIRY: i64 = -1;
-/// What they answer for no key.
+/// The reply of TTL and EXPIRETIME for a missing key.
 const NO_KEY: i64 = -2;
 
 /// A unit of time.

@@ -1,4 +1,4 @@
-//! SCAN, KEYS, DBSIZE and what else is about all keys together.
+//! SCAN, KEYS, DBSIZE and the other commands on the whole keyspace.
 
 use breccia_resources::memory::retain_reads;
 use breccia_types::kv::{Cursor, Scan};
@@ -35,7 +35,7 @@ pub(crate) const OF_SERVER: &[Spec] = commands! { Server
         "1.0.0" "O(N)" "Deletes all keys.";
 };
 
-/// A question about all keys together.
+/// A query on the whole keyspace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum KeyspaceQuery {
     /// A page of keys.
@@ -68,7 +68,7 @@ pub(crate) enum KeyspaceQuery {
 pub(crate) struct ScanPage {
     /// Where the page before ended; 0 for the first.
     pub(crate) cursor: u64,
-    /// What keys must fit, unless every key does.
+    /// The pattern that keys must match; `None` matches every key.
     pub(crate) pattern: Option<Bytes>,
     /// How many keys are visited.
     pub(crate) count: usize,
@@ -108,7 +108,7 @@ fn scan(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
     Ok(Command::Keyspace(KeyspaceQuery::Scan(page)))
 }
 
-/// What C's `strtoul` takes for a whole number: the form of a cursor.
+/// Parses a cursor, in the syntax that C's `strtoul` accepts for an integer.
 fn cursor(text: &[u8]) -> Result<u64, ReplyError> {
     let digits = text.strip_prefix(b"+").unwrap_or(text);
     let digits = std::str::from_utf8(digits).map_err(|_| ReplyError::InvalidCursor)?;
@@ -141,10 +141,10 @@ fn flush(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
     Ok(Command::Write(StringWrite::Flush, WriteReply::Ok))
 }
 
-/// Answers a question about all keys together.
+/// Executes a query on the whole keyspace.
 ///
 /// # Errors
-/// What the node reports. Nothing is encoded then.
+/// Any error from the node. Nothing is encoded in that case.
 pub(crate) async fn execute(
     front: &Front,
     query: &KeyspaceQuery,

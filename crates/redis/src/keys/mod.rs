@@ -21,7 +21,7 @@ pub(crate) const COMMANDS: &[Spec] = commands! { Generic
     "del" -2 [WRITE KEYSPACE] ALL parse(del), "1.0.0" "O(N)" "Deletes keys.";
     "unlink" -2 [WRITE FAST KEYSPACE] ALL parse(del), "4.0.0" "O(1)" "Deletes keys.";
     "delifeq" 3 [WRITE FAST KEYSPACE] FIRST logged(Level::ACCESS_CONTROL, apply_delifeq),
-        "" "O(1)" "Deletes a key that has this value, as to release a lock.";
+        "" "O(1)" "Deletes a key if it has the given value, for example to release a lock.";
     "exists" -2 [READ FAST KEYSPACE] ALL parse(exists),
         "1.0.0" "O(N)" "Counts the keys that exist.";
     "touch" -2 [READ FAST KEYSPACE] ALL parse(exists),

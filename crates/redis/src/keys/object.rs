@@ -19,16 +19,16 @@ const SUBCOMMANDS: &[Spec] = commands! { Generic
     "object|encoding" 3 [READ KEYSPACE] SECOND parse(encoding),
         "2.2.3" "O(1)" "Returns how Redis would encode a value.";
     "object|freq" 3 [READ KEYSPACE] SECOND parse(frequency),
-        "4.0.0" "O(1)" "Is refused: how often keys are asked for is not counted.";
+        "4.0.0" "O(1)" "Not supported: access frequencies are not tracked.";
     "object|idletime" 3 [READ KEYSPACE] SECOND parse(idle_time),
-        "2.2.3" "O(1)" "Returns 0: when keys were asked for is not kept.";
+        "2.2.3" "O(1)" "Returns 0: access times are not tracked.";
     "object|refcount" 3 [READ KEYSPACE] SECOND parse(references),
         "2.2.3" "O(1)" "Returns 1 for a key that exists.";
     "object|help" 2 [LOADING STALE KEYSPACE] NO_KEYS parse(help),
         "6.2.0" "O(1)" "Lists the subcommands.";
 };
 
-/// What is shown of a value that there is.
+/// Creates a read that replies with `show` for an existing value, and with null otherwise.
 fn object(arguments: Arguments<'_>, show: fn(&[u8], &mut Encoder)) -> Parsed {
     read(arguments.bytes(2), move |row, _, reply| match row {
         Some(row) => show(&row.value, reply),

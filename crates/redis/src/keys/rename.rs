@@ -17,9 +17,9 @@ pub(crate) const COMMANDS: &[Spec] = commands! { Generic
     "renamenx" 3 [WRITE FAST KEYSPACE] FIRST_TWO parse(renamenx),
         "1.0.0" "O(1)" "Renames a key within its slot unless the new name is taken.";
     "copy" -3 [WRITE DENY_OOM KEYSPACE] FIRST_TWO parse(copy),
-        "6.2.0" "O(N)" "Copies a value to another key of its slot.";
+        "6.2.0" "O(N)" "Copies a value to another key in the same slot.";
     "move" 3 [WRITE FAST KEYSPACE] FIRST parse(move_key),
-        "1.0.0" "O(1)" "Refused: there is one database.";
+        "1.0.0" "O(1)" "Not supported: there is only one database.";
 };
 
 fn rename(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {

@@ -1,7 +1,7 @@
-//! ACL: the users of the cluster, in Redis's words.
+//! ACL, which presents the users of the cluster in Redis's terms.
 //!
-//! A rule is taken only if it can be kept through every protocol: so there are none about single commands,
-//! for which gRPC and REST have others.
+//! A rule is accepted only if every protocol can enforce it. Rules for individual commands are
+//! therefore rejected, because gRPC and REST have different commands.
 
 use breccia_types::table::REDIS_TABLE;
 use breccia_types::{Grant, NodeClock, Right, User, UserChange};
@@ -43,10 +43,10 @@ const ACL: &[Spec] = commands! { Server
 };
 
 const BOTH: &[Right] = &[Right::Read, Right::Write];
-/// What means something in a pattern.
+/// The characters that have a special meaning in a pattern.
 const SPECIAL: [char; 4] = ['*', '?', '[', '\\'];
 
-/// A question about users, or a change of one.
+/// A command that queries or changes users.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum AclCommand {
     /// Their names.
@@ -63,12 +63,12 @@ pub(crate) enum AclCommand {
     NewPassword(usize),
 }
 
-/// What the rules of one SETUSER come to.
+/// The combined effect of the rules of one SETUSER.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub(crate) struct Rules {
     /// The password that is given.
     pub(crate) password: Option<String>,
-    /// Whether the password from before ends, and all tokens.
+    /// Whether the previous password and all tokens are revoked.
     pub(crate) resets_password: bool,
     is_on: Option<bool>,
     resets_all: bool,
@@ -90,8 +90,9 @@ impl Rules {
     fn take(&mut self, rule: &str) -> Result<(), &'static str> {
         if let Some(password) = rule.strip_prefix('>') {
             let before = self.password.replace(password.to_owned());
-            return before
-                .map_or(Ok(()), |_| Err("a user has one password, and any number of tokens"));
+            return before.map_or(Ok(()), |_| {
+                Err("a user can have only one password, but any number of tokens")
+            });
         }
         if let Some((kind, pattern)) = rule.split_once('~').filter(|_| rule.starts_with(['~', '%']))
         {
@@ -101,8 +102,8 @@ impl Rules {
                 "%W" => &[Right::Write],
                 _ => return Err("Syntax error"),
             };
-            let prefix =
-                prefix_of(pattern).ok_or("a pattern must be a prefix and *, as in ~shop:*")?;
+            let prefix = prefix_of(pattern)
+                .ok_or("a pattern must be a prefix followed by *, as in ~shop:*")?;
             self.keys.extend(rights.iter().map(|right| (prefix.clone(), *right)));
             return Ok(());
         }
@@ -121,24 +122,27 @@ impl Rules {
             "-@all" | "nocommands" => self.commands.extend(BOTH.iter().map(|it| (*it, false))),
             "+@read" | "-@read" => self.commands.push((Right::Read, rule.starts_with('+'))),
             "+@write" | "-@write" => self.commands.push((Right::Write, rule.starts_with('+'))),
-            // Every user may, and there are no channels or selectors.
+            // Every user may run these commands, and there are no channels or selectors.
             "+@connection" | "+ping" | "+info" | "allchannels" | "resetchannels"
             | "clearselectors" => {}
             _ if rule.starts_with('&') => {}
             "nopass" => return Err("every user needs a password or a token"),
             _ if rule.starts_with(['#', '!', '<']) => return Err("use resetpass and >password"),
             _ if rule.starts_with(['+', '-']) => {
-                return Err("there are @read, @write and @all; `breccia grant` gives other rights");
+                return Err(
+                    "only @read, @write and @all are supported; use `breccia grant` for other \
+                     permissions",
+                );
             }
             _ => return Err("Syntax error"),
         }
         Ok(())
     }
 
-    /// What they change of a user, who may be new; a password that is given is not among it.
+    /// The changes that the rules make to a user, who may be new. A new password is not included.
     ///
     /// # Errors
-    /// If the user could then do more or less than they say.
+    /// If the resulting permissions would differ from what the rules specify.
     pub(crate) fn changes(&self, user: Option<&User>) -> Result<Vec<UserChange>, ReplyError> {
         let grants = user.map_or(&[][..], |user| &user.grants);
         let (before, wanted) = (keys_of(grants), self.keys_after(grants)?);
@@ -150,7 +154,7 @@ impl Rules {
         });
         let left = keys_of(&kept);
         if before.iter().any(|key| left.contains(key) && !wanted.contains(key)) {
-            let reason = "the user has rights on all tables: use reset, or `breccia revoke`";
+            let reason = "the user has permissions on all tables: use reset, or `breccia revoke`";
             return Err(ReplyError::AclRules { reason });
         }
         let mut changes: Vec<_> =
@@ -170,7 +174,9 @@ impl Rules {
         Ok(changes)
     }
 
-    /// Redis keeps keys and commands apart. Here a right is both, so one without the other would be lost.
+    /// Returns the permissions on keys after the rules are applied. Redis keeps key rules and
+    /// command rules separate, but a Breccia permission is both, so one without the other would be
+    /// lost.
     fn keys_after(&self, grants: &[Grant]) -> Result<Vec<(String, Right)>, ReplyError> {
         let before = keys_of(grants);
         let said = |right| self.commands.iter().rev().find(|of| of.0 == right).map(|of| of.1);
@@ -180,14 +186,14 @@ impl Rules {
         let lacks_keys =
             |right: &Right| said(*right) == Some(true) && wanted.iter().all(|key| key.1 != *right);
         if if self.keys.is_empty() { BOTH.iter().any(lacks_keys) } else { wanted.is_empty() } {
-            let reason = "give keys and commands together, as in ~shop:* +@read +@write";
+            let reason = "give key rules and command rules together, as in ~shop:* +@read +@write";
             return Err(ReplyError::AclRules { reason });
         }
         Ok(wanted)
     }
 }
 
-/// What a pattern has before its only `*`, if that is its end.
+/// The prefix of a pattern whose only wildcard is a final `*`.
 fn prefix_of(pattern: &str) -> Option<String> {
     let (mut prefix, mut letters) = (String::new(), pattern.strip_suffix('*')?.chars());
     while let Some(letter) = letters.next() {
@@ -200,7 +206,7 @@ fn prefix_of(pattern: &str) -> Option<String> {
     Some(prefix)
 }
 
-/// The prefixes of Redis's keys that rights are about, each with what is allowed; sorted.
+/// The prefixes of Redis keys that the grants cover, each with its permission, in sorted order.
 fn keys_of(grants: &[Grant]) -> Vec<(String, Right)> {
     let mut keys = Vec::new();
     for grant in grants.iter().filter(|it| it.on.as_deref().is_none_or(|on| on == REDIS_TABLE)) {
@@ -267,8 +273,9 @@ fn text(word: &[u8]) -> String {
 fn setuser(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
     let mut rules = Rules::default();
     for rule in arguments.from(3) {
-        let taken = str::from_utf8(rule).map_or(Err("it is not UTF-8"), |rule| rules.take(rule));
-        // What is no rule about keys or commands may be a password.
+        let taken = str::from_utf8(rule)
+            .map_or(Err("the rule is not valid UTF-8"), |rule| rules.take(rule));
+        // Anything other than a key or command rule may be a password.
         let is_plain = rule == b"nopass" || rule.first().is_some_and(|it| b"+-~%(".contains(it));
         let rule = if is_plain { shown(rule) } else { "(redacted)".to_owned() };
         taken.map_err(|reason| ReplyError::AclRule { rule, reason })?;
@@ -316,10 +323,10 @@ fn cat(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
     })
 }
 
-/// Answers.
+/// Executes an ACL command.
 ///
 /// # Errors
-/// Why it cannot be answered. Nothing is encoded then.
+/// If the command fails. Nothing is encoded in that case.
 pub(crate) async fn execute(
     node: &dyn Backend,
     command: &AclCommand,
@@ -364,9 +371,10 @@ async fn set(node: &dyn Backend, name: &str, rules: &Rules) -> Result<(), ReplyE
     if let Some(password) = &rules.password {
         let hash = node.hash_password(name, password.clone()).await?;
         let before = user.as_ref().and_then(|user| user.password.as_ref());
-        // In Redis both would count: clients with the old one must not be locked out unawares.
+        // Redis would accept both passwords. Clients with the old one must not be locked out by
+        // accident.
         if !rules.resets_password && before.is_some_and(|before| *before != hash) {
-            let reason = "a user has one password: put resetpass before the new one";
+            let reason = "a user can have only one password: put resetpass before the new one";
             return Err(ReplyError::AclRules { reason });
         }
         changes.push(UserChange::SetPassword { password: Some(hash) });

@@ -1,8 +1,8 @@
-//! CLUSTER: which node leads which slots, as cluster-aware clients ask for it.
+//! CLUSTER, which reports to cluster-aware clients which node leads which slots.
 //!
-//! Of itself the node announces the address that the client connected to, so that a client
-//! which came through a forwarded port comes back the same way, unless another was advertised; of
-//! others, where they say that clients reach them.
+//! For itself, a node announces the address that the client connected to, unless it advertises
+//! another one. A client that came through a forwarded port thus reconnects the same way. For other
+//! nodes, it announces their advertised client addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,33 +30,33 @@ pub(crate) const COMMANDS: &[Spec] = commands! { Cluster
 
 const SUBCOMMANDS: &[Spec] = commands! { Cluster
     "cluster|info" 2 [STALE] NO_KEYS parse(|_, _| cluster(ClusterQuery::Info)),
-        "3.0.0" "O(1)" "Tells how the cluster is.";
+        "3.0.0" "O(1)" "Returns the state of the cluster.";
     "cluster|myid" 2 [STALE] NO_KEYS parse(|_, _| cluster(ClusterQuery::MyId)),
         "3.0.0" "O(1)" "Returns the node's id.";
     "cluster|slots" 2 [STALE] NO_KEYS parse(|_, _| cluster(ClusterQuery::Slots)),
-        "3.0.0" "O(N)" "Tells which node has which slots.";
+        "3.0.0" "O(N)" "Returns the nodes for each range of slots.";
     "cluster|shards" 2 [STALE] NO_KEYS parse(|_, _| cluster(ClusterQuery::Shards)),
-        "7.0.0" "O(N)" "Tells which nodes have which slots.";
+        "7.0.0" "O(N)" "Returns each leader with its slots and replicas.";
     "cluster|nodes" 2 [STALE] NO_KEYS parse(|_, _| cluster(ClusterQuery::Nodes)),
         "3.0.0" "O(N)" "Lists the nodes.";
     "cluster|replicas" 3 [ADMIN STALE] NO_KEYS parse(replicas),
-        "5.0.0" "O(1)" "Lists the nodes that have all that a node leads.";
+        "5.0.0" "O(1)" "Lists the replicas of a node.";
     "cluster|slaves" 3 [ADMIN STALE] NO_KEYS parse(replicas),
-        "3.0.0" "O(1)" "Lists the nodes that have all that a node leads.";
+        "3.0.0" "O(1)" "Lists the replicas of a node.";
     "cluster|keyslot" 3 [STALE] NO_KEYS parse(keyslot),
         "3.0.0" "O(N)" "Returns the slot of a key.";
     "cluster|countkeysinslot" 3 [STALE] NO_KEYS parse(countkeysinslot),
-        "3.0.0" "O(1)" "Counts the keys of a slot.";
+        "3.0.0" "O(1)" "Counts the keys in a slot.";
     "cluster|getkeysinslot" 4 [STALE] NO_KEYS parse(getkeysinslot),
-        "3.0.0" "O(N)" "Returns some keys of a slot.";
+        "3.0.0" "O(N)" "Returns keys in a slot, up to a given number.";
     "cluster|help" 2 [LOADING STALE] NO_KEYS parse(help),
         "5.0.0" "O(1)" "Lists the subcommands.";
 };
 
-/// A question about where slots are.
+/// A query about the slot map.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ClusterQuery {
-    /// How the cluster is.
+    /// The state of the cluster.
     Info,
     /// The id of the node that is asked.
     MyId,
@@ -104,8 +104,8 @@ fn slot(text: &[u8]) -> Result<u16, ReplyError> {
     slot.ok_or(ReplyError::InvalidSlot)
 }
 
-/// Answers a question about the cluster. Whoever asks where slots are is told from now on
-/// when they move, instead of having commands forwarded.
+/// Executes a query about the cluster. Once a client has requested the slot map, it receives MOVED
+/// redirects instead of having its commands forwarded.
 ///
 /// # Errors
 /// [`ReplyError::UnknownNode`]. Nothing is encoded then.
@@ -159,12 +159,12 @@ struct Range {
     nodes: Vec<NodeId>,
 }
 
-/// What one node leads: a shard to Redis.
+/// The slots that one node leads, which Redis calls a shard.
 #[derive(Default)]
 struct Led {
     ranges: Vec<Range>,
-    /// In Redis a node is a master or the replica of one. So these lead nothing, have all of it,
-    /// and stand by for no other leader.
+    /// In Redis, a node is either a master or the replica of one master. These nodes therefore lead
+    /// nothing, hold all of the ranges, and are listed under no other leader.
     replicas: Vec<NodeId>,
 }
 
@@ -210,8 +210,9 @@ impl SlotMap {
         ranges
     }
 
-    /// Some libraries know a node as a master or as a replica, not as both, and ask the masters for keys:
-    /// where each tells of its own, none that leads slots may be missed.
+    /// Whether a node may be listed as a replica. Some libraries treat a node as either a master or
+    /// a replica, and query only the masters for keys. If each node reports only its own keys,
+    /// every node that leads slots must appear as a master.
     fn may_be_replica(&self, node: NodeId) -> bool {
         self.keys_of == KeysOf::Cluster || !self.leaders.values().any(|leader| *leader == node)
     }
@@ -257,7 +258,7 @@ impl SlotMap {
         Ok(replicas.iter().filter_map(|replica| self.line(*replica, &all)).collect())
     }
 
-    /// What there is to tell of a node, and all slots that it leads.
+    /// The line for a node in CLUSTER NODES, including all slots that it leads.
     fn line(&self, node: NodeId, all: &BTreeMap<NodeId, Led>) -> Option<String> {
         let Endpoint { ip, port, bus_port } = self.nodes.get(&node)?;
         let (id, epoch) = (node.to_cluster_name(), self.placement.epoch().get());
@@ -327,7 +328,7 @@ impl SlotMap {
     }
 }
 
-/// What each node leads, and the nodes that stand by for it.
+/// The slots that each node leads, and the nodes that are listed as its replicas.
 fn by_leader(ranges: Vec<Range>) -> BTreeMap<NodeId, Led> {
     let holders: BTreeSet<_> = ranges.iter().flat_map(|range| &range.nodes).copied().collect();
     let mut all: BTreeMap<NodeId, Led> = BTreeMap::new();

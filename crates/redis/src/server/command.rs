@@ -1,4 +1,4 @@
-//! COMMAND: the command table, told to clients.
+//! COMMAND, which reports the command table to clients.
 
 use breccia_types::NodeClock;
 use bytes::Bytes;
@@ -21,9 +21,9 @@ const SUBCOMMANDS: &[Spec] = commands! { Server
         parse(|_, _| answer(|reply| reply.count(table::all().count()))),
         "2.8.13" "O(1)" "Counts the commands.";
     "command|info" -2 [LOADING STALE] NO_KEYS parse(info),
-        "2.8.13" "O(N)" "Describes commands for programs.";
+        "2.8.13" "O(N)" "Returns the arity, flags and key positions of commands.";
     "command|docs" -2 [LOADING STALE] NO_KEYS parse(docs),
-        "7.0.0" "O(N)" "Describes commands for people.";
+        "7.0.0" "O(N)" "Returns the documentation of commands.";
     "command|list" -2 [LOADING STALE] NO_KEYS parse(list),
         "7.0.0" "O(N)" "Lists the names of commands.";
     "command|getkeys" -4 [LOADING STALE] NO_KEYS parse(getkeys),

@@ -1,4 +1,4 @@
-//! INFO.
+//! INFO, which reports the node's status and statistics.
 
 use std::fmt::Write;
 
@@ -46,7 +46,7 @@ pub(crate) async fn text(
         .filter(|section| usual || is_asked(section))
         .chain(MORE.into_iter().filter(|section| everything || is_asked(section)));
     let chosen: Vec<_> = chosen.collect();
-    // The count is everybody's, so it is only for those who may read all keys.
+    // The count covers all keys, so only clients that may read all keys see it.
     let keys = match chosen.contains(&"keyspace") && front.node.may_read_all() {
         true => front.shared.key_count.of(&front.node).await,
         false => None,

@@ -1,4 +1,4 @@
-//! How many keys there are, for those who ask again and again.
+//! A cached count of the keys, for clients that poll it.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -8,11 +8,11 @@ use tokio::time::timeout;
 
 use crate::front::Backend;
 
-/// How long somebody who asks waits for a new count; the last one must do if that takes longer.
+/// The time that a client waits for a new count before it gets the previous one.
 const PATIENCE: Duration = Duration::from_millis(250);
-/// For how long a count is told again at least.
+/// The minimum time for which a count is reused.
 const FRESH_MIN: Duration = Duration::from_secs(1);
-/// A count is told again for this many times as long as it took: counting visits every row.
+/// A count is reused for this multiple of the time that it took, because counting visits every row.
 const FRESH_PER_COUNT: u32 = 100;
 
 /// How long a count may take.
@@ -25,13 +25,13 @@ pub(crate) struct KeyCount(Arc<Mutex<Known>>);
 #[derive(Debug, Default)]
 struct Known {
     keys: Option<u64>,
-    /// Until when nobody counts anew.
+    /// The earliest time for the next count.
     rests_until: Option<Instant>,
     is_counting: bool,
 }
 
 impl KeyCount {
-    /// The number of keys, as it is or was of late; `None` if it is not known yet.
+    /// The current or a recent number of keys; `None` if it is not known yet.
     pub(crate) async fn of(&self, node: &Arc<dyn Backend>) -> Option<u64> {
         if self.is_due() {
             let (known, node) = (Arc::clone(&self.0), Arc::clone(node));
@@ -41,17 +41,17 @@ impl KeyCount {
                 let mut known = known.lock();
                 known.is_counting = false;
                 known.keys = counted.ok().or(known.keys);
-                // After one that failed, too: it has cost as much.
+                // A failed count also delays the next one, because it cost as much.
                 let rest = FRESH_MIN.max(start.elapsed() * FRESH_PER_COUNT);
                 known.rests_until = Some(Instant::now() + rest);
             });
-            // It goes on, for those who ask later.
+            // After a timeout, the count continues for later requests.
             let _ = timeout(PATIENCE, counting).await;
         }
         self.0.lock().keys
     }
 
-    /// Whether the caller is to count.
+    /// Whether the caller must start a new count.
     fn is_due(&self) -> bool {
         let mut known = self.0.lock();
         let rests = known.rests_until.is_some_and(|until| Instant::now() < until);

@@ -27,7 +27,7 @@ pub(crate) const COMMANDS: &[Spec] = commands! { Server
     "info" -1 [LOADING STALE DANGEROUS] NO_KEYS parse(info),
         "1.0.0" "O(1)" "Describes the server.";
     "debug" -2 [ADMIN NO_SCRIPT LOADING STALE] NO_KEYS parse(|_, _| Err(ReplyError::NoDebug)),
-        "1.0.0" "O(N)" "Refused.";
+        "1.0.0" "O(N)" "Not supported.";
     "config" -2 [] NO_KEYS contain(CONFIG), "2.0.0" "O(N)" "Reads and changes settings.";
 };
 
@@ -38,17 +38,17 @@ const CONFIG: &[Spec] = commands! { Server
         "2.0.0" "O(N)" "Changes settings.";
     "config|resetstat" 2 [ADMIN NO_SCRIPT LOADING STALE] NO_KEYS
         parse(|_, _| server(ServerCommand::ResetStatistics)),
-        "2.0.0" "O(1)" "Sets the counters of INFO to 0.";
+        "2.0.0" "O(1)" "Resets the statistics that INFO reports.";
     "config|help" 2 [LOADING STALE] NO_KEYS parse(help),
         "5.0.0" "O(1)" "Lists the subcommands.";
 };
 
 pub(crate) const WAIT: &[Spec] = commands! { Generic
     "wait" 3 [NO_SCRIPT] NO_KEYS parse(wait),
-        "3.0.0" "O(1)" "Returns how many other nodes hold the writes so far.";
+        "3.0.0" "O(1)" "Returns the number of other nodes that have all earlier writes.";
 };
 
-/// A question about the server, or a change of its settings.
+/// A command that queries the server or changes its settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ServerCommand {
     /// ACL.
@@ -70,7 +70,7 @@ pub(crate) enum ServerCommand {
         /// Their names and new values.
         changes: Vec<(Bytes, Bytes)>,
     },
-    /// Counts anew.
+    /// Resets the statistics.
     ResetStatistics,
     /// Where slots are.
     Cluster(ClusterQuery),
@@ -102,7 +102,7 @@ fn config_set(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
     server(ServerCommand::ChangeSettings { changes })
 }
 
-/// What was acknowledged has its copies already.
+/// WAIT never blocks, because acknowledged writes are already replicated.
 fn wait(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
     integer(arguments.get(1))?;
     match integer(arguments.get(2)) {
@@ -127,10 +127,10 @@ pub(crate) fn help(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
     })
 }
 
-/// Answers.
+/// Executes a server command.
 ///
 /// # Errors
-/// Why it cannot be answered. Nothing is encoded then.
+/// If the command fails. Nothing is encoded in that case.
 pub(crate) async fn execute(
     front: &Front,
     client: &Client,
@@ -174,7 +174,8 @@ pub(crate) async fn execute(
     Ok(())
 }
 
-/// How many nodes beside the leader hold a write, at least, when it is acknowledged: a majority has it.
+/// The minimum number of nodes other than the leader that have an acknowledged write, given that a
+/// majority has it.
 fn copies(front: &Front) -> usize {
     let placement = front.node.placement();
     let voters = placement.shards().map(|(shard, _)| {

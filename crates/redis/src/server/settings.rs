@@ -1,8 +1,8 @@
-//! What CONFIG GET and CONFIG SET know: an allow-list.
+//! The allowlist of settings for CONFIG GET and CONFIG SET.
 //!
-//! Values are what is true here, in Redis's words. Settings that clients set out of habit
-//! and that change nothing here can be set, and are remembered; one whose value the node
-//! goes by cannot.
+//! The values describe Breccia's behavior in Redis's terms. Settings that clients set out of habit
+//! and that have no effect here can be set, and are remembered. Settings that the node acts on
+//! cannot be changed.
 
 use std::collections::BTreeMap;
 
@@ -29,13 +29,13 @@ struct Setting {
 /// Who may change a setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Change {
-    /// Any client: nothing goes by it.
+    /// Any client may set an integer, which has no effect.
     Number,
-    /// Any client: nothing goes by it.
+    /// Any client may set a size in bytes, which has no effect.
     Bytes,
-    /// Any client: nothing goes by it.
+    /// Any client may set a text, which has no effect.
     Text,
-    /// Nobody while the node runs.
+    /// The setting cannot be changed at run time.
     Fixed,
 }
 
@@ -129,7 +129,7 @@ impl Setting {
             Change::Bytes if value.parse::<u64>().is_err() => {
                 return Err("argument must be a memory value");
             }
-            // To set what is so already is no change.
+            // Setting the current value is allowed, because it changes nothing.
             Change::Fixed if value != self.value => return Err("can't set immutable config"),
             Change::Text if value.len() > limits::ECHOED_BYTES_MAX => {
                 return Err("argument is too long");

@@ -14,7 +14,7 @@ pub(crate) const COMMANDS: &[Spec] = commands! { String
     "append" 3 [WRITE DENY_OOM FAST] FIRST parse(append),
         "2.0.0" "O(1)" "Appends to the value of a key.";
     "setrange" 4 [WRITE DENY_OOM] FIRST parse(setrange),
-        "2.2.0" "O(1)" "Overwrites a part of a value.";
+        "2.2.0" "O(1)" "Overwrites part of a value.";
 };
 
 fn append(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {

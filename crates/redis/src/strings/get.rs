@@ -1,10 +1,10 @@
-//! GET and its kin: values, whole or in part.
+//! GET and related commands, which return all or part of a value.
 
 use breccia_store::StoredRow;
 use breccia_types::NodeClock;
 use breccia_types::strings::{ExpiryChange, StringReply, StringWrite};
 
-use super::set::Options;
+use super::set::SetOptions;
 use crate::arguments::Arguments;
 use crate::command::{Command, Parsed, ReadMany, read, write};
 use crate::number::integer;
@@ -15,8 +15,8 @@ pub(crate) const COMMANDS: &[Spec] = commands! { String
     "get" 2 [READ FAST] FIRST parse(get), "1.0.0" "O(1)" "Returns the value of a key.";
     "mget" -2 [READ FAST] ALL parse(mget), "1.0.0" "O(N)" "Returns the values of several keys.";
     "strlen" 2 [READ FAST] FIRST parse(strlen), "2.2.0" "O(1)" "Returns the length of a value.";
-    "getrange" 4 [READ] FIRST parse(getrange), "2.4.0" "O(N)" "Returns a part of a value.";
-    "substr" 4 [READ] FIRST parse(getrange), "1.0.0" "O(N)" "Returns a part of a value.";
+    "getrange" 4 [READ] FIRST parse(getrange), "2.4.0" "O(N)" "Returns part of a value.";
+    "substr" 4 [READ] FIRST parse(getrange), "1.0.0" "O(N)" "Returns part of a value.";
     "getdel" 2 [WRITE FAST] FIRST parse(getdel),
         "6.2.0" "O(1)" "Returns the value of a key and deletes the key.";
     "getex" -2 [WRITE FAST] FIRST parse(getex),
@@ -45,7 +45,7 @@ fn getrange(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
     })
 }
 
-/// Negative positions count from the end, and both are included.
+/// Returns the bytes from `start` to `end`, inclusive. Negative positions count from the end.
 fn range(value: &[u8], start: i64, end: i64) -> &[u8] {
     if start < 0 && end < 0 && start > end {
         return &[];
@@ -72,7 +72,7 @@ pub(crate) fn apply_getdel(rows: &mut Rows<'_, '_>, key: &[u8]) -> ApplyResult {
 }
 
 fn getex(arguments: Arguments<'_>, clock: &NodeClock) -> Parsed {
-    let options = Options::parse(arguments, 2, false)?;
+    let options = SetOptions::parse(arguments, 2, false)?;
     let expiry = match options.expiry {
         Some(moment) => ExpiryChange::To(moment.resolve("getex", clock)?),
         None if options.persist => ExpiryChange::default(),

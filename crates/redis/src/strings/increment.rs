@@ -1,4 +1,4 @@
-//! INCR, DECR and their kin.
+//! INCR, DECR and related commands.
 
 use breccia_types::NodeClock;
 use breccia_types::strings::{StringReply, StringWrite};

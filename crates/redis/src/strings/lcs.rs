@@ -1,5 +1,5 @@
-//! LCS: the longest common subsequence of two values, by the usual table of the lengths for all
-//! pairs of prefixes.
+//! LCS: the longest common subsequence of two values, computed with the usual table of lengths for
+//! all pairs of prefixes.
 
 use breccia_types::NodeClock;
 
@@ -17,18 +17,18 @@ pub(crate) const COMMANDS: &[Spec] = commands! { String
         "7.0.0" "O(N)" "Finds the longest common subsequence of two values.";
 };
 
-/// What LCS shows.
+/// The form of the reply to LCS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LcsShown {
     /// The subsequence.
     Subsequence,
-    /// Its length.
+    /// The length of the subsequence.
     Length,
-    /// Where the two values match, in runs of at least so many bytes.
+    /// The positions of the runs in which the two values match.
     Indexes {
-        /// The fewest bytes of a run.
+        /// The minimum length of a reported run, in bytes.
         length_min: u64,
-        /// Whether the length of each run is told.
+        /// Whether the reply includes the length of each run.
         with_length: bool,
     },
 }
@@ -65,7 +65,7 @@ fn lcs(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
 /// The longest common subsequence of two values.
 pub(crate) struct Lcs {
     subsequence: Vec<u8>,
-    /// From the end of the values to their start.
+    /// The matching runs, from the end of the values to their start.
     matches: Vec<Match>,
 }
 
@@ -78,12 +78,12 @@ struct Match {
 }
 
 impl Lcs {
-    /// Finds it. Takes time and memory in proportion to the product of both lengths.
+    /// Finds the subsequence. Time and memory are proportional to the product of the two lengths.
     ///
     /// # Errors
     /// [`ReplyError::LcsTooLarge`].
     pub(crate) fn find(first: &[u8], second: &[u8]) -> Result<Self, ReplyError> {
-        let table = Table::fill(first, second)?;
+        let table = LcsTable::fill(first, second)?;
         let mut found = Self { subsequence: Vec::new(), matches: Vec::new() };
         let (mut i, mut j) = (first.len(), second.len());
         let mut run: Option<Match> = None;
@@ -115,7 +115,7 @@ impl Lcs {
         Ok(found)
     }
 
-    /// Encodes what was asked for.
+    /// Encodes the reply in the requested form.
     pub(crate) fn encode(&self, encoder: &mut Encoder, shown: LcsShown) {
         match shown {
             LcsShown::Subsequence => encoder.bulk(&self.subsequence),
@@ -144,14 +144,14 @@ impl Lcs {
     }
 }
 
-/// The lengths for all pairs of prefixes, row by row of the first value's.
-struct Table {
+/// The subsequence lengths for all pairs of prefixes, with one row per prefix of the first value.
+struct LcsTable {
     width: usize,
-    /// The memory that there may be has no room for values whose subsequence is longer.
+    /// A `u16` is enough, because values with a longer subsequence would exceed the memory limit.
     lengths: Vec<u16>,
 }
 
-impl Table {
+impl LcsTable {
     fn fill(first: &[u8], second: &[u8]) -> Result<Self, ReplyError> {
         let width = second.len() + 1;
         let cells = width.checked_mul(first.len() + 1);

@@ -1,4 +1,4 @@
-//! The commands on values.
+//! The commands on string values.
 
 pub(crate) mod edit;
 pub(crate) mod get;

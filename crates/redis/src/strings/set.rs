@@ -1,4 +1,4 @@
-//! SET and its kin, with the options that GETEX has too.
+//! SET and related commands, and the options that SET shares with GETEX.
 
 use breccia_types::NodeClock;
 use breccia_types::strings::{ExpiryChange, SetCondition, StringReply, StringWrite};
@@ -16,7 +16,7 @@ use crate::table::{Spec, commands, parse};
 
 pub(crate) const COMMANDS: &[Spec] = commands! { String
     "set" -3 [WRITE DENY_OOM] FIRST parse(set),
-        "1.0.0" "O(1)" "Sets the value of a key, on conditions and with an expiry if asked for.";
+        "1.0.0" "O(1)" "Sets the value of a key, with an optional condition and expiry.";
     "setnx" 3 [WRITE DENY_OOM FAST] FIRST parse(setnx),
         "1.0.0" "O(1)" "Sets the value of a key that does not exist.";
     "setex" 4 [WRITE DENY_OOM] FIRST parse(setex),
@@ -24,18 +24,18 @@ pub(crate) const COMMANDS: &[Spec] = commands! { String
     "psetex" 4 [WRITE DENY_OOM] FIRST parse(psetex),
         "2.6.0" "O(1)" "Sets the value of a key and its expiry in milliseconds.";
     "getset" 3 [WRITE DENY_OOM FAST] FIRST parse(getset),
-        "1.0.0" "O(1)" "Sets the value of a key and returns the one before.";
+        "1.0.0" "O(1)" "Sets the value of a key and returns the previous value.";
     "mset" -3 [WRITE DENY_OOM] EVERY_OTHER parse(mset),
-        "1.0.1" "O(N)" "Sets the values of several keys of one slot.";
+        "1.0.1" "O(N)" "Sets the values of several keys in one slot.";
     "msetnx" -3 [WRITE DENY_OOM] EVERY_OTHER parse(msetnx),
-        "1.0.1" "O(N)" "Sets the values of several keys of one slot if none of them exists.";
+        "1.0.1" "O(N)" "Sets the values of several keys in one slot if none of them exists.";
 };
 
 fn set(arguments: Arguments<'_>, clock: &NodeClock) -> Parsed {
     if arguments.len() == 3 {
         return write(always(arguments, 2, ExpiryChange::default()));
     }
-    let options = Options::parse(arguments, 3, true)?;
+    let options = SetOptions::parse(arguments, 3, true)?;
     let expiry = match options.expiry {
         Some(moment) => ExpiryChange::To(moment.resolve("set", clock)?),
         None if options.keep => ExpiryChange::Keep,
@@ -91,14 +91,14 @@ fn getset(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
     })
 }
 
-/// How a SET differs from a plain one.
-pub(crate) struct Mode {
+/// The options that distinguish a SET from a plain one.
+pub(crate) struct SetMode {
     pub(crate) condition: SetCondition,
     pub(crate) expiry: ExpiryChange,
     pub(crate) return_previous: bool,
 }
 
-impl Mode {
+impl SetMode {
     const fn needs_previous(&self) -> bool {
         self.return_previous
             || !matches!(self.condition, SetCondition::Always)
@@ -106,8 +106,13 @@ impl Mode {
     }
 }
 
-pub(crate) fn apply(rows: &mut Rows<'_, '_>, key: &[u8], value: &[u8], mode: &Mode) -> ApplyResult {
-    // Most SETs ask nothing of what was there: they do not read.
+pub(crate) fn apply(
+    rows: &mut Rows<'_, '_>,
+    key: &[u8],
+    value: &[u8],
+    mode: &SetMode,
+) -> ApplyResult {
+    // Most SETs do not depend on the previous row, so they skip the read.
     let previous = if mode.needs_previous() { rows.get(key)? } else { None };
     let holds = match mode.condition {
         SetCondition::Always => true,
@@ -168,7 +173,7 @@ pub(crate) fn apply_many(
 
 /// The options of SET, or those of GETEX.
 #[derive(Debug, Default)]
-pub(super) struct Options {
+pub(super) struct SetOptions {
     pub(super) condition: SetCondition,
     pub(super) return_previous: bool,
     pub(super) keep: bool,
@@ -176,9 +181,9 @@ pub(super) struct Options {
     pub(super) expiry: Option<Moment>,
 }
 
-impl Options {
-    /// Reads the options from a position on. What excludes each other is a syntax error; an
-    /// expiry may be given again in the same unit, and the last one counts.
+impl SetOptions {
+    /// Parses the options, starting at the argument `first`. Conflicting options are a syntax
+    /// error. An expiry may be repeated in the same unit, and the last one wins.
     pub(super) fn parse(
         arguments: Arguments<'_>,
         first: usize,

@@ -1,4 +1,4 @@
-//! What kind of command it is.
+//! The flags that classify a command.
 
 /// A set of flags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,21 +17,21 @@ pub(crate) const DENY_OOM: Bits = 1 << 2;
 pub(crate) const ADMIN: Bits = 1 << 3;
 /// Not for scripts.
 pub(crate) const NO_SCRIPT: Bits = 1 << 4;
-/// Also while data is loaded.
+/// Allowed while data is loading.
 pub(crate) const LOADING: Bits = 1 << 5;
-/// Also where data is old.
+/// Allowed on a replica with stale data.
 pub(crate) const STALE: Bits = 1 << 6;
-/// Takes no time to speak of.
+/// Runs quickly.
 pub(crate) const FAST: Bits = 1 << 7;
-/// Also before a client has signed in.
+/// Allowed before the client has signed in.
 pub(crate) const NO_AUTH: Bits = 1 << 8;
-/// Also while a script runs.
+/// Allowed while a script is running.
 pub(crate) const ALLOW_BUSY: Bits = 1 << 9;
-/// Where its keys are depends on its arguments.
+/// The key positions depend on the arguments.
 pub(crate) const MOVABLE_KEYS: Bits = 1 << 12;
-/// Of the ACL category `keyspace`. Not told as a flag.
+/// In the ACL category `keyspace`. Not reported as a flag.
 pub(crate) const KEYSPACE: Bits = 1 << 10;
-/// Of the ACL category `dangerous`, which admin commands are anyway. Not told as a flag.
+/// In the ACL category `dangerous`, which includes all admin commands. Not reported as a flag.
 pub(crate) const DANGEROUS: Bits = 1 << 11;
 
 const NAMES: [(Bits, &str); 11] = [
@@ -59,7 +59,7 @@ impl Flags {
         self.0 & bits == bits
     }
 
-    /// What Redis calls them.
+    /// The names of the flags in Redis.
     pub(crate) fn names(self) -> impl Iterator<Item = &'static str> + Clone {
         NAMES.iter().filter(move |(flag, _)| self.has(*flag)).map(|(_, name)| *name)
     }

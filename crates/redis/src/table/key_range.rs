@@ -1,8 +1,8 @@
-//! Where a command's keys stand among its arguments.
+//! The positions of a command's keys among its arguments.
 
 use bytes::Bytes;
 
-/// The positions of the keys: from the first to the last, each so many after the one before.
+/// The positions of the keys: from `first` to `last`, in increments of `step`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct KeyRange {
     /// The first; 0 if the command has no keys.
@@ -11,7 +11,8 @@ pub(crate) struct KeyRange {
     pub(crate) last: i64,
     /// How far each is from the one before.
     pub(crate) step: usize,
-    /// The argument that says how many keys follow it, instead; 0 if none does.
+    /// The position of the argument that gives the number of keys following it, which replaces the
+    /// range; 0 if there is none.
     pub(crate) count_at: usize,
 }
 
@@ -29,7 +30,7 @@ pub(crate) const FROM_SECOND: KeyRange = range(2, -1, 1);
 pub(crate) const ALL: KeyRange = range(1, -1, 1);
 /// Every other argument, from the first on.
 pub(crate) const EVERY_OTHER: KeyRange = range(1, -1, 2);
-/// As many as the second argument says, behind it.
+/// The keys follow the second argument, which gives their number.
 pub(crate) const COUNTED: KeyRange = KeyRange { count_at: 2, ..NO_KEYS };
 
 const fn range(first: usize, last: i64, step: usize) -> KeyRange {
@@ -42,8 +43,8 @@ impl KeyRange {
         self.first > 0 || self.count_at > 0
     }
 
-    /// The positions in a command, its name included. None if it does not say how many, or has
-    /// fewer.
+    /// The key positions in a command, whose name is at position 0. Returns `None` if the number of
+    /// keys is invalid or exceeds the number of arguments.
     pub(crate) fn positions(self, words: &[Bytes]) -> Option<impl Iterator<Item = usize>> {
         let (first, end) = if self.count_at > 0 {
             let count = std::str::from_utf8(words.get(self.count_at)?).ok()?;

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use super::Spec;
 use crate::{bits, connection, hyperloglog, keys, server, strings, tables};
 
-/// The parts of the table, in the order in which they are told.
+/// The parts of the table, in the order in which COMMAND reports them.
 const PARTS: &[&[Spec]] = &[
     strings::get::COMMANDS,
     strings::set::COMMANDS,
@@ -36,7 +36,7 @@ const PARTS: &[&[Spec]] = &[
     tables::COMMANDS,
 ];
 
-/// The commands in the order in which they are told.
+/// All commands, in the order in which COMMAND reports them.
 pub(crate) fn all() -> impl Iterator<Item = &'static Spec> {
     PARTS.iter().copied().flatten()
 }
@@ -82,7 +82,7 @@ static BUCKETS: LazyLock<Vec<Option<Bucket>>> = LazyLock::new(|| {
     buckets
 });
 
-/// The same for upper and lower case.
+/// A case-insensitive hash.
 fn hash(name: &[u8]) -> usize {
     let mix = |hash: usize, byte: &u8| (hash ^ usize::from(byte | 0x20)).wrapping_mul(0x0100_0193);
     let hash = name.iter().fold(name.len(), mix);

@@ -1,7 +1,7 @@
 //! The command table: everything that is known about a command before its arguments are read.
 //!
-//! COMMAND tells clients what is here. Arity, flags and key positions are those of Redis
-//! 7.0, because cluster-aware clients route by them.
+//! COMMAND reports this table to clients. Arity, flags and key positions are those of Redis 7.0,
+//! because cluster-aware clients route by them.
 
 pub(crate) mod flags;
 pub(crate) mod key_range;
@@ -16,17 +16,17 @@ use self::key_range::KeyRange;
 use crate::arguments::Arguments;
 use crate::command::{Command, Parsed, WriteReply};
 use crate::error::{ReplyError, shown};
-use crate::rows::{Rows, Stop};
+use crate::rows::{ApplyError, Rows};
 use crate::slots;
 
 pub(crate) use self::lookup::{all, find, name_at};
 
-/// Makes a command of its words.
+/// Parses the arguments of a command.
 pub(crate) type Parse = fn(Arguments<'_>, &NodeClock) -> Parsed;
-/// Carries a command out, on every replica.
-pub(crate) type Apply = fn(&mut Rows<'_, '_>, &Operands<'_>) -> Result<StringReply, Stop>;
+/// Executes a command, on every replica.
+pub(crate) type Apply = fn(&mut Rows<'_, '_>, &Operands<'_>) -> Result<StringReply, ApplyError>;
 
-/// The words of a command behind its name.
+/// The arguments of a command after its name.
 pub(crate) struct Operands<'w> {
     pub(crate) keys: &'w [Bytes],
     pub(crate) others: &'w [Bytes],
@@ -34,32 +34,32 @@ pub(crate) struct Operands<'w> {
 
 /// A command, or one of the subcommands of a container such as CLIENT.
 pub(crate) struct Spec {
-    /// Its name in lower case; of a subcommand with its container's: `client|id`.
+    /// The name in lower case. A subcommand's name includes its container's, as in `client|id`.
     pub(crate) name: &'static str,
-    /// How many arguments it has, its name included; negative: at least so many.
+    /// The number of arguments, including the name. A negative number is a minimum.
     pub(crate) arity: i64,
-    /// What kind of command it is.
+    /// The flags that classify the command.
     pub(crate) flags: Flags,
-    /// Where its keys are.
+    /// The positions of the keys.
     pub(crate) keys: KeyRange,
-    /// What it is about.
+    /// The group in which COMMAND DOCS lists the command.
     pub(crate) group: Group,
-    /// The version of Redis that first had it; empty if none has.
+    /// The version of Redis that introduced the command; empty if Redis does not have it.
     pub(crate) since: &'static str,
-    /// What it costs.
+    /// The time complexity.
     pub(crate) complexity: &'static str,
-    /// What it does.
+    /// The description for COMMAND DOCS and HELP.
     pub(crate) summary: &'static str,
     pub(crate) run: Run,
 }
 
-/// How a command is carried out.
+/// The way in which a command is executed.
 pub(crate) enum Run {
-    /// As what its words are made to.
+    /// The arguments are parsed into a [`Command`].
     Parse(Parse),
-    /// In the log of its keys' shard, from this level on.
+    /// The command goes through the log of its keys' shard. It requires this feature level.
     Apply(Level, Apply),
-    /// By its subcommands, or by itself if none is named.
+    /// A subcommand is executed, or the command itself if no subcommand is named.
     Contain(Parse, &'static [Spec]),
 }
 
@@ -76,8 +76,8 @@ pub(crate) const fn contain(subcommands: &'static [Spec]) -> Run {
     Run::Contain(|_, _| Err(ReplyError::Syntax), subcommands)
 }
 
-/// A part of the command table. Each line has a command's name, arity, flags, where its keys are, and how
-/// it is carried out; then since when Redis has it, what it costs, and what it does.
+/// Defines a part of the command table. Each line has a command's name, arity, flags, key positions
+/// and implementation, followed by its Redis version, complexity and summary.
 macro_rules! commands {
     ($group:ident $(
         $name:literal $arity:literal [$($flag:ident)*] $keys:ident $run:expr,
@@ -98,7 +98,7 @@ macro_rules! commands {
 }
 pub(crate) use commands;
 
-/// Since when a command is carried out in the log, and how; `None` if it is none of those.
+/// The feature level and the function of a [`logged`] command; `None` for any other command.
 pub(crate) fn applied(command: &[u8]) -> Option<(Level, Apply)> {
     match find(command)?.1.run {
         Run::Apply(since, apply) => Some((since, apply)),
@@ -106,7 +106,7 @@ pub(crate) fn applied(command: &[u8]) -> Option<(Level, Apply)> {
     }
 }
 
-/// What a command is about.
+/// The group that a command belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Group {
     /// Values.
@@ -128,7 +128,7 @@ pub(crate) enum Group {
 }
 
 impl Group {
-    /// What Redis calls it.
+    /// The name of the group in Redis.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::String => "string",
@@ -144,10 +144,10 @@ impl Group {
 }
 
 impl Spec {
-    /// Reads the arguments of a command that [is called](Self::called).
+    /// Parses the arguments of the command that [`Self::called`] returned.
     ///
     /// # Errors
-    /// What Redis would answer to a command that it cannot read.
+    /// The error that Redis returns for the same invalid arguments.
     pub(crate) fn parse(&self, arguments: Arguments<'_>, clock: &NodeClock) -> Parsed {
         match &self.run {
             Run::Parse(parse) | Run::Contain(parse, _) => parse(arguments, clock),
@@ -155,7 +155,7 @@ impl Spec {
         }
     }
 
-    /// A command that is read where it is applied.
+    /// Builds the write for a command whose arguments are parsed when it is applied.
     fn to_the_log(&self, arguments: Arguments<'_>) -> Parsed {
         let words: Vec<_> = arguments.bytes_from(0).collect();
         let at = self.keys.positions(&words).ok_or(ReplyError::InvalidArguments)?;
@@ -169,7 +169,8 @@ impl Spec {
         Ok(Command::Write(StringWrite::Run { command, keys, others }, WriteReply::Plain))
     }
 
-    /// The right that whoever calls it must have somewhere; `None` if it is enough to be signed in.
+    /// The permission that a client must have on at least one key or table; `None` if signing in is
+    /// enough.
     pub(crate) const fn right(&self) -> Option<Right> {
         if self.flags.has(flags::ADMIN) {
             Some(Right::Operate)
@@ -182,7 +183,7 @@ impl Spec {
         }
     }
 
-    /// What arguments that start with this command's name call: it, or a subcommand.
+    /// Resolves arguments that start with this command's name to the command or a subcommand.
     ///
     /// # Errors
     /// [`ReplyError::UnknownSubcommand`], or [`ReplyError::Arity`].
@@ -220,13 +221,13 @@ impl Spec {
         self.name.split_once('|').map_or(self.name, |(_, own)| own)
     }
 
-    /// Whether it takes so many arguments, its name included.
+    /// Whether the command accepts `count` arguments, including its name.
     pub(crate) fn takes(&self, count: usize) -> bool {
         let count = i64::try_from(count).unwrap_or(i64::MAX);
         if self.arity < 0 { count >= -self.arity } else { count == self.arity }
     }
 
-    /// Its ACL categories, in the order in which Redis tells them.
+    /// The command's ACL categories, in the order in which Redis reports them.
     pub(crate) fn categories(&self) -> Vec<&'static str> {
         let is = |flag| self.flags.has(flag);
         let of = |group| self.group == group;
