@@ -1,8 +1,8 @@
-// Visits the page of an example in Chromium. What it shows must be what the service answers, and the text of users
-// must stay text.
+// Visits the page of an example in Chromium. What it shows must be what the service answers, and
+// the text of users must stay text.
 //
-// Takes the name of the example, and its program. `page.rs` runs it. CHROMIUM=FILE names a browser that is not on the
-// path.
+// Takes the name of the example, and its program. `page.rs` runs it. CHROMIUM=FILE names a browser
+// that is not on the path.
 'use strict';
 
 const assert = require('node:assert/strict');
@@ -26,7 +26,8 @@ const ODD = `"Ann's" <b>100 % tea & 🫖`;
 // What the browser says when an archived page may not do what it tries.
 const REFUSED = /Content Security Policy|document's frame is sandboxed/;
 
-// Each gets the page, what calls a method with requests, and what waits for elements to have just these texts.
+// Each gets the page, what calls a method with requests, and what waits for elements to have just
+// these texts.
 const visits = {
   async 'price-history'({ page, call, shows }) {
     const price = (store, price, since) => ({ store, price, since });
@@ -45,7 +46,7 @@ const visits = {
     await shows('td:last-child', [all.prices, all.lowest, all.median, all.mean, all.highest]);
     await page.getByLabel('Product').fill('<i>');
     await page.keyboard.press('Enter');
-    await shows('#message', ['There are no prices of <i>.']);
+    await shows('#message', ['There are no prices for <i>.']);
     await shows('svg path, span, td', []);
   },
 
@@ -66,13 +67,13 @@ const visits = {
 
     const frame = page.frameLocator('iframe');
     await page.reload();
-    await shows('p', ['There are 2 pages. Which one? Write its host and path.']);
+    await shows('p', ['There are 2 pages. Enter the host and path of one.']);
     await page.getByLabel('Page').fill('http://a.example');
     await page.getByRole('button', { name: 'Show' }).click();
     await shows('h1', [`New ${ODD}`], frame);
     const { times } = await call('archive.v1.Archive/Changes', { host: 'a.example', path: '/' });
     await shows('p a', times.map((time) => time.slice(0, 10)));
-    await page.getByLabel('As it was on').fill('2026-01-31');
+    await page.getByLabel('As of').fill('2026-01-31');
     await page.getByRole('button', { name: 'Show' }).click();
     await shows('h1', [`Old ${ODD}`], frame);
     await page.getByRole('link', { name: '2026-02-01' }).click();
@@ -105,7 +106,7 @@ const visits = {
 
   async 'crawl-scheduler'({ page, call, shows }) {
     const add = async (url) => {
-      await page.getByLabel('Url').fill(url);
+      await page.getByLabel('URL').fill(url);
       await page.getByRole('button', { name: 'Add' }).click();
     };
     const urls = ['https://a.example/1', 'https://a.example/2', 'https://a.example/3', 'https://b.example/1'];
@@ -113,7 +114,7 @@ const visits = {
     await add(`c.example/${ODD}`);
     await shows('#message', ['Added.']);
     await add(`c.example/${ODD}`);
-    await shows('#message', ['The page is known.']);
+    await shows('#message', ['The page is already known.']);
     await add(ODD);
     await shows('#message', refused);
     const { hosts } = await call('crawl.v1.Crawl/Largest', { most: 20 });

@@ -59,7 +59,7 @@ impl Crawl for Scheduler {
         for text in new.urls {
             match read(&text) {
                 Ok(page) => pages.push(page),
-                Err(reason) => refused.push(format!("{text:?} is no url of a page: {reason}")),
+                Err(reason) => refused.push(format!("{text:?} is not a valid page URL: {reason}")),
             }
         }
         let added = cluster.put(Pages { pages }).await?;
@@ -93,7 +93,8 @@ impl Crawl for Scheduler {
             }
             // Some more than are wanted, as other workers may take them first.
             let mut due = cluster.due(Wanted { most: 2 * missing }).await?;
-            // One that was asked a moment ago may be free again, and gives no second page to one worker.
+            // One that was asked a moment ago may be free again, and gives no second page to one
+            // worker.
             due.hosts.retain(|host| leased.pages.iter().all(|page| page.host != host.host));
             due.hosts.shuffle(&mut rand::rng());
             due.hosts.truncate(missing as usize);
@@ -186,10 +187,10 @@ fn read(text: &str) -> std::result::Result<Page, String> {
     let url = if is_bare { Url::parse(&format!("https://{trimmed}")) } else { Url::parse(trimmed) };
     let mut url = url.map_err(|error| error.to_string())?;
     if !matches!(url.scheme(), "http" | "https") {
-        return Err(format!("{}: is no http", url.scheme()));
+        return Err(format!("the scheme must be http or https, not {}", url.scheme()));
     }
     if url.as_str().len() > URL_BYTES_MAX {
-        return Err(format!("it has more than {URL_BYTES_MAX} bytes"));
+        return Err(format!("it is longer than {URL_BYTES_MAX} bytes"));
     }
     // What is behind # is a place on the page.
     url.set_fragment(None);

@@ -74,7 +74,7 @@ impl Archive for Store {
             if let Some(newest) = self.pages.get(tx, key)? {
                 if newest.since > since {
                     let newest = instant::show(newest.since);
-                    stored.refuse(&host, &path, &format!("there is a newer one, of {newest}"));
+                    stored.refuse(&host, &path, &format!("a newer version exists, from {newest}"));
                     continue;
                 }
                 if self.read(tx, &host, &newest)? == html {
@@ -95,8 +95,9 @@ impl Archive for Store {
         let key = (&asked.host, &asked.path);
         let found = self.pages.history(view, key, i64::MIN..=until, 1)?.pop();
         let found = found.and_then(|version| Some((version.at, version.value?)));
-        let (at, body) =
-            found.ok_or_else(|| Status::not_found("there is no such page of that time"))?;
+        let (at, body) = found.ok_or_else(|| {
+            Status::not_found("the archive has no version of this page at that time")
+        })?;
         let html = self.read(view, &asked.host, &body)?;
         Ok(Page { host: asked.host, path: asked.path, at: instant::show(at), html })
     }
@@ -133,14 +134,14 @@ impl Archive for Store {
 /// Refuses what is no page. Its encoding is of no account: the bytes are kept.
 fn check(page: &Page) -> Result<(), String> {
     if page.html.is_empty() {
-        return Err("it is empty".to_owned());
+        return Err("the page is empty".to_owned());
     }
     let is_wide = page.html.starts_with(b"\xff\xfe") || page.html.starts_with(b"\xfe\xff");
     if page.html.contains(&0) && !is_wide {
-        return Err("it is no text".to_owned());
+        return Err("the page is not text".to_owned());
     }
     if page.path.len() > PATH_BYTES_MAX {
-        return Err(format!("its path has more than {PATH_BYTES_MAX} bytes"));
+        return Err(format!("the path is longer than {PATH_BYTES_MAX} bytes"));
     }
     if !page.at.is_empty() {
         instant::parse(&page.at).map_err(|status| status.message().to_owned())?;

@@ -19,8 +19,8 @@ pub fn all(client: ArchiveClient) -> Result<Sample> {
     find(&folder, &mut files)?;
     if files.is_empty() {
         return Err(Status::not_found(format!(
-            "{} has no .html files: install documentation, such as Debian's rust-doc and python3-doc, or \
-             name another folder with PAGES=FOLDER",
+            "{} has no .html files: install documentation, such as Debian's rust-doc and \
+             python3-doc, or name another directory with PAGES=DIR",
             folder.display()
         )));
     }

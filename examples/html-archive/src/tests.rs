@@ -42,7 +42,7 @@ fn a_page_is_as_it_was_whatever_its_encoding_and_what_is_none_is_refused() -> Re
     assert_eq!((stored.pages, stored.unchanged), (1, 1));
     let late = store(&mut archive, vec![page("/", "2026-01-15", "<p>late")])?;
     assert_eq!((late.pages, late.refused), (0, 1));
-    assert!(late.reasons[0].contains("of 2026-02-01"), "{:?}", late.reasons);
+    assert!(late.reasons[0].contains("from 2026-02-01"), "{:?}", late.reasons);
     let fetch = |path: &str, at: &str| {
         archive.read(|archive, view| archive.fetch(view, visit(path, at))).map(|page| page.html)
     };

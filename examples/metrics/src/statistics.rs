@@ -64,7 +64,7 @@ impl Metrics for Statistics {
                 wrong => {
                     let reason = wrong.map_or_else(
                         |status| status.message().to_owned(),
-                        |_| format!("{} is no value", event.value),
+                        |_| format!("{} is not a finite number", event.value),
                     );
                     recorded.refused += 1;
                     recorded.reasons.push(format!("{metric}: {reason}"));
@@ -90,7 +90,7 @@ impl Metrics for Statistics {
         let from = time(&asked.from, to - 24 * step)?;
         let from = from - from.rem_euclid(step);
         if (to - from) / step >= POINTS_MAX {
-            let reason = format!("ask for at most {POINTS_MAX} hours or days at once");
+            let reason = format!("a query can cover at most {POINTS_MAX} hours or days");
             return Err(Status::invalid_argument(reason));
         }
         let times: Vec<i64> = (0..).map(|at| from + at * step).take_while(|at| *at < to).collect();

@@ -47,7 +47,7 @@ impl Prices for History {
         let at = time(&asked.at, view.now())?;
         let found = self.prices.history(view, (&asked.product, &asked.store), i64::MIN..=at, 1)?;
         let price = found.into_iter().find_map(|version| priced(&asked.store, version));
-        price.ok_or_else(|| Status::not_found("there is no price of that time"))
+        price.ok_or_else(|| Status::not_found("no price is recorded for that time"))
     }
 
     fn history(&self, view: &Snapshot, asked: Period) -> Result<Product> {
@@ -78,7 +78,7 @@ impl Prices for History {
 /// A price in cents, and since when it counts.
 fn read(price: &Price, tx: &Transaction) -> Result<(u64, i64), String> {
     if price.store.is_empty() {
-        return Err("it has no store".to_owned());
+        return Err("the store is missing".to_owned());
     }
     let since = time(&price.since, tx.now()).and_then(|at| tx.check_version(at).map(|()| at));
     let since = since.map_err(|status| status.message().to_owned())?;

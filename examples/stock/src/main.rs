@@ -1,4 +1,4 @@
-//! `cargo run -- dev --nodes 3` starts three nodes that answer for the service.
+//! `cargo run -- dev --nodes 3` starts three nodes that run the service.
 
 mod shop;
 

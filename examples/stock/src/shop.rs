@@ -1,4 +1,4 @@
-//! The functions of the service, and its tables.
+//! The service's tables and functions.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use breccia::{Combine, Plain, Result, Snapshot, Status, Tables, Transaction};
 
 breccia::include_proto!("shop.v1"); // the messages, `Stock`, `StockServer`, `StockClient`
 
-/// What is not paid by then is free again.
+/// The time after which an unpaid reservation is released.
 const FOR_PAYMENT: Duration = Duration::from_secs(15 * 60);
 
 pub struct Shop {
@@ -30,7 +30,7 @@ impl Stock for Shop {
 
     fn reserve(&self, tx: &mut Transaction, wanted: Reservation) -> Result<Level> {
         if self.reserved.get(tx, (&wanted.article, &wanted.order))?.is_some() {
-            return Err(Status::already_exists("the order has a reservation"));
+            return Err(Status::already_exists("the order already has a reservation"));
         }
         let mut level = self.levels.get(tx, &wanted.article)?.unwrap_or_default();
         if level.free < wanted.pieces {
@@ -39,7 +39,8 @@ impl Stock for Shop {
         level.free -= wanted.pieces;
         self.levels.put(tx, &wanted.article, &level);
         self.reserved.put(tx, (&wanted.article, &wanted.order), &wanted);
-        tx.after(FOR_PAYMENT).release(wanted); // a call that survives restarts and failover
+        // A scheduled call, which survives restarts and failover.
+        tx.after(FOR_PAYMENT).release(wanted);
         Ok(level)
     }
 
@@ -61,7 +62,7 @@ impl Stock for Shop {
     }
 
     fn scarce(&self, shard: &Snapshot, asked: ScarceRequest) -> Result<Articles> {
-        // at every shard
+        // Runs on every shard.
         let mut scarce = Articles::default();
         for row in self.levels.scan(shard, ()) {
             let (article, level) = row?;
@@ -74,7 +75,7 @@ impl Stock for Shop {
 }
 
 impl Combine for Articles {
-    // two shards' answers become one, on every node on the way back
+    // Merges two partial results, on every node on the way back to the caller.
     fn combine(mut self, mut other: Self) -> Self {
         self.articles.append(&mut other.articles);
         self
@@ -97,7 +98,7 @@ mod tests {
 
     #[test]
     fn what_is_not_paid_comes_back() -> Result<()> {
-        let mut shop = StockServer::new(Shop::open).alone(); // rows in memory, a clock of its own
+        let mut shop = StockServer::new(Shop::open).alone(); // in-memory rows and a test clock
         let free = |shop: &breccia::Alone<Shop>| {
             shop.read(|shop, view| shop.get(view, Article { article: "shoe".into() }))
         };

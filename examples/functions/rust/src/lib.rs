@@ -6,7 +6,7 @@ use breccia_guest::{get, put, write_function, Call};
 fn visits(call: &Call) -> Result<Vec<u8>, String> {
     let number = |text: &[u8]| {
         let text = String::from_utf8_lossy(text).into_owned();
-        text.trim().parse::<u64>().map_err(|error| format!("{text:?} is no number: {error}"))
+        text.trim().parse::<u64>().map_err(|error| format!("{text:?} is not a number: {error}"))
     };
     let before = get(call.key()).map_or(Ok(0), |text| number(&text))?;
     let limit = if call.arg(0).is_empty() { u64::MAX } else { number(call.arg(0))? };
