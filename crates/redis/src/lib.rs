@@ -21,8 +21,8 @@
 //!   runs on every replica. `DELIFEQ`, in `keys/mod.rs`, is a small example.
 //!   - `f` must be deterministic, so the command's timestamp is its only clock.
 //!   - A rejection undoes nothing, so `f` must check everything before it writes.
-//!   - The command needs [a new feature level](breccia_types::Level#a-new-level), and is rejected
-//!     until all nodes support that level.
+//!   - The command needs [a new feature level](breccia_types::Level#adding-a-level), and is
+//!     rejected until all nodes support that level.
 //!   - The client needs permission to read and write the keys. Without the flag `DENY_OOM`, the
 //!     command is accepted even if the disk is full.
 //!
