@@ -19,7 +19,7 @@ pub(crate) struct Turns {
     queue: Semaphore,
 }
 
-/// Ends when it is dropped.
+/// A turn, which ends when it is dropped.
 pub(crate) type Turn = OwnedSemaphorePermit;
 
 impl Turns {

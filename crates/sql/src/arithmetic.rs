@@ -1,5 +1,5 @@
-//! Additions, subtractions and multiplications of integers that fail when they overflow.
-//! DataFusion's own wrap around; its divisions fail already.
+//! Integer addition, subtraction and multiplication that fail on overflow. DataFusion's own
+//! operators wrap around, although its division already fails.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use datafusion::logical_expr::{
 };
 use datafusion::physical_expr_common::datum;
 
-/// Puts them in the place of DataFusion's.
+/// Replaces DataFusion's integer operators with the checked ones.
 #[derive(Debug)]
 pub(crate) struct CheckArithmetic {
     plus: Arc<ScalarUDF>,
@@ -53,7 +53,8 @@ fn is_integer(expr: &Expr, schema: &DFSchema) -> bool {
     expr.get_type(schema).is_ok_and(|data_type| data_type.is_integer())
 }
 
-/// The same with a sign: ranks and counts of distinct values have none, and their differences do.
+/// Casts an unsigned expression to a signed one. Ranks and distinct counts are unsigned, but their
+/// differences can be negative.
 fn signed(expr: Expr, schema: &DFSchema) -> Expr {
     match expr.get_type(schema) {
         Ok(DataType::UInt64) => cast(expr, DataType::Int64),
@@ -135,8 +136,8 @@ impl ScalarUDFImpl for Checked {
                 if matches!(**cause, ArrowError::ArithmeticOverflow(_)) =>
             {
                 DataFusionError::Execution(format!(
-                    "a result of {:?} has no room in 64 bits; cast to double or decimal what it is \
-                     taken of",
+                    "the result of {:?} overflows a 64-bit integer; cast the operands to double or \
+                     decimal",
                     self.operator.to_string()
                 ))
             }

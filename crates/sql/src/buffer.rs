@@ -14,7 +14,7 @@ use crate::error::SqlError;
 use crate::limits::{BUFFER_BYTES_FREE, LARGE_QUERIES_WAITING_MAX};
 use crate::memory::{Account, Charge};
 
-/// What the buffers of a node share while they are being filled.
+/// The state that the buffers of a node share while they are being filled.
 ///
 /// If all of them grew together they could use up the memory before any is complete. So they share
 /// a quota, and only one at a time may grow beyond it.

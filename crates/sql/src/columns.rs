@@ -1,8 +1,9 @@
-//! The rows of a shard as batches: from the columns that earlier queries have left, with the rows that have changed
-//! since, or else decoded and left for later ones.
+//! Reads the rows of a shard as batches. A batch comes from the columns that earlier queries
+//! cached, plus the rows that have changed since. Otherwise the rows are decoded, and their columns
+//! are cached for later queries.
 //!
-//! A column is compressed when it is used for the second time. So the first query does not pay for that, nor
-//! does any over rows that change all the time.
+//! A column is compressed the second time that it is used, so neither the first query nor queries
+//! over constantly changing rows pay for compression.
 
 use std::sync::Arc;
 
@@ -23,22 +24,22 @@ use crate::decode::Decoder;
 use crate::relation::{Scan, Source};
 use crate::stage::refused;
 
-/// Gives a batch for each segment of a shard's rows.
+/// Produces a batch for each segment of a shard's rows.
 pub(crate) struct Columns<'a> {
     segments: SegmentScan<'a>,
-    /// Under which the columns are kept.
+    /// The names under which the columns are cached.
     names: Vec<Arc<str>>,
     schema: SchemaRef,
     decoder: Decoder,
 }
 
-/// A column of a segment, as it is kept.
+/// A cached column of a segment.
 enum Column {
-    /// As it was decoded.
+    /// Uncompressed, as it was decoded.
     New(ArrayRef),
-    /// Texts by a dictionary; or as it was decoded, if nothing is shorter.
+    /// Dictionary-encoded text, or the decoded values if no encoding is smaller.
     Packed(ArrayRef),
-    /// Integers or instants, by how far they are above the least one, in one, two or four bytes.
+    /// Integers or timestamps, as offsets from the minimum in one, two or four bytes.
     Offsets { least: i64, offsets: ArrayRef },
 }
 
@@ -50,7 +51,7 @@ impl<'a> Columns<'a> {
         Self { segments: rows.segments(), names, schema, decoder }
     }
 
-    /// The next rows, and the key after which the others follow.
+    /// Returns the next batch, and the key after which the remaining rows start.
     pub(crate) fn next(
         &mut self,
         rows: &mut Rows<'a>,
@@ -109,7 +110,7 @@ impl<'a> Columns<'a> {
     }
 
     fn keep_new(&self, segment: &Segment, batch: &RecordBatch) {
-        // Which rows do not fit depends on the columns that are asked for together.
+        // Which rows are invalid depends on which columns are requested together.
         if batch.num_rows() as u64 == segment.rows {
             for (name, values) in self.names.iter().zip(batch.columns()) {
                 self.keep(segment, name, Column::New(Arc::clone(values)));
@@ -193,7 +194,7 @@ impl Column {
     }
 }
 
-/// What stands in the place of a null may be anything, and wraps around.
+/// The value stored under a null is arbitrary, so the subtraction wraps around.
 fn narrow<T: ArrowPrimitiveType>(values: &Int64Array, least: i64) -> ArrayRef {
     Arc::new(
         values.unary::<_, T>(|value| T::Native::usize_as(value.wrapping_sub(least).as_usize())),

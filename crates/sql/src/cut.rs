@@ -1,10 +1,9 @@
-//! Which part of a plan runs at the shards.
+//! Decides which parts of a plan run on the shards.
 //!
-//! From the leaves up, everything that looks at one row at a time, and on top of it one
-//! operator whose results over parts of the rows can be combined: the first half of an
-//! aggregation, or the best rows of a sort with a limit. DataFusion itself plans these halves
-//! for scans with several partitions; the exchange that it puts above them is where the plan
-//! is cut.
+//! A stage consists of the operators above a scan that process one row at a time, plus at most one
+//! operator whose partial results can be combined: the first phase of an aggregation, or of a sort
+//! with a limit. DataFusion plans these phases for scans with several partitions, and the plan is
+//! cut at the exchange that it places above them.
 
 use std::iter::successors;
 use std::sync::Arc;
@@ -38,28 +37,28 @@ pub(crate) struct StagePlan {
     /// The columns that the scan reads.
     scanned: SchemaRef,
     pub(crate) kind: Kind,
-    /// What tells this stage from that of another plan.
+    /// Distinguishes this stage from the stage of a different plan.
     pub(crate) digest: u32,
     /// The length of the plan as text, with all of its constants.
     pub(crate) text_bytes: usize,
 }
 
-/// How what the parts of the rows come to is combined.
+/// How the partial results of a stage are combined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Rows: put together, no more of them than this.
+    /// Rows, which are concatenated.
     Rows {
-        /// If only so many are wanted.
+        /// The maximum number of rows, if there is a limit.
         fetch: Option<usize>,
     },
     /// States of an aggregation: merged by group.
     Aggregate,
-    /// The best rows of a sort: sorted again, and cut.
+    /// The top rows of a sort, which are sorted again and truncated.
     Best,
 }
 
 impl StagePlan {
-    /// Whether it gives rows, and perhaps many of them.
+    /// Whether the stage returns rows, and may return many.
     pub(crate) fn may_be_many_rows(&self) -> bool {
         match self.kind {
             Kind::Rows { fetch } => fetch.is_none_or(|fetch| fetch > ROWS_AT_ONCE_MAX),
@@ -67,7 +66,7 @@ impl StagePlan {
         }
     }
 
-    /// Whether it computes texts, or other values of any length.
+    /// Whether the stage computes text or other variable-length values.
     pub(crate) fn may_lengthen_rows(&self) -> bool {
         let operators = successors(Some(&self.plan), |plan| plan.children().pop());
         operators.filter_map(|plan| plan.downcast_ref::<ProjectionExec>()).any(|projection| {
@@ -85,7 +84,7 @@ impl StagePlan {
         Arc::clone(&self.scanned)
     }
 
-    /// The same operators over another leaf, with batches of so many rows at most.
+    /// The stage's operators over another leaf, with batches of at most `batch_rows` rows.
     pub(crate) fn over(
         &self,
         leaf: &Arc<dyn ExecutionPlan>,
@@ -100,8 +99,8 @@ impl StagePlan {
     }
 }
 
-/// Takes the stages out of a plan, from left to right; each is replaced by what `on_stage`
-/// gives for it.
+/// Extracts the stages of a plan from left to right, and replaces each with the result of
+/// `on_stage`.
 pub(crate) fn cut(
     plan: &Arc<dyn ExecutionPlan>,
     on_stage: &mut dyn FnMut(StagePlan) -> Arc<dyn ExecutionPlan>,
@@ -157,7 +156,7 @@ fn with_leaf(
     batch_rows: usize,
 ) -> Result<Arc<dyn ExecutionPlan>> {
     let Some(child) = plan.children().pop() else { return Ok(Arc::clone(leaf)) };
-    // A sort keeps what it has found out about the best rows, and would leave out those of
+    // A sort keeps state about the top rows that it has seen, which would make it omit rows of
     // another shard.
     let plan = with_children(plan, vec![with_leaf(child, leaf, batch_rows)?])?.reset_state()?;
     // A filter gathers the rows that pass it into batches of its own.

@@ -1,4 +1,4 @@
-//! Makes record batches of rows, of the columns that a query needs.
+//! Decodes rows into record batches of the columns that a query needs.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,16 +18,16 @@ use datafusion::error::Result;
 
 use crate::relation::{Scan, Source};
 
-/// Gathers rows until they make a batch. A row that lacks what its table declares, or is no
-/// text where text is asked for, does not fit and leaves no trace.
+/// Collects rows into a batch. A row is invalid, and leaves the batch unchanged, if it does not
+/// match the declared columns or is not valid UTF-8 where text is needed.
 pub(crate) struct Decoder {
     schema: SchemaRef,
     columns: Vec<(Place, Builder)>,
     members: Vec<Member>,
-    /// Which of the members came where in the objects before.
+    /// The positions of the members in previous objects.
     layout: Layout<Option<usize>>,
     monoid: Option<Monoid>,
-    /// How the rows of a service are read.
+    /// The format of the rows, in the table of a service.
     form: Option<Arc<dyn RowFormat>>,
     /// Rows and bytes after which a batch is full.
     batch_rows: usize,
@@ -62,7 +62,7 @@ enum Builder {
     Bytes(BinaryBuilder),
 }
 
-/// What a row has in a column.
+/// The value of one column in one row.
 #[derive(Clone, Default)]
 enum Cell {
     #[default]
@@ -72,9 +72,9 @@ enum Cell {
     Float(f64),
     /// In microseconds since 1970.
     Instant(i64),
-    /// Where among the texts.
+    /// A range of the decoder's `texts`.
     Text(Range<usize>),
-    /// Something else than the table declares.
+    /// A value that does not have the declared type, with a description of it.
     Misfit(&'static str),
 }
 
@@ -123,10 +123,10 @@ impl Decoder {
         self.rows >= self.batch_rows || self.bytes >= self.batch_bytes
     }
 
-    /// Takes a row.
+    /// Adds a row to the batch.
     ///
     /// # Errors
-    /// [`Misfit`]: the row is not taken.
+    /// [`Misfit`] if the row is invalid, in which case it is not added.
     pub(crate) fn push(&mut self, row: RowRef<'_>) -> Result<(), Misfit> {
         let Some(form) = self.form.clone() else { return self.push_read(row) };
         shown(form.as_ref(), row, |row| self.push_read(row))
@@ -143,11 +143,11 @@ impl Decoder {
             }
             _ => None,
         };
-        // Nothing is appended before it is known that everything fits.
+        // Nothing is appended until the whole row is known to be valid.
         for (place, _) in &self.columns {
             let (bytes, what) = match place {
-                Place::Key => (row.key, "the key is no text in UTF-8"),
-                Place::Value if presented.is_none() => (row.value, "the value is no text in UTF-8"),
+                Place::Key => (row.key, "the key is not valid UTF-8"),
+                Place::Value if presented.is_none() => (row.value, "the value is not valid UTF-8"),
                 _ => continue,
             };
             if std::str::from_utf8(bytes).is_err() {
@@ -195,7 +195,7 @@ impl Decoder {
         let read = self.scan_members(value);
         read.map_err(|Malformed| {
             let why = explain::<serde_json::Map<String, serde_json::Value>>(value);
-            Misfit(format!("the value is no JSON object: {why}").into())
+            Misfit(format!("the value is not a JSON object: {why}").into())
         })?;
         for (member, cell) in self.members.iter().zip(&self.cells) {
             if let Cell::Misfit(what) = cell {
@@ -204,17 +204,19 @@ impl Decoder {
                     ColumnType::Boolean => "a boolean",
                     ColumnType::Integer => "an integer",
                     ColumnType::Float => "a number",
-                    ColumnType::Timestamp => "an instant",
+                    ColumnType::Timestamp => "a timestamp",
                     ColumnType::Text => "text",
                     ColumnType::Json => "JSON",
                 };
-                return Err(Misfit(format!("{name:?} is {what}, and declared {declared}").into()));
+                return Err(Misfit(
+                    format!("{name:?} is {what}, but is declared as {declared}").into(),
+                ));
             }
         }
         Ok(())
     }
 
-    /// Of members with the same name the last one counts.
+    /// If several members have the same name, the last one is used.
     fn scan_members(&mut self, value: &[u8]) -> Result<(), Malformed> {
         let mut json = Scanner::new(value)?;
         let mut rest = json.open_object()?;
@@ -234,7 +236,7 @@ impl Decoder {
     }
 }
 
-/// Which of the members has this name.
+/// The index of the member with this name.
 fn position(members: &[Member], name: Text<'_>) -> Result<Option<usize>, Malformed> {
     for (at, member) in members.iter().enumerate() {
         if name.is(&member.name)? {
@@ -252,7 +254,7 @@ fn read_cell(
 ) -> Result<Cell, Malformed> {
     if column_type == ColumnType::Json {
         let raw = json.raw()?;
-        // Text among numbers is compared as text, not as JSON in quotes.
+        // In a column of mixed types, a string is compared as text, not as quoted JSON.
         let text = raw.starts_with('"').then(|| serde_json::from_str::<String>(raw).ok());
         return Ok(match text.flatten() {
             Some(text) => keep(texts, &text),
@@ -269,21 +271,22 @@ fn read_cell(
         (Value::Null, _) => Cell::Null,
         (Value::Boolean(value), ColumnType::Boolean) => Cell::Boolean(value),
         (Value::Boolean(_), _) => Cell::Misfit("a boolean"),
-        (Value::Number(number), ColumnType::Integer) if number.is_integer() => {
-            number.text().parse().map_or(Cell::Misfit("beyond 64 bits"), Cell::Integer)
-        }
+        (Value::Number(number), ColumnType::Integer) if number.is_integer() => number
+            .text()
+            .parse()
+            .map_or(Cell::Misfit("outside the range of a 64-bit integer"), Cell::Integer),
         (Value::Number(_), ColumnType::Integer) => {
             Cell::Misfit("a number with a fraction or exponent")
         }
         (Value::Number(number), ColumnType::Float) => {
-            number.as_f64().map_or(Cell::Misfit("beyond all floats"), Cell::Float)
+            number.as_f64().map_or(Cell::Misfit("outside the range of a 64-bit float"), Cell::Float)
         }
         (Value::Number(_), _) => Cell::Misfit("a number"),
         (Value::Text(text), ColumnType::Text) => keep(texts, &text.unescaped()?),
         (Value::Text(text), ColumnType::Timestamp) => {
             let written = instant::parse(&text.unescaped()?);
             let micros = written.map(|written| written.instant.as_micros());
-            micros.map_or(Cell::Misfit("text that is no instant"), Cell::Instant)
+            micros.map_or(Cell::Misfit("text that is not a valid timestamp"), Cell::Instant)
         }
         (Value::Text(_), _) => Cell::Misfit("text"),
         (Value::Array, _) => Cell::Misfit("an array"),

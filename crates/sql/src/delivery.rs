@@ -1,4 +1,4 @@
-//! Delivers a result at the pace of its client, in a way that lets the node take its memory back.
+//! Delivers a result at the pace of its client, in a way that lets the node reclaim its memory.
 
 use std::sync::Arc;
 
@@ -54,7 +54,7 @@ struct Reader<T> {
 
 enum Task {
     Running(AbortOnDropHandle<Result<(), SqlError>>),
-    /// With its error, until that has been returned.
+    /// The task has ended. Holds its error until that has been returned.
     Ended(Option<SqlError>),
 }
 

@@ -1,4 +1,4 @@
-//! Why a query has no answer.
+//! The errors of queries.
 
 use breccia_types::{RequestError, ShardId};
 use datafusion::error::DataFusionError;
@@ -8,50 +8,51 @@ use crate::limits::QUERY_BYTES_MAX;
 use crate::memory::Account;
 use crate::place;
 
-/// What to do about a query that does not fit in memory.
+/// Advice for a query that does not fit in memory.
 pub(crate) const MEMORY_ADVICE: &str =
     "select fewer rows, columns or groups, add a LIMIT, or give the node more --memory";
 
-/// Why a query has no answer.
+/// The reason why a query returned no result.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum SqlError {
-    /// It cannot be planned: it does not parse, names what is not there, or its types do not
-    /// fit. Nothing has run.
+    /// The query cannot be planned: it has a syntax error, refers to something that does not exist,
+    /// or has mismatched types. Nothing has run.
     #[error("{reason}{}", at(*.line, *.column))]
     Invalid {
-        /// What is wrong with it.
+        /// A description of the error.
         reason: String,
-        /// The line, from 1, where that is known.
+        /// The line, starting at 1, if it is known.
         line: Option<u64>,
-        /// The column, from 1, where that is known.
+        /// The column, starting at 1, if it is known.
         column: Option<u64>,
     },
-    /// It is too long.
-    #[error("the query has {bytes} bytes; at most {QUERY_BYTES_MAX} are allowed")]
+    /// The text of the query is too long.
+    #[error("the query is {bytes} bytes long; at most {QUERY_BYTES_MAX} are allowed")]
     TooLong {
-        /// How long it is.
+        /// The length of the query, in bytes.
         bytes: usize,
     },
-    /// It needs more memory than it may take.
-    #[error("the query needs more memory than it may take: {reason}; {MEMORY_ADVICE}")]
+    /// The query needs more memory than it is allowed to use.
+    #[error("the query exceeds its memory limit: {reason}; {MEMORY_ADVICE}")]
     OverLimit {
-        /// What wanted more.
+        /// A description of the allocation that failed.
         reason: String,
     },
     /// Other queries are using the node's memory, or too many are waiting. A retry can succeed.
     #[error("the node is busy with other queries; retry later")]
     Busy,
-    /// Its result was left unread while other queries needed the memory. A retry can succeed.
+    /// The query's result was left unread while other queries needed the memory. A retry can
+    /// succeed.
     #[error(
-        "the query was cancelled because its result was not being read and other queries needed \
+        "the query was canceled because its result was not being read and other queries needed \
          the memory; run it again, and read the result without long pauses or save it to a file"
     )]
     Cancelled,
-    /// It failed on some row, as by a division by zero.
+    /// The query failed while it ran, for example because of a division by zero.
     #[error("the query failed: {reason}")]
     Failed {
-        /// What happened.
+        /// A description of the failure.
         reason: String,
     },
     /// A table or a shard could not be read.
@@ -60,7 +61,7 @@ pub enum SqlError {
 }
 
 impl SqlError {
-    /// The error of a query that was not run.
+    /// Converts an error that occurred during planning.
     pub(crate) fn of_planning(error: &DataFusionError, sql: &str) -> Self {
         if let Some(request) = request_in(error) {
             return Self::Request(request);
@@ -72,13 +73,13 @@ impl SqlError {
             Some(span) => (Some(span.start.line), Some(span.start.column)),
             None => (None, None),
         };
-        // What follows is why each type that would do does not.
+        // The rest of the message lists why each candidate signature does not match.
         let reason = reason.split(", errors:").next().unwrap_or_default();
         let reason = reason.trim_start_matches("Internal error: ").to_owned();
         Self::Invalid { reason, line, column }
     }
 
-    /// The error of a query that ran.
+    /// Converts an error that occurred during execution.
     pub(crate) fn of_running(error: &DataFusionError, account: &Account) -> Self {
         if account.is_busy(error) {
             return Self::Busy;
@@ -127,7 +128,7 @@ fn request_in(error: &DataFusionError) -> Option<RequestError> {
     }
 }
 
-/// What it says, without the layers it came through.
+/// The first line of the root cause, without the context added around it.
 pub(crate) fn words(error: &DataFusionError) -> String {
     first_line(&error.find_root().strip_backtrace())
 }

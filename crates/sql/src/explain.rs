@@ -1,4 +1,4 @@
-//! `explain` and `explain analyze`: which part of a query runs where.
+//! `explain` and `explain analyze`, which show where each part of a query runs.
 
 use std::sync::Arc;
 
@@ -11,16 +11,16 @@ use crate::error::SqlError;
 use crate::query::{Answer, Planned, Report, StageReport};
 use crate::running::Workers;
 
-/// What is asked of a query.
+/// The kind of `explain` statement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Explain {
-    /// Its plan.
+    /// Shows the plan.
     Plan,
-    /// The same, and what it takes: it runs, and its answer is thrown away.
+    /// Runs the query, discards its result, and shows the plan with its measurements.
     Analyze,
 }
 
-/// The plan as rows: where a part of it runs, and what that is.
+/// Returns the plan as rows: where each part runs, and its operators.
 pub(crate) async fn answer(
     planned: Planned,
     how: Explain,
@@ -51,7 +51,7 @@ pub(crate) async fn answer(
 fn took(report: &StageReport) -> String {
     let StageReport { coverage, rows_gathered, bytes_gathered, took, .. } = report;
     format!(
-        "read {} rows, {} bytes in {} shards; {} rows, {} bytes came back; {:.1} ms",
+        "read {} rows, {} bytes in {} shards; {} rows, {} bytes returned; {:.1} ms",
         coverage.read.rows,
         coverage.read.bytes,
         coverage.shards_answered(),

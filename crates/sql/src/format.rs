@@ -1,4 +1,4 @@
-//! Answers as bytes: JSON lines, CSV and Arrow.
+//! Encodes results as NDJSON, CSV or Arrow.
 
 use std::str::FromStr;
 
@@ -11,21 +11,21 @@ use datafusion::arrow::json::WriterBuilder as JsonWriterBuilder;
 use datafusion::arrow::json::writer::LineDelimited;
 use thiserror::Error;
 
-/// How rows are written.
+/// The encoding of a result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Format {
-    /// One JSON object per line; a column that is null is there as `null`.
+    /// One JSON object per line. Null columns are included as `null`.
     #[default]
     Ndjson,
-    /// With a line of names at the top.
+    /// CSV with a header line.
     Csv,
     /// An Arrow IPC stream.
     Arrow,
 }
 
-/// There is no such format.
+/// The name of a format is not known.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("there is no format {0:?}: use ndjson, csv or arrow")]
+#[error("{0:?} is not a valid format; use ndjson, csv or arrow")]
 pub struct UnknownFormat(String);
 
 impl FromStr for Format {
@@ -41,7 +41,7 @@ impl FromStr for Format {
     }
 }
 
-/// Writes batches one after the other.
+/// Encodes a sequence of batches.
 pub struct Encoder(Writer);
 
 enum Writer {
@@ -51,10 +51,10 @@ enum Writer {
 }
 
 impl Encoder {
-    /// For batches of this schema.
+    /// Creates an encoder for batches with this schema.
     ///
     /// # Errors
-    /// If the format has no way to write the schema.
+    /// If the format cannot represent the schema.
     pub fn new(format: Format, schema: &Schema) -> Result<Self, ArrowError> {
         Ok(Self(match format {
             Format::Ndjson => Writer::Ndjson,
@@ -63,10 +63,10 @@ impl Encoder {
         }))
     }
 
-    /// The bytes of some more rows.
+    /// Encodes the next batch.
     ///
     /// # Errors
-    /// If the format has no way to write a type of theirs.
+    /// If the format cannot represent the type of a column.
     pub fn encode(&mut self, batch: &RecordBatch) -> Result<Vec<u8>, ArrowError> {
         match &mut self.0 {
             Writer::Ndjson => {
@@ -93,12 +93,12 @@ impl Encoder {
     /// The bytes that come after the last rows.
     ///
     /// # Errors
-    /// If the format has no way to write the schema.
+    /// If the format cannot represent the schema.
     pub fn finish(self, schema: &Schema) -> Result<Vec<u8>, ArrowError> {
         match self.0 {
             Writer::Ndjson => Ok(Vec::new()),
             Writer::Csv { is_begun: true } => Ok(Vec::new()),
-            // Without rows there are still names.
+            // An empty result still has a header.
             Writer::Csv { is_begun: false } => {
                 let mut out = Vec::new();
                 let empty = RecordBatch::new_empty(schema.clone().into());

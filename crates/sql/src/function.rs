@@ -1,9 +1,10 @@
-//! Reduce functions of users as aggregates.
+//! User-defined reduce functions as SQL aggregates.
 //!
-//! `f(value)` shows the function each value, `f(key, value)` each pair; what is no text is
-//! shown as text, and rows with a null are left out. The result is what the function presents,
-//! as text. States travel as they are, so a query takes the function to the shards as it
-//! takes `sum`. The versions that a query means travel with its text.
+//! `f(value)` passes each value to the function, and `f(key, value)` passes each pair. Arguments
+//! are cast to text, and rows that contain a null are skipped. The result is the function's
+//! presented state, as text. States are sent between nodes unchanged, so the function runs on the
+//! shards just as `sum` does. The versions of the functions that a query uses are sent along with
+//! its text.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -22,7 +23,7 @@ use datafusion::logical_expr::{
     Accumulator, AggregateUDF, AggregateUDFImpl, Signature, Volatility,
 };
 
-/// The aggregate that a version of a function is.
+/// Wraps a version of a function as an aggregate.
 pub(crate) fn aggregate(function: &FunctionVersion, modules: &Arc<Modules>) -> AggregateUDF {
     AggregateUDF::new_from_impl(ByFunction {
         function: function.clone(),
@@ -70,7 +71,8 @@ impl AggregateUDFImpl for ByFunction {
         match arguments.len() {
             count @ (1 | 2) => Ok(vec![DataType::Utf8; count]),
             count => plan_err!(
-                "the function {} takes a value, or a key and a value, and not {count} arguments",
+                "the function {} takes a value, or a key and a value, but was given {count} \
+                 arguments",
                 self.name()
             ),
         }
@@ -93,7 +95,7 @@ impl AggregateUDFImpl for ByFunction {
     }
 }
 
-/// One group.
+/// The accumulator of one group.
 #[derive(Debug)]
 struct Reducing {
     aggregate: Aggregate,
@@ -115,7 +117,7 @@ impl Accumulator for Reducing {
         let (keys, values) = match texts.as_slice() {
             [values] => (None, *values),
             [keys, values] => (Some(*keys), *values),
-            _ => return internal_err!("a function has no arguments"),
+            _ => return internal_err!("a reduce function must have one or two arguments"),
         };
         let rows = (0..values.len()).filter_map(|at| {
             let key = match keys {
@@ -130,7 +132,9 @@ impl Accumulator for Reducing {
     }
 
     fn merge_batch(&mut self, states: &[ArrayRef]) -> Result<()> {
-        let [states] = states else { return internal_err!("a function has one state") };
+        let [states] = states else {
+            return internal_err!("a reduce function must have exactly one state");
+        };
         let states: &BinaryArray = states.as_binary::<i32>();
         for state in states.iter().flatten() {
             let state = Bytes::copy_from_slice(state);
@@ -157,7 +161,7 @@ impl Accumulator for Reducing {
         let shown = shown.map_err(|error| exec_datafusion_err!("{error}"))?;
         match String::from_utf8(shown.into()) {
             Ok(text) => Ok(ScalarValue::Utf8(Some(text))),
-            Err(_) => exec_err!("what the function presents is no text"),
+            Err(_) => exec_err!("the result of the function is not valid UTF-8"),
         }
     }
 

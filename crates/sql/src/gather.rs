@@ -1,4 +1,5 @@
-//! Where a stage was in the plan: runs it at the shards, and gives what it came to.
+//! The leaf that replaces a stage in the plan. It runs the stage on the shards and returns the
+//! result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -32,19 +33,19 @@ use crate::query::StageReport;
 use crate::ranges::hull;
 use crate::stage::{Page, Stage, from_ipc};
 
-/// What all stages of a query share.
+/// The state that all stages of a query share.
 pub(crate) struct Gatherer {
     pub(crate) node: Node,
-    /// How the tables are read; the keys are those of each stage.
+    /// The options for reading tables. Each stage supplies its own keys.
     pub(crate) scope: Scope,
     pub(crate) meter: Arc<Meter>,
     pub(crate) reports: Mutex<BTreeMap<usize, StageReport>>,
     pub(crate) began: Instant,
-    /// What the node itself runs on: there stages are sent from, and not from where plans compute.
+    /// The node's main runtime. Stages are sent from there, not from the threads that run plans.
     pub(crate) runtime: Handle,
 }
 
-/// What a stage came to, all of it in the first partition.
+/// The result of a stage, all of which is in the first partition.
 pub(crate) struct Gather {
     pub(crate) stage: Stage,
     pub(crate) gatherer: Arc<Gatherer>,

@@ -122,9 +122,9 @@ impl Intake {
 #[derive(Debug)]
 struct Guard {
     inner: Arc<dyn ExecutionPlan>,
-    /// Which child of its parent it is.
+    /// The operator's index among the children of its parent.
     position: usize,
-    /// What the partitions of a join share.
+    /// The state that the partitions of a join share.
     join: Option<Arc<Join>>,
 }
 

@@ -1,7 +1,8 @@
-//! Keeps instants in microseconds, which reach 290,000 years.
+//! Keeps timestamps in microseconds, which have a range of 290,000 years.
 //!
-//! DataFusion counts what it makes of text, and `now()`, in nanoseconds, which end in 2262, and what is
-//! compared with these is converted. `9999-12-31` for "without end" would be gone.
+//! DataFusion uses nanoseconds for `now()` and for timestamps parsed from text, and converts any
+//! value that is compared with them. The range of nanoseconds ends in 2262, so `9999-12-31`, which
+//! often means "no end", could not be represented.
 
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ use datafusion::logical_expr::{Expr, ExprSchemable, Operator, ScalarUDF, cast, t
 /// Microseconds, without a zone: UTC.
 pub(crate) const INSTANT: DataType = DataType::Timestamp(TimeUnit::Microsecond, None);
 
-/// Puts microseconds in the place of nanoseconds.
+/// Replaces nanosecond timestamps with microsecond timestamps.
 #[derive(Debug)]
 pub(crate) struct KeepInstants {
     /// DataFusion's `to_timestamp_micros` and `to_timestamp_seconds`.
@@ -29,7 +30,7 @@ pub(crate) struct KeepInstants {
 }
 
 impl KeepInstants {
-    /// A call that gives an instant in nanoseconds.
+    /// Rewrites a call that returns a timestamp in nanoseconds.
     fn of_call(&self, call: ScalarFunction, schema: &DFSchema) -> Result<Expr> {
         let takes = call.args.first().map(|first| first.get_type(schema)).transpose()?;
         Ok(match (call.func.name(), takes) {
@@ -42,7 +43,7 @@ impl KeepInstants {
     }
 }
 
-/// Whether it is an instant that text and dates are to be compared with as they are.
+/// Whether the expression is a timestamp, to which text and dates are converted for comparison.
 fn is_instant(expr: &Expr, schema: &DFSchema) -> bool {
     matches!(expr.get_type(schema), Ok(DataType::Timestamp(..)))
 }
@@ -56,7 +57,7 @@ const fn is_text(data_type: &DataType) -> bool {
     matches!(data_type, DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View)
 }
 
-/// An instant, if it is text or a date.
+/// Casts text or a date to a timestamp, and leaves other types unchanged.
 fn as_instant(expr: Expr, schema: &DFSchema) -> Expr {
     match expr.get_type(schema) {
         Ok(DataType::Date32 | DataType::Date64) => cast(expr, INSTANT),
@@ -65,10 +66,11 @@ fn as_instant(expr: Expr, schema: &DFSchema) -> Expr {
     }
 }
 
-/// Functions that give one of their arguments, or compare them.
+/// Functions that return one of their arguments, or compare them.
 const CHOOSING: [&str; 6] = ["coalesce", "greatest", "ifnull", "least", "nullif", "nvl"];
 
-/// What is compared with instants becomes one, and so does what may be given in the place of one.
+/// Casts the operands that `CASE` compares with a timestamp, and the results that are alternatives
+/// to one.
 fn of_case(mut case: Case, schema: &DFSchema) -> Transformed<Expr> {
     let is_any = |parts: &[&Expr]| parts.iter().any(|part| is_instant(part, schema));
     let mut compared: Vec<&Expr> = case.expr.iter().map(AsRef::as_ref).collect();

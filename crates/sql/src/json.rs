@@ -1,4 +1,4 @@
-//! Functions that look into JSON.
+//! Functions that extract values from JSON.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -13,8 +13,8 @@ use datafusion::arrow::datatypes::DataType;
 use datafusion::common::{Result, ScalarValue, exec_datafusion_err, exec_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarUDF, Volatility, create_udf};
 
-/// `json_text(value, path)` and its like: the scalar at a path of a JSON document, null if
-/// there is none or it is of another type. The path is names with dots between them, or a JSON
+/// `json_text(value, path)` and its siblings return the scalar at a path in a JSON document, or
+/// null if it is missing or has another type. The path is a dot-separated list of names, or a JSON
 /// pointer.
 pub(crate) fn functions() -> impl Iterator<Item = Arc<ScalarUDF>> {
     let all = [
@@ -55,7 +55,7 @@ impl Kind {
             Self::Text => {
                 let mut builder = StringBuilder::new();
                 for (value, document) in found.zip(documents.as_string::<i32>()) {
-                    // A column of mixed types has its text without quotes: it is no document.
+                    // A column of mixed types holds text without quotes, which is not valid JSON.
                     let whole = || document.map(Cow::Borrowed).filter(|_| path.steps().is_empty());
                     builder.append_option(value.map_or_else(whole, scalar));
                 }

@@ -1,7 +1,7 @@
 //! The one key range that is part of a scan's plan.
 //!
-//! It appears in the digest of a stage, so it cannot change without breaking queries during a
-//! rolling upgrade. `ranges` narrows it further.
+//! The range appears in the digest of a stage, so it cannot change without breaking queries during
+//! a rolling upgrade. `ranges` narrows it further.
 
 use std::fmt;
 
@@ -13,7 +13,7 @@ use datafusion::logical_expr::{BinaryExpr, Expr, Operator};
 
 use crate::relation::KEY;
 
-/// What a condition says of keys: a range that holds at least those that meet it.
+/// A range that contains at least the keys that satisfy a condition.
 enum Bound {
     /// From the first, included, to the second, excluded.
     Range(Option<Bytes>, Option<Bytes>),
@@ -43,7 +43,7 @@ pub(crate) fn range_of(conditions: &[Expr]) -> KeyRange {
                 };
             }
             Bound::Prefix(prefix) if prefix.starts_with(&range.prefix) => range.prefix = prefix,
-            // Of two that exclude each other, one is enough: the conditions are tested again.
+            // If two prefixes exclude each other, either will do: the filter is applied again.
             Bound::Prefix(_) => {}
         }
     }
@@ -120,12 +120,12 @@ fn text(expr: &Expr) -> Option<String> {
     }
 }
 
-/// The key of this text, if there can be such a key.
+/// The text as a key, unless it is too long.
 fn at(key: &str) -> Option<Bytes> {
     (key.len() < KEY_BYTES_MAX).then(|| Bytes::copy_from_slice(key.as_bytes()))
 }
 
-/// The smallest key after it.
+/// The smallest key that is greater than `key`.
 fn after(key: &str) -> Option<Bytes> {
     (key.len() < KEY_BYTES_MAX).then(|| [key.as_bytes(), &[0]].concat().into())
 }

@@ -1,4 +1,4 @@
-//! Leaves of plans.
+//! The leaf operators of plans.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,10 +16,10 @@ use datafusion::physical_plan::{
 
 /// Where the rows of a leaf come from.
 pub(crate) trait Origin: fmt::Debug + fmt::Display + Send + Sync + 'static {
-    /// What it is called in plans.
+    /// The operator's name in plans.
     const NAME: &'static str;
 
-    /// The rows of a partition, of which it is known that there is one.
+    /// The rows of a partition, which must exist.
     fn rows(
         &self,
         schema: &SchemaRef,

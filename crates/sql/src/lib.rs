@@ -1,13 +1,13 @@
-//! SQL over tables: Apache DataFusion plans and computes, and what concerns single rows
-//! travels to the shards.
+//! SQL over tables. Apache DataFusion plans and executes queries, and the per-row work is sent to
+//! the shards.
 //!
-//! A query takes this way. [`Sql::query`] plans it (`session`) over the tables it names
-//! (`relation`). The plan is cut (`cut`): scans with their filters and projections, first
-//! halves of aggregations, and the best rows of a sort with a limit become *stages*. A
-//! [`Stage`] is a reduction: it carries the query's text, every node plans it again and finds
-//! the same stage, and runs it over the rows of its shards (`pump`); what comes of it is
-//! combined per node and on the way back. The rest of the plan runs here, where
-//! `gather` puts in what the stages came to.
+//! [`Sql::query`] plans a query (`session`) over the tables that it names (`relation`). The plan is
+//! then split (`cut`). Scans with their filters and projections, and the first phase of an
+//! aggregation or of a sort with a limit, become *stages*. A [`Stage`] is a reduction that carries
+//! the text of the query. Every node plans the query again, finds the same stage, and runs it over
+//! the rows of its shards (`pump`). The results are combined on each node and on the way back. The
+//! rest of the plan runs on the node that received the query, where `gather` supplies the results
+//! of the stages.
 //!
 //! All queries and stages on a node share one amount of `memory`. A `guard` around each operator
 //! accounts for its batches, and `sizes` for the results of functions.

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 /// Rows in a batch that is handed from one operator to the next.
 pub(crate) const BATCH_ROWS: usize = 8_192;
-/// The same where they are read for a page, and the query may make each of them longer.
+/// Rows in a batch that is read for a page, if the query may make each row longer.
 pub(crate) const WIDE_BATCH_ROWS: usize = 512;
 /// Bytes of rows after which a batch is full, however few they are.
 pub(crate) const BATCH_BYTES: usize = 4 << 20;
-/// Bytes that a stage may take in one shard, its result included.
+/// Bytes that a stage may use in one shard, including its result.
 pub(crate) const STAGE_MEMORY_BYTES: usize = 64 << 20;
-/// Bytes of rows that a shard gives at a time, where a stage is rows and there may be many.
+/// Bytes of rows that a shard returns at a time, if a stage may return many rows.
 pub(crate) const PAGE_BYTES: usize = 4 << 20;
 /// The size to which pages shrink when memory is short.
 pub(crate) const PAGE_BYTES_MIN: usize = 128 << 10;
@@ -22,26 +22,27 @@ pub(crate) const RESULT_BATCH_BYTES: usize = 1 << 20;
 pub(crate) const SLICE_BYTES: usize = 8 << 20;
 /// Bytes that an output batch of a join should have.
 pub(crate) const JOIN_BATCH_BYTES: usize = 2 << 20;
-/// So many rows are gathered at once; what may have more is gathered in pages.
+/// Rows that are gathered at once. A stage that may return more is gathered in pages.
 pub(crate) const ROWS_AT_ONCE_MAX: usize = 1_000;
 /// Shards that are paged through at the same time.
 pub(crate) const SHARDS_PAGED_AT_ONCE: usize = 4;
-/// Bytes that one call of a function may come to, for all rows of a batch together.
+/// Bytes that one call of a function may produce, for all rows of a batch together.
 pub(crate) const FUNCTION_BYTES_MAX: usize = 64 << 20;
-/// Functions that may come to as much in one query. If it calls more, batches have fewer rows, and
-/// each call has as much less.
+/// Calls in one query that may each produce [`FUNCTION_BYTES_MAX`]. If a query has more, its
+/// batches and the limit of each call shrink in proportion.
 pub(crate) const FUNCTIONS_AT_ONCE: usize = 8;
 /// Bytes that a value of a fixed-size type may have.
 pub(crate) const FIXED_TYPE_BYTES_MAX: usize = 1 << 20;
-/// Pairs of letters that one call of a function may compare: about ten seconds'.
+/// Pairs of characters that one call of a function may compare, which takes about ten seconds.
 pub(crate) const FUNCTION_STEPS_MAX: f64 = 1e10;
 /// Bytes of a query's text.
 pub(crate) const QUERY_BYTES_MAX: usize = 256 << 10;
-/// Plans that a node keeps, so that it need not plan a query anew for each of its shards.
+/// Plans that a node caches, so that it does not plan a query again for each of its shards.
 pub(crate) const PLANS_KEPT: usize = 256;
-/// A plan that is longer as text is kept only until the next query.
+/// A plan whose text is longer than this is cached only until the next query.
 pub(crate) const PLAN_TEXT_BYTES_MAX: usize = 16 << 10;
-/// The same for the text of the query and the descriptions of its tables.
+/// A plan is also cached only until the next query if the query's text and the descriptions of its
+/// tables are longer than this.
 pub(crate) const PLAN_QUERY_BYTES_MAX: usize = 32 << 10;
 /// Bytes that all queries on a node may use together, however small its memory budget is.
 pub(crate) const SHARED_BYTES_MIN: usize = 128 << 20;
@@ -53,11 +54,11 @@ pub(crate) const MEMORY_WAIT_MAX: Duration = Duration::from_secs(10);
 pub(crate) const STAGE_MEMORY_WAIT_MAX: Duration = Duration::from_secs(2);
 /// How long a result may be left unread before it can be cancelled for its memory.
 pub(crate) const UNREAD_GRACE: Duration = Duration::from_secs(1);
-/// The same for the sum of all pauses of its client.
+/// How long all pauses of a client may add up to before its result can be canceled.
 pub(crate) const UNREAD_GRACE_IN_TOTAL: Duration = Duration::from_secs(5);
 /// Queries that may wait for a turn.
 pub(crate) const QUERIES_WAITING_MAX: usize = 1_024;
-/// The same for queries that sort, join or buffer whole tables.
+/// Queries that may wait for a turn to sort, join or buffer whole tables.
 pub(crate) const LARGE_QUERIES_WAITING_MAX: usize = 128;
 /// A buffered result of at most this size never waits for other buffers.
 pub(crate) const BUFFER_BYTES_FREE: usize = 64 << 10;
@@ -71,9 +72,9 @@ pub struct Limits {
     /// Bytes that the sorts, joins and aggregations of one query may use on the node that received
     /// it. A query that needs more fails.
     pub memory_bytes: usize,
-    /// Queries that compute their first rows at a time; the others wait. As many again may start to
-    /// scan whole tables, and as many may sort or join them. A query whose rows are being read does
-    /// not count.
+    /// Queries that may compute their first rows at a time; the others wait. The same number may
+    /// start to scan whole tables, and the same number may sort or join them. A query whose rows
+    /// are being read does not count.
     pub queries_at_once: usize,
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Every query, and every stage while it runs on a shard, has an [`Account`]. Whatever it keeps in
 //! memory is covered by a [`Charge`] to that account. When the memory is used up, results that
-//! are not being read are cancelled; if that is not enough, the request waits.
+//! are not being read are canceled; if that is not enough, the request waits.
 
 mod ledger;
 mod pool;
@@ -29,8 +29,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 #[derive(Debug)]
 pub(crate) struct Memory(Mutex<Ledger>);
 
-/// Stages and [`Sql`](crate::Sql) are created separately. What identifies the node to both is its
-/// set of modules.
+/// Stages and [`Sql`](crate::Sql) are created separately, so both identify their node by its set of
+/// modules.
 static NODES: Mutex<Vec<(Weak<Modules>, Arc<Memory>)>> = Mutex::new(Vec::new());
 
 impl Memory {

@@ -1,6 +1,6 @@
-//! Numbers among texts: `size = 42` where a column also has `XL`.
+//! Compares numbers with a column of mixed types, as in `size = 42` where `size` can also be `XL`.
 //!
-//! DataFusion makes a number of each text that is compared with one, and fails at `XL`.
+//! DataFusion casts any text that is compared with a number, and fails on `XL`.
 
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::config::ConfigOptions;
@@ -10,8 +10,8 @@ use datafusion::logical_expr::expr::{BinaryExpr, Case, InList};
 use datafusion::logical_expr::expr_rewriter::FunctionRewrite;
 use datafusion::logical_expr::{Expr, ExprSchemable, Operator, binary_expr, cast, try_cast};
 
-/// Makes text that is no number differ from every number. There is no order between the two: at
-/// `size > 42` DataFusion names the text.
+/// Makes non-numeric text unequal to every number. Text and numbers have no order, so `size > 42`
+/// still fails with DataFusion's error, which names the text.
 #[derive(Debug)]
 pub(crate) struct CompareMixed;
 
@@ -24,7 +24,7 @@ fn is_number(expr: &Expr) -> bool {
     matches!(expr, Expr::Literal(value, _) if value.data_type().is_numeric() && !value.is_null())
 }
 
-/// Compares the number that a text is or, if it is none, the text.
+/// Compares the text as a number if it is numeric, and as text otherwise.
 fn by_either(text: Expr, number: DataType, compare: impl Fn(Expr, DataType) -> Expr) -> Expr {
     let as_number = try_cast(text.clone(), number.clone());
     let is_none = Box::new(as_number.clone().is_null());

@@ -1,8 +1,8 @@
-//! How deeply a query may nest.
+//! Limits how deeply a query may nest.
 //!
-//! Planning and computing recurse over expressions and operators, and a thread whose stack
-//! overflows takes the process with it. So a query that nests too deeply is refused before it
-//! is parsed, by its tokens alone; and what may recurse most, planning, has a large stack.
+//! Planning and execution recurse over expressions and operators, and a stack overflow aborts the
+//! process. A query that nests too deeply is therefore rejected before it is parsed, based on its
+//! tokens alone. Planning, which recurses most deeply, runs on a large stack.
 
 use std::thread;
 
@@ -13,17 +13,18 @@ use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
 
 use crate::error::SqlError;
 
-/// Operators and parentheses around and before the innermost part of an expression.
+/// The maximum number of operators and parentheses around and before the innermost part of an
+/// expression.
 const DEPTH_MAX: usize = 400;
-/// The selects of a query, its joins, and its unions and the like: each may be an operator above the
-/// one before.
+/// The maximum number of selects, of joins, and of set operations in a query. Each one can add a
+/// level to the plan.
 const SELECTS_MAX: usize = 64;
 /// The stack of a thread that plans, in bytes.
 const PLANNING_STACK_BYTES: usize = 64 << 20;
 
-/// Refuses a query that nests too deeply, or has too many parts that may.
+/// Rejects a query that nests too deeply, or has too many parts that can nest.
 pub(crate) fn check(sql: &str) -> Result<(), SqlError> {
-    // What is wrong with tokens is told, with its place, by parsing.
+    // The parser reports tokenizer errors, along with their location.
     let Ok(tokens) = Tokenizer::new(&GenericDialect {}, sql).tokenize() else { return Ok(()) };
     let mut nesting = Nesting {
         levels: vec![Level::default()],
@@ -49,7 +50,7 @@ struct Nesting {
     last: Keyword,
 }
 
-/// What is in one pair of parentheses.
+/// The state of one level of parentheses.
 #[derive(Default)]
 struct Level {
     /// Operators before this place in the expression.
@@ -78,11 +79,14 @@ impl Nesting {
         }
         let reason = if self.depth > DEPTH_MAX {
             format!(
-                "the query nests too deeply: at most {DEPTH_MAX} operators and parentheses may \
-                 stand in one expression; for many alternatives use IN (...)"
+                "the query nests too deeply: an expression may have at most {DEPTH_MAX} operators \
+                 and parentheses; use IN (...) for a long list of alternatives"
             )
         } else if self.selects.max(self.joins).max(self.unions) > SELECTS_MAX {
-            format!("a query has at most {SELECTS_MAX} selects, as many joins, and as many unions")
+            format!(
+                "a query may have at most {SELECTS_MAX} selects, {SELECTS_MAX} joins and \
+                 {SELECTS_MAX} unions"
+            )
         } else {
             return Ok(());
         };
@@ -159,13 +163,13 @@ impl Nesting {
     }
 }
 
-/// Does something that may recurse deeply, and waits for it.
+/// Runs `work`, which may recurse deeply, on a thread with a large stack, and waits for it.
 pub(crate) fn on_large_stack<T: Send>(work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
     thread::scope(|scope| {
         let thread = thread::Builder::new().stack_size(PLANNING_STACK_BYTES);
         let working = thread.name("sql-plan".to_owned()).spawn_scoped(scope, work);
-        let working =
-            working.map_err(|error| exec_datafusion_err!("no thread to plan: {error}"))?;
+        let working = working
+            .map_err(|error| exec_datafusion_err!("cannot start the planner thread: {error}"))?;
         working.join().unwrap_or_else(|_| Err(exec_datafusion_err!("planning panicked")))
     })
 }

@@ -1,8 +1,8 @@
-//! What `ORDER BY` means by a column of the result.
+//! Resolves references in `ORDER BY` to columns of the result.
 //!
-//! DataFusion does not find a computed column by its position where rows are grouped, nor by its
-//! expression after `SELECT DISTINCT` (as of 56). Each is found in the other way, so the query is
-//! written in that way before it is planned.
+//! As of version 56, DataFusion cannot find a computed column by its position when rows are
+//! grouped, nor by its expression after `SELECT DISTINCT`. In each case the other form works, so
+//! the query is rewritten to that form before it is planned.
 
 use std::ops::ControlFlow;
 
@@ -11,7 +11,8 @@ use datafusion::sql::sqlparser::ast::{
     VisitMut, VisitorMut, visit_expressions,
 };
 
-/// Changes the `ORDER BY` of a statement and of all its subqueries, given which functions aggregate.
+/// Rewrites the `ORDER BY` clauses of a statement and its subqueries. `aggregates` returns whether
+/// a function is an aggregate.
 pub(crate) fn name_columns(statement: &mut Statement, aggregates: &dyn Fn(&str) -> bool) {
     let _: ControlFlow<()> = statement.visit(&mut Columns { aggregates });
 }
@@ -44,7 +45,7 @@ impl VisitorMut for Columns<'_> {
 }
 
 impl Columns<'_> {
-    /// Whether rows are grouped, if only all of them into one.
+    /// Whether rows are grouped, possibly into a single group.
     fn is_grouped(&self, select: &Select) -> bool {
         let is_by = match &select.group_by {
             GroupByExpr::All(_) => true,
@@ -60,7 +61,8 @@ impl Columns<'_> {
     }
 }
 
-/// The expression of each column, and whether it has a name of its own; `None` if there may be more.
+/// The expression of each column, and whether it has an alias. Returns `None` if an item, such as a
+/// wildcard, may expand to more columns.
 fn columns_of(select: &Select) -> Option<Vec<(&Expr, bool)>> {
     fn column(item: &SelectItem) -> Option<(&Expr, bool)> {
         match item {

@@ -1,11 +1,11 @@
-//! Where in a query an error is that does not say so itself.
+//! Finds the location in a query of an error that does not carry one.
 
 use datafusion::common::Span;
 use datafusion::sql::sqlparser::dialect::GenericDialect;
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 
-/// The first thing in the query that the message names: something in quotes, a column, a function,
-/// or an operator. If something is missing at the end, the last thing before it.
+/// Finds the first item in the query that the message names: a quoted name, a column, a function or
+/// an operator. If the query ends unexpectedly, returns its last token.
 pub(crate) fn named_in(message: &str, sql: &str) -> Option<Span> {
     let tokens = Tokenizer::new(&GenericDialect {}, sql).tokenize_with_location().ok()?;
     let tokens: Vec<_> =
@@ -51,7 +51,7 @@ pub(crate) fn named_in(message: &str, sql: &str) -> Option<Span> {
     Span::try_from_sqlparser_span(found?.span)
 }
 
-/// Whether a token is what a message names, which may say of which table a column is.
+/// Whether a token matches a name from a message, which may be qualified with a table.
 fn is(token: &TokenWithSpan, named: &str) -> bool {
     match &token.token {
         Token::Word(word) => {

@@ -1,4 +1,4 @@
-//! The plans of recent queries, so that a node plans each once, however many of its shards run it.
+//! Caches the plans of recent queries, so that a node plans each query once for all its shards.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -16,7 +16,7 @@ pub(crate) struct QueryPlan {
     pub(crate) config: SessionConfig,
 }
 
-/// Where a plan is kept. Whoever makes it holds the lock, and the others wait for it.
+/// The cache slot of a plan. The thread that creates the plan holds the lock, and others wait.
 pub(crate) type Place = Arc<Mutex<Option<QueryPlan>>>;
 
 struct Kept {

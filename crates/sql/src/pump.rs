@@ -1,9 +1,9 @@
 //! Runs a stage's plan over rows that are pushed into it, on the thread that reads them.
 //!
-//! DataFusion's operators pull, and the rows of a shard are shown by a scan that must not be
-//! held up. So the plan's stream is polled by hand whenever a batch is full: it takes the
-//! batch, computes, and says that it waits for more. That works because no operator of a
-//! stage hands work to another task.
+//! DataFusion's operators pull their input, but a shard's rows come from a scan that must not be
+//! blocked. The plan's stream is therefore polled manually whenever a batch is full: it consumes
+//! the batch, computes, and returns `Pending`. This works because no operator of a stage hands work
+//! to another task.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -44,7 +44,8 @@ impl fmt::Display for Feed {
 impl Origin for Feed {
     const NAME: &'static str = "Rows";
 
-    /// What is pushed. Whoever pushes must poll, too: the stream wakes nobody.
+    /// The pushed batches. The caller that pushes must also poll, because the stream never wakes a
+    /// task.
     fn rows(
         &self,
         schema: &SchemaRef,
@@ -87,12 +88,12 @@ impl Pump {
         Self { feed, plan, results: Vec::new(), output: account.empty(), input }
     }
 
-    /// Bytes of what it has come to so far.
+    /// Bytes of the results so far.
     pub(crate) const fn bytes(&self) -> usize {
         self.output.bytes()
     }
 
-    /// Computes with some more rows. Breaks if the plan needs no more.
+    /// Processes a batch. Returns `Break` if the plan needs no more rows.
     pub(crate) fn push(&mut self, batch: RecordBatch) -> Result<ControlFlow<()>> {
         // The buffers of a decoded batch grow by doubling.
         self.input.resize(self.input.bytes().max(2 * widths::of_batch(&batch)))?;
@@ -100,13 +101,13 @@ impl Pump {
         self.poll()
     }
 
-    /// What the plan comes to, now that there are no more rows.
+    /// Ends the input and returns the results.
     pub(crate) fn finish(mut self) -> Result<(Vec<RecordBatch>, Charge)> {
         self.feed.0.lock().is_over = true;
         match self.poll()? {
             ControlFlow::Break(()) => Ok((self.results, self.output)),
             ControlFlow::Continue(()) => {
-                internal_err!("a stage waits for something else than rows")
+                internal_err!("a stage is waiting for something other than rows")
             }
         }
     }
@@ -122,7 +123,7 @@ impl Pump {
                     let bytes = self.bytes() + widths::of_batch(&batch);
                     if bytes > STAGE_MEMORY_BYTES {
                         return resources_err!(
-                            "the part of one shard comes to more than {STAGE_MEMORY_BYTES} bytes"
+                            "the partial result of one shard exceeds {STAGE_MEMORY_BYTES} bytes"
                         );
                     }
                     self.output.resize(bytes)?;

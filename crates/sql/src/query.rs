@@ -1,4 +1,4 @@
-//! Queries, and their answers.
+//! Runs queries and returns their results.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -38,11 +38,11 @@ use crate::stage::{Query, Stage};
 use crate::view::{self, Used};
 use crate::{guard, nesting, sizes};
 
-/// How long a query that may do without some shards waits to hear which tables there are.
+/// How long a query that allows partial results or stale reads waits for the list of tables.
 const TABLES_WITHIN: Duration = Duration::from_secs(1);
 
-/// Answers queries over the tables of a cluster, of which this node is a member. Every node
-/// must have been opened with the reductions of [`with_stages`](crate::with_stages).
+/// Runs queries over the tables of this node's cluster. Every node must have been opened with the
+/// reductions of [`with_stages`](crate::with_stages).
 #[derive(Clone)]
 pub struct Sql {
     node: Node,
@@ -53,18 +53,18 @@ pub struct Sql {
     /// Queries that return the rows of whole tables move to this queue once they are planned, so
     /// that short queries do not wait behind them.
     scan_turns: Arc<Turns>,
-    /// The same for queries that sort or join such rows before they return any.
+    /// The queue for queries that sort or join whole tables before they return any rows.
     large_turns: Arc<Turns>,
     buffers: Arc<Buffers>,
     workers: Arc<Workers>,
 }
 
-/// How a query is to be answered.
+/// The options of a query.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Asked {
-    /// What becomes of rows that are not as their table declares them.
+    /// The policy for rows that do not match the declared columns.
     pub misfits: Misfits,
-    /// What becomes of shards that do not answer.
+    /// The policy for shards that do not respond.
     pub gaps: Gaps,
     /// How long reading a table may take.
     pub within: Duration,
@@ -80,40 +80,41 @@ impl Default for Asked {
     }
 }
 
-/// The answer to a query, as it comes.
+/// The streamed result of a query.
 pub struct Answer {
     /// The columns.
     pub schema: SchemaRef,
-    /// The rows, in batches of about 1 MiB at most. Dropping it ends the work on all nodes. If it is
-    /// left unread while other queries need its memory, it ends with [`SqlError::Cancelled`].
+    /// The rows, in batches of about 1 MiB at most. Dropping the stream stops the work on all
+    /// nodes. If the stream is left unread while other queries need its memory, it ends with
+    /// [`SqlError::Cancelled`].
     pub batches: BoxStream<'static, Result<RecordBatch, SqlError>>,
-    /// What was read for it: complete when the rows have come to their end.
+    /// Statistics of the query, which are complete once all rows have been read.
     pub report: Report,
 }
 
-/// What the stages of a query have read and given so far.
+/// Statistics on the data that the stages of a query have read and returned so far.
 #[derive(Clone)]
 pub struct Report(Arc<Gatherer>);
 
-/// What a stage has read and given.
+/// Statistics on the data that one stage has read and returned.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct StageReport {
-    /// Which, from 0.
+    /// The number of the stage, starting at 0.
     pub stage: usize,
     /// The table.
     pub table: String,
-    /// What it covers, and what was read.
+    /// The shards that the stage covers, and the rows and bytes that it read.
     pub coverage: Coverage,
-    /// Rows that came back.
+    /// Rows that the shards returned.
     pub rows_gathered: usize,
-    /// Bytes that came back.
+    /// Bytes that the shards returned.
     pub bytes_gathered: usize,
-    /// From the beginning of the query until it last gave something.
+    /// The time from the start of the query until the stage last returned data.
     pub took: Duration,
 }
 
 impl Report {
-    /// The stages that have given something, in order.
+    /// The stages that have returned data, in order.
     #[must_use]
     pub fn stages(&self) -> Vec<StageReport> {
         self.0.reports.lock().values().cloned().collect()
@@ -131,7 +132,7 @@ impl Report {
         all
     }
 
-    /// Bytes that all stages gave back.
+    /// Bytes that all stages returned.
     #[must_use]
     pub fn bytes_gathered(&self) -> usize {
         self.stages().iter().map(|stage| stage.bytes_gathered).sum()
@@ -155,7 +156,7 @@ struct Request {
 }
 
 impl Sql {
-    /// Answers queries at this node.
+    /// Creates the query engine of a node.
     #[must_use]
     pub fn new(node: Node, functions: Functions, limits: Limits) -> Self {
         let memory = Memory::of(functions.modules());
@@ -173,17 +174,18 @@ impl Sql {
         }
     }
 
-    /// The same, with the reads of this handle of the node.
+    /// Returns a copy that reads through the given handle of the node.
     #[must_use]
     pub fn at(&self, node: Node) -> Self {
         Self { node, ..self.clone() }
     }
 
-    /// Plans a query and begins to answer it, when it is its turn. The meter tells how far its stages have come.
+    /// Waits for a turn, then plans the query and starts to run it. `meter` reports the progress of
+    /// its stages.
     ///
     /// # Errors
     /// [`SqlError::Invalid`], [`SqlError::TooLong`] or [`SqlError::Busy`], before anything has run.
-    /// The answer itself may end with any other.
+    /// The result stream may end with any other error.
     pub fn query<'a>(
         &'a self,
         sql: &'a str,
@@ -237,8 +239,8 @@ impl Sql {
         }
     }
 
-    /// The tables that there are; as this node knows them, if no majority tells and the query does
-    /// not need one.
+    /// Lists the tables. Falls back to this node's own catalog if no majority responds and the
+    /// query does not need one.
     async fn tables(&self, asked: &Asked) -> Result<Vec<Arc<Table>>, RequestError> {
         let is_stale = matches!(self.node.consistency(), Consistency::Stale { .. });
         let needs_all = asked.gaps == Gaps::Refuse && !is_stale;
@@ -296,7 +298,8 @@ impl Sql {
         };
         let named = state.resolve_table_references(&statement)?;
         let plan = session::plan(&mut state, statement)?;
-        // Others do no harm; one too few would be missed where the query is planned again.
+        // Including an unused function is harmless, but omitting a used one would make planning
+        // fail on other nodes.
         let words = sql.to_lowercase();
         let is_used = |function: &FunctionVersion| words.contains(function.name());
         let functions = functions.into_iter().filter(is_used).collect();
@@ -362,14 +365,14 @@ impl Planned {
         Ok(Answer { schema, batches, report })
     }
 
-    /// What its stages read and give, once they do.
+    /// The statistics of the stages, which are updated as they run.
     pub(crate) fn report(&self) -> Report {
         Report(Arc::clone(&self.gatherer))
     }
 }
 
-/// The schema with a name of its own for each column, if it has not: a join may give two columns of
-/// one name, and readers of JSON take the last of them for both.
+/// Returns the schema with unique column names, or `None` if they are already unique. A join can
+/// produce two columns with the same name, and JSON readers would keep only the last one.
 fn with_own_names(schema: &Schema) -> Option<SchemaRef> {
     let mut names = BTreeSet::new();
     let is_own = |field: &Arc<Field>| names.insert(field.name().clone());
@@ -384,7 +387,7 @@ fn with_own_names(schema: &Schema) -> Option<SchemaRef> {
         while !taken.insert(name.clone()) {
             count += 1;
             let next = format!("{}_{count}", field.name());
-            // One that another column has by itself is left to that.
+            // Skip a name that another column already has.
             name = if given.contains(&next) { name } else { next };
         }
         field.as_ref().clone().with_name(name)

@@ -1,8 +1,8 @@
 //! A table as a relation: its columns, and the scan that reads them.
 //!
-//! Every table has `_key`, its key as text, and `_value`: the value as text, in a monoid table
-//! what people see of it. A versioned table has `_version`, the instant of its latest version.
-//! Between them are the columns of its JSON values, as its description names them.
+//! Every table has `_key` and `_value`, which hold its key and value as text. In a monoid table,
+//! `_value` is the readable form of the state. A versioned table also has `_version`, the timestamp
+//! of the latest version. The declared columns come before `_value`.
 
 use std::fmt;
 use std::future::ready;
@@ -30,7 +30,7 @@ pub(crate) const KEY: &str = "_key";
 pub(crate) const VERSION: &str = "_version";
 /// The column of values.
 pub(crate) const VALUE: &str = "_value";
-/// The column of states, where they are asked for.
+/// The column of raw states, which only `states()` has.
 const STATE: &str = "_state";
 
 /// A table as a relation.
@@ -47,7 +47,7 @@ pub(crate) struct Relation {
 pub(crate) enum Source {
     /// The key.
     Key,
-    /// The instant of the version.
+    /// The timestamp of the version.
     Version,
     /// The value.
     Value,
@@ -58,12 +58,12 @@ pub(crate) enum Source {
 }
 
 impl Relation {
-    /// The present rows.
+    /// The current rows of a table.
     pub(crate) fn new(table: Arc<Table>) -> Self {
         Self::seen(table, View::Present)
     }
 
-    /// Other rows, or more of them.
+    /// The rows of a table in the given view.
     pub(crate) fn seen(table: Arc<Table>, view: View) -> Self {
         let options = &table.options;
         let mut sources = vec![Source::Key];
@@ -80,7 +80,7 @@ impl Relation {
         Self { table, view, schema: Arc::new(Schema::new(fields)), sources }
     }
 
-    /// The leaf of a plan that reads these columns, and the keys that can matter.
+    /// The leaf of a plan, which reads these columns of the keys that can match the filters.
     fn leaf(
         &self,
         projection: Option<&[usize]>,
@@ -124,7 +124,7 @@ impl Source {
                     ColumnType::Timestamp => instant,
                     ColumnType::Text | ColumnType::Json => DataType::Utf8,
                 };
-                // Rows written later may lack what those of an import all had.
+                // A row that is written later may omit a column that all imported rows had.
                 Field::new(&column.name, data_type, true)
             }
         }
@@ -144,7 +144,8 @@ impl TableProvider for Relation {
         &self,
         filters: &[&Expr],
     ) -> Result<Vec<TableProviderFilterPushDown>> {
-        // The keys of services are other bytes than their text, in another order: one can be found by it.
+        // The stored keys of a service differ from their text and sort differently, so only single
+        // keys can be looked up.
         let bounds_keys = match self.table.options.partition {
             Partition::Before(0) => keys::names_key,
             _ => keys::bounds_keys,
@@ -157,8 +158,8 @@ impl TableProvider for Relation {
         Ok(filters.iter().map(pushed).collect())
     }
 
-    // No `async fn`: the compiler would prove anew that its future can be sent, through all that an
-    // expression can hold, which takes seconds.
+    // Not an `async fn`: the compiler would prove again that the future is `Send`, through every
+    // type that an expression can hold, which takes seconds.
     fn scan<'life0, 'life1, 'life2, 'life3, 'async_trait>(
         &'life0 self,
         _state: &'life1 dyn Session,
@@ -177,17 +178,17 @@ impl TableProvider for Relation {
     }
 }
 
-/// Reads the rows of a table: the leaf of every stage, in whose place there are the rows of a
-/// shard when the stage runs.
+/// A table scan, which is the leaf of every stage. When the stage runs, the rows of a shard replace
+/// it.
 #[derive(Debug, Clone)]
 pub(crate) struct Scan {
     pub(crate) table: Arc<Table>,
     pub(crate) view: View,
     /// Where each column comes from.
     pub(crate) sources: Vec<Source>,
-    /// The keys that can matter.
+    /// The keys that can match the query.
     pub(crate) keys: KeyRange,
-    /// So many rows of a shard are enough.
+    /// The number of rows after which the scan of a shard can stop.
     pub(crate) limit: Option<usize>,
 }
 
@@ -220,6 +221,6 @@ impl Origin for Scan {
         _: usize,
         _: &Arc<TaskContext>,
     ) -> Result<SendableRecordBatchStream> {
-        internal_err!("the scan of {} is part of no stage", self.table.name)
+        internal_err!("the scan of {} is not part of any stage", self.table.name)
     }
 }

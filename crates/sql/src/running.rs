@@ -1,5 +1,6 @@
-//! The part of queries that runs at the node asked: on threads of its own, so that a query that
-//! computes for long holds up nothing else that the node does, and no longer than somebody waits.
+//! Runs the part of a query that stays on the node that received it. This part has dedicated
+//! threads, so that a long computation does not block the node's other work, and it stops when the
+//! client stops waiting.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -35,7 +36,7 @@ const STACK_BYTES: usize = 8 << 20;
 /// Bytes that a value takes in JSON or CSV besides its data and its column name.
 const ENCODED_VALUE_BYTES: usize = 16;
 
-/// The threads, from the first query on.
+/// The query threads, which start with the first query.
 #[derive(Debug)]
 pub(crate) struct Workers {
     runtime: OnceLock<Runtime>,
@@ -51,7 +52,7 @@ impl Workers {
         if let Some(runtime) = self.runtime.get() {
             return Ok(runtime);
         }
-        // As many as serve requests, which is what `--threads` sets.
+        // As many threads as serve requests, which `--threads` sets.
         let threads = Handle::current().metrics().num_workers();
         let mut builder = Builder::new_multi_thread();
         builder.worker_threads(threads).thread_name("breccia-sql").enable_time();
@@ -59,13 +60,13 @@ impl Workers {
         builder.on_thread_start(move || {
             scratch::set_default(memory.account(Role::Query, MEMORY_WAIT_MAX));
         });
-        // Operators are started from within the one above, and there may be many.
+        // Each operator is started from within its parent, and a plan can be deep.
         let built = builder.thread_stack_size(STACK_BYTES).build()?;
         // Another query may have been the first.
         if let Err(spare) = self.runtime.set(built) {
             spare.shutdown_background();
         }
-        self.runtime.get().ok_or_else(|| std::io::Error::other("there are no threads for queries"))
+        self.runtime.get().ok_or_else(|| std::io::Error::other("the query threads are not running"))
     }
 
     /// Runs a plan. Dropping the stream ends it.
@@ -123,8 +124,8 @@ fn encoding_bytes(slice: &RecordBatch) -> usize {
     if widths::of_batch(slice) > RESULT_BATCH_BYTES { 2 * widths::escaped(slice) } else { 0 }
 }
 
-/// The plan, with joins that notice when they are given up. A join may compare rows, or make them,
-/// without a pause, for hours perhaps, and a task ends at a pause only.
+/// Makes the joins of a plan cancelable. A join can compare or produce rows for hours without
+/// yielding, and a task can be aborted only when it yields.
 pub(crate) fn interruptible(
     plan: Arc<dyn ExecutionPlan>,
     given_up: &CancellationToken,
@@ -151,7 +152,7 @@ pub(crate) fn interruptible(
     interrupting.data()
 }
 
-/// An expression that fails once the query is given up.
+/// An expression that fails once the query is canceled.
 #[derive(Debug)]
 struct Watched {
     inner: Arc<dyn PhysicalExpr>,
@@ -189,7 +190,7 @@ impl PhysicalExpr for Watched {
 
     fn evaluate(&self, batch: &RecordBatch) -> Result<ColumnarValue> {
         if self.given_up.is_cancelled() {
-            return exec_err!("the query was cancelled");
+            return exec_err!("the query was canceled");
         }
         // A join evaluates its filter many times for one batch.
         scratch::release();

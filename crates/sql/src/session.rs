@@ -1,9 +1,8 @@
-//! How queries are planned: the same on every node.
+//! Plans queries, in the same way on every node.
 //!
-//! What is set here decides which plan comes out, and a stage is found by planning its query
-//! again on another node. Whoever changes it, or DataFusion's version, makes nodes of both
-//! versions refuse each other's stages for as long as they run side by side; they notice by
-//! the stage's digest.
+//! These settings determine the plan, and another node finds a stage by planning the query again.
+//! If the settings or DataFusion's version change, old and new nodes reject each other's stages for
+//! as long as they run side by side. They detect the difference by the stage's digest.
 
 use std::sync::{Arc, LazyLock};
 
@@ -43,22 +42,22 @@ use crate::states;
 use crate::sum::checked_sum;
 use crate::truncate::date_trunc;
 
-/// How many partitions a scan says it has. With more than one, aggregations and sorts are
-/// planned in two halves; how many shards there are does not matter to the plan.
+/// The number of partitions that a scan declares. With more than one, aggregations and sorts are
+/// planned in two phases. The number of shards does not affect the plan.
 pub(crate) const PARTITIONS: usize = 2;
 
 const CATALOG: &str = "breccia";
 const SCHEMA: &str = "public";
 
 const SETTINGS: [(&str, &str); 14] = [
-    // What a join or a sort finds out while it runs does not travel to the shards.
+    // The filters that a join or sort derives while it runs are not sent to the shards.
     ("datafusion.optimizer.enable_dynamic_filter_pushdown", "false"),
     ("datafusion.optimizer.enable_topk_aggregation", "false"),
     // A subquery's result would have to be known before its stage is sent.
     ("datafusion.optimizer.enable_physical_uncorrelated_scalar_subquery", "false"),
-    // The first half of an aggregation is worth its while: its result travels.
+    // The first phase of an aggregation always pays off, because its result crosses the network.
     ("datafusion.execution.skip_partial_aggregation_probe_ratio_threshold", "2.0"),
-    // The second halves run on one thread.
+    // The final phases run on one thread.
     ("datafusion.optimizer.enable_round_robin_repartition", "false"),
     ("datafusion.optimizer.repartition_aggregations", "false"),
     ("datafusion.optimizer.repartition_joins", "false"),
@@ -71,8 +70,8 @@ const SETTINGS: [(&str, &str); 14] = [
     ("datafusion.catalog.default_schema", SCHEMA),
 ];
 
-/// A session over these tables, with the functions of users and views, at an instant, which is
-/// what `now()` is.
+/// Opens a session with these tables, user-defined functions and views. `at` is the value of
+/// `now()`.
 pub(crate) fn open(
     relations: impl IntoIterator<Item = Arc<Relation>>,
     (functions, views): (Vec<AggregateUDF>, Vec<TableFunction>),
@@ -96,7 +95,7 @@ pub(crate) fn open(
         state.register_udf(function)?;
     }
     for function in functions {
-        // What is there already goes before what users call the same.
+        // A built-in aggregate takes precedence over a user-defined one with the same name.
         if state.udaf(function.name()).is_err() {
             state.register_udaf(Arc::new(function))?;
         }
@@ -127,8 +126,8 @@ pub(crate) fn open(
     Ok(state)
 }
 
-/// DataFusion's rules but one, which takes a key for unique that a join has repeated, and then
-/// leaves out what is to be sorted by after it (as of 55.2).
+/// DataFusion's optimizer rules, except one. As of 55.2, that rule assumes that a key is still
+/// unique after a join has duplicated it, and drops the sort columns that follow the key.
 fn optimizer_rules() -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
     let rules = Optimizer::new().rules.into_iter();
     rules.filter(|rule| rule.name() != "eliminate_duplicated_expr").collect()
@@ -160,7 +159,7 @@ fn shared_runtime() -> Result<RuntimeEnv> {
     SHARED.clone().map_err(DataFusionError::Shared)
 }
 
-/// The one statement of a text, which may only read.
+/// Parses the single statement of a query, which must be read-only.
 pub(crate) fn parse(state: &SessionState, sql: &str) -> Result<Statement> {
     let mut statement = state.sql_to_statement(sql, &Dialect::Generic)?;
     match &mut statement {
@@ -176,29 +175,29 @@ pub(crate) fn parse(state: &SessionState, sql: &str) -> Result<Statement> {
             | ast::Statement::Merge(_)
             | ast::Statement::Truncate(_) => {
                 return plan_err!(
-                    "queries only read: write rows with `breccia put`, `del` and `import`, over REST or \
-                     gRPC, or by the Redis protocol"
+                    "SQL is read-only: write rows with `breccia put`, `del` or `import`, or over \
+                     REST, gRPC or the Redis protocol"
                 );
             }
             _ => {}
         },
         Statement::CopyTo(_) => {
-            return plan_err!("queries only read: to write a file, use `breccia export`");
+            return plan_err!("SQL is read-only: to write a file, use `breccia export`");
         }
         _ => {}
     }
     Ok(statement)
 }
 
-/// Refuses subqueries that stand for a value and may have several: the plan would join all of them.
+/// Rejects scalar subqueries that may return several rows, because the plan would join all of them.
 fn check_values(plan: &LogicalPlan) -> Result<()> {
     let check_expr = |expr: &Expr| {
         if let Expr::ScalarSubquery(Subquery { subquery, .. }) = expr
             && subquery.max_rows().is_none_or(|most| most > 1)
         {
             return plan_err!(
-                "a subquery that stands for a value may have more than one row: take an aggregate, \
-                 or add LIMIT 1"
+                "a scalar subquery might return more than one row: use an aggregate, or add \
+                 LIMIT 1"
             );
         }
         Ok(TreeNodeRecursion::Continue)
@@ -211,8 +210,7 @@ fn check_values(plan: &LogicalPlan) -> Result<()> {
     Ok(())
 }
 
-/// The plan of a statement, which may only read, to run in this session. Recurses deeply; waits for
-/// nothing.
+/// Plans a read-only statement for this session. Recurses deeply, and never waits.
 pub(crate) fn plan(
     state: &mut SessionState,
     statement: Statement,
@@ -233,5 +231,7 @@ pub(crate) fn plan(
             .set("datafusion.execution.batch_size", &batch_rows.to_string())?;
         state.query_planner().create_physical_plan(&logical, state).await
     };
-    planning.now_or_never().unwrap_or_else(|| internal_err!("planning waits for something"))
+    planning
+        .now_or_never()
+        .unwrap_or_else(|| internal_err!("planning did not complete synchronously"))
 }

@@ -39,7 +39,7 @@ use internal::{JoinTexts, LambdaInput};
 /// How many copies of a result are charged: its buffer grows by doubling, and the enclosing
 /// expression may copy it.
 const RESULT_COPIES: f64 = 2.0;
-/// The same for a constant, which the optimizer clones.
+/// How many copies of a constant are charged, because the optimizer clones it.
 const CONSTANT_COPIES: f64 = 4.0;
 
 /// Makes the growing functions bounded in all queries of a session, both where they are called by
@@ -117,8 +117,8 @@ fn padding_of(data_type: &DataType) -> usize {
     if is_sized { widths::of_type(data_type) } else { 0 }
 }
 
-/// How many rows a batch of this plan may have: every row has a copy of the constants, and many
-/// functions share what one may come to.
+/// The maximum number of rows in a batch of this plan. Every row has a copy of the constants, and
+/// all function calls share one budget.
 pub(crate) fn batch_rows(plan: &LogicalPlan) -> Result<usize> {
     let (mut constants, mut listed, mut calls, mut budget) = (0, 0, 0, None);
     let bytes_of = |expr: &Expr| match expr {
@@ -128,7 +128,7 @@ pub(crate) fn batch_rows(plan: &LogicalPlan) -> Result<usize> {
     let mut count = |expr: &Expr| {
         constants += bytes_of(expr);
         match expr {
-            // What is looked up there has no copies.
+            // The items of an `IN` list are not copied for each row.
             Expr::InList(list) => listed += list.list.iter().map(bytes_of).sum::<usize>(),
             Expr::Cast(Cast { field, .. }) | Expr::TryCast(TryCast { field, .. }) => {
                 constants += padding_of(field.data_type());
@@ -157,16 +157,16 @@ pub(crate) fn batch_rows(plan: &LogicalPlan) -> Result<usize> {
     Ok((BATCH_ROWS * FUNCTIONS_AT_ONCE / calls).min(fitting).max(1))
 }
 
-/// What the functions of a query may take, and have taken.
+/// The memory that the functions of a query may use, and have used.
 #[derive(Debug, Clone, Default)]
 struct Budget(Arc<Mutex<Bytes>>);
 
 #[derive(Debug)]
 struct Bytes {
-    /// What functions of constants have come to while the query was planned: each result is kept
-    /// for as long as the plan.
+    /// Bytes that functions of constants produced during planning. Each result lives as long as the
+    /// plan.
     of_constants: f64,
-    /// What a call may come to, for the rows of a batch.
+    /// Bytes that one call may produce for the rows of a batch.
     of_call: f64,
 }
 
@@ -176,7 +176,7 @@ impl Default for Bytes {
     }
 }
 
-/// It says nothing of what a function does.
+/// The budget does not affect a function's result, so all budgets are equal.
 impl PartialEq for Budget {
     fn eq(&self, _: &Self) -> bool {
         true
@@ -189,7 +189,7 @@ impl Hash for Budget {
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
-/// A function that fails before its results take too much.
+/// A function that fails before its results use too much memory.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Bounded {
     inner: Arc<ScalarUDF>,
@@ -236,7 +236,7 @@ impl ScalarUDFImpl for Bounded {
         if self.size == Size::Pairs {
             if most > FUNCTION_STEPS_MAX {
                 return resources_err!(
-                    "{} would compare {most:.0} pairs of letters at once, and at most \
+                    "{} would compare {most:.0} pairs of characters at once, and at most \
                      {FUNCTION_STEPS_MAX:.0} are allowed",
                     self.name()
                 );
@@ -271,7 +271,7 @@ impl Bounded {
         };
         if bytes > allowed {
             return resources_err!(
-                "{} would give {bytes:.0} bytes at once, and at most {allowed:.0} are allowed",
+                "{} would return {bytes:.0} bytes at once, and at most {allowed:.0} are allowed",
                 self.name()
             );
         }
@@ -291,7 +291,7 @@ const fn whole_bytes(bytes: f64) -> usize {
     bytes as usize
 }
 
-/// Puts the same functions with a bound in their places, and one in the place of `||` of texts.
+/// Replaces growing functions, and `||` on text, with bounded equivalents.
 #[derive(Debug, Default)]
 struct Bounds(Budget);
 

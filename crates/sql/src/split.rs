@@ -1,7 +1,7 @@
-//! Batches of a length that the operators above can bear.
+//! Splits long batches for the operators that consume them.
 //!
-//! What a projection allocates is worked out for batches as long as the session wants them, and
-//! some operators hand on all their rows at once.
+//! The memory of a projection is estimated for batches of the session's batch size, but some
+//! operators emit all their rows at once.
 
 use std::fmt;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use datafusion::physical_plan::{
     SendableRecordBatchStream,
 };
 
-/// The plan, in which no batch is longer than the session wants.
+/// Rewrites a plan so that no batch exceeds the session's batch size.
 pub(crate) fn with_short_batches(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
     let splitting = plan.transform_up(|node| {
         let is_long = node.is::<WindowAggExec>()

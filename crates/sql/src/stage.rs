@@ -45,22 +45,22 @@ const ENCODED_COPIES: usize = 3;
 #[derive(Clone)]
 pub struct Stage {
     request: Request,
-    /// Where the functions that it names are found.
+    /// The modules of the functions that the query uses.
     modules: Arc<Modules>,
     prepared: OnceLock<Arc<Prepared>>,
     /// On the node that received the query, keeps its plan cached while it runs.
     _place: Option<Place>,
 }
 
-/// What travels: enough to plan the query again.
+/// The request that is sent to other nodes, with everything needed to plan the query again.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct Request {
     query: Query,
     /// Which stage of the plan, from 0.
     stage: usize,
-    /// Of the stage as the node that was asked has planned it.
+    /// The digest of the stage, as planned by the node that received the query.
     digest: u32,
-    /// Whether a shard gives a [`Page`] of its rows and not all of them.
+    /// Whether a shard returns one [`Page`] of its rows rather than all of them.
     is_paged: bool,
     /// How large the page should be. Older nodes ignore this, and return pages of full size.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -71,7 +71,7 @@ struct Request {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Query {
     pub(crate) sql: String,
-    /// What `now()` is.
+    /// The value of `now()`.
     at_micros: i64,
     /// The tables that it names.
     tables: Vec<Table>,
@@ -91,8 +91,7 @@ impl Query {
     }
 }
 
-/// These reductions and the stages of queries, with the modules of functions that the node
-/// keeps compiled.
+/// Adds the stages of queries to `reductions`. `modules` is the node's cache of compiled functions.
 #[must_use]
 pub fn with_stages(reductions: Reductions, modules: Arc<Modules>) -> Reductions {
     reductions.with_decoder(Stage::ID, move |request| {
@@ -108,7 +107,8 @@ impl Stage {
         Ok(Self { request, modules, prepared: OnceLock::new(), _place: None })
     }
 
-    /// The stages of a query's plan, and the rest of it, where `instead` stands for each.
+    /// Splits a plan, and returns the part that remains. Each stage is replaced with the result of
+    /// `instead`.
     pub(crate) fn cut(
         query: &Query,
         plan: &Arc<dyn ExecutionPlan>,
@@ -199,7 +199,7 @@ impl Stage {
     }
 }
 
-/// The stage that a request means. Its query is planned again, unless that was done of late.
+/// Finds the stage of a request. The query is planned again unless its plan is cached.
 fn prepare(
     request: &Request,
     modules: &Arc<Modules>,
@@ -217,8 +217,8 @@ fn prepare(
     let stage = plan.stages.get(request.stage);
     let Some(stage) = stage.filter(|stage| stage.digest == request.digest) else {
         return exec_err!(
-            "this node plans the query in another way than the node that was asked: they are of \
-             different versions"
+            "this node planned the query differently from the node that received it, because they \
+             run different versions"
         );
     };
     Ok(Arc::new(Prepared { stage: stage.clone(), config: plan.config.clone() }))
@@ -255,7 +255,7 @@ impl Reduce for Stage {
         encode(&self.request)
     }
 
-    /// Without the functions of users; see [`with_stages`].
+    /// Decodes a stage without user-defined functions; see [`with_stages`].
     fn decode(request: Bytes) -> Result<Self, DecodeError> {
         Self::of(&request, Arc::default())
     }
@@ -311,7 +311,7 @@ pub(crate) struct Page {
 }
 
 impl Page {
-    /// What precedes the Arrow IPC stream.
+    /// The bytes that precede the Arrow IPC stream.
     fn header(after: Option<&[u8]>) -> Vec<u8> {
         let mut out = Vec::new();
         let mut to = Writer::new(&mut out);
@@ -338,7 +338,7 @@ impl Page {
 }
 
 fn encode(of: &impl Serialize) -> Vec<u8> {
-    // It has no map with other keys than text, and nothing else can fail.
+    // Serialization cannot fail, because all map keys are strings.
     serde_json::to_vec(of).unwrap_or_default()
 }
 

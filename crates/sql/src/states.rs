@@ -1,5 +1,5 @@
-//! The states of monoid tables in SQL: `merge(state)` comes to one state of many, and
-//! `present(state)` says what is in it.
+//! SQL functions for the states of monoid tables: `merge(state)` merges many states into one, and
+//! `present(state)` returns the readable form of a state.
 
 use std::sync::Arc;
 

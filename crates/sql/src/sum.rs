@@ -1,9 +1,9 @@
 //! Sums of integers that fail when they overflow.
 //!
-//! DataFusion's own sum of 64-bit integers wraps around. This one adds them as decimals of 38
-//! digits, which hold more of them than there can be rows, and fails if the result has no room
-//! in 64 bits; so it does not matter in which order, and in how many parts, they are added.
-//! Sums of everything else are DataFusion's.
+//! DataFusion's sum of 64-bit integers wraps around. This one adds them as 38-digit decimals, which
+//! no possible number of rows can overflow, and fails if the final result does not fit in 64 bits.
+//! The outcome therefore does not depend on the order or grouping of the additions. Sums of other
+//! types are left to DataFusion.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ pub(crate) fn checked_sum() -> Arc<AggregateUDF> {
     Arc::new(AggregateUDF::new_from_impl(CheckedSum(sum_udaf())))
 }
 
-/// `sum`, over DataFusion's.
+/// A wrapper around DataFusion's `sum`.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct CheckedSum(Arc<AggregateUDF>);
 
@@ -53,13 +53,15 @@ fn narrowed(wide: &ArrayRef, to: &DataType) -> Result<ArrayRef> {
     match cast(wide, to) {
         Ok(sums) => Ok(sums),
         Err(_) => {
-            exec_err!("a sum has no room in 64 bits; cast what is summed to double or decimal")
+            exec_err!(
+                "the sum overflows a 64-bit integer; cast the summed values to double or decimal"
+            )
         }
     }
 }
 
 impl CheckedSum {
-    /// What `with` makes of DataFusion's sum, over decimals where integers are summed.
+    /// Calls `with` on the arguments of the sum, with integers widened to decimals.
     fn with_wide<T>(
         args: &AccumulatorArgs<'_>,
         with: impl FnOnce(AccumulatorArgs<'_>) -> Result<T>,
@@ -144,13 +146,14 @@ struct Checked<A> {
     wide: A,
     /// The type of the result.
     to: DataType,
-    /// Whether a batch may be added up first: not if each value is to count once, or to be taken back.
+    /// Whether a batch may be summed first. That is not possible for distinct sums, or if values
+    /// can be retracted.
     adds_batches: bool,
 }
 
 fn widen(values: &[ArrayRef]) -> Result<Vec<ArrayRef>> {
     let widen = |values: &ArrayRef| match values.as_primitive_opt::<Int64Type>() {
-        // A cast would check of each that it fits.
+        // A cast would check the range of every value.
         Some(integers) => Ok(decimals(integers.unary(i128::from))),
         None => cast(values, &WIDE),
     };

@@ -1,5 +1,5 @@
-//! `date_trunc` over the whole range of instants: DataFusion's ends in 2262, as it counts in
-//! nanoseconds on the way (as of 56).
+//! `date_trunc` for the whole range of timestamps. As of version 56, DataFusion's implementation
+//! uses nanoseconds internally, so its range ends in 2262.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ const DAY: i64 = 86_400 * SECOND;
 /// 1970 began on a Thursday.
 const TO_MONDAY: i64 = 3 * DAY;
 
-/// The function, for instants in microseconds.
+/// The function, for timestamps in microseconds.
 pub(crate) fn date_trunc() -> Arc<ScalarUDF> {
     let takes = vec![DataType::Utf8, INSTANT];
     Arc::new(create_udf("date_trunc", takes, INSTANT, Volatility::Immutable, Arc::new(invoke)))
@@ -29,7 +29,8 @@ fn invoke(args: &[ColumnarValue]) -> Result<ColumnarValue> {
     let unit = unit.to_lowercase();
     if truncated(&unit, 0).is_none() {
         return exec_err!(
-            "date_trunc knows no {unit:?}: it takes year, month, day, hour and others"
+            "{unit:?} is not a valid unit for date_trunc; use a unit such as year, month, day or \
+             hour"
         );
     }
     let instants = instants.to_array(1)?;
@@ -38,7 +39,7 @@ fn invoke(args: &[ColumnarValue]) -> Result<ColumnarValue> {
     Ok(ColumnarValue::Array(Arc::new(TimestampMicrosecondArray::from_iter(truncated))))
 }
 
-/// The beginning of the unit that an instant lies in; `None` if there is no such unit.
+/// Truncates a timestamp to the start of its unit. Returns `None` if the unit is unknown.
 fn truncated(unit: &str, micros: i64) -> Option<i64> {
     let to = |length: i64| micros.div_euclid(length).checked_mul(length);
     let to_month = |first_of: fn(u32) -> u32| {

@@ -1,5 +1,5 @@
-//! Other sights of a table than its present rows: `versions('t')`, `as_of('t', instant)` and
-//! `states('t')`, to be named where a table is.
+//! The table functions `versions('t')`, `as_of('t', timestamp)` and `states('t')`, which provide
+//! views of a table other than its current rows.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,22 +14,22 @@ use parking_lot::Mutex;
 
 use crate::relation::Relation;
 
-/// Which rows of a table a relation has, and what of them.
+/// The rows and columns of a table that a relation exposes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum View {
-    /// The present ones.
+    /// The current rows.
     #[default]
     Present,
-    /// Those of an instant.
+    /// The rows as of a timestamp.
     AsOf(Timestamp),
     /// All versions.
     Versions,
-    /// The present ones, with their states as they are stored.
+    /// The current rows, with their raw states.
     States,
 }
 
 impl View {
-    /// What is read for it.
+    /// The rows that a shard reads for this view.
     pub(crate) const fn sight(self) -> Sight {
         match self {
             Self::Present | Self::States => Sight::Present,
@@ -50,10 +50,10 @@ impl fmt::Display for View {
     }
 }
 
-/// The tables that functions have been asked for, in a session.
+/// The tables that were passed to table functions in a session.
 pub(crate) type Used = Arc<Mutex<BTreeMap<String, Arc<Table>>>>;
 
-/// The functions over these tables. They note which they are asked for.
+/// The table functions over these tables. They record the tables that they are given in `used`.
 pub(crate) fn functions(
     tables: &Arc<BTreeMap<String, Arc<Table>>>,
     used: &Used,
@@ -98,7 +98,7 @@ impl TableFunctionImpl for ViewFunction {
             (Sort::States, [table]) => (View::States, text(table)),
             (Sort::AsOf, _) => {
                 return plan_err!(
-                    "as_of takes a table and an instant: as_of('prices', '2026-01-31T12:00:00Z')"
+                    "as_of takes a table and a timestamp: as_of('prices', '2026-01-31T12:00:00Z')"
                 );
             }
             (sort, _) => return plan_err!("{0} takes a table: {0}('prices')", sort.name()),
@@ -117,7 +117,7 @@ impl TableFunctionImpl for ViewFunction {
             let needed = if view == View::States { "monoid" } else { "versioned" };
             let kind = table.options.kind.name();
             return plan_err!(
-                "{} needs a {needed} table, and {name:?} is {kind}",
+                "{} needs a {needed} table, but {name:?} is a {kind} table",
                 self.sort.name()
             );
         }
@@ -144,8 +144,8 @@ impl ViewFunction {
         match micros {
             Some(micros) => Ok(Timestamp::from_micros(micros)),
             None => plan_err!(
-                "{} takes an instant such as '2026-01-31T12:00:00Z' or now() - interval '1 day', \
-                 and not {argument}",
+                "{} takes a timestamp such as '2026-01-31T12:00:00Z' or now() - interval '1 day', \
+                 not {argument}",
                 self.sort.name()
             ),
         }

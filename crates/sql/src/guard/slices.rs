@@ -25,7 +25,7 @@ use crate::{sizes, widths};
 /// Bytes of a computed number, or of a number as text.
 const VALUE_BYTES: usize = 16;
 
-/// What an operator allocates for its input rows.
+/// The memory that an operator allocates for its input rows.
 pub(super) enum Cost {
     Expressions(Expressions),
     Unnest(Vec<ListUnnest>),

@@ -1,4 +1,4 @@
-//! Decides which request for memory is granted, and which result is cancelled to make room.
+//! Decides which requests for memory are granted, and which results are canceled to free memory.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ use crate::limits::{UNREAD_GRACE, UNREAD_GRACE_IN_TOTAL};
 /// Queries leave one part in this many to stages, without which none of them could finish.
 const STAGES_RESERVE_DIVISOR: usize = 8;
 
-/// What an account is for.
+/// The purpose of an account.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
     /// A query on the node that received it.
@@ -22,9 +22,9 @@ pub(crate) enum Role {
 /// Why memory was not granted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Refusal {
-    /// Other accounts have it.
+    /// Other accounts are using the memory.
     Busy,
-    /// It would not fit even on an idle node.
+    /// The request would not fit even on an idle node.
     TooLarge { needed: usize, limit: usize },
 }
 

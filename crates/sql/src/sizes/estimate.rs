@@ -26,7 +26,7 @@ const DAY_NANOS: f64 = 86_400e9;
 pub(super) enum Size {
     /// All arguments together.
     Sum,
-    /// At most this multiple of that.
+    /// At most this multiple of all arguments together.
     Times(u8),
     /// All arguments, with the first between the others.
     Separated,
@@ -283,7 +283,7 @@ fn null_item_bytes(list: &ColumnarValue) -> f64 {
     }
 }
 
-/// An argument as it is for all rows: a scalar is not repeated for each.
+/// An argument as an array. A scalar becomes one element rather than one for each row.
 fn array_of(arg: &ColumnarValue) -> Result<ArrayRef> {
     match arg {
         ColumnarValue::Array(array) => Ok(Arc::clone(array)),
@@ -291,7 +291,7 @@ fn array_of(arg: &ColumnarValue) -> Result<ArrayRef> {
     }
 }
 
-/// Numbers as they are; instants and intervals in nanoseconds.
+/// Numbers as they are; timestamps and intervals in nanoseconds.
 fn numbers(arg: &ColumnarValue) -> Result<Column> {
     let array = &array_of(arg)?;
     let (array, unit) = match array.data_type() {

@@ -10,7 +10,8 @@ use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility,
 };
 
-/// `||` of texts, and of what can be written as text, or of bytes; null if either is.
+/// The `||` operator for text, values that can be cast to text, or bytes. Returns null if either
+/// operand is null.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(super) struct JoinTexts {
     signature: Signature,
@@ -42,7 +43,7 @@ impl ScalarUDFImpl for JoinTexts {
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let [left, right] = args.args.as_slice() else {
-            return plan_err!("{} takes two texts", self.name());
+            return plan_err!("{} takes two text arguments", self.name());
         };
         let is_constant =
             matches!((left, right), (ColumnarValue::Scalar(_), ColumnarValue::Scalar(_)));

@@ -31,7 +31,7 @@ pub(super) type Batches = (Vec<RecordBatch>, Charge);
 #[derive(Debug)]
 pub(super) struct Prepared {
     pub(super) stage: StagePlan,
-    /// How it was planned.
+    /// The configuration with which the stage was planned.
     pub(super) config: SessionConfig,
 }
 
@@ -88,7 +88,7 @@ impl Prepared {
         Ok((pump.finish().map_err(refused)?, after))
     }
 
-    /// Gives the plan whole segments, whose columns the shard keeps.
+    /// Feeds the plan whole segments, whose columns the shard caches.
     fn feed_columns(
         &self,
         rows: &mut Rows<'_>,
@@ -112,7 +112,7 @@ impl Prepared {
         Ok(None)
     }
 
-    /// Gives the plan the rows of some ranges, and can stop after any row.
+    /// Feeds the plan the rows of some ranges, and can stop after any row.
     fn feed_rows(
         &self,
         (rows, ranges): (&mut Rows<'_>, &[KeyRange]),
@@ -133,7 +133,7 @@ impl Prepared {
             });
             (flow.is_break(), pump.bytes() >= bytes_wanted)
         };
-        // The versions of a row are not torn apart.
+        // The versions of a row are never split across pages.
         let mut page_of: Option<Bytes> = None;
         for range in ranges {
             rows.set_keys(range);
@@ -185,7 +185,7 @@ impl Prepared {
             Kind::Best => self.stage.top_over(leaf)?,
             Kind::Aggregate => {
                 let Some(half) = self.stage.plan.downcast_ref::<AggregateExec>() else {
-                    return internal_err!("an aggregation is none");
+                    return internal_err!("an aggregate stage has no aggregation at its top");
                 };
                 Arc::new(AggregateExec::try_new(
                     AggregateMode::PartialReduce,
@@ -207,7 +207,7 @@ impl Prepared {
     }
 }
 
-/// The first so many rows.
+/// Keeps the first `fetch` rows.
 fn cut_to(batches: Vec<RecordBatch>, fetch: Option<usize>) -> Vec<RecordBatch> {
     let Some(mut left) = fetch else { return batches };
     let mut kept = Vec::new();

@@ -109,7 +109,7 @@ async fn nothing_but_reading_is_allowed() {
     // Who is used to writing in SQL is told how it is done here.
     for query in ["insert into flights values (1)", "update flights set delay = 1"] {
         let error = refusal(&node, query).await.to_string();
-        assert!(error.contains("queries only read: write rows with `breccia put`"), "{error}");
+        assert!(error.contains("SQL is read-only: write rows with `breccia put`"), "{error}");
     }
     assert_eq!(rows(&sql(&node), "select count(*) as n from flights").await, [json!({ "n": 1 })]);
 }
@@ -205,7 +205,7 @@ async fn a_function_that_would_compute_for_hours_is_refused_before_it_does() {
     let node = with_flights(10).await;
     let query = "select levenshtein(repeat(origin, 100000), repeat(origin, 100001)) from flights";
     let error = refusal(&node, query).await.to_string();
-    assert!(error.contains("pairs of letters at once"), "{error}");
+    assert!(error.contains("pairs of characters at once"), "{error}");
     let near = "select levenshtein('kitten', 'sitting') as n";
     assert_eq!(rows(&sql(&node), near).await, [json!({ "n": 3 })]);
 }
@@ -246,7 +246,7 @@ async fn a_sum_may_leave_64_bits_on_its_way_but_not_at_its_end() {
     assert_eq!(rows(&sql, "select sum(a) as s from t").await, [json!({ "s": 0 })]);
     let by_sign = "select a > 0 as p, sum(a) from t group by p";
     assert!(
-        matches!(refusal(&node, by_sign).await, SqlError::Failed { reason } if reason.contains("64 bits"))
+        matches!(refusal(&node, by_sign).await, SqlError::Failed { reason } if reason.contains("64-bit integer"))
     );
     let wide =
         "select a > 0 as p, sum(cast(a as decimal(38, 0))) as s from t group by p order by p";
@@ -275,7 +275,8 @@ async fn arithmetic_that_overflows_is_refused_wherever_it_stands_and_never_wraps
         "select 9223372036854775807 + 1",
     ] {
         let refused = refusal(&node, overflowing).await;
-        let is_said = |reason: &str| reason.contains("64 bits") || reason.contains("verflow");
+        let is_said =
+            |reason: &str| reason.contains("64-bit integer") || reason.contains("verflow");
         assert!(
             matches!(&refused, SqlError::Failed { reason } if is_said(reason)),
             "{overflowing}: {refused:?}"
@@ -381,7 +382,7 @@ async fn explain_says_what_runs_where_and_analyze_what_it_took() {
     assert!(text(1).contains("columns=[_key, carrier, delay], prefix=UA/"), "{}", text(1));
     let plan = rows(&sql, &format!("explain analyze {query}")).await;
     let stage = plan[1]["plan"].as_str().unwrap();
-    assert!(stage.contains("in 8 shards; ") && stage.contains(" bytes came back"), "{stage}");
+    assert!(stage.contains("in 8 shards; ") && stage.contains(" bytes returned"), "{stage}");
 }
 
 #[tokio::test]
@@ -616,8 +617,8 @@ async fn versions_of_a_table_are_seen_as_of_an_instant_or_all_of_them() {
     for (wrong, why) in [
         ("select * from versions('nothing')", "not found"),
         ("select * from states('prices')", "needs a monoid table"),
-        ("select * from as_of('prices')", "a table and an instant"),
-        ("select * from as_of('prices', 'yesterday')", "takes an instant"),
+        ("select * from as_of('prices')", "a table and a timestamp"),
+        ("select * from as_of('prices', 'yesterday')", "takes a timestamp"),
     ] {
         let error = batches(&sql, wrong).await.expect_err("refused").to_string();
         assert!(error.contains(why), "{wrong}: {error}");
