@@ -1,4 +1,4 @@
-//! A reduce function as an aggregate over groups of rows that somebody else makes.
+//! A reduce function as an aggregate over groups of rows that the caller forms.
 
 use std::sync::Arc;
 
@@ -24,16 +24,16 @@ impl std::fmt::Debug for Aggregate {
 }
 
 impl Aggregate {
-    /// A function, with the modules that the node keeps.
+    /// Creates an aggregate from a function and the node's cache of modules.
     #[must_use]
     pub const fn new(function: FunctionVersion, modules: Arc<Modules>) -> Self {
         Self { function, modules }
     }
 
-    /// The state after some more rows, keys and values; `None` before the first.
+    /// Adds rows, as keys and values, to a state. The state is `None` before the first row.
     ///
     /// # Errors
-    /// [`RequestError::FunctionFailed`], or what finding the module reports.
+    /// [`RequestError::FunctionFailed`], or an error from loading the module.
     pub fn step<'r>(
         &self,
         state: Option<Bytes>,
@@ -59,7 +59,7 @@ impl Aggregate {
         })
     }
 
-    /// The state of the rows of two states.
+    /// Combines two states.
     ///
     /// # Errors
     /// As [`Aggregate::step`].
@@ -67,7 +67,7 @@ impl Aggregate {
         self.with(|reducer| reducer.combine(left, right))
     }
 
-    /// What people see of a state.
+    /// Returns the readable form of a state.
     ///
     /// # Errors
     /// As [`Aggregate::step`].
@@ -90,14 +90,14 @@ impl Aggregate {
                 }
             };
             let done = call(&mut reducer).map_err(|error| self.function.failed(&error))?;
-            // One that failed may be in any state, and is not used again.
+            // An instance that failed may be in any state, so it is not reused.
             self.modules.keep_idle(digest, reducer);
             Ok(done)
         })
     }
 }
 
-/// Runs what may take its time where it does not hold up others.
+/// Runs a call that may be slow without blocking other tasks.
 fn aside<T>(call: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|handle| handle.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(call),

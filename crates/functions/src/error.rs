@@ -1,114 +1,117 @@
-//! Why a function cannot run, or did not come to its end.
+//! The errors of functions.
 
 use thiserror::Error;
 
-/// Why a function cannot run, or did not come to its end. What it wrote is not kept then.
+/// The reason why a function cannot run or did not complete. Its writes are discarded.
 ///
-/// The texts of what a write function may come to are the same on every replica: they say
-/// nothing of this process, of addresses or of time.
+/// The messages that a write function can produce are the same on every replica: they contain
+/// nothing that depends on the process, on addresses or on time.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum FunctionError {
-    /// It is no WebAssembly module.
-    #[error("it is no WebAssembly module that can run here: {reason}")]
+    /// The bytes are not a valid WebAssembly module.
+    #[error("not a valid WebAssembly module for Breccia: {reason}")]
     Malformed {
-        /// What is wrong, and where.
+        /// A description of the error and its location.
         reason: String,
     },
-    /// It wants of its host what there is not.
+    /// The module imports something that the host does not provide.
     #[error("it imports {module}.{name}, {reason}")]
     Import {
-        /// The module that it imports from.
+        /// The module that the import refers to.
         module: String,
-        /// What it imports.
+        /// The name of the import.
         name: String,
-        /// Why it may not.
+        /// The reason why the import is not allowed.
         reason: String,
     },
-    /// It does not offer what a function must.
+    /// The module does not have the exports that a function needs.
     #[error("{reason}")]
     Exports {
-        /// What is missing, or too much.
+        /// A description of the missing or conflicting exports.
         reason: String,
     },
-    /// It computes for longer than it may.
+    /// The call ran out of fuel.
     #[error(
-        "it used up its fuel, {limit} units: a loop without an end? Deploy it with a larger \
-         --fuel if it needs more"
+        "the call exceeded its fuel limit of {limit} units; check for an infinite loop, or deploy \
+         the function with a larger --fuel"
     )]
     OutOfFuel {
-        /// What it may use.
+        /// The fuel limit.
         limit: u64,
     },
-    /// It runs for longer than it may.
+    /// The call exceeded its time limit.
     #[error(
-        "it ran for longer than {limit_ms} ms: a loop without an end? Deploy it with a longer \
-         --time if it needs more"
+        "the call exceeded its time limit of {limit_ms} ms; check for an infinite loop, or deploy \
+         the function with a longer --time"
     )]
     OutOfTime {
-        /// How long it may run.
+        /// The time limit, in milliseconds.
         limit_ms: u64,
     },
-    /// It takes more memory than it may.
+    /// The call exceeded its memory limit.
     #[error(
-        "it needs more than {limit} bytes of memory; deploy it with a larger --max-memory if it \
-         should have more"
+        "the call exceeded its memory limit of {limit} bytes; if it needs more, deploy the \
+         function with a larger --max-memory"
     )]
     OutOfMemory {
-        /// What it may take.
+        /// The memory limit, in bytes.
         limit: u64,
     },
-    /// It reads or writes more rows than it may.
-    #[error("it reads or writes more than {limit} rows; deploy it with larger --rows if it should")]
-    TooManyRows {
-        /// How many it may.
-        limit: u64,
-    },
-    /// It returns more than it may.
+    /// The call read or wrote too many rows.
     #[error(
-        "it returns {bytes} bytes; at most {limit} are allowed: deploy it with a larger --output \
-         if it should"
+        "the call read or wrote more than {limit} rows; if it needs more, deploy the function with \
+         a larger --rows"
+    )]
+    TooManyRows {
+        /// The row limit.
+        limit: u64,
+    },
+    /// The result of the call is too large.
+    #[error(
+        "the call returned {bytes} bytes, but at most {limit} are allowed; if it needs more, \
+         deploy the function with a larger --output"
     )]
     TooMuchOutput {
-        /// How much it returns.
+        /// The size of the result, in bytes.
         bytes: u64,
-        /// How much it may.
+        /// The output limit, in bytes.
         limit: u64,
     },
-    /// It writes more than one call may.
-    #[error("it writes more than {limit} bytes; at most so many are allowed in one call")]
+    /// The call wrote too many bytes.
+    #[error("the call wrote more than {limit} bytes, which is the limit for one call")]
     TooMuchWritten {
-        /// How much it may.
+        /// The limit, in bytes.
         limit: u64,
     },
-    /// It broke down.
-    #[error("it broke down: {reason}")]
+    /// The function crashed with a WebAssembly trap.
+    #[error("the call crashed: {reason}")]
     Trapped {
-        /// How.
+        /// A description of the trap.
         reason: String,
     },
-    /// It says so itself.
+    /// The function reported an error.
     #[error("{message}")]
     Failed {
-        /// What it says.
+        /// The function's error message.
         message: String,
     },
-    /// It asked for what a call may not have.
+    /// The function attempted something that a call is not allowed to do.
     #[error("{reason}")]
     Forbidden {
-        /// Why.
+        /// A description of the attempt.
         reason: String,
     },
     /// Rows cannot be read.
     #[error("{reason}")]
     Storage {
-        /// Why.
+        /// A description of the storage error.
         reason: String,
     },
-    /// This process cannot run it just now, which says nothing about the function.
-    #[error("it cannot be run here: {reason}")]
+    /// This process cannot run the function at the moment, through no fault of the function.
+    #[error("this node cannot run the function: {reason}")]
     Host {
-        /// Why.
+        /// A description of the host's error.
         reason: String,
     },
 }

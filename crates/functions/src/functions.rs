@@ -1,4 +1,4 @@
-//! The functions of a cluster, as the front ends of a node deploy and call them.
+//! Deploys and calls the functions of a cluster, on behalf of a node's front ends.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::modules::{Modules, digest_of};
 use crate::reduction::{REDUCTION_ID, Request};
 use crate::service::{Call, FunctionVersion, Reply, SERVICE_ID, Trial, Write};
 
-/// The functions of a cluster, as one of its nodes deploys and calls them. Cheap to clone.
+/// A node's handle for deploying and calling functions. Cheap to clone.
 #[derive(Clone)]
 pub struct Functions {
     node: Node,
@@ -29,20 +29,19 @@ pub struct Functions {
 pub struct Asked {
     /// The function's name.
     pub function: String,
-    /// What it must be; either of `read` and `write` if `None`.
+    /// The kind that the function must have. `None` accepts a read or write function.
     pub kind: Option<FunctionKind>,
-    /// The keys that it is about, at least one and all of one slot.
+    /// The keys of the call. There must be at least one, and all must be in the same slot.
     pub keys: Vec<Bytes>,
-    /// What else it is given.
+    /// The other arguments.
     pub args: Vec<Bytes>,
-    /// Names the call, if a retry of it is to be applied once. Of a read function it is
-    /// without effect.
+    /// Identifies the call, so that a retry is applied only once. Ignored for read functions.
     pub request_id: Option<RequestId>,
 }
 
 impl Functions {
-    /// The functions of a node's cluster. The modules are those that the node was opened with,
-    /// by [`FunctionService`](crate::FunctionService) and
+    /// Creates the handle for a node. `modules` must be the ones that the node was opened with,
+    /// through [`FunctionService`](crate::FunctionService) and
     /// [`with_functions`](crate::with_functions).
     #[must_use]
     pub fn new(node: Node, modules: Arc<Modules>) -> Self {
@@ -50,7 +49,7 @@ impl Functions {
         Self { node, modules }
     }
 
-    /// The same, with the reads of this handle of the node.
+    /// Returns a copy that reads through the given handle of the node.
     #[must_use]
     pub fn at(&self, node: Node) -> Self {
         Self { node, modules: Arc::clone(&self.modules) }
@@ -68,7 +67,7 @@ impl Functions {
         &self.modules
     }
 
-    /// The reduce functions that this node knows of, in their present versions.
+    /// The current versions of the reduce functions that this node knows.
     #[must_use]
     pub fn reduce_functions(&self) -> Vec<FunctionVersion> {
         let known = self.node.known_functions();
@@ -76,11 +75,11 @@ impl Functions {
         reduce.map(|function| FunctionVersion::from(function.as_ref())).collect()
     }
 
-    /// Deploys a module under a name, as a further version if there is one. The same module
-    /// with the same limits is no further version.
+    /// Deploys a module under a name, as a new version if the name exists. Deploying the same
+    /// module with the same limits does not create a version.
     ///
     /// # Errors
-    /// [`RequestError::InvalidModule`] if it is none that can run, or as
+    /// [`RequestError::InvalidModule`] if the module cannot run, or any error of
     /// [`Node::deploy_function`].
     pub fn deploy<'a>(
         &'a self,
@@ -89,7 +88,7 @@ impl Functions {
         module: Bytes,
     ) -> BoxFuture<'a, Result<Arc<Function>, RequestError>> {
         Box::pin(async move {
-            // Compiling takes a core, and a place among the modules that are kept.
+            // Check first, because compiling occupies a core and an entry in the module cache.
             self.node.check_right_on(Right::Manage, name)?;
             limits.check()?;
             let (modules, bytes) = (Arc::clone(&self.modules), module.clone());
@@ -112,15 +111,15 @@ impl Functions {
     /// All functions, by name.
     ///
     /// # Errors
-    /// What asking the cluster reports.
+    /// Any error from querying the cluster.
     pub fn list(&self) -> BoxFuture<'_, Result<Vec<Arc<Function>>, RequestError>> {
         Box::pin(async move { self.node.functions().await })
     }
 
-    /// Forgets a function; returns what it was. Calls that have begun may still end.
+    /// Removes a function and returns its description. Calls in progress may still complete.
     ///
     /// # Errors
-    /// [`RequestError::UnknownFunction`], or what writing reports.
+    /// [`RequestError::UnknownFunction`], or any error of a write.
     pub fn remove<'a>(
         &'a self,
         name: &'a str,
@@ -132,12 +131,12 @@ impl Functions {
         })
     }
 
-    /// Calls a read or write function. All of the call is done by one version.
+    /// Calls a read or write function. The whole call uses one version of the function.
     ///
     /// # Errors
     /// [`RequestError::UnknownFunction`], [`RequestError::WrongFunctionKind`],
     /// [`RequestError::CrossSlot`], [`RequestError::FunctionFailed`] with nothing written, or
-    /// what reading or writing reports.
+    /// any error of a read or write.
     pub fn call<'a>(
         &'a self,
         table: &'a Table,
@@ -146,7 +145,7 @@ impl Functions {
         Box::pin(async move {
             let may_write = matches!(asked.kind, None | Some(FunctionKind::Write));
             let function = match self.node.function(&asked.function).await {
-                // Its shard may remember the call, and its reply.
+                // The shard may still remember the call and its reply.
                 Err(RequestError::UnknownFunction { name })
                     if may_write && asked.request_id.is_some() =>
                 {
@@ -168,8 +167,8 @@ impl Functions {
             let input = asked.keys.iter().chain(&asked.args).map(Bytes::len).sum::<usize>();
             if input > FUNCTION_INPUT_BYTES_MAX {
                 let reason = format!(
-                    "keys and arguments have {input} bytes together; at most \
-                 {FUNCTION_INPUT_BYTES_MAX} are allowed"
+                    "the keys and arguments total {input} bytes; at most \
+                     {FUNCTION_INPUT_BYTES_MAX} are allowed"
                 );
                 return Err(RequestError::InvalidArgument { argument: "args", reason });
             }
@@ -179,7 +178,7 @@ impl Functions {
             let call = Call::new(&function, table, asked.keys, asked.args);
             let slot = call.slot().ok_or_else(|| RequestError::InvalidArgument {
                 argument: "keys",
-                reason: "a function is called on at least one key: it decides the shard".to_owned(),
+                reason: "a call needs at least one key, which determines the shard".to_owned(),
             })?;
             if call
                 .keys
@@ -188,7 +187,7 @@ impl Functions {
             {
                 return Err(RequestError::CrossSlot);
             }
-            // It sees all rows of its slot.
+            // A function can read all rows of its slot.
             self.node.check_right_on(Right::Read, &table.name)?;
             match wanted {
                 FunctionKind::Write => {
@@ -220,7 +219,8 @@ impl Functions {
 }
 
 impl Functions {
-    /// Puts a call into the log of its shard; the module before it, if the shard lacks that.
+    /// Appends a call to the log of its shard, preceded by the module if the shard does not have
+    /// it.
     async fn write(
         &self,
         function: &Function,
@@ -261,11 +261,13 @@ impl Functions {
                 Err(RequestError::FunctionFailed { name: function.name.clone(), reason })
             }
             Reply::TableDropped => Err(RequestError::TableDropped { id: table }),
-            Reply::Done => Err(internal("a call was answered like an installation".to_owned())),
+            Reply::Done => {
+                Err(internal("a call received the reply to a module installation".to_owned()))
+            }
         }
     }
 
-    /// Refuses a call that may hold its shard for long and would use up its fuel.
+    /// Rejects a call that would run out of fuel, before it can block its shard for a long time.
     async fn try_out(
         &self,
         function: &Function,
@@ -276,10 +278,10 @@ impl Functions {
         let trial = Trial { request_id, call: call.clone() };
         match self.node.ask(slot, SERVICE_ID, trial.encode()).await {
             Err(refused @ RequestError::FunctionFailed { .. }) => {
-                tracing::debug!(function = %function.name, %refused, "not put into the log");
+                tracing::debug!(function = %function.name, %refused, "call failed its trial run");
                 Err(refused)
             }
-            // Whatever else there is to say, the call itself will.
+            // The call itself reports any other error.
             _ => Ok(()),
         }
     }
@@ -287,15 +289,15 @@ impl Functions {
     async fn module_of(&self, function: &Function) -> Result<Bytes, RequestError> {
         let (store, name, version) = (self.node.modules(), function.name.clone(), function.version);
         let module = blocking(move || store.read(&name, version)).await??;
-        // The name may have been removed, and deployed anew from its first version on.
+        // The name may have been removed, and deployed again, starting from version 1.
         match digest_of(&module) == function.digest {
             true => Ok(module),
             false => Err(RequestError::UnknownFunction { name: function.name.clone() }),
         }
     }
 
-    /// Takes a module out of all shards that have it, in the background. Where that fails the
-    /// module goes when others need its place.
+    /// Removes a module from all shards that have it, in the background. Where that fails, the
+    /// module is evicted once other modules need the space.
     fn uninstall(&self, function: Arc<Function>) {
         let functions = self.clone();
         tokio::spawn(async move {
@@ -307,14 +309,19 @@ impl Functions {
             let uninstall = command(&Write::Uninstall { digest: function.digest }, None);
             for (shard, done) in functions.node.command_everywhere(&uninstall).await {
                 if let Err(error) = done {
-                    tracing::warn!(%shard, function = %function.name, %error, "keeps a module");
+                    tracing::warn!(
+                        %shard,
+                        function = %function.name,
+                        %error,
+                        "cannot remove an unused module from a shard"
+                    );
                 }
             }
         });
     }
 }
 
-/// The version of a function that nobody knows any more.
+/// The version number that stands for a function that is no longer deployed.
 const FORGOTTEN: u64 = 0;
 
 fn forgotten(name: String) -> Function {

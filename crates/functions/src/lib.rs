@@ -1,15 +1,15 @@
-//! Functions that users write, in WebAssembly: deployed once, known to every node, and run
-//! beside the rows within limits.
+//! User-defined functions in WebAssembly. A function is deployed once, is known to every node, and
+//! runs within limits on the nodes that store the rows.
 //!
-//! | kind | is called with | runs at | may |
+//! | kind | is called with | runs on | can |
 //! |---|---|---|---|
-//! | read | keys and arguments | a replica of the shard that may be read | read the rows of one slot |
-//! | write | keys and arguments | every replica, in the order of the log | read and change the rows of one slot, all or nothing |
-//! | reduce | batches of rows | every shard; states are combined on the way back | see the rows it is shown |
+//! | read | keys and arguments | any replica of the shard that can serve the read | read the rows of one slot |
+//! | write | keys and arguments | every replica, in the order of the log | read and change the rows of one slot, atomically |
+//! | reduce | batches of rows | every shard; states are combined on the way back | read the rows that are passed to it |
 //!
-//! [`Module`] runs a module by itself. [`FunctionService`] and [`with_functions`] are what a
-//! node is opened with so that it runs functions, and [`Functions`] is how its front ends
-//! deploy and call them. A module is known by the digest of its bytes; a call keeps to one
+//! [`Module`] runs a module on its own. To run functions, a node must be opened with
+//! [`FunctionService`] and [`with_functions`]. Its front ends deploy and call functions through
+//! [`Functions`]. A module is identified by the digest of its bytes, and a call uses the same
 //! version of a function on all nodes.
 
 mod aggregate;

@@ -1,4 +1,4 @@
-//! The modules that a node keeps compiled.
+//! A node's cache of compiled modules.
 
 use std::collections::VecDeque;
 use std::num::NonZeroUsize;
@@ -14,15 +14,15 @@ use sha2::{Digest, Sha256};
 use crate::service::FunctionVersion;
 use crate::{FunctionError, Module, Reducer};
 
-/// Modules that are kept compiled. The one that was not used for longest goes first.
+/// The capacity of the cache. The least recently used module is evicted first.
 const COMPILED_MAX: NonZeroUsize = NonZeroUsize::new(64).unwrap();
 
 /// The modules of a node: compiled once, and found again by their digests.
 pub struct Modules {
     store: OnceLock<ModuleStore>,
     compiled: Mutex<LruCache<(ModuleDigest, Level), Module>>,
-    /// Reduce functions without an argument that were at work, the last one first. They keep nothing
-    /// between their calls, so whoever comes next may have them.
+    /// Idle instances of reduce functions without an argument, most recently used first. They keep
+    /// no state between calls, so any caller can reuse them.
     idle: Mutex<VecDeque<(ModuleDigest, Reducer)>>,
 }
 
@@ -33,34 +33,35 @@ impl Default for Modules {
     }
 }
 
-/// Names a module.
+/// The digest that identifies a module.
 #[must_use]
 pub(crate) fn digest_of(module: &[u8]) -> ModuleDigest {
     ModuleDigest::new(Sha256::digest(module).into())
 }
 
 impl Modules {
-    /// None yet. The node that runs them is opened with services that hold this, so it is
-    /// told of the node later: [`Modules::attach`].
+    /// Creates an empty cache. The services that a node is opened with hold the cache, so the node
+    /// is supplied later, with [`Modules::attach`].
     #[must_use]
     pub fn new() -> Arc<Self> {
         Arc::default()
     }
 
-    /// Lets modules be found in what this node holds of the meta shard. Counts once.
+    /// Lets the cache load modules from this node's replica of the meta shard. Only the first call
+    /// has an effect.
     pub fn attach(&self, node: &Node) {
         let _ = self.store.set(node.modules());
     }
 
-    /// The module of a function's version, from what the cluster has agreed on. May wait for
-    /// that: not to be called on a runtime thread.
+    /// Loads the module of a function's version from the meta shard. May wait for the replica to
+    /// catch up, so it must not be called on a runtime thread.
     pub(crate) fn load(&self, function: &FunctionVersion) -> Result<Module, RequestError> {
         if let Some(known) = self.find((function.digest, Level::KNOWN)) {
             return Ok(known);
         }
         let opening = || RequestError::ShardUnavailable {
             shard: breccia_types::ShardId::META,
-            reason: "this node has only begun to serve; try again".to_owned(),
+            reason: "this node is still starting; try again".to_owned(),
         };
         let store = self.store.get().ok_or_else(opening)?;
         let stored = store.read(&function.name, function.version)?;
@@ -72,8 +73,8 @@ impl Modules {
             .map_err(|error| function.failed(&error))
     }
 
-    /// The module of this digest, to run in shards of this level; compiled now if it is not kept. Takes a core for a moment
-    /// then: not to be called on a runtime thread.
+    /// Returns the module with this digest, for shards at this feature level. Compiles the module
+    /// if it is not cached, so it must not be called on a runtime thread.
     pub(crate) fn compiled(
         &self,
         digest: ModuleDigest,
@@ -83,13 +84,13 @@ impl Modules {
         if let Some(known) = self.find((digest, level)) {
             return Ok(known);
         }
-        // Two may do so at the same time; both come to the same.
+        // Two threads may compile the same module at once; their results are equivalent.
         let module = Module::compile_for(bytes, level)?;
         self.compiled.lock().put((digest, level), module.clone());
         Ok(module)
     }
 
-    /// A reduce function that is ready to work.
+    /// Takes an idle instance of a reduce function, if there is one.
     pub(crate) fn take_idle(
         &self,
         digest: ModuleDigest,
@@ -101,8 +102,8 @@ impl Modules {
         idle.remove(at).map(|(_, reducer)| reducer)
     }
 
-    /// Keeps a reduce function for whoever needs it next: no more of all than there are cores,
-    /// because each holds memory, and none that has taken much.
+    /// Keeps an instance of a reduce function for reuse, unless its memory has grown large. Each
+    /// instance holds memory, so at most one is kept for each core.
     pub(crate) fn keep_idle(&self, digest: ModuleDigest, reducer: Reducer) {
         if reducer.is_swollen() {
             return;

@@ -1,5 +1,5 @@
-//! Reduce functions as reductions: what travels to every shard, and how partials come
-//! together on the way back.
+//! Reduce functions as reductions: the request that is sent to every shard, and how partial results
+//! are combined on the way back.
 
 use std::sync::Arc;
 
@@ -19,7 +19,8 @@ pub const REDUCTION_ID: ReductionId = ReductionId::new(5);
 
 const FORMAT: u8 = 1;
 
-/// These reductions and that by functions, with the modules that the node keeps compiled.
+/// Adds the reduction that runs functions to `reductions`. `modules` is the node's cache of
+/// compiled modules.
 #[must_use]
 pub fn with_functions(reductions: Reductions, modules: Arc<Modules>) -> Reductions {
     reductions.with_decoder(REDUCTION_ID, move |request| {
@@ -28,7 +29,7 @@ pub fn with_functions(reductions: Reductions, modules: Arc<Modules>) -> Reductio
     })
 }
 
-/// What is asked: `format u8 | head, JSON | argument`.
+/// The request: `format u8 | head, JSON | argument`.
 pub(crate) struct Request {
     head: Head,
     arg: Bytes,
@@ -63,7 +64,7 @@ impl Request {
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = vec![FORMAT];
         let mut to = Writer::new(&mut out);
-        // Only a map with keys that are no text could fail, and there is none.
+        // Serialization cannot fail, because all map keys are strings.
         to.put_bytes(&serde_json::to_vec(&self.head).unwrap_or_default());
         to.put_bytes(&self.arg);
         out.into()
@@ -104,7 +105,7 @@ impl AnyReduce for ByFunction {
         "function"
     }
 
-    /// What users wrote may take its time.
+    /// User-defined code may be slow.
     fn combines_at_once(&self) -> bool {
         false
     }

@@ -1,4 +1,4 @@
-//! How values lie in a function's memory. All integers are little endian.
+//! The layout of values in a function's memory. All integers are little-endian.
 //!
 //! ```text
 //! input of a call:  list of keys | list of arguments
@@ -26,10 +26,10 @@ pub(crate) fn input(keys: &[Bytes], args: &[Bytes]) -> Vec<u8> {
     out
 }
 
-/// Rows that a reduce function is shown together.
+/// Rows that are passed to a reduce function in one call.
 #[derive(Debug, Clone)]
 pub struct Batch {
-    /// As the function reads it; the count at the front is filled in last.
+    /// The rows in the layout that the function reads, preceded by their count.
     encoded: Vec<u8>,
     rows: u32,
 }
@@ -57,7 +57,7 @@ impl Batch {
         self.rows == 0
     }
 
-    /// Whether it is time to show it to the function.
+    /// Whether the batch is ready to be passed to the function.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.rows >= BATCH_ROWS_MAX || self.encoded.len() >= BATCH_BYTES_MAX
@@ -92,7 +92,7 @@ fn put(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-/// Nothing that a function sees is longer than its memory.
+/// Encodes a length. No value that a function sees is longer than its 32-bit memory.
 fn length(length: usize) -> [u8; 4] {
     u32::try_from(length).unwrap_or(u32::MAX).to_le_bytes()
 }

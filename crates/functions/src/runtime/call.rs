@@ -12,10 +12,10 @@ use super::module::{Module, READ, WRITE};
 use super::{abi, host};
 use crate::FunctionError;
 
-/// What is done with each row of a scan, its key and its value.
+/// The callback of a scan, which receives the key and value of each row.
 pub type Visit<'v> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'v;
 
-/// The rows that a call may see: those of one table, by their keys.
+/// The rows of one table that a call can access.
 pub trait Shard {
     /// The value of a row.
     ///
@@ -23,8 +23,8 @@ pub trait Shard {
     /// [`FunctionError::Storage`].
     fn get(&mut self, key: &[u8]) -> Result<Option<Bytes>, FunctionError>;
 
-    /// Shows the rows whose key starts with `prefix` and is greater than `after`, in key
-    /// order, until `visit` breaks off.
+    /// Visits the rows whose key starts with `prefix` and is greater than `after`, in key order,
+    /// until `visit` breaks.
     ///
     /// # Errors
     /// [`FunctionError::Storage`].
@@ -35,7 +35,7 @@ pub trait Shard {
         visit: &mut Visit<'_>,
     ) -> Result<(), FunctionError>;
 
-    /// What a function sees of a row that it has put this value into.
+    /// The value that a function reads back after it has put `value`.
     ///
     /// # Errors
     /// [`FunctionError::Storage`].
@@ -43,27 +43,27 @@ pub trait Shard {
         Ok(value.clone())
     }
 
-    /// Whether a call may touch the row of this key.
+    /// Checks that the call may access the row with this key.
     ///
     /// # Errors
     /// [`FunctionError::Forbidden`].
     fn check_key(&self, key: &[u8]) -> Result<(), FunctionError>;
 
-    /// Whether a call may touch all rows whose keys start so.
+    /// Checks that the call may access all rows with this prefix.
     ///
     /// # Errors
     /// [`FunctionError::Forbidden`].
     fn check_prefix(&self, prefix: &[u8]) -> Result<(), FunctionError>;
 }
 
-/// What a function is called with.
+/// The input of a call.
 #[derive(Debug, Clone, Copy)]
 pub struct Call<'c> {
-    /// The keys that it is about.
+    /// The keys of the call.
     pub keys: &'c [Bytes],
-    /// What else it is given.
+    /// The other arguments.
     pub args: &'c [Bytes],
-    /// The instant that it takes for the present, in microseconds since 1970.
+    /// The timestamp of the call, in microseconds since 1970.
     pub now: i64,
 }
 
@@ -86,24 +86,24 @@ pub enum Change {
     Merge {
         /// The row's key.
         key: Bytes,
-        /// The operand, as people write it.
+        /// The operand, in its text form.
         operand: Bytes,
     },
 }
 
-/// What a write function came to.
+/// The result of a write function.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Written {
-    /// What it returned.
+    /// The function's return value.
     pub reply: Bytes,
-    /// Its changes, in the order in which it made them.
+    /// The function's changes, in the order in which it made them.
     pub changes: Vec<Change>,
-    /// The fuel that it used: the same wherever it runs on the same rows.
+    /// The fuel used, which is the same on any node for the same rows.
     pub fuel: u64,
 }
 
 impl Module {
-    /// Calls a read function. Takes as long as the limits allow.
+    /// Calls a read function. May block for as long as the limits allow.
     ///
     /// # Errors
     /// [`FunctionError`].
@@ -122,12 +122,12 @@ impl Module {
         })
     }
 
-    /// Calls a write function: what it returns, changes and uses follows from the module, the
-    /// limits, the rows and the call alone.
+    /// Calls a write function. Its result, changes and fuel use depend only on the module, the
+    /// limits, the rows and the call.
     ///
     /// # Errors
-    /// [`FunctionError`]. Of these, [`FunctionError::Host`] and [`FunctionError::Storage`] are
-    /// this process's own, and another one may come to something else.
+    /// [`FunctionError`]. [`FunctionError::Host`] and [`FunctionError::Storage`] are local to this
+    /// process, so another replica may get a different result.
     pub fn write(
         &self,
         limits: &FunctionLimits,

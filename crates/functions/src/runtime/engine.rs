@@ -1,5 +1,5 @@
-//! The two engines: one that measures fuel, the same everywhere, for what replicas must agree
-//! on; and one that measures time, and costs next to nothing, for the rest.
+//! The two Wasmtime engines. One measures fuel deterministically, for calls on which replicas must
+//! agree. The other measures time, at almost no cost, for all other calls.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,9 +18,9 @@ const STACK_BYTES: usize = 512 << 10;
 
 /// The engine of write functions, in a shard of this level.
 ///
-/// At the first level two things depend on the host: whether filling the memory costs fuel, which it
-/// does where the kernel cannot map it, and how deep a function may recurse, as frames differ by what
-/// the processor can do.
+/// At the first feature level, two things depend on the host. Initializing memory costs fuel only
+/// if the kernel cannot map it. The maximum recursion depth varies, because frame sizes depend on
+/// the processor's features.
 pub(super) fn by_fuel(level: Level) -> Result<&'static Engine, FunctionError> {
     static FIRST: OnceLock<Result<Engine, FunctionError>> = OnceLock::new();
     static SAME_EVERYWHERE: OnceLock<Result<Engine, FunctionError>> = OnceLock::new();
@@ -46,8 +46,8 @@ pub(super) fn by_time() -> Result<&'static Engine, FunctionError> {
     engine.as_ref().map_err(Clone::clone)
 }
 
-/// Nothing in it may give different results on different machines: not the bits of a NaN, and
-/// nothing that runs beside other things.
+/// Creates an engine that is deterministic across machines, down to the bits of a NaN, and has no
+/// concurrency.
 fn made(config: &mut Config) -> Result<Engine, FunctionError> {
     config
         .cranelift_nan_canonicalization(true)
@@ -59,13 +59,13 @@ fn made(config: &mut Config) -> Result<Engine, FunctionError> {
     Engine::new(config).map_err(|error| FunctionError::Host { reason: error.to_string() })
 }
 
-/// How many ticks a time is, at least one.
+/// Converts a duration to ticks, at least one.
 pub(super) fn ticks(time: Duration) -> u64 {
     let ticks = time.as_millis().div_ceil(TICK.as_millis()).saturating_add(1);
     u64::try_from(ticks).unwrap_or(u64::MAX)
 }
 
-/// Lets time be measured while it is held.
+/// Keeps the clock thread running while it is held.
 pub(super) struct Ticking(());
 
 static RUNNING: AtomicUsize = AtomicUsize::new(0);

@@ -1,4 +1,4 @@
-//! What a function may ask of its host, and nothing else.
+//! The host functions, which are all that a module can import.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
@@ -14,21 +14,21 @@ use super::instance::{Reach, reach};
 use super::module::HOST;
 use crate::FunctionError;
 
-/// Fuel of touching a row, and of each byte that is handed over: about what they cost.
+/// The fuel for accessing a row and for copying bytes, which approximates their real cost.
 const ROW_FUEL: u64 = 1_000;
 const BYTES_PER_FUEL: u64 = 8;
 /// Bytes of rows that one scan hands over.
 const SCAN_BYTES_MAX: usize = 1 << 20;
-/// What a function may log in one call.
+/// The limits on a function's log output in one call.
 const LOG_LINES_MAX: u32 = 16;
 const LOG_BYTES_MAX: u32 = 1 << 10;
-/// Bytes of what a function says of its failure.
+/// The maximum length of a function's error message, in bytes.
 const MESSAGE_BYTES_MAX: u32 = 4 << 10;
 /// Elements that a function's tables may have.
 pub(super) const TABLE_ELEMENTS_MAX: usize = 100_000;
 /// Tables that a function may have.
 pub(super) const TABLES_MAX: usize = 4;
-/// What Wasmtime says of memory that would outgrow what the module itself declares.
+/// Part of Wasmtime's error for memory that would exceed the module's own declared maximum.
 const BEYOND_DECLARED: &str = "memory type's limits";
 
 scoped_tls_hkt::scoped_thread_local! {
@@ -36,21 +36,21 @@ scoped_tls_hkt::scoped_thread_local! {
     static mut SHARD: for<'a> &'a mut (dyn Shard + 'a)
 }
 
-/// Lets host functions on this thread see these rows meanwhile.
+/// Gives the host functions on this thread access to `shard` while `call` runs.
 pub(super) fn with_shard<T>(shard: &mut dyn Shard, call: impl FnOnce() -> T) -> T {
     SHARD.set(shard, call)
 }
 
-/// What an instance has at hand, and what it has done.
+/// The host's state for one instance: its limits, and the changes that it has made.
 pub(super) struct State {
     kind: FunctionKind,
     pub(super) limits: FunctionLimits,
     now: i64,
     pub(super) reach: Option<Reach>,
-    /// It asked for more memory than it may have.
+    /// Whether the instance requested more memory than its limit.
     pub(super) was_refused_memory: bool,
     pub(super) changes: Vec<Change>,
-    /// What the changes make of rows; `None` of one that was merged into.
+    /// The rows as changed by this call. `None` marks a row that was merged into.
     written: BTreeMap<Bytes, Option<Option<Bytes>>>,
     bytes_written: usize,
     rows: u64,
@@ -125,8 +125,8 @@ impl ResourceLimiter for State {
         Ok(may)
     }
 
-    /// Memory that the function may have and this process does not: on another replica it might
-    /// have it, so the function must not see it fail.
+    /// The function is within its limit, but this process cannot allocate the memory. The
+    /// allocation might succeed on another replica, so the function must not see it fail.
     fn memory_grow_failed(&mut self, error: wasmtime::Error) -> Result<(), wasmtime::Error> {
         let reason = error.to_string();
         match reason.contains(BEYOND_DECLARED) {
@@ -157,7 +157,7 @@ impl ResourceLimiter for State {
     }
 }
 
-/// What a function of a kind may import.
+/// The host functions that a function of this kind may import.
 pub(super) const fn offered(kind: FunctionKind) -> &'static [&'static str] {
     match kind {
         FunctionKind::Read => &["get", "scan", "now", "fail", "log"],
@@ -186,7 +186,7 @@ fn link_all(linker: &mut Linker<State>, kind: FunctionKind) -> Outcome<()> {
             host.data_mut().lines += 1;
             let length = length.cast_unsigned().min(LOG_BYTES_MAX);
             let line = take(&mut host, at, length.cast_signed())?;
-            tracing::debug!(line = %String::from_utf8_lossy(&line), "a function says");
+            tracing::debug!(line = %String::from_utf8_lossy(&line), "function logged a message");
         }
         Ok(())
     })?;
@@ -296,7 +296,7 @@ impl Page {
         }
     }
 
-    /// Takes a row as the call itself has left it.
+    /// Adds a row that the call itself has changed.
     fn push_own(&mut self, key: &[u8], made: Option<&Option<Bytes>>) -> ControlFlow<()> {
         match made {
             Some(Some(value)) => self.push(key, value),
@@ -352,7 +352,7 @@ fn page(
 }
 
 fn merged_error() -> FunctionError {
-    let reason = "it reads a row that it has merged into in the same call: read it first";
+    let reason = "cannot read a row that was merged into earlier in the same call; read it first";
     FunctionError::Forbidden { reason: reason.to_owned() }
 }
 
@@ -360,7 +360,7 @@ fn merged() -> wasmtime::Error {
     wasmtime::Error::new(merged_error())
 }
 
-/// A key that the call may touch.
+/// Reads a key from the function's memory, and checks that the call may access it.
 fn key(host: &mut Host<'_>, at: i32, length: i32) -> Outcome<Bytes> {
     charge(host, ROW_FUEL)?;
     let key = Bytes::from(take(host, at, length)?);
@@ -380,7 +380,7 @@ fn give(host: &mut Host<'_>, bytes: &[u8]) -> Outcome<i64> {
     Ok(abi::pack(pointer, length))
 }
 
-/// Takes the fuel of what the host does for the function.
+/// Charges fuel for work that the host does for the function.
 fn charge(host: &mut Host<'_>, fuel: u64) -> Outcome<()> {
     if !host.data().measures_fuel() {
         return Ok(());

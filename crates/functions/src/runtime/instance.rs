@@ -1,4 +1,4 @@
-//! An instance of a module: what is handed in, what comes out, and what becomes of its end.
+//! An instance of a module: passing inputs, reading outputs and translating traps.
 
 use bytes::Bytes;
 use wasmtime::{AsContextMut, Memory, Store, Trap, TypedFunc};
@@ -14,7 +14,7 @@ pub(super) struct Running {
     instance: wasmtime::Instance,
 }
 
-/// How a host reaches into an instance.
+/// The exports through which the host accesses an instance's memory.
 #[derive(Clone)]
 pub(super) struct Reach {
     pub(super) memory: Memory,
@@ -31,7 +31,9 @@ impl Running {
         let memory = instance.get_memory(&mut store, MEMORY);
         let alloc = instance.get_typed_func(&mut store, ALLOC);
         // Both were checked when the module was compiled.
-        let missing = |what: &str| FunctionError::Exports { reason: format!("it has no {what}") };
+        let missing = |what: &str| FunctionError::Exports {
+            reason: format!("the module does not export {what}"),
+        };
         let reach = Reach {
             memory: memory.ok_or_else(|| missing(MEMORY))?,
             alloc: alloc.map_err(|_| missing(ALLOC))?,
@@ -56,7 +58,7 @@ impl Running {
             [a, b] => enter(store, &self.instance, entry, (*a, *b)),
             [a, b, c, d] => enter(store, &self.instance, entry, (*a, *b, *c, *d)),
             [a, b, c, d, e, f] => enter(store, &self.instance, entry, (*a, *b, *c, *d, *e, *f)),
-            _ => Err(wasmtime::Error::msg("no entry point takes so many inputs")),
+            _ => Err(wasmtime::Error::msg("no entry point takes this number of inputs")),
         };
         let (pointer, length) = match returned {
             Ok(packed) => abi::unpack(packed),
@@ -95,9 +97,9 @@ fn enter<P: wasmtime::WasmParams>(
     instance.get_typed_func::<P, i64>(&mut *store, entry)?.call(store, params)
 }
 
-/// How the instance is reached, from within a host function too.
+/// Returns the access to the instance's memory. Also works from within a host function.
 pub(super) fn reach(state: &State) -> Result<Reach, wasmtime::Error> {
-    let early = || forbidden("it calls its host while it is being started".to_owned());
+    let early = || forbidden("the module called a host function during initialization".to_owned());
     state.reach.clone().ok_or_else(early)
 }
 
@@ -113,7 +115,7 @@ impl Reach {
             wasmtime::Error::new(FunctionError::OutOfMemory { limit })
         })?;
         let pointer = self.alloc.call(&mut store, length)?.cast_unsigned();
-        let outside = || broken(format!("{ALLOC} returned memory that it does not have"));
+        let outside = || broken(format!("{ALLOC} returned a range outside the function's memory"));
         let start = usize::try_from(pointer).map_err(|_| outside())?;
         self.memory.write(&mut store, start, bytes).map_err(|_| outside())?;
         Ok((pointer, length.cast_unsigned()))
@@ -128,9 +130,10 @@ impl Reach {
     ) -> Result<Vec<u8>, wasmtime::Error> {
         let data = self.memory.data(&store);
         let range = usize::try_from(pointer).ok().zip(usize::try_from(length).ok());
-        let found = range
-            .and_then(|(start, length)| data.get(start..start.checked_add(length)?))
-            .ok_or_else(|| broken("it points outside of its memory".to_owned()))?;
+        let found =
+            range
+                .and_then(|(start, length)| data.get(start..start.checked_add(length)?))
+                .ok_or_else(|| broken("a pointer is outside the function's memory".to_owned()))?;
         Ok(found.to_vec())
     }
 }
@@ -143,7 +146,7 @@ fn forbidden(reason: String) -> wasmtime::Error {
     wasmtime::Error::new(FunctionError::Forbidden { reason })
 }
 
-/// Fills the fuel, and the time.
+/// Resets the fuel or the time limit.
 fn renew(store: &mut Store<State>) -> Result<(), FunctionError> {
     let limits = store.data().limits;
     if store.data().measures_fuel() {
@@ -167,7 +170,7 @@ enum Phase {
     Call,
 }
 
-/// What an end means. Says nothing that could differ between replicas.
+/// Translates a Wasmtime error. The message contains nothing that could differ between replicas.
 fn told(error: &wasmtime::Error, state: &State, phase: Phase) -> FunctionError {
     if let Some(own) = error.downcast_ref::<FunctionError>() {
         return own.clone();
@@ -182,7 +185,7 @@ fn told(error: &wasmtime::Error, state: &State, phase: Phase) -> FunctionError {
             limit_ms: u64::try_from(limits.time.as_millis()).unwrap_or(u64::MAX),
         },
         Some(trap) => {
-            let when = if phase == Phase::Start { " while it is being started" } else { "" };
+            let when = if phase == Phase::Start { " during initialization" } else { "" };
             let text = trap.to_string();
             let reason = text.strip_prefix("wasm trap: ").unwrap_or(&text);
             FunctionError::Trapped { reason: format!("{reason}{when}") }

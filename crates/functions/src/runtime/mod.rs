@@ -1,8 +1,8 @@
 //! Runs modules within their limits.
 //!
-//! A module sees nothing of its host but what `host` offers: the rows that its call may touch,
-//! and the instant of the call. Bytes that it is given lie in memory that it has allocated
-//! itself by `breccia_alloc`, and are its own from then on.
+//! A module can access only what `host` offers: the rows that its call may touch, and the timestamp
+//! of the call. Its inputs are placed in memory that it allocates with `breccia_alloc`, and that it
+//! owns afterward.
 
 mod abi;
 mod call;
@@ -17,7 +17,7 @@ pub use call::{Call, Change, Shard, Visit, Written};
 pub use module::Module;
 pub use reducer::Reducer;
 
-/// The export by which a function gives memory to its host.
+/// The export that the host calls to allocate memory in a function.
 const ALLOC: &str = "breccia_alloc";
 /// The export of a function's memory.
 const MEMORY: &str = "memory";

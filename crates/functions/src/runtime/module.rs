@@ -1,4 +1,4 @@
-//! A module that was checked and compiled.
+//! A validated and compiled module.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use super::host::{self, State, TABLE_ELEMENTS_MAX, TABLES_MAX};
 use super::{ALLOC, MEMORY, engine};
 use crate::FunctionError;
 
-/// What a WebAssembly module begins with; text is taken for the text format.
+/// The first bytes of a binary WebAssembly module.
 const MAGIC: &[u8] = b"\0asm";
 /// Where functions import from.
 pub(super) const HOST: &str = "breccia";
@@ -29,16 +29,16 @@ impl Module {
     ///
     /// # Errors
     /// [`FunctionError::Malformed`], [`FunctionError::Import`], [`FunctionError::Exports`], or
-    /// [`FunctionError::Host`] if it is only this process that cannot.
+    /// [`FunctionError::Host`] if the failure is local to this process.
     pub fn compile(bytes: &[u8]) -> Result<Self, FunctionError> {
         Self::compile_for(bytes, Level::KNOWN)
     }
 
-    /// The same, to run by the rules of shards of this level.
+    /// Checks and compiles a module for shards at this feature level.
     pub(crate) fn compile_for(bytes: &[u8], level: Level) -> Result<Self, FunctionError> {
         if bytes.len() > FUNCTION_MODULE_BYTES_MAX {
             let reason = format!(
-                "it has {} bytes, and at most {FUNCTION_MODULE_BYTES_MAX} are allowed",
+                "the module is {} bytes long; at most {FUNCTION_MODULE_BYTES_MAX} are allowed",
                 bytes.len()
             );
             return Err(FunctionError::Malformed { reason });
@@ -48,7 +48,7 @@ impl Module {
             true => bytes.into(),
             false => wat::parse_bytes(bytes).map_err(|error| malformed(error.to_string()))?,
         };
-        // The kind decides the engine, and is told by the exports of the compiled module.
+        // The kind determines the engine, but is known only from the exports of a compiled module.
         let mut engine = engine::by_time()?;
         let mut compiled = compile(engine, &binary)?;
         let kind = kind_of(&compiled)?;
@@ -66,19 +66,19 @@ impl Module {
         Ok(Self(Arc::new(Linked { kind, instance })))
     }
 
-    /// What it does.
+    /// The kind of function that the module implements.
     #[must_use]
     pub fn kind(&self) -> FunctionKind {
         self.0.kind
     }
 
-    /// Whether it may be called as a function of this kind.
+    /// Checks that the module can be called as a function of this kind.
     pub(super) fn check_kind(&self, needed: FunctionKind) -> Result<(), FunctionError> {
         let kind = self.kind();
         match kind == needed {
             true => Ok(()),
             false => {
-                let reason = format!("it is a {kind} function, and called as a {needed} function");
+                let reason = format!("a {kind} function cannot be called as a {needed} function");
                 Err(FunctionError::Exports { reason })
             }
         }
@@ -96,8 +96,8 @@ fn looks_like_text(bytes: &[u8]) -> bool {
     })
 }
 
-/// Compiles what is WebAssembly. If only this process cannot, for lack of memory that may be
-/// executed, that is no fault of the module's: other replicas may run it.
+/// Compiles a binary module. If a valid module fails to compile, for example because executable
+/// memory is exhausted, the failure is local to this process and other replicas may still run it.
 fn compile(engine: &Engine, binary: &[u8]) -> Result<wasmtime::Module, FunctionError> {
     let causes = |error: wasmtime::Error| {
         let causes: Vec<_> = error.chain().map(ToString::to_string).collect();
@@ -109,8 +109,7 @@ fn compile(engine: &Engine, binary: &[u8]) -> Result<wasmtime::Module, FunctionE
         .map_err(|error| FunctionError::Host { reason: causes(error) })
 }
 
-/// The entry points of each kind: name, how many i32 it takes, and whether it gives a packed
-/// i64.
+/// The names of the entry points. Each takes `i32` parameters and returns a packed `i64`.
 pub(super) const READ: &str = "breccia_read";
 pub(super) const WRITE: &str = "breccia_write";
 pub(super) const STEP: &str = "breccia_step";
@@ -134,7 +133,9 @@ fn kind_of(module: &wasmtime::Module) -> Result<FunctionKind, FunctionError> {
             ));
         }
         _ => {
-            return refuse("it exports the entry points of several kinds; one is right".to_owned());
+            return refuse(
+                "it exports the entry points of more than one kind of function".to_owned(),
+            );
         }
     };
     let entries: &[(&str, usize)] = match kind {
@@ -149,7 +150,7 @@ fn kind_of(module: &wasmtime::Module) -> Result<FunctionKind, FunctionError> {
     match module.get_export(MEMORY) {
         Some(ExternType::Memory(memory)) if !memory.is_shared() && !memory.is_64() => Ok(kind),
         Some(_) => refuse(format!("its export {MEMORY} is not an ordinary memory")),
-        None => refuse(format!("a {kind} function exports its memory as {MEMORY}")),
+        None => refuse(format!("a {kind} function must export its memory as {MEMORY}")),
     }
 }
 
@@ -180,7 +181,7 @@ fn check_function(
     })
 }
 
-/// What an instance could not be given is refused before there is one.
+/// Rejects a module whose tables exceed the limits, so that instantiation cannot fail later.
 fn check_tables(module: &wasmtime::Module) -> Result<(), FunctionError> {
     let needed = module.resources_required();
     let elements = needed.max_initial_table_size.unwrap_or(0);
@@ -191,8 +192,8 @@ fn check_tables(module: &wasmtime::Module) -> Result<(), FunctionError> {
     }
     Err(FunctionError::Exports {
         reason: format!(
-            "it has {} tables, of up to {elements} elements; at most {TABLES_MAX} of \
-             {TABLE_ELEMENTS_MAX} are allowed",
+            "it has {} tables with up to {elements} elements; at most {TABLES_MAX} tables with \
+             {TABLE_ELEMENTS_MAX} elements are allowed",
             needed.num_tables
         ),
     })
@@ -206,7 +207,8 @@ fn check_imports(module: &wasmtime::Module, kind: FunctionKind) -> Result<(), Fu
             continue;
         }
         let reason = format!(
-            "which a {kind} function may not: from {HOST:?} there are {}",
+            "which is not available to a {kind} function; the available imports from {HOST:?} \
+             are {}",
             offered.join(", ")
         );
         return Err(FunctionError::Import { module: from, name, reason });

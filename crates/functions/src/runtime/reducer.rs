@@ -1,4 +1,4 @@
-//! A reduce function at work.
+//! A running instance of a reduce function.
 
 use breccia_types::{FunctionKind, FunctionLimits};
 use bytes::Bytes;
@@ -10,8 +10,9 @@ use super::instance::Running;
 use super::module::{COMBINE, Module, PRESENT, STEP};
 use crate::FunctionError;
 
-/// A reduce function at work. What it knows is in the states that it returns, so its instance
-/// is renewed when it has taken much memory: a function need not give any back.
+/// A running instance of a reduce function. All its data is in the states that it returns, so the
+/// instance is replaced once its memory has grown large. A function therefore does not have to free
+/// memory.
 pub struct Reducer {
     module: Module,
     limits: FunctionLimits,
@@ -20,7 +21,7 @@ pub struct Reducer {
 }
 
 impl Module {
-    /// Puts a reduce function to work with an argument.
+    /// Instantiates a reduce function with an argument.
     ///
     /// # Errors
     /// [`FunctionError`].
@@ -33,17 +34,17 @@ impl Module {
 }
 
 impl Reducer {
-    /// What it may take.
+    /// The limits of each call.
     pub(crate) const fn limits(&self) -> &FunctionLimits {
         &self.limits
     }
 
-    /// Whether it has taken so much memory that it begins anew with its next call.
+    /// Whether the instance uses so much memory that the next call replaces it.
     pub(crate) fn is_swollen(&self) -> bool {
         self.running.memory_bytes() > self.limits.memory_bytes / 2
     }
 
-    /// The state after some more rows. The first state is empty.
+    /// Adds rows to a state. The initial state is empty.
     ///
     /// # Errors
     /// [`FunctionError`].
@@ -52,7 +53,7 @@ impl Reducer {
         self.call(STEP, &[state, rows.encoded(), &arg])
     }
 
-    /// The state of the rows of two states.
+    /// Combines two states.
     ///
     /// # Errors
     /// [`FunctionError`].
@@ -60,7 +61,7 @@ impl Reducer {
         self.call(COMBINE, &[left, right])
     }
 
-    /// What people see of a state.
+    /// Returns the readable form of a state.
     ///
     /// # Errors
     /// [`FunctionError`].

@@ -149,7 +149,7 @@ fn what_breaks_down_says_how() {
         ("unreachable", "wasm `unreachable` instruction executed"),
         ("(i64.load (i32.const -8))", "out of bounds memory access"),
         ("(i64.extend_i32_u (i32.div_u (i32.const 1) (i32.const 0)))", "integer divide by zero"),
-        ("(call $pack (i32.const -1) (i32.const 9))", "it points outside of its memory"),
+        ("(call $pack (i32.const -1) (i32.const 9))", "a pointer is outside the function's memory"),
     ] {
         assert_eq!(read(&reading(body)), trapped(reason), "{body}");
     }
@@ -165,7 +165,7 @@ fn an_allocator_that_returns_nonsense_is_told_so() {
     let nonsense = r#"(module (memory (export "memory") 1)
         (func (export "breccia_alloc") (param i32) (result i32) (i32.const -5))
         (func (export "breccia_read") (param i32 i32) (result i64) (i64.const 0)))"#;
-    let reason = "breccia_alloc returned memory that it does not have".to_owned();
+    let reason = "breccia_alloc returned a range outside the function's memory".to_owned();
     let module = Module::compile(nonsense.as_bytes()).expect("compiles");
     assert_eq!(read(&module), Err(FunctionError::Trapped { reason }));
 }
@@ -224,9 +224,9 @@ fn output_beyond_the_limit_is_refused() {
 fn modules_that_cannot_be_functions_are_refused_with_what_they_lack() {
     let compile = |text: &str| Module::compile(text.as_bytes()).err().expect("refused").to_string();
     for (text, expected) in [
-        ("nonsense", "no WebAssembly module"),
-        ("\0asm\x01\0\0\0\x07\x07", "no WebAssembly module"),
-        ("(module", "no WebAssembly module"),
+        ("nonsense", "not a valid WebAssembly module"),
+        ("\0asm\x01\0\0\0\x07\x07", "not a valid WebAssembly module"),
+        ("(module", "not a valid WebAssembly module"),
         ("(module)", "exports none of"),
         (
             r#"(module (func (export "breccia_read") (param i32 i32) (result i64) (i64.const 0)))"#,

@@ -1,12 +1,12 @@
-//! The modules that a shard holds for its write functions, among its own records.
+//! The modules of write functions that a shard stores among its internal records.
 //!
 //! ```text
 //! f | digest, 32 bytes                     -> number, u64 BE | module
 //! i | number, u64 BE | digest, 32 bytes    -> length of the module, u64 BE     oldest first
 //! ```
 //!
-//! When they take more than [`FUNCTION_MODULES_BYTES_PER_SHARD`], the oldest go. Whoever calls
-//! one of those again puts it in again.
+//! When the modules exceed [`FUNCTION_MODULES_BYTES_PER_SHARD`], the oldest are evicted. The next
+//! call to an evicted module installs it again.
 
 use breccia_store::{StoreError, Transaction};
 use breccia_types::ModuleDigest;
@@ -24,7 +24,7 @@ pub(super) fn find(
     Ok(entry(transaction, digest)?.map(|(_, module)| module))
 }
 
-/// Puts a module in, unless it is there.
+/// Stores a module, unless it is already stored.
 pub(super) fn put(
     transaction: &mut Transaction<'_>,
     digest: ModuleDigest,
@@ -48,7 +48,7 @@ pub(super) fn put(
     Ok(())
 }
 
-/// Takes a module out, if it is there.
+/// Removes a module, if it is stored.
 pub(super) fn remove(
     transaction: &mut Transaction<'_>,
     digest: ModuleDigest,

@@ -1,10 +1,10 @@
-//! The service that runs read and write functions beside the rows of a shard.
+//! The service that runs read and write functions on the rows of a shard.
 //!
-//! A call names the version of a function by the digest of its module. For a read function a
-//! node takes the module from what it holds of the meta shard. For a write function the module
-//! lies in the shard itself, among the shard's own records: whoever calls first puts it into
-//! the shard's log before the call. So every replica has the same module at the same position
-//! of the log, whatever it knows of the meta shard, and a snapshot takes it along.
+//! A call identifies the version of a function by the digest of its module. For a read function, a
+//! node loads the module from its replica of the meta shard. For a write function, the module is
+//! stored among the shard's internal records: the first caller appends it to the shard's log before
+//! the call. Every replica therefore has the same module at the same log position, regardless of
+//! its view of the meta shard, and snapshots include the module.
 
 mod installed;
 mod rows;
@@ -103,7 +103,7 @@ impl Service for FunctionService {
         let reply = match Write::decode(command)? {
             Write::Call(call) => self.run(context, &call)?,
             Write::Install { digest, module } if digest_of(&module) != digest => {
-                let reason = "the module is not the one that its digest names".to_owned();
+                let reason = "the module does not match its digest".to_owned();
                 return Err(WriteError::Malformed { reason });
             }
             Write::Install { digest, module } => {
@@ -125,7 +125,7 @@ impl Service for FunctionService {
         Write::decode(command.clone()).is_ok()
     }
 
-    /// Not the version: the function may have been deployed anew since the first try.
+    /// Excludes the version, because the function may have been redeployed since the first attempt.
     fn identity(&self, command: &Bytes) -> Bytes {
         match Write::decode(command.clone()) {
             Ok(Write::Call(call)) => call.identity(),
@@ -153,8 +153,8 @@ impl Service for FunctionService {
 }
 
 impl FunctionService {
-    /// Runs a write function without writing. Refuses the call if it uses up its fuel; else the reply
-    /// is empty, whatever it came to.
+    /// Runs a write function without writing. Rejects the call if it runs out of fuel, and
+    /// otherwise returns an empty reply, whatever the result.
     fn try_out(
         &self,
         shard: &dyn Reader,
@@ -177,7 +177,8 @@ impl FunctionService {
     }
 }
 
-/// This replica alone cannot run a function: it must not go on as if nothing were.
+/// The error for a function that only this replica cannot run. The replica must stop, or it would
+/// diverge from the others.
 fn not_run_here(reason: String) -> WriteError {
     StoreError::Io { operation: "running a function", detail: reason }.into()
 }
@@ -189,7 +190,10 @@ fn command(table: &Table, change: Change) -> Result<KvWrite, String> {
         (Change::Put { value, .. } | Change::Merge { operand: value, .. }, _)
             if value.len() > VALUE_BYTES_MAX =>
         {
-            Err(format!("a value has {} bytes; at most {VALUE_BYTES_MAX} are allowed", value.len()))
+            Err(format!(
+                "a value is {} bytes long; at most {VALUE_BYTES_MAX} are allowed",
+                value.len()
+            ))
         }
         (Change::Put { key, value }, TableKind::Monoid(monoid)) => {
             let state = monoid.parse_operand(&value).map_err(|error| error.to_string())?;
@@ -200,9 +204,10 @@ fn command(table: &Table, change: Change) -> Result<KvWrite, String> {
             let operand = monoid.parse_operand(&operand).map_err(|error| error.to_string())?;
             Ok(table.merge(key, operand.into()))
         }
-        (Change::Merge { .. }, kind) => {
-            Err(format!("it merges into a {} table; only monoid tables merge", kind.name()))
-        }
+        (Change::Merge { .. }, kind) => Err(format!(
+            "cannot merge into a {} table; only monoid tables support merges",
+            kind.name()
+        )),
     }
 }
 

@@ -1,4 +1,4 @@
-//! The rows that a call may see: those of one table, with the partition key of the call.
+//! The rows that a call can access: those of one table in the slot of the call's keys.
 
 use std::borrow::Cow;
 use std::ops::ControlFlow;
@@ -15,7 +15,7 @@ use crate::{FunctionError, Shard, Visit};
 /// Bytes of a key that an error shows.
 const KEY_BYTES_SHOWN: usize = 64;
 
-/// Where a call works.
+/// The table and slot of a call.
 #[derive(Clone, Copy)]
 pub(super) struct Place<'t> {
     pub(super) table: &'t Table,
@@ -26,7 +26,7 @@ impl Place<'_> {
     fn check_key(&self, key: &[u8]) -> Result<(), FunctionError> {
         if key.len() > KEY_BYTES_MAX {
             let reason =
-                format!("a key has {} bytes; at most {KEY_BYTES_MAX} are allowed", key.len());
+                format!("a key is {} bytes long; at most {KEY_BYTES_MAX} are allowed", key.len());
             return Err(FunctionError::Forbidden { reason });
         }
         let slot = slot_of(self.table.options.partition, key);
@@ -34,8 +34,9 @@ impl Place<'_> {
             return Ok(());
         }
         let reason = format!(
-            "the key {} lies in slot {slot}, and the call's keys in slot {}: a call touches only \
-             rows of its own slot; a partition rule of the table keeps rows together",
+            "the key {} is in slot {slot}, but the call's keys are in slot {}; a call can access \
+             only rows in its own slot, so use a partition rule for the table to keep rows \
+             together",
             shown(key),
             self.slot
         );
@@ -48,8 +49,8 @@ impl Place<'_> {
             Some(_) => self.check_key(prefix),
             None => {
                 let reason = format!(
-                    "keys that start with {} may lie in any shard: scan a prefix that holds the \
-                     whole partition key, by the rule of the table",
+                    "keys that start with {} can be in any shard; scan a prefix that contains the \
+                     whole partition key, as defined by the table's partition rule",
                     shown(prefix)
                 );
                 Err(FunctionError::Forbidden { reason })
@@ -64,8 +65,8 @@ fn shown(key: &[u8]) -> String {
     format!("{:?}{more}", String::from_utf8_lossy(start))
 }
 
-/// The value of a row as functions see it: of a monoid table what people see of the state, as
-/// JSON text.
+/// The value of a row as functions see it. In a monoid table, this is the readable form of the
+/// state, as JSON text.
 pub(crate) fn presented<'v>(
     kind: &TableKind,
     value: &'v [u8],
@@ -77,7 +78,7 @@ pub(crate) fn presented<'v>(
     }
 }
 
-/// What a function sees of a shard.
+/// The rows of a shard as a function sees them.
 pub(super) struct CallRows<'s, 't> {
     source: Source<'s, 't>,
     place: Place<'s>,
@@ -115,7 +116,7 @@ impl<'s, 't> CallRows<'s, 't> {
         self.failure
     }
 
-    /// Keeps why the shard cannot be read, for whoever runs the call; the function just ends.
+    /// Saves a storage error for the caller, and returns the error that aborts the function.
     fn broken(&mut self, error: StoreError) -> FunctionError {
         FunctionError::Storage { reason: self.failure.insert(error).to_string() }
     }
@@ -160,12 +161,12 @@ impl Shard for CallRows<'_, '_> {
         visited.map_err(|error| self.broken(error)).and(end)
     }
 
-    /// Below the third level a function sees what it has put.
+    /// Below feature level 3, a function reads back exactly the bytes that it put.
     fn after_put(&self, value: &Bytes) -> Result<Bytes, FunctionError> {
         let kind = &self.place.table.options.kind;
         match kind {
             TableKind::Monoid(monoid) if self.level >= Level::BIT_OPERATIONS => {
-                // One that does not fit fails the call at its end.
+                // An invalid operand fails the call when it ends.
                 let state = monoid.parse_operand(value);
                 state.map_or_else(|_| Ok(value.clone()), |state| own(kind, state.into()))
             }

@@ -1,4 +1,4 @@
-//! What travels to a shard, and what comes back.
+//! The encoding of the commands and reads that are sent to a shard, and of their replies.
 //!
 //! ```text
 //! write:  format u8 | 1 | call          call      format u8 | head | keys | arguments
@@ -12,7 +12,8 @@
 //!         format u8 | 4                 done
 //! ```
 //!
-//! Bytes and text are preceded by their count, lists by theirs; see `breccia_types::wire`.
+//! Bytes and text are preceded by their length, and lists by their count; see
+//! `breccia_types::wire`.
 
 use breccia_ring::slot_of;
 use breccia_types::wire::{DecodeError, Reader, Writer};
@@ -27,7 +28,7 @@ use super::rows::Place;
 use crate::FunctionError;
 
 const FORMAT: u8 = 1;
-/// Of a [`Trial`].
+/// The first byte of a [`Trial`].
 const TRIAL: u8 = 2;
 
 const CALL: u8 = 1;
@@ -39,7 +40,7 @@ const FAILED: u8 = 2;
 const TABLE_DROPPED: u8 = 3;
 const DONE: u8 = 4;
 
-/// A version of a function, as one call keeps to it on all nodes.
+/// The version of a function that one call uses on all nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct FunctionVersion {
     pub(crate) name: String,
@@ -62,13 +63,13 @@ impl FunctionVersion {
         &self.name
     }
 
-    /// What a call may use.
+    /// The limits of a call.
     #[must_use]
     pub const fn limits(&self) -> &FunctionLimits {
         &self.limits
     }
 
-    /// The error of a call that came to this.
+    /// Converts the failure of a call into a request error.
     pub(crate) fn failed(&self, error: &FunctionError) -> RequestError {
         RequestError::FunctionFailed { name: self.name.clone(), reason: error.to_string() }
     }
@@ -84,15 +85,15 @@ pub(crate) struct Call {
     pub(crate) args: Vec<Bytes>,
 }
 
-/// A call of a write function that is only to be tried: as a read, it holds nobody up.
+/// A trial run of a write function. It runs as a read, so it does not block other writes.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Trial {
-    /// Names the call. One that was applied is not tried: it has its reply.
+    /// Identifies the call. A call that was already applied is not tried, because it has a reply.
     pub(crate) request_id: Option<RequestId>,
     pub(crate) call: Call,
 }
 
-/// What is put into a shard's log.
+/// A command in a shard's log.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Write {
     Call(Box<Call>),
@@ -100,7 +101,7 @@ pub(crate) enum Write {
     Uninstall { digest: ModuleDigest },
 }
 
-/// What comes of it.
+/// The reply to a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Reply {
     Returned(Bytes),
@@ -129,7 +130,7 @@ impl Call {
         Self { function: function.into(), table, keys, args }
     }
 
-    /// Where it works: the slot that its first key gives.
+    /// The table of the call, and the slot of its first key.
     pub(super) fn place(&self) -> Result<Place<'_>, DecodeError> {
         let slot = self.slot().ok_or(DecodeError::Truncated { at: 0, needed: 1 })?;
         Ok(Place { table: &self.table, slot })
@@ -145,7 +146,7 @@ impl Call {
         crate::Call { keys: &self.keys, args: &self.args, now: now.as_micros() }
     }
 
-    /// What a caller has asked for, whatever version of the function does it.
+    /// The caller's request, independent of the version of the function that runs it.
     pub(super) fn identity(&self) -> Bytes {
         let mut out = Vec::new();
         let mut to = Writer::new(&mut out);
@@ -171,7 +172,7 @@ impl Call {
 
     fn put(&self, to: &mut Writer<'_>) {
         let head = Head { function: self.function.clone(), table: self.table.clone() };
-        // Only a map with keys that are no text could fail, and there is none.
+        // Serialization cannot fail, because all map keys are strings.
         to.put_bytes(&serde_json::to_vec(&head).unwrap_or_default());
         to.put_many(&self.keys, |to, key| to.put_bytes(key));
         to.put_many(&self.args, |to, arg| to.put_bytes(arg));
@@ -197,7 +198,7 @@ impl Trial {
         out.into()
     }
 
-    /// The trial that a request is, if it is none of the other kind.
+    /// Decodes a trial. Returns `None` if the request is an ordinary read call.
     pub(super) fn decode(request: &Bytes) -> Result<Option<Self>, DecodeError> {
         let mut from = Reader::new(request.clone());
         if from.take_u8()? != TRIAL {
@@ -241,7 +242,7 @@ impl Write {
                 Self::Install { digest, module: from.take_bytes()? }
             }
             UNINSTALL => Self::Uninstall { digest: ModuleDigest::new(from.take_array()?) },
-            tag => return Err(from.unknown("command on functions", tag)),
+            tag => return Err(from.unknown("function command", tag)),
         };
         from.finish()?;
         Ok(write)
@@ -274,7 +275,7 @@ impl Reply {
             FAILED => Self::Failed(from.take_text()?),
             TABLE_DROPPED => Self::TableDropped,
             DONE => Self::Done,
-            tag => return Err(from.unknown("reply on functions", tag)),
+            tag => return Err(from.unknown("function reply", tag)),
         };
         from.finish()?;
         Ok(reply)
