@@ -1,4 +1,4 @@
-//! What the macros make entry points of. Not to be used otherwise.
+//! The implementation of the entry points that the macros define. Do not use it directly.
 
 #![cfg(target_arch = "wasm32")]
 
@@ -8,29 +8,29 @@ use std::sync::Once;
 use crate::host::wasm::fail;
 use crate::{wire, Call, Reduce};
 
-/// A place in memory: where it begins, and how long it is.
+/// A region of memory: its address and its length.
 type Place = (u32, u32);
 
 thread_local! {
-    /// What was returned last: the host reads it before it calls again.
+    /// The most recent return value. The host reads it before its next call.
     static RETURNED: RefCell<Vec<u8>> = RefCell::new(Vec::new());
 }
 
-/// Gives the host memory, which is the function's again when the host calls it with that.
+/// Allocates memory for the host. The function takes ownership of it when the host passes it back.
 #[no_mangle]
 extern "C" fn breccia_alloc(length: u32) -> *mut u8 {
     let place = vec![0_u8; length as usize].into_boxed_slice();
     Box::into_raw(place).cast()
 }
 
-/// Takes over what the host has put into memory that it was given.
+/// Takes ownership of memory that the host has allocated and filled.
 fn owned((at, length): Place) -> Vec<u8> {
     let place = std::ptr::slice_from_raw_parts_mut(at as *mut u8, length as usize);
-    // SAFETY: the host names what `breccia_alloc` gave it, with its length, and each once.
+    // SAFETY: the host passes each allocation from `breccia_alloc` once, with its exact length.
     unsafe { Box::from_raw(place) }.into_vec()
 }
 
-/// As [`owned`], of a pointer and a length in one value.
+/// Like [`owned`], for a pointer and a length packed into one value.
 pub(crate) fn taken(packed: u64) -> Vec<u8> {
     owned(((packed >> 32) as u32, packed as u32))
 }
@@ -43,7 +43,7 @@ fn returned(output: Vec<u8>) -> u64 {
     })
 }
 
-/// Lets the caller know what a panic says.
+/// Installs a hook that reports the message of a panic to the caller.
 fn tell_panics() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| std::panic::set_hook(Box::new(|panic| fail(&panic.to_string()))));
@@ -53,7 +53,7 @@ fn tell_panics() {
 pub fn call(function: fn(&Call) -> Result<Vec<u8>, String>, at: u32, length: u32) -> u64 {
     tell_panics();
     let call = Call::read(&owned((at, length)));
-    match function(&call.unwrap_or_else(|| fail("the call cannot be read"))) {
+    match function(&call.unwrap_or_else(|| fail("cannot decode the input of the call"))) {
         Ok(reply) => returned(reply),
         Err(message) => fail(&message),
     }
@@ -66,7 +66,7 @@ fn state<R: Reduce>(place: Place) -> R {
     }
 }
 
-/// Takes rows in.
+/// Adds rows to a state.
 pub fn step<R: Reduce>(place: Place, rows: Place, arg: Place) -> u64 {
     tell_panics();
     let (mut state, rows, arg) = (state::<R>(place), owned(rows), owned(arg));
@@ -77,7 +77,7 @@ pub fn step<R: Reduce>(place: Place, rows: Place, arg: Place) -> u64 {
     });
     match read {
         Some(()) => returned(state.write()),
-        None => fail("the rows cannot be read"),
+        None => fail("cannot decode the rows"),
     }
 }
 
@@ -89,7 +89,7 @@ pub fn combine<R: Reduce>(left: Place, right: Place) -> u64 {
     returned(both.write())
 }
 
-/// Shows a state.
+/// Returns the readable form of a state.
 pub fn present<R: Reduce>(place: Place) -> u64 {
     tell_panics();
     returned(state::<R>(place).present())

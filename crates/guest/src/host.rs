@@ -1,4 +1,4 @@
-//! What a function may ask of its host.
+//! The host functions that a function can call.
 
 use crate::Row;
 
@@ -7,17 +7,21 @@ use self::wasm as host;
 #[cfg(not(target_arch = "wasm32"))]
 use crate::testing as host;
 
-/// The value of the row with this key, which must lie in the slot of the call's keys.
+/// Returns the value of the row with this key, or `None` if the row does not exist. The key must be
+/// in the same slot as the call's keys.
 #[must_use]
 pub fn get(key: &[u8]) -> Option<Vec<u8>> {
     host::get(key)
 }
 
-/// Some rows whose keys start with `prefix` and come after `after`, in key order: at most
-/// `limit`, and fewer if they are long, but one if there is one. The prefix must hold the whole
-/// partition key, by the rule of the table.
+/// Returns rows whose keys start with `prefix` and are greater than `after`, in key order. Pass an
+/// empty `after` to start at the first row.
 ///
-/// All rows are visited by asking again with the last key:
+/// The result has at most `limit` rows, and fewer if the rows are large, but at least one if any
+/// row matches. The prefix must contain the whole partition key, as defined by the table's
+/// partition rule.
+///
+/// To visit all rows, call `scan` again with the last key:
 ///
 /// ```
 /// # use breccia_guest::{scan, testing};
@@ -36,37 +40,37 @@ pub fn scan(prefix: &[u8], after: &[u8], limit: u32) -> Vec<Row> {
     host::scan(prefix, after, limit)
 }
 
-/// Puts a row. Write functions only.
+/// Writes a row. Available only to write functions.
 pub fn put(key: &[u8], value: &[u8]) {
     host::put(key, value);
 }
 
-/// Removes a row. Write functions only.
+/// Deletes a row. Available only to write functions.
 pub fn delete(key: &[u8]) {
     host::delete(key);
 }
 
-/// Merges an operand, as people write it, into a row of a monoid table. Write functions only;
-/// the row cannot be read in the same call after that.
+/// Merges an operand, in its text form, into a row of a monoid table. Available only to write
+/// functions. The same call cannot read the row afterward.
 pub fn merge(key: &[u8], operand: &[u8]) {
     host::merge(key, operand);
 }
 
-/// The instant of the call, in microseconds since 1970. Of a write it is the same on every
-/// replica.
+/// Returns the timestamp of the call, in microseconds since 1970. In a write function, it is the
+/// same on every replica.
 #[must_use]
 pub fn now() -> i64 {
     host::now()
 }
 
-/// Says something in the node's log, at the level `debug`.
+/// Writes a line to the node's log, at level `debug`.
 pub fn log(line: &str) {
     host::log(line);
 }
 
 #[cfg(target_arch = "wasm32")]
 pub(crate) mod wasm {
-    //! The host as a module imports it.
+    //! The host functions that a WebAssembly module imports.
 
     use crate::{wire, Row};
 
@@ -90,8 +94,8 @@ pub(crate) mod wasm {
         }
     }
 
-    // SAFETY, of all calls below: the host reads the bytes that a pointer and a length name,
-    // which live for as long as the call, and writes nothing but what `breccia_alloc` gave it.
+    // SAFETY, for all calls below: the host reads only the bytes given by a pointer and a length,
+    // which outlive the call, and writes only to memory that it got from `breccia_alloc`.
 
     pub(crate) fn get(key: &[u8]) -> Option<Vec<u8>> {
         let found = unsafe { imports::get(key.as_ptr(), key.len()) };
@@ -106,7 +110,7 @@ pub(crate) mod wasm {
             rows.push(Row { key: key.to_vec(), value: value.to_vec() });
         });
         if read.is_none() {
-            fail("the rows of a scan cannot be read");
+            fail("cannot decode the rows of a scan");
         }
         rows
     }
@@ -131,7 +135,7 @@ pub(crate) mod wasm {
         unsafe { imports::log(line.as_ptr(), line.len()) }
     }
 
-    /// Ends the call.
+    /// Aborts the call with an error message.
     pub(crate) fn fail(message: &str) -> ! {
         unsafe { imports::fail(message.as_ptr(), message.len()) }
         core::arch::wasm32::unreachable()

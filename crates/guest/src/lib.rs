@@ -1,7 +1,8 @@
-//! Functions for Breccia, in Rust.
+//! A library for writing Breccia functions in Rust.
 //!
-//! A function is a WebAssembly module that runs beside the rows of a table. A crate of type
-//! `cdylib` holds one; a macro makes its entry point from an ordinary Rust function:
+//! A function is a WebAssembly module that runs on the nodes that store a table's rows. Each
+//! function is a crate of type `cdylib`, in which a macro turns an ordinary Rust function into the
+//! entry point:
 //!
 //! ```
 //! use breccia_guest::{get, put, write_function, Call};
@@ -19,24 +20,26 @@
 //!
 //! write_function!(visits);
 //!
-//! // Natively the rows are a small table of this thread, so that functions can be tested:
+//! // In a native build, the function uses a thread-local table, so it can be tested:
 //! use breccia_guest::testing;
 //! assert_eq!(visits(&testing::call(["alice"], [""; 0])), Ok(b"1".to_vec()));
 //! assert_eq!(visits(&testing::call(["alice"], [""; 0])), Ok(b"2".to_vec()));
 //! assert_eq!(testing::row("alice"), Some(b"2".to_vec()));
 //! ```
 //!
-//! It is built and deployed so:
+//! To build and deploy the function, run:
 //!
 //! ```text
 //! cargo build --release --target wasm32-unknown-unknown
 //! breccia fn deploy visits target/wasm32-unknown-unknown/release/visits.wasm
 //! ```
 //!
-//! An error that a function returns, and a panic, is what its caller is told; nothing that it
-//! wrote is kept then. Write functions run on every replica of a shard, so they must come to
-//! the same everywhere: they see the rows, their call and [`now`], and nothing else. In
-//! particular the order of a `HashMap` is not the same everywhere unless its hasher is.
+//! If a function returns an error or panics, the caller receives the message, and all writes of the
+//! call are discarded.
+//!
+//! A write function runs on every replica of a shard, so it must be deterministic: its result may
+//! depend only on the rows, the call and [`now`]. In particular, the iteration order of a `HashMap`
+//! can differ between replicas unless its hasher is deterministic.
 
 mod host;
 mod reduce;
@@ -51,7 +54,8 @@ pub use wire::{Call, Row};
 #[doc(hidden)]
 pub mod entry;
 
-/// Makes a read function of `fn(&Call) -> Result<Vec<u8>, String>`. One a crate.
+/// Defines the entry point of a read function, given a `fn(&Call) -> Result<Vec<u8>, String>`. A
+/// crate can define only one function.
 #[macro_export]
 macro_rules! read_function {
     ($function:path) => {
@@ -63,7 +67,8 @@ macro_rules! read_function {
     };
 }
 
-/// Makes a write function of `fn(&Call) -> Result<Vec<u8>, String>`. One a crate.
+/// Defines the entry point of a write function, given a `fn(&Call) -> Result<Vec<u8>, String>`. A
+/// crate can define only one function.
 #[macro_export]
 macro_rules! write_function {
     ($function:path) => {
@@ -75,7 +80,8 @@ macro_rules! write_function {
     };
 }
 
-/// Makes a reduce function of a type that implements [`Reduce`]. One a crate.
+/// Defines the entry points of a reduce function, given a type that implements [`Reduce`]. A crate
+/// can define only one function.
 #[macro_export]
 macro_rules! reduce_function {
     ($reduce:ty) => {

@@ -1,25 +1,27 @@
-//! What a reduce function is made of.
+//! The trait that a reduce function implements.
 
-/// Comes to one result over many rows: over the rows of each shard first, by [`Reduce::step`],
-/// and then over what the shards came to, by [`Reduce::combine`], in any order and grouping.
-/// The default is the state before the first row.
+/// The state of a reduce function, which reduces many rows to one result.
+///
+/// [`Reduce::step`] first adds the rows of each shard to a state. [`Reduce::combine`] then combines
+/// the states of the shards, in any order and grouping. The default value is the state before the
+/// first row.
 pub trait Reduce: Default {
-    /// Reads what [`Reduce::write`] wrote; it is never empty.
+    /// Decodes a state that [`Reduce::write`] encoded. `state` is never empty.
     fn read(state: &[u8]) -> Self;
 
-    /// Writes the state: not to nothing, because an empty state is the one before the first
-    /// row.
+    /// Encodes the state. The result must not be empty, because empty bytes stand for the state
+    /// before the first row.
     fn write(&self) -> Vec<u8>;
 
-    /// Takes a row in. The argument is what the reduction was asked with.
+    /// Adds a row to the state. `arg` is the argument that the caller passed to the reduction.
     ///
     /// # Errors
-    /// What the caller is to be told; there is no result then.
+    /// An error aborts the reduction, and the caller receives its message instead of a result.
     fn step(&mut self, key: &[u8], value: &[u8], arg: &[u8]) -> Result<(), String>;
 
-    /// Takes the rows of another state in.
+    /// Merges another state into this one.
     fn combine(&mut self, other: Self);
 
-    /// What people see of it, as JSON text if there is nothing better.
+    /// Returns the readable form of the state, preferably as JSON text.
     fn present(&self) -> Vec<u8>;
 }

@@ -1,6 +1,6 @@
-//! A small table of this thread, in place of a shard, for tests on the author's own machine.
+//! A thread-local in-memory table that replaces the shard in native tests.
 //!
-//! Limits, and which rows a call may touch, are not looked at here.
+//! This module does not enforce limits, or the rules on which rows a call may access.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ fn with<T>(look: impl FnOnce(&mut Table) -> T) -> T {
     TABLE.with(|table| look(&mut table.borrow_mut()))
 }
 
-/// A call with these keys and arguments.
+/// Creates a call with these keys and arguments.
 #[must_use]
 pub fn call<K: AsRef<[u8]>, A: AsRef<[u8]>>(
     keys: impl IntoIterator<Item = K>,
@@ -33,44 +33,46 @@ pub fn call<K: AsRef<[u8]>, A: AsRef<[u8]>>(
     Call { keys, args: args.into_iter().map(|arg| arg.as_ref().to_vec()).collect() }
 }
 
-/// The value of a row.
+/// Returns the value of a row in the test table, or `None` if the row does not exist.
 #[must_use]
 pub fn row(key: impl AsRef<[u8]>) -> Option<Vec<u8>> {
     get(key.as_ref())
 }
 
-/// Puts a row.
+/// Writes a row to the test table.
 pub fn set_row(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
     put(key.as_ref(), value.as_ref());
 }
 
-/// Sets the instant of calls, in microseconds since 1970.
+/// Sets the timestamp that [`now`](crate::now) returns, in microseconds since 1970.
 pub fn set_now(micros: i64) {
     with(|table| table.now = micros);
 }
 
-/// The keys and operands that were merged, in order.
+/// Returns the keys and operands that were passed to [`merge`](crate::merge), in order.
 #[must_use]
 pub fn merged() -> Vec<(Vec<u8>, Vec<u8>)> {
     with(|table| table.merged.clone())
 }
 
-/// What was logged, in order.
+/// Returns the lines that were passed to [`log`](crate::log), in order.
 #[must_use]
 pub fn logged() -> Vec<String> {
     with(|table| table.lines.clone())
 }
 
-/// Empties the table, and forgets everything else.
+/// Empties the test table, clears the recorded merges and log lines, and resets the timestamp.
 pub fn reset() {
     with(|table| *table = Table::default());
 }
 
-/// What people see of some rows, reduced in two parts as if they lay in two shards: every other
-/// row in each, so that an order in which a function must not trust shows.
+/// Runs a reduce function over some rows, and returns the readable form of the result.
+///
+/// The rows alternate between two states, as if they were in two shards. This helps to expose a
+/// function that depends on the order of its rows.
 ///
 /// # Errors
-/// What the function says.
+/// The first error that [`Reduce::step`] returns.
 pub fn reduce<R: Reduce, K: AsRef<[u8]>, V: AsRef<[u8]>>(
     rows: impl IntoIterator<Item = (K, V)>,
     arg: impl AsRef<[u8]>,
@@ -81,7 +83,7 @@ pub fn reduce<R: Reduce, K: AsRef<[u8]>, V: AsRef<[u8]>>(
             part.step(key.as_ref(), value.as_ref(), arg.as_ref())?;
         }
     }
-    // Between the shards there is nothing but what was written.
+    // Only the encoded state is sent between shards.
     let [mut whole, other] = parts.map(|part| R::read(&part.write()));
     whole.combine(other);
     Ok(whole.present())

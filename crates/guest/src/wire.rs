@@ -1,41 +1,41 @@
-//! How calls and rows lie in memory: counts and lengths are 32 bits, little endian.
+//! The memory layout of calls and rows. Counts and lengths are 32-bit little-endian integers.
 
-/// What a function is called with.
+/// The keys and arguments of a call to a read or write function.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Call {
     pub(crate) keys: Vec<Vec<u8>>,
     pub(crate) args: Vec<Vec<u8>>,
 }
 
-/// A row that a reduce function is shown, or that a scan found.
+/// A row that [`scan`](crate::scan) returns.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Row {
-    /// Its key.
+    /// The key of the row.
     pub key: Vec<u8>,
-    /// Its value; of a monoid table what people see of its state, as JSON.
+    /// The value of the row. In a monoid table, this is the readable form of the state, as JSON.
     pub value: Vec<u8>,
 }
 
 impl Call {
-    /// The first key; there is always one.
+    /// Returns the first key. Every call has at least one.
     #[must_use]
     pub fn key(&self) -> &[u8] {
         self.keys.first().map_or(&[], Vec::as_slice)
     }
 
-    /// All keys, which lie in one slot.
+    /// Returns all keys of the call, which are in the same slot.
     #[must_use]
     pub fn keys(&self) -> &[Vec<u8>] {
         &self.keys
     }
 
-    /// The argument at a position; empty beyond the last.
+    /// Returns the argument at index `at`, or an empty slice if there is no such argument.
     #[must_use]
     pub fn arg(&self, at: usize) -> &[u8] {
         self.args.get(at).map_or(&[], Vec::as_slice)
     }
 
-    /// All arguments.
+    /// Returns all arguments of the call.
     #[must_use]
     pub fn args(&self) -> &[Vec<u8>] {
         &self.args
@@ -49,7 +49,7 @@ impl Call {
     }
 }
 
-/// Shows each of some rows.
+/// Decodes rows and passes each one to `show`. Returns `None` if the input is malformed.
 #[cfg(any(test, target_arch = "wasm32"))]
 pub(crate) fn rows(input: &[u8], mut show: impl FnMut(&[u8], &[u8])) -> Option<()> {
     let mut from = Reader(input);
