@@ -1,12 +1,12 @@
 //! Drives a workload over many connections and measures each operation.
 //!
-//! Without a rate the load is closed: a connection sends its next batch when the last one is
-//! answered, and latency counts from sending. With a rate the load is open: every
-//! operation has an intended start, whatever became of those before it. An operation whose
-//! connection was still busy at that time is measured from the intended start, so a stall
-//! of the server counts against every operation that it delayed ("coordinated omission",
-//! Gil Tene). One whose connection was idle is measured from when it was really sent, so
-//! that the coarse timer of this process is not taken for the server's latency.
+//! Without a rate, the load is a closed loop: a connection sends its next batch when the previous
+//! one has completed, and latency is measured from the time of sending. With a rate, the load is an
+//! open loop: every operation has an intended start time, regardless of earlier operations. If its
+//! connection was still busy at that time, the operation is measured from the intended start, so a
+//! stall of the server counts against every operation that it delayed ("coordinated omission", Gil
+//! Tene). If the connection was idle, the operation is measured from when it was actually sent, so
+//! that this process's coarse timer is not mistaken for server latency.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -258,7 +258,7 @@ pub(crate) async fn load_records(
                 connection.execute(&batch, &mut done).await?;
                 for done in &done {
                     if let Outcome::Failed(reason) = &done.outcome {
-                        bail!("the target refused a record while loading: {reason}");
+                        bail!("the target rejected a record while loading: {reason}");
                     }
                 }
                 progress(u64::try_from(batch.len()).unwrap_or(0));

@@ -1,6 +1,6 @@
 //! A connection to etcd, for comparison: puts and linearizable gets of its v3 API.
 //!
-//! Only what is measured is spelled out here: two methods and the fields that they need.
+//! Only the two methods that are measured, and the fields that they need, are defined here.
 
 use anyhow::{Result, bail};
 use bytes::Bytes;
@@ -77,6 +77,6 @@ impl Calls for EtcdConnection {
     }
 
     async fn scan(&self, _: &Operation) -> Result<Outcome> {
-        bail!("scans are not compared with etcd")
+        bail!("scans are not supported for etcd targets")
     }
 }

@@ -1,4 +1,4 @@
-//! A node inside this process: what the node does without any front end.
+//! A node inside this process, which measures the node without any front end.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ impl InProcess {
     pub(crate) async fn open(data: Option<PathBuf>, fsync: FsyncPolicy) -> Result<Self> {
         let scratch = match data {
             Some(_) => None,
-            None => Some(TempDir::new().context("cannot make a directory for the data")?),
+            None => Some(TempDir::new().context("cannot create a temporary data directory")?),
         };
         let path = data.or_else(|| scratch.as_ref().map(|dir| dir.path().to_owned()));
         let path = path.context("no data directory")?;

@@ -1,10 +1,10 @@
-//! Which record an operation touches: uniform, zipfian or latest.
+//! Chooses the record that an operation accesses: uniform, zipfian or latest.
 //!
 //! The zipfian generator is the one of Gray, Sundaresan, Englert, Baclawski and Weinberger,
 //! "Quickly Generating Billion-Record Synthetic Databases" (SIGMOD 1994), section 3.2, with
 //! the skew of YCSB (Cooper et al., "Benchmarking Cloud Serving Systems with YCSB", SoCC
 //! 2010). Ranks are scattered over the records by a hash, so that popular records are not
-//! neighbours.
+//! neighbors.
 
 use rand::{Rng, RngExt};
 

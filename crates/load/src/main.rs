@@ -1,7 +1,8 @@
-//! What `breccia bench` starts: the YCSB core workloads over the Redis protocol, gRPC and in process.
+//! The program that `breccia bench` starts. It runs the YCSB core workloads over the Redis
+//! protocol, over gRPC or in process.
 //!
-//! The same tool drives a real Redis, so that both are measured alike: name two targets, and
-//! their rounds alternate on the same machine in the same minutes.
+//! The same tool can drive a real Redis, so both are measured in the same way. With two targets,
+//! their rounds alternate on the same machine.
 
 // The command line's own: `breccia bench` has the same arguments, exit codes and tables.
 #[path = "../../breccia/src/commands/bench/args.rs"]
@@ -121,7 +122,7 @@ struct Bench {
     report: TargetReport,
 }
 
-/// The load generator of Breccia: what `breccia bench` starts
+/// Breccia's load generator, which `breccia bench` starts
 #[derive(Debug, Parser)]
 #[command(version)]
 struct Program {

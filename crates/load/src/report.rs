@@ -1,4 +1,4 @@
-//! What a benchmark found, as tables for people and as one JSON document for programs.
+//! The results of a benchmark, as tables or as one JSON document.
 
 use std::io::Write;
 
@@ -85,7 +85,7 @@ impl Report {
             let each: Vec<String> = rounds.iter().map(|ratio| format!("{ratio:.2}")).collect();
             writeln!(
                 out,
-                "\n{} does {median:.2} times the operations of {} (median of {} rounds: {})",
+                "\n{} has {median:.2} times the throughput of {} (median of {} rounds: {})",
                 first.target,
                 second.target,
                 rounds.len(),
@@ -173,12 +173,12 @@ fn write_measured(out: &mut dyn Write, measured: &Measured) -> Result<()> {
     }
     if measured.failed > 0 {
         let reason = measured.first_failure.as_deref().unwrap_or("");
-        writeln!(out, "{} operations were refused, the first one: {reason}", measured.failed)?;
+        writeln!(out, "{} operations failed; the first error was: {reason}", measured.failed)?;
     }
     if measured.unsent > 0 {
         writeln!(
             out,
-            "the target could not keep the rate: {} operations were never sent, and the \
+            "the target could not sustain the rate: {} operations were never sent, and the \
              latencies above grow with the length of the run",
             measured.unsent
         )?;

@@ -68,7 +68,9 @@ impl RespConnection {
                     self.server.add::<&[u8]>(&[b"GET", &operation.key]);
                 }
                 OperationKind::Update | OperationKind::Insert => self.write(operation),
-                OperationKind::Scan => bail!("the Redis protocol has no scan in key order"),
+                OperationKind::Scan => {
+                    bail!("the Redis protocol does not support scans in key order")
+                }
             }
         }
         Ok(self.server.send().await?)
@@ -106,7 +108,7 @@ impl RespConnection {
             return Ok(outcome);
         }
         let waited = match self.server.reply().await? {
-            Reply::Number(0) => Outcome::Failed("on no replica".into()),
+            Reply::Number(0) => Outcome::Failed("no replica acknowledged the write".into()),
             reply => outcome_of(reply),
         };
         Ok(outcome.and(waited))
@@ -119,7 +121,7 @@ impl RespConnection {
     pub(crate) async fn slots(&mut self) -> Result<Vec<(u16, String)>> {
         let replies = self.server.ask(&["CLUSTER", "SLOTS"]).await?;
         if !matches!(replies.first(), Some(Reply::Array(_))) {
-            bail!("CLUSTER SLOTS answered {replies:?}");
+            bail!("unexpected reply to CLUSTER SLOTS: {replies:?}");
         }
         // A range is an array of its first and last slot, and of nodes, which are arrays themselves.
         // The first node leads.

@@ -48,12 +48,13 @@ impl RespClusterConnection {
     ) -> Result<()> {
         if let [operation] = batch {
             let node = self.leader(operation)?;
-            let node = self.nodes.get_mut(node).context("a slot without a node")?;
+            let node = self.nodes.get_mut(node).context("no node leads the key's slot")?;
             return node.execute(batch, done).await;
         }
         let mut shares = vec![Vec::new(); self.nodes.len()];
         for (place, operation) in batch.iter().enumerate() {
-            let share = shares.get_mut(self.leader(operation)?).context("a slot without a node")?;
+            let share =
+                shares.get_mut(self.leader(operation)?).context("no node leads the key's slot")?;
             share.push((place, operation.clone()));
         }
         let executing = self.nodes.iter_mut().zip(shares).map(async |(node, share)| {
@@ -72,13 +73,13 @@ impl RespClusterConnection {
     fn leader(&self, operation: &Operation) -> Result<usize> {
         let slot = slot_of(Partition::HashTag, &operation.key).get();
         let led = self.led.range(..=slot).next_back();
-        led.map(|(_, node)| *node).context("a slot without a node")
+        led.map(|(_, node)| *node).context("no node leads the key's slot")
     }
 
     /// What the servers say of themselves, for the report.
     pub(crate) async fn describe(&mut self) -> Result<String> {
         let nodes = self.nodes.len();
-        let first = self.nodes.first_mut().context("no node leads a slot")?;
+        let first = self.nodes.first_mut().context("no node leads any slot")?;
         Ok(format!("{nodes} nodes, {}", first.describe().await?))
     }
 }

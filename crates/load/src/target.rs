@@ -1,4 +1,4 @@
-//! What is measured: a server of the Redis protocol, a node over gRPC, or a node inside
+//! The target of a benchmark: a Redis protocol server, a node over gRPC, etcd, or a node inside
 //! this process.
 
 use std::time::Instant;
@@ -104,8 +104,7 @@ impl Connection {
         number: usize,
         node: Option<&InProcess>,
     ) -> Result<Self> {
-        let unreachable =
-            || Failure::new(Exit::Unreachable, format!("no server answers at {target}"));
+        let unreachable = || Failure::new(Exit::Unreachable, format!("cannot connect to {target}"));
         match target {
             Target::Resp(addresses) => {
                 let connection = RespConnection::connect(addresses.of(number)).await;
