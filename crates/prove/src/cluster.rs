@@ -1,4 +1,4 @@
-//! The test bed's cluster, with the clients that ask it.
+//! The test cluster, together with the targets that its clients use.
 
 use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! What clients asked, and what they were told.
+//! The history of the clients' requests and the responses to them.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,8 +1,9 @@
-//! Proves a cluster of real processes under faults.
+//! Tests a cluster of real processes under injected faults.
 //!
-//! Clients of all protocols work on the same keys while faults happen to the nodes. What they
-//! asked and were told is a [`history`]; the [`checker`] looks for an order of a key's
-//! operations that explains all the answers. If there is none, the cluster broke its promise.
+//! Clients of all protocols work on the same keys while faults are injected into the nodes. Their
+//! requests and responses form a [`history`]. The [`checker`] searches for an order of each key's
+//! operations that explains all responses. If there is none, the cluster has violated its
+//! guarantees.
 
 pub mod history;
 

@@ -1,4 +1,4 @@
-//! `breccia-prove`: proves a cluster of real processes under faults.
+//! `breccia-prove`, which tests a cluster of real processes under injected faults.
 
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -17,63 +17,65 @@ use tokio::signal::unix::{SignalKind, signal};
 /// Set once the process has namespaces of its own.
 const INSIDE: &str = "BRECCIA_PROVE_INSIDE";
 
-/// Runs nodes, has clients of all protocols work on the same keys while faults happen, and
-/// judges whether what the clients were told is linearizable and nothing acknowledged is lost.
+/// Runs a cluster and injects faults while clients of all protocols work on the same keys, then
+/// checks that their history is linearizable and that no acknowledged write was lost.
 ///
-/// Ends with 0 if all promises were kept, and with 1 if not; then the counterexample is in the
-/// report, and the nodes' logs and data are kept. Cutting links and filling disks needs user
+/// Exits with 0 if all guarantees held. Otherwise it exits with 1, includes the counterexample in
+/// the report, and keeps the nodes' logs and data. Faults that cut links or fill disks require user
 /// namespaces.
 #[derive(Debug, Parser)]
 #[command(name = "breccia-prove")]
 struct Arguments {
-    /// The breccia binary
+    /// Path of the breccia binary
     #[arg(long, env = "BRECCIA_BINARY")]
     binary: PathBuf,
-    /// The binary is the example `register`: ask its service, and not the node's own tables
+    /// Call the service of the `register` example instead of the built-in tables; --binary must be
+    /// that example
     #[arg(long)]
     service: bool,
-    /// Have nodes speak TLS among themselves, and replace their CA all the time
+    /// Use TLS between nodes, and rotate their CA continuously
     #[arg(long)]
     tls: bool,
-    /// Nodes
+    /// Number of nodes
     #[arg(long, default_value_t = 1)]
     nodes: usize,
-    /// Shards
+    /// Number of shards
     #[arg(long, default_value_t = 4)]
     shards: u32,
-    /// How long faults happen
+    /// How long to inject faults, in seconds
     #[arg(long, default_value_t = 60)]
     seconds: u64,
-    /// Decides what clients ask and which faults happen; drawn if absent
+    /// Seed for the requests and the faults [default: random]
     #[arg(long)]
     seed: Option<u64>,
     /// Faults, separated by commas: kill, kill-all, terminate, pause, slow, partition, one-way,
-    /// link, disk, disks, wipe, clock, big, hog, or none [default: all that so many nodes must survive]
+    /// link, disk, disks, wipe, clock, big, hog, or none [default: all that a cluster of this size
+    /// must survive]
     #[arg(long)]
     faults: Option<String>,
-    /// Take faults too that the nodes cannot survive, to see that it is noticed
+    /// Also allow faults that the cluster cannot survive, to verify that violations are detected
     #[arg(long)]
     beyond_promises: bool,
-    /// Operations a second
+    /// Operations per second
     #[arg(long, default_value_t = 400)]
     rate: u32,
-    /// Clients of each protocol
+    /// Number of clients per protocol
     #[arg(long, default_value_t = 4)]
     clients: u32,
-    /// The longest that a shard may go without a write around a fault that spares a majority; not
-    /// judged if absent
+    /// Longest time that a shard may accept no writes during a fault that leaves a majority running
+    /// [default: not checked]
     #[arg(long)]
     gap_max_ms: Option<u64>,
-    /// See at the end that nodes give back the room of rows that are deleted
+    /// Check at the end that nodes reclaim the disk space of deleted rows
     #[arg(long)]
     room: bool,
-    /// How long nodes may take to get ready and whole again
+    /// How long nodes may take to become ready and to recover all replicas
     #[arg(long, default_value_t = 120)]
     patience_seconds: u64,
-    /// Write the report to this file too
+    /// Also write the report to this file
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
-    /// One more argument for `breccia serve`; may be repeated
+    /// Additional argument for `breccia serve`; may be repeated
     #[arg(long = "serve", value_name = "ARGUMENT", allow_hyphen_values = true)]
     serve: Vec<String>,
 }
@@ -90,7 +92,7 @@ impl Arguments {
         };
         let fatal = faults.iter().find(|fault| !fault.is_survivable(self.nodes));
         if let Some(fault) = fatal.filter(|_| !self.beyond_promises) {
-            bail!("{fault} needs three nodes or more, or --beyond-promises");
+            bail!("{fault} requires at least three nodes, or --beyond-promises");
         }
         Ok(faults)
     }
@@ -98,7 +100,8 @@ impl Arguments {
     fn config(&self) -> Result<RunConfig> {
         let faults = self.faults()?;
         let binary = self.binary.canonicalize();
-        let binary = binary.with_context(|| format!("no binary {}", self.binary.display()))?;
+        let binary =
+            binary.with_context(|| format!("cannot find the binary {}", self.binary.display()))?;
         let mut workload = WorkloadConfig::new(self.seed.unwrap_or_else(rand::random));
         workload.rate = self.rate;
         workload.clients_per_protocol = self.clients;

@@ -1,4 +1,4 @@
-//! What a key should do: the sequential object that histories are compared with.
+//! The sequential model of a key, against which histories are checked.
 
 use crate::history::{Answer, Call, Value};
 

@@ -1,4 +1,4 @@
-//! A run for people, in Markdown.
+//! The report of a run, in Markdown.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,8 +10,8 @@ use crate::run::{Report, RunConfig};
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let RunConfig { cluster, workload, faults, .. } = &self.config;
-        let verdict = if self.findings.is_good() { "all promises kept" } else { "BROKEN" };
-        writeln!(f, "# Proof of a cluster of {} nodes: {verdict}\n", cluster.nodes)?;
+        let verdict = if self.findings.is_good() { "all guarantees held" } else { "FAILED" };
+        writeln!(f, "# Fault test of a cluster of {} nodes: {verdict}\n", cluster.nodes)?;
         let faults: Vec<&str> = faults.iter().map(|fault| fault.name()).collect();
         writeln!(
             f,
@@ -20,11 +20,11 @@ impl fmt::Display for Report {
             cluster.shards,
             self.took.as_secs_f64()
         )?;
-        writeln!(f, "- faults asked for: {}", faults.join(", "))?;
+        writeln!(f, "- faults requested: {}", faults.join(", "))?;
         let (keys, operations) = (self.findings.keys, self.findings.operations);
-        writeln!(f, "- {operations} operations on {keys} keys were judged")?;
+        writeln!(f, "- {operations} operations on {keys} keys were checked")?;
         if let Some(rotations) = self.findings.rotations {
-            writeln!(f, "- nodes spoke TLS, and their CA was replaced {rotations} times")?;
+            writeln!(f, "- nodes used TLS, and their CA was rotated {rotations} times")?;
         }
         if let Some(kept) = &self.kept {
             writeln!(f, "- logs and data are kept in {}", kept.display())?;
@@ -37,7 +37,7 @@ impl fmt::Display for Report {
 
 impl Report {
     fn outcomes(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "\n| protocol | answered | refused | unknown |\n|---|---|---|---|")?;
+        writeln!(f, "\n| protocol | completed | rejected | unknown |\n|---|---|---|---|")?;
         for (protocol, counts) in &self.counts {
             let (answered, refused, unknown) = (counts.answered, counts.refused, counts.unknown);
             writeln!(f, "| {protocol} | {answered} | {refused} | {unknown} |")?;
@@ -54,7 +54,7 @@ impl Report {
         }
         writeln!(
             f,
-            "\n| fault | times | longest that a shard was not written, s |\n|---|---|---|"
+            "\n| fault | count | longest time without a write to a shard (s) |\n|---|---|---|"
         )?;
         for (fault, (times, longest)) in by_fault {
             writeln!(f, "| {fault} | {times} | {:.2} |", longest.as_secs_f64())?;
@@ -64,10 +64,10 @@ impl Report {
 
     fn found(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for trouble in &self.findings.troubles {
-            writeln!(f, "\nTrouble: {trouble}")?;
+            writeln!(f, "\nProblem: {trouble}")?;
         }
         for key in &self.findings.undecided {
-            writeln!(f, "\nUndecided: the history of {key} has too many orders to look at")?;
+            writeln!(f, "\nUndecided: the history of {key} has too many orders to search")?;
         }
         for violation in &self.findings.violations {
             writeln!(

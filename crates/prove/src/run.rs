@@ -1,4 +1,4 @@
-//! A whole run: nodes, clients, faults, and the judgement.
+//! A complete run: starts nodes and clients, injects faults, and checks the histories.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -107,7 +107,7 @@ pub async fn run(config: RunConfig, mut say: impl FnMut(&str)) -> Result<Report>
     let mut cluster = Cluster::start(config.cluster.clone(), config.patience.ready).await?;
     let starting = cluster.until_whole(config.patience.whole).await;
     say(&format!(
-        "{} nodes run in {} after {:.1} s",
+        "started {} nodes in {} after {:.1} s",
         cluster.len(),
         cluster.folder().display(),
         start.elapsed().as_secs_f64()
@@ -150,7 +150,7 @@ struct Running<'a> {
 
 impl Running<'_> {
     fn trouble(&mut self, trouble: String) {
-        (self.say)(&format!("TROUBLE: {trouble}"));
+        (self.say)(&format!("PROBLEM: {trouble}"));
         self.findings.troubles.push(trouble);
     }
 
@@ -175,7 +175,7 @@ impl Running<'_> {
             Ok(happened) => {
                 let Happened { fault, node, gap } = &happened;
                 (self.say)(&format!(
-                    "{:>7.1} s  {fault:<9} of node {node}, {:.1} s; longest without a write \
+                    "{:>7.1} s  {fault:<9} on node {node}, {:.1} s; longest time without a write \
                      {:.2} s (shard {}); {} operations",
                     self.workload.clock().now().since_start().as_secs_f64(),
                     step.hold.as_secs_f64(),
@@ -186,7 +186,7 @@ impl Running<'_> {
                 let gap_max = self.config.gap_max.filter(|_| fault.spares_a_majority());
                 if gap_max.is_some_and(|max| gap.length > max) {
                     let length = gap.length;
-                    self.trouble(format!("{fault} of node {node}: {length:?} without a write"));
+                    self.trouble(format!("{fault} on node {node}: {length:?} without a write"));
                 }
                 self.happened.push(happened);
             }
@@ -209,10 +209,10 @@ impl Running<'_> {
     /// Whether all nodes run and say nothing odd.
     fn look_after(&mut self, cluster: &mut Cluster) {
         for (node, how) in cluster.ended_by_themselves() {
-            self.trouble(format!("node {node} ended by itself: {how}"));
+            self.trouble(format!("node {node} exited unexpectedly: {how}"));
         }
         for unexpected in self.workload.take_unexpected() {
-            self.trouble(format!("an answer that no node may give: {unexpected}"));
+            self.trouble(format!("unexpected response: {unexpected}"));
         }
     }
 
@@ -221,12 +221,12 @@ impl Running<'_> {
         for idle in self.workload.stop().await {
             self.trouble(idle);
         }
-        (self.say)("reading every key from every node by every protocol");
+        (self.say)("reading every key from every node over every protocol");
         for failure in self.workload.look_at_all(LAST_LOOK_WITHIN).await {
             self.trouble(failure);
         }
         let keys = self.workload.histories().keys();
-        (self.say)(&format!("judging {} keys", keys.len()));
+        (self.say)(&format!("checking {} keys", keys.len()));
         self.findings.violations.clear();
         self.findings.undecided.clear();
         for key in keys {
@@ -240,7 +240,7 @@ impl Running<'_> {
             Err(error) => self.trouble(format!("{error:#}")),
         }
         if self.config.checks_room && self.findings.is_good() {
-            (self.say)("deleting many rows, and waiting for their room on the disk");
+            (self.say)("deleting many rows and waiting for their disk space to be reclaimed");
             if let Err(error) = check_room(cluster).await {
                 self.trouble(format!("{error:#}"));
             }

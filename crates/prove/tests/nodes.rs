@@ -40,7 +40,7 @@ fn assert_good(output: &Output) {
     let said = String::from_utf8_lossy(&output.stdout);
     let complained = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{said}\n{complained}");
-    assert!(said.contains("all promises kept"), "{said}");
+    assert!(said.contains("all guarantees held"), "{said}");
 }
 
 #[test]

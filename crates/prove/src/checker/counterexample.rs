@@ -1,4 +1,4 @@
-//! A history that nothing explains, for people.
+//! A readable rendering of a history that is not linearizable.
 
 use std::fmt;
 
@@ -53,17 +53,17 @@ impl fmt::Display for Counterexample {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "No order of these operations explains the answer marked ==> (it came at {} s).\n\
-             `order` is a longest order that explains the answers in it; `-` is not in it.\n\
-             Unknown outcomes may have taken effect at any time after their question, or never. \
-             Refused operations and reads without an answer are left out.\n",
+            "No order of these operations explains the response marked ==> (received at {} s).\n\
+             `order` is the position in a longest valid order; `-` means not in that order.\n\
+             An operation with an unknown outcome may have taken effect at any time after it was \
+             sent, or never. Rejected operations and reads without a response are omitted.\n",
             self.until
         )?;
         let hidden = self.lines.len().saturating_sub(SHOWN_MAX);
         if hidden > 0 {
             writeln!(f, "({hidden} earlier operations are not shown)")?;
         }
-        writeln!(f, "    order        asked     answered  client protocol node  what")?;
+        writeln!(f, "    order         sent    completed  client protocol node  operation")?;
         for line in self.lines.iter().skip(hidden) {
             let Line { operation, place, is_impossible } = line;
             let mark = if *is_impossible { "==>" } else { "" };
@@ -119,7 +119,7 @@ impl fmt::Display for Told<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let answer = match self.0 {
             Outcome::Answered(answer) => answer,
-            Outcome::Refused(why) => return write!(f, "-> refused: {why}"),
+            Outcome::Refused(why) => return write!(f, "-> rejected: {why}"),
             Outcome::Unknown(why) => return write!(f, "-> unknown: {why}"),
             Outcome::Unexpected(what) => return write!(f, "-> unexpected: {what}"),
         };
@@ -134,7 +134,7 @@ impl fmt::Display for Told<'_> {
             Answer::Number(number) => write!(f, "-> {number}"),
             Answer::Length(bytes) => write!(f, "-> {bytes} bytes"),
             Answer::Existed(true) => f.write_str("-> removed"),
-            Answer::Existed(false) => f.write_str("-> there was none"),
+            Answer::Existed(false) => f.write_str("-> not found"),
         }
     }
 }

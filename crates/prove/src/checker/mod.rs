@@ -1,5 +1,5 @@
-//! Whether a key's history is linearizable: whether there is one order of its operations, each
-//! somewhere between its question and its answer, that explains all the answers.
+//! Checks whether a key's history is linearizable: whether some order of its operations, each
+//! placed between its request and its response, explains all responses.
 
 mod counterexample;
 mod search;

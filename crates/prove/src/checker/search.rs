@@ -1,14 +1,14 @@
-//! The search for an order, after Wing and Gong, with Lowe's memory of what was tried.
+//! Searches for a linearization, using Wing and Gong's algorithm with Lowe's memoization.
 //!
-//! A configuration is which operations have taken effect, and the state that left. Whether the
-//! rest can be explained depends on nothing else, so each is looked at once. What keeps the
-//! number of configurations small:
+//! A configuration is a set of operations that have taken effect, together with the resulting
+//! state. Whether the remaining operations can be explained depends on nothing else, so each
+//! configuration is visited once. Two rules keep the number of configurations small:
 //!
-//! - Operations of unknown outcome need not take effect at all. So a configuration in which
-//!   fewer of them have is at least as good as one in which more have, all else being equal, and
-//!   makes the other superfluous. Configurations with few of them are looked at first.
-//! - An operation that is right now and whose answer says that it changes nothing, such as a
-//!   read, can as well come now: no other order need be tried.
+//! - An operation with an unknown outcome does not have to take effect. All else being equal, a
+//!   configuration that has applied fewer such operations makes one that has applied more
+//!   redundant. Configurations with the fewest are visited first.
+//! - If an operation is valid in the current state and its response shows that it changes nothing,
+//!   as with a read, it is applied immediately and no other order is tried.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};

@@ -1,4 +1,4 @@
-//! What the nodes' own errors mean for a write.
+//! Classifies the errors of nodes by whether a write may have taken effect.
 
 use breccia_api::CODE_METADATA;
 use tonic::Status;

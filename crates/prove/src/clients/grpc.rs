@@ -1,4 +1,4 @@
-//! gRPC.
+//! The gRPC client.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ impl Targets {
     pub(super) async fn channel(&self, node: usize) -> Result<Channel, Outcome> {
         let Some(address) = self.nodes.get(node) else { return Err(no_such_node(node)) };
         let endpoint = Endpoint::from_shared(format!("http://{}", address.http))
-            .map_err(|error| Outcome::Refused(format!("no address: {error}")))?
+            .map_err(|error| Outcome::Refused(format!("invalid address: {error}")))?
             .tcp_nodelay(true);
         connect(self.deadline, endpoint.connect()).await
     }
@@ -142,7 +142,7 @@ impl Driver for GrpcDriver {
             Ok(Err(status)) => status,
             Err(_) => {
                 self.connected = None;
-                return Outcome::Unknown("no reply in time".to_owned());
+                return Outcome::Unknown("timed out waiting for a response".to_owned());
             }
         };
         outcome_of_status(&status).unwrap_or_else(|broken| {

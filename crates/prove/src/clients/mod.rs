@@ -1,9 +1,9 @@
-//! Clients of the three protocols, which say exactly what they know.
+//! Clients for the three protocols, which report exactly what they know about each outcome.
 //!
-//! The judgement stands and falls with the classes of errors. An operation is *refused* only if
-//! it has certainly not been done and never will be: nothing was sent, or the node said so.
-//! Whatever else goes wrong is *unknown*. To call an unknown outcome refused would accuse the
-//! cluster of nothing; to call a refusal unknown would excuse it.
+//! The check depends on classifying errors correctly. An operation is `Refused` only if it has
+//! certainly not taken effect and never will: either nothing was sent, or the node said so. Every
+//! other failure is `Unknown`. Treating an unknown outcome as a rejection would report false
+//! violations, and treating a rejection as unknown would hide real ones.
 
 mod code;
 mod grpc;
@@ -86,7 +86,7 @@ async fn connect<T, E: std::fmt::Display>(
     match timeout(deadline, connecting).await {
         Ok(Ok(connection)) => Ok(connection),
         Ok(Err(error)) => Err(Outcome::Refused(format!("cannot connect: {error}"))),
-        Err(_) => Err(Outcome::Refused("cannot connect in time".to_owned())),
+        Err(_) => Err(Outcome::Refused("cannot connect: timed out".to_owned())),
     }
 }
 
@@ -95,5 +95,5 @@ fn no_such_node(node: usize) -> Outcome {
 }
 
 fn not_in_protocol(call: &Call) -> Outcome {
-    Outcome::Refused(format!("the protocol has no {call:?}"))
+    Outcome::Refused(format!("the protocol does not support {call:?}"))
 }

@@ -1,4 +1,4 @@
-//! The Redis protocol.
+//! The Redis protocol client.
 
 use std::io;
 
@@ -65,7 +65,7 @@ impl Driver for RespDriver {
             Err(_) => {
                 // A late reply must not be taken for that of the next question.
                 self.connected = None;
-                return Outcome::Unknown("no reply in time".to_owned());
+                return Outcome::Unknown("timed out waiting for a response".to_owned());
             }
         };
         read_reply(call, reply)
@@ -110,7 +110,7 @@ fn read_reply(call: &Call, reply: Reply) -> Outcome {
             Answer::Length(u64::try_from(bytes).unwrap_or(u64::MAX))
         }
         (Call::Delete, Reply::Number(removed)) => Answer::Existed(removed == 1),
-        (call, reply) => return Outcome::Unexpected(format!("{reply:?} to {call:?}")),
+        (call, reply) => return Outcome::Unexpected(format!("{reply:?} in response to {call:?}")),
     };
     Outcome::Answered(answer)
 }

@@ -1,4 +1,4 @@
-//! REST.
+//! The REST client.
 
 use async_trait::async_trait;
 use breccia_api::CONSISTENCY_METADATA;
@@ -80,7 +80,7 @@ impl Driver for RestDriver {
         }
         let request = match request.body(Full::from(body)) {
             Ok(request) => request,
-            Err(error) => return Outcome::Refused(format!("no request: {error}")),
+            Err(error) => return Outcome::Refused(format!("invalid request: {error}")),
         };
         match self.send(node, request).await {
             Ok(reply) => read_reply(call, &reply),
@@ -129,6 +129,6 @@ fn read_reply(call: &Call, reply: &Reply) -> Outcome {
     };
     match answer {
         Some(answer) => Outcome::Answered(answer),
-        None => Outcome::Unexpected(format!("{body} to {call:?}")),
+        None => Outcome::Unexpected(format!("{body} in response to {call:?}")),
     }
 }

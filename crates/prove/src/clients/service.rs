@@ -1,5 +1,6 @@
-//! The same operations by a service that a program brings, which `examples/register.rs` of the crate `breccia` is.
-//! So its commits are judged as the node's own writes are.
+//! A client that performs the same operations through an application-defined service,
+//! `examples/register.rs` in the `breccia` crate. The service's commits are thus checked in the
+//! same way as the node's own writes.
 
 use std::time::Duration;
 
@@ -205,7 +206,7 @@ impl ServiceDriver {
 }
 
 fn text(value: &str) -> Result<MetadataValue<tonic::metadata::Ascii>, Status> {
-    value.parse().map_err(|_| Status::internal("no text for metadata"))
+    value.parse().map_err(|_| Status::internal("invalid metadata value"))
 }
 
 #[async_trait]
@@ -233,7 +234,7 @@ impl Driver for ServiceDriver {
             Ok(Err(status)) => status,
             Err(_) => {
                 self.connected = None;
-                return Outcome::Unknown("no reply in time".to_owned());
+                return Outcome::Unknown("timed out waiting for a response".to_owned());
             }
         };
         outcome_of_status(&status).unwrap_or_else(|broken| {

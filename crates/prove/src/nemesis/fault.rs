@@ -1,4 +1,4 @@
-//! What can happen.
+//! The kinds of faults.
 
 use std::fmt;
 use std::str::FromStr;
@@ -40,7 +40,7 @@ pub enum Fault {
 
 /// There is no such fault.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("there is no fault {name:?}; there are {}", Fault::names())]
+#[error("{name:?} is not a valid fault; use one of {}", Fault::names())]
 pub struct UnknownFault {
     /// What was asked for.
     pub name: String,

@@ -46,7 +46,9 @@ pub(super) async fn hog(cluster: &Cluster, node: usize, hold: Duration) -> Resul
     start_greedy_clients(&mut clients, address);
     sleep(hold / 2).await;
     let scan = timeout(SCAN_WITHIN, scan_until_admitted(address.http)).await;
-    scan.map_err(Into::into).flatten().context("an ordinary scan beside greedy clients")?;
+    scan.map_err(Into::into)
+        .flatten()
+        .context("an ordinary scan failed while greedy clients were running")?;
     for _ in 0..OPEN_FILES_MAX {
         clients.spawn(send_and_stall(address.http, Arc::default()));
         clients.spawn(send_and_stall(address.resp, Arc::default()));
@@ -58,7 +60,7 @@ pub(super) async fn hog(cluster: &Cluster, node: usize, hold: Duration) -> Resul
     let peaks = cluster.peak_memory()?;
     ensure!(
         peaks.iter().all(|peak| *peak <= bound),
-        "resident memory reached {peaks:?} bytes, and the bound is {bound}"
+        "resident memory reached {peaks:?} bytes, but the bound is {bound}"
     );
     MEDIUM.delete(&targets, ROWS_WITHIN).await?;
     LARGE.delete(&targets, ROWS_WITHIN).await

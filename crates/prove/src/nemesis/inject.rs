@@ -1,4 +1,4 @@
-//! How a fault is done, and taken back.
+//! Injects a fault and recovers from it.
 
 use std::time::{Duration, Instant};
 
@@ -85,7 +85,7 @@ pub async fn inject(
     let mut injection = Injection { cluster, workload, node, step, patience };
     let done = injection.run().await;
     let well = injection.until_well().await;
-    done.and(well).with_context(|| format!("{} of node {node}", step.fault))?;
+    done.and(well).with_context(|| format!("fault {} on node {node}", step.fault))?;
     Ok(Happened { fault: step.fault, node, gap: workload.longest_gap() })
 }
 
@@ -176,7 +176,7 @@ impl Injection<'_> {
         self.cluster.kill(self.node).await?;
         self.cluster.set_clock(self.node, 0)?;
         self.cluster.start_node(self.node)?;
-        back.and(kept).with_context(|| format!("its clock was {off} s off"))
+        back.and(kept).with_context(|| format!("the node's clock was off by {off} s"))
     }
 
     /// A node is away while long values are written, and has them soon after it is back.
@@ -267,7 +267,7 @@ impl Injection<'_> {
         let (start, since) = (Instant::now(), self.workload.clock().now());
         while !self.workload.is_written_since(since) {
             if start.elapsed() > self.patience.writable {
-                bail!("a shard was not written within {:?}", self.patience.writable);
+                bail!("a shard accepted no write within {:?}", self.patience.writable);
             }
             sleep(POLL_EVERY).await;
         }

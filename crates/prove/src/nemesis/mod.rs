@@ -1,4 +1,4 @@
-//! Faults: what can happen to nodes, what happens next, and how it is done.
+//! Faults: their kinds, how the next one is chosen, and how it is injected.
 
 mod fault;
 mod hog;

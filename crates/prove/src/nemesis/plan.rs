@@ -1,4 +1,4 @@
-//! What happens next: decided by a seed alone.
+//! Chooses the next fault, based only on a seed.
 
 use std::time::Duration;
 

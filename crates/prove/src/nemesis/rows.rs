@@ -1,4 +1,4 @@
-//! Rows that no client looks at: written and read while something happens to the nodes.
+//! Rows outside the checked histories, which are written and read as part of a fault.
 
 use std::time::{Duration, Instant};
 
@@ -100,9 +100,9 @@ impl Rows {
                 loop {
                     match Self::ask(targets, node, Request::get(self.path(row)), Vec::new()).await {
                         Some(200) => break,
-                        Some(404) => bail!("{} is gone, says node {node}", self.path(row)),
+                        Some(404) => bail!("{} is missing on node {node}", self.path(row)),
                         _ if start.elapsed() > within => {
-                            bail!("{} was not read from node {node}", self.path(row));
+                            bail!("cannot read {} from node {node}", self.path(row));
                         }
                         _ => sleep(PAUSE).await,
                     }
@@ -150,8 +150,8 @@ pub async fn check_room(cluster: &Cluster) -> Result<()> {
         }
         if start.elapsed() > ROOM_WITHIN {
             bail!(
-                "{ROOM_WITHIN:?} after all rows were deleted the nodes take {taken:?} bytes, and \
-                 their rows {of_rows:?} of these"
+                "{ROOM_WITHIN:?} after all rows were deleted, the nodes still use {taken:?} bytes, \
+                 of which {of_rows:?} are in row files"
             );
         }
         sleep(Duration::from_secs(1)).await;
@@ -168,5 +168,5 @@ pub(super) async fn exhaust(targets: &Targets) -> Result<()> {
             return Ok(());
         }
     }
-    bail!("shards are written though most nodes have no room")
+    bail!("shards still accept writes although the disks of most nodes are full")
 }

@@ -1,4 +1,4 @@
-//! One client: one question after the other.
+//! A client that sends one request at a time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -114,7 +114,10 @@ impl Client {
             sleep(PAUSE * attempt).await;
         }
         let why = unknown.unwrap_or_default();
-        (self.node, Outcome::Unknown(format!("after {ATTEMPTS_MAX} attempts with one id: {why}")))
+        (
+            self.node,
+            Outcome::Unknown(format!("after {ATTEMPTS_MAX} attempts with the same id: {why}")),
+        )
     }
 }
 

@@ -1,4 +1,4 @@
-//! Which keys are in use. Histories stay short because keys are left alone after a while.
+//! Tracks the keys in use. Keys are retired after a while, which keeps their histories short.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,5 @@
-//! After everything: what each node says of each key, by each protocol, and what each replica has.
+//! The final check, which reads every key from every node over every protocol, and from every
+//! replica.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,7 +59,7 @@ async fn look(
             };
             if start.elapsed() > within {
                 failures.push(format!(
-                    "node {node} did not answer a read of {key} by {protocol}: {why}"
+                    "node {node} did not respond to a read of {key} over {protocol}: {why}"
                 ));
                 break;
             }

@@ -1,4 +1,4 @@
-//! Clients at work, and what they were told.
+//! Runs the clients and records their histories.
 
 mod client;
 mod keys;
@@ -237,11 +237,11 @@ impl Workload {
         self.shared.is_stopping.store(true, Ordering::SeqCst);
         let mut idle = Vec::new();
         while let Some(ended) = self.running.join_next().await {
-            idle.extend(ended.err().map(|error| format!("a client did not end: {error}")));
+            idle.extend(ended.err().map(|error| format!("a client task failed: {error}")));
         }
         for (protocol, counts) in self.counts() {
             if counts.stored == 0 {
-                idle.push(format!("no write by {protocol} was acknowledged"));
+                idle.push(format!("no write over {protocol} was acknowledged"));
             }
         }
         idle

@@ -1,4 +1,4 @@
-//! Reads from one node, at the moment when it is most likely to be wrong.
+//! Reads from one node at the moment when it is most likely to return stale data.
 
 use std::sync::Arc;
 use std::time::Duration;

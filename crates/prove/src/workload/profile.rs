@@ -1,4 +1,4 @@
-//! What is asked of a key.
+//! The mix of operations for a key.
 
 use rand::RngExt;
 use rand::rngs::StdRng;

@@ -1,4 +1,4 @@
-//! How many operations had which outcome, and how long shards went without a write.
+//! Counts operations by outcome, and measures how long shards went without a write.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Writes at a steady beat, whatever became of those before: how long a shard takes no writes is
-//! seen by clients that come anew, not by those that wait for a lost reply.
+//! Sends writes at a steady rate, regardless of earlier outcomes. New clients thus measure how long
+//! a shard accepts no writes, which clients that wait for a lost response cannot do.
 
 use std::sync::Arc;
 use std::time::Duration;
