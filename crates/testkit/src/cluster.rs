@@ -169,7 +169,7 @@ pub async fn open_again(config: impl Fn() -> NodeConfig) -> Node {
             Err(OpenError::Store(StoreError::InUse { .. })) if began.elapsed() < PATIENCE => {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
-            Err(error) => panic!("a node does not open again: {error}"),
+            Err(error) => panic!("cannot reopen a node: {error}"),
         }
     }
 }

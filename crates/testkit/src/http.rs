@@ -26,7 +26,7 @@ pub enum HttpError {
     #[error("the connection broke: {0}")]
     Broken(#[from] hyper::Error),
     /// The request may have arrived.
-    #[error("no reply in time")]
+    #[error("timed out waiting for a response")]
     TooLate,
 }
 
@@ -60,7 +60,7 @@ impl HttpConnection {
         };
         match timeout(deadline, opening).await {
             Ok(opened) => opened,
-            Err(_) => Err(HttpError::NotConnected { reason: "not in time".to_owned() }),
+            Err(_) => Err(HttpError::NotConnected { reason: "timed out".to_owned() }),
         }
     }
 

@@ -1,4 +1,5 @@
-//! What tests, `prove` and benchmarks share. No crate of the product depends on it, except for its tests.
+//! Shared support for tests, `prove` and benchmarks. The product's crates depend on it only for
+//! their tests.
 
 #![allow(clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 

@@ -1,4 +1,4 @@
-//! What a stopped node has stored, to compare replicas byte for byte.
+//! Reads the data of a stopped node, to compare replicas byte for byte.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Waiting for what comes about some time.
+//! Waits for a condition, with a deadline.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ const POLL_EVERY: Duration = Duration::from_millis(20);
 pub async fn wait_until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
     let deadline = Instant::now() + PATIENCE;
     while !is_so().await {
-        assert!(Instant::now() < deadline, "never came about: {what}");
+        assert!(Instant::now() < deadline, "timed out waiting until: {what}");
         tokio::time::sleep(POLL_EVERY).await;
     }
 }
@@ -20,7 +20,7 @@ pub async fn wait_until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
 pub fn wait_for(what: &str, is_so: impl Fn() -> bool) {
     let deadline = Instant::now() + PATIENCE;
     while !is_so() {
-        assert!(Instant::now() < deadline, "never came about: {what}");
+        assert!(Instant::now() < deadline, "timed out waiting until: {what}");
         std::thread::park_timeout(POLL_EVERY);
     }
 }

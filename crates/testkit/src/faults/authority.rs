@@ -1,4 +1,4 @@
-//! TLS between the nodes, by a CA that is replaced all the time.
+//! TLS between the nodes, with a CA that is rotated continuously.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -61,7 +61,7 @@ impl Rotating {
                 sleep(POLL_EVERY).await;
             }
         };
-        timeout(within, waiting).await.context("the rotation of the CA is stuck")?;
+        timeout(within, waiting).await.context("the CA rotation did not finish in time")?;
         Ok(self.ended())
     }
 }
@@ -92,7 +92,7 @@ pub(super) async fn join_token(nodes: &[Address], within: Duration) -> Result<St
         }
         None
     };
-    timeout(within, asking).await.ok().flatten().context("no node gives a join token")
+    timeout(within, asking).await.ok().flatten().context("no node issued a join token")
 }
 
 async fn connect(node: &Address) -> Result<AccessClient<Channel>> {

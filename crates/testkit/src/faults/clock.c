@@ -1,5 +1,5 @@
-/* Preloaded into a node whose wall clock is to be wrong: adds CLOCK_AHEAD seconds to it. The system
- * calls are made directly, as allocators ask for the time before anything can be looked up. */
+/* Preloaded into a node to skew its wall clock by CLOCK_AHEAD seconds. It makes system calls
+ * directly, because allocators read the time before symbols can be looked up. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <pthread.h>

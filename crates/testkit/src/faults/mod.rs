@@ -1,6 +1,7 @@
 //! A cluster of processes at fixed addresses, whose links, disks and clocks can be made to fail.
 //!
-//! It returns errors where [`process`](crate::process) panics, so that a run can keep logs and data.
+//! This module returns errors where [`process`](crate::process) panics, so that a failed run can
+//! keep its logs and data.
 
 mod authority;
 mod disk;
@@ -89,7 +90,7 @@ impl Cluster {
     pub async fn start(config: ClusterConfig, ready_within: Duration) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("breccia-prove-").tempdir()?;
         let network = match config.has_network {
-            true => Some(Network::set_up(config.nodes).context("cannot set the network up")?),
+            true => Some(Network::set_up(config.nodes).context("cannot set up the network")?),
             false => None,
         };
         let (mut nodes, mut disks) = (Vec::new(), Vec::new());
@@ -188,7 +189,7 @@ impl Cluster {
     pub async fn kill(&mut self, number: usize) -> Result<()> {
         let node = self.node(number)?;
         if let Some(how) = node.ended_by_itself() {
-            bail!("node {number} ended by itself before it was killed: {how}");
+            bail!("node {number} exited before it was killed: {how}");
         }
         node.kill().await
     }
@@ -310,10 +311,10 @@ impl Cluster {
         let node = self.node(number)?;
         while !node.is_ready(OVERVIEW_DEADLINE).await {
             if let Some(how) = node.ended_by_itself() {
-                bail!("node {number} ended by itself: {how}");
+                bail!("node {number} exited unexpectedly: {how}");
             }
             if start.elapsed() > within {
-                bail!("node {number} did not get ready within {within:?}");
+                bail!("node {number} did not become ready within {within:?}");
             }
             tokio::time::sleep(POLL_EVERY).await;
         }
@@ -330,7 +331,7 @@ impl Cluster {
             let missing = overview::missing(&self.addresses(), OVERVIEW_DEADLINE).await;
             let Some(missing) = missing else { return Ok(()) };
             if start.elapsed() > within {
-                bail!("the cluster was not whole within {within:?}: {missing}");
+                bail!("the cluster did not become healthy within {within:?}: {missing}");
             }
             tokio::time::sleep(POLL_EVERY).await;
         }

@@ -1,10 +1,10 @@
-//! A network whose links can be cut one way, made of network namespaces.
+//! A network made of network namespaces, whose links can be cut in one direction.
 //!
-//! Each node has a namespace, an address on its loopback interface, and a cable (a pair of
-//! virtual interfaces) to each other node and to the clients. A direction is cut by a neighbour
-//! entry with a wrong hardware address: packets leave and nobody takes them, as behind a dead
-//! switch. Connections stay open and time out; nothing is refused. This needs no packet filter
-//! and no privilege but user namespaces.
+//! Each node has a namespace, an address on its loopback interface, and a pair of virtual
+//! interfaces to each other node and to the clients. A direction is cut by a neighbor entry with a
+//! wrong hardware address: packets leave but are never received, as behind a dead switch.
+//! Connections stay open and time out instead of being refused. This needs no packet filter, and no
+//! privilege other than user namespaces.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};

@@ -26,7 +26,7 @@ fn wrong_clock(folder: &Path) -> Result<PathBuf> {
     let library = folder.join("clock.so");
     if !library.exists() {
         let made = preload(include_str!("clock.c"), &library);
-        made.context("a wrong clock needs a C compiler, as cc")?;
+        made.context("clock faults require a C compiler named cc")?;
     }
     Ok(library)
 }
@@ -85,7 +85,7 @@ impl Node {
         network: Option<&Network>,
     ) -> Result<()> {
         if self.process.is_some() {
-            bail!("node {} runs already", self.number);
+            bail!("node {} is already running", self.number);
         }
         let log = File::options().create(true).append(true).open(self.log())?;
         let command = match network {
@@ -165,7 +165,7 @@ impl Node {
     pub(super) async fn terminate(&mut self, within: Duration) -> Result<()> {
         let status = self.end_by(Signal::TERM, within).await?;
         if !status.success() {
-            bail!("node {} ended with {status} after SIGTERM", self.number);
+            bail!("node {} exited with {status} after SIGTERM", self.number);
         }
         Ok(())
     }
@@ -173,7 +173,7 @@ impl Node {
     /// Sends a signal and waits until the process has ended. One that does not end in time is killed.
     async fn end_by(&mut self, signal: Signal, within: Duration) -> Result<ExitStatus> {
         self.signal(signal)?;
-        let mut process = self.process.take().context("it runs")?;
+        let mut process = self.process.take().context("the node is not running")?;
         let start = Instant::now();
         while start.elapsed() < within {
             if let Some(status) = process.ended()? {
@@ -181,12 +181,12 @@ impl Node {
             }
             sleep(POLL_EVERY).await;
         }
-        bail!("node {} did not end within {within:?} after {signal:?}", self.number)
+        bail!("node {} did not exit within {within:?} after {signal:?}", self.number)
     }
 
     pub(super) fn signal(&self, signal: Signal) -> Result<()> {
         let process = self.process.as_ref();
-        let process = process.with_context(|| format!("node {} does not run", self.number))?;
+        let process = process.with_context(|| format!("node {} is not running", self.number))?;
         Ok(process.signal(signal)?)
     }
 
@@ -208,7 +208,7 @@ impl Node {
         let log = self.read_log();
         let last: Vec<&str> = log.lines().rev().take(3).collect();
         Some(format!(
-            "{status}; its log ends: {}",
+            "{status}; last log lines: {}",
             last.into_iter().rev().collect::<Vec<_>>().join(" / ")
         ))
     }

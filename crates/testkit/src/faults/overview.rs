@@ -1,4 +1,4 @@
-//! How the cluster stands, by its own account.
+//! The state of the cluster, as its nodes report it.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -100,7 +100,7 @@ pub(super) async fn missing(nodes: &[Address], deadline: Duration) -> Option<Str
         return None;
     }
     let Some(shards) = shards(nodes, deadline).await else {
-        return Some("no node tells how the shards stand".to_owned());
+        return Some("no node reported the state of the shards".to_owned());
     };
     let lacking = shards.iter().filter_map(|shard| lacks(shard, nodes.len()));
     let lacking: Vec<String> = lacking.collect();
@@ -119,7 +119,7 @@ fn lacks(shard: &Shard, replicas: usize) -> Option<String> {
         replica.votes && works && keeps_up && replica.trouble.is_none()
     };
     let count = shard.replicas.iter().filter(sound).count();
-    (count < replicas).then(|| format!("{name} has {count} sound replicas"))
+    (count < replicas).then(|| format!("{name} has {count} healthy replicas"))
 }
 
 #[cfg(test)]

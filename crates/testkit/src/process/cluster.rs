@@ -1,4 +1,4 @@
-//! Three nodes that know each other.
+//! A cluster of three node processes.
 
 use std::path::Path;
 
@@ -40,7 +40,7 @@ impl Cluster {
     /// Waits until each node leads a shard.
     #[track_caller]
     pub fn wait_until_each_node_leads(&self) {
-        wait_for("every node leads something", || {
+        wait_for("every node leads a shard", || {
             let said = self.nodes.first().expect("a node").run(&["nodes", "--json"]).ok();
             let nodes: Value = serde_json::from_str(&said).expect("JSON");
             nodes.as_array().expect("nodes").iter().all(|node| node["leaders"].as_u64() > Some(0))
@@ -77,7 +77,7 @@ pub fn shards(node: &Node) -> Vec<Value> {
 /// sees it.
 #[track_caller]
 pub fn wait_until_whole(node: &Node) {
-    wait_for("every shard is whole", || {
+    wait_for("every shard has three up-to-date replicas", || {
         shards(node).iter().all(|shard| {
             let replicas = shard["replicas"].as_array().expect("replicas");
             let is_whole = |replica: &&Value| {

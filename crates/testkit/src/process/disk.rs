@@ -43,7 +43,7 @@ impl SmallDisk {
         let filler = ["if=/dev/zero", "of=data/filler", "bs=4k", "status=none"];
         let status =
             self.namespace.command("dd").args(filler).stderr(Stdio::null()).status().expect("runs");
-        assert!(!status.success(), "the disk has no end");
+        assert!(!status.success(), "the disk did not fill up");
     }
 
     /// The same, but for so many KiB.

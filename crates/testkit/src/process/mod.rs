@@ -1,4 +1,4 @@
-//! Nodes that are processes of their own, and commands against them.
+//! Nodes that run as separate processes, and client commands that run against them.
 
 mod cluster;
 mod disk;

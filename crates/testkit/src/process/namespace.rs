@@ -1,4 +1,4 @@
-//! Networks and mounts that only some processes see.
+//! Network and mount namespaces, which only some processes see.
 
 use std::ffi::OsStr;
 use std::io::{self, BufRead, BufReader};

@@ -1,4 +1,4 @@
-//! A node on free ports, and commands against it.
+//! A node process on free ports, and client commands that run against it.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;

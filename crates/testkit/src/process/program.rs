@@ -1,4 +1,4 @@
-//! The programs of this build, and what they say.
+//! Finds and runs the programs of this build, and captures their output.
 
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -28,7 +28,7 @@ pub fn program(name: &str) -> PathBuf {
         }
         let target = folder.parent().expect("the target folder");
         let built = cargo.env("CARGO_TARGET_DIR", target).status().expect("cargo runs");
-        assert!(built.success(), "{name} does not build");
+        assert!(built.success(), "cannot build {name}");
     }
     program
 }
@@ -60,7 +60,7 @@ pub fn preload(source: &str, library: &Path) -> io::Result<()> {
     }
     match compiler.wait(DEADLINE)? {
         Some(status) if status.success() => Ok(()),
-        _ => Err(io::Error::other("cc did not compile it")),
+        _ => Err(io::Error::other("cc failed to compile the library")),
     }
 }
 
@@ -96,7 +96,7 @@ pub fn run(command: &mut Command, input: &[u8]) -> Said {
     let out = collect(pipes.stdout.take().expect("piped"));
     let err = collect(pipes.stderr.take().expect("piped"));
     let Some(status) = process.wait(DEADLINE).expect("waits") else {
-        panic!("{command:?} did not end within {DEADLINE:?}")
+        panic!("{command:?} did not exit within {DEADLINE:?}")
     };
     feed.join().expect("fed");
     Said {

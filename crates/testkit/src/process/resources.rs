@@ -1,4 +1,4 @@
-//! The memory and the descriptors of processes.
+//! The memory use and file descriptor limits of processes.
 
 use std::{fs, io};
 
@@ -12,7 +12,9 @@ pub fn peak_resident_bytes(process_id: u32) -> io::Result<usize> {
     let status = fs::read_to_string(format!("/proc/{process_id}/status"))?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));
     let kibibytes = line.and_then(|number| number.trim().parse::<usize>().ok());
-    kibibytes.map(|kibibytes| kibibytes << 10).ok_or_else(|| io::Error::other("it has exited"))
+    kibibytes
+        .map(|kibibytes| kibibytes << 10)
+        .ok_or_else(|| io::Error::other("the process has exited"))
 }
 
 /// Restarts the measurement of [`peak_resident_bytes`].

@@ -1,4 +1,4 @@
-//! A process that ends when nobody needs it any more.
+//! A child process that is killed when it is dropped.
 
 use std::io;
 use std::process::{Child, Command, ExitStatus};

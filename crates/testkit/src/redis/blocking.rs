@@ -1,4 +1,4 @@
-//! The same for tests without a runtime.
+//! A blocking Redis protocol client, for tests without a runtime.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

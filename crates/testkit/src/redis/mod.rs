@@ -1,5 +1,5 @@
-//! A client of the Redis protocol (RESP2), for nodes and for a real Redis. It sends what it is given, and returns
-//! what it gets: errors of the server are replies.
+//! A Redis protocol (RESP2) client, for Breccia and for a real Redis. It passes commands and
+//! replies through unchanged, so server errors are returned as replies.
 
 pub mod blocking;
 
