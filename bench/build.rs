@@ -1,4 +1,4 @@
-//! Makes the clients of the systems in `examples`.
+//! Generates the clients of the systems in `examples`.
 
 fn main() -> Result<(), breccia_build::Error> {
     for (system, name) in [

@@ -1,4 +1,5 @@
-//! `cargo bench` in this folder: each group compares raw RocksDB with the store and the node.
+//! Run with `cargo bench` in this directory. Each group compares raw RocksDB with the store and the
+//! node.
 
 use std::hint::black_box;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! The three floors that the benches compare, loaded with the same rows: raw RocksDB, the
-//! store on it, and a whole node around the store.
+//! The three layers that the benchmarks compare, loaded with the same rows: raw RocksDB, the store
+//! on top of it, and a complete node.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
-//! `cargo run --release --bin rawscan -- DIRECTORY [PASSES]`: what RocksDB's own iterator takes
-//! for the rows of a node, one column family after the other on one thread. The node may run
-//! meanwhile; what it writes then is not seen. Prints the rows and bytes of a pass, and the
-//! milliseconds of the fastest pass and of the median.
+//! `cargo run --release --bin rawscan -- DIRECTORY [PASSES]` measures how long RocksDB's own
+//! iterator takes to read a node's rows, one column family at a time on one thread. The node may be
+//! running, but its new writes are not seen. Prints the rows and bytes of a pass, and the fastest
+//! and median times in milliseconds.
 
 use std::error::Error;
 use std::path::PathBuf;
@@ -12,7 +12,7 @@ use rocksdb::{ColumnFamilyDescriptor, DB, Options};
 
 fn main() -> Result<(), Box<dyn Error>> {
     let mut arguments = std::env::args().skip(1);
-    let directory = PathBuf::from(arguments.next().ok_or("rawscan DIRECTORY [PASSES]")?);
+    let directory = PathBuf::from(arguments.next().ok_or("usage: rawscan DIRECTORY [PASSES]")?);
     let passes: usize = arguments.next().map_or(Ok(9), |passes| passes.parse())?;
     let mut options = Options::default();
     options.set_block_based_table_factory(&table_options(MEMORY_BYTES));
@@ -34,7 +34,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         let began = Instant::now();
         read = (0, 0);
         for name in names.iter().filter(is_of_rows) {
-            let family = database.cf_handle(name).ok_or("a column family is gone")?;
+            let family = database.cf_handle(name).ok_or("a column family is missing")?;
             let mut cursor = database.raw_iterator_cf(&family);
             cursor.seek_to_first();
             while let Some((key, value)) = cursor.item() {

@@ -1,10 +1,9 @@
-//! `cargo run --release --bin service -- --server http://127.0.0.1:7400,...`: how fast a program's
-//! own service is beside the key-value service of the same nodes, which are those of
-//! `examples/stock`.
+//! `cargo run --release --bin service -- --server http://127.0.0.1:7400,...` compares the speed of
+//! an application-defined service with the key-value service, on nodes that run `examples/stock`.
 //!
-//! Each round drives one after the other for the same time, by the same callers: each has a
-//! connection of its own, and makes its next call when the last one is answered. Prints calls per
-//! second and latencies, medians of the rounds, and medians of each round's ratios.
+//! Each round runs every kind of call for the same time, with the same callers. Each caller has its
+//! own connection, and sends its next call when the previous one completes. Prints the medians over
+//! all rounds of calls per second, latencies and ratios.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
@@ -46,12 +45,12 @@ const RATIOS: [(Load, Load); 3] = [
     (Load::StockReceiveOne, Load::StockReceive),
 ];
 
-/// Measures a program's own service beside the key-value service, on running nodes of
+/// Compares an application-defined service with the key-value service, on running nodes of
 /// `examples/stock`.
 #[derive(Debug, Parser)]
 #[command(name = "service")]
 struct Arguments {
-    /// Nodes as http://HOST:PORT, separated by commas: the callers are spread over them
+    /// Nodes as http://HOST:PORT, separated by commas; the callers are spread over them
     #[arg(
         long,
         value_name = "URL",
@@ -65,13 +64,13 @@ struct Arguments {
         value_parser = clap::value_parser!(u64).range(1..=SECONDS_MAX)
     )]
     seconds: u64,
-    /// Rounds
+    /// Number of rounds
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..))]
     rounds: u64,
-    /// Callers at the same time
+    /// Number of concurrent callers
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u64).range(1..))]
     clients: u64,
-    /// The keys among which writes choose
+    /// Number of keys that writes choose from
     #[arg(long, default_value = "1000000")]
     keys: NonZeroU64,
 }
@@ -227,21 +226,24 @@ impl Caller {
             .http2_keep_alive_interval(PROBE_EVERY)
             .keep_alive_timeout(PROBE_DEADLINE);
         let connected = endpoint.connect().await;
-        let channel =
-            connected.with_context(|| format!("no node answers at {}", endpoint.uri()))?;
+        let channel = connected.with_context(|| format!("cannot connect to {}", endpoint.uri()))?;
         let options = Some(TableOptions::default());
         let request = CreateTableRequest { name: TABLE.to_owned(), options };
         match TablesClient::new(channel.clone()).create(request).await {
             Ok(_) => {}
             Err(status) if status.code() == Code::AlreadyExists => {}
-            Err(status) => return Err(status).context("the table cannot be made"),
+            Err(status) => return Err(status).context("cannot create the table"),
         }
         let key_value = KeyValueClient::new(channel.clone());
         let mut caller = Self { key_value, stock: Grpc::new(channel), keys };
         for load in Load::ALL {
             let called = caller.call(load).await;
             called.with_context(|| {
-                format!("{} fails at {}: does `stock` run there?", load.name(), endpoint.uri())
+                format!(
+                    "{} failed at {}; check that the node runs `stock`",
+                    load.name(),
+                    endpoint.uri()
+                )
             })?;
         }
         Ok(caller)
@@ -437,7 +439,7 @@ fn show(rounds: &Rounds) {
             pairs.map(|(rate, beside)| rate / beside.max(f64::MIN_POSITIVE)).collect();
         let each: Vec<String> = ratios.iter().map(|ratio| format!("{ratio:.2}")).collect();
         println!(
-            "{} does {:.2} times the calls of {} (each round: {})",
+            "{} has {:.2} times the throughput of {} (each round: {})",
             load.name(),
             median(ratios.iter().copied()),
             beside.name(),
@@ -446,7 +448,7 @@ fn show(rounds: &Rounds) {
     }
     for (load, rounds) in rounds {
         if let Some(failure) = rounds.iter().find_map(|round| round.first_failure.as_ref()) {
-            println!("{} failed, the first time with {failure}", load.name());
+            println!("{} failed; the first error was: {failure}", load.name());
         }
     }
 }

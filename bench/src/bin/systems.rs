@@ -1,5 +1,5 @@
-//! `cargo run --release --bin systems -- facets`: how fast the systems in `examples` answer, on running nodes that
-//! hold their samples.
+//! `cargo run --release --bin systems -- facets` measures the response times of a system in
+//! `examples`, on running nodes that have loaded its sample.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -40,7 +40,7 @@ const WARMUP: Duration = Duration::from_secs(1);
 /// Significant decimal digits of recorded latencies.
 const LATENCY_DIGITS: u8 = 3;
 
-/// Measures the systems in `examples`, on running nodes that hold their samples.
+/// Measures the systems in `examples`, on running nodes that have loaded their samples.
 #[derive(Debug, Parser)]
 #[command(name = "systems")]
 struct Arguments {
@@ -54,12 +54,12 @@ struct Arguments {
     system: System,
 }
 
-/// By the names of their folders.
+/// The systems, named after their directories.
 #[derive(Debug, Subcommand)]
 enum System {
     PriceHistory,
     HtmlArchive {
-        /// The folder that was stored
+        /// Directory from which the pages were loaded
         #[arg(long, env = "PAGES")]
         folder: PathBuf,
     },
