@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Three nodes of Breccia against three of etcd and a redis-server with two replicas, on loopback on
-# this machine. `breccia bench` drives all of them with 100-byte values, rounds alternate. All
-# acknowledge a write after an fsync on a majority: Redis with `appendfsync always` on all three and
-# `WAIT 1`. The directories are on one disk.
+# Compares three Breccia nodes with three etcd nodes and with a redis-server with two replicas, all
+# on the loopback interface. `breccia bench` drives each of them with 100-byte values, in
+# alternating rounds. All of them acknowledge a write after an fsync on a majority; Redis uses
+# `appendfsync always` on all three servers and `WAIT 1`. All data directories are on one disk.
 #
 #   [CONNECTIONS=100] tools/bench-cluster.sh [rounds] [seconds]      default: 3 rounds of 10 seconds
 set -euo pipefail
@@ -25,7 +25,7 @@ for i in 1 2 3; do
 done
 etcd_peers=$(for i in 1 2 3; do printf 'n%d=http://127.0.0.1:%d,' "$i" $((base + 10 + i)); done)
 etcd_pids=()
-start_etcd() { # anew, with nothing in it
+start_etcd() { # restarts etcd without any data
   for pid in "${etcd_pids[@]}"; do kill "$pid" && wait "$pid" || true; done
   etcd_pids=()
   rm -rf "$work"/etcd-?
@@ -75,7 +75,7 @@ compare w "$etcd" "$breccia"
 counters
 for count in ${CONNECTIONS:-100 300 1000}; do CONNECTIONS=$count compare w "$redis" "$breccia"; done
 compare w "$etcd" "$breccia_grpc"
-# etcd reads at half its speed after many writes, until it is started again.
+# etcd reads at half its speed after many writes, until it is restarted.
 start_etcd
 compare c "$etcd" "$breccia"
 start_etcd

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# The systems in `examples`, each on three nodes in one process on this machine, with its whole sample. Then DuckDB and
-# SQLite at the same work.
+# Measures each system in `examples` with its whole sample, on three nodes in one process. Then runs
+# the same workload on DuckDB and SQLite.
 #
 #   tools/bench-examples.sh [FOLDER [SYSTEM...]]     FOLDER: HTML pages for the archive; default /usr/share/doc
 set -euo pipefail
@@ -35,7 +35,7 @@ for system in "${systems[@]}"; do
     kill -0 "$pid" 2>/dev/null || { cat "$work/log" >&2; exit 1; }
     sleep 0.2
   done
-  sleep 20 # RocksDB sorts what was loaded.
+  sleep 20 # Let RocksDB compact the loaded rows.
   echo "== $system: $(grep '^loaded' "$work/log")"
   "$release/systems" "$system" --server "$server"
   mkdir "$work/peers"

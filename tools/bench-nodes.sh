@@ -1,5 +1,5 @@
-# What the benchmarks share, to be sourced: a folder and processes that go with the script, and
-# clusters of three on loopback.
+# Shared code for the benchmark scripts to source: a directory and processes that are cleaned up on
+# exit, and three-node clusters on the loopback interface.
 
 work=$(mktemp -d)
 pids=()
@@ -10,8 +10,8 @@ stop() {
 }
 trap stop EXIT
 
-base=$((20000 + RANDOM % 10000)) # of ports
-threads=$((($(nproc) + 2) / 3))  # of each of three nodes that share the cores
+base=$((20000 + RANDOM % 10000)) # the first port
+threads=$((($(nproc) + 2) / 3))  # for each of three nodes that share the cores
 
 # start_cluster BINARY NAME PORT FLAG...: node I has the folder $work/NAME-I, HTTP at PORT + I, and
 # the Redis protocol at PORT + 3 + I. Returns when every shard has three replicas, and leaders are spread.

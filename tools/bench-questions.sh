@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# What questions cost: three nodes in three processes, a million rows of 100 bytes of JSON, beside
-# shipping the rows to a client, RocksDB's own iterator over the same files, and DataFusion over the
-# same rows in a file. Rounds alternate; medians are printed. Nearly all times are of whole commands
-# from start to end; those of the iterator and of DataFusion are of warm passes within a process. The
-# iterator comes last, over the files of a node that has ended.
+# Measures queries on three node processes with a million rows of 100 bytes of JSON. Compares them
+# with exporting the rows to a client, with RocksDB's own iterator over the same files, and with
+# DataFusion over the same rows in a file. Rounds alternate, and medians are printed. Most times
+# cover a whole command from start to exit; those of the iterator and DataFusion are for warm passes
+# within a process. The iterator runs last, over the files of a stopped node.
 #
 #   tools/bench-questions.sh [rounds]      default: 5; DataFusion and DuckDB come from PyPI
 set -euo pipefail
@@ -70,7 +70,7 @@ for _ in $(seq "$rounds"); do
   printf 'DataFusion, 10000 groups\t%s\n' "$(datafusion 'select g, sum(v) from rows group by g')" >>"$work/results"
 done
 
-# All rows are in files once a node has ended.
+# All rows are in files once a node has stopped.
 kill "${pids[0]}" && wait "${pids[0]}" || true
 printf 'iterator of RocksDB\t%s\n' "$("$rawscan" "$work/node-1/db" 9 | awk '{print $(NF - 1)}')" >>"$work/results"
 
@@ -89,7 +89,7 @@ for what, over, under in [
     ("sum, over shipping and summing", "ship, sum in Python", "sum, sql"),
     ("count, over RocksDB's iterator", "iterator of RocksDB", "count, sql"),
     ("sum, over DataFusion and a file", "DataFusion, sum", "sum, sql"),
-    ("10000 groups, the same", "DataFusion, 10000 groups", "10000 groups, sql"),
+    ("10000 groups, over DataFusion", "DataFusion, 10000 groups", "10000 groups, sql"),
 ]:
     print(f"{what:32} {took[over] / took[under]:6.2f} times as fast")
 PYTHON

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# The calls of a service of one's own (`examples/stock`) against the node's own rows, on the same three
-# nodes on loopback on this machine. Rounds alternate.
+# Compares an application-defined service (`examples/stock`) with the built-in key-value service, on
+# the same three nodes on the loopback interface. Rounds alternate.
 #
 #   tools/bench-service.sh [rounds] [seconds]      default: 3 rounds of 10 seconds
 set -euo pipefail

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# What TLS between nodes costs: two clusters of three take writes at the same time, from clients without TLS.
+# Measures the cost of TLS between nodes. Two three-node clusters, one with TLS and one without,
+# take writes at the same time from clients without TLS.
 #
 #   tools/bench-tls.sh [rounds] [seconds]      default: 9 rounds of 4 seconds
 set -euo pipefail

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Breccia against redis-server on this machine: one tool (redis-benchmark) drives both, rounds
-# alternate, medians and ratios are printed. Both acknowledge a write after an fsync.
+# Compares Breccia with redis-server. redis-benchmark drives both in alternating rounds, and the
+# medians and ratios are printed. Both acknowledge a write after an fsync.
 #
 #   tools/bench.sh [rounds]      default: 3; about one minute a round
 set -euo pipefail

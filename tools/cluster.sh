@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Starts three nodes as three processes and keeps them until Ctrl-C. Their data and logs lie in
-# the folder that is given; the next start finds the data again.
+# Runs three nodes as three processes until Ctrl-C. Their data and logs are stored in FOLDER, and
+# the next start reuses the data.
 #
 #   tools/cluster.sh BINARY FOLDER
 set -euo pipefail
@@ -47,11 +47,11 @@ Try, in another terminal:
   $binary nodes
   $binary shards --server 127.0.0.1:7410
   redis-cli -p 7379 set greeting hello
-  kill -9 ${pids[1]}                  # a node, perhaps the leader of your key
-  redis-cli -p 7381 get greeting     # through another one
+  kill -9 ${pids[1]}                  # kill a node, possibly the leader of your key
+  redis-cli -p 7381 get greeting     # read through another node
   $binary doctor --server 127.0.0.1:7420
 
-Logs are in $folder. Ctrl-C ends all nodes.
+Logs are in $folder. Ctrl-C stops all nodes.
 END
 # A node that is killed leaves the others running.
 while ((${#pids[@]} > 0)); do
@@ -59,7 +59,7 @@ while ((${#pids[@]} > 0)); do
     for node in "${!pids[@]}"; do
         if ! kill -0 "${pids[$node]}" 2>/dev/null; then
             unset "pids[$node]"
-            echo "node $node has ended; start it again with: $binary serve --data $folder/node-$node" \
+            echo "node $node has exited; restart it with: $binary serve --data $folder/node-$node" \
                 "--http 127.0.0.1:$((7400 + (node - 1) * 10)) --resp 127.0.0.1:$((7378 + node))" \
                 "--peer 127.0.0.1:$((7401 + (node - 1) * 10))"
         fi

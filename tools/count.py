@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Counts how much there is to read, to compare two checkouts by the same rules.
+"""Measures the amount of code to read, to compare two checkouts by the same rules.
 
   tools/count.py CHECKOUT           lines of production code and public names, by crate
   tools/count.py CHECKOUT BINARY    also the files that a SET, a REST put and a query pass through

@@ -1,4 +1,4 @@
-# Environment of every build; source it: `. tools/env.sh`.
+# The environment for every build. Source it with `. tools/env.sh`.
 #
 # On x86-64 cargo links the RocksDB that `make setup` compiled into the cache. Elsewhere, and
 # without the cache, the crate compiles RocksDB itself: the build works, but takes far longer.
@@ -14,11 +14,11 @@ if [ -z "${LIBCLANG_PATH:-}" ] && [ ! -e /usr/lib/x86_64-linux-gnu/libclang.so ]
   done
 fi
 
-# ROCKSDB_FOLLOWS: crates compile beside RocksDB, which only the linker needs.
+# ROCKSDB_FOLLOWS is set when crates compile in parallel with RocksDB, which only the linker needs.
 if [ -f "$rocksdb_cache/librocksdb.a" ] || [ -n "${ROCKSDB_FOLLOWS:-}" ] && [ -d "$rocksdb_cache/include" ]; then
   export ROCKSDB_LIB_DIR=$rocksdb_cache
   export ROCKSDB_INCLUDE_DIR=$rocksdb_cache/include
 fi
 
-# jemalloc's build asks for all debug information, which takes it a quarter longer.
+# By default, jemalloc builds with full debug information, which takes a quarter longer.
 export CFLAGS=${CFLAGS:--g0}

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Installs the release binaries without their debug information, which goes into a folder beside them:
-# backtraces and debuggers find it there.
+# Installs stripped release binaries. Their debug information goes into a directory next to them,
+# where backtraces and debuggers find it.
 #
 #   tools/install.sh PREFIX
 set -euo pipefail

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Makes a Debian package and an archive of the release binaries, in target/package.
+# Builds a Debian package and an archive of the release binaries, in target/package.
 #
 #   tools/package.sh [VERSION]
 #
@@ -26,8 +26,8 @@ chmod 755 "$root"
 trap 'rm -rf "$root"' EXIT
 share=$root/usr/share
 
-# What each dependency is licensed under, then each text that they ship once, after the names of those that do. C
-# libraries lie within crates.
+# Prints the license of each dependency, then each distinct license text once, after the names of
+# the crates that ship it. C libraries are included in their crates.
 licences() {
   declare -A text=() names=()
   local crates
@@ -57,7 +57,7 @@ install -Dm644 -t "$share/doc/breccia" README.md LICENSE
 install -Dm644 -t "$share/doc/breccia" ARCHITECTURE.md CONTRIBUTING.md
 cp -r docs examples "$share/doc/breccia"
 rm -r "$share/doc/breccia/examples/stock/tests"
-# Links to what is not installed are text.
+# Replace links to files that are not installed with plain text.
 find "$share/doc/breccia" -name '*.md' -exec sed -Ei \
   's,\[([^]]*)\]\((\.\./)*(crates|packaging|data|tools)/[^)]*\),\1,g' {} +
 licences | gzip -9n >"$share/doc/breccia/licences.gz"
@@ -76,7 +76,7 @@ mkdir -p "$out"
 name=breccia-$version-linux-$(uname -m)
 tar -C "$root" --owner=0 --group=0 --transform "s,^usr,$name,S;s,^etc,$name/etc,S" -czf "$out/$name.tar.gz" usr etc
 
-# Debian has its own copy of the licence. A version with a Debian revision changes the name of the changelog.
+# Debian has its own copy of the license. A version with a Debian revision changes the name of the changelog.
 rm "$share/doc/breccia/LICENSE"
 changelog=changelog.gz
 [[ $version != *-* ]] || changelog=changelog.Debian.gz

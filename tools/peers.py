@@ -1,9 +1,9 @@
-"""DuckDB and SQLite at the work of the systems in `examples`, with the same data.
+"""Runs the workloads of the systems in `examples` on DuckDB and SQLite, with the same data.
 
     peers.py SYSTEM PROGRAM SERVER FOLDER
 
-`bench-examples.sh` runs it beside the nodes of a system, with the system's program and an empty folder. Each is one
-process without replicas; what it loads is synced to the disk. Its answers must be those of the system.
+`bench-examples.sh` runs this script alongside the nodes of a system, with the system's program and an empty folder.
+Each database is one process without replicas, and syncs the data that it loads. Its results must match the system's.
 """
 
 import base64
@@ -27,7 +27,7 @@ from typing import Any
 import duckdb
 import zstandard
 
-SECONDS = 10.0  # that each question is asked for, as by `systems`
+SECONDS = 10.0  # how long each query is measured, as in `systems`
 # As in the systems and their samples.
 VISITS = ["2026-10-01", "2026-11-01", "2026-12-01"]
 ZSTD_LEVEL = 3
@@ -76,7 +76,7 @@ def load(name: str, fill: Callable[[], object]) -> None:
 
 
 def measure(name: str, ask: Callable[[], object]) -> None:
-    """Asks one question after the other, and prints the columns that `systems` prints."""
+    """Runs a query repeatedly, and prints the columns that `systems` prints."""
     took: list[float] = []
     begun = time.perf_counter()
     while not took or time.perf_counter() - begun < SECONDS:
@@ -88,13 +88,13 @@ def measure(name: str, ask: Callable[[], object]) -> None:
 
 
 def agree(found: Sequence[object], expected: Sequence[object]) -> None:
-    """Floats are estimates, which are within 5 %."""
+    """Exits unless the results match. Floats are estimates, which must be within 5%."""
 
     def are_same(one: Any, other: Any) -> bool:
         return math.isclose(one, other, rel_tol=0.05) if isinstance(other, float) else one == other
 
     if len(found) != len(expected) or not all(map(are_same, found, expected)):
-        sys.exit(f"the answer is {found}, and should be {expected}")
+        sys.exit(f"the result is {found}, but should be {expected}")
 
 
 def prices(system: System) -> None:
@@ -145,7 +145,7 @@ def prices(system: System) -> None:
 def archive(system: System) -> None:
     folder, lite = Path(os.environ["PAGES"]), system.sqlite()
     compress, decompress = zstandard.ZstdCompressor(ZSTD_LEVEL).compress, zstandard.ZstdDecompressor().decompress
-    # As in the sample, `.html` is a name and no ending.
+    # As in the sample, a file named `.html` has no extension.
     files = sorted(file for file in folder.rglob("*.html") if file.suffix and file.is_file() and not file.is_symlink())
     names = [file.relative_to(folder).as_posix() for file in files]
 
@@ -172,7 +172,7 @@ def archive(system: System) -> None:
         agree(fetch(name, "2026-11-15"), base64.b64decode(page["html"]))
     measure("SQLite: a page as of a date", lambda: fetch(random.choice(names), "2026-11-15"))
     stored = lite.execute("select sum(length(html)) from pages").fetchone()[0]
-    print(f"SQLite: the same versions, each alone by zstd -{ZSTD_LEVEL}, take {stored >> 20} MiB")
+    print(f"SQLite: the same versions, each compressed with zstd -{ZSTD_LEVEL}, take {stored >> 20} MiB")
 
 
 def metrics(system: System) -> None:
@@ -195,7 +195,7 @@ def metrics(system: System) -> None:
         for hour, events in enumerate(hours):
             with lite:
                 lite.execute("begin")
-                lite.execute("insert into parts values (?)", [hour])  # A part that is sent again is refused.
+                lite.execute("insert into parts values (?)", [hour])  # A part that is sent again is rejected.
                 lite.executemany("insert into events values (?, ?, ?, ?, ?)", events)
 
     def query(metric: str) -> list[Row]:

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# Runs the units of Redis 7's own test suite that apply to Breccia, against a node that it
-# starts. The suite is fetched from Debian's source package into the cache and is no part
-# of this repository. `tools/redis-suite.skip` lists the tests left out, and why.
+# Starts a node and runs the units of Redis 7's own test suite that apply to Breccia. The suite is
+# downloaded from Debian's source package into the cache, and is not part of this repository.
+# `tools/redis-suite.skip` lists the skipped tests and the reasons.
 #
 #   [NODES=3] tools/redis-suite.sh [unit ...]     default: all units that must pass
 #
-# With several nodes they are a cluster of processes, and the suite talks to the last of them.
+# With NODES above 1, the nodes form a cluster of processes, and the suite connects to the last one.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . tools/env.sh
@@ -21,7 +21,7 @@ suite=$breccia_cache/redis-suite
 if [ ! -x "$suite/runtest" ]; then
   tools/setup.sh tcl:tclsh xz-utils:xz
   work=$(mktemp -d)
-  # A source list of its own: the machine's stays as it is.
+  # Use a separate source list, so that the system's list stays unchanged.
   release=$(. /etc/os-release && echo "$VERSION_CODENAME")
   echo "deb-src [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian $release main" >"$work/sources.list"
   mkdir -p "$work/lists/partial"

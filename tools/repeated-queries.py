@@ -1,8 +1,8 @@
-"""Queries that are asked again and again: a cluster by REST, beside DuckDB over a table of its own.
+"""Compares repeated queries on a cluster, over REST, with DuckDB on its own table.
 
-Takes the address of a node, and the file that its table `rows` was imported from. Both get each
-query in turn, and have to agree, also after both have changed rows all over the table.
-tools/bench-questions.sh runs it.
+Takes the address of a node, and the file that its table `rows` was imported from. Both databases
+run each query in turn, and their results must match, even after rows throughout the table have
+changed. tools/bench-questions.sh runs this script.
 """
 
 import http.client

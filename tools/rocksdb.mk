@@ -1,9 +1,9 @@
 # Compiles RocksDB's C++ once into the cache that tools/env.sh names; the Makefile runs it.
 #
-# The sources and settings are those of the crate rust-librocksdb-sys for x86-64 Linux. They are
-# compiled in units of forty: what sources share is then compiled once and not forty times, which
-# halves the work. What no row passes through is not optimised, which saves more. Units that are done
-# stay, so an interrupted build goes on where it was.
+# The sources and settings are those of the rust-librocksdb-sys crate for x86-64 Linux. Sources are
+# compiled in units of forty, so shared headers are compiled once per unit, which halves the work.
+# Code that is not on the path of a row is not optimized, which saves more. Finished units are kept,
+# so an interrupted build resumes where it stopped.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
@@ -27,7 +27,7 @@ unused := backup|blob_db|cassandra|env_mirror|fault_injection|leveldb_options|op
 unused := $(unused)|persistent_cache|secondary_index|simulator_cache|sorted_run_builder
 unused := $(unused)|transactions/[^s]
 
-# Options, names and statistics; files and modes that are never used, though something refers to them.
+# Cold code: options, names and statistics, and features that are referenced but never used.
 cold := db/blob|db/compaction/(compaction_picker_(fifo|univ)|compaction_service|sst_part)|db/coro
 cold := $(cold)|db/db_impl/(compacted|db_impl_(debug|exp|fol|open|read|sec))|db/(conv|db_info|event|exp|ext)
 cold := $(cold)|db/(import|internal_stats|malloc|manifest_ops|periodic_task|repair)|env/(env_[ce]|fs_[or]|mock)
@@ -56,9 +56,9 @@ $(DIR)/units/%.o: $(DIR)/units/%.cc
 	  -c $< -o $@
 	@echo "RocksDB: $$(ls $(DIR)/units/*.o | wc -l) of $(words $(units)) parts" >&2
 
-# The objects may go once the library is there.
+# The object files may be deleted once the library exists.
 .SECONDARY: $(units:.cc=.o)
-# Of functions that several units have, `ld -r` keeps the first: one that is optimised, if there is one.
+# If several units define a function, `ld -r` keeps the first, so the optimized units come first.
 $(DIR)/librocksdb.a: $(units:.cc=.o)
 	@ld -r -o $(DIR)/rocksdb.o $(sort $(filter $(DIR)/units/hot-%,$^)) $(filter $(DIR)/units/cold-%,$^)
 	@rm -f $@.part && ar rcs $@.part $(DIR)/rocksdb.o && mv $@.part $@

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Installs the Debian packages that a build lacks, and those that are named as package:command.
-# Idempotent. Asks for a password at most, and only on a terminal.
+# Installs the Debian packages that a build needs, plus any that are given as package:command, if
+# they are missing. Idempotent. The only prompt is for a password, and only on a terminal.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 

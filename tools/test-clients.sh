@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Installs the libraries for Node.js that tests use, as their lock file has them,
-# unless they are there. To change a version, edit package.json, and run beside it
+# Installs the Node.js libraries that the tests use, at the versions in their lock file, unless they
+# are already installed. To change a version, edit package.json, and in its directory run
 # `npm install --package-lock-only --omit-lockfile-registry-resolved`.
 set -euo pipefail
 cd "$(dirname "$0")/.."

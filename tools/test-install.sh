@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
-# Installs the release binary in every way that docs/start.md names, each into an empty directory, and uses it:
-# from git, as a Debian package in a new Debian, and the Rust client in a new project.
+# Tests every installation method in docs/start.md, each in an empty directory: installing from git,
+# installing the Debian package on a fresh Debian system, and using the Rust client in a new
+# project.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 checkout=$PWD
-[ "$(id -u)" = 0 ] || { echo "run it as root: it makes a new Debian" >&2; exit 1; }
-[ -z "$(git status --porcelain)" ] || { echo "commit first: what is installed is the last commit" >&2; exit 1; }
+[ "$(id -u)" = 0 ] || { echo "run this script as root: it creates a Debian chroot" >&2; exit 1; }
+[ -z "$(git status --porcelain)" ] || { echo "commit your changes first: this script installs the last commit" >&2; exit 1; }
 target=$(realpath "${CARGO_TARGET_DIR:-target}")
 work=$(mktemp -d)
 pids=()
@@ -41,7 +42,7 @@ cd "$work/empty"
 . "$checkout/tools/env.sh"
 # `cargo install` moves it away.
 cp "$target/release/breccia" "$work/breccia"
-# The instruction set of the checkout, so that what is compiled there need not be compiled again.
+# Use the checkout's instruction set, so that its build output can be reused.
 RUSTFLAGS=$(sed -n 's/^rustflags = \[\(.*\)\]/\1/p' "$checkout/.cargo/config.toml" | tr -d '",') \
   CARGO_TARGET_DIR=$target cargo install --quiet --locked --git "file://$checkout" --root "$work/git" breccia
 mv "$work/breccia" "$target/release/breccia"
@@ -87,7 +88,7 @@ cd "$checkout"
 said=$(qemu-x86_64 -cpu Nehalem "$target/release/breccia" --version 2>&1) && exit 1
 grep -q 'needs a processor with AVX2' <<<"$said"
 
-say "as a package, in a new Debian"
+say "as a package, on a fresh Debian system"
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -1)
 tools/package.sh 0.0.1
 tools/package.sh "$version"
@@ -126,8 +127,8 @@ in_debian dpkg --purge breccia
 [ -d "$root/var/lib/breccia/db" ]
 rm "$target"/package/*0.0.1*
 
-say "a service of one's own in a new project"
+say "an application-defined service in a new project"
 "$target/release/breccia" new "$work/shop"
 (cd "$work/shop" && CARGO_TARGET_DIR=$target/new cargo test --quiet)
 
-say "everything is installed, serves and is gone"
+say "all installation tests passed"
