@@ -1,4 +1,4 @@
-//! The words of the command line. Each command keeps its own arguments in its own file.
+//! The top-level commands. The arguments of each command are defined in its own module.
 
 use clap::{Parser, Subcommand};
 
@@ -38,15 +38,15 @@ pub(crate) struct Cli {
 pub(crate) enum Command {
     /// Run a node
     Serve(ServeArgs),
-    /// Run one or more nodes in one process, to try Breccia out
+    /// Run one or more nodes in one process, for development and evaluation
     Dev(DevArgs),
-    /// Show the state of a node
+    /// Show the status of a node
     Status(ServerArgs),
     /// List the nodes and how many shards each leads
     Nodes(ServerArgs),
     /// List the shards, with their leaders and replicas
     Shards(ServerArgs),
-    /// Find problems, and say how to fix each
+    /// Check the cluster for problems and suggest how to fix them
     Doctor(ServerArgs),
     /// Move all shards off a node, so that you can remove it
     Drain(DrainArgs),
@@ -54,27 +54,27 @@ pub(crate) enum Command {
     Replicas(ReplicasArgs),
     /// Show the progress of a rolling upgrade, or finish it
     Upgrade(UpgradeArgs),
-    /// Show or say whether the cluster asks for TLS and has users sign in
+    /// Show or set the security mode: whether TLS and authentication are required
     Secure(SecureArgs),
-    /// Make the token by which a new node joins
+    /// Create a token that lets new nodes join the cluster
     JoinToken(JoinTokenArgs),
     /// Show or rotate the certificate authority of the cluster
     Cert(CertArgs),
-    /// Add, list and remove users, and set their passwords
+    /// Create, list and remove users, and set their passwords
     User(UserArgs),
-    /// Give a user rights
+    /// Grant permissions to a user
     Grant(GrantArgs),
-    /// Take rights away from a user
+    /// Revoke permissions from a user
     Revoke(GrantArgs),
-    /// Make a token that a user's programs sign in with
+    /// Create or revoke an access token for a user
     Token(TokenArgs),
-    /// Sign in: keep a token for a node
+    /// Sign in and save the token for a node
     Login(LoginArgs),
-    /// Forget the token for a node
+    /// Delete the saved token for a node
     Logout(ServerArgs),
-    /// Show who you are signed in as, and what you may do
+    /// Show the signed-in user and their permissions
     Whoami(ServerArgs),
-    /// Create, list, describe and drop tables
+    /// Create, list, describe, alter and drop tables
     Table(TableArgs),
     /// Write a row
     Put(PutArgs),
@@ -90,7 +90,7 @@ pub(crate) enum Command {
     Scan(ScanArgs),
     /// Reduce all rows of a table to one value, on the nodes that hold them
     Reduce(ReduceArgs),
-    /// Run a SQL query, or open a SQL shell
+    /// Run an SQL query, or open an SQL shell
     Sql(SqlArgs),
     /// Deploy, list, call and remove your own WebAssembly functions
     Fn(FnArgs),
@@ -100,11 +100,11 @@ pub(crate) enum Command {
     Import(ImportArgs),
     /// Write all rows of a table to standard output
     Export(ExportArgs),
-    /// Benchmark a node, or another server of the Redis protocol
+    /// Benchmark a node, a Redis server or etcd
     Bench(BenchArgs),
-    /// Create a project for a service of your own, whose functions run next to its rows
+    /// Create a project for your own service, whose functions run next to its rows
     New(NewArgs),
-    /// Print the completions for a shell
+    /// Print the completion script for a shell
     Completions(CompletionsArgs),
     /// Write the manual pages
     Man(ManArgs),

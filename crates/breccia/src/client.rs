@@ -1,4 +1,4 @@
-//! The connection of a client command to a node, and what its errors mean for the exit code.
+//! The connection of a client command to a node, and the mapping from its errors to exit codes.
 
 use std::net::SocketAddr;
 use std::ops::Deref;
@@ -16,18 +16,20 @@ use crate::exit::{Exit, Failure};
 use crate::serve::config::HTTP_ADDRESS_DEFAULT;
 use crate::units::parse_duration;
 
-/// How long connecting may take.
+/// The timeout for connecting to a node.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
 
-/// How long a page of a scan may take: nodes have limits of their own, and a network may be slow.
+/// The default timeout for a page of a scan. Nodes have their own limits, and the network may be
+/// slow.
 const PAGE_WITHIN: Duration = Duration::from_secs(24 * 60 * 60);
-/// How long a query or a reduction may take.
+/// The default timeout for a query or a reduction.
 const QUERY_WITHIN: Duration = Duration::from_secs(5 * 60);
 
 /// Arguments of every client command.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ServerArgs {
-    /// The node to connect to: any node of the cluster, or the admin.sock in a data directory
+    /// The node to connect to: the address of any node in the cluster, or the path of admin.sock in
+    /// a data directory
     #[arg(
         long, global = true, value_name = "HTTP_ADDR", env = "BRECCIA_SERVER",
         default_value = HTTP_ADDRESS_DEFAULT
@@ -36,8 +38,8 @@ pub(crate) struct ServerArgs {
     /// Print JSON
     #[arg(long, global = true)]
     pub(crate) json: bool,
-    /// How long each request, or each page of a scan, may take; for writes at most 5m [default:
-    /// 30s; 5m for sql and reduce; no limit for the rows of an import]
+    /// The timeout for each request, or for each page of a scan; at most 5m for writes [default:
+    /// 30s; 5m for sql and reduce; none for the rows of an import]
     #[arg(long, global = true, value_name = "D", value_parser = parse_duration)]
     pub(crate) timeout: Option<Duration>,
 }
@@ -57,23 +59,22 @@ impl ServerArgs {
     }
 }
 
-/// How old the answer of a read may be.
+/// The maximum staleness of a read.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub(crate) struct StalenessArgs {
-    /// Accept an answer that may lack the writes of this last period, such as 5s: any replica
-    /// can give it
+    /// Accept a result that is up to this old, such as 5s, so that any replica can serve it
     #[arg(long, value_name = "D", value_parser = parse_duration)]
     stale: Option<Duration>,
 }
 
 impl StalenessArgs {
-    /// The read, whose answer may be so old.
+    /// Applies `--stale` to a read.
     pub(crate) fn of<O: ReadOperation>(self, request: Request<O>) -> Request<O> {
         set(request, self.stale.map(|max| Consistency::Stale { max }), Request::consistency)
     }
 }
 
-/// A request with one more option, if that was given.
+/// Applies an option to a request, if its value was given.
 pub(crate) fn set<R, T>(request: R, given: Option<T>, option: impl FnOnce(R, T) -> R) -> R {
     match given {
         Some(value) => option(request, value),
@@ -81,12 +82,13 @@ pub(crate) fn set<R, T>(request: R, given: Option<T>, option: impl FnOnce(R, T) 
     }
 }
 
-/// A client that asks one node, and once: the exit code says whether to repeat the command.
+/// A client that sends each request to one node, without retries. The exit code tells the user
+/// whether to retry the command.
 #[derive(Debug, Clone)]
 pub(crate) struct Server {
     client: Client,
     address: String,
-    /// What --timeout says, which is the client's default deadline then.
+    /// The value of `--timeout`, which is also the default deadline of the client.
     pub(crate) timeout: Option<Duration>,
 }
 
@@ -99,15 +101,15 @@ impl Deref for Server {
 }
 
 impl Server {
-    /// Connects to the node at `address`, `HOST:PORT` or the path of its `admin.sock`.
+    /// Connects to the node at `address`, which is `HOST:PORT` or the path of its `admin.sock`.
     ///
     /// # Errors
-    /// [`Failure`] if the address is not valid, or no node answers there.
+    /// [`Failure`] if the address is not valid, or the node is unreachable.
     pub(crate) async fn connect(address: &str) -> Result<Self, Failure> {
         Self::connect_with(address, &Login::at(address)?).await
     }
 
-    /// The same with this login.
+    /// Connects as [`Server::connect`] does, but with the given login.
     pub(crate) async fn connect_with(address: &str, login: &Login) -> Result<Self, Failure> {
         Self::connect_within(address, login, None).await
     }
@@ -125,7 +127,9 @@ impl Server {
         let scheme = if login.tls { "https://" } else { "" };
         let connected = builder.connect_to(&format!("{scheme}{address}")).await;
         if let Some(reason) = connected.as_ref().err().and_then(tls_trouble) {
-            return Err(Failure::fix(format!("no TLS with {address}: {reason}")));
+            return Err(Failure::fix(format!(
+                "cannot establish a TLS connection to {address}: {reason}"
+            )));
         }
         match connected {
             Ok(client) => Ok(Self { client, address: address.to_owned(), timeout }),
@@ -133,13 +137,13 @@ impl Server {
                 Err(Failure::usage(format!("{TRUSTED}: {error}")))
             }
             Err(Error::InvalidAddress { source, .. }) => Err(Failure::usage(format!(
-                "--server {address:?} is not an address ({source}): use HOST:PORT"
+                "--server {address:?} is not a valid address ({source}): use HOST:PORT"
             ))),
             Err(_) => Err(Failure::new(
                 Exit::Unreachable,
                 format!(
-                    "no node answers at {address}: start one with `breccia serve --data DIR`, \
-                     or name another with --server",
+                    "cannot connect to a node at {address}: start one with \
+                     `breccia serve --data DIR`, or choose another with --server",
                 ),
             )),
         }
@@ -152,7 +156,7 @@ impl Server {
         schemeless.unwrap_or(address).trim_end_matches('/')
     }
 
-    /// A table, of which the node knows the rest.
+    /// A handle for the table with this name, created without fetching the table's description.
     pub(crate) fn rows_of(&self, table: &str) -> Table {
         let (id, options) = (TableId::default(), TableOptions::default());
         self.described_table(breccia_client::TableDescription {
@@ -162,10 +166,10 @@ impl Server {
         })
     }
 
-    /// The answer to a request.
+    /// Sends a request and waits for its response.
     ///
     /// # Errors
-    /// As [`Server::failed`] says.
+    /// The error of the request, converted by [`Server::failed`].
     pub(crate) async fn ask<T>(
         &self,
         request: impl IntoFuture<Output = Result<T, Error>>,
@@ -173,13 +177,13 @@ impl Server {
         request.await.map_err(|error| self.failed(error))
     }
 
-    /// What an error means for the caller.
+    /// Converts a client error into a message and an exit code.
     pub(crate) fn failed(&self, error: Error) -> Failure {
         failure_of(error, &self.address)
     }
 }
 
-/// What to do, if it was TLS that kept a connection from being made.
+/// The cause and a remedy, if the connection failed because of TLS.
 fn tls_trouble(error: &Error) -> Option<String> {
     if let Some(advice) = error.certificate_advice() {
         return Some(advice.to_owned());
@@ -190,13 +194,19 @@ fn tls_trouble(error: &Error) -> Option<String> {
         .find_map(|cause| cause.downcast_ref::<std::io::Error>()?.get_ref()?.downcast_ref())?;
     let advice = match error {
         rustls::Error::InvalidCertificate(fault) => match fault {
-            Invalid::NotValidForNameContext { .. } => "give the node this name with --tls-names",
+            Invalid::NotValidForNameContext { .. } => "add this name to the node's --tls-names",
             Invalid::ExpiredContext { .. } | Invalid::NotValidYetContext { .. } => {
-                "check the clocks of both machines, and renew a --tls-cert"
+                "check the clocks of both machines, and renew the certificate if it is a --tls-cert"
             }
-            _ => "set BRECCIA_CA to the present CA of this cluster: ca.pem in a data directory",
+            _ => {
+                "set BRECCIA_CA to the current CA of this cluster, which is ca.pem in any data \
+                 directory"
+            }
         },
-        _ => "an open cluster speaks plain text: do without BRECCIA_CA, https:// and `login`",
+        _ => {
+            "an open cluster does not use TLS: connect without BRECCIA_CA, https:// or a saved \
+             login"
+        }
     };
     Some(format!("{error}; {advice}"))
 }
@@ -204,8 +214,8 @@ fn tls_trouble(error: &Error) -> Option<String> {
 fn failure_of(error: Error, address: &str) -> Failure {
     match error {
         Error::Refused { code: Code::UnknownMethod, .. } => Failure::fix(format!(
-            "what listens at {address} does not know this call: is it a node of this version? \
-             Name another with --server",
+            "the server at {address} does not know this call: check that it is a Breccia node of \
+             this version, or choose another with --server",
         )),
         Error::Refused { actor, message, .. } => {
             let exit = match actor {
@@ -219,11 +229,12 @@ fn failure_of(error: Error, address: &str) -> Failure {
             let is_open = may_be_done(&cause);
             let failure = failure_of(*cause, address);
             let Some(id) = request_id.filter(|_| is_open) else {
-                let open = "; it may or may not have been done: look before you repeat it";
+                let open = "; the request may or may not have taken effect: check before you retry";
                 let open = if is_open { open } else { "" };
                 return Failure::new(failure.exit(), format!("{failure}{open}"));
             };
-            let again = format!("send it again with --request-id {id}, and it is done once");
+            let again =
+                format!("retry with --request-id {id}, so that the write is applied only once");
             Failure::new(Exit::Unknown, format!("{failure}; {again}"))
         }
         Error::Unreachable { source, .. } if source.code() == tonic::Code::Internal => {
@@ -233,7 +244,7 @@ fn failure_of(error: Error, address: &str) -> Failure {
         Error::Unreachable { source, .. } => Failure::new(
             Exit::Unreachable,
             format!(
-                "the connection to {address} broke ({}){}",
+                "lost the connection to {address} ({}){}",
                 source.message(),
                 about_tls(address)
             ),
@@ -243,7 +254,7 @@ fn failure_of(error: Error, address: &str) -> Failure {
     }
 }
 
-/// What else may be the matter with a connection in plain text to another machine.
+/// A hint about TLS, for a failed plain-text connection to another machine. Empty otherwise.
 fn about_tls(address: &str) -> String {
     let is_near = address.ends_with(".sock")
         || address.starts_with("localhost:")
@@ -251,10 +262,13 @@ fn about_tls(address: &str) -> String {
     if is_near || Login::at(address).is_ok_and(|login| login.tls) {
         return String::new();
     }
-    format!("; if it asks for TLS, set {TRUSTED} to the file of its CA, or use --server https://")
+    format!(
+        "; if the node requires TLS, set {TRUSTED} to its CA file, or use --server \
+         https://HOST:PORT"
+    )
 }
 
-/// Whether a write that failed so may have been done.
+/// Whether a write that failed with this error may have been applied.
 fn may_be_done(cause: &Error) -> bool {
     match cause {
         Error::Refused { code, .. } => {

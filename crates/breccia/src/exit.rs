@@ -5,41 +5,41 @@ use std::process::ExitCode;
 
 use thiserror::Error;
 
-/// What the process tells its caller when it ends. Scripts rely on the numbers.
+/// The exit code of the process. Scripts rely on the numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exit {
-    /// 0: done.
+    /// 0: success.
     Done,
-    /// 1: the answer is no: no such row, or a compare-and-set that found another value.
+    /// 1: a negative result: the row does not exist, or a compare-and-set found a different value.
     Negative,
     /// 2: the command line or configuration is not valid.
     Usage,
-    /// 3: no node answers.
+    /// 3: no node is reachable.
     Unreachable,
-    /// 4: refused; another request may succeed.
+    /// 4: the request was rejected and must be corrected.
     Fix,
-    /// 5: not now; the same request may succeed later.
+    /// 5: a temporary failure; the same request may succeed later.
     Retry,
-    /// 6: whoever operates the node must act.
+    /// 6: an operator must intervene.
     Operator,
-    /// 7: nobody knows whether it was done.
+    /// 7: the outcome of a write is unknown.
     Unknown,
 }
 
-/// The codes as `--help` explains them.
+/// The description of the exit codes in `--help`.
 pub(crate) const EXIT_HELP: &str = "\
 Exit codes:
   0  success
-  1  no such row, or cas found another value
+  1  the row does not exist, or cas found a different value
   2  invalid command line or configuration
-  3  no node answers
-  4  refused: correct the request (import: some lines were invalid)
-  5  temporarily refused: repeat the request later
-  6  the operator of the node must act
-  7  unknown outcome of a write: repeat it with the --request-id shown
+  3  no node is reachable
+  4  rejected: correct the request (import: some lines were invalid)
+  5  temporary failure: retry the request later
+  6  an operator must intervene
+  7  the outcome of a write is unknown: retry it with the --request-id shown
 
-Settings are taken from options, else from environment variables (BRECCIA_...), else from
-breccia.toml, else from the defaults.";
+Each setting is taken from the first of these sources that defines it: an option, an environment \
+variable (BRECCIA_...), breccia.toml, the default.";
 
 impl Exit {
     /// The number.
@@ -72,7 +72,7 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    /// A failure that says what happened and what to do.
+    /// Creates a failure. The message should give the cause and what to do about it.
     pub(crate) fn new(exit: Exit, message: impl Into<String>) -> Self {
         Self { exit, message: message.into() }
     }
@@ -82,21 +82,21 @@ impl Failure {
         Self::new(Exit::Usage, message)
     }
 
-    /// Something that the caller can put right.
+    /// A failure that the user can correct.
     pub(crate) fn fix(message: impl Into<String>) -> Self {
         Self::new(Exit::Fix, message)
     }
 
-    /// Its exit code.
+    /// The exit code of this failure.
     pub(crate) const fn exit(&self) -> Exit {
         self.exit
     }
 }
 
-/// The exit code of any error: the failure's own, 0 when the reader of our output went
-/// away (as `| head` does), else 4.
+/// The exit code for an error: that of its [`Failure`], 0 if the reader closed standard output (as
+/// `| head` does), and 4 otherwise.
 pub(crate) fn exit_of(error: &anyhow::Error) -> Exit {
-    // A failure may stand in the chain as a cause, or around it as context.
+    // A `Failure` can be a cause in the chain, or context around it.
     if let Some(failure) = error.downcast_ref::<Failure>() {
         return failure.exit();
     }
@@ -111,7 +111,7 @@ pub(crate) fn exit_of(error: &anyhow::Error) -> Exit {
     Exit::Fix
 }
 
-/// Whether the error only says that nobody reads our output any more.
+/// Whether the error is a write to a closed pipe.
 fn is_broken_pipe(cause: &(dyn std::error::Error + 'static)) -> bool {
     let pipe = io::ErrorKind::BrokenPipe;
     if let Some(error) = cause.downcast_ref::<io::Error>() {

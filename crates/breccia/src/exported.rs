@@ -1,10 +1,10 @@
-//! A row as a line of NDJSON: what `export` writes and `import` reads back to the same bytes.
+//! The NDJSON form of a row, which `export` writes and `import` restores byte for byte.
 //!
-//! A value that is a JSON object or array on one line stands in the line as it is, byte for
-//! byte. Any other UTF-8 value stands there as a JSON string; any other value as base64 in
-//! the member `value_base64`. The merged state of a monoid table's row is base64 in
-//! `state_base64`. A version that says that the row was deleted has `"deleted":true` instead. Keys
-//! are strings, or base64 in `key_base64`. `version` and `expires_at` are microseconds since 1970.
+//! A value that is a single-line JSON object or array is embedded unchanged. Any other UTF-8 value
+//! is a JSON string, and any other value is base64 in the member `value_base64`. The merged state
+//! of a row in a monoid table is base64 in `state_base64`. A deletion has `"deleted":true` instead
+//! of a value. Keys are strings, or base64 in `key_base64`. `version` and `expires_at` are
+//! microseconds since 1970.
 
 pub(crate) mod csv;
 
@@ -22,13 +22,13 @@ use crate::payload::{from_base64, to_base64};
 /// A row as it is exported.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ExportedRow {
-    /// Its key.
+    /// The key.
     pub(crate) key: Bytes,
-    /// What it holds.
+    /// The value, state or deletion.
     pub(crate) content: Content,
-    /// The instant of its version, in versioned tables.
+    /// The timestamp of the version, in versioned tables.
     pub(crate) version: Option<Timestamp>,
-    /// When it expires, if it does.
+    /// The expiry time, if the row has one.
     pub(crate) expires_at: Option<Timestamp>,
 }
 
@@ -39,7 +39,7 @@ pub(crate) enum Content {
     Value(Bytes),
     /// The encoded state of a monoid table's row.
     State(Bytes),
-    /// Nothing: there is no row from this version on.
+    /// A deletion: the row does not exist from this version on.
     Deleted,
 }
 
@@ -53,7 +53,7 @@ impl Content {
     }
 }
 
-/// The line's form.
+/// The JSON structure of a line.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Form<'a> {
@@ -110,16 +110,16 @@ impl ExportedRow {
         Ok(())
     }
 
-    /// Reads a line.
+    /// Parses a line.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The reason why the line is invalid.
     pub(crate) fn read(line: &str) -> Result<Self, String> {
         let form: Form<'_> = serde_json::from_str(line).map_err(|error| error.to_string())?;
         let key = match (form.key, form.key_base64) {
             (Some(key), None) => Bytes::from(key.into_owned()),
             (None, Some(key)) => from_base64(&key).map_err(|error| error.to_string())?,
-            _ => return Err("it needs either \"key\" or \"key_base64\"".to_owned()),
+            _ => return Err("the row must have either \"key\" or \"key_base64\"".to_owned()),
         };
         let content = match (form.value, form.value_base64, form.state_base64, form.deleted) {
             (Some(value), None, None, false) => Content::Value(value_of(value)?),
@@ -131,8 +131,8 @@ impl ExportedRow {
             }
             (None, None, None, true) => Content::Deleted,
             _ => {
-                return Err("it needs one of \"value\", \"value_base64\", \"state_base64\" and \
-                            \"deleted\""
+                return Err("the row must have exactly one of \"value\", \"value_base64\", \
+                            \"state_base64\" and \"deleted\""
                     .to_owned());
             }
         };
@@ -154,7 +154,7 @@ fn value_of(value: &RawValue) -> Result<Bytes, String> {
     Ok(Bytes::copy_from_slice(value.get().as_bytes()))
 }
 
-/// The text as it may stand in a line, if it is an object or array on one line.
+/// The text as raw JSON, if it is a single-line object or array that can be embedded in a line.
 pub(crate) fn inlined(text: &str) -> Option<&RawValue> {
     let brackets = (text.starts_with('{') && text.ends_with('}'))
         || (text.starts_with('[') && text.ends_with(']'));

@@ -1,4 +1,5 @@
-//! Fields of separated values, and the JSON values that they stand for by their columns' types.
+//! Fields of CSV and TSV files, and their conversion to JSON values according to their column's
+//! type.
 
 use std::borrow::Cow;
 use std::net::Ipv4Addr;
@@ -22,28 +23,29 @@ impl Field<'_> {
 /// Whether numbers have decimal commas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Commas {
-    /// No: commas separate fields.
+    /// Never, because commas are the delimiter.
     #[default]
     Never,
-    /// There may be some. A single point stands before decimals.
+    /// Possibly. A single period is a decimal point.
     Perhaps,
-    /// Yes, and points stand between thousands.
+    /// Yes, and periods are thousands separators.
     Usual,
 }
 
-/// What the comma and the points of a number tell where commas separate no fields.
+/// The meaning of the comma and periods in a number, in a file whose delimiter is not a comma.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Marks {
-    /// `2,50` and `3.664.088`: commas stand before decimals, and points between thousands.
+    /// `2,50` and `3.664.088`: the comma is the decimal separator, and periods separate thousands.
     Decimal,
-    /// `1,250`: the comma may stand between thousands as well.
+    /// `1,250`: the comma may be either a decimal or a thousands separator.
     Comma,
-    /// `1.250`: a fraction, or thousands among numbers with decimal commas.
+    /// `1.250`: the period is a decimal point, or a thousands separator if other numbers have
+    /// decimal commas.
     Point,
 }
 
-/// Writes a field as the JSON value of its column's type, which was found from all fields of the
-/// column. If the type does not hold it, nothing is written and the answer is `false`.
+/// Writes a field as a JSON value of its column's type, which was inferred from all fields of the
+/// column. Returns `false` and writes nothing if the field does not fit the type.
 pub(crate) fn write_json(out: &mut Vec<u8>, column_type: ColumnType, text: &str) -> bool {
     match column_type {
         ColumnType::Boolean => match boolean(text) {
@@ -69,8 +71,8 @@ pub(crate) fn write_json(out: &mut Vec<u8>, column_type: ColumnType, text: &str)
     true
 }
 
-/// The same for a type that the table declares: a fraction is written among whole numbers, too, and
-/// text is no instant unless it can be read as one.
+/// Like [`write_json`], for a type that the table declares. A fraction is accepted in an integer
+/// column, and a timestamp must be valid.
 pub(crate) fn write_declared(out: &mut Vec<u8>, declared: ColumnType, text: &str) -> bool {
     match declared {
         ColumnType::Timestamp if instant::parse(text).is_none() => false,
@@ -97,7 +99,7 @@ fn write_text(out: &mut Vec<u8>, text: &str) -> bool {
     serde_json::to_writer(out, text).is_ok()
 }
 
-/// Writes a number with its own digits where JSON knows that spelling.
+/// Writes a number, preserving its spelling if that is valid JSON.
 fn write_float(out: &mut Vec<u8>, text: &str) -> bool {
     let Some(number) = float(text) else { return false };
     let bytes = text.as_bytes();
@@ -113,8 +115,8 @@ fn write_float(out: &mut Vec<u8>, text: &str) -> bool {
     serde_json::to_writer(out, &number).is_ok()
 }
 
-/// A number with a decimal point, as JSON has it: `1.234,50` is `1234.50`. Other text is left
-/// alone.
+/// Converts a number to use a decimal point, as in JSON: `1.234,50` becomes `1234.50`. Other text
+/// is unchanged.
 pub(crate) fn with_point(text: &str, commas: Commas) -> Cow<'_, str> {
     let marks = if commas == Commas::Never { None } else { marks(text) };
     match marks {
@@ -124,8 +126,8 @@ pub(crate) fn with_point(text: &str, commas: Commas) -> Cow<'_, str> {
     }
 }
 
-/// What tells where the decimals of a number are; `None` if it has no comma and no point that
-/// would, or is no number.
+/// Classifies the separators of a number. Returns `None` if the text is not a number, or has no
+/// comma or period that is relevant to the choice of decimal separator.
 pub(crate) fn marks(text: &str) -> Option<Marks> {
     let unsigned = text.strip_prefix('-').unwrap_or(text);
     let (whole, fraction) = match unsigned.split_once(',') {
@@ -146,7 +148,8 @@ pub(crate) fn marks(text: &str) -> Option<Marks> {
         Some(fraction) if !is_digits(fraction) => None,
         Some(fraction) if is_grouped || is_decimal(fraction) => Some(Marks::Decimal),
         Some(_) => Some(Marks::Comma),
-        // Two points make no fraction, and so tell what one is. Addresses have three.
+        // Two periods cannot be decimal points, so they separate thousands, unless this is an IPv4
+        // address.
         None if whole.matches('.').count() > 1 && whole.parse::<Ipv4Addr>().is_err() => {
             Some(Marks::Decimal)
         }
@@ -162,7 +165,7 @@ pub(crate) fn boolean(text: &str) -> Option<bool> {
     }
 }
 
-/// An integer in its only spelling: no plus sign, no leading zeros, no minus zero.
+/// Parses an integer in canonical form: no plus sign, no leading zeros, no negative zero.
 pub(crate) fn integer(text: &str) -> Option<i64> {
     let digits = text.strip_prefix('-').unwrap_or(text);
     let canonical = match digits.as_bytes() {
@@ -184,7 +187,8 @@ pub(crate) fn whole(text: &str) -> Option<&str> {
     integer(digits).map(|_| digits)
 }
 
-/// A number among floats: here a whole one may have more digits than [`number`] allows.
+/// Parses a value of a float column, where a whole number may have more digits than [`number`]
+/// allows.
 fn float(text: &str) -> Option<f64> {
     let digits = text.strip_prefix('-').unwrap_or(text);
     let is_whole = !digits.starts_with('0') && digits.bytes().all(|byte| byte.is_ascii_digit());
@@ -192,8 +196,8 @@ fn float(text: &str) -> Option<f64> {
     number(text).or_else(long)
 }
 
-/// A decimal number of finite value without leading zeros. Whole ones must be as [`integer`] has
-/// them, or minus zero: others would lose digits.
+/// Parses a finite decimal number without leading zeros. A whole number must be accepted by
+/// [`integer`] or be negative zero, because any other would lose digits.
 pub(crate) fn number(text: &str) -> Option<f64> {
     let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
     let whole_end = unsigned.find(|c: char| !c.is_ascii_digit()).unwrap_or(unsigned.len());
@@ -205,7 +209,7 @@ pub(crate) fn number(text: &str) -> Option<f64> {
         let minus_zero = (text == "-0").then_some(-0.0);
         return integer(text).map(|integer| integer as f64).or(minus_zero);
     }
-    // Of the words that Rust takes for numbers, none is finite.
+    // This also rejects the words that Rust parses as floats, such as `inf` and `NaN`.
     text.parse::<f64>().ok().filter(|number| number.is_finite())
 }
 

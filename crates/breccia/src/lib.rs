@@ -1,5 +1,6 @@
-//! `breccia`: serve a node, ask it, fill it, measure it. And the toolkit: a [`Program`] is the same command with
-//! services of your own, whose functions run beside their rows.
+//! The `breccia` command, which runs nodes and is their command-line client, and the toolkit for
+//! your own services. A [`Program`] is the same command with your services added, whose functions
+//! run on the nodes that store their rows.
 
 mod args;
 mod exit;
@@ -34,28 +35,29 @@ pub use breccia_toolkit::{
 pub use program::Program;
 pub use serve::sample::Sample;
 
-/// For Rust and for RocksDB's C++ alike: under mixed load it keeps memory nearer to what is
-/// in use than the system's allocator does, so that the memory budget holds.
+/// The allocator for both Rust and RocksDB's C++. Under mixed load, jemalloc keeps resident memory
+/// closer to the memory in use than the system allocator does, so that the memory budget holds.
 #[cfg(target_os = "linux")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// jemalloc's settings. What is free goes back to the system within a second, by threads of
-/// jemalloc's own: else only threads that allocate give back, and an idle node keeps what it had
-/// under load. No huge pages: one that is half in use is resident as a whole, which took a node
-/// 40 % beyond its memory budget, and made nothing faster.
+/// The jemalloc settings. Background threads return free memory to the system within a second.
+/// Without them only allocating threads return memory, so an idle node would keep what it used
+/// under load. Huge pages are disabled because a half-used one is fully resident: they put a node
+/// 40 % over its memory budget and made nothing faster.
 #[cfg(target_os = "linux")]
 #[used]
 #[unsafe(export_name = "malloc_conf")]
 static MALLOC_CONF: &[u8; 53] = b"thp:never,dirty_decay_ms:1000,background_thread:true\0";
 
-/// Does what the command line says.
+/// Runs the `breccia` command with the arguments of this process, and returns its exit code.
 #[must_use]
 pub fn main() -> ExitCode {
     Program::new().run()
 }
 
-/// Includes what `breccia-build` has made of a package, such as `breccia::include_proto!("shop.v1")`.
+/// Includes the code that `breccia-build` generated for a protobuf package, as in
+/// `breccia::include_proto!("shop.v1")`.
 #[macro_export]
 macro_rules! include_proto {
     ($package:literal) => {

@@ -1,9 +1,9 @@
-//! How keys and values, which are any bytes, are shown and written as text.
+//! The text forms of keys and values, which are arbitrary bytes.
 //!
-//! Text is shown as it is. What is not UTF-8, or would move the cursor of a terminal, is
-//! shown to people as `base64:...`; JSON documents then carry the member `key_base64` or
-//! `value_base64` in place of `key` or `value`. On the command line a text is taken
-//! literally, unless `--key-base64` or `--value-base64` says otherwise.
+//! Text is shown unchanged. Bytes that are not UTF-8, or that contain control characters, are shown
+//! as `base64:...`. For bytes that are not UTF-8, JSON documents have the member `key_base64` or
+//! `value_base64` instead of `key` or `value`. An argument on the command line is taken literally,
+//! unless `--key-base64` or `--value-base64` is given.
 
 use std::borrow::Cow;
 
@@ -16,10 +16,10 @@ use serde_json::{Map, Value};
 
 use crate::exit::Failure;
 
-/// Marks base64 that is shown to people.
+/// The prefix that marks base64 in text output.
 const BASE64_MARK: &str = "base64:";
 
-/// The bytes as one line for people.
+/// Formats the bytes as one line for a terminal.
 pub(crate) fn show(bytes: &[u8]) -> Cow<'_, str> {
     match std::str::from_utf8(bytes) {
         Ok(text) if !text.chars().any(char::is_control) && !text.starts_with(BASE64_MARK) => {
@@ -29,7 +29,7 @@ pub(crate) fn show(bytes: &[u8]) -> Cow<'_, str> {
     }
 }
 
-/// The bytes as a field of CSV: any text as it is, and marked as [`show`] marks them otherwise.
+/// Formats the bytes as a CSV field: text is unchanged, and other bytes are marked as in [`show`].
 pub(crate) fn to_field(bytes: &[u8]) -> Cow<'_, str> {
     match std::str::from_utf8(bytes) {
         Ok(text) if !text.starts_with(BASE64_MARK) => Cow::Borrowed(text),
@@ -85,7 +85,7 @@ pub(crate) fn to_base64(bytes: &[u8]) -> String {
 pub(crate) fn from_base64(text: &str) -> Result<Bytes, Failure> {
     match STANDARD.decode(text) {
         Ok(bytes) => Ok(Bytes::from(bytes)),
-        Err(error) => Err(Failure::usage(format!("{text:?} is not base64: {error}"))),
+        Err(error) => Err(Failure::usage(format!("{text:?} is not valid base64: {error}"))),
     }
 }
 

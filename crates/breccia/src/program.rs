@@ -1,4 +1,4 @@
-//! The command, with the services that a program brings.
+//! The `breccia` command, extended with the services of a program.
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -16,8 +16,8 @@ use crate::exit::{Exit, exit_of};
 use crate::serve::sample::{Sample, Samples};
 use crate::serve::{self, dev};
 
-/// The `breccia` command with services of your own: all commands and flags, and every node that it runs
-/// answers for the services, too.
+/// The `breccia` command with your own services. A program has all the commands and options of
+/// `breccia`, and every node that it runs also serves those services.
 #[derive(Clone, Default)]
 pub struct Program {
     services: Vec<Arc<dyn AnyService>>,
@@ -26,20 +26,20 @@ pub struct Program {
 }
 
 impl Program {
-    /// The command as it is.
+    /// Creates a program without any services, which behaves like `breccia` itself.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The same with one more service. All nodes of a cluster had better have the same.
+    /// Adds a service. All nodes of a cluster should have the same services.
     #[must_use]
     pub fn with(mut self, service: impl AnyService) -> Self {
         self.services.push(Arc::new(service));
         self
     }
 
-    /// The same with sample data: `dev --sample NAME` loads it at the first start.
+    /// Adds sample data, which `dev --sample NAME` loads at the first start.
     #[must_use]
     pub fn sample(
         mut self,
@@ -50,15 +50,16 @@ impl Program {
         self
     }
 
-    /// The same with a page, in HTML, which every node shows at `/`. Its scripts can call the services: each
-    /// method is a path that takes and gives JSON.
+    /// Sets an HTML page that every node serves at `/`. Scripts on the page can call the services:
+    /// each method has a path that accepts and returns JSON.
     #[must_use]
     pub const fn page(mut self, html: &'static str) -> Self {
         self.page = Some(html);
         self
     }
 
-    /// Does what the command line says.
+    /// Runs the command given by the arguments of this process, and returns its exit code. Errors
+    /// are printed on standard error.
     #[must_use]
     pub fn run(self) -> ExitCode {
         let cli = Cli::parse();

@@ -1,20 +1,21 @@
-//! Progress of long work, on standard error; nothing is shown if that is no terminal.
+//! Progress bars for long operations. They are drawn on standard error, and only if it is a
+//! terminal.
 
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-/// How often a bar is redrawn at least.
+/// The longest interval between two redraws.
 const TICK: Duration = Duration::from_millis(100);
 
-/// A bar over `total` bytes of a file; over those that came from a pipe, which has no known end.
+/// A bar for the `total` bytes of a file, or a byte counter for a pipe, whose length is unknown.
 pub(crate) fn bytes(total: Option<u64>, label: &str) -> ProgressBar {
     let bar = spinner(label);
     go_on(&bar, total, label);
     bar
 }
 
-/// Has such a bar show the next step of the work.
+/// Switches a bar that [`bytes()`] created to the next step of the work.
 pub(crate) fn go_on(bar: &ProgressBar, total: Option<u64>, label: &str) {
     let template = match total {
         Some(_) => "{msg} {wide_bar} {binary_bytes}/{binary_total_bytes} {eta}",
@@ -23,7 +24,7 @@ pub(crate) fn go_on(bar: &ProgressBar, total: Option<u64>, label: &str) {
     show(bar, total, label, template);
 }
 
-/// A bar over `total` things.
+/// A bar for `total` items.
 pub(crate) fn count(total: u64, label: &str) -> ProgressBar {
     let bar = spinner(label);
     show(&bar, Some(total), label, "{msg} {wide_bar} {human_pos}/{human_len} {per_sec} {eta}");

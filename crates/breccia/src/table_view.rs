@@ -1,4 +1,4 @@
-//! Tables for people.
+//! Tables for terminal output.
 
 use std::fmt;
 

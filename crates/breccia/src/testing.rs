@@ -1,5 +1,5 @@
-//! Clusters in one process, for the tests of services. [`Service::alone`](crate::Service::alone) is quicker
-//! where one key at a time is enough.
+//! In-process clusters for testing services. [`Service::alone`](crate::Service::alone) is faster if
+//! a test needs only one key at a time.
 
 use std::time::Duration;
 
@@ -15,27 +15,27 @@ use crate::program::Program;
 use crate::serve::Running;
 use crate::serve::config::Settings;
 
-/// How long a cluster may take to be complete.
+/// The timeout for a cluster to become fully replicated, and for a shard to elect a leader.
 const PATIENCE: Duration = Duration::from_secs(60);
 const MEMORY: &str = "64MiB";
 const ANY_PORT: &str = "127.0.0.1:0";
 
-/// Nodes in this process, on free ports of loopback, with their data in a folder that goes with them. Needs
-/// a runtime of several threads.
+/// A cluster whose nodes run in this process, on free loopback ports. Their data is in a temporary
+/// directory that is deleted when the cluster is dropped. Requires a multi-threaded Tokio runtime.
 pub struct Cluster {
     nodes: Vec<Running>,
     _folder: TempDir,
 }
 
 fn failed(error: impl std::fmt::Display) -> Status {
-    Status::internal(format!("the cluster does not start: {error:#}"))
+    Status::internal(format!("the test cluster failed: {error:#}"))
 }
 
 impl Cluster {
-    /// Starts nodes with a service, and waits until each shard has as many replicas as it is to have.
+    /// Starts `nodes` nodes with a service, and waits until every shard has all its replicas.
     ///
     /// # Errors
-    /// If a node does not start, or they are not complete within a minute.
+    /// If a node fails to start, or the shards are not fully replicated within a minute.
     pub async fn start<S: AnyService>(nodes: usize, service: impl Fn() -> S) -> Result<Self> {
         let folder = tempfile::tempdir().map_err(failed)?;
         let mut cluster = Self { nodes: Vec::new(), _folder: folder };
@@ -57,17 +57,17 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// A client that finds the leaders, such as `StockClient(cluster.client().await?)` takes it. It goes on when
-    /// one is killed.
+    /// Connects a client that sends each request to the leader and keeps working when a node is
+    /// killed. Pass it to a generated client, as in `StockClient(cluster.client().await?)`.
     ///
     /// # Errors
-    /// If no node answers.
+    /// If no node is reachable.
     pub async fn client(&self) -> Result<breccia_client::Client> {
         let nodes = self.nodes.iter().map(|node| node.http.to_string());
         Ok(breccia_client::Client::connect(nodes).await?)
     }
 
-    /// A connection to a node, by its number from 0, for gRPC clients of any kind.
+    /// Returns a channel to the node with this zero-based index, for use with any gRPC client.
     ///
     /// # Errors
     /// If there is no such node.
@@ -77,10 +77,10 @@ impl Cluster {
         Ok(endpoint.connect_lazy())
     }
 
-    /// The rows that a query finds, each as JSON.
+    /// Runs an SQL query and returns each row of the result as a JSON document.
     ///
     /// # Errors
-    /// What is wrong with the query, or with the nodes.
+    /// If the query is invalid or fails, or no node is reachable.
     pub async fn sql(&self, sql: &str) -> Result<Vec<String>> {
         let mut events = self.client().await?.sql(sql).events(QueryFormat::Ndjson);
         let mut rows = Vec::new();
@@ -92,11 +92,11 @@ impl Cluster {
         Ok(String::from_utf8_lossy(&rows).lines().map(str::to_owned).collect())
     }
 
-    /// Kills the node that leads the shard of a key, without a word to the others, and returns a connection
-    /// to one that lives. Its number is free: those behind it have a smaller one now.
+    /// Kills the node that leads the shard of `key`, without notifying the other nodes, and returns
+    /// a channel to a surviving node. The index of each node after the killed one decreases by one.
     ///
     /// # Errors
-    /// If nobody leads the shard, or no other node is there.
+    /// If the shard has no leader within a minute, or no other node remains.
     pub async fn kill_leader_of<F>(&mut self, key: impl AsFirst<F>) -> Result<Channel> {
         let slot = Partition::of("the key", key).map_err(failed)?.slot();
         let begun = Instant::now();
@@ -107,7 +107,9 @@ impl Cluster {
             };
             match self.nodes.iter().position(leads) {
                 Some(leader) => break leader,
-                None if begun.elapsed() > PATIENCE => return Err(failed("nobody leads the shard")),
+                None if begun.elapsed() > PATIENCE => {
+                    return Err(failed("the shard has no leader"));
+                }
                 None => sleep(Duration::from_millis(50)).await,
             }
         };
@@ -115,7 +117,7 @@ impl Cluster {
         self.channel(0)
     }
 
-    /// Ends all nodes in order.
+    /// Shuts down all nodes gracefully.
     pub async fn shut_down(mut self) {
         join_all(self.nodes.iter_mut().map(Running::shut_down)).await;
     }
@@ -123,7 +125,7 @@ impl Cluster {
     async fn wait_until_whole(&mut self) -> Result<()> {
         let begun = Instant::now();
         while begun.elapsed() < PATIENCE {
-            // A node whose service cannot be opened ends.
+            // A node stops if its service cannot be opened.
             for node in &mut self.nodes {
                 node.ended().now_or_never().transpose().map_err(failed)?;
             }
@@ -133,7 +135,7 @@ impl Cluster {
             }
             sleep(Duration::from_millis(50)).await;
         }
-        Err(failed("some shard lacks replicas"))
+        Err(failed("timed out waiting for every shard to have all its replicas"))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Who may do what: `user`, `grant`, `revoke`, `token`, `secure` and `whoami`.
+//! Access control: `user`, `grant`, `revoke`, `token`, `secure` and `whoami`.
 
 use std::io::{self, IsTerminal};
 use std::str::FromStr;
@@ -29,22 +29,23 @@ pub(crate) struct UserArgs {
 
 #[derive(Debug, Subcommand)]
 enum UserCommand {
-    /// Add a user, who may do nothing yet
+    /// Create a user, initially without permissions
     Create {
-        /// The name
+        /// The user name
         name: String,
     },
-    /// List the users, with their rights and tokens
+    /// List the users, with their permissions and tokens
     List,
-    /// Set a password, for Redis clients and browsers: it is asked for, or read from standard input
+    /// Set a user's password, for Redis clients and browsers. The command prompts for it, or reads
+    /// it from standard input
     Password {
         /// The user
         name: String,
-        /// Remove the password; tokens still work
+        /// Remove the password, which disables password sign-in; tokens still work
         #[arg(long)]
         remove: bool,
     },
-    /// Remove a user, who is signed out everywhere
+    /// Remove a user and sign them out everywhere
     Remove {
         /// The user
         name: String,
@@ -54,18 +55,20 @@ enum UserCommand {
 /// Arguments of `grant` and `revoke`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-read     read rows, and call methods of services that only read
-write    write rows, and call any method of a service
-manage   create and drop tables, and deploy functions
-observe  see how the cluster stands
-operate  change how it runs: drain nodes, finish an upgrade
-admin    change who may do what, and all of the above")]
+Permissions:
+  read     read rows, and call the read-only methods of services
+  write    write rows, and call any method of a service
+  manage   create and drop tables, and deploy functions
+  observe  view the status and metrics of the cluster
+  operate  drain nodes, change the number of replicas, and finish an upgrade
+  admin    manage users and their permissions, and all of the above")]
 pub(crate) struct GrantArgs {
     /// The user
     user: String,
-    /// The rights, separated by commas, such as read,write
+    /// The permissions, separated by commas, such as read,write
     rights: Rights,
-    /// The table or service that they are for [default: all]; the rows of Redis are those of the table redis
+    /// The table or service that the permissions apply to; Redis keys are rows of the table redis
+    /// [default: all]
     on: Option<String>,
     /// Restrict to keys with this prefix
     #[arg(long, requires = "on", allow_hyphen_values = true)]
@@ -90,10 +93,10 @@ impl FromStr for Rights {
 pub(crate) struct TokenArgs {
     /// The user
     user: String,
-    /// How long it lasts, such as 90d [default: for ever]
+    /// The lifetime of the token, such as 90d [default: unlimited]
     #[arg(long = "for", value_name = "D", value_parser = parse_duration)]
     lasts: Option<Duration>,
-    /// End this token instead, named as `breccia user list` does
+    /// Revoke this token instead of creating one; `breccia user list` shows the IDs
     #[arg(long, value_name = "ID", conflicts_with = "lasts")]
     revoke: Option<String>,
     #[command(flatten)]
@@ -103,11 +106,14 @@ pub(crate) struct TokenArgs {
 /// Arguments of `secure`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-open      everybody who reaches a node may do everything
-mixed     nodes speak TLS; clients may, and who signs in is bound by their rights: for the time in which they change over
-required  nobody does anything without signing in, and clients of other machines speak TLS")]
+Modes:
+  open      Every client has full access.
+  mixed     Nodes use TLS; it is optional for clients. Permissions apply to
+            signed-in users, and all other clients have full access. Use this
+            mode while you migrate clients.
+  required  Clients must sign in, and those on other machines must use TLS.")]
 pub(crate) struct SecureArgs {
-    /// open, mixed or required; without it, breccia prints the current one
+    /// The new mode: open, mixed or required. Omit it to show the current mode
     access: Option<AccessMode>,
     #[command(flatten)]
     server: ServerArgs,
@@ -148,20 +154,23 @@ pub(crate) async fn user(args: UserArgs) -> Result<Exit> {
         UserCommand::List => return list(&server, args.server.json).await,
         UserCommand::Create { name } => {
             server.ask(server.create_user(name)).await?;
-            format!("{name} may do nothing yet: `breccia grant {name} read,write TABLE`")
+            format!(
+                "created user {name}; grant permissions with \
+                 `breccia grant {name} read,write TABLE`"
+            )
         }
         UserCommand::Remove { name } => {
             server.ask(server.remove_user(name)).await?;
-            format!("{name} is removed and signed out")
+            format!("removed user {name} and signed them out")
         }
         UserCommand::Password { name, remove: true } => {
             server.ask(server.remove_password(name)).await?;
-            format!("{name} has no password")
+            format!("removed the password of {name}; tokens still work")
         }
         UserCommand::Password { name, remove: false } => {
-            let password = ask_secret(&format!("New password of {name}: "), true)?;
+            let password = ask_secret(&format!("New password for {name}: "), true)?;
             server.ask(server.set_password(name, password)).await?;
-            format!("{name} can sign in with the new password, and with no other")
+            format!("set the password of {name}; any previous password is no longer valid")
         }
     };
     done(&args.server, &said)
@@ -182,7 +191,7 @@ async fn list(server: &Server, json: bool) -> Result<Exit> {
         let grants = grants.collect::<Result<Vec<_>, RequestError>>()?;
         let tokens: Vec<_> = user.tokens.iter().map(show_token).collect();
         let password = if user.has_password { "yes" } else { "no" };
-        let name = if user.is_disabled { format!("{} (off)", user.name) } else { user.name };
+        let name = if user.is_disabled { format!("{} (disabled)", user.name) } else { user.name };
         view.row([name, grants.join(", "), password.to_owned(), tokens.join(", ")]);
     }
     write_line(&view.to_string())?;
@@ -197,16 +206,16 @@ fn show_token(token: &Token) -> String {
     }
 }
 
-/// Gives rights.
+/// Grants permissions.
 pub(crate) async fn grant(args: GrantArgs) -> Result<Exit> {
     let server = args.server.connect().await?;
     for grant in checked_grants(&args)? {
         server.ask(server.grant(&args.user, grant)).await?;
     }
-    done(&args.server, &format!("{} may {}", args.user, all_of(&args)))
+    done(&args.server, &format!("granted to {}: {}", args.user, all_of(&args)))
 }
 
-/// Takes rights away.
+/// Revokes permissions.
 pub(crate) async fn revoke(args: GrantArgs) -> Result<Exit> {
     let server = args.server.connect().await?;
     let mut grants = checked_grants(&args)?;
@@ -215,7 +224,7 @@ pub(crate) async fn revoke(args: GrantArgs) -> Result<Exit> {
     for grant in grants {
         server.ask(server.revoke(&args.user, grant)).await?;
     }
-    done(&args.server, &format!("taken from {}: {}", args.user, all_of(&args)))
+    done(&args.server, &format!("revoked from {}: {}", args.user, all_of(&args)))
 }
 
 /// Each grant is a request of its own, so all of them are checked before the first is sent.
@@ -234,12 +243,12 @@ fn all_of(args: &GrantArgs) -> String {
     grants(args).map(|grant| grant.to_string()).collect::<Vec<_>>().join(", ")
 }
 
-/// Makes a token, or ends one.
+/// Creates or revokes a token.
 pub(crate) async fn token(args: TokenArgs) -> Result<Exit> {
     let server = args.server.connect().await?;
     if let Some(id) = &args.revoke {
         server.ask(server.revoke_token(&args.user, id)).await?;
-        return done(&args.server, &format!("the token {id} of {} counts no more", args.user));
+        return done(&args.server, &format!("revoked token {id} of user {}", args.user));
     }
     let made = server.ask(server.create_token(&args.user, args.lasts)).await?;
     if args.server.json {
@@ -248,16 +257,16 @@ pub(crate) async fn token(args: TokenArgs) -> Result<Exit> {
         write_line(&serde_json::to_string(&document)?)?;
         return Ok(Exit::Done);
     }
-    // Alone on standard output, for `TOKEN=$(breccia token shop)`.
+    // Only the token goes to standard output, so that `TOKEN=$(breccia token shop)` works.
     write_line(&made.token)?;
     eprintln!(
-        "keep it: it is shown only once; `breccia token {} --revoke {}` ends it",
+        "save this token: it is shown only once. To revoke it, run `breccia token {} --revoke {}`",
         args.user, made.id
     );
     Ok(Exit::Done)
 }
 
-/// Shows or says whether users must sign in.
+/// Shows or sets the security mode.
 pub(crate) async fn secure(args: SecureArgs) -> Result<Exit> {
     let server = args.server.connect().await?;
     let access = match args.access {
@@ -283,17 +292,15 @@ pub(crate) async fn secure(args: SecureArgs) -> Result<Exit> {
 
 fn meaning(access: &str) -> String {
     let meaning = match access {
-        "open" => "everybody who reaches a node may do everything",
-        "mixed" => {
-            "whoever signs in is bound by their rights, and everybody else may do everything"
-        }
-        "required" => "nobody does anything without signing in",
-        _ => "a newer version knows what this means",
+        "open" => "every client has full access",
+        "mixed" => "permissions apply to signed-in users; all other clients have full access",
+        "required" => "clients must sign in",
+        _ => "this version of breccia does not recognize this mode",
     };
     format!("{access}: {meaning}")
 }
 
-/// Shows who the node takes this command line for.
+/// Shows the user that this command is signed in as.
 pub(crate) async fn whoami(args: ServerArgs) -> Result<Exit> {
     let server = args.connect().await?;
     let answer = server.ask(server.who_am_i()).await?;
@@ -346,13 +353,14 @@ impl TryFrom<User> for UserDocument {
     }
 }
 
-/// Says that something was done.
+/// Prints a confirmation, or `{}` with `--json`.
 pub(crate) fn done(server: &ServerArgs, said: &str) -> Result<Exit> {
     write_line(if server.json { "{}" } else { said })?;
     Ok(Exit::Done)
 }
 
-/// Asks for a secret, which does not appear; or reads a line, if nobody sits there.
+/// Prompts for a secret without echoing it. If standard input is not a terminal, reads one line
+/// instead.
 pub(crate) fn ask_secret(prompt: &str, twice: bool) -> Result<String> {
     if !io::stdin().is_terminal() {
         let mut line = String::new();
@@ -365,8 +373,8 @@ pub(crate) fn ask_secret(prompt: &str, twice: bool) -> Result<String> {
         terminal.read_secure_line()
     };
     let secret = ask(prompt)?;
-    if twice && ask("Again: ")? != secret {
-        return Err(Failure::usage("the two are not the same").into());
+    if twice && ask("Enter it again: ")? != secret {
+        return Err(Failure::usage("the passwords do not match").into());
     }
     Ok(secret)
 }

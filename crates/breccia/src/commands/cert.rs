@@ -18,7 +18,7 @@ use crate::progress;
 use crate::units::{parse_duration, show_instant};
 
 const POLL: Duration = Duration::from_millis(100);
-/// How long it is waited for all nodes to have a new CA.
+/// How long to wait for all nodes to receive a new CA.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Arguments of `cert`.
@@ -32,18 +32,18 @@ pub(crate) struct CertArgs {
 
 #[derive(Debug, Subcommand)]
 enum CertCommand {
-    /// Show the fingerprint of the CA, and whether nodes speak TLS
+    /// Show the fingerprint of the CA, and whether nodes use TLS
     Status,
-    /// Print the certificate for clients to trust, in PEM form
+    /// Print the CA certificate that clients must trust, in PEM format
     Ca,
-    /// Replace the CA and all that it has signed, while the cluster serves
+    /// Replace the CA and all certificates that it has signed, without downtime
     RotateCa,
 }
 
 /// Arguments of `join-token`.
 #[derive(Debug, Args)]
 pub(crate) struct JoinTokenArgs {
-    /// How long nodes can join by it
+    /// The lifetime of the token
     #[arg(long = "for", value_name = "D", value_parser = parse_duration, default_value = "1h")]
     lasts: Duration,
     #[command(flatten)]
@@ -70,7 +70,8 @@ pub(crate) async fn cert(args: CertArgs) -> Result<Exit> {
     let server = args.server.connect().await?;
     let mut told = server.ask(server.authority()).await?;
     if told.fingerprint.is_empty() {
-        let message = "an open cluster has no CA: `breccia secure mixed` or `required` makes one";
+        let message = "an open cluster has no CA: create one with `breccia secure mixed` or \
+                       `breccia secure required`";
         return Err(Failure::fix(message).into());
     }
     // A rotation may have ended since this machine last took part in one.
@@ -79,13 +80,13 @@ pub(crate) async fn cert(args: CertArgs) -> Result<Exit> {
     }
     if matches!(args.command, CertCommand::RotateCa) {
         told = rotate(&args.server.server, told).await?;
-        eprintln!("give clients the new `breccia cert ca` before the next rotation");
+        eprintln!("give clients the new CA (`breccia cert ca`) before the next rotation");
     }
     let AuthorityResponse { fingerprint, certificates, nodes_speak_tls, is_rotating } = told;
     let state = match (nodes_speak_tls, is_rotating) {
-        (false, _) => "nodes speak plain text until all of them have it",
-        (true, true) => "nodes speak TLS; a new CA is on its way to them",
-        (true, false) => "nodes speak TLS",
+        (false, _) => "nodes use plain text until all of them have received the CA",
+        (true, true) => "nodes use TLS; a rotation of the CA is in progress",
+        (true, false) => "nodes use TLS",
     };
     write_line(&match args.command {
         _ if args.server.json => {
@@ -101,7 +102,7 @@ pub(crate) async fn cert(args: CertArgs) -> Result<Exit> {
 
 /// Starts a rotation unless one is in progress, and waits for its end.
 async fn rotate(address: &str, before: AuthorityResponse) -> Result<AuthorityResponse> {
-    // The first connection may trust only a CA that this rotation makes useless.
+    // Reconnect, because the first connection may trust only a CA that this rotation retires.
     let server = Server::connect(address).await?;
     if !before.is_rotating {
         server.ask(server.rotate_authority()).await?;
@@ -115,7 +116,7 @@ async fn rotate(address: &str, before: AuthorityResponse) -> Result<AuthorityRes
 }
 
 async fn until_rotated(server: &Server) -> Result<AuthorityResponse, Failure> {
-    let (spinner, began) = (progress::spinner("giving every node the CA"), Instant::now());
+    let (spinner, began) = (progress::spinner("distributing the new CA"), Instant::now());
     let ended = loop {
         match server.ask(server.authority()).await {
             Ok(told) if told.is_rotating && began.elapsed() < PATIENCE => sleep(POLL).await,
@@ -132,7 +133,7 @@ async fn until_rotated(server: &Server) -> Result<AuthorityResponse, Failure> {
     ended
 }
 
-/// Prints what a new node needs.
+/// Creates a join token and prints it.
 pub(crate) async fn join_token(args: JoinTokenArgs) -> Result<Exit> {
     let server = args.server.connect().await?;
     let made = server.ask(server.create_join_token(args.lasts)).await?;
@@ -144,11 +145,13 @@ pub(crate) async fn join_token(args: JoinTokenArgs) -> Result<Exit> {
     write_line(&token)?;
     let until = show_instant(Timestamp::from_micros(expires_at));
     eprintln!(
-        "keep it secret: until {until} it lets anybody join, with `breccia serve --join TOKEN`"
+        "keep this token secret: until {until}, anyone who has it can join the cluster with \
+         `breccia serve --join TOKEN`"
     );
     if addresses.iter().all(|at| at.parse::<SocketAddr>().is_ok_and(|at| at.ip().is_loopback())) {
         eprintln!(
-            "only nodes of this machine can: for others, restart this one with --peer IP:7401"
+            "only nodes on this machine can join: to accept others, restart this node with --peer \
+             IP:7401"
         );
     }
     Ok(Exit::Done)

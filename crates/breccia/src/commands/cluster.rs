@@ -1,4 +1,4 @@
-//! How the cluster stands: `status`, `nodes`, `shards`, `doctor`.
+//! The commands that inspect the cluster: `status`, `nodes`, `shards` and `doctor`.
 
 use std::time::Duration;
 
@@ -25,12 +25,12 @@ struct Placed<'a> {
     shard: &'a Shard,
 }
 
-/// Shows how the node is.
+/// Shows the status of a node.
 pub(crate) async fn status(args: ServerArgs) -> Result<Exit> {
     let server = args.connect().await?;
     let status = server.ask(server.status()).await?;
     if args.json {
-        // The command line has its own name for one member of what REST answers.
+        // The command line renames one member of the REST response.
         write_line(&serde_json::to_string(&status)?.replacen(
             r#""started_at_micros":"#,
             r#""started_at":"#,
@@ -67,7 +67,7 @@ pub(crate) async fn status(args: ServerArgs) -> Result<Exit> {
     view.row([
         "written".to_owned(),
         format!(
-            "{} commands in {} entries, {} fsyncs, since the start",
+            "{} commands in {} entries and {} fsyncs since startup",
             metrics.commands, metrics.entries, metrics.fsyncs
         ),
     ]);
@@ -90,15 +90,15 @@ pub(crate) async fn nodes(args: ServerArgs) -> Result<Exit> {
     for node in nodes {
         let is_silent = node.unreachable.is_some();
         let silent = node.silent_seconds.map(Duration::from_secs).map(show_duration);
-        let silent = silent.map_or_else(String::new, |silent| format!(", silent for {silent}"));
+        let silent = silent.map_or_else(String::new, |silent| format!(" for {silent}"));
         let ready = match (node.ready, node.read_only, node.unreachable) {
             (true, _, _) if node.leaving => "yes, draining".to_owned(),
             (true, _, _) => "yes".to_owned(),
-            (false, _, Some(reason)) => format!("does not answer{silent}: {reason}"),
+            (false, _, Some(reason)) => format!("unreachable{silent}: {reason}"),
             (false, Some(reason), None) => format!("no: {reason}"),
             (false, None, None) => "no".to_owned(),
         };
-        // Nobody else knows these of a node.
+        // Only the node itself can report these values.
         let own = match is_silent || is_hidden {
             true => Default::default(),
             false => [
@@ -161,12 +161,12 @@ pub(crate) async fn shards(args: ServerArgs) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-/// The replicas beside the leader's, and how far behind they are.
+/// The replicas other than the leader, and how far behind they are.
 fn others(shard: &Shard) -> String {
     let others = shard.replicas.iter().filter(|replica| replica.node != shard.leader);
     let shown = others.map(|replica| {
         let role = match replica.role.as_str() {
-            "" => "silent",
+            "" => "unreachable",
             "follower" => "",
             role => role,
         };
@@ -186,15 +186,15 @@ fn state(shard: &Shard) -> String {
     match (shard.leader.is_empty(), troubled) {
         (true, None) => "no leader".to_owned(),
         (true, Some(reason)) => format!("no leader: {reason}"),
-        (false, Some(reason)) => format!("out: {reason}"),
+        (false, Some(reason)) => format!("out of service: {reason}"),
         (false, None) if shard.replicas.iter().any(|replica| replica.role.is_empty()) => {
-            "a replica does not answer".to_owned()
+            "a replica is unreachable".to_owned()
         }
         (false, None) => "ok".to_owned(),
     }
 }
 
-/// Looks for trouble. The answer is [`Exit::Operator`] if something is out of service.
+/// Checks the cluster for problems. Returns [`Exit::Operator`] if something is out of service.
 pub(crate) async fn doctor(args: ServerArgs) -> Result<Exit> {
     let server = args.connect().await?;
     let findings = server.ask(server.doctor()).await?.findings;
@@ -214,7 +214,7 @@ pub(crate) async fn doctor(args: ServerArgs) -> Result<Exit> {
     Ok(if critical { Exit::Operator } else { Exit::Done })
 }
 
-/// A node as errors and logs name it, too.
+/// The short form of a node ID, as it appears in errors and logs.
 fn short_id(id: &str) -> String {
     u128::from_str_radix(id.trim_start_matches('0'), 16)
         .ok()

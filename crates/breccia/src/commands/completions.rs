@@ -1,4 +1,4 @@
-//! `completions`: what a shell needs to complete our words.
+//! `completions`: generates shell completion scripts.
 
 use std::io;
 

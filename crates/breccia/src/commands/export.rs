@@ -13,28 +13,29 @@ use crate::exported::csv::{Header, Versions};
 use crate::exported::{Content, ExportedRow};
 use crate::{payload, progress};
 
-/// Rows that are asked for at a time.
+/// The number of rows requested per page.
 const PAGE_ROWS: u32 = 5_000;
 
 /// Arguments of `export`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-`breccia import` without --key restores what was exported. Create the table first if it needs a time to \
-live, a retention, a partition rule or a monoid.
+To restore an export, run `breccia import` without --key. Create the table first if it needs a \
+time to live, a retention policy, a partition rule or a monoid.
 
-ndjson writes one document per line, {\"key\":...,\"value\":...}, and keeps everything: JSON objects and \
-arrays as they are, other text as a string, other bytes as \"value_base64\", with versions and expiries.
+The format ndjson has one document per line, {\"key\":...,\"value\":...}, and preserves \
+everything, including versions and expiry times. JSON objects and arrays are written unchanged, \
+other text as a string, and other bytes as \"value_base64\".
 
-csv writes _key, _version in a versioned table, and the declared columns; null is an empty field. It \
-loses fields that are not declared, whether a field was null or absent, and the expiries of a plain \
-table. In a table without declared columns _value is the whole value; bytes that are not text are \
-written as base64:...
+The format csv has _key, _version (in a versioned table) and the declared columns; null is an \
+empty field. It does not preserve undeclared fields, the difference between null and absent \
+fields, or the expiry times of a plain table. In a table without declared columns, _value holds \
+the whole value, and bytes that are not text are written as base64:...
 
-A monoid table is exported as states that can be merged again. If its rows expire, their time starts \
-again at the import.
+A monoid table is exported as states that can be merged again. If its rows expire, their time to \
+live restarts when they are imported.
 
-If you may read only some prefixes of the table, the export has the rows with those prefixes, and says \
-so on standard error.")]
+If you may read only some prefixes of the table, the export contains the rows with those prefixes, \
+and lists the prefixes on standard error.")]
 pub(crate) struct ExportArgs {
     /// The table
     table: String,
@@ -45,10 +46,10 @@ pub(crate) struct ExportArgs {
     /// each row
     #[arg(long)]
     versions: bool,
-    /// Only keys with this prefix
+    /// Restrict to keys with this prefix
     #[arg(long, value_name = "P", allow_hyphen_values = true)]
     prefix: Option<String>,
-    /// P is base64
+    /// Decode --prefix from base64
     #[arg(long, requires = "prefix")]
     key_base64: bool,
     #[command(flatten)]
@@ -58,7 +59,7 @@ pub(crate) struct ExportArgs {
 /// How rows are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum ExportFormat {
-    /// One JSON document per line; keeps everything.
+    /// One JSON document per line; preserves everything.
     Ndjson,
     /// A header, then the key and the columns of each row.
     Csv,
@@ -110,8 +111,8 @@ pub(crate) async fn run(args: ExportArgs) -> Result<Exit> {
     bar.finish_and_clear();
     if writer.rows_cut > 0 {
         eprintln!(
-            "{} rows have fields that the table does not declare, which csv leaves out; --format ndjson \
-             keeps them",
+            "{} rows have fields that the table does not declare, which CSV omits; use --format \
+             ndjson to keep them",
             writer.rows_cut
         );
     }
@@ -121,11 +122,11 @@ pub(crate) async fn run(args: ExportArgs) -> Result<Exit> {
 /// Writes rows in one of the formats.
 struct RowWriter<W: Write> {
     out: W,
-    /// The columns, where rows are records.
+    /// The CSV columns; `None` for NDJSON.
     header: Option<Header>,
     is_monoid: bool,
     rows: u64,
-    /// Rows of which a part was left out.
+    /// The number of rows with omitted fields.
     rows_cut: u64,
 }
 

@@ -1,4 +1,4 @@
-//! `fn`: deploy, list, remove and call functions of one's own.
+//! `fn`: deploys, lists, removes and calls WebAssembly functions.
 
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
@@ -18,22 +18,22 @@ use crate::payload;
 use crate::table_view::TableView;
 use crate::units::{parse_duration, parse_size, show_duration, show_instant, show_size};
 
-/// Digits of a digest that people see.
+/// The number of digits of a digest that `fn list` shows.
 const DIGEST_DIGITS_SHOWN: usize = 12;
 
 /// Arguments of `fn`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-A function is a WebAssembly module that runs on the nodes that hold the rows, within limits. Its \
-exports decide its kind: a read function reads rows, a write function changes them atomically, and a \
-reduce function combines many rows into one result.
+A function is a WebAssembly module that runs with resource limits on the nodes that hold the rows. \
+Its exports determine its kind: a read function reads rows, a write function changes them \
+atomically, and a reduce function combines many rows into one result.
 
   breccia fn deploy visits visits.wasm
   breccia fn call visits redis alice
   breccia reduce redis fn:total
   breccia sql 'select origin, longest(_key, dep_delay) from flights group by origin'
 
-How to write one: docs/functions.md")]
+To learn how to write a function, see docs/functions.md.")]
 pub(crate) struct FnArgs {
     /// The command
     #[command(subcommand)]
@@ -44,13 +44,13 @@ pub(crate) struct FnArgs {
 
 #[derive(Debug, Subcommand)]
 enum FnCommand {
-    /// Deploy a module under a name, or a new version of it
+    /// Deploy a module as a new function, or as a new version of an existing one
     Deploy(DeployArgs),
     /// List the functions
     List,
     /// Remove a function
     Remove {
-        /// Its name
+        /// The function
         name: String,
     },
     /// Call a read or write function
@@ -59,12 +59,12 @@ enum FnCommand {
 
 #[derive(Debug, Args)]
 struct DeployArgs {
-    /// The name: a lower-case letter or _, then lower-case letters, digits and _
+    /// The function name: a lowercase letter or _, followed by lowercase letters, digits and _
     name: String,
-    /// The module: WebAssembly or its text format; - for standard input
+    /// The module, in the WebAssembly binary or text format; - reads it from standard input
     #[arg(value_name = "FILE.wasm")]
     file: PathBuf,
-    /// The fuel of one call of a write function; one unit is about one instruction
+    /// The fuel limit of one call of a write function; one unit is about one instruction
     #[arg(long, value_name = "N")]
     fuel: Option<u64>,
     /// The time limit of one call of a read or reduce function, such as 500ms
@@ -76,7 +76,7 @@ struct DeployArgs {
     /// The size limit of the result, such as 64kib
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     output: Option<u64>,
-    /// The number of rows that one call may read and write
+    /// The maximum number of rows that one call may read and write
     #[arg(long, value_name = "N")]
     rows: Option<u64>,
 }
@@ -87,16 +87,16 @@ struct CallArgs {
     name: String,
     /// The table
     table: String,
-    /// The keys; all must be in one slot
+    /// The keys, which must all be in the same slot
     #[arg(value_name = "KEY", required = true)]
     keys: Vec<String>,
     /// An argument for the function; may be repeated
     #[arg(long = "arg", value_name = "A", allow_hyphen_values = true)]
     args: Vec<String>,
-    /// Keys are base64
+    /// Decode the keys from base64
     #[arg(long)]
     key_base64: bool,
-    /// Arguments are base64
+    /// Decode the arguments from base64
     #[arg(long)]
     arg_base64: bool,
     #[command(flatten)]
@@ -143,7 +143,7 @@ pub(crate) async fn run(args: FnArgs) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-/// Whether nothing can have been changed by a function.
+/// Whether the function is a read function, so that a failed call cannot have changed anything.
 async fn only_reads(server: &Server, name: &str) -> bool {
     server.functions().await.is_ok_and(|functions| {
         let mut functions = functions.into_iter();
@@ -186,7 +186,7 @@ impl CallArgs {
     }
 }
 
-/// What a function returned: as it is, so that it can be piped on.
+/// Prints the result of a function unchanged, so that it can be piped to another program.
 fn show_reply(reply: &[u8], json: bool) -> Result<()> {
     if json {
         let mut document = Map::new();
@@ -223,7 +223,7 @@ async fn list(server: &Server, json: bool) -> Result<()> {
     write_line(&view.to_string())
 }
 
-/// The limits that concern a function of its kind.
+/// The limits that apply to this kind of function.
 fn limits(function: &Function) -> String {
     let FunctionLimits { fuel, time, memory_bytes, output_bytes, rows } = function.limits;
     let computing = match function.kind {

@@ -1,4 +1,4 @@
-//! `login` and `logout`: the tokens that this machine's user signs in with.
+//! `login` and `logout`, and the saved tokens of the operating system user.
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Write};
@@ -14,24 +14,25 @@ use crate::client::{Server, ServerArgs};
 use crate::commands::access::{ask_secret, done};
 use crate::exit::{Exit, Failure};
 
-/// Counts before what `login` keeps.
+/// The variable with a token, which takes precedence over a saved login.
 const VARIABLE: &str = "BRECCIA_TOKEN";
 
-/// Names the file of certificates by which nodes are known. With it all of them are asked by TLS.
+/// The variable with the path of the CA certificates to trust. If it is set, all connections use
+/// TLS.
 pub(crate) const TRUSTED: &str = "BRECCIA_CA";
 
 /// Arguments of `login`.
 #[derive(Debug, Args)]
 pub(crate) struct LoginArgs {
-    /// The certificate of the cluster's CA, such as ca.pem of a data directory; it is kept, too
-    /// [env: BRECCIA_CA]
+    /// The certificate of the cluster's CA, such as ca.pem from a data directory; it is saved with
+    /// the token [env: BRECCIA_CA]
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
     #[command(flatten)]
     server: ServerArgs,
 }
 
-/// How a node is asked.
+/// The credentials and TLS settings for connecting to a node.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Login {
     pub(crate) token: Option<String>,
@@ -41,16 +42,17 @@ pub(crate) struct Login {
     pub(crate) tls: bool,
 }
 
-/// Logins, by the addresses that they are for: they are shown to nobody else.
+/// The saved logins by address. A token is sent only to the address that it was saved for.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(transparent)]
 struct Tokens(BTreeMap<String, Login>);
 
 impl Login {
-    /// What the environment says, and else what was kept for an address.
+    /// The login for an address: each part comes from the environment, or else from the saved
+    /// login.
     ///
     /// # Errors
-    /// If a file is damaged, or missing.
+    /// If the file of saved logins is damaged, or the CA file cannot be read.
     pub(crate) fn at(address: &str) -> Result<Self, Failure> {
         let token = env::var(VARIABLE).ok();
         let mut all = match Tokens::read() {
@@ -69,13 +71,13 @@ impl Login {
 fn read_ca(path: &Path) -> Result<String, Failure> {
     let reason = match fs::read_to_string(path) {
         Ok(text) if text.contains("-----END CERTIFICATE-----") => return Ok(text),
-        Ok(_) => "it has no certificate in PEM form".to_owned(),
+        Ok(_) => "the file contains no certificate in PEM format".to_owned(),
         Err(error) => error.to_string(),
     };
-    Err(Failure::usage(format!("cannot read the CA {}: {reason}", path.display())))
+    Err(Failure::usage(format!("cannot read the CA file {}: {reason}", path.display())))
 }
 
-/// Keeps a token, if the node takes it.
+/// Saves a token if the node accepts it.
 pub(crate) async fn login(args: LoginArgs) -> Result<Exit> {
     let address = &args.server.server;
     let mut login = Login::at(address)?;
@@ -86,8 +88,10 @@ pub(crate) async fn login(args: LoginArgs) -> Result<Exit> {
     let server = Server::connect_with(address, &login).await?;
     let answer = server.ask(server.who_am_i()).await?;
     let Some(user) = answer.user else {
-        let reason = "anybody may do everything here: `breccia secure` says more";
-        return Err(Failure::fix(format!("nobody signs in at {address}; {reason}")).into());
+        let reason = "every client has full access (see `breccia secure --help`)";
+        return Err(
+            Failure::fix(format!("the node at {address} did not sign you in: {reason}")).into()
+        );
     };
     let mut tokens = Tokens::read()?;
     tokens.0.insert(Server::plain(address).to_owned(), login);
@@ -95,11 +99,11 @@ pub(crate) async fn login(args: LoginArgs) -> Result<Exit> {
     if let Ok(authority) = server.authority().await {
         follow_ca(address, &authority.certificates).await?;
     }
-    let said = format!("signed in as {}; {} keeps the token", user.name, file.display());
+    let said = format!("signed in as {}; the token is saved in {}", user.name, file.display());
     done(&args.server, &said)
 }
 
-/// Has the logins that trust one of these certificates trust those that have taken their place.
+/// Updates the logins that trust one of the certificates in `before` to trust those in `now`.
 pub(crate) fn replace_ca(before: &str, now: &str) -> Result<()> {
     let mut tokens = Tokens::read()?;
     let kept = tokens.0.values_mut().filter_map(|login| login.ca.as_mut());
@@ -111,9 +115,9 @@ pub(crate) fn replace_ca(before: &str, now: &str) -> Result<()> {
     Ok(())
 }
 
-/// Has the logins that trust the same CA as the connection to `address` trust `current` instead,
-/// which that connection has reported. A login keeps its CA unless its node is accepted with the
-/// new one: the node may present a certificate of the operator's own.
+/// Updates the logins that trust the same CA as the connection to `address` to trust `current`,
+/// which that connection has reported. A login keeps its CA unless its node can be verified with
+/// the new one, because the node may present the operator's own certificate.
 pub(crate) async fn follow_ca(address: &str, current: &str) -> Result<()> {
     let trusted = Login::at(address)?.ca;
     if trusted.is_none() || trusted.as_deref() == Some(current) || current.is_empty() {
@@ -131,22 +135,24 @@ pub(crate) async fn follow_ca(address: &str, current: &str) -> Result<()> {
     Ok(())
 }
 
-/// Forgets the token for an address.
+/// Deletes the saved token for an address.
 pub(crate) fn logout(args: &ServerArgs) -> Result<Exit> {
     let address = Server::plain(&args.server);
     let mut tokens = Tokens::read()?;
     if tokens.0.remove(address).is_none() {
-        return done(args, &format!("there was no token for {address}"));
+        return done(args, &format!("there is no saved token for {address}"));
     }
     tokens.write()?;
-    done(args, &format!("the token for {address} is forgotten here, and stays valid"))
+    done(args, &format!("deleted the saved token for {address}; the token itself remains valid"))
 }
 
 impl Tokens {
     fn path() -> Result<PathBuf> {
         let given = |name| env::var_os(name).filter(|path| !path.is_empty()).map(PathBuf::from);
         let folder = given("XDG_CONFIG_HOME").or_else(|| Some(given("HOME")?.join(".config")));
-        let folder = folder.with_context(|| format!("there is no HOME; set {VARIABLE} instead"))?;
+        let folder = folder.with_context(|| {
+            format!("cannot save the token because HOME is not set; set {VARIABLE} instead")
+        })?;
         Ok(folder.join("breccia/tokens.toml"))
     }
 
@@ -165,7 +171,7 @@ impl Tokens {
     /// Replaces the file by one that only its owner can read.
     fn write(&self) -> Result<PathBuf> {
         let path = Self::path()?;
-        let folder = path.parent().context("it has a folder")?;
+        let folder = path.parent().context("the path has no parent directory")?;
         let written = (|| {
             fs::create_dir_all(folder)?;
             let mut file = NamedTempFile::new_in(folder)?;

@@ -1,4 +1,4 @@
-//! `man`: the manual pages, made from the definitions of the commands.
+//! `man`: generates the manual pages from the definitions of the commands.
 
 use std::path::PathBuf;
 
@@ -20,6 +20,6 @@ pub(crate) fn run(args: &ManArgs) -> Result<Exit> {
     let directory = &args.directory;
     std::fs::create_dir_all(directory)
         .and_then(|()| clap_mangen::generate_to(crate::args::Cli::command(), directory))
-        .with_context(|| format!("cannot write the pages to {}", directory.display()))?;
+        .with_context(|| format!("cannot write the manual pages to {}", directory.display()))?;
     Ok(Exit::Done)
 }

@@ -1,4 +1,5 @@
-//! The commands that do not run a node. Each module has the arguments and the code of its commands.
+//! The commands that do not run a node. Each module defines the arguments of its commands and runs
+//! them.
 
 pub(crate) mod access;
 pub(crate) mod bench;

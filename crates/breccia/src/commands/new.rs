@@ -1,4 +1,4 @@
-//! `new`: writes a project for a service of one's own, which builds, runs and passes its tests.
+//! `new`: creates a project for a custom service, which builds, runs and passes its tests as it is.
 
 use std::env;
 use std::fs;
@@ -10,7 +10,7 @@ use clap::Args;
 
 use crate::exit::{Exit, Failure};
 
-/// What this version's own example consists of: the project is a copy of it.
+/// Embeds a file of the example `stock`, of which the project is a copy.
 macro_rules! example {
     ($path:literal) => {
         ($path, include_str!(concat!("../../../../examples/stock/", $path)))
@@ -29,13 +29,13 @@ const FILES: [(&str, &str); 5] = [
 /// Arguments of `new`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The project holds a small service: a .proto file, its functions and their tests. Run it with
+The project contains a small service: a .proto file, its functions and their tests. Run it with
   cargo run -- dev --nodes 3")]
 pub(crate) struct NewArgs {
-    /// The folder of the project, which must not exist; its last part is the name
+    /// The directory of the project, which must not exist. Its last component is the project name
     path: PathBuf,
-    /// Where Breccia comes from: the URL of its repository, or a checkout [default: the checkout
-    /// that this binary was built in]
+    /// The source of the Breccia crates: the URL of the repository, or the path of a checkout
+    /// [default: the checkout that this binary was built in]
     #[arg(long, value_name = "URL|DIR")]
     source: Option<String>,
 }
@@ -46,17 +46,20 @@ pub(crate) fn run(args: &NewArgs) -> Result<Exit> {
     let is_name = name.starts_with(|c: char| c.is_ascii_alphabetic())
         && name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_'));
     if !is_name {
-        let reason = format!("{name:?} is no name of a project: use letters, digits, - and _");
+        let reason = format!(
+            "{name:?} is not a valid project name: use a letter, followed by letters, digits, - \
+             and _"
+        );
         return Err(Failure::usage(reason).into());
     }
     if args.path.exists() {
         let path = args.path.display();
-        return Err(Failure::fix(format!("{path} exists already: name another folder")).into());
+        return Err(Failure::fix(format!("{path} already exists: choose another directory")).into());
     }
     let source = match &args.source {
         Some(source) => source.clone(),
         None => checkout().ok_or_else(|| {
-            Failure::usage("say where Breccia comes from: --source URL, or --source CHECKOUT")
+            Failure::usage("cannot find the Breccia sources: use --source URL or --source DIR")
         })?,
     };
     write(&args.path.join("Cargo.toml"), &manifest(name, &source)?)?;
@@ -65,7 +68,7 @@ pub(crate) fn run(args: &NewArgs) -> Result<Exit> {
     let mut settings = include_str!("../../../../.cargo/config.toml").to_owned();
     if Path::new(&source).is_dir() {
         settings.push_str(&environment(Path::new(&source))?);
-        // The versions that its tests ran with.
+        // Use the dependency versions that the checkout was tested with.
         let versions = fs::read_to_string(Path::new(&source).join("Cargo.lock"));
         write(&args.path.join("Cargo.lock"), &versions.unwrap_or_default())?;
     }
@@ -74,7 +77,10 @@ pub(crate) fn run(args: &NewArgs) -> Result<Exit> {
         write(&args.path.join(file), content)?;
     }
     let path = args.path.display();
-    println!("{path} is a service on three nodes:\n  cd {path}\n  cargo run -- dev --nodes 3");
+    println!(
+        "created {path}; to run its service on three nodes:\n  cd {path}\n  \
+         cargo run -- dev --nodes 3"
+    );
     Ok(Exit::Done)
 }
 
@@ -84,14 +90,15 @@ fn write(path: &Path, content: &str) -> Result<()> {
     fs::write(path, content).with_context(failed)
 }
 
-/// The checkout in whose target folder this binary lies, if it does.
+/// The checkout that contains this binary, if any.
 fn checkout() -> Option<String> {
     let binary = env::current_exe().ok()?;
     let is_checkout = |folder: &&Path| folder.join("crates/breccia/Cargo.toml").is_file();
     binary.ancestors().find(is_checkout).map(|folder| folder.display().to_string())
 }
 
-/// What builds in a checkout find in their environment, such as the RocksDB that it has compiled.
+/// The `[env]` section with the variables that builds in a checkout use, such as the path of its
+/// compiled RocksDB.
 fn environment(checkout: &Path) -> Result<String> {
     const SCRIPT: &str = ". tools/env.sh; for name in ROCKSDB_LIB_DIR ROCKSDB_INCLUDE_DIR \
         LIBCLANG_PATH CFLAGS; do [ -z \"${!name-}\" ] || echo \"$name=${!name}\"; done";
@@ -106,7 +113,7 @@ fn environment(checkout: &Path) -> Result<String> {
     Ok(format!("\n[env]\n{}", lines.collect::<String>()))
 }
 
-/// How Breccia's own tests are built: what each row passes through is optimised.
+/// Breccia's own `dev` profile, which optimizes the crates that every row passes through.
 fn profile() -> &'static str {
     const MANIFEST: &str = include_str!("../../../../Cargo.toml");
     let (_, profile) = MANIFEST.split_once("\n[profile.dev]").unwrap_or_default();
@@ -128,7 +135,8 @@ fn manifest(name: &str, source: &str) -> Result<String> {
         "[package]\nname = {name:?}\nversion = \"0.1.0\"\nedition = \"2024\"\n\n\
          [dependencies]\nbreccia = {breccia}\nprost = \"0.14\"\nprost-types = \"0.14\"\n\n\
          [build-dependencies]\nbreccia-build = {build}\n\n\
-         [dev-dependencies]\ntokio = {{ version = \"1\", features = [\"macros\", \"rt-multi-thread\"] }}\n\n\
+         [dev-dependencies]\n\
+         tokio = {{ version = \"1\", features = [\"macros\", \"rt-multi-thread\"] }}\n\n\
          [workspace]\n\n[profile.dev]{profile}\n",
         profile = profile(),
     ))
@@ -154,7 +162,7 @@ mod tests {
         assert_eq!(optimised.as_integer(), Some(3), "{written}");
         assert_eq!(manifest["profile"].as_table().expect("profiles").len(), 1);
         let again = run(&NewArgs { path, source }).expect_err("it exists").to_string();
-        assert!(again.contains("exists already"), "{again}");
+        assert!(again.contains("already exists"), "{again}");
         let checkout = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let settings = environment(&checkout).expect("settings");
         let settings: toml::Table = settings.parse().expect("TOML");

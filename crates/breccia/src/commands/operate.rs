@@ -1,4 +1,4 @@
-//! What an operator changes about the cluster: `drain` and `replicas`.
+//! The commands that change the placement of shards: `drain` and `replicas`.
 
 use std::time::Duration;
 
@@ -14,20 +14,20 @@ use crate::exit::{Exit, Failure};
 use crate::output::write_line;
 use crate::progress;
 
-/// How often the cluster is asked how far it is.
+/// The interval at which the progress of a drain is polled.
 const POLL: Duration = Duration::from_millis(500);
-/// How long nothing may change before somebody should look.
+/// How long a drain may make no progress before the command reports it.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Arguments of `drain`.
 #[derive(Debug, Args)]
 pub(crate) struct DrainArgs {
-    /// The node: its id in `breccia nodes`, or one of its addresses
+    /// The node: its ID in `breccia nodes`, or one of its addresses
     node: String,
-    /// Cancel: keep the node in the cluster
+    /// Cancel the drain and keep the node in the cluster
     #[arg(long)]
     undo: bool,
-    /// Return at once instead of waiting until the node is empty
+    /// Return immediately instead of waiting until the node is empty
     #[arg(long)]
     no_wait: bool,
     #[command(flatten)]
@@ -37,23 +37,23 @@ pub(crate) struct DrainArgs {
 /// Arguments of `replicas`.
 #[derive(Debug, Args)]
 pub(crate) struct ReplicasArgs {
-    /// The new number, 1 to 9; without it, breccia prints the current one
+    /// The new number of replicas, 1 to 9. Omit it to show the current number
     replicas: Option<u32>,
     #[command(flatten)]
     server: ServerArgs,
 }
 
-/// What is left of a node that leaves.
+/// The progress of a node that is being drained.
 enum Left {
-    /// So many shards are still on it.
+    /// The node still holds this many shards.
     Shards(usize),
-    /// Nothing but the process.
+    /// The node is empty, but its process is still running.
     Process,
-    /// The cluster has forgotten it.
+    /// The node has been removed from the cluster.
     Nothing,
 }
 
-/// Tells a node to leave, and waits until it is empty.
+/// Starts or cancels a drain, and waits until the node is empty.
 pub(crate) async fn drain(args: DrainArgs) -> Result<Exit> {
     let server = args.server.connect().await?;
     let order = match args.undo {
@@ -81,13 +81,15 @@ pub(crate) async fn drain(args: DrainArgs) -> Result<Exit> {
         Left::Nothing => {
             tell("forgotten", format!("{name} is drained and removed from the cluster"))?
         }
-        Left::Process => {
-            tell("empty", format!("{name} is empty: stop its process, and the cluster removes it"))?
-        }
+        Left::Process => tell(
+            "empty",
+            format!("{name} is empty: stop its process, and the cluster will remove it"),
+        )?,
         Left::Shards(shards) => {
             let message = format!(
-                "{name} still holds {shards} shards, and nothing has changed for a minute. The \
-                 drain goes on: `breccia doctor` shows what blocks it, `--undo` cancels it",
+                "{name} still holds {shards} shards, and the drain has made no progress for a \
+                 minute. It continues in the background: `breccia doctor` shows what is blocking \
+                 it, and `--undo` cancels it",
             );
             return Err(Failure::new(Exit::Operator, message).into());
         }
@@ -115,7 +117,7 @@ async fn what_is_left(server: &Server, node: &str) -> Result<Left> {
     let is_it = |summary: &&NodeSummary| summary.id == node;
     let Some(summary) = nodes.iter().find(is_it) else { return Ok(Left::Nothing) };
     let shards = server.ask(server.shards()).await?.shards;
-    // One that runs follows what is agreed on until it ends.
+    // A running node keeps its replica of the meta shard until it stops.
     let is_running = summary.unreachable.is_none();
     let counts = |shard: &&Shard| {
         (shard.name != "meta" || !is_running)
@@ -127,7 +129,7 @@ async fn what_is_left(server: &Server, node: &str) -> Result<Left> {
     })
 }
 
-/// Shows or sets how many replicas each shard is to have.
+/// Shows or sets the number of replicas of each shard.
 pub(crate) async fn replicas(args: ReplicasArgs) -> Result<Exit> {
     let server = args.server.connect().await?;
     let replicas = server.ask(server.replicas(args.replicas)).await?.replicas;
@@ -136,7 +138,7 @@ pub(crate) async fn replicas(args: ReplicasArgs) -> Result<Exit> {
         return Ok(Exit::Done);
     }
     write_line(&format!(
-        "each shard gets {replicas} {}, if there are as many nodes; `breccia shards` shows the \
+        "each shard gets {replicas} {}, if there are enough nodes; `breccia shards` shows the \
          current state",
         if replicas == 1 { "replica" } else { "replicas" },
     ))?;

@@ -1,4 +1,4 @@
-//! `reduce`: asks the nodes for one value that all rows of a table come to.
+//! `reduce`: reduces all rows of a table to one value.
 
 use std::time::{Duration, Instant};
 
@@ -19,18 +19,18 @@ use crate::progress;
 /// Arguments of `reduce`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The nodes that hold the rows reduce them; only the results are sent.
+The reduction runs on the nodes that hold the rows, so only the results cross the network.
 
   breccia reduce flights count
   breccia reduce flights sum:f64 --field dep_delay
   breccia reduce flights quantiles --field dep_delay --prefix UA/
-  breccia reduce flights top:5 --field dep_delay      the five greatest, with their keys
-  breccia reduce flights hll --field tailnum          roughly how many distinct values
-  breccia reduce visitors merge                       all rows of a monoid table merged
-  breccia reduce redis fn:total                       your own function, see breccia fn
+  breccia reduce flights top:5 --field dep_delay      the five largest values, with their keys
+  breccia reduce flights hll --field tailnum          the approximate number of distinct values
+  breccia reduce visitors merge                       merge all rows of a monoid table
+  breccia reduce redis fn:total                       your own function; see breccia fn
 
-Rows whose input is missing or has the wrong type are skipped and counted. Standard error shows the \
-time, rows and bytes.")]
+Rows whose input is missing or has the wrong type are skipped and counted. The elapsed time and \
+the number of rows and bytes read are printed on standard error.")]
 pub(crate) struct ReduceArgs {
     /// The table
     table: String,
@@ -56,7 +56,7 @@ pub(crate) struct ReduceArgs {
         hide_default_value = true
     )]
     arg: String,
-    /// Only keys with this prefix
+    /// Restrict to keys with this prefix
     #[arg(long, value_name = "P", allow_hyphen_values = true)]
     prefix: Option<String>,
     /// Start at this key
@@ -65,13 +65,13 @@ pub(crate) struct ReduceArgs {
     /// Stop before this key
     #[arg(long, value_name = "K", allow_hyphen_values = true)]
     to: Option<String>,
-    /// P and K are base64
+    /// Decode --prefix, --from and --to from base64
     #[arg(long)]
     key_base64: bool,
     /// Fail on the first row whose input is missing or has the wrong type
     #[arg(long)]
     strict: bool,
-    /// Return a partial result if a shard cannot be read in time, and name the shard
+    /// Return a partial result if a shard cannot be read in time, and report the missing shard
     #[arg(long)]
     allow_partial: bool,
     #[command(flatten)]
@@ -121,7 +121,7 @@ pub(crate) async fn run(args: ReduceArgs) -> Result<Exit> {
         bar.finish_and_clear();
         show(&result, began.elapsed(), args.server.json)?;
         if let (1.., 0) = (result.shards_asked, result.shards_answered) {
-            return Err(Failure::new(Exit::Retry, "no shard answered").into());
+            return Err(Failure::new(Exit::Retry, "no shard responded").into());
         }
     }
     Ok(Exit::Done)

@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 use crate::client::{ServerArgs, StalenessArgs, set};
 use crate::exit::{Exit, Failure};
 use crate::once::OnceArgs;
-use crate::output::{write_json, write_line};
+use crate::output::write_line;
 use crate::payload;
 use crate::units::{parse_duration, parse_instant, show_instant};
 
@@ -25,7 +25,7 @@ struct KeyArgs {
     table: String,
     /// The row's key
     key: String,
-    /// KEY is base64
+    /// Decode KEY from base64
     #[arg(long)]
     key_base64: bool,
 }
@@ -44,7 +44,7 @@ pub(crate) struct PutArgs {
     /// The value; - reads it from standard input
     #[arg(allow_hyphen_values = true)]
     value: String,
-    /// VALUE is base64
+    /// Decode VALUE from base64
     #[arg(long)]
     value_base64: bool,
     /// Expire the row after this time, such as 30d
@@ -101,8 +101,8 @@ pub(crate) struct DelArgs {
 pub(crate) struct CasArgs {
     #[command(flatten)]
     row: KeyArgs,
-    /// The expected value and the new one; only the new one with --if-absent, only the
-    /// expected one with --delete
+    /// The expected value and the new value. With --if-absent, give only the new value; with
+    /// --delete, only the expected value
     #[arg(
         value_names = ["EXPECTED", "NEW"],
         num_args = 1..=2,
@@ -116,7 +116,7 @@ pub(crate) struct CasArgs {
     /// Delete the row instead of writing it
     #[arg(long)]
     delete: bool,
-    /// EXPECTED and NEW are base64
+    /// Decode EXPECTED and NEW from base64
     #[arg(long)]
     value_base64: bool,
     #[command(flatten)]
@@ -130,7 +130,7 @@ pub(crate) struct CasArgs {
 pub(crate) struct MergeArgs {
     #[command(flatten)]
     row: KeyArgs,
-    /// The value to merge, in the form that the table's monoid takes
+    /// The value to merge, in the format that the table's monoid accepts
     #[arg(allow_hyphen_values = true)]
     operand: String,
     #[command(flatten)]
@@ -206,7 +206,7 @@ pub(crate) async fn del(args: DelArgs) -> Result<Exit> {
     Ok(if existed { Exit::Done } else { say_no("there was no such row") })
 }
 
-/// Writes a row if it is as expected.
+/// Writes a row if it has the expected value.
 pub(crate) async fn cas(args: CasArgs) -> Result<Exit> {
     let (expected, new) = expected_and_new(&args)?;
     let key = args.row.bytes()?;
@@ -260,7 +260,7 @@ pub(crate) async fn merge(args: MergeArgs) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-/// A row as a JSON document. Instants are microseconds since 1970.
+/// A row as a JSON document. Timestamps are microseconds since 1970.
 pub(crate) fn document(row: &Row) -> Value {
     let mut document = Map::new();
     payload::insert(&mut document, "key", &row.key);
@@ -280,7 +280,7 @@ pub(crate) fn document(row: &Row) -> Value {
     Value::Object(document)
 }
 
-/// A row's value for people: in monoid tables what the state says.
+/// A row's value as text. For a monoid table, this is the readable form of the state.
 pub(crate) fn shown_value(row: &Row) -> String {
     match &row.presented {
         Some(presented) => presented.clone(),
@@ -288,7 +288,7 @@ pub(crate) fn shown_value(row: &Row) -> String {
     }
 }
 
-/// Says on standard error why the answer is no.
+/// Prints the reason for a negative result on standard error.
 fn say_no(reason: &str) -> Exit {
     eprintln!("{reason}");
     Exit::Negative

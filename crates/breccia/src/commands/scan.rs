@@ -21,22 +21,22 @@ use crate::exit::{Exit, Failure};
 use crate::payload;
 use crate::units::{parse_instant, show_instant};
 
-/// Rows or versions that are shown if --limit does not say.
+/// The default of `--limit`.
 const LIMIT_DEFAULT: u64 = 100;
 
 /// Arguments of `scan`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Each row is a line: key, tab, value; in a versioned table key, tab, timestamp, tab, value. With --json \
-each row is a JSON document on its own line. If there are more rows, standard error shows the cursor to \
-continue with.
+Each row is printed as one line of tab-separated fields: the key, the timestamp (in a versioned \
+table) and the value. With --json, each line is a JSON document. If there are more rows, the \
+cursor to continue from is printed on standard error.
 
-If you may read only some prefixes of the table, the scan shows the rows with those prefixes, and \
-says so on standard error.")]
+If you may read only some prefixes of the table, the scan returns the rows with those prefixes, \
+and lists the prefixes on standard error.")]
 pub(crate) struct ScanArgs {
     /// The table
     table: String,
-    /// Only keys with this prefix
+    /// Restrict to keys with this prefix
     #[arg(long, value_name = "P", allow_hyphen_values = true)]
     prefix: Option<String>,
     /// Start at this key
@@ -45,20 +45,20 @@ pub(crate) struct ScanArgs {
     /// Stop before this key
     #[arg(long, value_name = "K", allow_hyphen_values = true)]
     to: Option<String>,
-    /// P and K are base64
+    /// Decode --prefix, --from and --to from base64
     #[arg(long)]
     key_base64: bool,
     /// The maximum number of rows
     #[arg(long, value_name = "N", default_value_t = LIMIT_DEFAULT,
         value_parser = clap::value_parser!(u64).range(1..))]
     limit: u64,
-    /// Descending order of keys
+    /// Return rows in descending key order
     #[arg(long)]
     reverse: bool,
     /// Read the rows as they were at this time, in a versioned table
     #[arg(long, value_name = "T", value_parser = parse_instant, allow_hyphen_values = true)]
     as_of: Option<Timestamp>,
-    /// Continue at the cursor that the previous scan printed
+    /// Continue from the cursor that the previous scan printed
     #[arg(long, value_name = "C", allow_hyphen_values = true)]
     cursor: Option<String>,
     #[command(flatten)]
@@ -70,19 +70,20 @@ pub(crate) struct ScanArgs {
 /// Arguments of `history`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Each version is a line: timestamp, tab, value, or (deleted) where the row was deleted.")]
+Each version is printed as one line: the timestamp, a tab, and the value, or (deleted) for a \
+deletion.")]
 pub(crate) struct HistoryArgs {
     /// The table
     table: String,
     /// The row's key
     key: String,
-    /// KEY is base64
+    /// Decode KEY from base64
     #[arg(long)]
     key_base64: bool,
-    /// Only versions from this time on
+    /// Restrict to versions at or after this time
     #[arg(long, value_name = "T", value_parser = parse_instant, allow_hyphen_values = true)]
     from: Option<Timestamp>,
-    /// Only versions up to this time
+    /// Restrict to versions at or before this time
     #[arg(long, value_name = "T", value_parser = parse_instant, allow_hyphen_values = true)]
     to: Option<Timestamp>,
     /// The maximum number of versions
@@ -101,7 +102,9 @@ pub(crate) async fn scan(args: ScanArgs) -> Result<Exit> {
         |text: Option<String>| text.map(|text| payload::read(&text, args.key_base64)).transpose();
     let (prefix, from, to) = (read(args.prefix)?, read(args.from)?, read(args.to)?);
     let cursor = args.cursor.map(|text| URL_SAFE_NO_PAD.decode(text)).transpose();
-    let cursor = cursor.map_err(|_| Failure::usage("--cursor is not one that a scan printed"))?;
+    let cursor = cursor.map_err(|_| {
+        Failure::usage("--cursor is not valid: use the cursor that the previous scan printed")
+    })?;
     let server = args.server.connect().await?;
     let range = Range { prefix: prefix.unwrap_or_default(), from, to, is_reverse: args.reverse };
     let open = |prefix: &[u8]| {
@@ -122,7 +125,8 @@ pub(crate) async fn scan(args: ScanArgs) -> Result<Exit> {
         left -= shown.len();
         last_key = shown.last().map_or(last_key, |row| row.key.clone());
         let cursor = match page.cursor {
-            // The node applies the limit to each permitted prefix, so it has no cursor for this row.
+            // The node applies the limit to each permitted prefix, so it has no cursor for this
+            // row.
             _ if !beyond_limit.is_empty() => {
                 let table = server.ask(server.table(&args.table)).await?.description().id;
                 Cursor::from_bytes(kv::Cursor::behind(last_key).encode(table))
@@ -131,7 +135,7 @@ pub(crate) async fn scan(args: ScanArgs) -> Result<Exit> {
             _ => continue,
         };
         let cursor = URL_SAFE_NO_PAD.encode(cursor.as_bytes());
-        eprintln!("there are more rows: repeat the command with --cursor {cursor}");
+        eprintln!("there are more rows: run the command again with --cursor {cursor}");
         break;
     }
     Ok(Exit::Done)
@@ -175,10 +179,10 @@ pub(crate) async fn history(args: HistoryArgs) -> Result<Exit> {
         }
     }
     if let (0, Some(to)) = (left, to) {
-        eprintln!("there are more versions: repeat the command with --to {}", to.as_micros());
+        eprintln!("there are more versions: run the command again with --to {}", to.as_micros());
     }
     if !seen && !args.server.json {
-        eprintln!("there is no such version");
+        eprintln!("no versions found");
     }
     Ok(if seen { Exit::Done } else { Exit::Negative })
 }

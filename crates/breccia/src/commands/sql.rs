@@ -1,4 +1,4 @@
-//! `sql`: asks a question of the tables, or opens a shell for many.
+//! `sql`: runs one query, or opens an interactive shell.
 
 mod answer;
 mod shell;
@@ -16,19 +16,22 @@ use crate::exit::{Exit, Failure};
 /// Arguments of `sql`.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\
-The nodes that hold the rows filter and aggregate them; only the results are sent. `explain QUERY` \
-shows which part runs where, `explain analyze QUERY` also the time it took.
+Rows are filtered and aggregated on the nodes that hold them, so only the results cross the \
+network. `explain QUERY` shows where each part of a query runs, and `explain analyze QUERY` also \
+shows how long it took.
 
   breccia sql \"select carrier, count(*) from flights where origin = 'JFK' group by carrier\"
   breccia sql \"select approx_percentile_cont(dep_delay, 0.9) from flights\"
   breccia sql --format csv \"select * from flights where _key like 'UA/%'\" > ua.csv
-  breccia sql < question.sql
-  breccia sql                                    a shell; \\? shows its commands
+  breccia sql < query.sql
+  breccia sql                                    open a shell; \\? lists its commands
 
-Every table has the columns _key and _value and those that it declares; a versioned table also has \
-_version. Standard error shows the time, rows and bytes.")]
+Every table has the columns _key and _value in addition to its declared columns; a versioned table \
+also has _version. The elapsed time and the number of rows and bytes read are printed on standard \
+error.")]
 pub(crate) struct SqlArgs {
-    /// The query. Without it, breccia reads standard input, or opens a shell on a terminal
+    /// The query. If omitted, it is read from standard input, or a shell opens if that is a
+    /// terminal
     #[arg(value_name = "QUERY")]
     query: Option<String>,
     /// The output format
@@ -37,7 +40,7 @@ pub(crate) struct SqlArgs {
     /// Fail on the first row that does not match the declared columns of its table
     #[arg(long)]
     strict: bool,
-    /// Return a partial result if a shard cannot be read in time, and name the shard
+    /// Return a partial result if a shard cannot be read in time, and report the missing shard
     #[arg(long)]
     allow_partial: bool,
     #[command(flatten)]
@@ -49,7 +52,7 @@ pub(crate) struct SqlArgs {
 /// How rows are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Format {
-    /// A table for people, of the first 1,000 rows
+    /// A formatted table of the first 1,000 rows
     Table,
     /// One JSON document with columns, rows and statistics
     Json,
@@ -80,7 +83,7 @@ impl SqlArgs {
     }
 }
 
-/// Answers a query, or opens a shell.
+/// Runs a query, or opens a shell.
 pub(crate) async fn run(args: SqlArgs) -> Result<Exit> {
     let server = args.server.connect().await?;
     let query = match &args.query {

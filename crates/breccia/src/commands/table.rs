@@ -1,4 +1,4 @@
-//! `table`: create, list, describe and drop tables.
+//! `table`: creates, lists, describes, alters and drops tables.
 
 use std::time::Duration;
 
@@ -36,17 +36,18 @@ enum TableCommand {
     Describe {
         /// The table
         name: String,
-        /// Count its rows too, by reading all their keys
+        /// Also count the rows, which reads all keys
         #[arg(long)]
         count: bool,
     },
-    /// Declare columns, or other types for those that are declared
+    /// Declare new columns, or change the types of existing ones
     ///
-    /// The rows stay as they are. json holds values of all types.
+    /// Existing rows are not changed. The type json accepts values of any type.
     Alter {
         /// The table
         name: String,
-        /// As for `create`: a field and its type, such as size:json; may be repeated
+        /// A field of the JSON values and its type, such as size:json; may be repeated. The types
+        /// are those of `table create`
         #[arg(long = "column", value_name = "NAME:TYPE", value_parser = parse_column)]
         #[arg(required = true)]
         columns: Vec<Column>,
@@ -60,18 +61,18 @@ enum TableCommand {
 
 #[derive(Debug, Args)]
 struct CreateArgs {
-    /// The name: a letter, then letters, digits, _, - and .
+    /// The table name: a letter, followed by letters, digits, _, - and periods
     name: String,
-    /// What a row holds
+    /// The kind of table [default: plain]
     #[arg(long, value_enum)]
     kind: Option<Kind>,
-    /// How values merge, such as sum:i64 or max:f64; implies --kind monoid
+    /// The monoid that merges values, such as sum:i64 or max:f64; implies --kind monoid
     #[arg(long, value_name = "M")]
     monoid: Option<String>,
     /// Expire rows this long after their last write, such as 30d
     #[arg(long, value_name = "D", value_parser = parse_duration)]
     ttl: Option<Duration>,
-    /// The part of the key that decides the shard: key (all of it), before:BYTE, first:BYTES
+    /// The part of the key that determines the shard: key (the whole key), before:BYTE, first:BYTES
     /// or tag
     #[arg(long, value_name = "RULE")]
     partition: Option<Partition>,
@@ -87,7 +88,7 @@ struct CreateArgs {
     keep_for: Option<Duration>,
 }
 
-/// What a row is.
+/// The kind of a table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Kind {
     /// One value per key.
@@ -107,12 +108,12 @@ impl CreateArgs {
             }
             (Some(Kind::Monoid), None) => {
                 return Err(Failure::usage(
-                    "a monoid table needs --monoid M, which says how values merge, such as \
+                    "a monoid table needs --monoid to specify how values are merged, such as \
                      --monoid sum:i64",
                 ));
             }
             (Some(_), Some(_)) => {
-                return Err(Failure::usage("--monoid belongs to --kind monoid"));
+                return Err(Failure::usage("--monoid can only be used with --kind monoid"));
             }
             (Some(Kind::Versioned), None) => TableKind::Versioned,
             (None | Some(Kind::Plain), None) => TableKind::Plain,
@@ -144,17 +145,17 @@ fn parse_column(text: &str) -> Result<Column, String> {
     let found = all.into_iter().find(|column_type| type_name(*column_type) == type_of);
     let unknown = || {
         let names = all.map(type_name).join(", ");
-        format!("{type_of:?} is no type of a column; there are {names}")
+        format!("{type_of:?} is not a valid column type: use one of {names}")
     };
     let column_type = found.ok_or_else(unknown)?;
-    // Nobody promises that every row has it.
+    // Rows are not required to have the field.
     Ok(Column { name: name.to_owned(), column_type, nullable: true })
 }
 
 /// Carries out a `table` command.
 pub(crate) async fn run(args: TableArgs) -> Result<Exit> {
     let json = args.server.json;
-    // A mistake of the command line is told before a node is looked for.
+    // Report an invalid command line before connecting.
     let options = match &args.command {
         TableCommand::Create(create) => create.options()?,
         _ => TableOptions::default(),

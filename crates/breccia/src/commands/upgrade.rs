@@ -1,4 +1,4 @@
-//! `upgrade`: from one version to the next while the cluster serves.
+//! `upgrade`: shows the progress of a rolling upgrade, and finishes it.
 
 use anyhow::Result;
 use breccia_client::admin::{NodeVersion, UpgradeResponse};
@@ -12,8 +12,8 @@ use crate::table_view::TableView;
 /// Arguments of `upgrade`.
 #[derive(Debug, Args)]
 pub(crate) struct UpgradeArgs {
-    /// finish: enable the new features after all nodes run the new version. Older versions
-    /// cannot join afterwards, and you cannot go back
+    /// finish: enable the new features once all nodes run the new version. After that, older
+    /// versions cannot join, and you cannot roll back
     step: Option<Step>,
     #[command(flatten)]
     server: ServerArgs,
@@ -24,7 +24,7 @@ enum Step {
     Finish,
 }
 
-/// Shows how far the upgrade is, or finishes it.
+/// Shows the progress of the upgrade, or finishes it.
 pub(crate) async fn run(args: UpgradeArgs) -> Result<Exit> {
     let server = args.server.connect().await?;
     let status = match args.step {
@@ -39,7 +39,7 @@ pub(crate) async fn run(args: UpgradeArgs) -> Result<Exit> {
     for node in &status.nodes {
         let known =
             node.level_known.map_or_else(|| "unknown".to_owned(), |known| known.to_string());
-        let version = node.version.clone().unwrap_or_else(|| "does not answer".to_owned());
+        let version = node.version.clone().unwrap_or_else(|| "unreachable".to_owned());
         view.row([node.peer.clone(), version, known, may_stop(node)]);
     }
     write_line(&view.to_string())?;
@@ -59,8 +59,8 @@ fn what_next(status: &UpgradeResponse) -> String {
     let level = status.level;
     if let Some(next) = status.next_level {
         return format!(
-            "level {level}; every node supports level {next}: `breccia upgrade finish` enables it, and \
-             older versions are refused from then on"
+            "feature level {level}; every node supports level {next}: run `breccia upgrade finish` \
+             to enable it, after which older versions are rejected"
         );
     }
     let newest = status.nodes.iter().filter_map(|node| node.level_known).max();
@@ -70,11 +70,11 @@ fn what_next(status: &UpgradeResponse) -> String {
         Some(next) if newest > Some(level) => {
             let many = status.nodes.len();
             format!(
-                "level {level}; {} of {many} nodes run the new version; next: {}",
+                "feature level {level}; {} of {many} nodes run the new version; upgrade next: {}",
                 many - old.len(),
                 next.peer
             )
         }
-        _ => format!("level {level}, the highest that these versions support"),
+        _ => format!("feature level {level}, the highest that these versions support"),
     }
 }

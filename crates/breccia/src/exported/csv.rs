@@ -1,10 +1,11 @@
-//! Rows as records of CSV: what `export --format csv` writes and `import` reads back.
+//! The CSV form of rows, which `export --format csv` writes and `import` reads back.
 //!
-//! The header starts with `_key`; `_version`, `_deleted`, `_value` and `_state` are named as SQL
-//! names them, and every other column is a member of the rows' JSON values. A member's field is
-//! JSON if it is valid JSON, and else text; empty it is null. Text that would be mistaken is in
-//! quotes, which make text of all but arrays, objects and JSON strings. Programs that save an
-//! export anew lose this, so where a table declares the type of a member, that counts.
+//! The header starts with `_key`. The columns `_version`, `_deleted`, `_value` and `_state` have
+//! the same names as in SQL, and every other column is a member of the rows' JSON values. A
+//! member's field is read as JSON if it is valid JSON, as null if it is empty, and as text
+//! otherwise. Ambiguous text is quoted: a quoted field is text unless it is an array, an object or
+//! a JSON string. Programs that save an export again do not preserve the quotes, so a type that the
+//! table declares takes precedence.
 
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
@@ -41,9 +42,9 @@ pub(crate) struct Header {
 enum Column {
     Key,
     Version,
-    /// `true` where a version says that the row was deleted.
+    /// `true` if the version is a deletion.
     Deleted,
-    /// The whole value; beside a state what people see of that.
+    /// The whole value or, next to a state, the readable form of that state.
     Value,
     State,
     Member(String),
@@ -88,20 +89,21 @@ impl Header {
         Self { columns, commas: Commas::Never }
     }
 
-    /// What a header line says.
+    /// Parses the names of a header line.
     ///
     /// # Errors
-    /// [`Failure`] if it does not start with the key, or names the value whole and in parts.
+    /// [`Failure`] if the first column is not the key, or if there are columns for both the whole
+    /// value and its members.
     pub(crate) fn read(names: &[String]) -> Result<Self, Failure> {
         if names.first().is_none_or(|name| name != KEY) {
-            return Err(Failure::fix(format!("the header of an export starts with {KEY}")));
+            return Err(Failure::fix(format!("the header of an export must start with {KEY}")));
         }
         let columns: Vec<_> = names.iter().map(|name| Column::named(name)).collect();
         let is_whole = columns.iter().any(|column| matches!(column, Column::Value | Column::State));
         if is_whole && columns.iter().any(|column| matches!(column, Column::Member(_))) {
             return Err(Failure::fix(format!(
-                "the header names {VALUE}, which holds whole values, and columns for their parts: \
-                 leave one of them out",
+                "the header has both {VALUE}, which holds whole values, and columns for their \
+                 fields: remove one or the other",
             )));
         }
         Ok(Self::with(columns))
@@ -117,11 +119,12 @@ impl Header {
         write_record(out, names.map(|name| (name.into(), name.is_empty() || name.trim() != name)))
     }
 
-    /// Writes a row; `presented` is what people see of a state. Returns how many members its
-    /// value has beside the columns.
+    /// Writes a row; `presented` is the readable form of a state. Returns the number of members of
+    /// the value that have no column.
     ///
     /// # Errors
-    /// If the value has no members and should, or the output cannot be written.
+    /// If the header has member columns but the value is not a JSON object, or the output cannot be
+    /// written.
     pub(crate) fn write_row(
         &self,
         out: &mut impl Write,
@@ -136,7 +139,7 @@ impl Header {
         let mut fields = Vec::with_capacity(self.columns.len());
         for column in &self.columns {
             fields.push(match (column, &row.content) {
-                // A record without anything in it is no row.
+                // An empty key is quoted, because an import skips blank records.
                 (Column::Key, _) => (to_field(&row.key), row.key.is_empty()),
                 (Column::Version, _) => {
                     (row.version.map_or_else(String::new, show_instant).into(), false)
@@ -153,14 +156,14 @@ impl Header {
             });
         }
         write_record(out, fields.into_iter())?;
-        // One without a value may have no column yet.
+        // Null members are not counted: a member that is always null has no column yet.
         Ok(members.values().filter(|value| value.get() != "null").count())
     }
 
-    /// The row of a record.
+    /// Converts a record to a row.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The reason why the record is invalid.
     pub(crate) fn row_of<'r>(
         &self,
         fields: impl Iterator<Item = Field<'r>>,
@@ -198,8 +201,8 @@ impl Header {
         Ok(ExportedRow { key, content, version, expires_at: None })
     }
 
-    /// Takes members for what a table declares. If commas separate no fields, numbers may have
-    /// them.
+    /// Applies the column types that a table declares. `has_commas` means that the delimiter is not
+    /// a comma, so numbers may have decimal commas.
     pub(crate) fn declared_by(self, table: &[breccia_types::Column], has_commas: bool) -> Self {
         let columns = self.columns.into_iter().map(|column| match column {
             Column::Member(name) => match table.iter().find(|declared| declared.name == name) {
@@ -261,7 +264,7 @@ impl Column {
 
 fn is_true(text: &str) -> Result<bool, String> {
     let is_true = if text.is_empty() { Some(false) } else { boolean(text) };
-    is_true.ok_or_else(|| format!("{DELETED} is {text:?}, and must be true or empty"))
+    is_true.ok_or_else(|| format!("{DELETED} is {text:?}, but must be true or empty"))
 }
 
 fn members_of<'v>(key: &[u8], value: &'v [u8]) -> Result<HashMap<String, &'v RawValue>, Failure> {
@@ -307,8 +310,8 @@ fn put_spelled(object: &mut Vec<u8>, field: Field<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// The same for a member whose type the table declares. Quotes tell nothing of it: programs leave
-/// them out, or put all fields in quotes. What is not of the type is kept.
+/// Adds a member whose type the table declares. Quotes are not evidence of the type, because
+/// programs drop them or quote every field. A value that does not fit the type is kept.
 fn put_declared(
     object: &mut Vec<u8>,
     name: &str,
@@ -350,7 +353,7 @@ fn json_of(field: Field<'_>) -> Option<&str> {
     (json.get().len() == field.text.len()).then_some(field.text)
 }
 
-/// Writes fields, each in quotes if it is said or needed.
+/// Writes a record. A field is quoted if its flag is set or its text requires it.
 fn write_record<'f>(
     out: &mut impl Write,
     fields: impl Iterator<Item = (Cow<'f, str>, bool)>,

@@ -1,4 +1,4 @@
-//! `DATA/admin.sock`: the way in for whoever owns the data directory, whatever users there are.
+//! `DATA/admin.sock`, which gives the owner of the data directory full access without credentials.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -9,23 +9,26 @@ use tokio::net::UnixListener;
 
 const NAME: &str = "admin.sock";
 
-/// A socket that only its owner can open. Its name goes when this is dropped.
+/// A socket that only its owner can open. The file is removed on drop.
 pub(crate) struct AdminSocket(PathBuf);
 
 impl AdminSocket {
-    /// Listens in the data directory of a node that is open: what is left of an earlier run is replaced.
+    /// Listens in the data directory, which the node must already have opened. A socket left by an
+    /// earlier run is replaced.
     ///
     /// # Errors
-    /// If the file system knows no sockets, or the path is too long for one.
+    /// If the file system does not support sockets, or the path is too long for one.
     pub(crate) fn listen(data: &Path) -> io::Result<(Self, UnixListener)> {
-        // Nobody else can look into the folder, until the socket itself is closed to others.
+        // Bind in a private directory, so that no other user can connect before the socket's
+        // permissions are set.
         let private = Permissions::from_mode(0o700);
         let folder = tempfile::Builder::new()
             .prefix(".")
             .rand_bytes(4)
             .permissions(private)
             .tempdir_in(data)?;
-        // Its path must be no longer than the last one: sockets allow a hundred bytes.
+        // This path must be no longer than the final one: socket paths are limited to about 100
+        // bytes.
         let hidden = folder.path().join("new");
         let listener = UnixListener::bind(&hidden)?;
         fs::set_permissions(&hidden, Permissions::from_mode(0o600))?;
@@ -38,7 +41,7 @@ impl AdminSocket {
 impl Drop for AdminSocket {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_file(&self.0) {
-            tracing::debug!(%error, "the admin socket is gone already");
+            tracing::debug!(%error, "cannot remove the admin socket");
         }
     }
 }

@@ -1,181 +1,31 @@
-//! The configuration of a node: flags, environment, file, defaults.
+//! The configuration of a node, from flags, environment variables, a file and defaults.
 //!
-//! Precedence, for each setting by itself: a flag of the command line, then the environment
-//! variable, then the file (`--config FILE`, else `breccia.toml` in the working directory if
-//! there is one), then the default. An unknown key in the file is an error.
+//! Each setting is taken from the first source that gives it: the flag, the environment variable,
+//! the file (`--config FILE`, or else `breccia.toml` in the working directory if it exists), the
+//! default. An unknown key in the file is an error.
+//!
+//! `settings.rs` declares the settings. This file validates them and builds a [`Config`].
 
 mod join;
+mod settings;
+mod value;
 
 use std::net::{SocketAddr, ToSocketAddrs};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use anyhow::{Context, Result};
-use breccia_node::{FsyncPolicy, MembershipKind, cores};
+use breccia_node::{FsyncPolicy, cores};
 use breccia_resources::budget;
-use breccia_server::resp::KeysOf;
 use breccia_types::limits::{
     MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, REPLICAS_MAX, SHARDS_MAX, THREADS_MAX,
 };
-use clap::Args;
-use serde::Deserialize;
 
+pub(crate) use self::settings::{HTTP_ADDRESS_DEFAULT, Settings};
+pub(crate) use self::value::LogFormat;
+use self::value::{MembershipChoice, RespKeys};
 use crate::exit::Failure;
 use crate::units::{parse_size, show_size};
 
-/// Where a node listens for gRPC and REST if nothing is said.
-pub(crate) const HTTP_ADDRESS_DEFAULT: &str = "127.0.0.1:7400";
-/// Where a node listens for the Redis protocol if nothing is said.
-pub(crate) const RESP_ADDRESS_DEFAULT: &str = "127.0.0.1:7379";
-/// Where a node listens for other nodes if nothing is said.
-pub(crate) const PEER_ADDRESS_DEFAULT: &str = "127.0.0.1:7401";
-/// What is logged if nothing is said.
-const LOG_DEFAULT: &str = "info";
-/// The file that is read if `--config` names none.
-const FILE_DEFAULT: &str = "breccia.toml";
-
-/// Settings as one source gives them: the flags, the environment, or the file. The file's
-/// keys are the flags' names with `_` for `-`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Args, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Settings {
-    /// The data directory; created if it does not exist [env: BRECCIA_DATA]
-    #[arg(long, value_name = "DIR")]
-    pub(crate) data: Option<PathBuf>,
-    /// The address for gRPC and REST [env: BRECCIA_HTTP] [default: 127.0.0.1:7400]
-    #[arg(long, value_name = "ADDR")]
-    pub(crate) http: Option<String>,
-    /// The address for the Redis protocol [env: BRECCIA_RESP] [default: 127.0.0.1:7379]
-    #[arg(long, value_name = "ADDR")]
-    pub(crate) resp: Option<String>,
-    /// Which keys SCAN, KEYS and DBSIZE return: those of the whole cluster, or only those of
-    /// the shards that this node leads, for client libraries that ask every master and
-    /// combine the answers [env: BRECCIA_RESP_KEYS] [default: cluster]
-    #[arg(long, value_name = "OF")]
-    pub(crate) resp_keys: Option<RespKeys>,
-    /// The address for other nodes, by TCP and UDP [env: BRECCIA_PEER] [default:
-    /// 127.0.0.1:7401]
-    #[arg(long, value_name = "ADDR")]
-    pub(crate) peer: Option<String>,
-    /// The cluster to join: a token from `breccia join-token`, @FILE with one, or the --peer
-    /// address of a node of an open cluster; may be repeated. Without it, a node with a new
-    /// data directory founds a cluster [env: BRECCIA_JOIN, separated by commas]
-    #[arg(long, value_name = "TOKEN_OR_PEER")]
-    #[serde(default)]
-    pub(crate) join: Vec<String>,
-    /// The host name or IP address that clients and other nodes connect to, if it differs
-    /// from the addresses above [env: BRECCIA_ADVERTISE]
-    #[arg(long, value_name = "HOST")]
-    pub(crate) advertise: Option<String>,
-    /// The failure domain of the node, such as a rack: the replicas of a shard are spread
-    /// over zones [env: BRECCIA_ZONE]
-    #[arg(long, value_name = "NAME")]
-    pub(crate) zone: Option<String>,
-    /// How nodes detect which others are alive: by gossip over UDP on the port of --peer or,
-    /// where UDP is blocked, by their TCP connections alone [env: BRECCIA_MEMBERSHIP]
-    /// [default: gossip]
-    #[arg(long, value_name = "KIND")]
-    pub(crate) membership: Option<MembershipChoice>,
-    /// The number of shards of a new cluster; it cannot be changed later [env:
-    /// BRECCIA_SHARDS] [default: 8]
-    #[arg(long, value_name = "N")]
-    pub(crate) shards: Option<u32>,
-    /// The number of replicas of each shard of a new cluster; `breccia replicas` changes it
-    /// later [env: BRECCIA_REPLICAS] [default: 3]
-    #[arg(long, value_name = "N")]
-    pub(crate) replicas: Option<u8>,
-    /// The memory budget, such as 512MiB or 1g [env: BRECCIA_MEMORY] [default: 1GiB, or less in a small container]
-    #[arg(long, value_name = "SIZE")]
-    pub(crate) memory: Option<String>,
-    /// The number of threads that serve requests; as many again apply writes, compact, and
-    /// read for queries. Use fewer if nodes share a machine [env: BRECCIA_THREADS] [default:
-    /// one per core]
-    #[arg(long, value_name = "N")]
-    pub(crate) threads: Option<usize>,
-    /// The free disk space below which the node refuses writes, such as 1GiB [env:
-    /// BRECCIA_DISK_RESERVE] [default: 2 % of the disk, at least 128MiB and at most 2GiB]
-    #[arg(long, value_name = "SIZE")]
-    pub(crate) disk_reserve: Option<String>,
-    /// When writes are synced to the disk: always (before they are acknowledged), interval:MS
-    /// or never [env: BRECCIA_FSYNC] [default: always]
-    #[arg(long, value_name = "WHEN")]
-    pub(crate) fsync: Option<String>,
-    /// One more host name or IP address for the certificate that the node makes for clients,
-    /// such as that of a load balancer; may be repeated [env: BRECCIA_TLS_NAMES, separated by
-    /// commas]
-    #[arg(long, value_name = "HOST", value_delimiter = ',')]
-    #[serde(default)]
-    pub(crate) tls_names: Vec<String>,
-    /// A certificate of your own for clients, in PEM form, with those of its issuers behind
-    /// it. It is read again when it changes [env: BRECCIA_TLS_CERT]
-    #[arg(long, value_name = "FILE")]
-    pub(crate) tls_cert: Option<PathBuf>,
-    /// The private key of --tls-cert [env: BRECCIA_TLS_KEY]
-    #[arg(long, value_name = "FILE")]
-    pub(crate) tls_key: Option<PathBuf>,
-    /// Serve an open cluster, without TLS and users, although other machines can reach it:
-    /// for private networks only [env: BRECCIA_ALLOW_REMOTE]
-    #[arg(long, num_args = 0..=1, default_missing_value = "true", value_name = "BOOL")]
-    pub(crate) allow_remote: Option<bool>,
-    /// The log filter, such as info or breccia_node=debug [env: BRECCIA_LOG] [default: info]
-    #[arg(long, value_name = "FILTER")]
-    pub(crate) log: Option<String>,
-    /// The log format [env: BRECCIA_LOG_FORMAT] [default: text]
-    #[arg(long, value_name = "FORMAT")]
-    pub(crate) log_format: Option<LogFormat>,
-}
-
-/// How nodes learn which of the others live.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, clap::ValueEnum)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum MembershipChoice {
-    /// By gossip over UDP.
-    #[default]
-    Gossip,
-    /// By TCP connections.
-    Static,
-}
-
-impl From<MembershipChoice> for MembershipKind {
-    fn from(choice: MembershipChoice) -> Self {
-        match choice {
-            MembershipChoice::Gossip => Self::Gossip,
-            MembershipChoice::Static => Self::Static,
-        }
-    }
-}
-
-/// Of which keys the Redis protocol tells.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, clap::ValueEnum)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum RespKeys {
-    /// Keys of the whole cluster.
-    #[default]
-    Cluster,
-    /// Keys of the shards that this node leads.
-    Node,
-}
-
-impl From<RespKeys> for KeysOf {
-    fn from(keys: RespKeys) -> Self {
-        match keys {
-            RespKeys::Cluster => Self::Cluster,
-            RespKeys::Node => Self::Node,
-        }
-    }
-}
-
-/// How log lines look.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, clap::ValueEnum)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum LogFormat {
-    /// Lines of text.
-    #[default]
-    Text,
-    /// One JSON document per line.
-    Json,
-}
-
-/// A node's configuration, complete and checked.
+/// The complete and validated configuration of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Config {
     /// The data directory.
@@ -184,19 +34,19 @@ pub(crate) struct Config {
     pub(crate) http: SocketAddr,
     /// Where the Redis protocol is served.
     pub(crate) resp: SocketAddr,
-    /// Of which keys it tells.
+    /// The keys that SCAN, KEYS and DBSIZE cover.
     pub(crate) resp_keys: RespKeys,
-    /// Where other nodes are listened for.
+    /// The listen address for other nodes.
     pub(crate) peer: SocketAddr,
-    /// Nodes of the cluster to join.
+    /// Join tokens, or peer addresses of the cluster to join.
     pub(crate) join: Vec<String>,
     /// Why some values of `--join` were ignored, to be logged.
     pub(crate) join_ignored: Vec<String>,
-    /// The host under which others reach the node, if not that of the addresses.
+    /// The host that clients and other nodes connect to, if it differs from the listen addresses.
     pub(crate) advertise: Option<String>,
-    /// What the node shares failures with; may be empty.
+    /// The failure domain; may be empty.
     pub(crate) zone: String,
-    /// How the node learns which of the others live.
+    /// How the node detects which other nodes are alive.
     pub(crate) membership: MembershipChoice,
     /// The shard count, if it was given.
     pub(crate) shards: Option<u32>,
@@ -204,120 +54,27 @@ pub(crate) struct Config {
     pub(crate) replicas: Option<u8>,
     /// The memory budget in bytes.
     pub(crate) memory_bytes: usize,
-    /// Threads of each kind, at least one.
+    /// The number of threads of each kind, at least one.
     pub(crate) threads: usize,
-    /// Free disk space below which writes are refused, in bytes.
+    /// The free disk space below which writes are rejected, in bytes.
     pub(crate) disk_reserve_bytes: Option<u64>,
-    /// When writes are acknowledged.
+    /// When writes are synced to disk.
     pub(crate) fsync: FsyncPolicy,
-    /// Whether users and nodes must prove who they are, as other machines can reach this one and nobody has
-    /// allowed them all.
+    /// Whether clients and nodes must authenticate: other machines can reach this node, and
+    /// `--allow-remote` is not set.
     pub(crate) requires_users: bool,
-    /// More names for the certificate that the node makes.
+    /// Additional names for the certificate that the node issues.
     pub(crate) tls_names: Vec<String>,
     /// The files of the certificate for clients, and of its key.
     pub(crate) tls: Option<(PathBuf, PathBuf)>,
-    /// The filter of log lines.
+    /// The log filter.
     pub(crate) log: String,
-    /// The look of log lines.
+    /// The log format.
     pub(crate) log_format: LogFormat,
 }
 
 impl Settings {
-    /// The settings of this source, and those of `other` where this one is silent.
-    #[must_use]
-    pub(crate) fn or(self, other: Self) -> Self {
-        Self {
-            data: self.data.or(other.data),
-            http: self.http.or(other.http),
-            resp: self.resp.or(other.resp),
-            resp_keys: self.resp_keys.or(other.resp_keys),
-            peer: self.peer.or(other.peer),
-            join: if self.join.is_empty() { other.join } else { self.join },
-            advertise: self.advertise.or(other.advertise),
-            zone: self.zone.or(other.zone),
-            membership: self.membership.or(other.membership),
-            shards: self.shards.or(other.shards),
-            replicas: self.replicas.or(other.replicas),
-            memory: self.memory.or(other.memory),
-            threads: self.threads.or(other.threads),
-            disk_reserve: self.disk_reserve.or(other.disk_reserve),
-            fsync: self.fsync.or(other.fsync),
-            tls_names: if self.tls_names.is_empty() { other.tls_names } else { self.tls_names },
-            tls_cert: self.tls_cert.or(other.tls_cert),
-            tls_key: self.tls_key.or(other.tls_key),
-            allow_remote: self.allow_remote.or(other.allow_remote),
-            log: self.log.or(other.log),
-            log_format: self.log_format.or(other.log_format),
-        }
-    }
-
-    /// The settings of the environment, which `variable` looks up. An empty variable is
-    /// as good as none.
-    ///
-    /// # Errors
-    /// [`Failure`] naming the variable that is not valid.
-    pub(crate) fn from_environment(
-        variable: impl Fn(&str) -> Option<String>,
-    ) -> Result<Self, Failure> {
-        let text = |name: &str| variable(name).filter(|value| !value.is_empty());
-        let parsed = Parsed { text: &text };
-        let list = |name: &str| {
-            let items = |list: String| list.split(',').map(|item| item.trim().to_owned()).collect();
-            text(name).map(items).unwrap_or_default()
-        };
-        Ok(Self {
-            data: text("BRECCIA_DATA").map(PathBuf::from),
-            http: text("BRECCIA_HTTP"),
-            resp: text("BRECCIA_RESP"),
-            resp_keys: parsed.choice("BRECCIA_RESP_KEYS", "cluster or node")?,
-            peer: text("BRECCIA_PEER"),
-            join: list("BRECCIA_JOIN"),
-            tls_names: list("BRECCIA_TLS_NAMES"),
-            advertise: text("BRECCIA_ADVERTISE"),
-            zone: text("BRECCIA_ZONE"),
-            membership: parsed.choice("BRECCIA_MEMBERSHIP", "gossip or static")?,
-            shards: parsed.get("BRECCIA_SHARDS", "a whole number")?,
-            replicas: parsed.get("BRECCIA_REPLICAS", "a whole number")?,
-            memory: text("BRECCIA_MEMORY"),
-            threads: parsed.get("BRECCIA_THREADS", "a whole number")?,
-            disk_reserve: text("BRECCIA_DISK_RESERVE"),
-            fsync: text("BRECCIA_FSYNC"),
-            tls_cert: text("BRECCIA_TLS_CERT").map(PathBuf::from),
-            tls_key: text("BRECCIA_TLS_KEY").map(PathBuf::from),
-            allow_remote: parsed.get("BRECCIA_ALLOW_REMOTE", "true or false")?,
-            log: text("BRECCIA_LOG"),
-            log_format: parsed.choice("BRECCIA_LOG_FORMAT", "text or json")?,
-        })
-    }
-
-    /// The settings of the file: of `named`, which must be there, else of `breccia.toml`
-    /// in the working directory, if it is there.
-    ///
-    /// # Errors
-    /// If the file cannot be read, or holds an unknown key or a value of the wrong type.
-    pub(crate) fn from_file(named: Option<&Path>) -> Result<Self> {
-        let path = named.unwrap_or(Path::new(FILE_DEFAULT));
-        let text = match std::fs::read_to_string(path) {
-            Ok(text) => text,
-            Err(error) if named.is_none() && error.kind() == std::io::ErrorKind::NotFound => {
-                return Ok(Self::default());
-            }
-            Err(error) => {
-                let message = format!("cannot read the configuration {}", path.display());
-                return Err(Failure::usage(format!("{message}: {error}")).into());
-            }
-        };
-        Self::from_toml(&text).with_context(|| format!("in {}", path.display()))
-    }
-
-    /// The settings of a file's text.
-    fn from_toml(text: &str) -> Result<Self, Failure> {
-        toml::from_str(text)
-            .map_err(|error| Failure::usage(join::without_tokens(&error.to_string())))
-    }
-
-    /// Checks what needs no default.
+    /// Validates the settings that do not depend on a default.
     fn check(&self) -> Result<(), Failure> {
         if let Some(shards) = self.shards
             && !(1..=SHARDS_MAX).contains(&shards)
@@ -330,20 +87,20 @@ impl Settings {
             return Err(Failure::usage(format!("--replicas {replicas}: use 1 to {REPLICAS_MAX}")));
         }
         if self.tls_cert.is_some() != self.tls_key.is_some() {
-            let message = "--tls-cert and --tls-key belong together: give both, or neither";
+            let message = "--tls-cert and --tls-key must be given together";
             return Err(Failure::usage(message));
         }
         Ok(())
     }
 
-    /// The complete configuration, with defaults where no source said anything.
+    /// Applies the defaults and validates the result.
     ///
     /// # Errors
-    /// [`Failure`] saying which setting is not valid, or not available in this version.
+    /// [`Failure`] with the name of the setting that is not valid.
     pub(crate) fn complete(self) -> Result<Config, Failure> {
         self.check()?;
-        let remote = self.allow_remote.unwrap_or(false);
-        let data = self.data.ok_or_else(|| {
+        let remote = self.allow_remote()?;
+        let data = self.data.clone().ok_or_else(|| {
             Failure::usage(
                 "no data directory given: use --data DIR, BRECCIA_DATA, or `data` in breccia.toml",
             )
@@ -352,76 +109,46 @@ impl Settings {
         if !(1..=THREADS_MAX).contains(&threads) {
             return Err(Failure::usage(format!("--threads {threads}: use 1 to {THREADS_MAX}")));
         }
-        let peer = address("peer", self.peer.as_deref().unwrap_or(PEER_ADDRESS_DEFAULT))?;
+        let peer = address("peer", &self.peer()?)?;
         if peer.ip().is_unspecified() && self.advertise.is_none() {
             return Err(Failure::usage(format!(
-                "--peer {peer} stands for every address of this machine: name the one that other \
-                 nodes connect to with --advertise HOST",
+                "--peer {peer} listens on every address of this machine: use --advertise HOST to \
+                 specify the one that other nodes connect to",
             )));
         }
         let named = [&self.http, &self.resp].into_iter().flatten();
         let hosts = named.filter(|at| at.parse::<SocketAddr>().is_err());
         let hosts = hosts.filter_map(|at| Some(at.rsplit_once(':')?.0.to_owned()));
-        let tls_names = hosts.chain(self.tls_names).collect();
-        let http = address("http", self.http.as_deref().unwrap_or(HTTP_ADDRESS_DEFAULT))?;
-        let resp = address("resp", self.resp.as_deref().unwrap_or(RESP_ADDRESS_DEFAULT))?;
+        let tls_names = hosts.chain(self.tls_names.iter().cloned()).collect();
+        let http = address("http", &self.http()?)?;
+        let resp = address("resp", &self.resp()?)?;
         let (join, join_ignored) = join::read_all(&self.join, &data)?;
+        let disk_reserve_bytes = self.disk_reserve.as_deref().map(parse_size).transpose();
+        let fsync = self.fsync()?.parse::<FsyncPolicy>();
         Ok(Config {
             data,
             requires_users: !remote && [http, resp, peer].iter().any(|at| !at.ip().is_loopback()),
             tls_names,
-            tls: self.tls_cert.zip(self.tls_key),
             http,
             resp,
-            resp_keys: self.resp_keys.unwrap_or_default(),
+            resp_keys: self.resp_keys()?,
             peer,
             join,
             join_ignored,
-            advertise: self.advertise,
-            zone: self.zone.unwrap_or_default(),
-            membership: self.membership.unwrap_or_default(),
+            membership: self.membership()?,
             shards: self.shards,
             replicas: self.replicas,
             memory_bytes: memory_bytes(self.memory.as_deref())?,
             threads,
-            disk_reserve_bytes: self
-                .disk_reserve
-                .map(|text| parse_size(&text))
-                .transpose()
+            disk_reserve_bytes: disk_reserve_bytes
                 .map_err(|error| Failure::usage(format!("--disk-reserve: {error}")))?,
-            fsync: match self.fsync {
-                None => FsyncPolicy::default(),
-                Some(text) => {
-                    text.parse().map_err(|error| Failure::usage(format!("--fsync: {error}")))?
-                }
-            },
-            log: self.log.unwrap_or_else(|| LOG_DEFAULT.to_owned()),
-            log_format: self.log_format.unwrap_or_default(),
+            fsync: fsync.map_err(|error| Failure::usage(format!("--fsync: {error}")))?,
+            log: self.log()?,
+            log_format: self.log_format()?,
+            tls: self.tls_cert.zip(self.tls_key),
+            advertise: self.advertise,
+            zone: self.zone.unwrap_or_default(),
         })
-    }
-}
-
-/// Reads environment variables into types.
-struct Parsed<'a, F: Fn(&str) -> Option<String>> {
-    text: &'a F,
-}
-
-impl<F: Fn(&str) -> Option<String>> Parsed<'_, F> {
-    fn get<T: std::str::FromStr>(&self, name: &str, wanted: &str) -> Result<Option<T>, Failure> {
-        match (self.text)(name) {
-            None => Ok(None),
-            Some(value) => match value.parse() {
-                Ok(parsed) => Ok(Some(parsed)),
-                Err(_) => Err(Failure::usage(format!("{name} is {value:?}: use {wanted}"))),
-            },
-        }
-    }
-
-    /// As [`Parsed::get`], of values that a flag knows by names.
-    fn choice<T: clap::ValueEnum>(&self, name: &str, wanted: &str) -> Result<Option<T>, Failure> {
-        let Some(value) = (self.text)(name) else { return Ok(None) };
-        let chosen = T::from_str(&value, false);
-        chosen.map(Some).map_err(|_| Failure::usage(format!("{name} is {value:?}: use {wanted}")))
     }
 }
 
@@ -441,7 +168,7 @@ fn memory_bytes(text: Option<&str>) -> Result<usize, Failure> {
     }
 }
 
-/// Reads an address.
+/// Parses an address, resolving its host name if it has one.
 fn address(name: &str, text: &str) -> Result<SocketAddr, Failure> {
     let resolved = match text.parse() {
         Ok(address) => Some(address),
@@ -449,7 +176,7 @@ fn address(name: &str, text: &str) -> Result<SocketAddr, Failure> {
     };
     resolved.ok_or_else(|| {
         Failure::usage(format!(
-            "--{name} {text:?} is not an address: use HOST:PORT, such as 127.0.0.1:7400"
+            "--{name} {text:?} is not a valid address: use HOST:PORT, such as 127.0.0.1:7400"
         ))
     })
 }
@@ -457,6 +184,7 @@ fn address(name: &str, text: &str) -> Result<SocketAddr, Failure> {
 #[cfg(test)]
 mod tests {
     use breccia_types::limits::{REPLICAS_DEFAULT, SHARDS_DEFAULT};
+    use clap::Args;
 
     use super::*;
 
@@ -547,6 +275,7 @@ mod tests {
             assert!(settings.complete().is_err());
         }
     }
+
     #[test]
     fn the_manual_and_the_packaged_file_have_every_setting_and_its_default() {
         let page = include_str!("../../../../docs/operate.md");

@@ -1,4 +1,4 @@
-//! `dev`: a cluster in one process for trying things out, with sample data if wanted.
+//! `dev`: runs a development cluster in one process, optionally with sample data.
 
 use std::io::Write;
 use std::net::{SocketAddr, TcpListener};
@@ -19,45 +19,47 @@ use crate::serve::config::{Config, HTTP_ADDRESS_DEFAULT, Settings};
 use crate::serve::logging;
 use crate::serve::{Running, Signals, cannot_listen, exit_at_once, layered, runtime};
 
-/// Where the data of a node for trying things out lies if nothing is said.
+/// The default data directory.
 const DATA_DEFAULT: &str = "breccia-data";
-/// What is logged if nothing is said: nobody who tries things out wants to read more.
+/// The default log filter, which is quieter than that of `serve`.
 const LOG_DEFAULT: &str = "warn";
-/// How often a new cluster is looked at until it is whole.
+/// The interval at which a new cluster is polled until it is fully replicated.
 const LOOKED_EVERY: Duration = Duration::from_millis(100);
-/// The table of the sample, and the name of the one that comes with the binary.
+/// The name of the built-in sample, and of its table.
 const SAMPLE_TABLE: &str = "flights";
 /// All flights from New York City in 2013; see `data/README.md`.
 const SAMPLE: &[u8] = include_bytes!("../../../../data/flights.csv.zst");
-/// How keys of the sample are made.
+/// The key template of the sample.
 const SAMPLE_KEY: &str = "{carrier}/{flight}/{origin}/{time_hour}/{sched_dep_time}";
-/// A row of the sample that is worth a look.
+/// The key of the row that the suggested command reads.
 const SAMPLE_ROW: &str = "UA/1545/EWR/2013-01-01T10:00:00Z/515";
 
 /// Arguments of `dev`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Takes the options, environment variables and configuration file of `breccia serve`, with other \
-defaults for --data (./breccia-data) and --log (warn). With --nodes N, the first node uses the given \
-ports and data directory. Each further node adds 10 to the ports for gRPC and REST and for other nodes, \
-adds 1 to the port of the Redis protocol, and uses DIR-2, DIR-3 and so on. The nodes share the memory \
-budget and the threads.")]
+This command accepts the options, environment variables and configuration file of `breccia serve`, \
+with different defaults for --data (./breccia-data) and --log (warn). With --nodes N, the first \
+node uses the given ports and data directory. Each further node adds 10 to the --http and --peer \
+ports, adds 1 to the --resp port, and uses the data directory DIR-2, DIR-3 and so on. The nodes \
+share the memory budget and the threads.")]
 pub(crate) struct DevArgs {
     /// The number of nodes
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=9))]
+    #[arg(long, value_name = "N", default_value_t = 1,
+        value_parser = clap::value_parser!(u16).range(1..=9))]
     nodes: u16,
-    /// Load sample data at the first start: `flights` is the sample that comes with the binary, and goes into
-    /// the table `flights`, as does a CSV file with the same columns. Programs may have samples of their own
+    /// Load sample data at the first start. `flights` is the built-in sample; you can also give a
+    /// CSV file with the same columns. Both are loaded into the table `flights`. Programs with
+    /// their own services may define other samples
     #[arg(long, value_name = "flights|FILE")]
     sample: Option<PathBuf>,
     #[command(flatten)]
     settings: Settings,
-    /// The configuration file [default: breccia.toml, if there is one]
+    /// The configuration file [default: breccia.toml, if it exists]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
 }
 
-/// Runs a cluster for trying things out.
+/// Runs a development cluster.
 pub(crate) fn run(args: DevArgs, program: &Program) -> Result<Exit> {
     let defaults = Settings {
         data: Some(PathBuf::from(DATA_DEFAULT)),
@@ -66,8 +68,8 @@ pub(crate) fn run(args: DevArgs, program: &Program) -> Result<Exit> {
     };
     let config = layered(args.settings, args.config)?.or(defaults).complete()?;
     if config.requires_users {
-        let message = "other machines could reach these nodes, which are there to try things out: \
-                       use loopback addresses, or --allow-remote";
+        let message = "other machines could reach this development cluster: use loopback \
+                       addresses, or pass --allow-remote";
         return Err(Failure::usage(message).into());
     }
     logging::start(&config)?;
@@ -86,14 +88,14 @@ pub(crate) fn run(args: DevArgs, program: &Program) -> Result<Exit> {
             let loaded = tokio::select! {
                 loaded = cluster.load(sample, program, &configs) => loaded,
                 () = signals.next() => {
-                    eprintln!("stopped while loading; the next start goes on with the sample");
+                    eprintln!("stopped while loading the sample; the next start resumes it");
                     cluster.shut_down().await;
                     return Ok(Exit::Done);
                 }
             };
             if let Err(error) = loaded {
                 cluster.shut_down().await;
-                return Err(error.context("the sample was not loaded"));
+                return Err(error.context("cannot load the sample"));
             }
         }
         cluster.announce()?;
@@ -114,7 +116,7 @@ fn configs_of(first: Config, nodes: u16) -> Result<Vec<Config>> {
     }
     let mut first = first;
     if first.peer.port() == 0 {
-        // The others must know it before it listens.
+        // The other nodes must know this port before the first node listens on it.
         first.peer = TcpListener::bind(first.peer)?.local_addr()?;
     }
     first.memory_bytes = (first.memory_bytes / usize::from(nodes)).max(MEMORY_BYTES_MIN);
@@ -124,7 +126,7 @@ fn configs_of(first: Config, nodes: u16) -> Result<Vec<Config>> {
             0 => Some(0),
             port => step.checked_mul(node).and_then(|more| port.checked_add(more)),
         };
-        let port = port.with_context(|| format!("no port is left after {address}"))?;
+        let port = port.with_context(|| format!("the ports after {address} are out of range"))?;
         Ok(SocketAddr::new(address.ip(), port))
     };
     let mut configs = vec![first.clone()];
@@ -143,7 +145,7 @@ fn configs_of(first: Config, nodes: u16) -> Result<Vec<Config>> {
     Ok(configs)
 }
 
-/// Makes sure that nobody listens where a node is to.
+/// Checks that the addresses of a node are not in use.
 fn check_free(config: &Config) -> Result<()> {
     for (flag, address) in
         [("--http", config.http), ("--resp", config.resp), ("--peer", config.peer)]
@@ -153,7 +155,7 @@ fn check_free(config: &Config) -> Result<()> {
     Ok(())
 }
 
-/// The nodes of one process, the first one apart.
+/// The nodes of this process.
 struct Cluster {
     first: Running,
     others: Vec<Running>,
@@ -179,7 +181,7 @@ impl Cluster {
         if !program.samples().has(&sample) {
             return load_flights(&self.first, sample).await;
         }
-        // Else all goes to the first node, and then once more to the others.
+        // Otherwise all rows would be written to the first node and then copied to the others.
         while !self.first.is_whole(configs.len()).await? {
             tokio::time::sleep(LOOKED_EVERY).await;
         }
@@ -199,7 +201,12 @@ impl Cluster {
 
     async fn until_signal(mut self, signals: &mut Signals) -> Result<Exit> {
         for node in &self.others {
-            tracing::info!(http = %node.http, resp = %node.resp, peer = %node.peer, "serves, too");
+            tracing::info!(
+                http = %node.http,
+                resp = %node.resp,
+                peer = %node.peer,
+                "started an additional node"
+            );
         }
         let nodes = self.others.iter_mut().chain([&mut self.first]);
         let any = select_all(nodes.map(|node| Box::pin(node.ended())));
@@ -220,15 +227,17 @@ impl Cluster {
     }
 }
 
-/// Loads the sample through the node's own front end, unless its table is complete: an
-/// import describes the columns last.
+/// Loads the sample through the node's own front end, unless its table is complete. A table with
+/// columns is complete, because an import declares them last.
 async fn load_flights(running: &Running, mut sample: PathBuf) -> Result<()> {
     let server = Server::connect(&running.http.to_string()).await?;
-    let table = existing(&server, SAMPLE_TABLE).await.context("while looking for the sample")?;
+    let table = existing(&server, SAMPLE_TABLE)
+        .await
+        .context("cannot check whether the sample is already loaded")?;
     if table.is_some_and(|table| !table.columns.is_empty()) {
         return Ok(());
     }
-    // It goes when this is dropped.
+    // The temporary file is deleted when this is dropped.
     let mut own = None;
     if sample == Path::new(SAMPLE_TABLE) && !sample.is_file() {
         let file = own.insert(NamedTempFile::with_suffix(".csv.zst")?);
@@ -249,13 +258,14 @@ fn suggest(running: &Running, nodes: u16, has_flights: bool, program: &Program) 
     };
     let mut out = std::io::stdout().lock();
     if program.html().is_some() {
-        writeln!(out, "\nLook at http://{http}/")?;
+        writeln!(out, "\nOpen http://{http}/ in a browser.")?;
     }
-    writeln!(out, "\nTry, in another terminal:")?;
+    writeln!(out, "\nTry these commands in another terminal:")?;
     if has_flights {
         writeln!(
             out,
-            "  {command} sql 'select carrier, count(*) from {SAMPLE_TABLE} group by carrier'{server}"
+            "  {command} sql 'select carrier, count(*) from {SAMPLE_TABLE} group by \
+             carrier'{server}"
         )?;
         writeln!(out, "  {command} get {SAMPLE_TABLE} {SAMPLE_ROW}{server}")?;
     }
@@ -267,8 +277,10 @@ fn suggest(running: &Running, nodes: u16, has_flights: bool, program: &Program) 
         resp.port(),
     )?;
     match nodes {
-        1 => writeln!(out, "Ctrl-C stops the node.")?,
-        _ => writeln!(out, "{nodes} nodes run in this process. Ctrl-C stops them.")?,
+        1 => writeln!(out, "Press Ctrl-C to stop the node.")?,
+        _ => {
+            writeln!(out, "{nodes} nodes are running in this process. Press Ctrl-C to stop them.")?
+        }
     }
     out.flush()?;
     Ok(())

@@ -1,4 +1,5 @@
-//! What makes a node safe that other machines can reach, without anybody's help: users must sign in, and there is one.
+//! Automatically secures a node that other machines can reach: creates the first administrator and
+//! requires authentication.
 
 use std::fs;
 use std::io::Write;
@@ -11,19 +12,21 @@ use breccia_types::{AccessMode, Grant, RequestError, Right, User};
 use tempfile::NamedTempFile;
 
 const NAME: &str = "admin";
-/// Holds the token of the first admin, in the data directory.
+/// The file in the data directory that holds the token of the first administrator.
 const FILE: &str = "admin.token";
-/// How long a node that was open may take to make its CA.
+/// How long to wait for a previously open cluster to create its CA.
 const CA_WITHIN: Duration = Duration::from_secs(10);
 
-/// Has users sign in from now on. If no admin could, makes one, whose token only the owner of the data directory can
-/// read. To be called before anybody is served.
+/// Requires authentication from now on. If there is no other administrator, creates one, whose
+/// token only the owner of the data directory can read. Must be called before the node serves
+/// requests.
 ///
 /// # Errors
-/// If the cluster cannot agree on it, or the token cannot be kept.
+/// If the cluster cannot commit the change, or the token cannot be saved.
 pub(crate) async fn require_users(node: &Node, data: &Path) -> Result<()> {
     let secured = async {
-        // What was agreed on before needs no majority, which may only start after this node.
+        // A mode that is already committed needs no majority. The other nodes may start after this
+        // one.
         if node.access_mode() == AccessMode::Required {
             return Ok(());
         }
@@ -35,24 +38,30 @@ pub(crate) async fn require_users(node: &Node, data: &Path) -> Result<()> {
         if node.members().len() > 1 {
             return Err(JoinError::OpenCluster.into());
         }
-        // The first one is made anew, in case its token was never kept.
+        // Create the first administrator again, in case its token was never saved.
         if !users.iter().any(|user| user.is_admin() && user.name != NAME) {
             let token = make_admin(node, users.iter().find(|user| user.name == NAME)).await?;
             let path = data.join(FILE);
             keep(&token, &path).with_context(|| format!("cannot write {}", path.display()))?;
-            tracing::warn!(path = %path.display(), "made the user admin, whose token is in this file");
+            tracing::warn!(
+                path = %path.display(),
+                "created the user admin; its token is in this file"
+            );
         }
         node.set_access_mode(AccessMode::Required).await?;
         let began = Instant::now();
         while node.cluster_keys().is_none() && began.elapsed() < CA_WITHIN {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        tracing::warn!(path = %data.join("ca.pem").display(), "clients are to trust the CA in this file");
+        tracing::warn!(
+            path = %data.join("ca.pem").display(),
+            "clients must trust the CA in this file"
+        );
         anyhow::Ok(())
     };
     secured.await.context(
-        "other machines can reach this node, and users cannot be made to sign in; in a private \
-         network --allow-remote does without",
+        "cannot require authentication, although other machines can reach this node (in a private \
+         network, use --allow-remote to run without it)",
     )
 }
 
@@ -60,7 +69,8 @@ async fn make_admin(
     node: &Node,
     known: Option<&std::sync::Arc<User>>,
 ) -> Result<String, RequestError> {
-    // Whoever had this name with fewer rights must not become an admin by their old token.
+    // An existing user with this name and fewer permissions must not become an administrator
+    // through an old token.
     let is_admin = known.is_some_and(|known| known.has(Right::Admin) && !known.is_disabled);
     if !is_admin {
         if known.is_some() {
@@ -72,9 +82,9 @@ async fn make_admin(
     Ok(node.create_token(NAME, None).await?.secret)
 }
 
-/// Writes a file that only its owner can read, whole or not at all.
+/// Atomically writes a file that only its owner can read.
 fn keep(token: &str, path: &Path) -> Result<()> {
-    let folder = path.parent().context("it has a folder")?;
+    let folder = path.parent().context("the path has no parent directory")?;
     let mut file = NamedTempFile::new_in(folder)?;
     writeln!(file, "{token}")?;
     file.as_file().sync_all()?;

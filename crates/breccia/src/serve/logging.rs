@@ -1,4 +1,4 @@
-//! Log lines of a node, on standard error.
+//! Sets up the log of a node, which goes to standard error.
 
 use std::io::IsTerminal;
 
@@ -8,8 +8,8 @@ use tracing_subscriber::EnvFilter;
 use crate::exit::Failure;
 use crate::serve::config::{Config, LogFormat};
 
-/// What libraries tell of each step, unless the filter asks for it by name: the parts that
-/// use them tell what came of it.
+/// Silences verbose libraries unless the filter names them. The code that uses them logs the
+/// results.
 const QUIET: &str = "chitchat=error";
 
 /// Starts logging as the configuration says, and logs which of its settings were ignored.
@@ -19,7 +19,7 @@ const QUIET: &str = "chitchat=error";
 pub(crate) fn start(config: &Config) -> Result<()> {
     let filter = EnvFilter::try_new(format!("{QUIET},{}", config.log)).map_err(|error| {
         Failure::usage(format!(
-            "--log {:?}: {error}; use a level such as info, or parts such as breccia_node=debug",
+            "--log {:?}: {error}; use a level such as info, or a filter such as breccia_node=debug",
             config.log
         ))
     })?;

@@ -1,4 +1,4 @@
-//! `serve`: runs a node until a signal ends it.
+//! `serve`: runs a node until it receives a signal.
 
 mod admin_socket;
 pub(crate) mod config;
@@ -35,31 +35,36 @@ use crate::serve::admin_socket::AdminSocket;
 use crate::serve::config::{Config, Settings};
 use crate::serve::first_admin::require_users;
 
-/// How much longer than their own grace the front ends get before they are left behind.
+/// The time that front ends get beyond their own grace period before they are aborted.
 const FRONT_END_MARGIN: Duration = Duration::from_secs(2);
 
-/// Threads that may wait for the disk or run what users wrote, beside those of the program's own services.
+/// The number of threads for disk I/O and user code, in addition to those for the program's
+/// services.
 const BLOCKING_THREADS: usize = 512;
 
 /// Arguments of `serve`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Each setting is taken from the option, else from the environment variable, else from the configuration \
-file, else from the default. The file is breccia.toml in the working directory, or the one given by \
---config; its keys are the names of the options with _ instead of -, such as allow_remote = true.
+Each setting is taken from the first of these sources that defines it: the option, its environment \
+variable, the configuration file, the default. The file is breccia.toml in the working directory, \
+or the one given with --config. Its keys are the names of the options with _ instead of -, such as \
+allow_remote = true.
 
-A node with a new data directory founds a cluster, or joins one with --join. After that it finds its cluster by itself.
+A node with an empty data directory bootstraps a new cluster, or joins an existing one with \
+--join. On later starts, it finds its cluster automatically.
 
-If other machines can reach one of its addresses, a new cluster asks for TLS and has users sign in: its data \
-directory then has the token of the first user (admin.token) and the certificate to trust (ca.pem).
+If other machines can reach one of the node's addresses, a new cluster requires TLS and \
+authentication. The data directory then contains the token of the first user (admin.token) and the \
+CA certificate that clients must trust (ca.pem).
 
-Standard output shows the addresses, one per line (`http ADDRESS`, `resp ADDRESS`, `peer ADDRESS`), and \
-then `ready`. SIGINT or SIGTERM stops the node after the requests in flight; a second signal stops it at \
-once, which loses no acknowledged write with --fsync always.")]
+The node prints its addresses on standard output, one per line (`http ADDRESS`, `resp ADDRESS`, \
+`peer ADDRESS`), followed by `ready`. SIGINT or SIGTERM stops the node after the requests in \
+flight have finished. A second signal stops it immediately; with --fsync always, no acknowledged \
+write is lost.")]
 pub(crate) struct ServeArgs {
     #[command(flatten)]
     settings: Settings,
-    /// The configuration file [default: breccia.toml, if there is one]
+    /// The configuration file [default: breccia.toml, if it exists]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
 }
@@ -83,7 +88,7 @@ pub(crate) fn run(args: ServeArgs, program: &Program) -> Result<Exit> {
     ended
 }
 
-/// What requests are served on.
+/// Builds the runtime that serves requests.
 pub(crate) fn runtime(config: &Config) -> io::Result<Runtime> {
     let of_services = config.threads * THREADS_FOR_EACH + STREAMS_MAX;
     let blocking = BLOCKING_THREADS + of_services;
@@ -91,7 +96,7 @@ pub(crate) fn runtime(config: &Config) -> io::Result<Runtime> {
     runtime.worker_threads(config.threads).max_blocking_threads(blocking).enable_all().build()
 }
 
-/// The settings of flags, environment and file together.
+/// Merges the settings from the flags, the environment and the file, in that order of precedence.
 ///
 /// # Errors
 /// If the environment or the file is not valid.
@@ -108,7 +113,7 @@ pub(crate) struct Signals {
 }
 
 impl Signals {
-    /// From now on the signals no longer end the process by themselves.
+    /// Installs the handlers. From then on, the signals no longer terminate the process.
     pub(crate) fn listen() -> io::Result<Self> {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
@@ -116,7 +121,7 @@ impl Signals {
         })
     }
 
-    /// Waits for the next one. Cancel-safe.
+    /// Waits for the next signal. Cancel-safe.
     pub(crate) async fn next(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}
@@ -125,7 +130,7 @@ impl Signals {
     }
 }
 
-/// Where clients will reach the node.
+/// The sockets and the certificate for client connections.
 struct Listeners {
     http: TcpListener,
     resp: TcpListener,
@@ -144,7 +149,7 @@ impl Listeners {
     }
 }
 
-/// A node and its front ends, serving.
+/// A running node and its front ends.
 pub(crate) struct Running {
     node: Node,
     /// Where gRPC and REST are served.
@@ -164,7 +169,7 @@ impl Running {
     /// # Errors
     /// If the data directory or an address cannot be used.
     pub(crate) async fn start(config: &Config, program: &Program) -> Result<Self> {
-        // A node that cannot serve must not join, or found, a cluster first.
+        // Bind first, so that a node that cannot serve neither joins nor bootstraps a cluster.
         let listeners = Listeners::bind(config).await?;
         let mut chosen = NodeConfig::new(&config.data);
         chosen.shards = config.shards;
@@ -223,15 +228,15 @@ impl Running {
         }
     }
 
-    /// Opens the program's own services beside what the node can answer without them: they need a majority.
-    /// Their first calls wait.
+    /// Opens the program's services in the background, because they need a majority and other
+    /// requests may not. Calls to the services wait until they are open.
     fn open_services(&mut self, extensions: Extensions) {
         let (node, stop) = (self.node.clone(), self.stop.clone());
         self.front_ends.spawn(async move {
             let ended = stop.run_until_cancelled(extensions.open(&node)).await;
             drop(node);
             if let Some(Err(error)) = ended {
-                return Err(io::Error::other(format!("the services cannot be opened: {error}")));
+                return Err(io::Error::other(format!("cannot open the services: {error}")));
             }
             stop.cancelled().await;
             Ok(())
@@ -265,7 +270,7 @@ impl Running {
         http_config.tls = tls;
         #[cfg(feature = "sql")]
         {
-            // A quarter of the budget may be taken by queries, however many there are.
+            // All concurrent queries together may use a quarter of the budget.
             let queries_at_once = http_config.sql.queries_at_once;
             http_config.sql.memory_bytes = config.memory_bytes / 4 / queries_at_once;
         }
@@ -276,7 +281,11 @@ impl Running {
                 Some(socket)
             }
             Err(error) => {
-                tracing::warn!(%error, "there is no admin.sock in the data directory: only users can sign in");
+                tracing::warn!(
+                    %error,
+                    "cannot create admin.sock in the data directory; local administration will \
+                     need the credentials of a user"
+                );
                 None
             }
         };
@@ -298,11 +307,11 @@ impl Running {
         })
     }
 
-    /// Whether each shard has a leader, and as many voters as it is to have, given so many nodes.
+    /// Whether every shard has a leader and as many voters as it should have with `nodes` nodes.
     pub(crate) async fn is_whole(&self, nodes: usize) -> Result<bool, RequestError> {
         let overview = self.node.overview().await?;
         let replicas = usize::from(self.node.replicas_wanted().unwrap_or(1)).min(nodes);
-        // Of an even number one has no vote.
+        // With an even number of replicas, one does not vote.
         let wanted = replicas.saturating_sub(1) | 1;
         let votes = |role| matches!(role, Some(ShardRole::Leader | ShardRole::Follower));
         Ok(overview.shards.iter().all(|shard| {
@@ -316,12 +325,12 @@ impl Running {
         &self.node
     }
 
-    /// Ends the node without a word to anybody, as a crash does.
+    /// Stops the node without notifying other nodes or clients, as a crash does.
     pub(crate) fn kill(mut self) {
         self.front_ends.abort_all();
     }
 
-    /// Tells the addresses on standard output, and a service manager that waits that the node is ready.
+    /// Prints the addresses and `ready` on standard output, and notifies the service manager.
     pub(crate) fn announce(&self) -> io::Result<()> {
         notify(NotifyState::Ready);
         let mut out = io::stdout().lock();
@@ -339,7 +348,7 @@ impl Running {
             ended = self.ended() => ended,
         };
         if ended.is_ok() {
-            tracing::info!("shutting down; a second signal stops the process at once");
+            tracing::info!("shutting down; a second signal stops the process immediately");
         }
         tokio::select! {
             () = self.shut_down() => {}
@@ -348,10 +357,10 @@ impl Running {
         ended.map(|()| Exit::Done)
     }
 
-    /// Waits until a front end ends by itself. Cancel-safe.
+    /// Waits until a front end stops on its own. Cancel-safe.
     ///
     /// # Errors
-    /// Why it ended, if it failed.
+    /// The error of the front end, if it failed.
     pub(crate) async fn ended(&mut self) -> Result<()> {
         match self.front_ends.join_next().await {
             None | Some(Ok(Ok(()))) => Ok(()),
@@ -375,30 +384,30 @@ impl Running {
     }
 }
 
-/// Tells the service manager, if one asks to be told (systemd's `Type=notify`).
+/// Notifies the service manager, if there is one (systemd's `Type=notify`).
 fn notify(state: NotifyState<'_>) {
     if let Err(error) = sd_notify::notify(&[state]) {
         tracing::warn!(%error, "cannot notify the service manager");
     }
 }
 
-/// Ends the process, as a second signal asks.
+/// Exits the process after a second signal.
 pub(crate) fn exit_at_once() -> ! {
-    tracing::warn!("stopped at once by a second signal");
+    tracing::warn!("stopping immediately after a second signal");
     process::exit(SECOND_SIGNAL_EXIT);
 }
 
-/// What the shell reports of a process that SIGINT ended.
+/// The exit code that a shell reports for a process killed by SIGINT.
 const SECOND_SIGNAL_EXIT: i32 = 130;
 
-/// An address as others are told of it.
+/// The address that is advertised to clients for a listening socket.
 fn advertised(config: &Config, listening: SocketAddr) -> String {
     match &config.advertise {
         Some(host) if let Ok(ip) = host.parse() => {
             SocketAddr::new(ip, listening.port()).to_string()
         }
         Some(host) => format!("{host}:{}", listening.port()),
-        // Whoever listens everywhere listens at the address for other nodes, too.
+        // A socket that listens on all interfaces is also reachable at the IP of the peer address.
         None if listening.ip().is_unspecified() => {
             SocketAddr::new(config.peer.ip(), listening.port()).to_string()
         }
@@ -423,7 +432,8 @@ fn warn_if_open(config: &Config, node: &Node) {
         if node.access_mode() != AccessMode::Required && !address.ip().is_loopback() {
             tracing::warn!(
                 %address,
-                "other machines can connect to this address, and --allow-remote lets them in"
+                "other machines can connect to this address, and --allow-remote gives them full \
+                 access"
             );
         }
     }
@@ -431,12 +441,12 @@ fn warn_if_open(config: &Config, node: &Node) {
 
 pub(crate) fn cannot_listen(flag: &str, address: impl Display, error: &io::Error) -> Failure {
     let reason = match error.kind() {
-        io::ErrorKind::AddrInUse => "another process listens there already".to_owned(),
+        io::ErrorKind::AddrInUse => "the address is already in use".to_owned(),
         io::ErrorKind::AddrNotAvailable => "this machine does not have this address".to_owned(),
         _ => error.to_string(),
     };
     Failure::fix(format!(
-        "cannot listen at {address}: {reason}; choose another one with {flag} HOST:PORT \
-         (port 0 means any free port)",
+        "cannot listen on {address}: {reason}; choose another address with {flag} HOST:PORT (port \
+         0 means any free port)",
     ))
 }

@@ -14,12 +14,12 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::progress;
 
-/// How many parts are loaded at a time.
+/// The number of parts that are loaded concurrently.
 const AT_ONCE: usize = 8;
-/// How long a call may take that loads a part: the machine may be busy with much else.
+/// The deadline for a call that loads a part. It is long because the machine may be busy.
 const PART_WITHIN: Duration = Duration::from_secs(5 * 60);
 
-/// Data that is loaded in parts.
+/// Sample data for a program's services, which is loaded in numbered parts.
 pub struct Sample {
     parts: u64,
     load: Arc<dyn Fn(u64) -> BoxFuture<'static, breccia_toolkit::Result<()>> + Send + Sync>,
@@ -32,9 +32,11 @@ type Open = Arc<dyn Fn(Client) -> breccia_toolkit::Result<Sample> + Send + Sync>
 pub(crate) struct Samples(BTreeMap<&'static str, Open>);
 
 impl Sample {
-    /// So many parts, and what loads one by its number from 0. If loading is interrupted, the next start goes on
-    /// with the first part that may be incomplete: give its calls a request id by the number, or let them be
-    /// such that a second time changes nothing.
+    /// Creates a sample of `parts` parts. `load` loads the part with the given zero-based number.
+    ///
+    /// If loading is interrupted, the next start resumes at the first part that may be incomplete,
+    /// so a part can be loaded twice. Make its calls idempotent, or derive their request ids from
+    /// the number of the part.
     pub fn new<L>(parts: u64, load: impl Fn(u64) -> L + Send + Sync + 'static) -> Self
     where
         L: Future<Output = breccia_toolkit::Result<()>> + Send + 'static,
@@ -56,7 +58,7 @@ impl Samples {
         name.to_str().is_some_and(|name| self.0.contains_key(name))
     }
 
-    /// Loads a sample, as far as it is not loaded. How far that is stands in a file.
+    /// Loads the remaining parts of a sample. `file` records the number of parts already loaded.
     pub(crate) async fn load(&self, name: &Path, nodes: Vec<String>, file: &Path) -> Result<()> {
         let open = name.to_str().and_then(|name| self.0.get(name)).context("no such sample")?;
         let before = match std::fs::read_to_string(file) {
@@ -77,7 +79,8 @@ impl Samples {
         let bar = progress::count(sample.parts, &format!("loading {}", name.display()));
         bar.set_position(before);
         let begun = std::time::Instant::now();
-        // Each in a task: to make the data may take longer than to load it.
+        // Each part runs in its own task, because generating the data may take longer than loading
+        // it.
         let parts = (before..sample.parts).map(|part| {
             let load = Arc::clone(&sample.load);
             AbortOnDropHandle::new(tokio::spawn(async move { load(part).await }))
@@ -95,7 +98,7 @@ impl Samples {
     }
 }
 
-/// Writes a count into a file, whole or not at all.
+/// Atomically writes a count to a file.
 fn note(file: &Path, count: u64) -> std::io::Result<()> {
     let new = file.with_extension("new");
     std::fs::write(&new, count.to_string())?;

@@ -1,14 +1,14 @@
-//! Instants: RFC 3339, a date, or microseconds since 1970.
+//! Timestamps: RFC 3339, a date, or microseconds since 1970.
 
 use breccia_types::{Timestamp, instant};
 
 use super::UnitError;
 
-/// Reads an instant: RFC 3339 (`2013-01-01T10:00:00Z`), a date with or without a time (in
-/// UTC), or a whole number of microseconds since 1970-01-01T00:00:00Z.
+/// Parses a timestamp: RFC 3339 (`2013-01-01T10:00:00Z`), a date with or without a time (in UTC),
+/// or a whole number of microseconds since 1970-01-01T00:00:00Z.
 ///
 /// # Errors
-/// [`UnitError`] if it is none of these, or out of range.
+/// [`UnitError`] if the text is none of these, or is out of range.
 pub(crate) fn parse_instant(text: &str) -> Result<Timestamp, UnitError> {
     let trimmed = text.trim();
     if let Ok(micros) = trimmed.parse::<i64>() {
@@ -16,12 +16,13 @@ pub(crate) fn parse_instant(text: &str) -> Result<Timestamp, UnitError> {
     }
     instant::parse(trimmed).map(|written| written.instant).ok_or_else(|| UnitError {
         text: text.to_owned(),
-        quantity: "instant",
+        quantity: "timestamp",
         examples: "2013-01-01T10:00:00Z, 2013-01-01, or microseconds since 1970",
     })
 }
 
-/// Shows an instant as RFC 3339 in UTC, or as microseconds where no calendar reaches.
+/// Formats a timestamp as RFC 3339 in UTC, or as microseconds if it is outside the calendar's
+/// range.
 pub(crate) fn show_instant(instant: Timestamp) -> String {
     instant::show(instant)
 }

@@ -1,5 +1,5 @@
-//! The units that people write on the command line and in `breccia.toml`, each read and
-//! shown in one place.
+//! Parsing and formatting of the sizes, durations and timestamps that appear on the command line
+//! and in `breccia.toml`.
 
 mod duration;
 mod instant;
@@ -11,14 +11,14 @@ pub(crate) use size::{parse_size, show_size};
 
 use thiserror::Error;
 
-/// Why a text is no size, duration or instant.
+/// A text that is not a valid size, duration or timestamp.
 #[derive(Debug, Error, PartialEq, Eq)]
-#[error("{text:?} is no {quantity}: write {examples}")]
+#[error("{text:?} is not a valid {quantity}: use {examples}")]
 pub(crate) struct UnitError {
-    /// What was written.
+    /// The invalid text.
     text: String,
-    /// What was wanted.
+    /// The kind of value that was expected.
     quantity: &'static str,
-    /// How it is written.
+    /// A description of the valid forms.
     examples: &'static str,
 }

@@ -28,7 +28,7 @@ pub(crate) fn parse_size(text: &str) -> Result<u64, UnitError> {
     count.checked_mul(factor).ok_or_else(refuse)
 }
 
-/// Shows a size to people with one decimal: `31.0 MiB`.
+/// Formats a size with a binary unit, such as MiB.
 pub(crate) fn show_size(bytes: u64) -> String {
     indicatif::BinaryBytes(bytes).to_string()
 }

@@ -1,4 +1,4 @@
-//! The arguments of `bench`, which the load generator reads again: it has this file, too.
+//! The arguments of `bench`. The load generator includes this file and parses them again.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -12,26 +12,28 @@ use crate::exit::Failure;
 /// Arguments of `bench`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The target's keys user00000000000000000000 to user99999999999999999999 are written, in the table \
-`bench` or, over the Redis protocol, among its other keys; they are not removed afterwards.
+The benchmark writes keys from user00000000000000000000 to user99999999999999999999 on the target: \
+in the table `bench` or, over the Redis protocol, among its other keys. They are not removed \
+afterward.
 
-Without --rate each connection waits for its answers (a closed loop): a server that stalls is \
-asked less, and the stall hardly shows. With --rate operations start at that rate whatever the \
-server does, and latency counts from the intended start (corrected for coordinated omission).")]
+Without --rate, each connection waits for its responses (a closed loop), so a server that stalls \
+receives fewer requests and the stall is barely visible. With --rate, operations start at that \
+rate regardless of the server, and latency is measured from the intended start time (corrected for \
+coordinated omission).")]
 pub(crate) struct BenchArgs {
-    /// The server to measure: resp://HOST:PORT (Redis, too), grpc://HOST:PORT,
-    /// etcd://HOST:PORT, or inproc for a node in this process. Connections are spread over
-    /// several addresses separated by commas. Repeat the option to compare two servers in
+    /// The server to measure: resp://HOST:PORT (Breccia or Redis), grpc://HOST:PORT,
+    /// etcd://HOST:PORT, or inproc for a node in this process. To spread the connections over
+    /// several addresses, separate them with commas. Repeat the option to compare two servers in
     /// alternating rounds
     #[arg(long, value_name = "TARGET", default_value = "inproc")]
     pub(crate) target: Vec<Target>,
     /// The YCSB workload
     #[arg(long, value_enum, ignore_case = true, default_value = "a")]
     pub(crate) workload: Workload,
-    /// Records to load before measuring
+    /// The number of records to load before measuring
     #[arg(long, value_name = "N", default_value_t = 100_000)]
     pub(crate) records: u64,
-    /// Bytes of each value
+    /// The size of each value in bytes
     #[arg(long, value_name = "N", default_value_t = 100)]
     pub(crate) value_bytes: usize,
     /// The length of each round in seconds
@@ -40,10 +42,10 @@ pub(crate) struct BenchArgs {
     /// The warm-up before each round in seconds
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub(crate) warmup: u64,
-    /// Rounds for each target
+    /// The number of rounds for each target
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub(crate) rounds: usize,
-    /// Connections to each target
+    /// The number of connections to each target
     #[arg(long, value_name = "N", default_value_t = 32)]
     pub(crate) connections: usize,
     /// The number of threads that drive the connections [default: 1, or one per core for
@@ -53,8 +55,8 @@ pub(crate) struct BenchArgs {
     /// The number of operations in flight on each connection
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub(crate) pipeline: usize,
-    /// Start this many operations per second in total, whatever the server does [default: as
-    /// many as possible]
+    /// Start this many operations per second in total, regardless of how fast the server responds
+    /// [default: as many as possible]
     #[arg(long, value_name = "OPS")]
     pub(crate) rate: Option<f64>,
     /// How records are chosen [default: that of the workload]
@@ -78,7 +80,7 @@ pub(crate) struct BenchArgs {
 }
 
 impl BenchArgs {
-    /// Refuses what cannot be measured.
+    /// Rejects arguments that cannot be benchmarked.
     pub(crate) fn check(&self) -> Result<(), Failure> {
         let positive = [
             ("--records", self.records > 0),
@@ -100,8 +102,8 @@ impl BenchArgs {
         });
         match resp {
             Some(target) if self.workload == Workload::E => Err(Failure::usage(format!(
-                "workload e scans rows in key order, which the Redis protocol cannot ask for: \
-                 measure it at grpc://HOST:PORT or inproc instead of {target}",
+                "workload e scans rows in key order, which the Redis protocol does not support: \
+                 use grpc://HOST:PORT or inproc instead of {target}",
             ))),
             _ => Ok(()),
         }
@@ -123,18 +125,18 @@ pub(crate) enum Workload {
     E,
     /// Half reads, half read-modify-writes, zipfian.
     F,
-    /// Updates only, uniform; not one of YCSB's.
+    /// Updates only, uniform; not part of YCSB.
     W,
 }
 
 /// How records are chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Distribution {
-    /// Few records are very popular, anywhere among the keys.
+    /// A few records, scattered across the key space, are very popular.
     Zipfian,
-    /// All records are alike.
+    /// All records are equally likely.
     Uniform,
-    /// The records written last are the popular ones.
+    /// The most recently written records are the most popular.
     Latest,
 }
 
@@ -160,7 +162,7 @@ pub(crate) enum Target {
 pub(crate) struct Addresses(Vec<String>);
 
 impl Addresses {
-    /// That of a connection, by its number from 0.
+    /// The address for the connection with this zero-based index.
     pub(crate) fn of(&self, connection: usize) -> &str {
         self.0.get(connection % self.0.len()).map_or("", String::as_str)
     }

@@ -1,4 +1,4 @@
-//! `bench`: starts the load generator, which is a program of its own.
+//! `bench`: starts the load generator, which is a separate program.
 
 #[allow(dead_code, reason = "the load generator reads them")]
 mod args;
@@ -16,7 +16,8 @@ use crate::exit::{Exit, Failure};
 /// The load generator.
 const PROGRAM: &str = "breccia-load";
 
-/// Becomes the load generator, with the same arguments. Returns only if that is not possible.
+/// Replaces this process with the load generator, passing on the arguments. Returns only on
+/// failure.
 pub(crate) fn run(args: &BenchArgs) -> Result<Exit> {
     args.check()?;
     let beside = std::env::current_exe().map(|program| program.with_file_name(PROGRAM));
@@ -26,8 +27,8 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Exit> {
     let missing = error.kind() == io::ErrorKind::NotFound;
     Err(error).with_context(|| match missing {
         true => Failure::fix(format!(
-            "`bench` needs the program {PROGRAM} beside this one or on PATH: install it by \
-             `make install`, the package or `cargo install --git URL {PROGRAM}`"
+            "`bench` needs the program {PROGRAM} in the same directory as this one or on PATH: \
+             install it with `make install`, the package or `cargo install --git URL {PROGRAM}`"
         )),
         false => Failure::fix(format!("cannot start {PROGRAM}")),
     })

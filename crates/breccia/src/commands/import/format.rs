@@ -7,7 +7,7 @@ use clap::ValueEnum;
 use crate::exit::Failure;
 use crate::exported::csv::KEY;
 
-/// What may separate fields, whatever the format says.
+/// The delimiters that are detected, regardless of the format.
 pub(super) const DELIMITERS: [u8; 4] = *b",;\t|";
 
 /// How rows are written in a file.
@@ -22,7 +22,7 @@ pub(crate) enum Format {
 }
 
 impl Format {
-    /// The format that a file's name tells, or else its first bytes.
+    /// Detects the format from the name of a file, or else from its first bytes.
     pub(super) fn of(name: &Path, first: &[u8]) -> Result<Self, Failure> {
         let name = name.to_string_lossy().to_ascii_lowercase();
         let stem = name.strip_suffix(".gz").or(name.strip_suffix(".zst")).unwrap_or(&name);
@@ -40,7 +40,7 @@ impl Format {
         }
     }
 
-    /// What separates fields; `None` where there are no fields.
+    /// The default delimiter; `None` for NDJSON.
     pub(super) const fn delimiter(self) -> Option<u8> {
         match self {
             Self::Csv => Some(b','),
@@ -50,8 +50,8 @@ impl Format {
     }
 }
 
-/// The delimiter of the CSV export that begins so, if it is one. Programs that save it anew may
-/// choose another delimiter, and put the names in quotes.
+/// The delimiter, if these are the first bytes of a CSV export. A program that saves the export
+/// again may choose another delimiter and quote the names.
 pub(super) fn export_delimiter(first: &[u8]) -> Option<u8> {
     let mut unquoted = first.iter().copied().filter(|byte| *byte != b'"');
     let is_key = unquoted.by_ref().take(KEY.len()).eq(KEY.bytes());

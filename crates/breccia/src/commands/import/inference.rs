@@ -1,8 +1,8 @@
-//! The types of columns, found from all of a file's values.
+//! Infers the types of columns from all values in a file.
 //!
-//! A type is given to a column only if every value of the whole file has it, and only if
-//! nothing is lost by it: `007` and a number of twenty digits stay text, because no number
-//! would give them back. Empty fields and `NA` are missing values, and say nothing.
+//! A column gets a type only if every value in the file has that type and no information is lost:
+//! `007` and a number with twenty digits stay text, because no number would reproduce them. Empty
+//! fields and `NA` are missing values and do not affect the type.
 
 use breccia_types::{Column, ColumnType, instant};
 use indexmap::IndexMap;
@@ -11,11 +11,11 @@ use serde_json::{Map, Value};
 use crate::exported::Content;
 use crate::field::{Commas, Marks, boolean, fits, integer, marks, number, whole, with_point};
 
-/// The most columns of a table's description.
+/// The maximum number of columns that an import declares.
 pub(super) const COLUMNS_MAX: usize = 4_096;
 /// Integers up to this size are exact as floating-point numbers.
 const EXACT_FLOAT_MAX: u64 = 1 << 53;
-/// Up to which part of a total the sum of the others may differ from it, as sums of floats do.
+/// The relative tolerance when a total is compared with a sum of floats.
 const SUM_ERROR: f64 = 1e-9;
 
 /// What the values of one column have in common.
@@ -61,7 +61,7 @@ bitflags::bitflags! {
 }
 
 impl Evidence {
-    /// None yet, of a column whose type the table may declare.
+    /// Empty evidence for a column, with the type that the table declares for it, if any.
     pub(super) fn of_column(declared: Option<ColumnType>) -> Self {
         Self { declared, ..Self::default() }
     }
@@ -115,8 +115,8 @@ impl Evidence {
         self.has(Kinds::GROUPED) && self.has_only(Kinds::INTEGER | Kinds::GROUPED)
     }
 
-    /// The type of a column of text fields: what the table declares, widened to hold them; else
-    /// what they share, which may be no more than that they are text.
+    /// The type of a CSV or TSV column: the declared type, widened to fit the fields, or else the
+    /// type that all fields share, which may be text.
     pub(super) fn type_of_texts(&self) -> ColumnType {
         let has_point = self.has(Kinds::GROUPED) && !self.has_decimal_commas();
         match self.declared {
@@ -136,7 +136,8 @@ impl Evidence {
         self.shared().unwrap_or(if is_text { ColumnType::Text } else { ColumnType::Json })
     }
 
-    /// The column among so many rows; `None` if it has no value, and so no type yet.
+    /// The description of the column in a file of `rows` rows; `None` if it has no value, and so no
+    /// type yet.
     pub(super) fn column(&self, name: &str, column_type: ColumnType, rows: u64) -> Option<Column> {
         let nullable = self.present < rows;
         (self.present > 0).then(|| Column { name: name.to_owned(), column_type, nullable })
@@ -211,7 +212,8 @@ impl Members {
     }
 }
 
-/// What a text is, and its number if it is one; `has_commas` where commas separate no fields.
+/// Classifies a text, and returns its value if it is a number. `has_commas` means that the
+/// delimiter is not a comma.
 fn seen_in(text: &str, has_commas: bool) -> (Kinds, Readings) {
     let marks = if has_commas { marks(text) } else { None };
     let Some(marks) = marks else {
@@ -250,7 +252,7 @@ const fn integer_kinds(value: i64) -> Kinds {
 
 /// Tells dates with a time, with and without a zone, from other text.
 fn text_kind(text: &str) -> Kinds {
-    // `2013-01-01T10:00` is the shortest; the look at a few bytes spares most texts the parser.
+    // `2013-01-01T10:00` is the shortest form. Checking a few bytes avoids parsing most texts.
     let [_, _, _, _, b'-', _, _, b'-', _, _, b'T' | b't' | b' ', _, _, b':', _, _, ..] =
         text.as_bytes()
     else {

@@ -18,7 +18,7 @@ use super::table::RowForm;
 use crate::exit::Failure;
 use crate::exported::{Content, ExportedRow};
 
-/// How many lines are looked at first, unless they have more than so many bytes.
+/// The maximum number of lines, and of bytes, that are examined before the import starts.
 const FIRST_LINES: usize = 1_000;
 const FIRST_BYTES: usize = 4 << 20;
 
@@ -92,13 +92,13 @@ impl Rows for Documents {
 }
 
 fn exported(line: &Line) -> Result<ExportedRow, String> {
-    ExportedRow::read(str::from_utf8(line.whole()?).map_err(|_| "it is not UTF-8")?)
+    ExportedRow::read(str::from_utf8(line.whole()?).map_err(|_| "the line is not valid UTF-8")?)
 }
 
 fn object(line: &Line) -> Result<Map<String, Value>, String> {
     match serde_json::from_slice(line.whole()?) {
         Ok(Value::Object(object)) => Ok(object),
-        Ok(_) => Err("it is JSON but no object".to_owned()),
+        Ok(_) => Err("the line is valid JSON, but not an object".to_owned()),
         // The position in the message counts from the line's start: its line is always 1.
         Err(error) => Err(error.to_string().replace(" at line 1 column", " at column")),
     }
@@ -122,7 +122,7 @@ fn digits(line: &Line, name: &str) -> Option<String> {
     (!text.contains(['.', 'e', 'E'])).then(|| text.to_owned())
 }
 
-/// The elements of a JSON array, one a line.
+/// Rewrites a JSON array so that each element is on its own line.
 fn elements(array: Text) -> Text {
     // Open arrays and objects; whether a string is open; whether a backslash in it came last.
     let (mut depth, mut is_text, mut is_escaped) = (0_usize, false, false);
@@ -189,7 +189,7 @@ mod tests {
         assert_eq!(kind(versions), Some(RowForm { has_versions: true, has_states: false }));
         let mixed = "{\"key\":\"a\",\"value\":1}\n{\"key\":\"a\",\"other\":1}\n";
         let refused = Asked::default().open("a.json", mixed).err().expect("no export");
-        assert!(refused.to_string().starts_with("no keys given"), "{refused}");
+        assert!(refused.to_string().starts_with("no key template given"), "{refused}");
     }
 
     #[test]

@@ -22,7 +22,7 @@ impl Keys {
     pub(super) fn parse(template: &str, version: Option<String>) -> Result<Self, Failure> {
         let refuse = |reason: &str| {
             Err(Failure::usage(format!(
-                "--key {template:?}: {reason}; write columns in braces, such as \
+                "--key {template:?}: {reason}; put column names in braces, such as \
                  '{{carrier}}/{{flight}}'"
             )))
         };
@@ -38,12 +38,12 @@ impl Keys {
                         rest = after.chars();
                     }
                 },
-                '}' => return refuse("a brace is closed that was not opened"),
+                '}' => return refuse("a closing brace has no opening brace"),
                 other => text.push(other),
             }
         }
         if parts.is_empty() {
-            return refuse("it names no column, so all rows would have the same key");
+            return refuse("the template contains no column, so all rows would have the same key");
         }
         Ok(Self { parts, end: text, version })
     }
@@ -59,10 +59,10 @@ impl Keys {
         let Some(keys) = keys else {
             return Err(match first {
                 KEY => Failure::fix(
-                    "there are lines above the header of the export: take them out of the file",
+                    "there are lines above the header of the export: remove them from the file",
                 ),
                 _ => Failure::usage(format!(
-                    "no keys given: use --key with column names in braces, such as --key \
+                    "no key template given: use --key with column names in braces, such as --key \
                      '{{{first}}}'; the columns of the file are {all}",
                 )),
             });
@@ -84,13 +84,13 @@ impl Keys {
         field: impl Fn(&str) -> Option<T>,
     ) -> Result<(Bytes, Option<Timestamp>), String> {
         let version = self.version.as_ref().map(|name| {
-            let text = field(name).ok_or_else(|| format!("{name}, the version, is missing"))?;
-            parse_instant(text.as_ref()).map_err(|error| format!("{name}, the version: {error}"))
+            let text =
+                field(name).ok_or_else(|| format!("the version column {name} has no value"))?;
+            parse_instant(text.as_ref()).map_err(|error| format!("version column {name}: {error}"))
         });
         let (mut key, version) = (String::new(), version.transpose()?);
         for (before, name) in &self.parts {
-            let text =
-                field(name).ok_or_else(|| format!("{name}, a part of the key, is missing"))?;
+            let text = field(name).ok_or_else(|| format!("the key column {name} has no value"))?;
             key.extend([before, text.as_ref()]);
         }
         Ok(((key + &self.end).into(), version))
@@ -132,6 +132,6 @@ mod tests {
     #[test]
     fn a_missing_part_of_the_key_is_named() {
         let reason = checked("{a}").expect("valid").of(|_| None::<&str>).expect_err("missing");
-        assert!(reason.starts_with("a, a part"), "{reason}");
+        assert!(reason.starts_with("the key column a "), "{reason}");
     }
 }

@@ -1,4 +1,4 @@
-//! Lines of a file with their numbers, bounded in length, that can be put back.
+//! Reads numbered lines of bounded length, which can be put back to be read again.
 
 use std::collections::VecDeque;
 use std::io::{self, BufRead, Read};
@@ -8,10 +8,11 @@ use breccia_types::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 use super::source::Text;
 
-/// The longest line, in bytes; a longer one is a bad line. It holds the largest value in base64.
+/// The maximum length of a line in bytes, which fits the largest value in base64. A longer line is
+/// invalid.
 pub(super) const LINE_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
-/// The same in an export. JSON writes a control character in six bytes, and each row has some
-/// bytes of names and timestamps.
+/// The maximum length of a line in an export. JSON writes a control character in six bytes, and
+/// each row has some bytes of names and timestamps.
 const EXPORTED_LINE_BYTES_MAX: usize = 6 * (KEY_BYTES_MAX + VALUE_BYTES_MAX) + 1_024;
 
 /// The number of a line, from 1, and what begins there or why that is invalid.
@@ -22,7 +23,7 @@ pub(super) type Numbered<T> = (u64, Result<T, String>);
 pub(super) struct Line {
     pub(super) number: u64,
     pub(super) bytes: Vec<u8>,
-    /// Counts within quotes.
+    /// The line break, which is part of the field if it is inside quotes.
     pub(super) line_break: &'static [u8],
     is_cut: bool,
 }
@@ -30,7 +31,11 @@ pub(super) struct Line {
 impl Line {
     /// Its bytes, unless it was too long.
     pub(super) fn whole(&self) -> Result<&[u8], &'static str> {
-        if self.is_cut { Err("the line is longer than a value may be") } else { Ok(&self.bytes) }
+        if self.is_cut {
+            Err("the line exceeds the maximum size of a value")
+        } else {
+            Ok(&self.bytes)
+        }
     }
 
     pub(super) fn is_blank(&self) -> bool {
@@ -49,7 +54,8 @@ impl Line {
 pub(super) struct Lines {
     text: Text,
     last: u64,
-    /// What was put back. As bytes, since a value may have millions of short lines.
+    /// The lines that were put back. They are stored as bytes, because a value may have millions of
+    /// short lines.
     again: VecDeque<u8>,
     bytes_max: usize,
 }
@@ -69,7 +75,7 @@ impl Lines {
         loop {
             let next = self.read();
             let next =
-                next.with_context(|| format!("the file cannot be read after line {}", self.last))?;
+                next.with_context(|| format!("cannot read the file after line {}", self.last))?;
             if next.as_ref().is_none_or(&is_wanted) {
                 return Ok(next);
             }
@@ -94,7 +100,8 @@ impl Lines {
         Ok(Some(Line { number: self.last, bytes, line_break, is_cut }))
     }
 
-    /// The next lines: so many, or fewer that have so many bytes. They will be read again.
+    /// Returns up to `count` lines without consuming them, stopping once they reach `bytes_max`
+    /// bytes.
     pub(super) fn peek(&mut self, count: usize, bytes_max: usize) -> Result<Vec<Line>> {
         let (mut lines, mut bytes) = (Vec::new(), 0);
         while lines.len() < count && bytes < bytes_max {
@@ -108,7 +115,7 @@ impl Lines {
         Ok(lines)
     }
 
-    /// Has the last `count` lines read again; `text` is what [`Line::append_to`] made of them.
+    /// Puts back the last `count` lines; `text` is the result of [`Line::append_to`] for them.
     pub(super) fn put_back(&mut self, text: Vec<u8>, count: usize) {
         self.last -= count as u64;
         if self.again.is_empty() {

@@ -1,8 +1,8 @@
-//! `import`: fills a table from a CSV, TSV or NDJSON file, or from a pipe.
+//! `import`: loads a CSV, TSV, NDJSON or JSON file or pipe into a table.
 //!
-//! A [`Source`] gives the text, the reader of its format (`csv`, `json`) makes [`Rows`] of it, and
-//! `send` streams these to the node. The columns are declared last, so that a table with columns
-//! is one whose import came to its end.
+//! A [`Source`] provides the text, the reader for its format (`csv`, `json`) turns it into
+//! [`Rows`], and `send` streams them to the node. The columns are declared last, so a table with
+//! columns is one whose import has completed.
 
 mod csv;
 mod format;
@@ -42,28 +42,30 @@ use crate::exported::ExportedRow;
 use crate::output::write_line;
 use crate::progress;
 
-/// What the caller wants to know of any failure before rows are sent.
+/// The context for every failure that occurs before rows are sent.
 const NOTHING: &str = "nothing was written";
 
 /// Arguments of `import`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Each row becomes a JSON object with typed fields; empty fields and NA are null. Types that the \
-table declares are used; the others are detected from the whole file, and declared. If the table \
-does not exist, it is created: versioned with --version, else plain.
+Each row becomes a JSON object with typed fields; empty fields and NA are null. The import uses \
+the types that the table declares. It infers the other types from the whole file and declares \
+them. If the table does not exist, it is created: as a versioned table with --version, otherwise \
+as a plain table.
 
-Without --key the file must be an export of `breccia export`; its rows get back their values, versions \
-and expiries. Create the table first if it needs a time to live, a retention or a partition rule.
+Without --key, the file must come from `breccia export`, and its rows are restored with their \
+values, versions and expiry times. Create the table first if it needs a time to live, a retention \
+policy or a partition rule.
 
-FILE can be - or a pipe, and can be compressed with gzip or zstd. CSV and TSV from a pipe are first \
-stored in a temporary file (in TMPDIR, compressed, up to 16 GiB), since the types depend on every row; \
-NDJSON and exports are written as they arrive.
+FILE can be - or a pipe, and can be compressed with gzip or zstd. CSV and TSV from a pipe are \
+first stored in a temporary file (in TMPDIR, compressed, up to 16 GiB), because the types depend \
+on every row. NDJSON and exports are written as they arrive.
 
-Creating a table and declaring columns need the permission manage. Without it the rows are written into \
-an existing table, and a note shows the command that declares their columns.
+Creating a table and declaring columns require the permission manage. Without it, the import \
+writes the rows into an existing table and prints the command that declares their columns.
 
-Invalid lines and refused rows are reported with their line numbers and left out; the other rows are \
-written, and the exit code is 4. Importing the same file again writes the same rows again.")]
+Invalid lines and rejected rows are skipped and reported with their line numbers. The other rows \
+are written, and the exit code is 4. Importing the same file again writes the same rows again.")]
 pub(crate) struct ImportArgs {
     #[command(flatten)]
     import: Import,
@@ -75,39 +77,40 @@ pub(crate) struct ImportArgs {
 struct Import {
     /// The table
     table: String,
-    /// The file; - is standard input
+    /// The file; - reads from standard input
     file: PathBuf,
     /// The format of the file [default: detected from its name and first bytes]
     #[arg(long, value_enum)]
     format: Option<Format>,
-    /// The template of the keys, such as '{carrier}/{flight}': column names in braces
+    /// The template for keys, with column names in braces, such as '{carrier}/{flight}'
     #[arg(long, value_name = "TEMPLATE")]
     key: Option<String>,
     /// The column with the timestamp of each version: RFC 3339, a date, or microseconds since
     /// 1970
     #[arg(long, value_name = "COLUMN")]
     version: Option<String>,
-    /// Accept versions that are more than 366 days in the future; those of an export always are
+    /// Accept versions that are more than 366 days in the future. Versions in an export are always
+    /// accepted
     #[arg(long)]
     allow_future_versions: bool,
-    /// The encoding of the text, such as windows-1252 or utf-16le, unless a byte-order mark tells
-    /// it [default: UTF-8]
+    /// The encoding of the text, such as windows-1252 or utf-16le; a byte-order mark overrides it
+    /// [default: UTF-8]
     #[arg(long, value_name = "NAME", value_parser = encoding_named)]
     encoding: Option<&'static Encoding>,
-    /// The number of lines above the header of CSV or TSV [default: up to the first line that has
-    /// the columns named by --key]
+    /// The number of lines to skip before the header of a CSV or TSV file [default: all lines
+    /// before the first one that contains the columns named in --key]
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
     skip_lines: u64,
 }
 
 fn encoding_named(name: &str) -> Result<&'static Encoding, &'static str> {
     let found = Encoding::for_label(name.as_bytes());
-    found.ok_or("no such encoding: utf-8, utf-16le, windows-1252 and others are known")
+    found.ok_or("unknown encoding: use a name such as utf-8, utf-16le or windows-1252")
 }
 
 /// A file that is being read.
 trait Rows: Send {
-    /// The next row, or what is wrong with the next line; `None` at the end.
+    /// The next row, or the reason why the next line is invalid; `None` at the end.
     fn next(&mut self) -> Result<Option<Numbered<ExportedRow>>>;
 
     /// What the table must be able to hold; `None` if the file is too empty to tell.
@@ -118,7 +121,7 @@ trait Rows: Send {
     fn columns(&self) -> Option<Vec<Column>>;
 }
 
-/// Imports a file, and says what became of it.
+/// Imports a file and prints a report.
 pub(crate) async fn run(ImportArgs { import, server }: ImportArgs) -> Result<Exit> {
     let source = Source::open(&import.file, import.encoding)?;
     let report = import.run(source, &server.connect().await?).await?;
@@ -126,7 +129,7 @@ pub(crate) async fn run(ImportArgs { import, server }: ImportArgs) -> Result<Exi
     Ok(if report.is_complete() { Exit::Done } else { Exit::Fix })
 }
 
-/// Imports a file whose name tells its format, with keys made by a template.
+/// Imports a file with a key template, detecting the format automatically.
 pub(crate) async fn with_key(
     server: &Server,
     table: &str,
@@ -138,13 +141,13 @@ pub(crate) async fn with_key(
 }
 
 impl Import {
-    /// Imports the opened file. Fails before anything is written if the file, the key or the table does
-    /// not allow it.
+    /// Imports the opened file. Fails before anything is written if the file, the key or the table
+    /// does not allow it.
     async fn run(self, mut source: Source, server: &Server) -> Result<Report> {
         let keys = self.key.as_ref().map(|key| Keys::parse(key, self.version.clone()));
         let keys = keys.transpose()?;
         let (name, key, started) = (self.table.clone(), self.key.clone(), Instant::now());
-        // An export must come back whole.
+        // An export must be restored completely.
         let allows_future_versions = self.allow_future_versions || key.is_none();
         let existing = existing(server, &name).await?;
         let options = existing.clone().unwrap_or_default();
@@ -172,7 +175,7 @@ impl Import {
             _ if report.rows == 0 => report.lacks_rows = existing.is_none() || key.is_some(),
             Some(columns) => table::declare(server, &name, options, &columns, key).await?,
             None if key.is_some() => eprintln!(
-                "the rows have more than {COLUMNS_MAX} fields: the table declares no columns",
+                "the rows have more than {COLUMNS_MAX} fields, so no columns were declared",
             ),
             None => {}
         }
@@ -190,7 +193,9 @@ impl Import {
         let format = self.format.map_or_else(|| Format::of(&source.name, &first), Ok)?;
         let is_export = keys.is_none();
         let rows = match format.delimiter() {
-            None if self.skip_lines > 0 => Err(Failure::usage("--skip-lines is for CSV and TSV"))?,
+            None if self.skip_lines > 0 => {
+                Err(Failure::usage("--skip-lines applies only to CSV and TSV"))?
+            }
             None => json::open(&first, text, keys)?,
             Some(_) if is_export && let Some(delimiter) = format::export_delimiter(&first) => {
                 csv::open_export(text, delimiter, declared)?

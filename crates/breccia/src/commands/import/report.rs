@@ -1,4 +1,4 @@
-//! What became of an import, for people and as JSON.
+//! The report of an import, as text and as JSON.
 
 use std::fmt;
 use std::time::Duration;
@@ -9,7 +9,8 @@ use serde::Serialize;
 
 use crate::payload::{self, Key};
 
-/// Bad lines, and refused rows, that are shown; the others are counted.
+/// The maximum number of invalid lines, and of rejected rows, that are printed. The rest are only
+/// counted.
 const SHOWN_MAX: usize = 20;
 
 /// The report of `--json`.
@@ -47,7 +48,7 @@ struct RefusedRow {
 }
 
 impl Report {
-    /// Counts a line that is no row, and shows it if it is one of the first.
+    /// Counts an invalid line, and prints it if it is one of the first.
     pub(super) fn note(&mut self, line: u64, reason: String, bar: &ProgressBar) {
         self.bad_lines += 1;
         if self.first_bad_lines.len() < SHOWN_MAX {
@@ -56,9 +57,9 @@ impl Report {
         }
     }
 
-    /// Adds the answer of the node, and shows the first rows that it refused.
+    /// Adds the node's summary, and prints the first rows that it rejected.
     pub(super) fn answered(mut self, table: &str, summary: ImportSummary) -> Self {
-        say_more(self.bad_lines, self.first_bad_lines.len(), "bad lines");
+        say_more(self.bad_lines, self.first_bad_lines.len(), "invalid lines");
         for ImportFailure { line, key, code, message: reason, .. } in summary.failures {
             if self.first_refused_rows.len() < SHOWN_MAX {
                 eprintln!("line {line}: key {}: {reason}", payload::show(&key));
@@ -67,7 +68,7 @@ impl Report {
             self.first_refused_rows.push(RefusedRow { line, key, code, reason });
         }
         let (rows, refused_rows) = (summary.rows_written, summary.rows_failed);
-        say_more(refused_rows, self.first_refused_rows.len().min(SHOWN_MAX), "refused rows");
+        say_more(refused_rows, self.first_refused_rows.len().min(SHOWN_MAX), "rejected rows");
         Self { table: table.to_owned(), rows, refused_rows, ..self }
     }
 
@@ -88,14 +89,14 @@ impl fmt::Display for Report {
         let Self { rows, table, seconds, rows_per_second: rate, .. } = self;
         write!(out, "imported {rows} rows into {table} in {seconds:.1} s ({rate:.0} rows/s)")?;
         let counts = [
-            (self.bad_lines, "bad lines"),
-            (self.refused_rows, "rows refused"),
-            (self.repeated_keys, "replaced a row of the same key"),
+            (self.bad_lines, "invalid lines"),
+            (self.refused_rows, "rows rejected"),
+            (self.repeated_keys, "replaced an earlier row with the same key"),
         ];
         for (count, what) in counts.into_iter().filter(|(count, _)| *count > 0) {
             write!(out, "; {count} {what}")?;
         }
-        out.write_str(if self.lacks_rows { "; the file has no valid row" } else { "" })
+        out.write_str(if self.lacks_rows { "; the file has no valid rows" } else { "" })
     }
 }
 

@@ -1,5 +1,5 @@
-//! Sends rows: a thread reads the file, and a stream carries batches to the node, which
-//! holds the thread back when it cannot keep up.
+//! Sends the rows of an import. A thread reads the file, and a stream carries batches to the node.
+//! Backpressure from the node slows down the thread.
 
 use std::collections::HashSet;
 use std::hash::BuildHasher;
@@ -22,18 +22,18 @@ use super::report::Report;
 use crate::client::{Server, set};
 use crate::exported::{Content, ExportedRow};
 
-/// Rows of one message.
+/// The maximum number of rows in a message.
 const MESSAGE_ROWS_MAX: usize = 2_000;
 /// Bytes of keys and values after which a message is sent.
 const MESSAGE_BYTES: usize = 512 << 10;
 /// Messages that wait to be sent.
 const MESSAGES_WAITING_MAX: usize = 4;
-/// After how long a pause rows are sent that do not fill a message: a pipe may have no more for
-/// long.
+/// The delay after which a partly filled message is sent, because a pipe may stall for a long time.
 const PAUSE: Duration = Duration::from_secs(1);
-/// How long the node may hear nothing of an import; it gives up after five minutes.
+/// The longest interval between two messages. The node aborts an import that is silent for five
+/// minutes.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// Keys that are remembered, by a digest of each, to count those that come again.
+/// The maximum number of key digests that are kept to count duplicate keys.
 const KEYS_REMEMBERED_MAX: usize = 4 << 20;
 
 pub(super) const THREAD_FAILED: &str = "the thread that reads the file failed";
@@ -65,13 +65,15 @@ pub(super) async fn send(
     bar.finish_and_clear();
     match (summary, read) {
         (Ok(summary), Ok(columns)) => Ok((report.answered(table, summary), columns)),
-        // What the file did is the cause of what the import did.
+        // The read error ended the import, so it is reported as the cause.
         (Ok(summary), Err(error)) => Err(error.context(format!(
-            "{} rows before that are written, {} lines are refused",
+            "the import stopped after writing {} rows and rejecting {} lines",
             summary.rows_written,
             summary.rows_failed + report.bad_lines,
         ))),
-        (Err(_), Err(error)) => Err(error.context("some of the rows before that are written")),
+        (Err(_), Err(error)) => {
+            Err(error.context("the import stopped, and some rows may have been written"))
+        }
         (Err(failure), Ok(_)) => Err(failure.into()),
     }
 }
@@ -83,7 +85,8 @@ struct Draft {
     bytes: usize,
 }
 
-/// Fills the draft, and sends it whenever it is full, until the file ends or nobody listens.
+/// Fills the draft and sends it whenever it is full, until the file ends or the receiver is
+/// dropped.
 fn read(
     rows: &mut dyn Rows,
     draft: &Mutex<Draft>,
@@ -103,9 +106,9 @@ fn read(
         };
         if !has_warned && let Some(problem) = row.version.and_then(|at| too_far_ahead(at, now)) {
             has_warned = true;
-            bar.suspend(|| eprintln!("warning: line {line}, and perhaps others: {problem}"));
+            bar.suspend(|| eprintln!("warning: line {line} (and possibly others): {problem}"));
         }
-        // Versions of a row have its key, and replace nothing.
+        // Versions of a row share its key without replacing each other.
         if row.version.is_none() {
             let digest = keys.hasher().hash_one(&row.key);
             let has_room = keys.len() < KEYS_REMEMBERED_MAX;
@@ -128,7 +131,7 @@ fn within_limits(row: ExportedRow) -> Result<ExportedRow, String> {
     let key = ("key", row.key.len(), KEY_BYTES_MAX);
     for (part, bytes, max) in [key, ("value", row.content.bytes().len(), VALUE_BYTES_MAX)] {
         if bytes > max {
-            return Err(format!("its {part} has {bytes} bytes; at most {max} are allowed"));
+            return Err(format!("the {part} has {bytes} bytes; at most {max} are allowed"));
         }
     }
     Ok(row)
@@ -146,8 +149,9 @@ fn to_import(ExportedRow { key, content, version, expires_at }: ExportedRow) -> 
     set(import, version, ImportRow::version)
 }
 
-/// The messages of an import, in the order of their rows: a full one, or after a pause what there
-/// is, or after a long one an empty one, because a node gives up a silent client.
+/// The messages of an import, in row order. A message is sent when it is full, or after a pause.
+/// After a long pause an empty message is sent, because a node aborts the import of a silent
+/// client.
 fn messages(
     full: mpsc::Receiver<Vec<ImportRow>>,
     draft: Arc<Mutex<Draft>>,
@@ -159,7 +163,7 @@ fn messages(
                 break message?;
             }
             let mut open = draft.lock();
-            // One that was filled since the pause ended has earlier rows.
+            // A message that was filled since the pause ended has earlier rows than the draft.
             if let Ok(message) = full.try_recv() {
                 break message;
             }

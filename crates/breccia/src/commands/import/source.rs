@@ -1,4 +1,4 @@
-//! The text of a file or a pipe, however it was compressed and encoded.
+//! Reads the text of a file or pipe, decompressing and decoding it as needed.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Cursor, Read, Seek, SeekFrom};
@@ -17,30 +17,31 @@ use crate::progress;
 
 /// Bytes that are read, or decompressed, at a time.
 const BUFFER_BYTES: usize = 256 << 10;
-/// How many bytes are looked at to tell what the others are.
+/// The number of bytes that are examined to detect the file type and encoding.
 const SAMPLE_BYTES: u64 = 64 << 10;
-/// How many tell the compression. A slow pipe may take long for more of them.
+/// The number of bytes that identify the compression. A slow pipe may take long to deliver more.
 const MAGIC_BYTES: u64 = 4;
 /// The name that means standard input.
 const STANDARD_INPUT: &str = "-";
 
-/// What files begin with that hold tables, and no text.
+/// The magic bytes of binary formats that can hold tables, each with its error message.
 const NO_TEXT: [(&[u8], &str); 6] = [
     (
         b"PK\x03\x04",
-        "it is an Excel workbook or a ZIP archive: save the workbook as CSV, or unpack the archive",
+        "the file is an Excel workbook or a ZIP archive: save the workbook as CSV, or unpack the \
+         archive",
     ),
-    (b"\xd0\xcf\x11\xe0", "it is an Excel workbook: save it as CSV"),
-    (b"PAR1", "it is a Parquet file: write it as CSV, with DuckDB for instance"),
-    (b"ARROW1", "it is an Arrow file: write it as CSV, with DuckDB for instance"),
+    (b"\xd0\xcf\x11\xe0", "the file is an Excel workbook: save it as CSV"),
+    (b"PAR1", "the file is in Parquet format: convert it to CSV, for example with DuckDB"),
+    (b"ARROW1", "the file is in Arrow format: convert it to CSV, for example with DuckDB"),
     (
         b"SQLite format 3\0",
-        "it is an SQLite database: write its tables as CSV, with `sqlite3 -csv`",
+        "the file is an SQLite database: export its tables as CSV with `sqlite3 -csv`",
     ),
-    (b"%PDF-", "it is a PDF document: tables in it must be copied by hand"),
+    (b"%PDF-", "the file is a PDF document: copy its tables into a CSV file"),
 ];
 
-/// Bytes on their way from a source.
+/// A stream of bytes from a source.
 pub(super) type Text = Box<dyn BufRead + Send>;
 
 /// A file or a pipe.
@@ -55,7 +56,7 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// What is at `path`, or standard input if that is `-`. Opening a pipe waits for its writer.
+    /// Opens `path`, or standard input if it is `-`. Opening a pipe waits for its writer.
     pub(super) fn open(path: &Path, encoding: Option<&'static Encoding>) -> Result<Self, Failure> {
         let file = match path == Path::new(STANDARD_INPUT) {
             true => io::stdin().as_fd().try_clone_to_owned().map(File::from),
@@ -81,8 +82,9 @@ impl Source {
         Some(self.file.metadata().ok()?.len().saturating_sub(self.start?))
     }
 
-    /// The first bytes of the text that are no white space, and all of it: UTF-8 with line feeds.
-    /// A file starts over, so an earlier text of it must be read no further.
+    /// Returns the first bytes of the text without leading whitespace, and a reader for the whole
+    /// text as UTF-8 with line feeds. A file is rewound, so an earlier reader must not be used
+    /// again.
     pub(super) fn text(&self) -> Result<(Vec<u8>, Text)> {
         let read = || {
             let mut file = self.file.try_clone()?;
@@ -92,10 +94,11 @@ impl Source {
             self.bar.reset();
             decoded(decompressed(buffered(self.bar.wrap_read(file)))?, self.encoding)
         };
-        read().with_context(|| format!("{} cannot be read", shown(&self.name)))
+        read().with_context(|| format!("cannot read {}", shown(&self.name)))
     }
 
-    /// Sees to it that the text can be had again once it has been read to its end.
+    /// Ensures that the text can be read again after it has been read to its end, by spooling a
+    /// pipe.
     pub(super) fn keep(&mut self, text: Text) -> io::Result<Text> {
         if self.start.is_some() {
             return Ok(text);
@@ -117,7 +120,7 @@ fn decompressed(stored: Text) -> io::Result<Text> {
     let (first, stored) = sample(stored, MAGIC_BYTES)?;
     Ok(match first.as_slice() {
         [0x1f, 0x8b, ..] => buffered(flate2::bufread::MultiGzDecoder::new(stored)),
-        // A frame, or one to be skipped, with which parallel compressors begin.
+        // A zstd frame, or the skippable frame that parallel compressors begin with.
         [0x28, 0xb5, 0x2f, 0xfd] | [0x50..=0x5f, 0x2a, 0x4d, 0x18] => {
             buffered(zstd::stream::read::Decoder::with_buffer(stored)?)
         }
@@ -133,12 +136,13 @@ fn decoded(saved: Text, encoding: Option<&'static Encoding>) -> Result<(Vec<u8>,
     let marked = Encoding::for_bom(&first).map(|(marked, _)| marked);
     if encoding.is_none() && marked.is_none_or(|marked| marked == UTF_8) && is_binary(&first) {
         return Err(Failure::fix(
-            "it has zero bytes, so it is no text in UTF-8: if it is UTF-16, say --encoding utf-16le",
+            "the file contains zero bytes, so it is not UTF-8 text: if it is UTF-16, use \
+             --encoding utf-16le",
         )
         .into());
     }
-    // A byte-order mark knows better than the command line. Invalid UTF-8 passes, to become a bad
-    // line and not a row with replacement characters.
+    // A byte-order mark overrides the command line. Invalid UTF-8 is passed through, so that it
+    // becomes an invalid line rather than a row with replacement characters.
     let encoding = encoding.filter(|_| marked.is_none());
     let mut decoder = DecodeReaderBytesBuilder::new();
     let decoder = decoder.encoding(encoding).utf8_passthru(true).strip_bom(true);
@@ -150,8 +154,8 @@ fn decoded(saved: Text, encoding: Option<&'static Encoding>) -> Result<(Vec<u8>,
     Ok((first.trim_ascii_start().to_vec(), text))
 }
 
-/// Whether the zero bytes at the start of a file show that it is UTF-16 or binary. In UTF-8 they can
-/// be data, as in the keys of an export, but they do not occur in a header.
+/// Whether the zero bytes at the start of a file show that it is UTF-16 or binary. In UTF-8 they
+/// can be data, as in the keys of an export, but they do not occur in a header.
 fn is_binary(first: &[u8]) -> bool {
     let first = first.strip_prefix("\u{feff}".as_bytes()).unwrap_or(first).trim_ascii_start();
     if !first.contains(&0) || export_delimiter(first).is_some() {

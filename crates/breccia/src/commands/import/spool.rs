@@ -1,17 +1,17 @@
-//! Keeps what comes from a pipe, so that it can be read again.
+//! Stores the input from a pipe in a temporary file, so that it can be read again.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, Write};
 
 use super::source::Text;
 
-/// The most bytes of a pipe that are kept, compressed.
+/// The maximum size of the temporary file, which is compressed.
 pub(super) const SPOOL_BYTES_MAX: u64 = 16 << 30;
-/// The fastest: CSV shrinks to a fifth or less even so.
+/// The fastest level, which still shrinks CSV to a fifth or less.
 const COMPRESSION_LEVEL: i32 = 1;
 
-/// A file, and the same text, which is compressed into the file as it is read. The file has no
-/// name, so it is gone with the process however that ends.
+/// Returns a temporary file, and a reader that compresses the text into that file as it is read.
+/// The file has no name, so it disappears however the process exits.
 pub(super) fn spool(text: Text, bytes_max: u64) -> io::Result<(File, impl Read)> {
     let file = tempfile::tempfile().map_err(in_folder)?;
     let kept = zstd::Encoder::new(file.try_clone()?, COMPRESSION_LEVEL)?;
@@ -33,8 +33,8 @@ impl Read for Spooling {
         }
         if self.kept.get_ref().stream_position()? > self.bytes_max {
             return Err(io::Error::other(format!(
-                "more came from the pipe than can be kept ({} MiB, compressed): save it to a \
-                 file, and import that",
+                "the piped input exceeds the size limit ({} MiB, compressed): save it to a file \
+                 and import the file",
                 self.bytes_max >> 20,
             )));
         }
@@ -44,8 +44,8 @@ impl Read for Spooling {
 
 fn in_folder(error: io::Error) -> io::Error {
     io::Error::other(format!(
-        "what comes from the pipe cannot be kept in {} ({error}): set TMPDIR to a folder with \
-         room, or save it to a file, and import that",
+        "cannot store the piped input in {} ({error}): set TMPDIR to a directory with enough disk \
+         space, or save the input to a file and import the file",
         std::env::temp_dir().display()
     ))
 }

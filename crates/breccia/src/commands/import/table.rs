@@ -1,4 +1,4 @@
-//! What an import does to its table: it creates it, and declares its columns.
+//! Creates the table of an import, and declares its columns.
 
 use breccia_client::{Code, Column, ColumnType, Grant, Right, TableKind, TableOptions};
 use breccia_types::RequestError;
@@ -8,7 +8,7 @@ use crate::commands::access::signed_in_user;
 use crate::commands::table::type_name;
 use crate::exit::Failure;
 
-/// What rows are, beside keys with values.
+/// The properties of imported rows that determine the kind of table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct RowForm {
     pub(super) has_versions: bool,
@@ -25,7 +25,7 @@ pub(crate) async fn existing(server: &Server, name: &str) -> Result<Option<Table
     }
 }
 
-/// The table that such rows need; `None` if the existing one holds them.
+/// The options of the table to create for these rows; `None` if the existing table can hold them.
 pub(super) fn to_create(
     name: &str,
     existing: Option<&TableOptions>,
@@ -35,12 +35,12 @@ pub(super) fn to_create(
     let is_monoid = |kind: &TableKind| matches!(kind, TableKind::Monoid(_));
     match (existing.map(|options| &options.kind), rows) {
         (None, None) => refuse(format!(
-            "there are no rows, so nothing tells what table {name:?} is to be: create it with \
-             `breccia table create {name}`",
+            "the file has no rows, so the kind of table {name:?} cannot be determined: create it \
+             with `breccia table create {name}`",
         )),
         (None, Some(rows)) if rows.has_states => refuse(format!(
-            "the file holds states of a monoid table: create it first, with `breccia table \
-             create {name} --monoid M`",
+            "the file contains states of a monoid table: create the table first with \
+             `breccia table create {name} --monoid M`",
         )),
         (None, Some(rows)) => {
             let kind = if rows.has_versions { TableKind::Versioned } else { TableKind::Plain };
@@ -48,17 +48,17 @@ pub(super) fn to_create(
         }
         (Some(kind), Some(rows)) if rows.has_versions && *kind != TableKind::Versioned => {
             refuse(format!(
-                "the rows have versions, and table {name:?} is {kind}: import them into a \
+                "the rows have versions, but table {name:?} is {kind}: import them into a \
                  versioned table",
             ))
         }
         (Some(kind), Some(rows)) if is_monoid(kind) && !rows.has_states => refuse(format!(
-            "table {name:?} is {kind}, and the file holds documents: import an export of a monoid \
-             table, or merge rows with `breccia merge`",
+            "table {name:?} is {kind}, but the file contains documents: import an export of a \
+             monoid table, or merge rows with `breccia merge`",
         )),
-        (Some(kind), Some(rows)) if rows.has_states && !is_monoid(kind) => {
-            refuse(format!("the file holds states of a monoid table, and table {name:?} is {kind}"))
-        }
+        (Some(kind), Some(rows)) if rows.has_states && !is_monoid(kind) => refuse(format!(
+            "the file contains states of a monoid table, but table {name:?} is {kind}"
+        )),
         (Some(_), _) => Ok(None),
     }
 }
@@ -78,15 +78,16 @@ pub(super) async fn check_may_write(server: &Server, name: &str) -> Result<(), F
     Err(Failure::fix(denial.to_string()))
 }
 
-/// Drops a table that this import has created, unless it has rows, so that a failure leaves nothing.
+/// Drops a table that this import has created, unless it has rows, so that a failure leaves
+/// nothing.
 pub(super) async fn drop_if_empty(server: &Server, name: &str) -> Result<(), Failure> {
     match server.rows_of(name).count().await {
         Ok(0) => server.ask(server.drop_table(name)).await?,
         Ok(_) => {}
         // Another client may have written rows in the meantime.
         Err(error) if error.code() == Some(Code::NotPermitted) => eprintln!(
-            "the new table {name} is kept, as you may not read it to check that it is empty; to \
-             remove it: breccia table drop {name}"
+            "the new table {name} was not removed, because you may not read it to check that it is \
+             empty; to remove it, run: breccia table drop {name}"
         ),
         Err(error) => return Err(server.failed(error)),
     }
@@ -108,8 +109,8 @@ pub(super) async fn declare(
         Err(error) if error.code() == Some(Code::NotPermitted) => {
             if let Some(command) = alter_command(name, &old.columns, &columns) {
                 eprintln!(
-                    "the rows are written, but their columns are not declared, which needs the \
-                     permission manage; a user who has it can run: {command}"
+                    "the rows were written, but declaring their columns requires the permission \
+                     manage; a user who has it can run: {command}"
                 );
             }
             return Ok(());
@@ -119,7 +120,10 @@ pub(super) async fn declare(
     for (Column { name, column_type, .. }, new) in old.columns.iter().zip(&columns) {
         if *column_type != new.column_type {
             let (old, new) = (type_name(*column_type), type_name(new.column_type));
-            eprintln!("the column {name} is {new} from now on: it has values that are not {old}");
+            eprintln!(
+                "changed the type of column {name} to {new}, because it has values that are not \
+                 {old}"
+            );
         }
     }
     Ok(())

@@ -41,7 +41,8 @@ impl<'a, R> ReadablePages<'a, R> {
     /// Starts the scan of a range. `open` applies everything but the prefix.
     ///
     /// # Errors
-    /// The node's denial if the user may read no key of the range, or any other failure of the scan.
+    /// The node's denial if the user may read no key of the range, or any other failure of the
+    /// scan.
     pub(crate) async fn start(
         server: &'a Server,
         table: &str,

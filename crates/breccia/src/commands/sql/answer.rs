@@ -1,4 +1,4 @@
-//! The answer to one query.
+//! Runs one query and prints its result.
 
 use std::collections::HashMap;
 use std::io::Write;
@@ -16,10 +16,10 @@ use crate::client::Server;
 use crate::progress;
 use crate::table_view::TableView;
 
-/// Rows that people are shown.
+/// The maximum number of rows in a formatted table.
 const ROWS_SHOWN_MAX: usize = 1_000;
 
-/// Asks a query and writes its answer.
+/// Runs a query and prints its result.
 pub(super) async fn show(server: &Server, args: &SqlArgs, sql: &str) -> Result<()> {
     let began = Instant::now();
     let bar = progress::count(0, "planning");
@@ -47,11 +47,11 @@ fn show_progress(bar: &ProgressBar, progress: &ReduceProgress) {
     bar.set_message(format!("{} rows, {} read, shards", HumanCount(rows), HumanBytes(bytes)));
 }
 
-/// The rows of an answer, as they come.
+/// The rows of a result, as they arrive.
 struct Rows {
     format: Format,
     columns: Vec<QueryColumn>,
-    /// What is kept until the end.
+    /// The rows that are buffered until the result is complete.
     kept: Vec<Box<RawValue>>,
     count: usize,
 }
@@ -88,7 +88,10 @@ impl Rows {
                 write!(out, "{}", self.table()?)?;
                 if self.count > self.kept.len() {
                     let left_out = self.count - self.kept.len();
-                    eprintln!("... and {left_out} more rows: --format ndjson or csv prints all");
+                    eprintln!(
+                        "... and {left_out} more rows: use --format ndjson or csv to print all of \
+                         them"
+                    );
                 }
             }
         }
@@ -140,7 +143,7 @@ impl Rows {
     }
 }
 
-/// A cell as people read it. Numbers stay as they are written: a decimal has more digits than a float.
+/// Formats a cell. Numbers are not parsed, because a decimal can have more digits than a float.
 fn shown(cell: &&RawValue) -> String {
     match cell.get() {
         "null" => String::new(),
@@ -148,11 +151,11 @@ fn shown(cell: &&RawValue) -> String {
     }
 }
 
-/// What was read, and what the answer lacks.
+/// Prints the statistics of a query, and any skipped rows or missing shards.
 fn tell(end: &QueryEnd, took: Duration) {
     let rows = if end.rows == 1 { "row" } else { "rows" };
     eprintln!(
-        "{} {rows} in {took:.3?}; read {} rows, {}; {} came from the shards",
+        "{} {rows} in {took:.3?}; read {} rows, {}; received {} from the shards",
         HumanCount(end.rows),
         HumanCount(end.rows_read),
         HumanBytes(end.bytes_read),
@@ -160,8 +163,8 @@ fn tell(end: &QueryEnd, took: Duration) {
     );
     if end.skipped > 0 {
         eprintln!(
-            "skipped {} rows that do not match the declared columns of their table; --strict \
-             shows the first",
+            "skipped {} rows that do not match the declared columns of their table; use --strict \
+             to see the first one",
             HumanCount(end.skipped),
         );
     }

@@ -1,4 +1,4 @@
-//! A shell for queries, with history.
+//! An interactive SQL shell with history.
 
 use std::path::PathBuf;
 
@@ -11,15 +11,16 @@ use crate::client::Server;
 use crate::exit::Exit;
 
 const HELP: &str = "\
-A query ends with a semicolon and may take several lines. Besides:
-  \\d          the tables
-  \\d TABLE    the columns of a table
-  \\q          leave (as Ctrl-D does); Ctrl-C drops what is typed, or the query that runs
-Up and down go through what was typed before.";
+A query ends with a semicolon and may span several lines. Other commands:
+  \\d          list the tables
+  \\d TABLE    list the columns of a table
+  \\q          quit (or press Ctrl-D)
+Ctrl-C discards the current input or cancels the running query.
+The Up and Down keys browse the history.";
 const TABLES: &str = "select table_name as name from information_schema.tables \
                       where table_schema = 'public' order by 1";
 
-/// What was typed.
+/// A complete input.
 enum Line {
     Query(String),
     Help,
@@ -27,19 +28,19 @@ enum Line {
     Nothing,
 }
 
-/// Asks for queries and answers them, until it is told to end.
+/// Reads and runs queries until the user quits.
 pub(super) async fn run(server: Server, args: SqlArgs) -> Result<Exit> {
     let mut editor = DefaultEditor::new()?;
     let history = history_file();
     if let Some(file) = &history {
-        // The first time there is none.
+        // The file does not exist on the first run.
         let _ = editor.load_history(file);
     }
-    println!("breccia sql, connected to {}; \\? helps, \\q leaves", args.server.server);
+    println!("breccia sql, connected to {}; type \\? for help, \\q to quit", args.server.server);
     let mut typed = String::new();
     loop {
         let prompt = if typed.is_empty() { "breccia> " } else { "     ... " };
-        // Typing may take as long as it likes, and nothing else runs meanwhile.
+        // Reading a line blocks indefinitely, and nothing else runs in the meantime.
         let line = tokio::task::block_in_place(|| editor.readline(prompt));
         match line {
             Ok(line) => typed.push_str(&line),
@@ -66,18 +67,18 @@ pub(super) async fn run(server: Server, args: SqlArgs) -> Result<Exit> {
                         eprintln!("error: {error:#}");
                     }
                 }
-                _ = tokio::signal::ctrl_c() => eprintln!("cancelled"),
+                _ = tokio::signal::ctrl_c() => eprintln!("canceled"),
             },
         }
     }
     if let Some(file) = &history {
-        // A history that cannot be kept is no reason to fail.
+        // A failure to save the history is not an error.
         let _ = editor.save_history(file);
     }
     Ok(Exit::Done)
 }
 
-/// What was typed, once it is whole.
+/// Parses the input, or returns `None` if it is not yet complete.
 fn whole(typed: &str) -> Option<Line> {
     let typed = typed.trim();
     if let Some(command) = typed.strip_prefix('\\') {

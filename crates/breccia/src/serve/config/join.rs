@@ -1,4 +1,4 @@
-//! What `--join` takes. A token is a secret, and so no message repeats it.
+//! Parses the values of `--join`. A token is a secret, so no message quotes one.
 
 use std::path::Path;
 
@@ -7,8 +7,9 @@ use breccia_tls::invitation::BEGINS;
 
 use crate::exit::Failure;
 
-/// The addresses and tokens that can be read, and the reasons why the others cannot. Only a node
-/// that already belongs to a cluster may do without some: any other would start a new cluster.
+/// Returns the valid addresses and tokens, and the errors for the other values. Only a node that
+/// already belongs to a cluster may ignore an invalid value: any other would bootstrap a new
+/// cluster.
 pub(super) fn read_all(
     values: &[String],
     data: &Path,
@@ -31,7 +32,7 @@ fn belongs_to_cluster(data: &Path) -> bool {
     identity.get("cluster").is_some_and(serde_json::Value::is_string)
 }
 
-/// The address or the token that a value is, or that its file holds.
+/// Returns the address or token in a value, or in the file that the value names.
 fn read(value: &str) -> Result<String, Failure> {
     let text = match value.strip_prefix('@') {
         Some(path) => std::fs::read_to_string(path).map_err(|error| {
@@ -39,20 +40,20 @@ fn read(value: &str) -> Result<String, Failure> {
         })?,
         None => value.to_owned(),
     };
-    // Mails and terminals break long lines.
+    // Email clients and terminals break long lines.
     let text: String = text.trim_start_matches('\u{feff}').split_whitespace().collect();
     if text.contains(BEGINS) {
         text.parse::<Invitation>().map_err(|error| Failure::usage(format!("--join: {error}")))?;
     } else if !text.contains(':') {
         return Err(Failure::usage(format!(
-            "--join \"{text:.20}\" is not an address: use HOST:PORT, the --peer address of a node, or \
-             what `breccia join-token` prints",
+            "--join \"{text:.20}\" is not a valid address or token: use the --peer address of a \
+             node (HOST:PORT), or a token from `breccia join-token`",
         )));
     }
     Ok(text)
 }
 
-/// A message without the tokens that it quotes.
+/// Removes join tokens from a message.
 pub(super) fn without_tokens(message: &str) -> String {
     let is_of_token = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '-' | '_');
     let mut parts = message.split(BEGINS);

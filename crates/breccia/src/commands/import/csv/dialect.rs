@@ -1,11 +1,12 @@
-//! How a text of separated values is laid out, found from its first lines: people save the same table
-//! in many ways.
+//! Detects the layout of a CSV or TSV file from its first lines, because the same table can be
+//! saved in many ways.
 
 use super::records::{Record, column_name, split_line};
 use crate::commands::import::format::DELIMITERS;
 use crate::commands::import::lines::Line;
 
-/// Of a hundred lines, how many must have the same number of fields for another delimiter.
+/// The percentage of lines that must have the same number of fields for another delimiter to be
+/// chosen.
 const SHARE_PERCENT: usize = 90;
 
 /// The layout of a text.
@@ -17,7 +18,7 @@ pub(super) struct Dialect {
     pub(super) above: u64,
     /// Whether spaces around fields do not count.
     pub(super) trims: bool,
-    /// Whether each line ends with a delimiter behind which there is nothing.
+    /// Whether each line ends with a trailing delimiter.
     pub(super) ends_empty: bool,
 }
 
@@ -33,15 +34,15 @@ struct Split {
 }
 
 impl Dialect {
-    /// That of a text without peculiarities.
+    /// The standard layout with this delimiter.
     pub(super) const fn plain(delimiter: u8) -> Self {
         Self { delimiter, above: 0, trims: false, ends_empty: false }
     }
 
-    /// That of a text which begins with these lines, and should have this delimiter, and these
-    /// names in its header if there are any.
+    /// Detects the layout from the first lines. `expected` is the delimiter of the format, and
+    /// `names` are the columns that the header should contain, if any are known.
     pub(super) fn of(first: &[Line], expected: u8, names: &[String]) -> Self {
-        // They tell the header from all that may stand above it.
+        // The names distinguish the header from any lines above it.
         let mut delimiters = [expected].into_iter().chain(DELIMITERS);
         let named = delimiters.find_map(|delimiter| {
             let split = Split::of(first, delimiter);

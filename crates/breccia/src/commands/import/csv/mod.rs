@@ -1,7 +1,7 @@
-//! Rows of CSV and TSV files.
+//! Reads rows from CSV and TSV files.
 //!
-//! The types of columns depend on every row, so a file is read twice: `survey` finds them, and
-//! `rows` writes them. An export tells its types itself, and is read once.
+//! The types of columns depend on every row, so a file is read twice: `survey` infers the types,
+//! and `rows` converts the records. An export encodes its own types and is read once.
 
 mod dialect;
 mod records;
@@ -25,7 +25,7 @@ use super::source::{Source, Text};
 use crate::exit::Failure;
 use crate::exported::csv::{Header, KEY};
 
-/// How many lines tell how a file is laid out, unless they have more than so many bytes.
+/// The maximum number of lines, and of bytes, that are examined to detect the layout of a file.
 const DIALECT_LINES: usize = 200;
 const DIALECT_BYTES: usize = 256 << 10;
 
@@ -39,7 +39,8 @@ pub(super) struct Expected<'a> {
     pub(super) declared: &'a [Column],
 }
 
-/// Surveys the text of a source, says what may have been mistaken, and starts over.
+/// Surveys the text of a source, prints notes on skipped lines and ambiguous values, and rewinds
+/// it.
 pub(super) fn open(source: &mut Source, text: Text, file: Expected<'_>) -> Result<Box<dyn Rows>> {
     let mut lines = Lines::new(source.keep(text)?);
     for _ in 0..file.above {
@@ -54,24 +55,24 @@ pub(super) fn open(source: &mut Source, text: Text, file: Expected<'_>) -> Resul
     let dialect = Dialect { above: found.above.max(file.above), ..found };
     let (names, records) = Records::open(lines, dialect)?;
     let keys = Keys::require(file.keys, &names).map_err(|failure| {
-        // The first line may be a title, though nothing tells it from a header.
+        // The first line may be a title that looks like a header.
         let records = first.iter().filter_map(|line| split_line(line, dialect.delimiter));
         let mut widths = records.filter(|record| !record.is_blank()).map(|record| record.len());
         let is_odd =
             found.above == 0 && widths.next().zip(widths.next()).is_some_and(|(a, b)| a != b);
         let advice =
-            if is_odd { "; if another line is the header, say --skip-lines N" } else { "" };
+            if is_odd { "; if the header is on a later line, use --skip-lines N" } else { "" };
         Failure::new(failure.exit(), format!("{failure}{advice}"))
     })?;
     let survey = survey(records, &names, &keys, file.declared)?;
     if dialect.above > file.above {
-        eprintln!("skipped the lines above the table, up to line {}", dialect.above);
+        eprintln!("skipped the lines above the header, up to line {}", dialect.above);
     }
     survey.left_out.iter().for_each(|(line, what)| eprintln!("skipped line {line}: {what}"));
     survey.doubts.iter().for_each(|doubt| eprintln!("{doubt}"));
     let (again, records) = Records::open(Lines::new(source.text()?.1), dialect)?;
     if again != names {
-        return Err(Failure::fix("the file was changed while it was read").into());
+        return Err(Failure::fix("the file changed while it was being read").into());
     }
     Ok(Box::new(Table { records, keys, survey }))
 }

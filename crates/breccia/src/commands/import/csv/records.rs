@@ -1,8 +1,8 @@
-//! Records of CSV and TSV files (RFC 4180).
+//! Reads records from CSV and TSV files (RFC 4180).
 //!
-//! This reader exists because of what a stray quote does to others: an opening quote that is
-//! never closed swallows the rest of the file into one field. Here a record that fails
-//! costs its first line only: the lines after it are read again as records of their own.
+//! This reader exists because of how others handle a stray quote: an opening quote that is never
+//! closed pulls the rest of the file into one field. Here an invalid record loses only its first
+//! line, and the following lines are read again as separate records.
 
 use anyhow::Result;
 
@@ -16,7 +16,7 @@ use crate::field::Field;
 const RECORD_LINES_MAX: usize = 10_000;
 
 const NO_UTF8: &str =
-    "it is not UTF-8; if the file comes from Windows, say --encoding windows-1252";
+    "the line is not valid UTF-8; if the file comes from Windows, use --encoding windows-1252";
 
 /// The fields of one record.
 #[derive(Debug)]
@@ -67,8 +67,8 @@ pub(super) fn split_line(line: &Line, delimiter: u8) -> Option<Record> {
     parser.record(line.number).ok()
 }
 
-/// The name of a column whose field in the header is this: programs write row numbers without a
-/// name.
+/// The name of the column with this header field. Unnamed columns, such as row numbers, are named
+/// by position.
 pub(super) fn column_name(position: usize, field: &str) -> String {
     match field.trim() {
         "" => format!("column_{}", position + 1),
@@ -92,8 +92,8 @@ impl Records {
         records.read_header(|position, field| column_name(position, field.text))
     }
 
-    /// The same for an export, where a name in quotes is exact and a value may have any number of
-    /// lines.
+    /// Like [`Records::open`], for an export: a quoted name is exact, and a value may have any
+    /// number of lines.
     pub(super) fn open_export(lines: Lines, dialect: Dialect) -> Result<(Vec<String>, Self)> {
         let records = Self { lines, dialect, width: None, lines_max: usize::MAX };
         records.read_header(|position, field| match field.quoted {
@@ -110,7 +110,7 @@ impl Records {
         let header = match self.next()? {
             None => return refuse("the file is empty: it needs a header line".to_owned()),
             Some((line, Err(reason))) => {
-                return refuse(format!("line {line}, the header: {reason}"));
+                return refuse(format!("invalid header on line {line}: {reason}"));
             }
             Some((_, Ok(header))) => header,
         };
@@ -121,14 +121,14 @@ impl Records {
         let mut names = Vec::new();
         for name in header.fields().take(width).enumerate().map(|(at, field)| name_of(at, field)) {
             if names.contains(&name) {
-                return refuse(format!("the header names {name:?} twice"));
+                return refuse(format!("the header contains the column {name:?} twice"));
             }
             names.push(name);
         }
         Ok((names, Self { width: Some(width), ..self }))
     }
 
-    /// The next record, or what is wrong with the next line; `None` at the end.
+    /// The next record, or the reason why the next line is invalid; `None` at the end.
     pub(super) fn next(&mut self) -> Result<Option<Numbered<Record>>> {
         let above = self.dialect.above;
         let counts = |line: &Line| line.number > above && line.bytes.iter().any(|b| *b != b' ');
@@ -164,7 +164,10 @@ impl Records {
             record.ends.pop();
         }
         if record.len() != width {
-            return Err(format!("it has {} fields, and the header has {width}", record.len()));
+            return Err(format!(
+                "the line has {} fields, but the header has {width}",
+                record.len()
+            ));
         }
         Ok(record)
     }
@@ -228,7 +231,7 @@ impl Parser {
     }
 }
 
-/// What stands before the first such byte, and what after it if there is one.
+/// Splits at the first `mark`. The second part is `None` if there is no such byte.
 fn split_at_first(bytes: &[u8], mark: u8) -> (&[u8], Option<&[u8]>) {
     let mut parts = bytes.splitn(2, |byte| *byte == mark);
     (parts.next().unwrap_or_default(), parts.next())

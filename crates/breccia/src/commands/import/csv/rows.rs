@@ -1,4 +1,4 @@
-//! Records become rows: typed JSON objects, or what an export had.
+//! Converts records to rows: typed JSON objects, or the rows of an export.
 
 use std::borrow::Cow;
 
@@ -55,7 +55,9 @@ impl Table {
             match record.present(index) {
                 None => value.extend_from_slice(b"null"),
                 Some(field) if write(&mut value, column, field) => {}
-                Some(field) => Err(format!("{field:?} does not fit the column {}", column.name))?,
+                Some(field) => {
+                    Err(format!("{field:?} does not fit the type of column {}", column.name))?
+                }
             }
         }
         value.push(b'}');
@@ -64,7 +66,8 @@ impl Table {
     }
 }
 
-/// What a key has of a field: the same however programs write the number.
+/// The text of a field in a key. Numbers are normalized, so the key does not depend on their
+/// format.
 fn key_part<'r>((column, field): (&Surveyed, &'r str)) -> Cow<'r, str> {
     let text = with_point(field, column.commas);
     // What else the column holds does not change the keys of whole numbers.

@@ -1,5 +1,5 @@
-//! The first reading of a CSV or TSV file: the types of its columns, and the records that are no
-//! rows.
+//! The first pass over a CSV or TSV file, which infers the column types and finds the records that
+//! are not rows.
 
 use anyhow::Result;
 use breccia_types::{Column, ColumnType};
@@ -9,7 +9,7 @@ use crate::commands::import::inference::Evidence;
 use crate::commands::import::keys::Keys;
 use crate::field::Commas;
 
-/// What the last line of a table begins with that sums up the others.
+/// The labels that identify the last line of a table as a total.
 const TOTALS: [&str; 12] = [
     "total",
     "totals",
@@ -30,9 +30,9 @@ const TOTALS: [&str; 12] = [
 pub(super) struct Survey {
     pub(super) columns: Vec<Surveyed>,
     pub(super) rows: u64,
-    /// The lines of records that are no rows, and what they are instead.
+    /// The line numbers of records that are not rows, each with a description.
     pub(super) left_out: Vec<(u64, &'static str)>,
-    /// What was taken for what, where it may be something else.
+    /// Notes on ambiguous input and how it was interpreted.
     pub(super) doubts: Vec<String>,
 }
 
@@ -64,7 +64,8 @@ pub(super) fn survey(
         let (column_type, commas) = (ColumnType::Text, Commas::Never);
         survey.columns.push(Surveyed { name, label, evidence, column_type, commas });
     }
-    // What is below the header, and what comes last, may be no row: they wait for the others.
+    // The first record may hold units and the last one a total, so both are examined after the
+    // others.
     let (mut first, mut last) = (None, None);
     while let Some((_, record)) = records.next()? {
         let Some(record) = record.ok().filter(|record| !record.is_blank()) else { continue };
@@ -81,7 +82,8 @@ pub(super) fn survey(
         } else {
             survey.take(last, keys, has_commas);
             survey.doubts.extend(is_called_total.then(|| format!(
-                "line {line} is taken for a row, though it is called a total: no column adds up to it"
+                "line {line} is imported as a row although it is labeled as a total, because no \
+                 column adds up to it"
             )));
         }
     }
@@ -104,7 +106,8 @@ impl Survey {
         Some((column, record.present(index)?))
     }
 
-    /// Takes a record into account. One without a key will be a bad line, and tells no types.
+    /// Adds a record to the survey. A record without a key is an invalid line and does not affect
+    /// the types.
     fn take(&mut self, record: &Record, keys: &Keys, has_commas: bool) {
         if keys.of(|name| Some(self.field(record, name)?.1)).is_err() {
             return;
@@ -117,7 +120,7 @@ impl Survey {
         }
     }
 
-    /// Whether a record says in what the columns of numbers are measured, and nothing else.
+    /// Whether a record contains only the units of numeric columns.
     fn is_measured_in(&self, record: &Record) -> bool {
         let columns = self.columns.iter().enumerate();
         let fields = columns.filter_map(|(index, column)| Some((column, record.present(index)?)));
@@ -130,8 +133,9 @@ impl Survey {
             })
     }
 
-    /// Whether a record that is called a total is one: it lacks what rows have, or has text where
-    /// they have none, or the sum of a column. The first record was not seen yet.
+    /// Whether a record that is labeled as a total really is one: it lacks a field that rows have,
+    /// has text where they have none, or holds the sum of a column. `first` has not been surveyed
+    /// yet.
     fn is_summed_up_by(&self, total: &Record, first: Option<&Record>, has_commas: bool) -> bool {
         let mut is_named = false;
         self.columns.iter().enumerate().any(|(index, column)| {
@@ -148,7 +152,7 @@ impl Survey {
         })
     }
 
-    /// Gives each column its type, and its numbers their reading.
+    /// Decides the type of each column, and how to read the separators in its numbers.
     fn decide(&mut self, has_commas: bool) {
         // A file with decimal commas in one column has points between thousands in the others.
         let mut all = self.columns.iter().map(|column| &column.evidence);
@@ -163,15 +167,15 @@ impl Survey {
                 *commas = Commas::Perhaps;
             }
             let (marks, taken) = if has_thousands {
-                ("points", "points between thousands: if they are decimal, write commas")
+                ("periods", "thousands separators: if they are decimal points, use commas instead")
             } else if seen.may_have_thousands() {
-                ("points", "decimal points: if they separate thousands, take them out")
+                ("periods", "decimal points: if they separate thousands, remove them")
             } else if seen.has_unclear_commas() && !is_clear {
-                ("commas", "decimal commas: if they separate thousands, take them out of the file")
+                ("commas", "decimal commas: if they separate thousands, remove them")
             } else {
                 continue;
             };
-            let doubt = format!("the {marks} in the numbers of the column {name} are taken for");
+            let doubt = format!("the {marks} in the numbers of column {name} are read as");
             self.doubts.push(format!("{doubt} {taken}"));
         }
     }
@@ -181,7 +185,7 @@ fn has_no_text(column: &Evidence) -> bool {
     column.present > 0 && column.type_of_texts() != ColumnType::Text
 }
 
-/// Whether a record says that it sums up others.
+/// Whether a record is labeled as a total.
 fn is_called_total(record: &Record) -> bool {
     let mut present = (0..record.len()).filter_map(|index| record.present(index));
     let first = present.next().unwrap_or_default().trim_end_matches(':').to_lowercase();
