@@ -1,4 +1,4 @@
-//! A rate limiter in memory: a user may do five things a second, whichever node is asked.
+//! An in-memory rate limiter: each user may make five requests per second, through any node.
 //!
 //! `cargo run -p breccia-node --example rate_limiter`
 
@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 
 const PER_SECOND: u32 = 5;
 
-/// What the users of one shard have done in this second, at the node that leads the shard.
+/// The request counts of one shard's users in the current second, kept on the shard's leader.
 struct Limiter(Mutex<(Instant, HashMap<Bytes, u32>)>);
 
 impl Route for Limiter {
@@ -49,7 +49,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Opens a node that founds a cluster, or joins one.
+/// Opens a node that bootstraps a cluster, or joins one.
 async fn open(join: Vec<String>) -> Result<Node, breccia_node::OpenError> {
     let limiter = |_| Limiter(Mutex::new((Instant::now(), HashMap::new())));
     let peering = Peering {

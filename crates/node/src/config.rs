@@ -1,4 +1,4 @@
-//! What an embedder chooses.
+//! The configuration of an embedded node.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,104 +12,109 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::requests::route::Routes;
 
-/// How long a node may be silent before its replicas are made elsewhere, by default.
+/// The default for [`NodeConfig::replace_after`].
 pub const REPLACE_AFTER_DEFAULT: Duration = Duration::from_secs(10 * 60);
 
 /// Where a node keeps its data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Storage {
-    /// In this directory, which is created if it is not there.
+    /// In this directory, which is created if it does not exist.
     Disk(PathBuf),
-    /// In memory only: everything is lost when the node ends.
+    /// In memory only. All data is lost when the node stops.
     Memory,
 }
 
-/// How a node is reached by the other nodes of its cluster, and finds them.
+/// How a node finds the other nodes of its cluster, and how they reach it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peering {
-    /// Where it listens, `host:port`; port 0 takes any free one.
+    /// The address to listen on, as `host:port`. Port 0 selects any free port.
     pub listen: String,
-    /// The host under which the others reach it, if not that where it listens.
+    /// The host that other nodes connect to, if it differs from the host in `listen`.
     pub advertise: Option<String>,
-    /// Nodes of the cluster to join, `host:port`, or a join token. With none, a new node founds a cluster.
+    /// The cluster to join: the `host:port` addresses of its nodes, or a join token. If the list is
+    /// empty, a new node bootstraps a cluster.
     pub join: Vec<String>,
-    /// What the node shares failures with: a rack, a data centre. Replicas of a shard are
-    /// kept in distinct zones while there are enough. Empty if there is nothing to say.
+    /// The node's failure domain, such as a rack or a data center; empty if it has none. The
+    /// replicas of a shard are placed in different zones, as long as there are enough zones.
     pub zone: String,
-    /// How it learns which of the others live.
+    /// How the node detects which other nodes are alive.
     pub membership: MembershipKind,
 }
 
-/// How a node learns which of the others live. All nodes of a cluster had better agree on it.
+/// How a node detects which other nodes are alive. All nodes of a cluster should use the same kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum MembershipKind {
-    /// They tell each other, over UDP on the port of `listen`; also where they are, should
-    /// all have moved at once.
+    /// Nodes gossip over UDP, on the port of [`Peering::listen`]. Gossip also spreads their
+    /// addresses, so they find each other even if all of them have moved at once.
     #[default]
     Gossip,
-    /// By the list of members that the cluster has agreed on, and its own connections to them.
+    /// A node uses the member list in the meta shard and the state of its own connections.
     Static,
 }
 
 /// How a node runs reductions.
 #[derive(Clone, Default)]
 pub struct ReduceConfig {
-    /// Those that it knows. All nodes of a cluster had better know the same.
+    /// The reductions that the node can run. All nodes of a cluster should have the same ones.
     pub reductions: Reductions,
-    /// How many threads may read for them at a time; the node's `threads` if `None`.
+    /// The maximum number of threads that read rows for reductions at a time. Defaults to
+    /// [`NodeConfig::threads`].
     pub threads: Option<usize>,
-    /// How many other nodes it asks at once; `REDUCE_FAN_IN` if `None`.
+    /// The maximum number of other nodes that the node queries at once. Defaults to
+    /// `REDUCE_FAN_IN`.
     pub fan_in: Option<usize>,
 }
 
-/// What an embedder chooses when it opens a node.
+/// The settings for [`Node::open`](crate::Node::open).
 pub struct NodeConfig {
-    /// Where the data is.
+    /// Where the node keeps its data.
     pub storage: Storage,
-    /// How many shards a new data directory gets; `SHARDS_DEFAULT` if `None`. A directory
-    /// that has data already keeps its number, and is refused if another one is asked for.
+    /// The number of shards of a new cluster. Defaults to `SHARDS_DEFAULT`. An existing data
+    /// directory keeps its number of shards, and is rejected if a different number is given.
     pub shards: Option<u32>,
-    /// How the other nodes reach it; `None` for a node that stands alone.
+    /// How other nodes reach this node; `None` for a standalone node.
     pub peering: Option<Peering>,
-    /// Whether the node is closed to strangers: a cluster that it founds has a CA, by which nodes prove who
-    /// they are, and it joins no other kind. A cluster also gets one once its access is not open.
+    /// Whether nodes must authenticate each other. If so, a cluster that this node bootstraps has a
+    /// CA, and the node does not join a cluster without one. A cluster also gets a CA when it
+    /// leaves `open` mode.
     pub is_secured: bool,
-    /// More host names and IP addresses for the certificate that clients are shown.
+    /// Additional host names and IP addresses for the certificate that is presented to clients.
     pub tls_names: Vec<String>,
-    /// How many replicas the shards of a new cluster are to have, while there are nodes for
-    /// them; `REPLICAS_DEFAULT` if `None`. A cluster that there is already keeps its number.
+    /// The number of replicas of each shard in a new cluster, as far as there are enough nodes.
+    /// Defaults to `REPLICAS_DEFAULT`. An existing cluster keeps its number.
     pub replicas: Option<u8>,
-    /// How long a node may be silent before its replicas are made on other nodes, if there
-    /// are any.
+    /// How long a node may be silent before its replicas are rebuilt on other nodes, if there are
+    /// any.
     pub replace_after: Duration,
-    /// What block cache, write buffers and everything else may take together, in bytes.
+    /// The memory budget for the block cache, the write buffers and everything else, in bytes.
     pub memory_bytes: usize,
-    /// How many threads apply writes, and how many compact, and read for reductions. What
-    /// requests are served on is the caller's runtime.
+    /// The number of threads of each kind: for applying writes, for compactions and for reductions.
+    /// Requests are served on the caller's runtime.
     pub threads: usize,
     /// When writes are acknowledged.
     pub fsync: FsyncPolicy,
-    /// Free disk space below which writes are refused, in bytes.
+    /// The free disk space below which writes are rejected, in bytes. The default depends on the
+    /// size of the disk.
     pub disk_reserve_bytes: Option<u64>,
-    /// Services beyond those that every node has. All nodes of a cluster had better have the
-    /// same; ids below 1,000 are the project's own.
+    /// Services in addition to the built-in ones. All nodes of a cluster should have the same ones.
+    /// Service ids below 1,000 are reserved for Breccia.
     pub services: Vec<Arc<dyn Service>>,
     /// How reductions run.
     pub reduce: ReduceConfig,
-    /// What it answers from memory, for the shards that it leads.
+    /// The route methods that the node serves from memory, for the shards that it leads.
     pub routes: Routes,
-    /// Where time comes from.
+    /// The source of wall-clock time.
     pub clock: Box<dyn Clock>,
 }
 
 impl NodeConfig {
-    /// The defaults, with the data in this directory.
+    /// Returns the default settings, with the data in `data_dir`.
     #[must_use]
     pub fn new(data_dir: impl Into<PathBuf>) -> Self {
         Self::with_storage(Storage::Disk(data_dir.into()))
     }
 
-    /// The defaults, with the data in memory.
+    /// Returns the default settings, with the data in memory.
     #[must_use]
     pub fn in_memory() -> Self {
         Self::with_storage(Storage::Memory)
@@ -136,13 +141,14 @@ impl NodeConfig {
     }
 }
 
-/// The processor cores that this process may use: what [`NodeConfig::threads`] is by default.
+/// Returns the number of processor cores that this process may use, which is the default for
+/// [`NodeConfig::threads`].
 #[must_use]
 pub fn cores() -> usize {
     std::thread::available_parallelism().map_or(2, usize::from)
 }
 
-/// The time since the machine was started, its sleep included.
+/// The time since the machine booted, including the time that it was suspended.
 fn since_boot() -> Duration {
     let since = clock_gettime(ClockId::Boottime);
     let seconds = u64::try_from(since.tv_sec).unwrap_or(0);

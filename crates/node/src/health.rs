@@ -1,4 +1,4 @@
-//! What of the node is out of service, and why.
+//! Tracks whether the node accepts writes and whether its shards are in service, and why not.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,7 +9,7 @@ use breccia_types::{RequestError, ShardId};
 /// The remedy for a storage error that is not transient.
 pub(crate) const RESTART: &str = "fix the cause, then restart the node";
 
-/// Whether the node takes writes.
+/// Whether the node accepts writes.
 #[derive(Debug, Default)]
 pub(crate) struct NodeHealth {
     read_only: ArcSwapOption<String>,
@@ -38,10 +38,10 @@ impl NodeHealth {
         }
     }
 
-    /// Rejects all writes until the node is restarted: storage had an error that is not transient,
-    /// and what it holds is only known after it is reopened.
+    /// Rejects all writes until the node is restarted. After a permanent storage error, the
+    /// contents of the storage are unknown until it is reopened.
     pub(crate) fn fail(&self, reason: String) {
-        tracing::error!(%reason, "storage failed: the node takes no writes until restarted");
+        tracing::error!(%reason, "storage failed: the node rejects writes until it is restarted");
         self.failed.store(Some(Arc::new(reason)));
     }
 
@@ -58,18 +58,18 @@ impl NodeHealth {
         self.failed.load().is_none() && self.read_only.load().is_some()
     }
 
-    /// Why only a restart makes the node take writes again, if that is so.
+    /// The reason why the node rejects writes until it is restarted, if it does.
     pub(crate) fn failed(&self) -> Option<String> {
         self.failed.load_full().map(|reason| reason.as_ref().clone())
     }
 
-    /// Why the node takes no writes, if it takes none.
+    /// The reason why the node rejects writes, if it does.
     pub(crate) fn read_only(&self) -> Option<String> {
         let failed = self.failed.load_full();
         failed.or_else(|| self.read_only.load_full()).map(|reason| reason.as_ref().clone())
     }
 
-    /// Whether a write may be proposed; one that frees space may while the disk is full.
+    /// Checks that a write may be proposed. A write that frees space is accepted on a full disk.
     pub(crate) fn check_write(&self, frees_space: bool) -> Result<(), RequestError> {
         if self.is_closing() {
             return Err(RequestError::ShuttingDown);
@@ -104,7 +104,7 @@ impl ShardHealth {
             Some(reason) => Err(RequestError::ShardUnavailable {
                 shard,
                 reason: format!(
-                    "{reason}; the other shards serve on; restore this one from a backup"
+                    "{reason}; the other shards are not affected; restore this shard from a backup"
                 ),
             }),
         }

@@ -1,15 +1,26 @@
-//! Wires the parts into a process that can be embedded: a [`Node`] opens its shards, and
-//! answers the request vocabulary of `breccia-types`.
+//! An embeddable Breccia node. A [`Node`] opens its shards and serves the requests that
+//! `breccia-types` defines.
 //!
-//! It has three components: `storage`, `requests` and `cluster`. The `start.rs` of each has its options, its
-//! start and its handle; [`Node::open`] starts them in this order. `report` only reads them.
+//! Apart from the node handle, its configuration and its opening, the source has five folders:
 //!
-//! A write takes this way: [`Node::write`] checks it and finds its shard, the shard's
-//! `RaftGroup` orders it and hands the entry to each `replica`, whose services decide what
-//! it writes and replies, and the store writes the batch.
+//! - `storage`: the data directory, the databases and this node's replicas.
+//! - `requests`: reads, writes, scans, reductions, route methods, functions and tables.
+//! - `cluster`: bootstrapping, joining, membership, the placement driver and upgrades.
+//! - `access`: users, permission checks, the keys of the cluster CA and the audit log.
+//! - `report`: status, the cluster overview and `doctor`. It reads the state of the others.
 //!
-//! Methods that other crates await return boxed futures. Without the box each of those crates would
-//! compile them anew, and all that they await.
+//! The first three are components. The `start.rs` of each defines its options, its startup and its
+//! handle, and [`Node::open`] starts them in the order above, after a first step of `cluster` that
+//! bootstraps a cluster if necessary and creates the transport. The state of `access` is part of
+//! the handle of `cluster`. `shared.rs` holds the state that the components share, including the
+//! health of the node (`health.rs`). The folders are not layers: they import each other.
+//!
+//! [`Node::write`] checks a write and finds its shard. The shard's `RaftGroup` orders the write and
+//! passes the entry to each replica. There, a service decides what to write and what to reply, and
+//! the store writes the batch.
+//!
+//! Many methods that other crates await return boxed futures. Otherwise each of those crates would
+//! compile the method again, together with everything that it awaits.
 
 pub mod config;
 pub mod node;

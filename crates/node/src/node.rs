@@ -1,4 +1,4 @@
-//! A node: its shards, its log, its tables, its part in the cluster.
+//! The [`Node`] handle: shutdown, readiness, and the node's view of its shards and its cluster.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,82 +12,89 @@ use breccia_types::{Member, NodeClock, NodeId, RequestError, ShardId, Slot, Tabl
 use futures::future::{BoxFuture, join_all};
 
 use crate::access::identity::Identity;
-use crate::shared::Shared;
+use crate::shared::NodeShared;
 use crate::storage::replica::ShardData;
 use crate::{cluster, requests, storage};
 
-/// How long a replica may have heard no leader, or a leader no majority, before nobody is said
-/// to lead: longer than an election takes.
+/// How long a follower may go without contact with its leader, or a leader with a majority, before
+/// the shard is reported as leaderless. This is longer than an election takes.
 pub(crate) const LEADERLESS_AFTER: Duration = Duration::from_secs(3);
-/// How long handing over its shards may hold up a node that ends.
+/// How long leadership transfers may delay a shutdown.
 const HAND_OVER_WITHIN: Duration = Duration::from_secs(3);
-/// How long replies of a node that ends may take to leave.
+/// How long a shutdown waits for pending responses to other nodes to be sent.
 const TRANSPORT_GRACE: Duration = Duration::from_secs(2);
 
-/// A node. Cheap to clone: all clones are the same node. Reads through it see everything that
-/// was acknowledged before they started, unless it came from [`Node::reading`]. Each operation may
-/// take 30 seconds, unless a [`RequestContext`](crate::RequestContext) sets a deadline.
+/// A handle to a node. Clones are cheap and refer to the same node.
 ///
-/// To be ended with [`Node::shutdown`]. When the last clone is dropped without it, the node's
-/// tasks end in the background, as long as the runtime is there, and let go of the data
-/// directory shortly after; what was acknowledged is there all the same, and what was not may
-/// or may not be.
+/// Reads see every write that was acknowledged before they started, unless the handle came from
+/// [`Node::reading`]. Each operation may take 30 seconds, unless a
+/// [`RequestContext`](crate::RequestContext) sets a deadline.
+///
+/// Stop the node with [`Node::shutdown`]. If the last clone is dropped without a shutdown, the
+/// node's tasks stop in the background, provided that the runtime is still running, and release the
+/// data directory shortly afterward. Acknowledged writes are preserved; other writes may or may not
+/// have been applied.
 #[derive(Clone)]
 pub struct Node {
-    pub(crate) inner: Arc<Inner>,
-    /// What reads through this handle see.
+    pub(crate) inner: Arc<NodeInner>,
+    /// The consistency of reads through this handle.
     pub(crate) consistency: Consistency,
-    /// Who asks through it.
+    /// The caller on whose behalf this handle makes requests.
     pub(crate) identity: Identity,
 }
 
-/// A node that this does not keep open.
+/// A reference to a node that does not keep the node open.
 ///
-/// The parts of a node that lead back to it have this instead of a `Weak<Inner>`: so its type has no
-/// cycle, through which the compiler would go for each proof that a node may be sent.
+/// Components that refer back to their node hold this instead of a `Weak<NodeInner>`. That keeps
+/// the node's type free of cycles, which the compiler would traverse for every proof that a node is
+/// `Send`.
 #[derive(Clone)]
-pub(crate) struct WeakNode(Arc<dyn Fn() -> Option<Arc<Inner>> + Send + Sync>);
+pub(crate) struct WeakNode(Arc<dyn Fn() -> Option<Arc<NodeInner>> + Send + Sync>);
 
 impl WeakNode {
-    pub(crate) fn new(node: &Arc<Inner>) -> Self {
+    pub(crate) fn new(node: &Arc<NodeInner>) -> Self {
         let node = Arc::downgrade(node);
         Self(Arc::new(move || node.upgrade()))
     }
 
-    pub(crate) fn upgrade(&self) -> Option<Arc<Inner>> {
+    pub(crate) fn upgrade(&self) -> Option<Arc<NodeInner>> {
         (self.0)()
     }
 }
 
-pub(crate) struct Inner {
+/// The components of a node, shared by all of its handles.
+pub(crate) struct NodeInner {
     pub(crate) started: Instant,
     pub(crate) started_at: Timestamp,
     pub(crate) redis: Arc<Table>,
-    pub(crate) shared: Shared,
+    pub(crate) shared: NodeShared,
     pub(crate) cluster: cluster::Handle,
     pub(crate) requests: requests::Handle,
     pub(crate) storage: storage::Handle,
 }
 
-/// One shard on this node.
+/// This node's replica of one shard: its data and its Raft group.
 #[derive(Clone)]
-pub(crate) struct Shard {
+pub(crate) struct LocalShard {
     pub(crate) data: Arc<ShardData>,
     pub(crate) group: Arc<RaftGroup>,
 }
 
 impl Node {
-    /// A handle for the process itself.
-    pub(crate) const fn of(inner: Arc<Inner>) -> Self {
+    /// Creates a handle for the process itself, with full permissions and linearizable reads.
+    pub(crate) const fn of(inner: Arc<NodeInner>) -> Self {
         Self { inner, consistency: Consistency::Linearizable, identity: Identity::Internal }
     }
 
-    /// Hands its shards over to other nodes where that can be done at once, refuses new
-    /// writes, lets those that wait finish, and writes everything to files.
+    /// Shuts the node down. The node transfers leadership of its shards where that is possible at
+    /// once, rejects new writes, lets pending writes finish, and flushes all data to disk.
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             if tokio::time::timeout(HAND_OVER_WITHIN, self.hand_over()).await.is_err() {
-                tracing::info!("some shards are left without a leader until another is elected");
+                tracing::info!(
+                    "leadership transfer timed out: some shards have no leader until the next \
+                     election"
+                );
             }
             self.inner.shared.health.close();
             self.inner.shared.tasks.end().await;
@@ -99,14 +106,16 @@ impl Node {
             let closed = tokio::task::spawn_blocking(move || inner.storage.close());
             match closed.await {
                 Ok(Ok(())) => tracing::info!("the node is closed"),
-                Ok(Err(error)) => tracing::warn!(%error, "not flushed; the log will be replayed"),
-                Err(error) => tracing::error!(%error, "closing failed"),
+                Ok(Err(error)) => {
+                    tracing::warn!(%error, "cannot flush data; the next start will replay the log")
+                }
+                Err(error) => tracing::error!(%error, "cannot close the node"),
             }
         })
     }
 
-    /// Hands the leadership of its shards to the replica of each that is furthest, where
-    /// there is another that answers. The node may come to lead them again.
+    /// Transfers leadership of each shard that this node leads to the most up-to-date voter that
+    /// responds, if there is one. The node may become the leader again later.
     pub fn hand_over(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let shards = self.inner.shared.shards.load_full();
@@ -123,14 +132,14 @@ impl Node {
                 if let (Leadership::Own, Some(heir)) = (shard.group.leadership(), heir)
                     && let Err(error) = shard.group.transfer_leader(heir.replica).await
                 {
-                    tracing::debug!(shard = %shard.id(), %error, "not handed over");
+                    tracing::debug!(shard = %shard.id(), %error, "cannot transfer leadership");
                 }
             });
             join_all(handing).await;
         })
     }
 
-    /// Tells the cluster where clients reach this node, as `host:port`.
+    /// Announces to the cluster the `host:port` addresses at which clients reach this node.
     pub fn announce(&self, http: String, resp: String) {
         self.inner.cluster.member.send_if_modified(|member| {
             let is_new = member.http != http || member.resp != resp;
@@ -140,13 +149,14 @@ impl Node {
         });
     }
 
-    /// Where other nodes reach this node, as `host:port`; empty if it stands alone.
+    /// Returns the `host:port` address at which other nodes reach this node; empty for a standalone
+    /// node.
     #[must_use]
     pub fn peer_address(&self) -> String {
         self.inner.cluster.member.borrow().peer.clone()
     }
 
-    /// The nodes of the cluster, this one included, by identity.
+    /// Returns the members of the cluster, including this node, sorted by id.
     #[must_use]
     pub fn members(&self) -> Vec<Member> {
         let own = self.inner.cluster.member.borrow().clone();
@@ -158,13 +168,13 @@ impl Node {
         members
     }
 
-    /// A node of the cluster, if there is such a one.
+    /// Returns the member with this id, if there is one.
     #[must_use]
     pub fn member(&self, node: NodeId) -> Option<Member> {
         self.inner.shared.view.member(node)
     }
 
-    /// The node that leads a shard, as far as this one knows.
+    /// Returns the leader of a shard, as far as this node knows.
     #[must_use]
     pub fn leader(&self, shard: ShardId) -> Option<NodeId> {
         self.inner.requests.router.leader(shard)
@@ -173,60 +183,61 @@ impl Node {
     /// Whether this node leads a shard.
     #[must_use]
     pub fn leads(&self, shard: ShardId) -> bool {
-        self.inner.shared.shards.load().get(&shard).is_some_and(Shard::is_led_here)
+        self.inner.shared.shards.load().get(&shard).is_some_and(LocalShard::is_led_here)
     }
 
-    /// The shards that this node leads.
+    /// Returns the shards that this node leads.
     #[must_use]
     pub fn led_shards(&self) -> Vec<ShardId> {
         self.all_shards().into_iter().filter(|shard| self.leads(*shard)).collect()
     }
 
-    /// The same node, whose reads see what this consistency promises.
+    /// Returns a handle to the same node whose reads have the given consistency.
     #[must_use]
     pub fn reading(&self, consistency: Consistency) -> Self {
         Self { consistency, ..self.clone() }
     }
 
-    /// What this handle's reads see.
+    /// Returns the consistency of reads through this handle.
     #[must_use]
     pub const fn consistency(&self) -> Consistency {
         self.consistency
     }
 
-    /// The node's identity.
+    /// Returns the node's id.
     #[must_use]
     pub fn id(&self) -> NodeId {
         self.inner.shared.id
     }
 
-    /// The node's clock.
+    /// Returns the node's clock.
     #[must_use]
     pub fn clock(&self) -> &NodeClock {
         &self.inner.shared.clock
     }
 
-    /// Which shard holds which slots, and which nodes hold which shard.
+    /// Returns the placement: the slots of each shard, and the nodes that hold its replicas.
     #[must_use]
     pub fn placement(&self) -> Arc<Placement> {
         self.inner.shared.view.placement()
     }
 
-    /// Whether the node answers at all: it is not about to end, and knows who leads some shard.
+    /// Whether the node can serve any requests: it is not shutting down, and it knows the leader of
+    /// at least one shard.
     #[must_use]
     pub fn answers(&self) -> bool {
         !self.inner.shared.health.is_closing()
-            && self.inner.shared.shards.load().values().any(Shard::has_leader)
+            && self.inner.shared.shards.load().values().any(LocalShard::has_leader)
     }
 
-    /// Whether the node takes reads and writes: it writes, its own replicas are in service, each of
-    /// them has caught up since the start, and has heard its leader, or a majority if it leads, in the
-    /// last seconds.
+    /// Whether the node is ready for reads and writes. A ready node accepts writes, and each of its
+    /// replicas is in service, has caught up since startup, and has heard from its leader (or, as
+    /// the leader, from a majority) in the last few seconds.
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        let is_led = |shard: &Shard| {
+        let is_led = |shard: &LocalShard| {
             let heard = shard.group.since_contact();
-            // A learner has what it has, and is no reason to send clients elsewhere.
+            // A learner that is behind is no reason to send clients to another node.
             let has_caught_up = shard.group.staleness().is_some()
                 || shard.group.group_status().role == Role::Learner;
             shard.has_leader()
@@ -250,13 +261,14 @@ impl Node {
         self.inner.shared.health.is_closing()
     }
 
-    /// The table that the Redis protocol reads and writes.
+    /// Returns the table that the Redis protocol reads and writes.
     #[must_use]
     pub fn redis_table(&self) -> &Arc<Table> {
         &self.inner.redis
     }
 
-    /// How people read the rows of services' tables. Who runs services tells it.
+    /// Returns the formats in which the rows of service tables are shown to users. The code that
+    /// runs the services registers them.
     #[must_use]
     pub fn row_formats(&self) -> &RowFormats {
         &self.inner.requests.local.forms
@@ -271,13 +283,13 @@ impl Node {
         self.inner.shared.view.shard_of(slot).unwrap_or_default()
     }
 
-    /// Every shard that holds slots, in order, wherever it is.
+    /// All data shards of the cluster, in order, including those without a replica on this node.
     pub(crate) fn all_shards(&self) -> Vec<ShardId> {
         self.inner.shared.view.placement().shards().map(|(shard, _)| shard).collect()
     }
 
-    /// Refuses at once what no node can do: the only replica of a shard is here and out of
-    /// service.
+    /// Fails early if no node can serve the shard, because its only replica is on this node and out
+    /// of service.
     pub(crate) fn check_in_service(&self, shard: ShardId) -> Result<(), RequestError> {
         let shards = self.inner.shared.shards.load();
         match shards.get(&shard) {
@@ -288,14 +300,14 @@ impl Node {
         }
     }
 
-    /// The shards on this node that hold slots, in order.
-    pub(crate) fn shards(&self) -> Vec<Shard> {
+    /// This node's replicas of data shards, in shard order.
+    pub(crate) fn shards(&self) -> Vec<LocalShard> {
         let shards = self.inner.shared.shards.load();
         shards.iter().filter(|(id, _)| **id != ShardId::META).map(|(_, s)| s.clone()).collect()
     }
 }
 
-impl Shard {
+impl LocalShard {
     pub(crate) fn id(&self) -> ShardId {
         self.data.id
     }
@@ -308,7 +320,7 @@ impl Shard {
         self.group.leadership() == Leadership::Own
     }
 
-    /// Translates a failed read, and takes the shard out of service if it is damaged.
+    /// Converts the error of a failed read, and takes the replica out of service if it is damaged.
     pub(crate) fn on_read_error(&self, error: &StoreError) -> RequestError {
         match error {
             StoreError::Corrupt { .. } | StoreError::UnknownFormat { .. } => {

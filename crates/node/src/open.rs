@@ -1,4 +1,4 @@
-//! Opening a node: starts its components, one after the other.
+//! Opens a node by starting its components in order.
 
 mod error;
 #[cfg(test)]
@@ -22,25 +22,26 @@ use futures::future::BoxFuture;
 
 use crate::cluster::view::ClusterView;
 use crate::config::NodeConfig;
-use crate::node::{Inner, Node, Shard, WeakNode};
-use crate::shared::Shared;
+use crate::node::{LocalShard, Node, NodeInner, WeakNode};
+use crate::shared::NodeShared;
 use crate::storage::databases::{latest_timestamp, open_databases};
 use crate::{cluster, requests, storage};
 
 pub use self::error::OpenError;
 
-/// How long a node waits for its shards to have leaders before it is open.
+/// How long opening a node waits for its shards to have leaders.
 const LEADERS_WITHIN: Duration = Duration::from_secs(10);
-/// How often it looks.
+/// The polling interval during that wait for leaders.
 const LEADERS_POLL: Duration = Duration::from_millis(5);
 
 impl Node {
-    /// Opens a node and recovers what its data directory holds. A node that is new founds a
-    /// cluster, or joins the one it was told of.
+    /// Opens a node and recovers the contents of its data directory. A new node bootstraps a
+    /// cluster, or joins the one given in [`Peering::join`](crate::Peering::join).
     ///
     /// # Errors
-    /// [`OpenError`], among them [`StoreError::InUse`](breccia_store::StoreError::InUse) if
-    /// another process has the directory.
+    /// Returns an [`OpenError`], for example with
+    /// [`StoreError::InUse`](breccia_store::StoreError::InUse) if another process is using the
+    /// directory.
     pub fn open(config: NodeConfig) -> BoxFuture<'static, Result<Self, OpenError>> {
         Box::pin(async move {
             check(&config)?;
@@ -52,9 +53,10 @@ impl Node {
         })
     }
 
-    /// Runs what needs the whole node.
+    /// Starts the background tasks that need the complete node.
     fn run_tasks(&self) {
-        let Inner { shared: Shared { tasks, shards, .. }, requests, .. } = self.inner.as_ref();
+        let NodeInner { shared: NodeShared { tasks, shards, .. }, requests, .. } =
+            self.inner.as_ref();
         let routing = Arc::clone(&requests.local.routing);
         routing.set(WeakNode::new(&self.inner));
         tasks.spawn(routing.watch(Arc::clone(shards), tasks.stop.clone()));
@@ -65,9 +67,9 @@ impl Node {
     /// [`LEADERS_WITHIN`].
     async fn wait_for_leaders(&self) {
         let deadline = Instant::now() + LEADERS_WITHIN;
-        let is_led = |shard: &Shard| {
+        let is_led = |shard: &LocalShard| {
             let is_known = match shard.group.leadership() {
-                // It answers once it has applied what it found in its log.
+                // A leader serves requests once it has applied the entries already in its log.
                 Leadership::Own => shard.group.staleness().is_some(),
                 Leadership::Other(leader) => leader.is_some(),
                 Leadership::Stopped => false,
@@ -79,18 +81,18 @@ impl Node {
         }
     }
 
-    /// Goes on dropping the tables that a crash has left half dropped.
+    /// Resumes table drops that a crash interrupted.
     async fn resume_drops(&self) {
         if self.stands_alone() && self.refresh().await.is_ok() {
             self.finish_drops().await;
         }
-        // In a cluster the shards may be led elsewhere, or by nobody yet.
+        // In a cluster, the shards may be led by other nodes or have no leader yet.
         let tasks = &self.inner.shared.tasks;
         tasks.spawn(Self::keep_finishing_drops(Arc::downgrade(&self.inner), tasks.stop.clone()));
     }
 }
 
-async fn start(config: NodeConfig) -> Result<Inner, OpenError> {
+async fn start(config: NodeConfig) -> Result<NodeInner, OpenError> {
     let NodeConfig { memory_bytes, threads, fsync, disk_reserve_bytes, routes, reduce, .. } =
         config;
     let NodeConfig { peering, shards, replicas, replace_after, is_secured, tls_names, .. } = config;
@@ -108,7 +110,7 @@ async fn start(config: NodeConfig) -> Result<Inner, OpenError> {
     let cluster = cluster::Starting::new(&mut databases, Arc::clone(&view), options).await?;
     let clock = NodeClock::new(config.clock, latest_timestamp(databases.engine.as_ref())?);
     let request_memory = MemoryPool::for_budget(memory_bytes);
-    let shared = Shared::new(databases.id, clock, view, cluster.network()?, request_memory);
+    let shared = NodeShared::new(databases.id, clock, view, cluster.network()?, request_memory);
 
     let options =
         storage::Options { data_dir, memory_bytes, threads, fsync, disk_reserve_bytes, services };
@@ -122,7 +124,7 @@ async fn start(config: NodeConfig) -> Result<Inner, OpenError> {
 
     let redis = shared.view.table(REDIS_TABLE).map_err(|_| MetaError::NotFounded)?;
     let (started, started_at) = (Instant::now(), shared.clock.now());
-    Ok(Inner { started, started_at, redis, shared, cluster, requests, storage })
+    Ok(NodeInner { started, started_at, redis, shared, cluster, requests, storage })
 }
 
 fn check(config: &NodeConfig) -> Result<(), OpenError> {

@@ -1,4 +1,4 @@
-//! What the components of a node share.
+//! The state that the components of a node share.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,23 +14,24 @@ use crate::cluster::view::ClusterView;
 use crate::health::NodeHealth;
 use crate::storage::replicas::ShardMap;
 
-pub(crate) struct Shared {
+/// The state that `storage`, `requests` and `cluster` all use.
+pub(crate) struct NodeShared {
     pub(crate) id: NodeId,
     pub(crate) clock: Arc<NodeClock>,
-    /// What the cluster has agreed on, as far as this node has applied it.
+    /// The cluster state, as far as this node has applied the meta shard's log.
     pub(crate) view: Arc<ClusterView>,
-    /// The replicas on this node, the meta shard's included.
+    /// The replicas on this node, including that of the meta shard.
     pub(crate) shards: ShardMap,
     pub(crate) health: Arc<NodeHealth>,
     pub(crate) transport: Arc<dyn Transport>,
-    /// The transport, unless the node stands alone.
+    /// The TCP transport; `None` for a standalone node.
     pub(crate) network: Option<TcpTransport>,
     pub(crate) tasks: Tasks,
     /// The memory for the requests and responses of clients.
     pub(crate) request_memory: MemoryPool,
 }
 
-impl Shared {
+impl NodeShared {
     pub(crate) fn new(
         id: NodeId,
         clock: NodeClock,
@@ -67,16 +68,16 @@ impl crate::Node {
     }
 }
 
-/// What runs beside the node, until it ends, or until it turns out that it cannot be opened.
+/// The node's background tasks. They run until the node stops or fails to open.
 pub(crate) struct Tasks {
     pub(crate) stop: CancellationToken,
     running: parking_lot::Mutex<Vec<JoinHandle<()>>>,
-    /// What other nodes are connected to, unless the node stands alone.
+    /// The transport that other nodes are connected to; `None` for a standalone node.
     network: Option<TcpTransport>,
 }
 
 impl Tasks {
-    /// Runs what ends by itself once `stop` is cancelled.
+    /// Spawns a task, which must exit on its own once `stop` is canceled.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.running.lock().push(tokio::spawn(task));
     }
@@ -86,7 +87,7 @@ impl Tasks {
         let running = std::mem::take(&mut *self.running.lock());
         for task in running {
             if task.await.is_err() {
-                tracing::error!("a task of the node panicked");
+                tracing::error!("a background task panicked");
             }
         }
     }
@@ -95,7 +96,7 @@ impl Tasks {
 impl Drop for Tasks {
     fn drop(&mut self) {
         self.stop.cancel();
-        // Connections hold what they serve.
+        // Open connections would keep their request handlers alive.
         if let (Some(network), Ok(runtime)) =
             (self.network.take(), tokio::runtime::Handle::try_current())
         {

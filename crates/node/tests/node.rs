@@ -353,7 +353,7 @@ async fn a_shard_that_cannot_be_told_of_a_drop_is_named_to_who_makes_the_table_a
     let refused = node.create_table("t", TableOptions::default()).await.expect_err("not yet");
     let text = refused.to_string();
     assert!(matches!(refused, RequestError::ShardUnavailable { .. }), "{text}");
-    assert!(text.contains("called \"t\" before is dropped; try again when"), "{text}");
+    assert!(text.contains("previous table named \"t\" was dropped; retry when"), "{text}");
     node.create_table("u", TableOptions::default()).await.expect("others are made");
     node.shutdown().await;
 }

@@ -1,11 +1,11 @@
-//! The audit log: who has changed the cluster through this node, and who was refused.
+//! The audit log, which records the administrative and rejected requests that this node receives.
 //!
 //! ```text
-//! <data>/audit/changes.ndjson    synced before the change is answered
-//! <data>/audit/refusals.ndjson   apart, so that strangers cannot push the changes out
+//! <data>/audit/changes.ndjson    synced before the response is sent
+//! <data>/audit/refusals.ndjson   separate, so that rejected requests cannot displace changes
 //! ```
 //!
-//! Neither has a key, a value, a secret or the digest of one.
+//! Neither file contains a row key, a value, a secret or the digest of a secret.
 
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write};
@@ -30,18 +30,18 @@ const REFUSALS: &str = "refusals.ndjson";
 /// A longer file becomes `NAME.1`, that one `NAME.2`, and so on.
 const FILE_BYTES_MAX: u64 = 8 << 20;
 const OLD_FILES_MAX: u32 = 4;
-/// More refusals in a second are only counted.
+/// Rejections above this rate are only counted.
 const REFUSALS_PER_SECOND_MAX: u32 = 20;
 
 /// The audit log of a node.
 pub(crate) struct Audit {
-    /// Locked by whoever writes. A node in memory has none.
+    /// The audit directory, locked during each write; `None` for an in-memory node.
     folder: Option<Arc<Mutex<PathBuf>>>,
     runtime: Handle,
     refusals: Mutex<RateLimit>,
 }
 
-/// Who did something, or tried to.
+/// The user who made a request.
 #[derive(Serialize)]
 pub(crate) struct Author {
     pub(crate) user: String,
@@ -49,7 +49,7 @@ pub(crate) struct Author {
     pub(crate) from: Option<IpAddr>,
 }
 
-/// What became of it.
+/// The outcome of a request.
 #[derive(Debug, Clone, Copy, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Outcome {
@@ -65,7 +65,7 @@ struct Line {
     author: Author,
     action: String,
     outcome: Outcome,
-    /// Refusals since the line before that have none.
+    /// The number of rejections since the previous line that were not recorded.
     #[serde(skip_serializing_if = "Option::is_none")]
     skipped: Option<u64>,
 }
@@ -77,7 +77,7 @@ struct RateLimit {
 }
 
 impl Audit {
-    /// That of a data directory. To be called within the runtime.
+    /// Creates the audit log of a data directory. Must be called within the runtime.
     pub(crate) fn new(data: Option<&Path>) -> Self {
         Self {
             folder: data.map(|data| Arc::new(Mutex::new(data.join("audit")))),
@@ -86,7 +86,8 @@ impl Audit {
         }
     }
 
-    /// Records a change. A disk that does not take the line holds up no change: it may be what makes room.
+    /// Records a change. A failure to write the record does not block the change, which may be the
+    /// one that frees disk space.
     pub(crate) async fn changed(&self, author: Author, action: String, outcome: Outcome) {
         tracing::info!(target: "breccia::audit", user = author.user, action, ?outcome);
         let line = Line { time: now(), author, action, outcome, skipped: None };
@@ -95,7 +96,7 @@ impl Audit {
         }
     }
 
-    /// Records a refusal, without waiting for the disk.
+    /// Records a rejected request, without waiting for the disk.
     pub(crate) fn refused(&self, author: Author, action: String) {
         let Some(skipped) = self.refusals.lock().take(Instant::now()) else { return };
         tracing::info!(target: "breccia::audit", user = author.user, action, "refused");
@@ -108,14 +109,14 @@ impl Audit {
         Some(self.runtime.spawn_blocking(move || {
             if let Err(error) = append(&folder.lock(), name, &line, FILE_BYTES_MAX) {
                 let Line { author: Author { user, .. }, action, outcome, .. } = line;
-                tracing::error!(%error, user, action, ?outcome, "the audit log lacks this line");
+                tracing::error!(%error, user, action, ?outcome, "cannot write audit record");
             }
         }))
     }
 }
 
 impl RateLimit {
-    /// How many were skipped before this one; `None` if this one is.
+    /// Returns how many rejections were skipped before this one, or `None` to skip this one too.
     fn take(&mut self, now: Instant) -> Option<u64> {
         if now.duration_since(self.since) >= Duration::from_secs(1) {
             (self.since, self.taken) = (now, 0);
@@ -129,7 +130,7 @@ impl RateLimit {
     }
 }
 
-/// By the system's clock, like the other logs of the machine.
+/// The current time by the system clock, as in the machine's other logs.
 fn now() -> String {
     format!("{:.3}", jiff::Timestamp::now())
 }
@@ -147,13 +148,14 @@ fn append(folder: &Path, name: &str, line: &Line, bytes_max: u64) -> io::Result<
     }
     let mut file = OpenOptions::new().create(true).append(true).open(of_age(0))?;
     let (length, text) = (file.metadata()?.len(), serde_json::to_string(line)? + "\n");
-    // Half a line would spoil the next one.
+    // A partial line would corrupt the next one.
     file.write_all(text.as_bytes()).inspect_err(|_| drop(file.set_len(length)))?;
     if name == CHANGES { file.sync_data() } else { Ok(()) }
 }
 
 impl Node {
-    /// Changes what all nodes agree on for whoever asks, and records it, even if they stop waiting.
+    /// Changes the cluster state on behalf of the caller, and records the change even if the caller
+    /// stops waiting.
     pub(crate) async fn change_audited(
         &self,
         write: &MetaWrite,
@@ -174,7 +176,7 @@ impl Node {
         changing.await.map_err(|_| RequestError::ShuttingDown)?
     }
 
-    /// Records something else that was done for whoever asks.
+    /// Records an action that was performed for the caller without `change_audited`.
     pub(crate) async fn audit(&self, action: String) {
         self.inner.cluster.audit.changed(self.identity.author(), action, Outcome::Done).await;
     }

@@ -1,4 +1,4 @@
-//! What an admin has to do with the CA of the cluster: let nodes join, and rotate it.
+//! Administration of the cluster's CA: creating join tokens and rotating the CA.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -13,31 +13,32 @@ use rustls::sign::CertifiedKey;
 use crate::cluster::meta::unexpected;
 use crate::node::Node;
 
-/// How many nodes a join token names: enough to find one that runs.
+/// How many nodes a join token names: enough to find one that is running.
 const NAMED_MAX: usize = 3;
-const NO_CA: &str = "an open cluster has none: `breccia secure mixed` or `required` makes one";
+const NO_CA: &str = "an open cluster has no CA; `breccia secure mixed` or `required` creates one";
 
-/// All that a new node needs to join the cluster.
+/// A token with which new nodes can join the cluster.
 pub struct JoinToken {
-    /// What it is started with, as `--join TOKEN`. Secret.
+    /// The secret token, which a new node receives as `--join TOKEN`.
     pub token: String,
-    /// The nodes that it leads to.
+    /// The peer addresses that the token contains.
     pub addresses: Vec<String>,
-    /// When it ends.
+    /// When the token expires.
     pub expires_at: Timestamp,
 }
 
 /// The CA of a cluster, without its secrets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterKeys {
-    /// What is agreed on.
+    /// The trusted and signing CAs, as recorded in the meta shard.
     pub agreed: Authorities,
     /// The certificates for clients to trust, in PEM form.
     pub certificates: String,
 }
 
 impl Node {
-    /// The CA of the cluster; `None` if it has none, or this node has not got it yet.
+    /// Returns the cluster's CA; `None` if the cluster has none or this node has not received it
+    /// yet.
     #[must_use]
     pub fn cluster_keys(&self) -> Option<ClusterKeys> {
         let agreed = self.inner.shared.view.state()?.authorities.clone()?;
@@ -46,19 +47,20 @@ impl Node {
         Some(ClusterKeys { agreed, certificates })
     }
 
-    /// A certificate of the cluster's CA for clients that have reached this node at this address; `None`
-    /// without a CA. Nobody's rights are asked for: it is for front ends.
+    /// Returns a certificate, signed by the cluster's CA, for clients that connected to this node
+    /// at `address`; `None` if there is no CA. This method is meant for front ends and checks no
+    /// permissions.
     #[must_use]
     pub fn certificate_at(&self, address: IpAddr) -> Option<Arc<CertifiedKey>> {
         let made = self.inner.cluster.keys.certificate_at(address, self.inner.shared.clock.now());
-        made.inspect_err(|error| tracing::error!(%error, "no certificate for clients")).ok()?
+        made.inspect_err(|error| tracing::error!(%error, "cannot issue a certificate")).ok()?
     }
 
-    /// Lets nodes join for a while.
+    /// Creates a join token that is valid for the duration `lasts`.
     ///
     /// # Errors
-    /// [`RequestError::InvalidArgument`] if nodes do without, [`RequestError::NotPermitted`], or what
-    /// asking the cluster reports.
+    /// [`RequestError::InvalidArgument`] if the cluster does not use join tokens,
+    /// [`RequestError::NotPermitted`], or any error of reading the meta shard.
     pub fn create_join_token(
         &self,
         lasts: Duration,
@@ -66,12 +68,13 @@ impl Node {
         Box::pin(async move {
             self.check_right(Right::Admin)?;
             self.refresh().await?;
-            // A token counts only if it is by the newest key. One that no node can give is as good as lost.
+            // A token is valid only if the newest key signs it. A key that no node can supply is
+            // effectively lost.
             self.inner.cluster.follow_keys.catch_up().await;
             let own = self.peer_address();
             let agreed = self.cluster_keys().map(|keys| keys.agreed).filter(|it| it.is_required);
             let Some((agreed, used)) = agreed.zip(self.inner.cluster.keys.used()) else {
-                let reason = format!("nodes join this cluster without one: use --join {own}");
+                let reason = format!("this cluster does not use join tokens; use --join {own}");
                 return Err(RequestError::InvalidArgument { argument: "join token", reason });
             };
             let others = self.members().into_iter().map(|member| member.peer);
@@ -86,11 +89,12 @@ impl Node {
         })
     }
 
-    /// Begins to replace the CA of the cluster, which goes on by itself. Join tokens from before end.
+    /// Starts a rotation of the cluster's CA, which continues in the background. The rotation
+    /// revokes existing join tokens.
     ///
     /// # Errors
-    /// [`RequestError::InvalidArgument`] if there is none, or it is being replaced; or as
-    /// [`Node::create_join_token`].
+    /// [`RequestError::InvalidArgument`] if the cluster has no CA or a rotation is in progress;
+    /// otherwise as [`Node::create_join_token`].
     pub fn replace_cluster_keys(&self) -> BoxFuture<'_, Result<(), RequestError>> {
         Box::pin(async move {
             self.check_right(Right::Admin)?;
@@ -103,7 +107,10 @@ impl Node {
             let found = state.and_then(|state| Some((state.id, state.authorities.clone()?)));
             let (cluster, present) = found.ok_or_else(|| refused(NO_CA))?;
             if !present.is_settled() {
-                return Err(refused("it is being replaced, which waits for every node to run"));
+                return Err(refused(
+                    "a rotation is already in progress, and it cannot finish until every node is \
+                     running",
+                ));
             }
             let made =
                 Arc::clone(&self.inner.cluster.keys).on_disk(move |keys| keys.make(cluster)).await;
@@ -113,11 +120,11 @@ impl Node {
                 .await?
             {
                 MetaReply::Done => {
-                    // From now on it gives the new key to the others.
+                    // From now on, this node gives the new key to the others.
                     self.inner.cluster.follow_keys.catch_up().await;
                     Ok(())
                 }
-                MetaReply::Refused { .. } => Err(refused("somebody else is replacing it")),
+                MetaReply::Refused { .. } => Err(refused("a rotation was started concurrently")),
                 other => Err(unexpected(&other)),
             }
         })

@@ -1,8 +1,8 @@
-//! Who asks through a handle of the node, and whether they may.
+//! The identity of the caller behind a node handle, and the permission checks.
 //!
-//! Rights are judged here, once, where a request comes in: what travels to other nodes and what is applied from a log
-//! has been allowed. Each request looks at what the cluster has agreed on last, so that what is taken away is gone on
-//! every node as soon as it knows.
+//! Permissions are checked once, on the node that receives a request. Forwarded requests and log
+//! entries have already been authorized. Every check uses the latest cluster state, so a revocation
+//! takes effect on each node as soon as that node has applied it.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -17,15 +17,15 @@ use breccia_types::{AccessMode, RequestError, Right, ShardId, Table, Timestamp, 
 use crate::access::audit::Author;
 use crate::node::Node;
 
-/// Who asks through a handle of the node.
+/// The caller on whose behalf a node handle makes requests.
 #[derive(Debug, Clone, Default)]
 pub enum Identity {
-    /// The process itself, or whoever owns its data directory: may do everything.
+    /// The process itself, or the owner of its data directory. This identity has full access.
     #[default]
     Internal,
-    /// Somebody who has not signed in.
+    /// A client that has not signed in.
     Anonymous,
-    /// A user who has.
+    /// A user who has signed in.
     User(Arc<SignedIn>),
 }
 
@@ -37,7 +37,7 @@ pub struct SignedIn {
     pub(crate) from: Option<IpAddr>,
 }
 
-/// What a user has signed in with. The session ends with it.
+/// The credential with which a user signed in. The session ends when it is no longer valid.
 #[derive(Debug)]
 pub(crate) enum Proof {
     Token(TokenId),
@@ -45,13 +45,13 @@ pub(crate) enum Proof {
 }
 
 impl Identity {
-    /// As the audit log has it.
+    /// The identity as the audit log records it.
     pub(crate) fn author(&self) -> Author {
         let from = if let Self::User(signed_in) = self { signed_in.from } else { None };
         Author { user: self.to_string(), from }
     }
 
-    /// The user's name, if it is one.
+    /// Returns the user's name, if the caller is a signed-in user.
     #[must_use]
     pub fn user(&self) -> Option<&str> {
         match self {
@@ -72,7 +72,7 @@ impl fmt::Display for Identity {
 }
 
 impl SignedIn {
-    /// The user as the cluster knows them now, if what they signed in with still counts.
+    /// Returns the user's current record, if the credential is still valid and the user is enabled.
     pub(crate) fn user_in<'s>(&self, state: &'s ClusterState, now: Timestamp) -> Option<&'s User> {
         let user = state.users.get(&self.user)?;
         let still_counts = match &self.by {
@@ -87,19 +87,20 @@ impl SignedIn {
 }
 
 impl Node {
-    /// The same node for somebody: what is asked through it is refused unless they may do it.
+    /// Returns a handle to the same node that rejects requests unless `identity` has permission for
+    /// them.
     #[must_use]
     pub fn asked_by(&self, identity: Identity) -> Self {
         Self { identity, ..self.clone() }
     }
 
-    /// Who asks through this handle.
+    /// Returns the identity on whose behalf this handle makes requests.
     #[must_use]
     pub const fn identity(&self) -> &Identity {
         &self.identity
     }
 
-    /// Refuses whoever has a right nowhere.
+    /// Checks that the caller has a permission, in any scope.
     ///
     /// # Errors
     /// [`RequestError::Unauthenticated`] or [`RequestError::NotPermitted`].
@@ -107,7 +108,7 @@ impl Node {
         self.judge(&[right], None)
     }
 
-    /// Refuses whoever is not signed in, if users must be.
+    /// Checks that the caller is signed in, if the cluster requires that.
     ///
     /// # Errors
     /// [`RequestError::Unauthenticated`].
@@ -115,7 +116,7 @@ impl Node {
         self.judge(&[], None)
     }
 
-    /// Refuses whoever has a right on nothing, or only on some keys, of a table or a service of this name.
+    /// Checks that the caller has a permission on all keys of the table or service with this name.
     ///
     /// # Errors
     /// As [`Node::check_right`], or [`RequestError::KeysNotPermitted`].
@@ -132,7 +133,8 @@ impl Node {
         self.judge(&[right], Some((&table.name, keys)))
     }
 
-    /// Refuses a write of rows that are not the caller's to write. One that tells what was there reads, too.
+    /// Checks that the caller may write these rows. A write that reveals the previous value also
+    /// needs the `read` permission.
     pub(crate) fn check_write(&self, table: &Table, write: &KvWrite) -> Result<(), RequestError> {
         if matches!(self.identity, Identity::Internal) {
             return Ok(());
@@ -156,7 +158,7 @@ impl Node {
         }
     }
 
-    /// Refuses a write of strings that are not the caller's to write.
+    /// Checks that the caller may perform a write to Redis strings.
     ///
     /// # Errors
     /// As [`Node::check_right`].
@@ -176,7 +178,7 @@ impl Node {
         Ok(())
     }
 
-    /// Refuses a read of a string that is not the caller's to read.
+    /// Checks that the caller may read the Redis string with this key.
     ///
     /// # Errors
     /// As [`Node::check_right`].
@@ -184,7 +186,7 @@ impl Node {
         self.check_keys(Right::Read, self.redis_table(), Keys::One(key))
     }
 
-    /// Whether the caller may know of a table.
+    /// Whether the caller may know that a table exists.
     pub(crate) fn sees(&self, table: &str) -> bool {
         let Identity::User(signed_in) = &self.identity else { return true };
         let state = self.inner.shared.view.state();
@@ -202,14 +204,15 @@ impl Node {
         let only_observes = matches!(rights, [] | [Right::Observe]);
         let state = self.inner.shared.view.present();
         let Some(state) = state.as_ref() else {
-            let reason = "this node does not know its cluster yet; try again".to_owned();
+            let reason = "this node has not received the cluster state yet; try again".to_owned();
             return match only_observes {
                 true => Ok(()),
                 false => Err(RequestError::ShardUnavailable { shard: ShardId::META, reason }),
             };
         };
         if self.inner.shared.view.is_outdated(state) && !only_observes {
-            let reason = "this node cannot follow who may do what; ask another".to_owned();
+            let reason =
+                "this node cannot keep its permissions up to date; use another node".to_owned();
             return Err(RequestError::ShardUnavailable { shard: ShardId::META, reason });
         }
         let user = match &self.identity {
@@ -220,9 +223,9 @@ impl Node {
         };
         let Some(user) = user else {
             let reason = match self.identity.user() {
-                Some(name) => format!("{name} is signed out: sign in again"),
-                None => "this cluster asks who its clients are: send a token, or sign in with a \
-                         user's name and password; `breccia token USER` makes one"
+                Some(name) => format!("{name} is signed out; sign in again"),
+                None => "this cluster requires authentication: send a token, or sign in with a \
+                         user name and password; `breccia token USER` creates a token"
                     .to_owned(),
             };
             return Err(RequestError::Unauthenticated { reason });
@@ -236,7 +239,8 @@ impl Node {
         let action =
             table.as_ref().map_or_else(|| right.to_string(), |on| format!("{right} {on:.200}"));
         self.inner.cluster.audit.refused(self.identity.author(), action);
-        // `manage` has no prefixes, and the keys of a user who cannot see the table are not known yet.
+        // `manage` has no prefixes, and the keys of a user who cannot see the table are not known
+        // yet.
         let on = on.filter(|(table, _)| right != Right::Manage && user.sees(table));
         Err(match on.and_then(|(table, keys)| Denial::of(user, rights, table, keys)) {
             Some(denial) => RequestError::KeysNotPermitted(Box::new(denial)),

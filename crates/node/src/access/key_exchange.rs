@@ -1,8 +1,8 @@
-//! How a node gets the private keys of its cluster from another one.
+//! How a node fetches the private keys of its cluster from another node.
 //!
-//! It asks as a guest, by TLS with whoever proves to have the keys. A new node shows a join token. A
-//! member that lacks some makes one by those that it has; until nodes must prove who they are, it
-//! does without.
+//! The node connects as a guest, over TLS, to any node that proves that it has the keys. A new node
+//! presents a join token. A member that is missing some keys creates a token with the keys that it
+//! has. Until nodes must authenticate each other, a member needs no token.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,12 +23,12 @@ use crate::cluster::join::{JoinError, PAUSE};
 use crate::cluster::view::ClusterView;
 use crate::open::OpenError;
 
-/// How long another node may take to answer.
+/// How long another node may take to respond.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
-/// How long a member waits before it asks again for keys that it lacks.
+/// The pause before a member requests missing keys again.
 const ASKED_EVERY: Duration = Duration::from_secs(1);
 
-/// How a node was told to join a cluster: the addresses of nodes, and perhaps a token.
+/// The parsed `--join` settings: node addresses and an optional token.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Joining {
     pub(crate) addresses: Vec<String>,
@@ -55,17 +55,17 @@ impl Joining {
     }
 }
 
-/// Why a node gave no keys.
+/// Why a node did not supply the keys.
 enum Setback {
-    /// It is not there, or not ready.
+    /// The node is unreachable or not ready.
     ForNow(String),
-    /// Whoever is there has other keys.
+    /// The node at that address has different keys.
     Foreign(String),
-    /// It does not take the token.
+    /// The node rejected the token.
     Refused(String),
 }
 
-/// Asks the nodes that a token names for the keys of their cluster, one after the other, each at least once.
+/// Requests the cluster's keys from each address in turn, trying each at least once.
 pub(crate) async fn ask_for_first_keys(
     own: &Member,
     joining: &Joining,
@@ -75,7 +75,7 @@ pub(crate) async fn ask_for_first_keys(
     let deadline = Instant::now() + within;
     let question = Ask::Keys { invitation: Some(invitation.clone()) };
     loop {
-        let (mut last, mut refusal) = (String::from("nobody was asked"), None);
+        let (mut last, mut refusal) = (String::from("no node was contacted"), None);
         for address in &joining.addresses {
             last = match ask_for_keys(own, address, invitation.authority, &question).await {
                 Ok(given) => return Ok(given),
@@ -84,12 +84,12 @@ pub(crate) async fn ask_for_first_keys(
                     refusal.get_or_insert_with(|| InvitationError::Foreign.to_string());
                     reason
                 }
-                // It may not have the newest key yet, which the next one has.
+                // This node may not have the newest key yet, while the next one does.
                 Err(Setback::Refused(reason)) => refusal.insert(reason).clone(),
             };
-            tracing::info!(%address, reason = last, "the keys of the cluster are not here yet");
+            tracing::info!(%address, reason = last, "cannot fetch the cluster's keys");
         }
-        // The others that it names may be gone for good, or be this very node.
+        // Do not wait for the other addresses: they may be gone permanently, or be this node's.
         if let Some(reason) = refusal {
             return Err(JoinError::NotInvited { reason });
         }
@@ -152,7 +152,7 @@ async fn ask_for_keys(
         match ask(&guest, dialed.peer.node, question, ANSWER_WITHIN).await {
             Ok(Answer::Keys { keys }) => Ok(*keys),
             Ok(Answer::NotInvited { reason }) => Err(Setback::Refused(reason)),
-            Ok(_) => Err(Setback::ForNow(format!("{address} answered something else"))),
+            Ok(_) => Err(Setback::ForNow(format!("unexpected response from {address}"))),
             Err(error) => Err(Setback::ForNow(error.to_string())),
         }
     };
@@ -161,7 +161,7 @@ async fn ask_for_keys(
     answered
 }
 
-/// Gives the keys of the cluster to whoever may have them.
+/// Gives the cluster's keys to the nodes that are entitled to them.
 pub(crate) struct KeyIssuer {
     pub(crate) keys: Arc<Keys>,
     pub(crate) cluster: Arc<ClusterView>,
@@ -173,7 +173,7 @@ impl KeyIssuer {
     pub(crate) async fn answer(&self, from: NodeId, invitation: Option<&Invitation>) -> Answer {
         let not_yet = |reason: &str| Answer::NotDone { reason: reason.to_owned() };
         let Some(state) = self.cluster.state() else {
-            return not_yet("this node belongs to no cluster yet");
+            return not_yet("this node does not belong to a cluster yet");
         };
         let (Some(used), Some(agreed)) = (self.keys.used(), &state.authorities) else {
             return not_yet("this node has no keys yet");
@@ -184,7 +184,7 @@ impl KeyIssuer {
                 let refused = invitation.check(&used, self.clock.now()).err();
                 refused.map(|error| error.to_string())
             }
-            None => Some("nodes of this cluster need a join token".to_owned()),
+            None => Some("a join token is required to join this cluster".to_owned()),
         };
         let author = Author { user: format!("(node {from})"), from: None };
         let action = "get the keys of the cluster".to_owned();
@@ -197,14 +197,14 @@ impl KeyIssuer {
     }
 }
 
-/// Speaks with others by the keys that the cluster agrees on. What this node lacks of them it has the
-/// others give.
+/// Keeps this node on the keys that the meta shard specifies, and fetches missing keys from the
+/// other nodes.
 pub(crate) struct FollowKeys {
     pub(crate) own: Member,
     pub(crate) keys: Arc<Keys>,
     pub(crate) cluster: Arc<ClusterView>,
     pub(crate) network: Option<TcpTransport>,
-    /// What the node goes by. Held while it takes a step, so that no earlier step follows a later one.
+    /// The CAs that the node has adopted. Held during each step, so that steps apply in order.
     pub(crate) followed: Mutex<Option<Authorities>>,
 }
 
@@ -224,7 +224,7 @@ impl FollowKeys {
         stop.run_until_cancelled(following).await;
     }
 
-    /// Takes over what is agreed on now; whether that was possible.
+    /// Adopts the CAs in the current cluster state. Returns whether that succeeded.
     pub(crate) async fn catch_up(&self) -> bool {
         let mut followed = self.followed.lock().await;
         let Some(state) = self.cluster.state() else { return true };
@@ -235,7 +235,7 @@ impl FollowKeys {
                 Ok(true) => *followed = Some(agreed.clone()),
                 Ok(false) => return false,
                 Err(error) => {
-                    tracing::error!(%error, "the keys of the cluster cannot be used");
+                    tracing::error!(%error, "cannot use the cluster's keys");
                     return false;
                 }
             }
@@ -251,14 +251,14 @@ impl FollowKeys {
         if !follow(None).await? && !follow(self.ask_around(state, agreed).await).await? {
             return Ok(false);
         }
-        // Nodes hear one after the other that they must prove who they are.
+        // Nodes learn at different times that they must authenticate, so allow a grace period.
         let grace = if state.members.len() > 1 { RENEWED_WITHIN } else { Duration::ZERO };
         self.keys.secure(self.network.as_ref(), agreed.is_required, grace)?;
         if !self.keys.is_kept() {
             return Ok(false);
         }
         let (signing, is_required) = (agreed.signing, agreed.is_required);
-        tracing::info!(%signing, is_required, "goes by the keys that the cluster has agreed on");
+        tracing::info!(%signing, is_required, "using the cluster's current keys");
         Ok(true)
     }
 
@@ -269,11 +269,13 @@ impl FollowKeys {
         for other in state.members.values().filter(|member| member.node != self.own.node) {
             match ask_for_keys(&self.own, &other.peer, agreed.signing, &question).await {
                 Ok(given) if given.agreed(None, agreed).is_some() => return Some(given),
-                // That node lacks some, too.
+                // That node is missing keys, too.
                 Ok(_) => {}
                 Err(
                     Setback::ForNow(reason) | Setback::Foreign(reason) | Setback::Refused(reason),
-                ) => tracing::debug!(node = %other.node, reason, "gave no keys"),
+                ) => {
+                    tracing::debug!(node = %other.node, reason, "cannot fetch keys")
+                }
             }
         }
         None

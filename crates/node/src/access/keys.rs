@@ -1,15 +1,16 @@
-//! The private keys of the cluster, by which its nodes prove who they are.
+//! The private keys of the cluster, with which its nodes authenticate each other.
 //!
-//! What counts is agreed on in the meta shard, by name. The keys themselves go only from node to
-//! node by TLS ([`super::key_exchange`]), and are in no log, snapshot or export.
+//! The meta shard identifies the valid keys, but does not store them. The keys are only sent
+//! between nodes over TLS ([`super::key_exchange`]), and never appear in a log, snapshot or export.
 //!
 //! ```text
 //! <data>/cluster-keys.json   the private keys; only the owner of the directory can read it
-//! <data>/ca.pem              what clients are to trust
+//! <data>/ca.pem              the certificates for clients to trust
 //! ```
 //!
-//! Whoever makes a new key keeps it first and has it agreed on then. So a key that was agreed on is
-//! lost only with the node that made it, and then the driver has another one made.
+//! A node that creates a key stores it before it proposes it to the meta shard. A committed key can
+//! therefore be lost only with the node that created it, and the placement driver then creates
+//! another one.
 
 use std::fs::{File, OpenOptions, Permissions};
 use std::io::{self, Write};
@@ -37,39 +38,39 @@ const CERTIFICATES_FILE: &str = "ca.pem";
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum KeysError {
-    /// Their file cannot be read or written.
+    /// A key file cannot be read or written.
     #[error("cannot use {path}: {source}")]
     Io {
         /// The file.
         path: PathBuf,
-        /// What the operating system said.
+        /// The error from the operating system.
         source: io::Error,
     },
-    /// Their file holds something else.
+    /// The key file does not contain valid keys.
     #[error(
-        "{path} is damaged ({reason}): remove it, and start the node with --join TOKEN, which \
+        "{path} is damaged ({reason}); remove it, and start the node with --join TOKEN, which \
          `breccia join-token` prints on another node"
     )]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// A description of the damage.
         reason: String,
     },
-    /// They cannot be made, or not be used.
+    /// The keys cannot be created or used.
     #[error(transparent)]
     Keys(#[from] KeyError),
 }
 
-/// What a node has of its cluster's keys.
+/// A node's copy of its cluster's keys.
 pub(crate) struct Keys {
     node: NodeId,
-    /// The data directory; without one they are kept in memory.
+    /// The data directory. Without one, the keys are kept only in memory.
     folder: Option<PathBuf>,
     now: Mutex<Now>,
-    /// Held while the files are written; who only reads the keys waits for no disk.
+    /// Held while the files are written, so that readers of the keys never wait for the disk.
     writing: Mutex<()>,
-    /// What the node last spoke with others by, and whether they had to prove who they are.
+    /// The keys last given to the transport, and whether peers had to authenticate.
     secured: Mutex<(Option<Arc<Keyring>>, bool)>,
     sealing: watch::Sender<Sealing>,
     for_clients: ClientCertificate,
@@ -77,14 +78,15 @@ pub(crate) struct Keys {
 
 #[derive(Clone)]
 struct Now {
-    /// All that it has, as its file says: what it goes by after a restart.
+    /// All keys in the node's file, which are the keys that it would use after a restart.
     held: Option<Arc<Keyring>>,
-    /// What of that the cluster has agreed on, as far as the node knows.
+    /// The keys that the meta shard specifies, as far as this node knows.
     used: Option<Arc<Keyring>>,
 }
 
 impl Keys {
-    /// Reads those that the node has kept. Clients call it by these names, too.
+    /// Loads the node's stored keys. `names` are additional names for the certificate that clients
+    /// see.
     pub(crate) fn open(
         node: NodeId,
         folder: Option<PathBuf>,
@@ -96,21 +98,26 @@ impl Keys {
             Some((Err(error), _)) if error.kind() == io::ErrorKind::NotFound => None,
             Some((Err(source), path)) => return Err(KeysError::Io { path, source }),
             Some((Ok(bytes), path)) => Some(serde_json::from_slice(&bytes).map_err(|error| {
-                // Not what serde says of the place: it may quote a secret.
-                let reason = if error.is_data() { "no keys of this version" } else { "torn" };
+                // Omit serde's message, which could quote a secret.
+                let reason = if error.is_data() {
+                    "not in the key format of this version"
+                } else {
+                    "truncated or malformed"
+                };
                 let reason = reason.to_owned();
                 KeysError::Damaged { path, reason }
             })?),
         };
         let held = held.map(Arc::new);
-        // What it was not told of while it was away, it learns from those who have certified the new keys by these.
+        // If the node missed a rotation while offline, it learns the new keys from nodes that have
+        // cross-signed them with these.
         let now = Mutex::new(Now { used: held.clone(), held });
         let (sealing, for_clients) = (watch::Sender::default(), ClientCertificate::new(names));
         let (writing, secured) = Default::default();
         Ok(Self { node, folder, now, writing, secured, sealing, for_clients })
     }
 
-    /// Does what may write the files on a thread that may wait.
+    /// Runs work that may write the key files on a blocking thread.
     pub(crate) async fn on_disk<T: Send + 'static>(
         self: Arc<Self>,
         work: impl FnOnce(&Self) -> Result<T, KeysError> + Send + 'static,
@@ -120,18 +127,18 @@ impl Keys {
         done.map_err(|error| KeysError::Io { path, source: error.into() })?
     }
 
-    /// Where they are kept.
+    /// The path of the key file.
     pub(crate) fn path(&self) -> PathBuf {
         self.folder.as_ref().map_or_else(PathBuf::new, |folder| folder.join(KEYS_FILE))
     }
 
-    /// Those that the node uses.
+    /// The keys that the node uses.
     pub(crate) fn used(&self) -> Option<Arc<Keyring>> {
         self.now.lock().used.clone()
     }
 
-    /// What the node tells others of its keys: only what holds after a restart, too. They drop the
-    /// old key when nobody shows it any more.
+    /// The keys that the node reports to others. The report includes only what survives a restart,
+    /// because the cluster drops the old key once no node signs with it.
     pub(crate) fn told(&self) -> KeysHeld {
         let now = self.now.lock();
         KeysHeld {
@@ -145,10 +152,11 @@ impl Keys {
         self.told().shown == self.used().map(|used| used.signing())
     }
 
-    /// Makes a key for a cluster that has none, or the next one. It counts once it is agreed on.
+    /// Creates a cluster's first key or its next one. The key is valid once the meta shard records
+    /// it.
     pub(crate) fn make(&self, cluster: ClusterId) -> Result<AuthorityId, KeysError> {
         let _writing = self.writing.lock();
-        // A founding that was cut short leaves the key of a cluster that never was.
+        // An interrupted bootstrap leaves the key of a cluster that never existed.
         let next = match self.used().filter(|used| used.cluster() == cluster) {
             Some(used) => used.with_successor()?,
             None => Keyring::new(cluster)?,
@@ -159,7 +167,7 @@ impl Keys {
         Ok(made)
     }
 
-    /// Takes over what another node has given to this one, which is new.
+    /// Stores and uses the keys that this new node has received from another node.
     pub(crate) fn adopt(&self, given: Keyring) -> Result<(), KeysError> {
         let _writing = self.writing.lock();
         self.write(&given)?;
@@ -168,7 +176,8 @@ impl Keys {
         Ok(())
     }
 
-    /// Uses what the cluster has agreed on, with what another node has given. Whether all of it is there.
+    /// Switches to the keys that `agreed` specifies, taking missing ones from `given`. Returns
+    /// whether the node has all of them.
     pub(crate) fn follow(
         &self,
         agreed: &Authorities,
@@ -176,7 +185,7 @@ impl Keys {
     ) -> Result<bool, KeysError> {
         let _writing = self.writing.lock();
         let now = self.now.lock().clone();
-        // After a restart the meta shard goes through earlier steps again.
+        // After a restart, the meta shard replays earlier steps.
         if let Some(held) = now.held.as_deref()
             && given.into_iter().chain([held]).any(|k| k.is_older(agreed.signing, held.signing()))
         {
@@ -190,10 +199,10 @@ impl Keys {
             let ids = held.ids();
             agreed.trusted.iter().all(|id| ids.contains(id))
         };
-        // One that was made here and is not agreed on yet stays.
+        // Keep a key that was created here and is not committed yet.
         let held = now.held.as_ref().filter(holds_all);
         let mut next = held.map_or_else(|| used.clone(), |held| held.without_replaced(agreed));
-        // A crash may have come between the two files.
+        // A crash may have occurred between writing the two files.
         let is_shown = self.folder.as_ref().is_none_or(|folder| {
             let shown = std::fs::read_to_string(folder.join(CERTIFICATES_FILE));
             shown.is_ok_and(|shown| shown == next.certificates())
@@ -203,15 +212,15 @@ impl Keys {
         {
             let Some(held) = held else { return Err(error) };
             next = Keyring::clone(held);
-            // The file has all that counts, so a node with a full disk goes on.
-            tracing::warn!(%error, "the file of the cluster's keys is not up to date");
+            // The file has every required key, so a node with a full disk can continue.
+            tracing::warn!(%error, "cannot update the cluster's key file");
         }
         *self.now.lock() = Now { held: Some(Arc::new(next)), used: Some(Arc::new(used)) };
         Ok(true)
     }
 
-    /// Speaks with others by the keys in use. If they must prove who they are, that is so after `grace`; a
-    /// node that has once asked for it never stops.
+    /// Secures the transport and gossip with the keys in use. If `is_required`, peers must
+    /// authenticate after `grace`. Once a node has required authentication, it always does.
     pub(crate) fn secure(
         &self,
         network: Option<&TcpTransport>,
@@ -235,12 +244,12 @@ impl Keys {
         Ok(())
     }
 
-    /// How gossip is sealed, now and whenever that changes.
+    /// Subscribes to the keys that encrypt gossip.
     pub(crate) fn sealing(&self) -> watch::Receiver<Sealing> {
         self.sealing.subscribe()
     }
 
-    /// What clients are shown that have reached the node at an address of its own; `None` if it has no keys.
+    /// The certificate for clients that connected to `address`; `None` if the node has no keys.
     pub(crate) fn certificate_at(
         &self,
         address: IpAddr,
@@ -253,7 +262,10 @@ impl Keys {
     fn write(&self, keyring: &Keyring) -> Result<(), KeysError> {
         let Some(folder) = &self.folder else { return Ok(()) };
         if let Err(error) = close_to_others(folder) {
-            tracing::warn!(%error, "other users of this machine may be able to read the data directory");
+            tracing::warn!(
+                %error,
+                "other users of this machine may be able to read the data directory"
+            );
         }
         let secret = serde_json::to_vec(keyring).unwrap_or_default();
         let certificates = keyring.certificates();
@@ -268,7 +280,7 @@ impl Keys {
     }
 }
 
-/// Who can read the rows on the disk needs no right.
+/// Removes other users' access to a directory, because reading its files bypasses all permissions.
 fn close_to_others(folder: &Path) -> io::Result<()> {
     let mode = std::fs::metadata(folder)?.permissions().mode();
     std::fs::set_permissions(folder, Permissions::from_mode(mode & !0o007))

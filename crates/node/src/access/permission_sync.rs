@@ -1,4 +1,4 @@
-//! Keeps a node from judging requests by rights that have been taken away.
+//! Keeps a node from authorizing requests with permissions that have been revoked.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,8 +15,9 @@ use crate::storage::replicas::ShardMap;
 const LOOKED_EVERY: Duration = Duration::from_millis(250);
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
-/// Until stopped: writes changes of users and the CA to files, so that a crash does not bring the old ones
-/// back; and finds out whether something was agreed on that this node's replica cannot take, as on a full disk.
+/// Runs until stopped. Flushes changes to users and the CA, so that a crash cannot bring back the
+/// old ones. Also detects committed changes that this node's replica cannot apply, for example on a
+/// full disk.
 pub(crate) async fn keep_current(meta: MetaLog, shards: ShardMap, stop: CancellationToken) {
     let (mut changes, mut flushed) = (meta.cluster.changes(), None::<Arc<ClusterState>>);
     while stop.run_until_cancelled(timeout(LOOKED_EVERY, changes.changed())).await.is_some() {
@@ -31,7 +32,7 @@ pub(crate) async fn keep_current(meta: MetaLog, shards: ShardMap, stop: Cancella
                     flushed = Some(state);
                 }
             }
-            // Where no leader answers, nothing is agreed on.
+            // If no leader responds, no changes can be committed either.
             None => {
                 if let Ok(agreed) = meta.agreed(Instant::now() + ANSWER_WITHIN).await {
                     meta.cluster.on_missed(agreed);

@@ -1,4 +1,4 @@
-//! The users of the cluster: how they sign in, and how an admin changes what they may do.
+//! The users of the cluster: signing in, and managing users and their permissions.
 
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
@@ -21,32 +21,35 @@ use crate::access::identity::{Identity, Proof, SignedIn};
 use crate::cluster::meta::unexpected;
 use crate::node::Node;
 
-/// How every token begins, so that people and scanners for leaked secrets know one.
+/// The prefix of every token, by which people and secret scanners can recognize one.
 const TOKEN_BEGINS: &str = "brc_";
-/// Passwords that are checked at a time: each takes a core and 19 MiB for some hundredths of a second.
+/// The maximum number of concurrent password checks. Each takes a core and 19 MiB for tens of
+/// milliseconds.
 const CHECKED_AT_ONCE: usize = 2;
-/// How long a failed sign-in takes: longer than a check, so that it does not tell whether there is such a user.
+/// The duration of a failed sign-in. It is longer than a check, so that it does not reveal whether
+/// the user exists.
 const FAILURE_TAKES: Duration = Duration::from_millis(200);
-/// How many wrong passwords for a user from one address are checked, and for how long none is afterwards.
+/// How many wrong passwords are checked per user and address, and how long the lockout then lasts.
 const FAILURES_MAX: u32 = 10;
 const FAILURES_PAUSE: Duration = Duration::from_secs(60);
-/// How long it is waited for all nodes to have a new CA.
+/// How long to wait for all nodes to have a new CA.
 const CA_WITHIN: Duration = Duration::from_secs(20);
-/// What is remembered of passwords; if it is more, it is forgotten.
+/// The maximum number of entries in each password cache. A full cache is cleared.
 const REMEMBERED_MAX: usize = 10_000;
 /// The shortest and the longest password.
 const PASSWORD_BYTES: std::ops::RangeInclusive<usize> = 8..=1_024;
 
-/// What this node remembers of passwords that were tried.
+/// This node's caches of correct passwords and failed attempts.
 pub(crate) struct Passwords {
     turns: Arc<Semaphore>,
-    /// Makes what is remembered useless elsewhere.
+    /// Makes the cached digests useless outside this process.
     salt: [u8; 32],
     right: Mutex<HashSet<[u8; 32]>>,
     wrong: Mutex<HashMap<Guesser, (u32, Instant)>>,
 }
 
-/// A user's name, and from where it is tried: a stranger cannot lock the user out.
+/// A user name and the client's address. Lockouts are per address, so that an attacker cannot lock
+/// the user out.
 type Guesser = (String, Option<IpAddr>);
 
 impl Default for Passwords {
@@ -56,32 +59,33 @@ impl Default for Passwords {
     }
 }
 
-/// What somebody signs in with.
+/// The credentials with which a client signs in.
 #[derive(Clone)]
 pub struct Credentials {
-    /// The user's name. A token does without.
+    /// The user's name, which is optional with a token.
     pub user: Option<String>,
     /// A token or a password.
     pub secret: String,
-    /// Where they come from, if that is known.
+    /// The client's address, if it is known.
     pub from: Option<IpAddr>,
 }
 
-/// A token that was made. This is the only time that it is seen.
+/// A newly created token. Its secret cannot be retrieved again.
 pub struct NewToken {
-    /// Its name.
+    /// The token's id.
     pub id: TokenId,
-    /// What to sign in with.
+    /// The secret with which a client signs in.
     pub secret: String,
-    /// When it ends.
+    /// When the token expires; `None` if it never does.
     pub expires_at: Option<Timestamp>,
 }
 
 impl Node {
-    /// Signs somebody in.
+    /// Verifies credentials, and returns the identity of their user.
     ///
     /// # Errors
-    /// [`RequestError::Unauthenticated`] if the credentials are wrong, or too many were.
+    /// [`RequestError::Unauthenticated`] if the credentials are wrong, or after too many wrong
+    /// passwords.
     pub fn sign_in(
         &self,
         credentials: Credentials,
@@ -94,13 +98,13 @@ impl Node {
                 (None, Some(user)) => self.by_password((user, from), secret).await,
                 (None, None) => Ok(None),
             };
-            let wrong = "the user, the password or the token is wrong, or has ended";
+            let wrong = "the user name, password or token is wrong or no longer valid";
             let wrong = || RequestError::Unauthenticated { reason: wrong.to_owned() };
             let signed_in = signed_in.and_then(|signed_in| signed_in.ok_or_else(wrong));
             if matches!(signed_in, Err(RequestError::Unauthenticated { .. }))
                 && self.access_mode() != AccessMode::Open
             {
-                // What is no user's name may be a secret in the wrong place.
+                // Do not log an unknown user name: it may be a secret entered in the wrong field.
                 let state = self.inner.shared.view.state();
                 let user = named.filter(|name| state.is_some_and(|s| s.users.contains_key(name)));
                 let user = user.unwrap_or_else(|| Identity::Anonymous.to_string());
@@ -115,7 +119,7 @@ impl Node {
         let state = self.inner.shared.view.state()?;
         let user = state.tokens.get(&id)?;
         let token = user.tokens.iter().find(|token| token.id == id)?;
-        // Both are digests: how long comparing them takes tells nothing of the secret.
+        // Both are digests, so the duration of the comparison reveals nothing about the secret.
         let is_right = token.digest == *digest && name.is_none_or(|name| name == user.name);
         let signed_in = SignedIn { user: user.name.clone(), by: Proof::Token(id), from: None };
         let still_counts = signed_in.user_in(&state, self.inner.shared.clock.now()).is_some();
@@ -136,20 +140,21 @@ impl Node {
         };
         let remembered = passwords.remembered(&hash, &password);
         let signed_in = SignedIn { user: name, by: Proof::Password(hash.clone()), from: None };
-        // Nor is what is remembered compared: it would tell a right guess at once.
+        // Check the lockout before the cache, which would otherwise confirm a correct guess at
+        // once.
         passwords.check_pause(&guesser)?;
         if passwords.right.lock().contains(&remembered) {
             return Ok(Some(signed_in));
         }
         let closing = |_| RequestError::ShuttingDown;
         let turn = Arc::clone(&passwords.turns).acquire_owned().await.map_err(closing)?;
-        // While it waited for its turn, too many others may have been wrong, or the same was right.
+        // During the wait, other attempts may have caused a lockout or cached this password.
         passwords.check_pause(&guesser)?;
         if passwords.right.lock().contains(&remembered) {
             return Ok(Some(signed_in));
         }
         let node = self.clone();
-        // It counts, and keeps its turn, even if nobody waits for the answer any more.
+        // The attempt counts, and holds its permit, even if the client stops waiting.
         let checking = tokio::task::spawn_blocking(move || {
             let is_right = verify(&hash, &password);
             node.inner.cluster.passwords.note(guesser, is_right, remembered);
@@ -160,7 +165,8 @@ impl Node {
         Ok(is_right.then_some(signed_in))
     }
 
-    /// Who asks through this handle, as the cluster knows them; `None` if it is no user.
+    /// Returns the current record of this handle's user; `None` if the caller is not a signed-in
+    /// user.
     #[must_use]
     pub fn signed_in(&self) -> Option<User> {
         let Identity::User(signed_in) = self.identity() else { return None };
@@ -180,16 +186,16 @@ impl Node {
         }
     }
 
-    /// Whether users must sign in.
+    /// Returns the cluster's security mode, which determines whether clients must sign in.
     #[must_use]
     pub fn access_mode(&self) -> AccessMode {
         self.inner.shared.view.present().as_ref().map(|state| state.access).unwrap_or_default()
     }
 
-    /// All users, by name.
+    /// Returns all users, sorted by name.
     ///
     /// # Errors
-    /// [`RequestError::NotPermitted`], or what asking the cluster reports.
+    /// [`RequestError::NotPermitted`], or any error of reading the meta shard.
     pub fn users(&self) -> BoxFuture<'_, Result<Vec<Arc<User>>, RequestError>> {
         Box::pin(async move {
             self.check_right(Right::Admin)?;
@@ -199,10 +205,11 @@ impl Node {
         })
     }
 
-    /// Adds a user, who may do nothing yet.
+    /// Creates a user without any permissions.
     ///
     /// # Errors
-    /// [`RequestError::InvalidArgument`] if the name is taken or is none, or as [`Node::users`].
+    /// [`RequestError::InvalidArgument`] if the name is taken or is not valid, or as
+    /// [`Node::users`].
     pub fn create_user<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), RequestError>> {
         Box::pin(async move {
             check_user_name(name)?;
@@ -210,18 +217,18 @@ impl Node {
         })
     }
 
-    /// Forgets a user, who is signed out everywhere.
+    /// Removes a user, which ends the user's sessions on every node.
     ///
     /// # Errors
-    /// [`RequestError::InvalidArgument`] if there is no such user, or no other admin; or as
-    /// [`Node::users`].
+    /// [`RequestError::InvalidArgument`] if there is no such user or no other admin would remain,
+    /// or as [`Node::users`].
     pub fn remove_user<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), RequestError>> {
         Box::pin(async move {
             self.change_access(name, MetaWrite::RemoveUser { name: name.to_owned() }).await
         })
     }
 
-    /// Gives a user a right, or takes away one that was given so.
+    /// Grants a permission to a user or, if `is_given` is false, revokes exactly that grant.
     ///
     /// # Errors
     /// As [`Node::remove_user`].
@@ -241,7 +248,7 @@ impl Node {
         })
     }
 
-    /// Makes a token for a user, which ends after some time, or never.
+    /// Creates a token for a user. The token expires after `lasts`, or never if that is `None`.
     ///
     /// # Errors
     /// As [`Node::remove_user`].
@@ -262,7 +269,7 @@ impl Node {
         })
     }
 
-    /// Ends a token.
+    /// Revokes a token.
     ///
     /// # Errors
     /// As [`Node::remove_user`].
@@ -274,10 +281,11 @@ impl Node {
         Box::pin(async move { self.change_user(name, UserChange::RemoveToken { id }).await })
     }
 
-    /// Sets the password of a user, or takes it away. Whoever signed in with the one before is signed out.
+    /// Sets or removes a user's password. Sessions that signed in with the previous password end.
     ///
     /// # Errors
-    /// [`RequestError::InvalidArgument`] if it is too short or too long, or as [`Node::remove_user`].
+    /// [`RequestError::InvalidArgument`] if the password is too short or too long, or as
+    /// [`Node::remove_user`].
     pub fn set_password<'a>(
         &'a self,
         name: &'a str,
@@ -292,7 +300,8 @@ impl Node {
         })
     }
 
-    /// A password as the cluster would keep it: as it does, if it is the user's already.
+    /// Hashes a password for storage. If it is already the user's password, returns the existing
+    /// hash.
     ///
     /// # Errors
     /// As [`Node::set_password`].
@@ -304,7 +313,7 @@ impl Node {
         Box::pin(async move {
             self.check_right(Right::Admin)?;
             if !PASSWORD_BYTES.contains(&password.len()) {
-                let reason = "it must have 8 to 1024 bytes".to_owned();
+                let reason = "it must be 8 to 1024 bytes long".to_owned();
                 return Err(RequestError::InvalidArgument { argument: "password", reason });
             }
             let state = self.inner.shared.view.state();
@@ -317,7 +326,7 @@ impl Node {
         })
     }
 
-    /// Makes all of these changes of a user or none, and adds the user first if there is none.
+    /// Applies changes to a user atomically, and creates the user first if necessary.
     ///
     /// # Errors
     /// As [`Node::create_user`] and [`Node::remove_user`].
@@ -337,25 +346,26 @@ impl Node {
         })
     }
 
-    /// Says whether users must sign in. Unless the cluster is to be open, it gets a CA first, and is mixed
-    /// meanwhile: until every node has that, anybody could join.
+    /// Sets the cluster's security mode. For any mode but `open`, the cluster first gets a CA. It
+    /// is in `mixed` mode until every node has the CA, because any node could join until then.
     ///
     /// # Errors
-    /// [`RequestError::InvalidArgument`] if they must, and no admin could, or a node is away; or as
-    /// [`Node::users`].
+    /// [`RequestError::InvalidArgument`] if the mode is `required` and no admin could sign in, or
+    /// if a node does not receive the CA in time; otherwise as [`Node::users`].
     pub fn set_access_mode(&self, mode: AccessMode) -> BoxFuture<'_, Result<(), RequestError>> {
         Box::pin(async move {
             let set = |mode| self.change_access("", MetaWrite::SetAccess { mode });
             let has_admin = self.users().await?.iter().any(|user| user.is_admin());
             let has_ca =
                 |state: &ClusterState| state.authorities.as_ref().is_some_and(|it| it.is_required);
-            // Without an admin `required` is refused, and then nothing is to have changed.
+            // Without an admin, `required` is rejected, and the rejection must change nothing.
             let needs_ca = mode == AccessMode::Mixed || mode == AccessMode::Required && has_admin;
             if needs_ca && !self.inner.shared.view.state().is_some_and(|state| has_ca(&state)) {
                 set(AccessMode::Mixed).await?;
                 if !self.inner.shared.view.wait_until(CA_WITHIN, has_ca).await {
-                    let reason = "not every node has the CA yet, so the cluster is `mixed` and keeps \
-                                  nobody out: start or drain the nodes that are down, and repeat this";
+                    let reason = "not every node has the CA yet, so the cluster is in `mixed` mode \
+                                  and does not restrict access; start or drain the nodes that are \
+                                  down, and then retry";
                     return Err(RequestError::InvalidArgument {
                         argument: "access",
                         reason: reason.to_owned(),
@@ -370,7 +380,8 @@ impl Node {
         self.change_access(name, MetaWrite::ChangeUser { name: name.to_owned(), change }).await
     }
 
-    /// Refuses to take away what a user has not been given: who asks for that means something else.
+    /// Rejects the revocation of a grant or token that the user does not have, which is likely a
+    /// mistake.
     fn check_given(&self, write: &MetaWrite) -> Result<(), RequestError> {
         let MetaWrite::ChangeUser { name, change } = write else { return Ok(()) };
         let state = self.inner.shared.view.state();
@@ -387,7 +398,7 @@ impl Node {
             _ => return Ok(()),
         };
         let given = if given.is_empty() { "none".to_owned() } else { given.join(", ") };
-        let reason = format!("{name} has not been given this one, but: {given}");
+        let reason = format!("{name} has no such {argument}; existing {argument}s: {given}");
         Err(RequestError::InvalidArgument { argument, reason })
     }
 
@@ -396,7 +407,8 @@ impl Node {
         let refused = |argument, reason: String| RequestError::InvalidArgument { argument, reason };
         self.refresh().await?;
         if self.cluster_level() < Level::ACCESS_CONTROL {
-            let reason = "there are none before `breccia upgrade finish`".to_owned();
+            let reason =
+                "users are not available until you run `breccia upgrade finish`".to_owned();
             return Err(refused("users", reason));
         }
         self.check_given(&write)?;
@@ -405,16 +417,21 @@ impl Node {
         Err(match refusal {
             MetaRefusal::UnknownUser => refused(
                 "user",
-                format!("there is no {name:?}; `breccia user create {name}` makes one"),
+                format!(
+                    "{name:?} does not exist; create the user with `breccia user create {name}`"
+                ),
             ),
-            MetaRefusal::UserExists => refused("user", format!("{name:?} exists already")),
-            MetaRefusal::TooManyUsers => {
-                refused("user", "there are too many users, or rights or tokens of one".to_owned())
-            }
+            MetaRefusal::UserExists => refused("user", format!("{name:?} already exists")),
+            MetaRefusal::TooManyUsers => refused(
+                "user",
+                "there are too many users, or this user has too many permissions or tokens"
+                    .to_owned(),
+            ),
             MetaRefusal::NoAdmin => refused(
                 "access",
-                "nobody could change it any more: let one more user be admin first, with a password \
-                 or a token that does not end (`breccia grant USER admin`, `breccia token USER`)"
+                "no admin would be able to sign in; first make another user an admin, with a \
+                 password or a token that does not expire (`breccia grant USER admin`, `breccia \
+                 token USER`)"
                     .to_owned(),
             ),
             _ => unexpected(&reply),
@@ -423,7 +440,8 @@ impl Node {
 }
 
 impl Passwords {
-    /// What is remembered of a password that was right: nothing that could be tried out elsewhere.
+    /// The cache key for a correct password. It is salted, so it cannot be used for guessing
+    /// elsewhere.
     fn remembered(&self, hash: &PasswordHash, password: &str) -> [u8; 32] {
         let of = Sha256::new().chain_update(self.salt).chain_update(hash.0.as_bytes());
         of.chain_update([0]).chain_update(password.as_bytes()).finalize().into()
@@ -439,7 +457,7 @@ impl Passwords {
         if failures < FAILURES_MAX {
             return Ok(());
         }
-        let reason = format!("too many wrong passwords for {name:?}: try again in a minute");
+        let reason = format!("too many wrong passwords for {name:?}; try again in a minute");
         Err(RequestError::Unauthenticated { reason })
     }
 
@@ -462,7 +480,7 @@ impl Passwords {
     }
 }
 
-/// Reads a token: its name, and a digest of its secret.
+/// Parses a token into its id and the digest of its secret.
 fn read_token(text: &str) -> Option<(TokenId, SecretDigest)> {
     let (id, secret) = text.strip_prefix(TOKEN_BEGINS)?.split_at_checked(16)?;
     let secret = thirty_two_bytes(secret)?;

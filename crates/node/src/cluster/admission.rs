@@ -1,8 +1,8 @@
 //! How a member admits a new node.
 //!
-//! The driver drops the old CA once every member signs with the new one. A node that registered
-//! with the old one at that moment would be a member that no other node accepts. Three rules
-//! prevent this:
+//! The placement driver drops the old CA once every member signs with the new one. A node that
+//! registered with the old CA at that moment would be a member that no other node accepts. Three
+//! rules prevent this:
 //!
 //! - A member admits only a node that signs with the same CA as the member does. The new node
 //!   fetches the current keys and retries.
@@ -30,7 +30,7 @@ pub(crate) struct Admission {
     pub(crate) meta: MetaLog,
     pub(crate) waker: DriverWaker,
     pub(crate) keys: Arc<Keys>,
-    /// How many registrations are in progress.
+    /// The number of registrations in progress.
     pub(crate) registering: Mutex<usize>,
 }
 
@@ -38,8 +38,8 @@ pub(crate) struct Admission {
 struct Registering<'a>(&'a Mutex<usize>);
 
 impl Admission {
-    /// Registers a node, and returns its replica of the meta shard. `keys` are those that the node
-    /// has, if it reports them.
+    /// Registers a node, and returns the cluster id, the node's replica of the meta shard and the
+    /// members. `keys` are the keys that the node holds, if it reports them.
     pub(crate) async fn admit(
         &self,
         member: Member,
@@ -50,10 +50,12 @@ impl Admission {
         self.waker.wake();
         let is_placed = |state: &ClusterState| meta_replica(state, node).is_some();
         if !self.cluster.wait_until(PLACED_WITHIN, is_placed).await {
-            return Err("its replica of the meta shard is not placed yet".to_owned());
+            return Err("the node's replica of the meta shard has not been placed yet".to_owned());
         }
-        let state = self.cluster.state().ok_or("this node knows no cluster yet")?;
-        let replica = meta_replica(&state, node).ok_or("its replica was taken away again")?;
+        let state =
+            self.cluster.state().ok_or("this node has not received the cluster state yet")?;
+        let replica = meta_replica(&state, node)
+            .ok_or("the node's replica of the meta shard was removed again")?;
         Ok((state.id, replica, state.members.values().cloned().collect()))
     }
 
@@ -64,7 +66,8 @@ impl Admission {
 
     async fn register(&self, member: Member, keys: Option<KeysHeld>) -> Result<(), String> {
         let node = member.node;
-        // Taken before the keys are compared, so that no report to the driver falls in between.
+        // Count the registration before comparing keys, so that no report to the placement driver
+        // falls between the two.
         let _registering = Registering::begin(&self.registering);
         if self.cluster.member(node).is_none() && keys.is_some_and(|keys| self.outdates(&keys)) {
             return Err("the CA of the cluster has changed while the node was joining".to_owned());
@@ -74,15 +77,15 @@ impl Admission {
             MetaReply::Done => Ok(()),
             MetaReply::Refused { refusal: MetaRefusal::StaleIncarnation { known } } => {
                 Err(format!(
-                    "{node} was seen as incarnation {known}, which is later: its data directory was \
-                 copied"
+                    "the cluster already knows a later incarnation ({known}) of {node}: its data \
+                     directory was copied"
                 ))
             }
-            other => Err(format!("the meta shard answered {other:?}")),
+            other => Err(format!("unexpected response from the meta shard: {other:?}")),
         }
     }
 
-    /// Whether nodes need a certificate, and these keys do not sign with the CA that this node uses.
+    /// Whether nodes need a certificate and `keys` sign with a different CA than this node does.
     fn outdates(&self, keys: &KeysHeld) -> bool {
         let state = self.cluster.state();
         let agreed = state.as_ref().and_then(|state| state.authorities.as_ref());

@@ -1,4 +1,4 @@
-//! The transport of a node that has no peers.
+//! The transport of a standalone node.
 
 use breccia_transport::{Call, Duplex, Open, Transport, TransportError};
 use breccia_types::NodeId;
@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
-/// Reaches nobody.
+/// A transport on which every node is unreachable.
 pub(crate) struct Alone;
 
 impl Transport for Alone {
@@ -20,5 +20,5 @@ impl Transport for Alone {
 }
 
 fn unreachable(node: NodeId) -> TransportError {
-    TransportError::Unreachable { node, reason: "this node stands alone".to_owned() }
+    TransportError::Unreachable { node, reason: "this node is standalone".to_owned() }
 }

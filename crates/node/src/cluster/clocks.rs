@@ -1,9 +1,9 @@
 //! Compares this node's clock with those of the other nodes.
 //!
-//! One clock that is hours ahead would let everything expire that has a time to live, and one that
-//! is behind would keep it. So a node goes by the time of the majority when its own clock is off by
-//! more than [`OFFSET_MAX`]; it then leads nothing, and `doctor` says so. It takes no writes before it
-//! has asked.
+//! A clock that is hours ahead would expire every row that has a time to live, and a clock that is
+//! behind would keep expired rows. A node whose clock is off by more than [`OFFSET_MAX`] therefore
+//! uses the time of the majority. It then leads no shards, and `doctor` reports it. A node accepts
+//! no writes until it has compared its clock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,38 +19,38 @@ use crate::cluster::control::{Answer, Ask, AskError, ask};
 use crate::cluster::view::ClusterView;
 use crate::storage::replicas::LocalReplicas;
 
-/// How far a node's clock may be from the others' before it is not followed any more: as far as it may
-/// jump, so that what a jump does is known before the next one.
+/// How far a node's clock may differ from the others before it is corrected. This equals the
+/// largest accepted clock jump, so that the effect of one jump is detected before the next.
 const OFFSET_MAX: Duration = CLOCK_JUMP_MAX;
-/// How long a node may take to tell the time. What takes longer says little.
+/// How long a node may take to report its time. A slower response is too imprecise to use.
 const ANSWER_WITHIN: Duration = Duration::from_millis(500);
-/// How often clocks are compared, and how often while too few have answered.
+/// How often clocks are compared: normally, and while too few nodes have responded.
 const COMPARED_EVERY: Duration = Duration::from_secs(10);
 const RETRIED_EVERY: Duration = Duration::from_millis(200);
-/// How long to wait for a majority. Then whoever answers must do.
+/// How long to wait for a majority. After that, one other node's response is enough.
 const MAJORITY_WITHIN: Duration = Duration::from_secs(3);
 
-/// The clocks of a cluster, as one node compares them.
+/// Compares this node's clock with the other clocks of its cluster.
 pub(crate) struct Clocks {
     pub(crate) node: NodeId,
     pub(crate) clock: Arc<NodeClock>,
     pub(crate) cluster: Arc<ClusterView>,
     pub(crate) transport: Arc<dyn Transport>,
-    /// Their logs depend on whether all nodes answer.
+    /// The replicas keep more of their logs while a node does not respond.
     pub(crate) replicas: Arc<LocalReplicas>,
 }
 
-/// What one round of questions came to.
+/// The result of one round of clock requests.
 struct Heard {
-    /// How far each clock is ahead of this node's, its own included, in microseconds.
+    /// How far each clock is ahead of this node's, in microseconds. Includes this node's own zero.
     offsets: Vec<i64>,
-    /// The nodes that answered, those of versions that do not tell the time too.
+    /// The number of nodes that responded, including this one and those too old to report a time.
     answered: usize,
     members: usize,
 }
 
 impl Clocks {
-    /// Compares until stopped.
+    /// Compares the clocks periodically until stopped.
     pub(crate) async fn watch(self, stop: CancellationToken) {
         let begun = Instant::now();
         loop {
@@ -62,7 +62,8 @@ impl Clocks {
         }
     }
 
-    /// Asks all nodes for the time, and goes by it if enough have answered; whether they have.
+    /// Requests the time from all nodes, and updates the correction if enough of them respond.
+    /// Returns whether they did.
     pub(crate) async fn compare(&self, waited: Duration) -> bool {
         let heard = self.ask_all().await;
         self.replicas.groups.set_one_away(heard.answered < heard.members);
@@ -77,7 +78,7 @@ impl Clocks {
         let before = self.clock.correction_micros();
         if (correction == 0) != (before == 0) {
             let seconds = correction / 1_000_000;
-            tracing::warn!(seconds, "what is added to the clock, to go by the other nodes'");
+            tracing::warn!(seconds, "changed the clock correction to match the other nodes");
         }
         self.clock.settle(correction);
         true
@@ -93,8 +94,8 @@ impl Clocks {
         Heard { offsets, answered, members: members.len() }
     }
 
-    /// How far a node's clock is ahead of this one's; `None` if it does not answer, and within that
-    /// if its version does not tell.
+    /// Returns how far a node's clock is ahead of this node's. The outer `None` means that the node
+    /// did not respond, and the inner one that its version does not report the time.
     async fn ask_one(&self, node: NodeId) -> Option<Option<i64>> {
         let asked = Instant::now();
         match ask(self.transport.as_ref(), node, &Ask::Clock, ANSWER_WITHIN).await {
@@ -109,14 +110,14 @@ impl Clocks {
     }
 }
 
-/// What to add to this node's clock, given how far each clock is ahead of it, its own included, and
-/// the latest instant that was seen.
+/// Returns the correction for this node's clock. `offsets` says how far each clock, including its
+/// own, is ahead of it, and `seen` says the same for the latest timestamp that the node has seen.
 fn correction(mut offsets: Vec<i64>, seen: i64) -> i64 {
     let most = i64::try_from(OFFSET_MAX.as_micros()).unwrap_or(i64::MAX);
     offsets.sort_unstable();
     let middle = match offsets.as_slice() {
-        // Two have no majority. What was seen lies in the past, so a clock that is behind it is wrong;
-        // otherwise the earlier counts, as what expires late can be mended.
+        // Two clocks have no majority. A timestamp that was seen is in the past, so a clock that is
+        // behind it is wrong. Otherwise use the earlier clock, because late expiry loses no data.
         [one, other] if *one < seen.saturating_sub(most) => *other,
         offsets => offsets.get(offsets.len().saturating_sub(1) / 2).copied().unwrap_or(0),
     };

@@ -1,7 +1,7 @@
-//! What nodes ask of each other apart from requests and logs: to join, how their shards
-//! stand, and to change them.
+//! The control protocol: requests between nodes other than client requests and replication. Nodes
+//! use it to join, to report their status and to change the replicas of shards.
 //!
-//! Questions and answers are a version byte and JSON: they are rare and small.
+//! Each message is a version byte followed by JSON, because the messages are rare and small.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,59 +22,59 @@ use crate::health::NodeHealth;
 use crate::report::status::{NodeStatus, Reporter};
 use crate::storage::replicas::ShardMap;
 
-/// The transport's number of [`Ask::Join`], which a node may send that belongs to no cluster.
+/// The transport method for [`Ask::Join`], which a node may call before it belongs to a cluster.
 pub(crate) const JOIN: Method = Method(0x50);
-/// The transport's number of everything else that is asked.
+/// The transport method for all control requests except joining and fetching keys.
 pub(crate) const ASK: Method = Method(0x51);
 
-/// The transport's number of [`Ask::Keys`], which anybody may send by TLS.
+/// The transport method for [`Ask::Keys`], which any TLS peer may call.
 pub(crate) const ENTER: Method = Method(0x52);
 
-/// The version of the form of questions and answers.
+/// The version of the message format.
 const VERSION: u8 = 1;
 
-/// A question.
+/// A control request.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "ask", rename_all = "snake_case")]
 pub(crate) enum Ask {
-    /// To become a member, or to be told again what a member is told.
+    /// Join the cluster. An existing member sends this to receive the response again.
     Join {
-        /// Who.
+        /// The joining node.
         member: Member,
         /// The keys that a new node has. Earlier versions neither send nor check them.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         keys: Option<KeysHeld>,
     },
-    /// To be given the private keys of the cluster.
+    /// Fetch the private keys of the cluster.
     Keys {
-        /// Shows that the node may have them.
+        /// Proves that the node may have the keys.
         invitation: Option<Invitation>,
     },
-    /// Which shards the node leads, and how they stand.
+    /// Report the shards that the node leads, and their state.
     Led,
-    /// How the node stands.
+    /// Report the node's status.
     Status,
-    /// What time it is there.
+    /// Report the node's wall-clock time.
     Clock,
-    /// To change the replicas of a shard that the node leads.
+    /// Change the replicas of a shard that the node leads.
     Change {
         /// The shard.
         shard: ShardId,
-        /// The replicas as they were when that was decided.
+        /// The replicas on which the change was planned. It fails if they differ now.
         seen: MembersSeen,
         /// The change.
         change: Change,
     },
-    /// To hand the leadership of a shard to another replica.
+    /// Transfer leadership of a shard to another replica.
     Transfer {
         /// The shard.
         shard: ShardId,
-        /// The replica.
+        /// The new leader.
         to: ReplicaId,
     },
 }
 
-/// An answer.
+/// A control response.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "answer", rename_all = "snake_case")]
 pub(crate) enum Answer {
@@ -82,22 +82,22 @@ pub(crate) enum Answer {
     Joined {
         /// The cluster.
         cluster: ClusterId,
-        /// Its replica of the meta shard.
+        /// The joining node's replica of the meta shard.
         meta_replica: ReplicaId,
         /// The nodes of the cluster.
         members: Vec<Member>,
     },
-    /// What the node leads.
+    /// The node's report on its leadership and health.
     Led {
-        /// The shards.
+        /// The shards that the node leads.
         shards: Vec<LedShard>,
-        /// The node's replicas whose data cannot be read, led by it or not.
+        /// The node's damaged replicas, whether or not it leads their shards.
         #[serde(default)]
         damaged: Vec<(ShardId, ReplicaId)>,
-        /// Whether the node takes no writes, because its disk is full or for good.
+        /// Whether the node rejects writes, temporarily or until it is restarted.
         #[serde(default)]
         is_read_only: bool,
-        /// Whether the node's storage failed: it keeps nothing more until it is started again.
+        /// Whether the node's storage has failed, so that it stores nothing until it is restarted.
         #[serde(default)]
         has_failed: bool,
         /// Whether the node's clock is wrong.
@@ -106,35 +106,35 @@ pub(crate) enum Answer {
         /// The keys that the node has.
         #[serde(default)]
         keys: KeysHeld,
-        /// Whether it is registering a new node, which the CA must not change under.
+        /// Whether the node is registering a new node, during which the CA must not change.
         #[serde(default)]
         is_registering: bool,
     },
     /// The private keys of the cluster.
     Keys {
-        /// All that count.
+        /// All keys that are in use.
         keys: Box<Keyring>,
     },
     /// The node may not have the keys.
     NotInvited {
-        /// Why not.
+        /// The reason for the rejection.
         reason: String,
     },
-    /// What time it is there.
+    /// The node's time.
     Clock {
-        /// By the wall clock, in microseconds since 1970.
+        /// The uncorrected wall-clock time, in microseconds since 1970.
         micros: i64,
     },
-    /// How the node stands.
+    /// The node's status.
     Status {
-        /// All of it.
+        /// The complete status.
         status: Box<NodeStatus>,
     },
-    /// It is done.
+    /// The request succeeded.
     Done,
-    /// It is not done, and may be asked again when things have changed.
+    /// The request failed, and may be retried when conditions have changed.
     NotDone {
-        /// Why not.
+        /// The reason for the failure.
         reason: String,
     },
 }
@@ -143,22 +143,22 @@ pub(crate) enum Answer {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "change", rename_all = "snake_case")]
 pub(crate) enum Change {
-    /// Sends the log to a new replica.
+    /// Starts sending the log to a new replica.
     AddLearner { replica: ReplicaId, node: NodeId },
-    /// Lets learners vote.
+    /// Turns learners into voters.
     Promote { replicas: BTreeSet<ReplicaId> },
-    /// Lets a learner take the place of a voter.
+    /// Replaces a voter with a learner.
     Replace { old: ReplicaId, new: ReplicaId },
-    /// Makes learners of voters.
+    /// Turns voters into learners.
     Demote { replicas: BTreeSet<ReplicaId> },
     /// Removes a learner.
     Remove { replica: ReplicaId },
 }
 
-/// The replicas of a shard, as its leader's log has them.
+/// The replicas of a shard according to its leader's log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MembersSeen {
-    /// The term and the index of the entry that made them members.
+    /// The term and index of the entry that established this membership.
     pub(crate) version: (u64, u64),
     pub(crate) voters: Vec<(ReplicaId, NodeId)>,
     pub(crate) learners: Vec<(ReplicaId, NodeId)>,
@@ -173,25 +173,25 @@ pub(crate) struct LedShard {
     pub(crate) members: MembersSeen,
     /// Whether the voters are being changed, or a change is not known to be committed.
     pub(crate) is_changing: bool,
-    /// The other replicas that answered of late, and how many entries each lacks.
+    /// The other replicas that responded recently, and how many entries each is behind.
     pub(crate) answering: Vec<(ReplicaId, u64)>,
 }
 
-/// Why there is no answer.
+/// Why a control request failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub(crate) enum AskError {
-    /// It did not arrive, or the answer did not.
+    /// The request or its response was not delivered.
     #[error(transparent)]
     Transport(#[from] TransportError),
-    /// It arrived, and is not done.
+    /// The request was delivered, but was not carried out.
     #[error("{reason}")]
     NotDone {
-        /// Why not.
+        /// The reason for the failure.
         reason: String,
     },
 }
 
-/// Asks another node.
+/// Sends a control request to another node.
 pub(crate) async fn ask(
     transport: &dyn Transport,
     to: NodeId,
@@ -224,7 +224,7 @@ impl Ask {
     }
 }
 
-/// Answers questions.
+/// Serves control requests.
 #[derive(Clone)]
 pub(crate) struct Control {
     pub(crate) shards: ShardMap,
@@ -246,12 +246,12 @@ impl Handler for Control {
         async move {
             let question: Ask = decode(&body).map_err(|reason| Refusal(reason.into()))?;
             if question.method() != method {
-                return Err(Refusal("asked by the wrong method".into()));
+                return Err(Refusal("the request was sent with the wrong transport method".into()));
             }
             if let Ask::Join { member, .. } = &question
                 && member.node != from.node
             {
-                return Err(Refusal("a node can join for itself only".into()));
+                return Err(Refusal("a node cannot join on behalf of another node".into()));
             }
             if let Ask::Keys { invitation } = question {
                 return Ok(encode(
@@ -264,13 +264,13 @@ impl Handler for Control {
     }
 
     fn on_open(&self, _: Peer, _: Method, _: Bytes, _: Duplex) -> BoxFuture<'static, ()> {
-        // There are no streams: what is dropped here is closed.
+        // The control protocol has no streams. Dropping the stream closes it.
         futures::future::ready(()).boxed()
     }
 }
 
 impl Control {
-    /// Answers a question, this node's own too.
+    /// Serves a request, which may also come from this node itself.
     pub(crate) async fn answer(&self, question: Ask) -> Answer {
         match question {
             Ask::Join { member, keys } => match self.admission.admit(member, keys).await {
@@ -286,11 +286,11 @@ impl Control {
                 has_failed: self.health.failed().is_some(),
                 is_off_time: self.clock.correction_micros() != 0,
                 keys: self.key_issuer.keys.told(),
-                // Read after the keys: a registration that begins later sees at least those.
+                // Read after the keys, so that a later registration sees at least those keys.
                 is_registering: self.admission.is_registering(),
             },
             Ask::Keys { .. } => {
-                Answer::NotDone { reason: "a node does not ask itself for keys".to_owned() }
+                Answer::NotDone { reason: "a node cannot request keys from itself".to_owned() }
             }
             Ask::Clock => Answer::Clock { micros: self.clock.uncorrected().as_micros() },
             Ask::Status => {
@@ -298,17 +298,17 @@ impl Control {
                 let status = tokio::task::spawn_blocking(move || reporter.status()).await;
                 match status {
                     Ok(Some(status)) => Answer::Status { status: Box::new(status) },
-                    Ok(None) => Answer::NotDone { reason: "it is still starting".to_owned() },
+                    Ok(None) => Answer::NotDone { reason: "the node is still starting".to_owned() },
                     Err(error) => Answer::NotDone { reason: error.to_string() },
                 }
             }
             Ask::Change { shard, seen, change } => match self.group(shard) {
                 Some(group) => done(change_replicas(&group, &seen, change).await),
-                None => Answer::NotDone { reason: format!("{shard} is not here") },
+                None => Answer::NotDone { reason: format!("this node has no replica of {shard}") },
             },
             Ask::Transfer { shard, to } => match self.group(shard) {
                 Some(group) => done(group.transfer_leader(to).await),
-                None => Answer::NotDone { reason: format!("{shard} is not here") },
+                None => Answer::NotDone { reason: format!("this node has no replica of {shard}") },
             },
         }
     }
@@ -366,12 +366,13 @@ impl MembersSeen {
     }
 }
 
-/// How recently a replica must have answered its leader to count as answering, and a majority
-/// of them for the leader to count as leading.
+/// How recently a replica must have responded to its leader to count as responding. A leader counts
+/// as leading only if a majority has responded within this time.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
 
 impl LedShard {
-    /// `None` if this replica does not lead the shard, or has not heard that it still does.
+    /// Returns `None` unless this replica leads the shard and a majority has confirmed that
+    /// recently.
     fn of(status: &GroupStatus) -> Option<Self> {
         let is_recent = |since: Option<Duration>| since.is_some_and(|age| age < ANSWERED_WITHIN);
         let answering = status.peers.iter().filter(|peer| is_recent(peer.since_heard));
@@ -388,7 +389,7 @@ impl LedShard {
 
 fn encode(value: &impl Serialize) -> Bytes {
     let mut encoded = vec![VERSION];
-    // Only a map with keys that are no text could fail, and there is none.
+    // Only a map with non-string keys could fail to serialize, and the messages have none.
     encoded.extend(serde_json::to_vec(value).unwrap_or_default());
     encoded.into()
 }
@@ -396,7 +397,7 @@ fn encode(value: &impl Serialize) -> Bytes {
 fn decode<T: for<'de> Deserialize<'de>>(bytes: &[u8]) -> Result<T, String> {
     match bytes.split_first() {
         Some((&VERSION, json)) => serde_json::from_slice(json).map_err(|error| error.to_string()),
-        Some((version, _)) => Err(format!("version {version} of the question is not known")),
-        None => Err("the question is empty".to_owned()),
+        Some((version, _)) => Err(format!("unknown control message version {version}")),
+        None => Err("the control message is empty".to_owned()),
     }
 }

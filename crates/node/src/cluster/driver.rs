@@ -1,19 +1,21 @@
-//! The driver: brings every shard's replicas to where they should be, one step at a time.
+//! The placement driver, which moves the replicas of every shard to their target nodes, one step at
+//! a time.
 //!
-//! Every node has one; only that of the node which leads the meta shard does anything. What
-//! it knows is the placement, what the ring wants, and what the leaders of the shards say
-//! that their logs say. It keeps nothing else, so that a new driver goes on where the old one
-//! ended.
+//! Every node has a driver, but only the one on the leader of the meta shard is active. Its inputs
+//! are the placement, the assignment of the hash ring, and the membership that each shard's leader
+//! reports from its log. It stores nothing else, so a new driver continues where the previous one
+//! stopped.
 //!
-//! A new replica is placed before its shard's log hears of it, so that its node opens it and
-//! its id is never given out twice. Every other step is taken by the log first, and then
-//! placed: what a log went ahead with is taken over into the placement before anything else
-//! is planned for that shard. A replica that is no longer placed is gone for good: its node
-//! may have removed it, so that a log which still has it is made to forget it.
+//! A new replica is added to the placement before it is added to the shard's log, so that its node
+//! opens it and its id is never assigned twice. Every other step is made in the log first and then
+//! recorded in the placement. If a log is ahead of the placement, the driver copies the change
+//! before it plans anything else for that shard. A replica that has left the placement is gone
+//! permanently: its node may have deleted it, so the driver removes it from any log that still
+//! lists it.
 //!
-//! Two drivers cannot undo each other's work: a placement is replaced only if it is still the
-//! one that was planned from, and so are a log's members. Nor can a leader that was deposed
-//! and does not know it: what it says its log says is older than what was followed already.
+//! Two drivers cannot undo each other's work, because a placement or a log's membership is replaced
+//! only if it is still the one on which the plan was based. Nor can a leader that does not know
+//! that it was deposed: the membership that it reports is older than the one already recorded.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,16 +43,16 @@ mod steps;
 
 use look::{Look, Watch, real};
 
-/// How often the driver looks when nothing has happened.
+/// The interval between rounds when the driver is idle.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The least time between two looks.
+/// The minimum interval between rounds.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
-/// How long a shard's leader may take to change its replicas, or to hand over.
+/// How long a shard's leader may take to change its replicas or to transfer leadership.
 const CHANGE_WITHIN: Duration = Duration::from_secs(15);
-/// How many shards are changed at once.
+/// The maximum number of shards that are changed concurrently.
 const CHANGES_AT_ONCE: usize = 8;
 
-/// Asks the driver of this node to look again.
+/// Wakes this node's driver for another round.
 #[derive(Clone, Default)]
 pub(crate) struct DriverWaker(Arc<Notify>);
 
@@ -60,10 +62,10 @@ impl DriverWaker {
     }
 }
 
-/// What stands in the way of a shard, as the last look has it.
+/// The shards that could not make progress in the last round, with the reasons.
 pub(crate) type StuckShards = Arc<Mutex<BTreeMap<ShardId, Stuck>>>;
 
-/// Brings replicas to where they should be, while this node leads the meta shard.
+/// Moves replicas to their target nodes while this node leads the meta shard.
 pub(crate) struct Driver {
     pub(crate) node: NodeId,
     pub(crate) cluster: Arc<ClusterView>,
@@ -74,25 +76,25 @@ pub(crate) struct Driver {
     pub(crate) waker: DriverWaker,
     pub(crate) keys: Arc<Keys>,
     pub(crate) stuck_shards: StuckShards,
-    /// How long a node may be silent before its replicas are made elsewhere.
+    /// How long a node may be silent before its replicas are rebuilt on other nodes.
     pub(crate) replace_after: Duration,
 }
 
-/// What is to be done about one placement.
+/// The next steps for one placement: that of the data shards or that of the meta shard.
 struct Planned {
     of: PlacementOf,
     steps: Vec<Step>,
 }
 
 impl Driver {
-    /// Looks and acts until stopped.
+    /// Runs rounds of observing and acting until stopped.
     pub(crate) async fn run(self, stop: CancellationToken) {
         let mut watch = None;
         let mut pause = INTERVAL;
         loop {
             let woken = async {
                 tokio::time::sleep(INTERVAL_MIN).await;
-                // Either way it is time to look.
+                // A wakeup and a timeout both start the next round.
                 let _ = tokio::time::timeout(pause, self.waker.0.notified()).await;
             };
             if stop.run_until_cancelled(woken).await.is_none() {
@@ -110,7 +112,7 @@ impl Driver {
                 Some(Ok(true)) => Duration::ZERO,
                 Some(Ok(false)) => INTERVAL,
                 Some(Err(error)) => {
-                    tracing::warn!(%error, "the placement is not changed for now");
+                    tracing::warn!(%error, "cannot update the placement; will retry");
                     INTERVAL
                 }
             };
@@ -123,7 +125,7 @@ impl Driver {
         meta.is_some_and(|meta| meta.group.leadership() == Leadership::Own)
     }
 
-    /// Takes the next steps; whether there were any.
+    /// Runs one round. Returns whether any step was taken.
     async fn look_and_act(&self, watch: &mut Watch) -> Result<bool, RequestError> {
         self.meta.refresh().await?;
         let Some(state) = self.cluster.state() else { return Ok(false) };
@@ -146,7 +148,7 @@ impl Driver {
         Ok(has_acted)
     }
 
-    /// What is to be done next about every shard.
+    /// Plans the next step for every shard.
     fn plan(&self, look: &Look) -> Result<Vec<Planned>, RequestError> {
         let mut plans = Vec::new();
         let mut stuck_shards = BTreeMap::new();
@@ -175,8 +177,8 @@ impl Driver {
         Ok(plans)
     }
 
-    /// Forgets nodes that were told to leave and have ended, and those whose address another node
-    /// has, once they hold nothing.
+    /// Removes members that hold no replicas and have left: drained nodes that have stopped, and
+    /// nodes whose address another node has taken over.
     async fn forget_those_who_left(&self, look: &Look) -> Result<bool, RequestError> {
         let holds = |node: NodeId| {
             let mut held = look.state.placement.held_by(node);
@@ -189,7 +191,10 @@ impl Driver {
             if look.left.contains(&node) && !holds(node) {
                 self.meta.change(&MetaWrite::Remove { node }).await?;
                 let is_replaced = look.replaced.contains(&node);
-                tracing::info!(%node, address = %member.peer, is_replaced, "forgotten: it has left");
+                tracing::info!(
+                    %node, address = %member.peer, is_replaced,
+                    "removed a node that has left the cluster"
+                );
                 has_forgotten = true;
             }
         }

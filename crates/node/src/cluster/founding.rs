@@ -1,7 +1,7 @@
-//! Founding a cluster on a new node.
+//! Bootstraps a cluster on a new node.
 //!
-//! The order makes a crash harmless: each data shard gets its position first, and the meta
-//! shard, whose records say that the cluster is founded, comes last.
+//! The order of the writes makes a crash harmless. Each data shard gets its position first. The
+//! meta shard, whose records mark the cluster as bootstrapped, is written last.
 
 use breccia_replication::raft::bootstrap_position;
 use breccia_ring::{Placement, PlacementError};
@@ -19,48 +19,50 @@ use thiserror::Error;
 
 use crate::access::keys::{Keys, KeysError};
 
-/// Why a cluster cannot be founded on a data directory, or what is there be used.
+/// Why a cluster cannot be bootstrapped in a data directory, or the existing one cannot be used.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum FoundingError {
     /// The store failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// What all nodes agree on cannot be read.
+    /// The cluster state in the meta shard cannot be read.
     #[error(transparent)]
     Meta(#[from] MetaError),
-    /// Never reported; programs of 0.1.0 may name it.
+    /// Never returned. Kept because programs written for 0.1.0 may refer to it.
     #[doc(hidden)]
     #[error("the catalog cannot be read: {reason}")]
     Catalog { reason: String },
-    /// Its keys cannot be made.
+    /// The keys of the cluster cannot be created.
     #[error(transparent)]
     Keys(#[from] KeysError),
     /// The number of shards is out of range.
     #[error(transparent)]
     Placement(#[from] PlacementError),
-    /// The data directory has another number of shards.
+    /// The data directory has a different number of shards than the configuration.
     #[error(
-        "the data directory has {present} shards, and --shards asks for {asked}; the number of shards is fixed when a cluster is founded"
+        "the data directory has {present} shards, but --shards asks for {asked}; the number of \
+         shards cannot be changed after a cluster is bootstrapped"
     )]
     ShardCount {
-        /// What was asked for.
+        /// The configured number of shards.
         asked: u32,
-        /// What there is.
+        /// The number of shards in the data directory.
         present: u32,
     },
 }
 
-/// How a new cluster is to be.
+/// The settings of a new cluster.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Wanted<'k> {
     pub(crate) shards: Option<u32>,
     pub(crate) replicas: Option<u8>,
-    /// Where its keys are made, if its nodes must prove who they are.
+    /// The key store in which to create a CA, if nodes must authenticate each other.
     pub(crate) keys: Option<&'k Keys>,
 }
 
-/// Founds a cluster of this node alone, unless the node belongs to one. Blocks.
+/// Bootstraps a single-node cluster, unless the node already belongs to a cluster. Blocks on the
+/// disk.
 pub(crate) fn found_if_new(
     engine: &dyn Engine,
     founder: &Member,
@@ -103,7 +105,7 @@ pub(crate) fn found_if_new(
     Ok(engine.write(&[(ShardId::META, batch)], Durability::Synced)?)
 }
 
-/// Gives a shard the position after which its log begins, unless it has one.
+/// Writes the position after which a shard's log begins, unless the shard has one.
 fn found_shard(
     engine: &dyn Engine,
     shard: ShardId,
@@ -111,7 +113,7 @@ fn found_shard(
     node: NodeId,
 ) -> Result<(), FoundingError> {
     let data = engine.open_shard(shard)?;
-    // A damaged shard is founded when it is restored; the others do without it.
+    // A damaged shard is bootstrapped once it is restored. The others work without it.
     let (Ok(position), Ok(applied)) = (read_position(data.as_ref()), read_applied(data.as_ref()))
     else {
         return Ok(());
@@ -126,7 +128,7 @@ fn found_shard(
 
 fn begin_log(batch: &mut ShardBatch, after: Applied, replica: ReplicaId, node: NodeId) {
     let position = bootstrap_position(replica, node, after.index);
-    // Nobody of an older version is there.
+    // A new cluster has no older nodes, so it starts at the highest feature level.
     applied::put(batch, after, Some(&position), [Level::KNOWN; 2]);
     put_level(batch, Level::KNOWN);
 }

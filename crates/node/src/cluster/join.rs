@@ -1,19 +1,21 @@
 //! How a node becomes a member of a cluster.
 //!
-//! 1. The new node opens (`start.rs`) with an empty data directory and an address or a token to join
-//!    by. With a token it first gets the cluster's keys (`invited.rs`), and speaks TLS by them. It listens,
-//!    and asks that node, or any other it was told of, to be taken in: [`join`].
-//! 2. The member that is asked (`admission.rs`) registers it through the log of the meta shard, wakes
-//!    the driver, and waits until a replica of the meta shard is placed on the new node.
-//! 3. The driver (`driver.rs`), on the leader of the meta shard, places that replica, and has the
-//!    shard's log send to it.
-//! 4. The new node is told which replica is its own. It notes the cluster in its data directory, opens
-//!    the replica empty (`storage/replicas.rs`), and learns from what its leader sends all that the
-//!    cluster has agreed on. Then it is open.
-//! 5. From now on the driver plans with it: shards move to it, one replica after the other.
+//! 1. The new node starts (`start.rs`) with an empty data directory and an address or a join token.
+//!    With a token, it first fetches the cluster's keys (`access/key_exchange.rs`) and uses them
+//!    for TLS. It listens, and sends a join request to each given node in turn: [`join`].
+//! 2. The member that receives the request (`admission.rs`) registers the node through the log of
+//!    the meta shard, wakes the placement driver, and waits until a replica of the meta shard is
+//!    placed on the new node.
+//! 3. The placement driver (`driver.rs`), on the leader of the meta shard, places that replica and
+//!    adds it to the shard's log.
+//! 4. The response tells the new node its replica id. The node records the cluster in its data
+//!    directory, opens the empty replica (`storage/replicas.rs`), and receives the cluster state
+//!    from the leader. The node is then open.
+//! 5. From now on, the driver includes the node in its plans, and moves replicas to it one at a
+//!    time.
 //!
-//! Each step may be done twice: a node that dies on the way asks again. One that was away for so long
-//! that its replica was replaced asks, too: [`Rejoin`].
+//! Every step is idempotent, so a node that crashes while joining sends the request again. So does
+//! a node that was offline for so long that its replica was replaced: [`Rejoin`].
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -37,13 +39,13 @@ use crate::cluster::view::ClusterView;
 use crate::open::OpenError;
 use crate::storage::replicas::LocalReplicas;
 
-/// How long a node that starts again waits to hear whether another run of it was seen.
+/// How long a restarting node waits to learn whether the members have seen another run of it.
 const SEEN_WITHIN: Duration = Duration::from_secs(1);
-/// How long the new node waits for an answer.
+/// How long the new node waits for a response.
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
-/// The pause before it asks the same nodes again.
+/// The pause before the new node retries the same addresses.
 pub(crate) const PAUSE: Duration = Duration::from_millis(500);
-/// How long a new node goes on asking before it gives up.
+/// How long a new node keeps retrying before it gives up.
 pub(crate) const JOIN_WITHIN: Duration = Duration::from_secs(120);
 
 /// Why a node could not join.
@@ -52,99 +54,103 @@ pub(crate) const JOIN_WITHIN: Duration = Duration::from_secs(120);
 pub enum JoinError {
     /// The data directory belongs to another cluster.
     #[error(
-        "this node belongs to cluster {ours}, but {address} to cluster {theirs}; to join that \
-         one, start with an empty data directory"
+        "this node belongs to cluster {ours}, but {address} belongs to cluster {theirs}; to join \
+         that cluster, start with an empty data directory"
     )]
     OtherCluster {
         /// The node's cluster.
         ours: String,
-        /// Where the other one was found.
+        /// The address at which the other cluster was found.
         address: String,
         /// The other cluster.
         theirs: String,
     },
-    /// Another process is this node.
+    /// Another process has the same node id.
     #[error("{rejection}; stop one of them, and give it an empty data directory")]
     Copied {
-        /// What was found.
+        /// The connection rejection that revealed the other process.
         rejection: Rejection,
     },
-    /// The node runs at its old address, too.
+    /// The node is also still running at its previous address.
     #[error(
-        "this node runs already, at {address}: its data directory was copied; start this one with \
-         an empty data directory, or stop the other"
+        "this node is already running at {address}: its data directory was copied; start this \
+         process with an empty data directory, or stop the other one"
     )]
     RunsAlready {
-        /// Where it runs.
+        /// The address of the other process.
         address: String,
     },
-    /// Another node is expected at the address of one that was to found a cluster.
+    /// An existing cluster expects one of its members at the address of this new node.
     #[error(
-        "cluster {cluster} looks for its node {expected} at this address, and this data directory is \
-         new; if the old one is lost, start with --join {address} and an empty data directory; if its disk is not mounted, mount \
-         it; to found another cluster, choose another --peer address"
+        "cluster {cluster} expects its node {expected} at this address, but this data directory is \
+         new; if the old directory is lost, start with --join {address} and an empty data \
+         directory; if its disk is not mounted, mount it; to bootstrap another cluster, choose \
+         another --peer address"
     )]
     Missed {
-        /// The cluster.
+        /// The existing cluster.
         cluster: ClusterId,
-        /// What it takes to join it: where a member of it is, or a token.
+        /// The value for `--join`: the address of a member, or a placeholder for a token.
         address: String,
-        /// The node that it misses.
+        /// The member that the cluster expects.
         expected: NodeId,
     },
-    /// The join token is none, or only half of one.
+    /// The join token is malformed or truncated.
     #[error(transparent)]
     Token(#[from] InvitationError),
-    /// The cluster does not take the node in with this join token, or without one.
-    #[error("the cluster does not take this node in: {reason}")]
+    /// The cluster rejected the join token, or requires one.
+    #[error("the cluster rejected this node: {reason}")]
     NotInvited {
-        /// Why not.
+        /// The reason for the rejection.
         reason: String,
     },
-    /// The node is to be closed to strangers, and was given addresses alone.
+    /// The node is secured, but was given only addresses and no join token.
     #[error(
-        "other machines can reach this node, so it joins by --join TOKEN, which `breccia \
-         join-token` prints; to join an open cluster by an address, add --allow-remote"
+        "other machines can reach this node, so it must join with --join TOKEN, which `breccia \
+         join-token` prints; to join an open cluster by address, add --allow-remote"
     )]
     NoToken,
-    /// The node is to be closed to strangers, and its cluster is not.
+    /// The node is secured, but its cluster is open.
     #[error(
-        "other machines can reach this node, and its cluster lets everybody in: start it with \
-         --allow-remote until `breccia secure required` has closed the cluster"
+        "other machines can reach this node, but its cluster is open to everyone; start it with \
+         --allow-remote until you have secured the cluster with `breccia secure required`"
     )]
     OpenCluster,
-    /// Nodes must prove who they are, and this member of the cluster has lost its keys.
+    /// Nodes must authenticate each other, but this member has lost its keys.
     #[error(
-        "this node has lost the keys of its cluster, {path}: start it with --join TOKEN, which \
+        "this node has lost the keys of its cluster ({path}); start it with --join TOKEN, which \
          `breccia join-token` prints on another node"
     )]
     KeysLost {
-        /// Where they should be.
+        /// The path of the missing key file.
         path: PathBuf,
     },
-    /// No node that was named can take it in.
+    /// None of the given nodes could admit this node in time.
     #[error(
-        "cannot join a cluster through {addresses}: {reason}; check that a node of the cluster \
-         runs there and that its --peer address can be reached"
+        "cannot join a cluster through {addresses}: {reason}; check that a node of the cluster is \
+         running there and that its --peer address is reachable"
     )]
     Unreachable {
-        /// Who was asked.
+        /// The addresses that were tried.
         addresses: String,
-        /// What the last one said.
+        /// The error of the last attempt.
         reason: String,
     },
-    /// The node was started to join a cluster, and never reached it.
+    /// The node was first started to join a cluster, never reached it, and now has no address to
+    /// join.
     #[error(
-        "this node was started to join a cluster and has not joined it yet; start it with --join and \
-         the peer address of a node of that cluster, or remove {directory} to found another cluster"
+        "this node was started to join a cluster and has not joined it yet; start it with --join \
+         and the peer address of a node of that cluster, or remove {directory} to bootstrap a new \
+         cluster"
     )]
     NeverJoined {
         /// The node's data directory.
         directory: PathBuf,
     },
-    /// The node has begun to join a cluster and does not know it yet.
+    /// The node started to join a cluster, has not received its state, and now has no address to
+    /// join.
     #[error(
-        "this node has begun to join cluster {cluster} and has not heard from it yet; start it \
+        "this node started to join cluster {cluster} but has not received its state yet; start it \
          with --join and the peer address of a node of that cluster"
     )]
     Unfinished {
@@ -153,7 +159,7 @@ pub enum JoinError {
     },
 }
 
-/// What a new node is told.
+/// The response to a successful join request.
 #[derive(Debug)]
 pub(crate) struct Joined {
     pub(crate) cluster: ClusterId,
@@ -161,8 +167,8 @@ pub(crate) struct Joined {
     pub(crate) members: Vec<Member>,
 }
 
-/// Asks the nodes at these addresses, one after the other, to be taken in. A node that has
-/// begun to join a cluster joins no other.
+/// Sends a join request to each address in turn until one succeeds. A node that has started to join
+/// a cluster (`begun`) never joins another one.
 pub(crate) async fn join(
     transport: &TcpTransport,
     joining: &Joining,
@@ -172,7 +178,7 @@ pub(crate) async fn join(
 ) -> Result<Joined, OpenError> {
     let addresses = &joining.addresses;
     let deadline = Instant::now() + JOIN_WITHIN;
-    let mut last = String::from("nobody was asked");
+    let mut last = String::from("no node was contacted");
     loop {
         for address in addresses {
             match ask_one(transport, address, member, keys.told(), begun).await {
@@ -180,7 +186,7 @@ pub(crate) async fn join(
                 Err(Setback::ForGood(error)) => return Err(error.into()),
                 Err(Setback::ForNow(reason)) => {
                     if reason != last {
-                        tracing::info!(%address, %reason, "not joined yet; goes on asking");
+                        tracing::info!(%address, %reason, "cannot join the cluster yet; retrying");
                     }
                     last = reason;
                 }
@@ -195,8 +201,8 @@ pub(crate) async fn join(
     }
 }
 
-/// Makes sure that a node which belongs to a cluster already belongs to that of the nodes it
-/// was told to join, as far as they can be reached.
+/// Checks that the nodes given with `--join` belong to this member's cluster, as far as they are
+/// reachable.
 pub(crate) async fn check(
     transport: &TcpTransport,
     addresses: &[String],
@@ -211,8 +217,8 @@ pub(crate) async fn check(
     Ok(())
 }
 
-/// Makes sure that this node does not run at the address where it ran before, too: then this
-/// is a copy of its data directory.
+/// Checks that this node is not also running at its previous address, which would mean that this
+/// data directory is a copy.
 pub(crate) async fn check_not_copied(
     transport: &TcpTransport,
     node: NodeId,
@@ -230,8 +236,8 @@ pub(crate) async fn check_not_copied(
     }
 }
 
-/// Makes sure that the members have not seen another run of this node since: then this is a data
-/// directory of which a copy runs, or ran. Whoever does not answer soon is not waited for.
+/// Checks that the members have not seen another run of this node, which would mean that a copy of
+/// this data directory is or was in use. Members that are slow to respond are skipped.
 pub(crate) async fn check_not_replaced(
     transport: &TcpTransport,
     node: NodeId,
@@ -239,7 +245,7 @@ pub(crate) async fn check_not_replaced(
 ) -> Result<(), JoinError> {
     let others = state.members.keys().filter(|other| **other != node);
     let asking = others.map(|other| ask(transport, *other, &Ask::Led, SEEN_WITHIN));
-    // Whoever has seen another run accepts no connection.
+    // Only the connection matters: a member that has seen another run rejects it.
     let _ = join_all(asking).await;
     let mut rejected = transport.status().rejected.into_iter().map(|rejected| rejected.rejection);
     let is_own = |rejection: &Rejection| match rejection {
@@ -297,7 +303,7 @@ async fn ask_one(
     };
     let Dialed { peer, cluster, .. } = dialed;
     if peer.node == member.node || cluster.is_none() {
-        let reason = format!("the node at {address} belongs to no cluster yet");
+        let reason = format!("the node at {address} does not belong to a cluster yet");
         return Err(Setback::ForNow(reason));
     }
     if let Some(begun) = begun {
@@ -309,12 +315,12 @@ async fn ask_one(
         Ok(Answer::Joined { cluster, meta_replica, members }) => {
             Ok(Joined { cluster, meta_replica, members })
         }
-        Ok(_) => Err(Setback::ForNow(format!("{address} answered something else"))),
+        Ok(_) => Err(Setback::ForNow(format!("unexpected response from {address}"))),
         Err(error) => Err(Setback::ForNow(error.to_string())),
     }
 }
 
-/// Whether a connection was refused for a reason that will not pass.
+/// Fails if a connection was rejected for a permanent reason.
 fn refused(address: &str, error: DialError) -> Result<(), JoinError> {
     let DialError::Handshake { source: HandshakeError::Rejected(rejection), .. } = error else {
         return Ok(());
@@ -334,13 +340,13 @@ fn refused(address: &str, error: DialError) -> Result<(), JoinError> {
     }
 }
 
-/// How often a node sees whether it still hears of what the cluster agrees on.
+/// How often a node checks that it is still in contact with the meta shard's leader.
 const TOUCH_EVERY: Duration = Duration::from_secs(2);
-/// For how long it may hear nothing before it asks.
+/// How long a node may be out of contact before it queries the other nodes.
 const OUT_OF_TOUCH: Duration = Duration::from_secs(5);
 
-/// Brings a node back that was away for so long that its replica of the meta shard was
-/// replaced meanwhile. Nobody sends to that any more, so that it would never learn of it.
+/// Brings back a node that was offline for so long that its replica of the meta shard was replaced.
+/// The leader no longer sends to the old replica, so the node would otherwise never find out.
 pub(crate) struct Rejoin {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) cluster: Arc<ClusterView>,
@@ -349,7 +355,7 @@ pub(crate) struct Rejoin {
 }
 
 impl Rejoin {
-    /// Looks, and asks the other nodes while nothing is heard, until stopped.
+    /// Queries the other nodes whenever contact with the meta shard is lost, until stopped.
     pub(crate) async fn run(self, stop: CancellationToken) {
         let touch = async {
             loop {
@@ -369,13 +375,13 @@ impl Rejoin {
             .is_none_or(|meta| meta.group.since_contact().is_none_or(|since| since > OUT_OF_TOUCH))
     }
 
-    /// Asks the other nodes, one after the other, which replica of the meta shard is placed
-    /// here, and takes that up.
+    /// Asks each other node in turn which replica of the meta shard is placed on this node, and
+    /// switches to that replica.
     async fn ask_around(&self) {
         let mut member = self.member.borrow().clone();
         let Some(state) = self.cluster.state() else { return };
         if let Some(known) = state.members.get(&member.node) {
-            // One that was told to leave, and was forgotten while it was not heard, still leaves.
+            // A draining node that was removed while it was out of contact must remain draining.
             member.status = known.status;
         }
         let question = Ask::Join { member: member.clone(), keys: None };
@@ -383,12 +389,14 @@ impl Rejoin {
             match ask(self.transport.as_ref(), *other, &question, ANSWER_WITHIN).await {
                 Ok(Answer::Joined { meta_replica, .. }) => {
                     if let Err(error) = self.replicas.renew_meta(meta_replica).await {
-                        tracing::error!(%error, "the replica of the meta shard is not renewed");
+                        tracing::error!(%error, "cannot replace the replica of the meta shard");
                     }
                     return;
                 }
-                Ok(answer) => tracing::debug!(%other, ?answer, "answered something else"),
-                Err(error) => tracing::debug!(%other, %error, "does not say what is placed here"),
+                Ok(answer) => {
+                    tracing::debug!(%other, ?answer, "unexpected rejoin response")
+                }
+                Err(error) => tracing::debug!(%other, %error, "rejoin request failed"),
             }
         }
     }

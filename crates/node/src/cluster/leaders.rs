@@ -1,9 +1,9 @@
-//! Who leads the shards, for clients that are sent there.
+//! Finds the leaders of shards, so that clients can be redirected to them.
 //!
-//! A node hears of the leader of a shard that it holds a replica of, and learns of the others
-//! when it forwards something. Clients that follow slots give it nothing to forward as long as
-//! it sends them away, so that it asks before it sends them where nobody has shown of late
-//! that it leads.
+//! A node knows the leader of each shard of which it has a replica, and learns the other leaders
+//! when it forwards requests. Cluster-aware clients are redirected instead, which leaves nothing to
+//! forward. Before it redirects a client to a leader that has not been confirmed recently, the node
+//! therefore queries the shard's voters.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,23 +17,22 @@ use tokio::time::Instant;
 use crate::cluster::control::{Answer, Ask, AskError, ask};
 use crate::node::Node;
 
-/// How long a node may take to say what it leads.
+/// How long a node may take to report the shards that it leads.
 const ANSWER_WITHIN: Duration = Duration::from_millis(500);
-/// The least time between two rounds of questions.
+/// The minimum interval between two rounds of queries.
 const ASKED_EVERY: Duration = Duration::from_millis(250);
 
 impl Node {
-    /// The node that leads a shard, if that is certain enough to send clients there: it was
-    /// heard within the last second, and not missed since. This node otherwise forwards what
-    /// it is asked.
+    /// Returns the leader of a shard if it is certain enough for redirecting clients: the leader
+    /// was heard from within the last second, and has not been unreachable since. Otherwise this
+    /// node should forward the request.
     #[must_use]
     pub fn certain_leader(&self, shard: ShardId) -> Option<NodeId> {
         self.inner.requests.router.certain_leader(shard)
     }
 
-    /// Asks who leads the shards of which this is not certain, and waits for the answers: half
-    /// a second at most for those that do not come. Requests that come together ask once.
-    /// Cancel-safe.
+    /// Queries other nodes for the leaders that are uncertain, and waits up to half a second for
+    /// the responses. Concurrent calls share one round of queries. Cancel-safe.
     pub async fn find_leaders(&self) {
         if self.stands_alone() || self.holders_to_ask().is_empty() {
             return;
@@ -43,7 +42,7 @@ impl Node {
             return;
         }
         let answers = join_all(self.holders_to_ask().into_iter().map(|node| self.led_by(node)));
-        // One that was deposed and does not know it is of an earlier term.
+        // A deposed leader that does not know it yet reports an earlier term.
         let mut leaders: BTreeMap<ShardId, (u64, NodeId)> = BTreeMap::new();
         for (shard, term, node) in answers.await.into_iter().flatten() {
             let leader = leaders.entry(shard).or_insert((term, node));
@@ -55,7 +54,7 @@ impl Node {
         *asked = Some(Instant::now());
     }
 
-    /// The nodes of which one may lead a shard whose leader is not certain.
+    /// The other nodes that are voters in a shard whose leader is uncertain.
     fn holders_to_ask(&self) -> BTreeSet<NodeId> {
         let placement = self.placement();
         let uncertain = placement.shards().map(|(shard, _)| shard);
@@ -65,7 +64,7 @@ impl Node {
         voters.filter(|node| *node != self.inner.shared.id).collect()
     }
 
-    /// What a node says that it leads, and in which terms.
+    /// The shards that a node reports leading, with their terms.
     async fn led_by(&self, node: NodeId) -> Vec<(ShardId, u64, NodeId)> {
         match ask(self.inner.shared.transport.as_ref(), node, &Ask::Led, ANSWER_WITHIN).await {
             Ok(Answer::Led { shards, .. }) => {

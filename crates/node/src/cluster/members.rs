@@ -1,4 +1,5 @@
-//! The other nodes, as the transport is told of them, and this node, as they are.
+//! Keeps the transport's addresses of other nodes current, and registers this node's own addresses
+//! in the meta shard.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,10 +17,10 @@ use crate::cluster::meta::MetaLog;
 use crate::cluster::view::ClusterView;
 use crate::health::NodeHealth;
 
-/// The pause before the node tries again to tell the others of itself.
+/// The pause before a failed registration is retried.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Keeps the transport's address book as the cluster and the membership know it, until stopped.
+/// Updates the transport's address book from the cluster state and from gossip, until stopped.
 pub(crate) async fn follow_addresses(
     node: NodeId,
     cluster: Arc<ClusterView>,
@@ -34,7 +35,7 @@ pub(crate) async fn follow_addresses(
             let view = views.as_ref().map(|views| Arc::clone(&views.borrow()));
             set_addresses(node, &state, view.as_deref(), &peers);
             let present: BTreeSet<_> = state.members.keys().copied().collect();
-            // Others may be members of which this node has not heard yet.
+            // Remove only former members: an unknown peer may be a member that has just joined.
             members.difference(&present).for_each(|gone| peers.remove(*gone));
             members = present;
         }
@@ -59,7 +60,7 @@ pub(crate) async fn follow_addresses(
     }
 }
 
-/// Tells the transport of every member, and of whoever else gossips.
+/// Gives the transport the address of every member, and of any other node known from gossip.
 pub(crate) fn set_addresses(
     node: NodeId,
     state: &ClusterState,
@@ -79,7 +80,7 @@ pub(crate) fn set_addresses(
     }
 }
 
-/// Tells the others of this run of the node and of its addresses, and again whenever they
+/// Registers this node's incarnation and addresses in the meta shard, and again whenever they
 /// change, until stopped.
 pub(crate) async fn register(
     mut own: watch::Receiver<Member>,
@@ -104,7 +105,7 @@ pub(crate) async fn register(
     }
 }
 
-/// Whether the others know, or never will.
+/// Returns whether the registration is finished: it succeeded or was rejected permanently.
 async fn register_once(meta: &MetaLog, member: Member, health: &NodeHealth) -> bool {
     let is_as_known = |known: Member| Member { status: member.status, ..known } == member;
     if meta.cluster.member(member.node).is_some_and(is_as_known) {
@@ -114,15 +115,15 @@ async fn register_once(meta: &MetaLog, member: Member, health: &NodeHealth) -> b
     match meta.change(&MetaWrite::Register { member }).await {
         Ok(MetaReply::Refused { refusal: MetaRefusal::StaleIncarnation { known } }) => {
             health.fail(format!(
-                "this is run {incarnation} of the node, and the cluster knows run {known}: the \
-                 data directory is a copy, or was restored from one; start this node with an \
-                 empty data directory and --join"
+                "this is incarnation {incarnation} of the node, but the cluster knows incarnation \
+                 {known}: the data directory is a copy or was restored from one; start this node \
+                 with an empty data directory and --join"
             ));
             true
         }
         Ok(_) => true,
         Err(error) => {
-            tracing::debug!(%error, "the cluster does not know of this run of the node yet");
+            tracing::debug!(%error, "cannot register this node with the cluster; will retry");
             false
         }
     }

@@ -1,9 +1,9 @@
-//! Which of the other nodes live, where they are and how loaded they are.
+//! Tracks the liveness, addresses and load of the other nodes.
 //!
-//! What is agreed on is in the meta shard. Gossip is what still works when that cannot be
-//! reached, because every node has come back at another address, say. Where a network carries
-//! no UDP between nodes, a list takes its place: the members as the cluster has them, alive as
-//! long as a connection to them stands.
+//! All state that needs consensus is in the meta shard. Gossip still works when that shard is
+//! unreachable, for example because every node has restarted at a new address. If the network
+//! blocks UDP between nodes, a static list replaces gossip. It contains the members from the meta
+//! shard, each of which counts as alive while there is a connection to it.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -32,29 +32,28 @@ use crate::node::Node;
 use crate::storage::maintenance::disk_space;
 use crate::storage::replicas::ShardMap;
 
-/// How often a node tells how loaded it is.
+/// How often a node announces its load.
 const LOAD_INTERVAL: Duration = Duration::from_secs(10);
-/// How often the connections of nodes on the list are looked at.
+/// How often the connections to the nodes on the static list are checked.
 const LINKS_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a node on the list may be without a connection before it is dead.
+/// How long a node on the static list may be disconnected before it counts as dead.
 const DEAD_AFTER: Duration = Duration::from_secs(5);
 
-/// What there is to know of other nodes.
+/// The failure detector's current view of the other nodes.
 pub(crate) type Views = watch::Receiver<Arc<View>>;
 
-/// Where a node listens for gossip, and how that is sealed.
+/// The address on which a node listens for gossip, and the keys that encrypt it.
 pub(crate) type Listening = (SocketAddr, watch::Receiver<Sealing>);
 
-/// What a node has that watches the others.
+/// Detects which other nodes are alive, by gossip or with a static list.
 #[derive(Clone)]
 pub(crate) struct FailureDetector {
     pub(crate) membership: Arc<dyn Membership>,
-    /// Its list, if that is how it does it.
+    /// The static list; `None` with gossip.
     list: Option<Arc<StaticMembership>>,
 }
 
-/// Starts to watch the other nodes. Without it the node works all the same, so that what goes
-/// wrong here is only told.
+/// Starts the failure detector. The node also works without one, so errors are only logged.
 pub(crate) async fn start(
     kind: MembershipKind,
     own: &Member,
@@ -65,7 +64,10 @@ pub(crate) async fn start(
     let address = match resolve(&own.peer).await {
         Ok(address) => address,
         Err(error) => {
-            tracing::warn!(%error, address = %own.peer, "the other nodes are not watched");
+            tracing::warn!(
+                %error, address = %own.peer,
+                "cannot resolve this node's peer address; failure detection is disabled"
+            );
             return None;
         }
     };
@@ -89,7 +91,7 @@ pub(crate) async fn start(
     }
 }
 
-/// Starts to gossip, on the port number on which the node serves other nodes.
+/// Starts gossip, on the UDP port with the same number as the node's peer port.
 async fn gossip(
     info: NodeInfo,
     own: &Member,
@@ -111,45 +113,49 @@ async fn gossip(
     let socket = match UdpSocket::bind(listening).await {
         Ok(socket) => socket,
         Err(error) => {
-            tracing::warn!(%error, address = %listening, "no gossip: it cannot be listened for");
+            tracing::warn!(
+                %error, address = %listening,
+                "cannot bind the UDP socket; gossip is disabled"
+            );
             return None;
         }
     };
     let started = GossipMembership::start_sealed(config, socket, sealing).await;
-    started.inspect_err(|error| tracing::warn!(%error, "no gossip")).ok()
+    started.inspect_err(|error| tracing::warn!(%error, "cannot start gossip")).ok()
 }
 
 async fn resolve(address: &str) -> std::io::Result<SocketAddr> {
     let resolved = tokio::net::lookup_host(address).await?.next();
-    resolved.ok_or_else(|| std::io::Error::other("it resolves to nothing"))
+    resolved.ok_or_else(|| std::io::Error::other("the name resolves to no address"))
 }
 
-/// What was heard of a node, by whoever tells this one.
+/// The liveness of a node according to the failure detector.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Heard {
-    /// It lives.
+    /// The node is alive.
     Lately,
-    /// Nothing, for so many seconds.
+    /// The node has been silent.
     Nothing {
-        /// For how long.
+        /// The duration of the silence, in seconds.
         seconds: u64,
     },
 }
 
-/// What is known of another node without asking it.
+/// The failure detector's information about another node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Watched {
-    /// The node.
+    /// The node's id.
     pub node: NodeId,
-    /// Whether it lives.
+    /// Whether the node is alive.
     pub heard: Heard,
-    /// How loaded it said it was; all zero if it has no way to tell.
+    /// The load that the node last announced; all zero if it has no way to announce it.
     pub load: Load,
 }
 
 impl Node {
-    /// What is known of the other members without asking them; nothing if they are not watched.
+    /// Returns the failure detector's information about the other members, without contacting them.
+    /// The result is empty if no failure detector is running.
     ///
     /// The meta shard decides who is a member. Gossip remembers a removed node for a day, and knows
     /// nothing of a member that has been down since this node started.
@@ -172,7 +178,7 @@ impl Node {
             .collect()
     }
 
-    /// What was heard of another node, if the others are watched.
+    /// The liveness of another node, if the failure detector knows it.
     pub(crate) fn heard(&self, node: NodeId) -> Option<Heard> {
         let view = Arc::clone(&self.inner.cluster.views.as_ref()?.borrow());
         Some(Heard::new(view.members.get(&node)?.state))
@@ -191,7 +197,7 @@ impl Heard {
 }
 
 impl FailureDetector {
-    /// Keeps the list, if there is one, as the cluster and the connections have it, until
+    /// Updates the static list, if there is one, from the members and their connections, until
     /// stopped.
     pub(crate) async fn keep_list(
         self,
@@ -236,7 +242,7 @@ async fn report_links(list: &StaticMembership, network: &TcpTransport) {
             list.report(peer.node, Link::Up(Incarnation::new(incarnation)));
         }
         LinkStatus::Pausing { .. } | LinkStatus::Connecting => list.report(peer.node, Link::Down),
-        // Nobody has anything to say to it. A question makes a connection, if there can be one.
+        // An idle link says nothing about liveness, so send a request to open a connection.
         LinkStatus::Idle => {
             let _ = ask(network, peer.node, &Ask::Led, LINKS_INTERVAL).await;
         }
@@ -244,8 +250,8 @@ async fn report_links(list: &StaticMembership, network: &TcpTransport) {
     join_all(looking).await;
 }
 
-/// Where a node said last that it is: by gossip, if that was in a later run than the cluster
-/// has registered, and else as the cluster has it.
+/// A node's latest known address: from gossip if that is about a later incarnation than the
+/// registered one, and from the meta shard otherwise.
 pub(crate) fn address_of(member: &Member, view: Option<&View>) -> String {
     let seen = view.and_then(|view| view.members.get(&member.node));
     match seen {
@@ -256,8 +262,8 @@ pub(crate) fn address_of(member: &Member, view: Option<&View>) -> String {
     }
 }
 
-/// Tells the others how loaded this node is and where clients reach it, until stopped; then
-/// tells them that it ends.
+/// Announces this node's load and client addresses until stopped, and then announces that it is
+/// leaving.
 pub(crate) async fn tell(
     membership: Arc<dyn Membership>,
     shards: ShardMap,

@@ -1,4 +1,4 @@
-//! The log of the meta shard, as the parts of a node change what all nodes agree on.
+//! Writes to the log of the meta shard, and waits for this node to catch up with it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,11 +13,11 @@ use crate::cluster::view::ClusterView;
 use crate::requests::context;
 use crate::requests::write::applied;
 
-/// How long this node's own replica may take to follow what it has been told is agreed on,
-/// unless the client has extended the deadline.
+/// How long this node's replica may take to catch up with the meta shard, unless the client has
+/// extended the deadline.
 const FOLLOWED_WITHIN: Duration = Duration::from_secs(10);
 
-/// Changes what all nodes agree on.
+/// Changes and refreshes the cluster state.
 #[derive(Clone)]
 pub(crate) struct MetaLog {
     pub(crate) router: Router,
@@ -25,8 +25,8 @@ pub(crate) struct MetaLog {
 }
 
 impl MetaLog {
-    /// Makes a change, once, wherever the meta shard is led. It is visible on this node when
-    /// this returns.
+    /// Applies a change exactly once, through whichever node leads the meta shard. The change is
+    /// visible on this node when this returns.
     pub(crate) async fn change(&self, write: &MetaWrite) -> Result<MetaReply, RequestError> {
         let request_id = Some(RequestId::new(rand::random()));
         let payload = meta::encode_write(write);
@@ -39,12 +39,12 @@ impl MetaLog {
         Ok(reply)
     }
 
-    /// How far the leader has applied the log.
+    /// The index that the meta shard's leader has applied.
     pub(crate) async fn agreed(&self, deadline: Instant) -> Result<LogIndex, RequestError> {
         self.applied(Consistency::Linearizable, deadline).await
     }
 
-    /// How far a replica that can serve such a read has applied the log.
+    /// The index applied by a replica that can serve a read with this consistency.
     async fn applied(
         &self,
         consistency: Consistency,
@@ -55,12 +55,12 @@ impl MetaLog {
         meta::decode_applied(&answer).map_err(|error| unexpected(&error))
     }
 
-    /// Waits until this node knows everything that was agreed on before.
+    /// Waits until this node has applied every change that was committed before the call.
     pub(crate) async fn refresh(&self) -> Result<(), RequestError> {
         self.catch_up(Consistency::Linearizable).await
     }
 
-    /// Waits until this node knows everything that a read with this consistency must see.
+    /// Waits until this node has applied every change that a read with this consistency must see.
     pub(crate) async fn catch_up(&self, consistency: Consistency) -> Result<(), RequestError> {
         let within = context::extended_deadline().map_or(FOLLOWED_WITHIN, |_| context::time_left());
         let applied = self.applied(consistency, context::deadline()).await?;
@@ -68,12 +68,12 @@ impl MetaLog {
         if has_followed {
             return Ok(());
         }
-        let reason = "this node is behind with what the cluster has agreed on".to_owned();
+        let reason = "this node has not caught up with the cluster state".to_owned();
         Err(RequestError::ShardUnavailable { shard: ShardId::META, reason })
     }
 }
 
-/// The meta shard answered what it should not have.
+/// The error for an unexpected reply from the meta shard.
 pub(crate) fn unexpected(found: &impl std::fmt::Debug) -> RequestError {
-    RequestError::Internal { reason: format!("the meta shard answered {found:?}") }
+    RequestError::Internal { reason: format!("unexpected response from the meta shard: {found:?}") }
 }

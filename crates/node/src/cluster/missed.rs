@@ -1,8 +1,8 @@
-//! Whether a cluster misses a node at the address of a new one.
+//! Detects an existing cluster that expects one of its members at the address of a new node.
 //!
-//! A node whose data directory is lost, or whose disk is not mounted, looks like one that was never
-//! there. It must not found a cluster of its own where the others look for it: what it would
-//! acknowledge they would never see.
+//! A node whose data directory is lost, or whose disk is not mounted, looks like a new node. It
+//! must not bootstrap its own cluster at the address where the others expect it, because they would
+//! never see the writes that it acknowledges.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,12 +18,14 @@ use crate::config::Peering;
 use crate::health::NodeHealth;
 use crate::open::OpenError;
 
-/// How long the others may take to call: they try again after two seconds at the latest.
+/// How long to wait for a connection from an existing cluster. Nodes reconnect at least every two
+/// seconds.
 const CALLED_WITHIN: Duration = Duration::from_millis(2_500);
 const LOOKED_EVERY: Duration = Duration::from_millis(50);
 
-/// Watches a node while it is the only member of its cluster: it may have founded that where others look
-/// for another, which were started after it. Then it takes no writes any more.
+/// Watches for connections from another cluster while this node is the only member of its own. The
+/// nodes of that cluster may have been down when this node bootstrapped. If they connect, this node
+/// rejects all further writes.
 pub(crate) async fn watch_while_alone(
     network: TcpTransport,
     cluster: Arc<ClusterView>,
@@ -45,12 +47,12 @@ fn missed(Misdirected { cluster, join, expected }: Misdirected) -> JoinError {
     JoinError::Missed { cluster, address: join, expected }
 }
 
-/// Whether others can know an address at which a node is to listen.
+/// Whether other nodes can know the listen address in advance, which requires a fixed port.
 pub(crate) fn is_known(peering: &Peering) -> bool {
     !peering.listen.ends_with(":0")
 }
 
-/// Listens for a moment at the address of a node that is about to found a cluster.
+/// Listens briefly before a node bootstraps a cluster, and fails if an existing cluster connects.
 pub(crate) async fn check_not_missed(peering: &Peering, node: NodeId) -> Result<(), OpenError> {
     let (address, timing) = (String::new(), Timing::default());
     let transport =

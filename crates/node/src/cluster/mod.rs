@@ -1,4 +1,5 @@
-//! The node among others: how it joins them, what all agree on, and who holds what.
+//! The node as a member of a cluster: bootstrapping, joining, cluster state, placement and
+//! upgrades.
 
 pub(crate) mod admission;
 pub(crate) mod alone;

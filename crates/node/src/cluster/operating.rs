@@ -1,4 +1,4 @@
-//! What an operator changes about the cluster: which nodes stay, and how many copies there are.
+//! Operator commands that change the cluster: draining nodes and setting the number of replicas.
 
 use breccia_service::meta::{MetaRefusal, MetaReply, MetaWrite, Settings};
 use breccia_types::limits::REPLICAS_MAX;
@@ -9,14 +9,16 @@ use crate::cluster::meta::unexpected;
 use crate::node::Node;
 
 impl Node {
-    /// Tells a node to leave the cluster, or to stay after all. Its replicas are made on other
-    /// nodes, as far as there are any, and go from it. Once it holds none and has ended it is
-    /// forgotten; one that has ended already is given up at once. `name` is its identity as
-    /// people or clusters write it, or one of its addresses. Returns the node.
+    /// Starts or cancels the draining of a node, and returns that member. `name` is the node's id,
+    /// in its short or its 40-digit form, or one of its addresses.
+    ///
+    /// The replicas of a draining node move to other nodes, as far as there are any. The node is
+    /// removed from the cluster once it holds no replicas and has stopped. The cluster does not
+    /// wait for a node that has already stopped.
     ///
     /// # Errors
-    /// [`RequestError::InvalidArgument`] if there is no such node, or no other that stays; or
-    /// what writing reports.
+    /// [`RequestError::InvalidArgument`] if there is no such node or it is the last active one, or
+    /// any error of writing to the meta shard.
     pub fn mark<'a>(
         &'a self,
         name: &'a str,
@@ -29,7 +31,8 @@ impl Node {
                 let reason = format!("{name:?} {reason}");
                 RequestError::InvalidArgument { argument: "node", reason }
             };
-            let unknown = || refused("is no node of this cluster; `breccia nodes` lists them");
+            let unknown =
+                || refused("is not a node of this cluster; `breccia nodes` lists the nodes");
             let mut member = self.members().into_iter().find(|member| is_called(member, name));
             let member = member.as_mut().ok_or_else(unknown)?;
             match self.change_audited(&MetaWrite::Mark { node: member.node, status }).await? {
@@ -39,23 +42,23 @@ impl Node {
                 }
                 MetaReply::Refused { refusal: MetaRefusal::UnknownNode } => Err(unknown()),
                 MetaReply::Refused { refusal: MetaRefusal::LastNode } => {
-                    Err(refused("is the last node that stays: let another one join first"))
+                    Err(refused("is the last active node; add another node first"))
                 }
                 other => Err(unexpected(&other)),
             }
         })
     }
 
-    /// Sets how many replicas each shard is to have, while there are nodes for them.
+    /// Sets the number of replicas of each shard, which applies as far as there are enough nodes.
     ///
     /// # Errors
-    /// [`RequestError::InvalidArgument`] if it is 0 or above [`REPLICAS_MAX`], or what writing
-    /// reports.
+    /// [`RequestError::InvalidArgument`] if `replicas` is 0 or above [`REPLICAS_MAX`], or any error
+    /// of writing to the meta shard.
     pub fn set_replicas(&self, replicas: u8) -> BoxFuture<'_, Result<(), RequestError>> {
         Box::pin(async move {
             self.check_right(Right::Operate)?;
             if !(1..=REPLICAS_MAX).contains(&replicas) {
-                let reason = format!("{replicas} is not possible; choose 1 to {REPLICAS_MAX}");
+                let reason = format!("{replicas} is out of range; choose 1 to {REPLICAS_MAX}");
                 return Err(RequestError::InvalidArgument { argument: "replicas", reason });
             }
             let settings = Settings { replicas };
@@ -66,7 +69,8 @@ impl Node {
         })
     }
 
-    /// How many replicas each shard is to have; `None` if this node does not know the cluster yet.
+    /// Returns the configured number of replicas of each shard; `None` if this node has not
+    /// received the cluster state yet.
     #[must_use]
     pub fn replicas_wanted(&self) -> Option<u8> {
         Some(self.inner.shared.view.state()?.settings.replicas)

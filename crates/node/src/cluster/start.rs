@@ -1,5 +1,6 @@
-//! Starts a node's part in its cluster, in two steps. Before the other components it founds a cluster, if that is
-//! to be, and makes the transport; after them it listens, and joins. The steps of joining are in `join.rs`.
+//! Starts the cluster component in two steps. Before the other components start, it bootstraps a
+//! cluster if necessary and creates the transport. After they have started, it listens and joins.
+//! `join.rs` describes the steps of joining.
 
 mod first_keys;
 mod founding;
@@ -29,7 +30,7 @@ use crate::access::users::Passwords;
 use crate::config::Peering;
 use crate::open::OpenError;
 use crate::report::status::Reporter;
-use crate::shared::Shared;
+use crate::shared::NodeShared;
 use crate::storage::databases::Databases;
 use crate::storage::directory::Directory;
 use crate::{requests, storage};
@@ -45,7 +46,7 @@ pub(crate) struct Options {
 
 pub(crate) struct Handle {
     pub(crate) options: Options,
-    /// This node as it tells the others.
+    /// The member record that this node announces to the others.
     pub(crate) member: watch::Sender<Member>,
     pub(crate) meta: MetaLog,
     pub(super) control: Control,
@@ -54,15 +55,16 @@ pub(crate) struct Handle {
     pub(crate) audit: Arc<Audit>,
     pub(crate) passwords: Passwords,
     pub(crate) stuck_shards: StuckShards,
-    /// Until its tasks run: they close its socket when they end.
+    /// Holds the failure detector until its tasks take it over. They close its socket when they
+    /// end.
     pub(super) watching: parking_lot::Mutex<Option<FailureDetector>>,
-    /// What there is to know of other nodes, if they are watched.
+    /// The failure detector's view of the other nodes; `None` if no detector is running.
     pub(crate) views: Option<Views>,
-    /// When it was last asked who leads what; held by the one who asks.
+    /// The time of the last query for leaders. The task that runs a query holds the lock.
     pub(super) finding: tokio::sync::Mutex<Option<tokio::time::Instant>>,
 }
 
-/// Between the two steps.
+/// The state of the cluster component between the two startup steps.
 pub(crate) struct Starting {
     options: Options,
     directory: Option<Directory>,
@@ -74,7 +76,7 @@ pub(crate) struct Starting {
 }
 
 impl Starting {
-    /// Takes over the directory, which records the cluster that it belongs to.
+    /// Runs the first step. Takes over the data directory, which records the node's cluster.
     pub(crate) async fn new(
         databases: &mut Databases,
         cluster: Arc<ClusterView>,
@@ -84,7 +86,7 @@ impl Starting {
         let member = Member {
             node: databases.id,
             incarnation: databases.incarnation,
-            // Known once it listens.
+            // The address is known once the node listens.
             peer: String::new(),
             http: String::new(),
             resp: String::new(),
@@ -109,7 +111,7 @@ impl Starting {
         Ok(starting)
     }
 
-    /// The transport, with nobody listening yet; `None` if the node stands alone.
+    /// Creates the transport, without listening yet. Returns `None` for a standalone node.
     pub(crate) fn network(&self) -> Result<Option<TcpTransport>, OpenError> {
         let network = self.options.peering.as_ref().map(|peering| self.transport(peering));
         self.use_kept_keys(network.as_ref())?;
@@ -133,10 +135,11 @@ impl Starting {
         tcp
     }
 
-    /// Meets the other nodes, and opens the replicas that the placement gives this one.
+    /// Runs the second step: connects to the other nodes, and opens the replicas that the placement
+    /// assigns to this node.
     pub(crate) async fn start(
         mut self,
-        shared: &Shared,
+        shared: &NodeShared,
         storage: &storage::Handle,
         requests: &requests::Handle,
     ) -> Result<Handle, OpenError> {
@@ -167,8 +170,8 @@ impl Starting {
         })
     }
 
-    /// What other nodes ask of this one, beside requests.
-    fn control(&self, shared: &Shared, meta: &MetaLog) -> Control {
+    /// Creates the handler for control requests from other nodes.
+    fn control(&self, shared: &NodeShared, meta: &MetaLog) -> Control {
         let cluster = Arc::clone(&self.cluster);
         let key_issuer = KeyIssuer {
             audit: Arc::clone(&self.audit),

@@ -1,4 +1,4 @@
-//! What runs beside a node because it is a member of a cluster.
+//! The background tasks of a cluster member.
 
 use std::sync::Arc;
 
@@ -7,11 +7,11 @@ use crate::cluster::driver::Driver;
 use crate::cluster::join::Rejoin;
 use crate::cluster::upgrade::follow_level;
 use crate::cluster::{Handle, members, membership};
-use crate::node::{Inner, WeakNode};
+use crate::node::{NodeInner, WeakNode};
 
-/// Starts all of it. It ends with the node's tasks.
-pub(crate) fn run(inner: &Arc<Inner>) {
-    let Inner { shared, cluster: own, storage, .. } = inner.as_ref();
+/// Starts the cluster's background tasks. They stop with the node's other tasks.
+pub(crate) fn run(inner: &Arc<NodeInner>) {
+    let NodeInner { shared, cluster: own, storage, .. } = inner.as_ref();
     let (tasks, Handle { meta, member, control, .. }) = (&shared.tasks, own);
     let stop = || tasks.stop.clone();
     let (shards, cluster) = (|| Arc::clone(&shared.shards), || Arc::clone(&shared.view));

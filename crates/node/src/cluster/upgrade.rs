@@ -1,8 +1,9 @@
-//! Bringing a cluster to a newer version: one node after the other, and at the end its level.
+//! Rolling upgrades: the nodes are upgraded one at a time, and then the feature level is raised.
 //!
-//! Until then nodes of both versions serve, and use nothing that the older one does not know. An
-//! operator raises the level of the meta shard; whoever leads another shard has that follow. Nodes
-//! of versions that do not know the level are refused from then on.
+//! Until then, nodes of both versions serve requests and use only the features of the older
+//! version. An operator raises the feature level of the meta shard, and the leader of every other
+//! shard then raises that shard's level. From then on, nodes that do not support the level are
+//! rejected.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,21 +26,21 @@ use crate::requests::context;
 use crate::requests::write::applied;
 use crate::storage::replicas::ShardMap;
 
-/// How often a node looks whether shards that it leads are behind the cluster's level.
+/// How often a node checks whether the shards that it leads are below the cluster's feature level.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// How long a shard may take to follow before it is asked again.
+/// How long raising a shard's feature level may take before it is retried.
 const RAISED_WITHIN: Duration = Duration::from_secs(10);
-/// Entries that a replica may lack and still take the place of another.
+/// How many entries a replica may be behind and still count toward a majority.
 const LAG_MAX: u64 = 1_000;
 
-/// How far a cluster is with its upgrade.
+/// The progress of a cluster's upgrade.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct UpgradeStatus {
-    /// The level that every shard uses.
+    /// The feature level that every shard has reached.
     pub level: Level,
-    /// The highest level that every node knows; `None` while one does not answer.
+    /// The highest feature level that every node supports; `None` if a node does not respond.
     pub level_known: Option<Level>,
-    /// The nodes.
+    /// The version of each node.
     pub nodes: Vec<NodeVersion>,
 }
 
@@ -48,11 +49,11 @@ pub struct UpgradeStatus {
 pub struct NodeVersion {
     /// The node.
     pub member: Member,
-    /// The program's version; `None` if it does not answer.
+    /// The version of Breccia that the node runs; `None` if the node does not respond.
     pub version: Option<String>,
-    /// The highest level that it knows; `None` if it does not answer.
+    /// The highest feature level that the node supports; `None` if the node does not respond.
     pub level_known: Option<Level>,
-    /// The shards that would be without a majority if the node was stopped now.
+    /// The shards that would have no majority if the node were stopped now.
     pub needed_by: Vec<String>,
 }
 
@@ -77,14 +78,14 @@ impl UpgradeStatus {
         Self { level, level_known, nodes }
     }
 
-    /// The level to which the cluster can be raised now, if there is one.
+    /// Returns the feature level to which the cluster can be raised now, if there is one.
     #[must_use]
     pub fn next_level(&self) -> Option<Level> {
         self.level_known.filter(|known| *known > self.level)
     }
 }
 
-/// Whether a shard that has a majority now would have none without a node.
+/// Whether a node is a voter of a shard that would have no up-to-date majority without it.
 fn depends_on(shard: &ShardOverview, member: &Member) -> bool {
     let voters = shard.replicas.iter().filter(|replica| replica.votes);
     let serves = voters.clone().filter(|replica| {
@@ -98,25 +99,26 @@ fn depends_on(shard: &ShardOverview, member: &Member) -> bool {
 }
 
 impl Node {
-    /// The cluster's level, as far as this node knows.
+    /// Returns the cluster's feature level, as far as this node knows.
     #[must_use]
     pub fn cluster_level(&self) -> Level {
         self.inner.shared.view.state().map(|state| state.level).unwrap_or_default()
     }
 
-    /// How far the cluster is with its upgrade.
+    /// Returns the progress of the cluster's upgrade.
     ///
     /// # Errors
-    /// As those of [`Node::overview`].
+    /// As [`Node::overview`].
     pub fn upgrade_status(&self) -> BoxFuture<'_, Result<UpgradeStatus, RequestError>> {
         Box::pin(async move { Ok(UpgradeStatus::new(&self.overview().await?)) })
     }
 
-    /// Raises the cluster to the highest level that all nodes know. There is no way back: from then
-    /// on older versions are refused. Returns how things stand then.
+    /// Raises the cluster to the highest feature level that all nodes support, and returns the new
+    /// status. This cannot be undone: from then on, older versions are rejected.
     ///
     /// # Errors
-    /// [`RequestError::InvalidArgument`] if a node does not answer; or what writing reports.
+    /// [`RequestError::InvalidArgument`] if a node does not respond or was started during the call,
+    /// or any error of writing to the meta shard.
     pub fn finish_upgrade(&self) -> BoxFuture<'_, Result<UpgradeStatus, RequestError>> {
         Box::pin(async move {
             self.check_right(Right::Operate)?;
@@ -132,7 +134,9 @@ impl Node {
             let outcomes =
                 self.inner.requests.router.write(ShardId::META, vec![raise], deadline).await?;
             if has_changed(&applied(ShardId::META, outcomes.into_iter().next())?) {
-                let reason = "a node was started meanwhile: finish once more".to_owned();
+                let reason =
+                    "a node was started in the meantime; run `breccia upgrade finish` again"
+                        .to_owned();
                 return Err(RequestError::InvalidArgument { argument: "finish", reason });
             }
             self.audit(format!("finish the upgrade to level {next}")).await;
@@ -143,35 +147,35 @@ impl Node {
     }
 }
 
-/// What a node knows that does not answer is not known.
+/// The error for nodes that do not respond, whose supported feature level is therefore unknown.
 fn unanswered(status: &UpgradeStatus) -> RequestError {
     let silent = status.nodes.iter().filter(|node| node.level_known.is_none());
     let silent: Vec<_> = silent.map(|node| node.member.peer.as_str()).collect();
     let reason = format!(
-        "{} does not answer: start it again, or let it go with `breccia drain`",
+        "no response from {}; restart each such node, or remove it with `breccia drain`",
         silent.join(", ")
     );
     RequestError::InvalidArgument { argument: "finish", reason }
 }
 
-/// Refuses nodes whose version does not know the cluster's level, and has the shards that this node
-/// leads follow it, until stopped.
+/// Rejects nodes that do not support the cluster's feature level, and raises the shards that this
+/// node leads to that level, until stopped.
 pub(crate) async fn follow_level(
     shards: ShardMap,
     cluster: Arc<ClusterView>,
     network: Option<TcpTransport>,
     stop: CancellationToken,
 ) {
-    // Levels only grow: those that have followed need not be looked at again.
+    // Levels only increase, so a shard that has reached the level need not be checked again.
     let mut followed = BTreeMap::new();
     let mut changes = cluster.changes();
     let mut next = async || {
-        // Fails only when the view is gone.
+        // A change and a timeout both start the next check.
         let _ = tokio::time::timeout(LOOK_EVERY, changes.changed()).await;
     };
     while stop.run_until_cancelled(next()).await.is_some() {
         let Some(level) = cluster.state().map(|state| state.level) else { continue };
-        // First: no older node is to hear of it.
+        // Reject older nodes first, so that none of them receives the new level.
         if let Some(network) = &network {
             require_level_of(network, level);
         }
@@ -187,17 +191,18 @@ pub(crate) async fn follow_level(
                 Ok(_) => {
                     followed.insert(shard.id(), level);
                 }
-                // The shard's own health tells of it.
+                // The shard's health reports read errors.
                 Err(_) => {}
             }
         }
         let raising = join_all(behind);
-        // What is not raised by then, or at all, is tried again.
+        // Shards that time out or fail are retried in the next iteration.
         let _ = stop.run_until_cancelled(tokio::time::timeout(RAISED_WITHIN, raising)).await;
     }
 }
 
-/// Who knows a level speaks the version of the protocol that has its number.
+/// Rejects connections from nodes that do not support a feature level. A node that supports a level
+/// speaks the protocol version with the same number.
 pub(crate) fn require_level_of(network: &TcpTransport, level: Level) {
     network.require_version(u8::try_from(level.get()).unwrap_or(u8::MAX));
 }

@@ -1,4 +1,4 @@
-//! What all nodes agree on, as this node knows it from its replica of the meta shard.
+//! The cluster state, as this node knows it from its replica of the meta shard.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,22 +15,22 @@ use breccia_types::{
 };
 use tokio::sync::watch;
 
-/// The latest state that this node has applied. Readable at any time, without waiting.
+/// The latest cluster state that this node has applied. Reading it never waits.
 pub(crate) struct ClusterView {
-    /// How far the others had come while this node's replica could not follow.
+    /// The highest index that the meta shard reached while this node's replica could not follow.
     missed: AtomicU64,
     state: ArcSwapOption<ClusterState>,
     rules: Arc<RetentionRules>,
-    /// Tells that the state has changed.
+    /// Signals changes of the state.
     changes: watch::Sender<()>,
     placed: watch::Sender<Placements>,
 }
 
 impl ClusterView {
-    /// A view that knows nothing yet.
+    /// Creates a view without a state.
     ///
     /// # Errors
-    /// None that can occur.
+    /// Never fails in practice.
     pub(crate) fn new(rules: Arc<RetentionRules>) -> Result<Self, PlacementError> {
         let unknown = Arc::new(Placement::even(Epoch::new(0), 1)?);
         Ok(Self {
@@ -42,28 +42,28 @@ impl ClusterView {
         })
     }
 
-    /// The others have come so far, and this node's replica cannot follow for now.
+    /// Records that the meta shard has reached `agreed` while this node's replica cannot follow.
     pub(crate) fn on_missed(&self, agreed: LogIndex) {
         self.missed.fetch_max(agreed.get(), Ordering::Relaxed);
     }
 
-    /// Whether a state lacks some of that.
+    /// Whether a state is older than an index passed to `on_missed`.
     pub(crate) fn is_outdated(&self, state: &ClusterState) -> bool {
         state.applied.get() < self.missed.load(Ordering::Relaxed)
     }
 
-    /// Tells of changes of the state.
+    /// Subscribes to changes of the state.
     pub(crate) fn changes(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
     }
 
-    /// Where the shards are, now and whenever that changes. Nowhere, at epoch 0, until this
-    /// node knows.
+    /// Subscribes to the placements. Until this node has a state, they have epoch 0 and no
+    /// replicas.
     pub(crate) fn placements(&self) -> PlacementWatch {
         self.placed.subscribe()
     }
 
-    /// Waits until the state is as it should be, but no longer than `patience`; whether it is.
+    /// Waits at most `patience` for the state to satisfy `is_so`. Returns whether it does.
     pub(crate) async fn wait_until(
         &self,
         patience: Duration,
@@ -82,7 +82,7 @@ impl ClusterView {
         tokio::time::timeout(patience, waiting).await.unwrap_or(false)
     }
 
-    /// Takes over what the meta shard holds now.
+    /// Loads the state from the meta shard and publishes it.
     pub(crate) fn publish_from(&self, meta: &dyn Reader) {
         match ClusterState::load(meta) {
             Ok(Some(state)) => {
@@ -104,11 +104,11 @@ impl ClusterView {
                 self.changes.send_replace(());
             }
             Ok(None) => {}
-            Err(error) => tracing::error!(%error, "the meta shard cannot be read"),
+            Err(error) => tracing::error!(%error, "cannot read the meta shard"),
         }
     }
 
-    /// The state for a moment, which costs less than to keep it.
+    /// Borrows the state briefly, which is cheaper than `state`.
     pub(crate) fn present(&self) -> Guard<Option<Arc<ClusterState>>> {
         self.state.load()
     }
@@ -118,29 +118,30 @@ impl ClusterView {
         self.state.load_full()
     }
 
-    /// Where the shards are: nowhere, at epoch 0, until this node knows.
+    /// The placement of the data shards. Until this node has a state, it has epoch 0 and no
+    /// replicas.
     pub(crate) fn placement(&self) -> Arc<Placement> {
         Arc::clone(&self.placed.borrow().shards)
     }
 
-    /// A node of the cluster.
+    /// The member with this id.
     pub(crate) fn member(&self, node: NodeId) -> Option<Member> {
         self.state.load().as_ref()?.members.get(&node).cloned()
     }
 
-    /// The shard that holds a slot; `None` until this node knows.
+    /// The shard that holds a slot; `None` until this node has a state.
     pub(crate) fn shard_of(&self, slot: Slot) -> Option<ShardId> {
         self.state.load().as_ref().map(|state| state.placement.shard_of(slot))
     }
 
-    /// The table of this name.
+    /// The table with this name.
     pub(crate) fn table(&self, name: &str) -> Result<Arc<Table>, RequestError> {
         let state = self.state.load();
         let found = state.as_ref().and_then(|state| state.tables.get(name));
         found.cloned().ok_or_else(|| RequestError::UnknownTable { name: name.to_owned() })
     }
 
-    /// The service whose functions alone write a table, if it belongs to one.
+    /// The service that owns a table, if any. Only its functions may write to the table.
     pub(crate) fn owner(&self, table: TableId) -> Option<String> {
         self.state.load().as_ref()?.owners.get(&table).cloned()
     }
@@ -151,7 +152,7 @@ impl ClusterView {
         state.as_ref()?.dropping.iter().find(|table| table.name == name).cloned()
     }
 
-    /// All tables, by name.
+    /// All tables, sorted by name.
     pub(crate) fn tables(&self) -> Vec<Arc<Table>> {
         let state = self.state.load();
         state.as_ref().map_or_else(Vec::new, |state| state.tables.values().cloned().collect())

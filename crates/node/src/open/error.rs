@@ -1,4 +1,4 @@
-//! Why a node cannot be opened.
+//! The error that `Node::open` returns.
 
 use breccia_replication::raft::OpenError as ReplicaError;
 use breccia_ring::PlacementError;
@@ -15,17 +15,17 @@ use crate::cluster::join::JoinError;
 use crate::storage::directory::DirectoryError;
 use crate::storage::replicas::HoldError;
 
-/// Why a node cannot be opened. The text says what to do.
+/// Why a node cannot be opened. The message says what to do.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum OpenError {
     /// The data directory cannot be used.
     #[error(transparent)]
     Directory(#[from] DirectoryError),
-    /// The cluster cannot be founded on what the directory holds.
+    /// A cluster cannot be bootstrapped in the data directory.
     #[error(transparent)]
     Founding(#[from] FoundingError),
-    /// What all nodes agree on cannot be read.
+    /// The cluster state in the meta shard cannot be read.
     #[error(transparent)]
     Meta(#[from] MetaError),
     /// The store cannot be opened.
@@ -34,19 +34,19 @@ pub enum OpenError {
     /// The replicas cannot be opened.
     #[error(transparent)]
     Replicas(#[from] ReplicaError),
-    /// A replica cannot be held.
+    /// A replica cannot be opened or removed.
     #[error(transparent)]
     Hold(#[from] HoldError),
     /// The number of shards is out of range.
     #[error(transparent)]
     Placement(#[from] PlacementError),
     /// The number of replicas is out of range.
-    #[error("{replicas} replicas are not possible; choose 1 to {REPLICAS_MAX}")]
+    #[error("{replicas} is not a valid number of replicas; choose 1 to {REPLICAS_MAX}")]
     ReplicaCount {
-        /// What was given.
+        /// The configured number of replicas.
         replicas: u8,
     },
-    /// The address for other nodes cannot be listened on.
+    /// The node cannot listen on its peer address.
     #[error(transparent)]
     Listen(#[from] ListenError),
     /// The node cannot join its cluster.
@@ -55,24 +55,24 @@ pub enum OpenError {
     /// The keys of the cluster cannot be used.
     #[error(transparent)]
     Keys(#[from] KeysError),
-    /// The node joined, but heard nothing more.
+    /// The node joined a cluster, but did not receive the cluster state in time.
     #[error(
-        "joined cluster {cluster}, but did not hear from it within a minute; start the node again"
+        "joined cluster {cluster}, but did not receive its state within a minute; restart the node"
     )]
     Silence {
-        /// The cluster.
+        /// The cluster that the node joined.
         cluster: breccia_types::ClusterId,
     },
-    /// Two parts of the node claim one method: an error of the program.
+    /// Two components registered the same transport method. This is a bug.
     #[error(transparent)]
     Methods(#[from] MethodTaken),
     /// The memory budget is too small.
-    #[error("a memory budget of {bytes} bytes is too small; give at least {MEMORY_BYTES_MIN}")]
+    #[error("a memory budget of {bytes} bytes is too small; the minimum is {MEMORY_BYTES_MIN}")]
     Memory {
-        /// What was given.
+        /// The configured budget, in bytes.
         bytes: usize,
     },
-    /// A thread could not be started, or ended before its time.
+    /// A thread could not be started, or exited prematurely.
     #[error("cannot start a thread: {0}")]
     Thread(#[source] std::io::Error),
 }

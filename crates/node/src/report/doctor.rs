@@ -1,4 +1,4 @@
-//! What an operator should know, and what to do about it.
+//! The findings of `doctor`: problems that an operator should know about, and their remedies.
 
 use std::cmp::Reverse;
 use std::net::SocketAddr;
@@ -18,40 +18,40 @@ use crate::report::overview::{ClusterOverview, NodeOverview, ShardOverview};
 use crate::report::status::{NodeStatus, StrandedShard};
 use crate::report::storage::{is_storage_failure, read_only_advice, stall_finding};
 
-/// How bad a finding is.
+/// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
-    /// Good to know.
+    /// No action is urgent.
     Info,
-    /// Something to see to before it hurts.
+    /// A problem that should be fixed before it affects clients.
     Warning,
     /// Something is out of service.
     Critical,
 }
 
-/// Something that an operator should know.
+/// A condition that an operator should know about.
 #[derive(Debug, Clone, Serialize)]
 pub struct Finding {
-    /// How bad it is.
+    /// The severity of the condition.
     pub severity: Severity,
-    /// What it is about: `node`, which is the one that answers; another node by its address;
-    /// `cluster`; or a shard such as `s3`.
+    /// What the finding is about: `node` for the reporting node, any node by its address,
+    /// `cluster`, or a shard such as `s3`.
     pub subject: String,
-    /// What was found.
+    /// A description of the condition.
     pub message: String,
-    /// What to do about it.
+    /// The recommended action.
     pub advice: String,
 }
 
-/// How old what a replica has applied may be before that is worth a word.
+/// How far a replica may be behind before it is reported.
 const BEHIND_MAX: Duration = Duration::from_secs(5);
 
 impl Node {
-    /// What an operator should know of this node and of the cluster, worst first.
+    /// Checks this node and the cluster, and returns the findings, the most severe first.
     ///
     /// # Errors
-    /// If this node cannot say how it stands itself.
+    /// Fails if this node cannot determine its own status.
     pub fn doctor(&self) -> BoxFuture<'_, Result<Vec<Finding>, RequestError>> {
         Box::pin(async move {
             let overview = self.overview().await?;
@@ -87,7 +87,7 @@ impl Node {
             findings.push(Finding {
                 severity: Severity::Critical,
                 subject: "node".into(),
-                message: format!("refuses writes: {reason}"),
+                message: format!("rejects writes: {reason}"),
                 advice: match self.inner.shared.health.failed() {
                     None => read_only_advice(reason).into(),
                     Some(_) => RESTART.into(),
@@ -115,7 +115,7 @@ impl Node {
         findings
     }
 
-    /// Says so if whoever reaches the node may do everything, and others than its own machine might.
+    /// Reports unrestricted access, if the node may be reachable from other machines.
     fn access_finding(&self) -> Option<Finding> {
         let own = self.inner.cluster.member.borrow().clone();
         let is_near = |address: &String| {
@@ -127,31 +127,31 @@ impl Node {
         }
         let (severity, message) = match self.access_mode() {
             AccessMode::Open => {
-                (Severity::Warning, "everybody who reaches a node may do everything")
+                (Severity::Warning, "any client that can reach a node has full access")
             }
-            AccessMode::Mixed => (Severity::Info, "clients that do not sign in may do everything"),
+            AccessMode::Mixed => (Severity::Info, "clients that do not sign in have full access"),
             AccessMode::Required => return None,
         };
         Some(Finding {
             severity,
             subject: "cluster".into(),
             message: message.into(),
-            advice: "give each client a user (`breccia user create`, `breccia token`), then \
-                     `breccia secure required`"
+            advice: "create a user and a token for each client (`breccia user create`, `breccia \
+                     token`), then run `breccia secure required`"
                 .into(),
         })
     }
 
-    /// Says so while the CA is on its way to the nodes, which takes seconds if all of them run.
+    /// Reports a CA that is still being distributed. That takes seconds if all nodes are running.
     fn authority_finding(&self) -> Option<Finding> {
         let state = self.inner.shared.view.state()?;
         let message = match &state.authorities {
             None if state.access == AccessMode::Open => return None,
             Some(agreed) if agreed.is_settled() => return None,
             Some(agreed) if agreed.is_required => {
-                "its CA is being replaced; the old one still counts"
+                "its CA is being rotated; the old CA is still trusted"
             }
-            _ => "its nodes still speak plain text: not all of them have the CA yet",
+            _ => "its nodes still communicate in plain text: not all of them have the CA yet",
         };
         Some(Finding {
             severity: Severity::Warning,
@@ -187,7 +187,7 @@ impl Node {
         findings
     }
 
-    /// Nodes with which this one refuses to speak, or that refuse to speak with it.
+    /// Reports connections to or from other nodes that were rejected.
     fn connection_findings(&self) -> Vec<Finding> {
         let Some(network) = &self.inner.shared.network else { return Vec::new() };
         let rejected = network.status().rejected;
@@ -195,7 +195,7 @@ impl Node {
             severity: Severity::Warning,
             subject: "node".into(),
             message: format!(
-                "a connection with {} was refused: {}",
+                "a connection with {} was rejected: {}",
                 rejected.address, rejected.rejection
             ),
             advice:
@@ -207,16 +207,16 @@ impl Node {
     }
 }
 
-const START_AGAIN: &str = "restart it; if its disk is lost, start a node with an empty data directory at \
-                           its address, with --join; if it will not return, remove it with \
-                           `breccia drain`";
+const START_AGAIN: &str = "restart it; if its disk is lost, start a node with an empty data \
+                           directory at its address, with --join; if it will not return, remove it \
+                           with `breccia drain`";
 
 fn silent_node(node: &NodeOverview, reason: &str) -> Finding {
     let (heard, advice) = match node.heard {
         Some(Heard::Lately) => (
             "; other nodes heard from it a moment ago".to_owned(),
-            "restart it if it has stopped; if it runs, check the network: every node must be able to \
-             connect to its --peer address by TCP",
+            "restart it if it has stopped; if it is running, check the network: every node must be \
+             able to connect to its --peer address over TCP",
         ),
         Some(Heard::Nothing { seconds }) => {
             (format!("; no node has heard from it for {seconds} s"), START_AGAIN)
@@ -226,7 +226,7 @@ fn silent_node(node: &NodeOverview, reason: &str) -> Finding {
     Finding {
         severity: Severity::Critical,
         subject: name_of(node),
-        message: format!("does not answer: {reason}{heard}"),
+        message: format!("does not respond: {reason}{heard}"),
         advice: advice.into(),
     }
 }
@@ -242,7 +242,7 @@ fn node_list_findings(overview: &ClusterOverview) -> Vec<Finding> {
                 severity: Severity::Info,
                 subject: name_of(node),
                 message: "is joining the cluster".into(),
-                advice: "nothing: it receives its shards automatically".into(),
+                advice: "no action needed: it receives its shards automatically".into(),
             });
         } else if let Some(reason) = &node.unreachable {
             findings.push(silent_node(node, reason));
@@ -253,7 +253,7 @@ fn node_list_findings(overview: &ClusterOverview) -> Vec<Finding> {
             findings.push(Finding {
                 severity: Severity::Critical,
                 subject: name_of(node),
-                message: format!("refuses writes: {reason}"),
+                message: format!("rejects writes: {reason}"),
                 advice: read_only_advice(reason).into(),
             });
         }
@@ -287,26 +287,27 @@ fn wrong_clock(node: &NodeOverview) -> Option<Finding> {
         severity: Severity::Critical,
         subject: name_of(node),
         message: format!(
-            "its clock is {seconds} s {where_to} the other nodes: it uses their time, and leads no shard"
+            "its clock is {seconds} s {where_to} the other nodes: it uses their time and leads no \
+             shards"
         ),
         advice: "correct its clock, for example with NTP, and restart the node".into(),
     })
 }
 
-/// That a newer level could be used, or soon.
+/// Reports an upgrade that is in progress or ready to be finished.
 fn upgrade_finding(status: &UpgradeStatus) -> Option<Finding> {
     let newest = status.nodes.iter().filter_map(|node| node.level_known).max()?;
     let (message, advice) = match status.next_level() {
         Some(next) => (
             format!(
-                "every node supports level {next}, and the cluster still uses level {}",
+                "every node supports feature level {next}, but the cluster still uses level {}",
                 status.level
             ),
-            "when you no longer want to go back, run `breccia upgrade finish`",
+            "when you are sure that you will not roll back, run `breccia upgrade finish`",
         ),
         None if newest > status.level => (
             "is being upgraded: some nodes still run the older version".to_owned(),
-            "upgrade the others one by one: `breccia upgrade` shows which is next",
+            "upgrade the remaining nodes one at a time: `breccia upgrade` shows which is next",
         ),
         None => return None,
     };
@@ -323,29 +324,30 @@ fn leaving_node(overview: &ClusterOverview, node: &NodeOverview) -> Finding {
         (0, Some(_)) => {
             ("is drained: it holds no shards".to_owned(), "stop it; the cluster then removes it")
         }
-        (0, None) => {
-            ("is drained and stopped".to_owned(), "nothing: the cluster removes it in a moment")
-        }
+        (0, None) => (
+            "is drained and stopped".to_owned(),
+            "no action needed: the cluster will remove it shortly",
+        ),
         (shards, _) => (
             format!("is being drained: it still holds {shards} shards"),
-            "wait; if the number does not fall, see the findings of the shards",
+            "wait; if the number does not decrease, see the findings for the shards",
         ),
     };
     Finding { severity: Severity::Info, subject: name_of(node), message, advice: advice.into() }
 }
 
-/// How many nodes are to stay.
+/// The number of nodes that are not being drained.
 fn staying(overview: &ClusterOverview) -> usize {
     let stays = |node: &&NodeOverview| node.member.status == MemberStatus::Active;
     overview.nodes.iter().filter(stays).count()
 }
 
-/// A node as people know it: where it is.
+/// The name of a node in findings, which is its peer address.
 fn name_of(node: &NodeOverview) -> String {
     format!("node {}", node.member.peer)
 }
 
-/// Whether a node has found its data of a shard damaged.
+/// Whether a node reports its replica of a shard as damaged.
 fn is_damaged(overview: &ClusterOverview, shard: u32, node: NodeId) -> bool {
     let status = overview.nodes.iter().find(|of| of.member.node == node);
     let status = status.and_then(|of| of.status.as_ref());
@@ -369,19 +371,20 @@ fn shard_findings(overview: &ClusterOverview, shard: &ShardOverview) -> Vec<Find
                 true => format!("is out of service: {reason}"),
                 false => format!("the replica on {node} is out of service: {reason}"),
             };
-            // What is whole must not be thrown away.
+            // Never advise discarding data that is intact.
             let advice = match (is_damaged(overview, shard.shard, node), is_only) {
                 (false, _) => transient_remedy(reason).unwrap_or(
-                    "fix the cause on that node, such as a full disk or an older version; the replica \
-                     then continues automatically",
+                    "fix the cause on that node, such as a full disk or an older version; the \
+                     replica then continues automatically",
                 ),
                 (true, _) if is_storage_failure(reason) => RESTART,
                 (true, true) => {
                     "restore the shard from a backup; the other shards are not affected"
                 }
                 (true, false) => {
-                    "wait: it is rebuilt from the other replicas, which continue to serve; if it is \
-                     not, restart that node with an empty data directory and --join"
+                    "wait: it is rebuilt from the other replicas, which continue to serve \
+                     requests; if that does not happen, restart that node with an empty data \
+                     directory and --join"
                 }
             };
             let severity = if is_only { Severity::Critical } else { severity };
@@ -401,17 +404,19 @@ fn shard_findings(overview: &ClusterOverview, shard: &ShardOverview) -> Vec<Find
         find(
             Severity::Critical,
             "has no leader: it accepts no writes and only stale reads".into(),
-            "start the nodes that hold it: a majority of its replicas must run and be connected",
+            "start the nodes that hold it: a majority of its replicas must be running and \
+             connected",
         );
     }
     let nodes = staying(overview).min(usize::from(overview.replicas_wanted));
     let voters = shard.replicas.iter().filter(|replica| replica.votes).count();
-    // Two nodes have one voter and one learner, by design; the cluster's finding says so.
+    // Two nodes have one voter and one learner by design, which the cluster's finding reports.
     if nodes >= 3 && voters < nodes - usize::from(nodes.is_multiple_of(2)) {
         find(
             Severity::Warning,
             format!("has {voters} of {nodes} voting replicas"),
-            "wait: missing replicas are rebuilt while all nodes answer; see the findings of the nodes",
+            "wait: missing replicas are rebuilt as long as all nodes respond; see the findings for \
+             the nodes",
         );
     }
     findings
@@ -484,7 +489,7 @@ mod tests {
 
     #[test]
     fn only_damaged_data_is_to_be_thrown_away() {
-        let trouble = Some("waits for room".to_owned());
+        let trouble = Some("waiting for disk space".to_owned());
         let full = |node| ReplicaOverview { trouble: trouble.clone(), ..replica(node) };
         let shard = shard(vec![full(1), full(2)]);
         let findings = shard_findings(&overview(vec![node(1), node(2)]), &shard);

@@ -1,4 +1,4 @@
-//! How the node and its cluster stand, for people and for programs.
+//! Reports on the state of the node and its cluster, for operators and for programs.
 
 pub mod doctor;
 pub(crate) mod overdue;

@@ -1,4 +1,4 @@
-//! Calls for later that should have been made long ago, for `doctor`.
+//! Finds overdue scheduled calls for `doctor`.
 
 use std::time::Duration;
 
@@ -6,14 +6,14 @@ use breccia_service::commit::later::{LaterCall, LaterId, first};
 use breccia_store::Transaction;
 use breccia_types::{ShardId, Timestamp};
 
-use crate::node::{Node, Shard};
+use crate::node::{LocalShard, Node};
 use crate::report::doctor::{Finding, Severity};
 
-/// How late a call may be before that is worth a word.
+/// How late a scheduled call may be before it is reported.
 const OVERDUE: Duration = Duration::from_secs(60);
 
 impl Node {
-    /// The calls of shards that this node leads.
+    /// Reports overdue calls in the shards that this node leads.
     pub(crate) async fn overdue_findings(&self) -> Vec<Finding> {
         let (node, now) = (self.clone(), self.inner.shared.clock.now());
         let looking = tokio::task::spawn_blocking(move || {
@@ -25,10 +25,10 @@ impl Node {
     }
 }
 
-fn finding(id: ShardId, shard: &Shard, now: Timestamp) -> Option<Finding> {
+fn finding(id: ShardId, shard: &LocalShard, now: Timestamp) -> Option<Finding> {
     let engine = shard.data.engine();
     let snapshot = engine.snapshot();
-    // What cannot be read is told elsewhere.
+    // Read errors are reported elsewhere.
     let first = first(&Transaction::new(snapshot.as_ref()), LaterId::FIRST, 1).ok()?;
     let LaterCall { id: later, service, method, .. } = first.into_iter().next()?;
     (later.due().saturating_add(OVERDUE) < now).then(|| {
@@ -36,8 +36,8 @@ fn finding(id: ShardId, shard: &Shard, now: Timestamp) -> Option<Finding> {
         Finding {
             severity: Severity::Warning,
             subject: id.to_string(),
-            message: format!("a call of {service}/{method} for later is {late} s late"),
-            advice: "see in the log of the node that leads the shard why it fails".into(),
+            message: format!("a scheduled call of {service}/{method} is {late} s overdue"),
+            advice: "check the log of the shard's leader to see why the call fails".into(),
         }
     })
 }

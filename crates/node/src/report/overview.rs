@@ -1,4 +1,4 @@
-//! The cluster as one of its nodes sees it: every node is asked how it stands.
+//! An overview of the cluster, assembled from the status of every node.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,99 +13,101 @@ use crate::cluster::membership::Heard;
 use crate::node::{LEADERLESS_AFTER, Node};
 use crate::report::status::{NodeStatus, ShardRole, ShardStatus};
 
-/// How long a node may take to say how it stands.
+/// How long a node may take to report its status.
 const STATUS_WITHIN: Duration = Duration::from_secs(2);
 
-/// The cluster.
+/// The nodes and shards of a cluster, as one node sees them.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct ClusterOverview {
-    /// The cluster's identity, 32 hexadecimal digits.
+    /// The cluster's id, as 32 hexadecimal digits.
     pub cluster: String,
-    /// The node that tells.
+    /// The node that assembled this overview.
     pub node: NodeId,
     /// The epoch of the placement.
     pub epoch: u64,
-    /// How many replicas each shard is to have.
+    /// The configured number of replicas of each shard.
     pub replicas_wanted: u8,
-    /// The nodes, by id.
+    /// The nodes, sorted by id.
     pub nodes: Vec<NodeOverview>,
-    /// The shards that hold slots, by id, and then the meta shard.
+    /// The data shards, sorted by id, followed by the meta shard.
     pub shards: Vec<ShardOverview>,
 }
 
 /// A node of the cluster.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct NodeOverview {
-    /// Who it is, and where.
+    /// The node's id and addresses.
     pub member: Member,
-    /// How it stands, if it answered.
+    /// The node's status, if it responded.
     pub status: Option<NodeStatus>,
-    /// Why it did not answer, if it did not.
+    /// The reason why the node did not respond, if it did not.
     pub unreachable: Option<String>,
-    /// It runs, and does not know yet that it belongs to the cluster.
+    /// Whether the node is running but does not know yet that it is a member.
     pub is_joining: bool,
-    /// What was heard of it, if the node that tells watches the others.
+    /// The node's liveness, if the reporting node's failure detector knows it.
     pub heard: Option<Heard>,
 }
 
 /// A shard of the cluster.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct ShardOverview {
-    /// Its id.
+    /// The shard's id.
     pub shard: u32,
-    /// Its first slot.
+    /// The shard's first slot.
     pub slot_first: u16,
-    /// Its last slot.
+    /// The shard's last slot.
     pub slot_last: u16,
-    /// The node that leads it, if one of those that answered does and hears a majority.
+    /// The shard's leader, if a responding node leads it and is in contact with a majority.
     pub leader: Option<NodeId>,
-    /// Its replicas as they are placed.
+    /// The shard's replicas according to the placement.
     pub replicas: Vec<ReplicaOverview>,
-    /// As its leader has it; as some replica has it, if there is no leader.
+    /// The status that the leader reports or, if there is no leader, that of any replica.
     pub status: Option<ShardStatus>,
 }
 
 /// A replica of a shard.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct ReplicaOverview {
-    /// The node that holds it.
+    /// The node that holds the replica.
     pub node: NodeId,
-    /// Whether it is placed as one that votes.
+    /// Whether the placement lists the replica as a voter.
     pub votes: bool,
-    /// What it is to its shard; `None` if its node did not answer or does not hold it yet.
+    /// The replica's role; `None` if its node did not respond or does not hold the replica yet.
     pub role: Option<ShardRole>,
-    /// Entries of the leader's log that it has not applied; `None` if that is not known.
+    /// The number of entries in the leader's log that the replica has not applied; `None` if
+    /// unknown.
     pub lag: Option<u64>,
-    /// How long ago something may have been acknowledged that it has not applied, in milliseconds;
-    /// `None` if that is not known.
+    /// The maximum age of an acknowledged write that the replica has not applied, in milliseconds;
+    /// `None` if unknown.
     pub behind_millis: Option<u64>,
-    /// Why it is out of service, if it is.
+    /// The reason why the replica is out of service, if it is.
     pub trouble: Option<String>,
 }
 
-/// Why a node has not said how it stands.
+/// Why a node did not report its status.
 enum Silence {
     Joining,
     Other(String),
 }
 
 impl Node {
-    /// The cluster, as every node that answers within two seconds says that it stands.
+    /// Returns an overview of the cluster, based on the status of every node that responds within
+    /// two seconds.
     ///
     /// # Errors
-    /// [`RequestError::ShardUnavailable`] if this node does not know the cluster yet.
+    /// [`RequestError::ShardUnavailable`] if this node has not received the cluster state yet.
     pub fn overview(&self) -> BoxFuture<'_, Result<ClusterOverview, RequestError>> {
         Box::pin(async move {
             let state =
                 self.inner.shared.view.state().ok_or_else(|| RequestError::ShardUnavailable {
                     shard: ShardId::META,
-                    reason: "this node does not know its cluster yet".to_owned(),
+                    reason: "this node has not received the cluster state yet".to_owned(),
                 })?;
             let members = state.members.values().cloned();
             let asked: Vec<_> = members.map(|member| self.ask_member(member).boxed()).collect();
             let mut nodes = join_all(asked).await;
             for node in &mut nodes {
-                // A node may learn a little later that a replica is not its any more.
+                // A node may still report a replica that has just been moved away from it.
                 let is_placed = |shard: &ShardStatus| {
                     let replicas = state.placement.replicas(ShardId::new(shard.shard));
                     replicas.iter().any(|place| place.node == node.member.node)
@@ -170,7 +172,9 @@ impl Node {
     async fn ask_member(&self, member: Member) -> NodeOverview {
         let (status, unreachable, is_joining) = match self.ask_status(member.node).await {
             Ok(status) => (Some(status), None, false),
-            Err(Silence::Joining) => (None, Some("it joins at this moment".to_owned()), true),
+            Err(Silence::Joining) => {
+                (None, Some("the node is joining the cluster".to_owned()), true)
+            }
             Err(Silence::Other(reason)) => (None, Some(reason), false),
         };
         let heard = self.heard(member.node);
@@ -185,7 +189,7 @@ impl Node {
         let transport = self.inner.shared.transport.as_ref();
         match ask(transport, node, &Ask::Status, STATUS_WITHIN).await {
             Ok(Answer::Status { status }) => Ok(*status),
-            Ok(_) => Err(Silence::Other("it answered something else".to_owned())),
+            Ok(_) => Err(Silence::Other("unexpected response".to_owned())),
             Err(AskError::Transport(TransportError::Unreachable { reason, .. })) => {
                 Err(Silence::Other(reason))
             }
@@ -201,13 +205,13 @@ impl Node {
     }
 }
 
-/// Whether a leader leads nobody any more: it has not heard a majority for long. It does not
-/// know whether there is another.
+/// Whether a leader has been out of contact with a majority for too long to count as the leader. It
+/// cannot know whether another leader has been elected.
 fn has_lost(leader: &ShardStatus) -> bool {
     leader.heard_millis_ago.is_none_or(|millis| u128::from(millis) > LEADERLESS_AFTER.as_millis())
 }
 
-/// Every replica that some node says it holds.
+/// Every replica that a node reports holding.
 fn replicas_found(nodes: &[NodeOverview]) -> BTreeMap<ShardId, BTreeMap<NodeId, &ShardStatus>> {
     let mut found: BTreeMap<ShardId, BTreeMap<NodeId, &ShardStatus>> = BTreeMap::new();
     for node in nodes {

@@ -1,4 +1,4 @@
-//! How the node stands: for people, for programs, and for the operator's conscience.
+//! The status and counters of a node and its replicas.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,87 +10,89 @@ pub use breccia_store::WriteStall;
 use breccia_types::{Level, NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 
-use crate::node::{Node, Shard, WeakNode};
+use crate::node::{LocalShard, Node, WeakNode};
 use crate::storage::maintenance::{DiskSpace, disk_space};
 
-/// A node and its shards.
+/// The status of a node and its replicas.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NodeStatus {
-    /// The node's identity.
+    /// The node's id.
     pub node: NodeId,
-    /// The same, 40 hexadecimal digits.
+    /// The node's id, as 40 hexadecimal digits.
     pub id: String,
-    /// Which run of the node this is: grows at every start.
+    /// The number of this run of the node, which increases at every start.
     pub incarnation: u64,
-    /// The program's version.
+    /// The version of Breccia that the node runs.
     pub version: String,
     /// When the node was opened, in microseconds since 1970.
     pub started_at_micros: i64,
-    /// For how long it has been open, in seconds.
+    /// How long the node has been open, in seconds.
     pub uptime_seconds: u64,
-    /// Where the data is; `None` if in memory.
+    /// The data directory; `None` if the data is in memory.
     pub data_dir: Option<String>,
-    /// When writes are acknowledged.
+    /// The fsync policy, which determines when writes are acknowledged.
     pub fsync: String,
-    /// Whether the node takes reads and writes.
+    /// Whether the node is ready for reads and writes.
     pub ready: bool,
-    /// Why the node takes no writes, if it takes none.
+    /// The reason why the node rejects writes, if it does.
     pub read_only: Option<String>,
-    /// How many tables there are.
+    /// The number of tables.
     pub tables: usize,
-    /// Memory.
+    /// The node's memory usage.
     pub memory: MemoryStatus,
-    /// The shards that it holds, by id; the meta shard is not among them.
+    /// The node's replicas of data shards, sorted by shard id.
     pub shards: Vec<ShardStatus>,
-    /// The meta shard; `None` if the node holds no replica of it yet.
+    /// The node's replica of the meta shard; `None` if it has none yet.
     pub meta: Option<ShardStatus>,
-    /// The shards that cannot be repaired as things stand, if this node leads the meta shard.
+    /// The shards that cannot currently be repaired. Only the leader of the meta shard reports
+    /// them.
     #[serde(default)]
     pub stranded: Vec<StrandedShard>,
-    /// The highest level of commands and records that the node's version knows.
+    /// The highest feature level that the node's version supports.
     #[serde(default)]
     pub level_known: Level,
-    /// What the node adds to its wall clock, in milliseconds, because that differs from the others'.
+    /// The correction that the node adds to its wall clock to match the other nodes, in
+    /// milliseconds.
     #[serde(default)]
     pub clock_correction_millis: i64,
 }
 
-/// A shard that cannot be repaired as things stand.
+/// A shard that cannot currently be repaired.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StrandedShard {
-    /// Its id.
+    /// The shard's id.
     pub shard: u32,
-    /// What stands in the way.
+    /// The reason why the shard cannot be repaired.
     pub reason: String,
 }
 
-/// What the node's memory budget goes to, in bytes.
+/// The use of a node's memory budget, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemoryStatus {
-    /// The budget.
+    /// The total budget.
     pub budget_bytes: usize,
-    /// The block cache, write buffers included, and cached rows.
+    /// The memory used by the block cache (including write buffers) and by cached rows.
     pub cache_bytes: u64,
-    /// Write buffers.
+    /// The memory used by write buffers.
     pub write_buffer_bytes: u64,
 }
 
-/// What a node is to a shard.
+/// The role of a replica in its shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ShardRole {
-    /// It orders the shard's writes.
+    /// The replica orders the shard's writes.
     Leader,
-    /// It receives the shard's log, and votes.
+    /// The replica receives the shard's log and votes.
     Follower,
-    /// It receives the shard's log and does not vote.
+    /// The replica receives the shard's log but does not vote.
     Learner,
-    /// Its replica does not run.
+    /// The replica is not running.
     Stopped,
 }
 
 impl ShardRole {
-    /// Its name, for people and programs.
+    /// Returns the role's name in lower case, as it appears in JSON.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -102,71 +104,70 @@ impl ShardRole {
     }
 }
 
-/// One replica of a shard.
+/// The status of one replica of a shard.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ShardStatus {
     /// The shard's id.
     pub shard: u32,
-    /// Its first slot.
+    /// The shard's first slot.
     pub slot_first: u16,
-    /// Its last slot.
+    /// The shard's last slot.
     pub slot_last: u16,
-    /// What this node is to it.
+    /// The role of this replica.
     pub role: ShardRole,
-    /// The node that leads it, as far as this one knows.
+    /// The shard's leader, as far as this node knows.
     pub leader: Option<NodeId>,
-    /// The term of its log.
+    /// The current Raft term.
     pub term: u64,
-    /// How many replicas vote.
+    /// The number of replicas that vote.
     pub voters: usize,
-    /// How many replicas only receive the log.
+    /// The number of replicas that only receive the log.
     pub learners: usize,
-    /// The last entry of its log here.
+    /// The index of the last entry in this replica's log.
     pub last_index: u64,
-    /// The last entry applied here.
+    /// The index of the last entry that this replica has applied.
     pub applied: u64,
-    /// How long ago this replica heard from its leader, or a leader from a majority, in
+    /// The time since this replica heard from its leader (or, as the leader, from a majority), in
     /// milliseconds.
     pub heard_millis_ago: Option<u64>,
-    /// How long ago something may have been acknowledged that this replica has not applied, in
-    /// milliseconds.
+    /// The maximum age of an acknowledged write that this replica has not applied, in milliseconds.
     #[serde(default)]
     pub behind_millis: u64,
-    /// Rows and versions, roughly.
+    /// The estimated number of rows and versions.
     pub rows_estimate: u64,
-    /// Bytes in files.
+    /// The size of the replica's files, in bytes.
     pub disk_bytes: u64,
-    /// Bytes in write buffers.
+    /// The size of the replica's write buffers, in bytes.
     pub memory_bytes: u64,
-    /// Commands that wait for the log.
+    /// The number of commands that are waiting for the log.
     pub waiting: usize,
-    /// Why the replica is out of service, if it is.
+    /// The reason why the replica is out of service, if it is.
     pub quarantined: Option<String>,
-    /// What else is wrong with the replica, if anything.
+    /// Any other problem with the replica.
     pub trouble: Option<String>,
-    /// The level of commands and records that the shard uses.
+    /// The shard's feature level.
     #[serde(default)]
     pub level: Level,
 }
 
-/// Tells how the node stands, once it is open.
+/// Reports the node's status to other nodes, once the node is open.
 #[derive(Default)]
 pub(crate) struct Reporter(OnceLock<WeakNode>);
 
 impl Reporter {
     pub(crate) fn set(&self, node: WeakNode) {
-        // It is set once, when the node is open.
+        // This is called only once, when the node is open.
         let _ = self.0.set(node);
     }
 
-    /// How the node stands. May wait for the disk. `None` if it is not open, or closed.
+    /// Returns the node's status, or `None` if the node is not open. May block on the disk.
     pub(crate) fn status(&self) -> Option<NodeStatus> {
         let node = self.0.get()?.upgrade()?;
         Some(Node::of(node).status())
     }
 }
 
-/// What the node has done since it was opened.
+/// The node's counters since it was opened.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct NodeMetrics {
     /// Log entries written.
@@ -179,16 +180,16 @@ pub struct NodeMetrics {
     pub writes: u64,
     /// Fsyncs of the log.
     pub fsyncs: u64,
-    /// Microseconds that the log's writer was busy.
+    /// The time that the log writer was busy, in microseconds.
     pub writer_busy_micros: u64,
-    /// Snapshots of shards that were begun to be sent to other nodes.
+    /// Snapshot transfers to other nodes that were started.
     pub snapshots_sent: u64,
-    /// Bytes of their files that were sent.
+    /// Bytes of snapshot files that were sent.
     pub snapshot_bytes_sent: u64,
 }
 
 impl Node {
-    /// How the node stands. May wait for the disk.
+    /// Returns the node's status. May block on the disk.
     #[must_use]
     pub fn status(&self) -> NodeStatus {
         let inner = &self.inner;
@@ -234,7 +235,7 @@ impl Node {
         stuck.map(told).collect()
     }
 
-    fn shard_status(&self, shard: &Shard) -> ShardStatus {
+    fn shard_status(&self, shard: &LocalShard) -> ShardStatus {
         let usage = shard.data.engine().usage();
         let group = shard.group.group_status();
         let slots = self.inner.shared.view.placement().slot_range(shard.id()).unwrap_or(0..=0);
@@ -265,7 +266,7 @@ impl Node {
         }
     }
 
-    /// What the node has done since it was opened.
+    /// Returns the node's counters since it was opened.
     #[must_use]
     pub fn metrics(&self) -> NodeMetrics {
         let counters = self.inner.storage.log.counters();
@@ -283,7 +284,8 @@ impl Node {
         }
     }
 
-    /// The space of the disk with the data; `None` if they are in memory, or it cannot be asked.
+    /// Returns the size and free space of the disk that holds the data directory; `None` if the
+    /// data is in memory or the file system cannot be queried.
     #[must_use]
     pub fn disk_space(&self) -> Option<DiskSpace> {
         disk_space(self.inner.storage.options.data_dir.as_ref()?).ok()
@@ -296,7 +298,7 @@ impl Node {
         [("data", storage.engine.write_stall()), ("log", storage.log.write_stall())]
     }
 
-    /// Where the node's requests ran since it was opened.
+    /// Returns counters of where the node's requests have run since it was opened.
     #[must_use]
     pub fn router_metrics(&self) -> RouterMetrics {
         self.inner.requests.router.metrics()
@@ -312,19 +314,19 @@ fn role_of(group: &GroupStatus) -> ShardRole {
     }
 }
 
-/// What is wrong with a replica, in words.
+/// Describes the problem of a replica, if it has one.
 fn trouble_of(health: &GroupHealth) -> Option<String> {
     match health {
         GroupHealth::Running | GroupHealth::Closed => None,
         GroupHealth::NoRoom { reason } if reason.starts_with("the disk") => {
-            Some(format!("waits for room: {reason}"))
+            Some(format!("waiting for disk space: {reason}"))
         }
-        GroupHealth::NoRoom { reason } => Some(format!("waits for storage: {reason}")),
-        GroupHealth::Stalled => Some("does not apply what a majority has".to_owned()),
+        GroupHealth::NoRoom { reason } => Some(format!("waiting for storage: {reason}")),
+        GroupHealth::Stalled => Some("committed entries are not being applied".to_owned()),
         GroupHealth::Restarting { reason, failures } => {
-            Some(format!("is started again after {failures} failures: {reason}"))
+            Some(format!("restarting after {failures} failures: {reason}"))
         }
-        GroupHealth::Quarantined { reason } => Some(format!("was given up: {reason}")),
+        GroupHealth::Quarantined { reason } => Some(format!("quarantined: {reason}")),
         other => Some(format!("{other:?}")),
     }
 }

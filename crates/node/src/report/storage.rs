@@ -1,11 +1,11 @@
-//! What the doctor says about storage that is slow or unavailable.
+//! The findings of `doctor` about slow or unavailable storage.
 
 use breccia_store::{WriteStall, transient_remedy};
 
 use crate::health::RESTART;
 use crate::report::doctor::{Finding, Severity};
 
-/// What to do about a node that rejects writes for this reason.
+/// The advice for a node that rejects writes for this reason.
 pub(super) fn read_only_advice(reason: &str) -> &'static str {
     if reason.contains(RESTART) {
         return RESTART;

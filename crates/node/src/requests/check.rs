@@ -1,4 +1,4 @@
-//! What is refused before it reaches the log.
+//! Validates requests before they reach the log.
 
 use breccia_ring::slot_of;
 use breccia_types::kv::{Expiry, KvWrite};
@@ -11,7 +11,7 @@ use breccia_types::{NodeClock, RequestError, Slot, Table, TableKind, Timestamp};
 
 use crate::requests::context::RequestContext;
 
-/// Refuses what needs a table of another kind.
+/// Rejects an operation that needs a table of another kind.
 pub(crate) fn needs(
     table: &Table,
     needed: RowKind,
@@ -64,13 +64,13 @@ pub(crate) fn check(table: &Table, write: &KvWrite, clock: &NodeClock) -> Result
             return Err(RequestError::BatchTooLarge { commands, bytes });
         }
         if writes.iter().any(|write| matches!(write, KvWrite::Batch(_))) {
-            let reason = "batches do not nest".to_owned();
+            let reason = "batches cannot be nested".to_owned();
             return Err(RequestError::InvalidArgument { argument: "batch", reason });
         }
         return writes.iter().try_for_each(|write| check(table, write, clock));
     }
     if write.table().is_some_and(|named| named != table.to_ref()) {
-        let reason = format!("it names another table than {:?}", table.name);
+        let reason = format!("it refers to a table other than {:?}", table.name);
         return Err(RequestError::InvalidArgument { argument: "command", reason });
     }
     match write {
@@ -142,8 +142,9 @@ const fn check_value(value: &[u8]) -> Result<(), RequestError> {
     Ok(())
 }
 
-/// Versions and merged states expire by the table's time to live alone: with one of their
-/// own, what is read would depend on how far compaction has come.
+/// Rejects a per-row expiry unless the table is plain. Versions and monoid states expire only by
+/// the table's time to live; otherwise, the result of a read would depend on the progress of
+/// compaction.
 fn check_expiry(table: &Table, expiry: Expiry) -> Result<(), RequestError> {
     let is_plain = table.options.kind.row_kind() == RowKind::Plain;
     if is_plain || expiry == table.default_expiry() {
@@ -151,7 +152,7 @@ fn check_expiry(table: &Table, expiry: Expiry) -> Result<(), RequestError> {
     }
     let kind = table.options.kind.name();
     let table = table.name.clone();
-    Err(RequestError::WrongKind { table, kind, operation: "an expiry per row", needed: "plain" })
+    Err(RequestError::WrongKind { table, kind, operation: "a per-row expiry", needed: "plain" })
 }
 
 fn check_state(table: &Table, encoded: &[u8]) -> Result<(), RequestError> {
@@ -163,7 +164,7 @@ fn check_state(table: &Table, encoded: &[u8]) -> Result<(), RequestError> {
         .map_err(|error| RequestError::InvalidOperand { reason: error.to_string() })
 }
 
-/// Checks a key against its limit.
+/// Checks the length of a key.
 pub(crate) const fn check_key(key: &[u8]) -> Result<(), RequestError> {
     if key.len() > KEY_BYTES_MAX {
         return Err(RequestError::KeyTooLong { bytes: key.len() });

@@ -1,15 +1,15 @@
-//! What a client has chosen for a request as a whole, such as its deadline.
+//! Options that apply to a request as a whole, such as its deadline.
 //!
-//! The context belongs to the task and not to a handle of the node. So it reaches every step of a
-//! request, through whichever handle, and setting it allocates nothing.
+//! The context belongs to the task rather than to a node handle. It therefore reaches every step of
+//! a request, through any handle, and setting it allocates nothing.
 
 use std::time::Duration;
 
 use breccia_types::limits::{REQUEST_DEADLINE_DEFAULT, REQUEST_ID_REMEMBERED};
 use tokio::time::Instant;
 
-/// How long a write may take, whatever its deadline is. A write whose outcome is unknown is retried,
-/// and that must end well before shards forget its request id.
+/// The maximum duration of a write, regardless of its deadline. A write with an unknown outcome is
+/// retried, and the retries must end well before shards forget its request id.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(5 * 60);
 
 const _: () = assert!(WRITE_TIME_MAX.as_secs() * 2 < REQUEST_ID_REMEMBERED.as_secs());
@@ -18,7 +18,7 @@ tokio::task_local! {
     static CURRENT: RequestContext;
 }
 
-/// Options for all that a future asks of a [`Node`](crate::Node).
+/// Options for all requests that a future makes to a [`Node`](crate::Node).
 ///
 /// ```no_run
 /// # async fn example(node: breccia_node::Node) -> Result<(), breccia_types::RequestError> {
@@ -35,14 +35,14 @@ pub struct RequestContext {
 }
 
 impl RequestContext {
-    /// The context of the running future; the default outside of [`RequestContext::scope`].
+    /// Returns the context of the running future, or the default outside [`RequestContext::scope`].
     #[must_use]
     pub fn current() -> Self {
         CURRENT.try_with(|context| *context).unwrap_or_default()
     }
 
-    /// Sets the deadline, which also holds on the nodes that the request is forwarded to. Without
-    /// one, each operation may take 30 seconds. A write never takes more than five minutes.
+    /// Sets the deadline, which also applies on the nodes that the request is forwarded to. Without
+    /// a deadline, each operation may take 30 seconds. A write never takes more than five minutes.
     #[must_use]
     pub const fn with_deadline(self, deadline: Instant) -> Self {
         Self { deadline: Some(deadline), ..self }
@@ -55,7 +55,7 @@ impl RequestContext {
         Self { allows_future_versions: true, ..self }
     }
 
-    /// The deadline, if one is set.
+    /// Returns the deadline, if one is set.
     #[must_use]
     pub const fn deadline(self) -> Option<Instant> {
         self.deadline
@@ -97,8 +97,8 @@ pub(crate) fn extended_deadline() -> Option<Instant> {
     given.filter(|given| *given > Instant::now() + REQUEST_DEADLINE_DEFAULT)
 }
 
-/// Prepares work that is spawned so that it finishes even if the client stops waiting: the client's
-/// deadline can give it more time, but not less.
+/// Wraps work that is spawned so that it finishes even if the client stops waiting. The client's
+/// deadline can give the work more time, but not less.
 pub(crate) fn detached<F: Future>(work: F) -> impl Future<Output = F::Output> {
     RequestContext { deadline: extended_deadline(), ..RequestContext::current() }.scope(work)
 }

@@ -1,5 +1,5 @@
-//! The functions that users have deployed, as the cluster agrees on them, and requests to
-//! the services that run them.
+//! The registry of deployed functions in the meta shard, and requests to the services that run
+//! them.
 
 use std::sync::Arc;
 
@@ -17,32 +17,32 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use crate::cluster::meta::unexpected;
-use crate::node::{Inner, Node, WeakNode};
+use crate::node::{Node, NodeInner, WeakNode};
 use crate::requests::context;
 
-/// A function that is to be deployed. Whoever deploys it has checked that its module is what
-/// it says.
+/// A function to deploy. The caller must have checked that the module matches the kind and the
+/// digest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewFunction {
-    /// Its name.
+    /// The function's name.
     pub name: String,
-    /// What it does.
+    /// The kind of function.
     pub kind: FunctionKind,
-    /// What a call may use.
+    /// The resource limits of one call.
     pub limits: FunctionLimits,
-    /// Names the module.
+    /// The digest that identifies the module.
     pub digest: ModuleDigest,
-    /// The module.
+    /// The WebAssembly module.
     pub module: Bytes,
 }
 
 impl Node {
-    /// Deploys a function, as a further version if there is one of its name. The same module
-    /// with the same limits is the same version.
+    /// Deploys a function, as a new version if a function of this name exists. Deploying the same
+    /// module with the same limits again does not create a new version.
     ///
     /// # Errors
     /// [`RequestError::InvalidArgument`], [`RequestError::InvalidModule`] if the module is too
-    /// long, [`RequestError::TooManyFunctions`], or what writing reports.
+    /// large, [`RequestError::TooManyFunctions`], or any error of writing to the meta shard.
     pub fn deploy_function(
         &self,
         new: NewFunction,
@@ -53,8 +53,8 @@ impl Node {
             new.limits.check()?;
             if new.module.len() > FUNCTION_MODULE_BYTES_MAX {
                 let reason = format!(
-                    "it has {} bytes, and at most {FUNCTION_MODULE_BYTES_MAX} are allowed: strip it, \
-                 or build it for size",
+                    "it has {} bytes, but at most {FUNCTION_MODULE_BYTES_MAX} are allowed; strip \
+                     it, or optimize it for size",
                     new.module.len()
                 );
                 return Err(RequestError::InvalidModule { reason });
@@ -66,10 +66,10 @@ impl Node {
         })
     }
 
-    /// Forgets a function; returns what it was.
+    /// Removes a function, and returns its description.
     ///
     /// # Errors
-    /// [`RequestError::UnknownFunction`], or what writing reports.
+    /// [`RequestError::UnknownFunction`], or any error of writing to the meta shard.
     pub fn remove_function<'a>(
         &'a self,
         name: &'a str,
@@ -81,11 +81,12 @@ impl Node {
         })
     }
 
-    /// The function of this name. One that this node does not know may just have been deployed
-    /// through another node: what the cluster has agreed on is then asked for.
+    /// Returns the function with this name. A function that this node does not know may just have
+    /// been deployed through another node, so the node first catches up with the meta shard in that
+    /// case.
     ///
     /// # Errors
-    /// [`RequestError::UnknownFunction`], or what asking reports.
+    /// [`RequestError::UnknownFunction`], or any error of reading the meta shard.
     pub fn function<'a>(
         &'a self,
         name: &'a str,
@@ -100,10 +101,10 @@ impl Node {
         })
     }
 
-    /// All functions, by name.
+    /// Returns all functions, sorted by name.
     ///
     /// # Errors
-    /// What asking the cluster reports.
+    /// Any error of reading the meta shard.
     pub fn functions(&self) -> BoxFuture<'_, Result<Vec<Arc<Function>>, RequestError>> {
         Box::pin(async move {
             self.refresh_for_read().await?;
@@ -111,7 +112,7 @@ impl Node {
         })
     }
 
-    /// The functions that this node knows of; it may be a moment behind.
+    /// Returns the functions that this node knows. The list may be slightly out of date.
     #[must_use]
     pub fn known_functions(&self) -> Vec<Arc<Function>> {
         let state = self.inner.shared.view.state();
@@ -122,16 +123,17 @@ impl Node {
         self.inner.shared.view.state()?.functions.get(name).cloned()
     }
 
-    /// Where the modules of functions are read. Does not keep the node alive.
+    /// Returns a reader for the modules of functions. The reader does not keep the node open.
     #[must_use]
     pub fn modules(&self) -> ModuleStore {
         ModuleStore { node: WeakNode::new(&self.inner), runtime: Handle::current() }
     }
 
-    /// Puts commands of a service into the log of a slot's shard, together and in this order.
+    /// Appends service commands to the log of the slot's shard, together and in order, and returns
+    /// their outcomes.
     ///
     /// # Errors
-    /// What writing reports.
+    /// Any error of writing to the shard.
     pub async fn command(
         &self,
         slot: Slot,
@@ -140,7 +142,7 @@ impl Node {
         self.write_shard(self.shard_of(slot), commands).await
     }
 
-    /// Puts a command of a service into the log of every shard. One result per shard.
+    /// Appends a service command to the log of every shard. Returns one result per shard.
     pub async fn command_everywhere(
         &self,
         command: &Command,
@@ -152,10 +154,10 @@ impl Node {
         join_all(writing).await
     }
 
-    /// Asks a service about the rows of a slot's shard, as this node reads.
+    /// Sends a read request to a service on the slot's shard, with this handle's consistency.
     ///
     /// # Errors
-    /// What reading reports.
+    /// Any error of reading the shard.
     pub async fn ask(
         &self,
         slot: Slot,
@@ -165,7 +167,7 @@ impl Node {
         self.ask_until(slot, service, request, context::deadline()).await
     }
 
-    /// The same, until a deadline.
+    /// Like [`Node::ask`], with an explicit deadline.
     ///
     /// # Errors
     /// As [`Node::ask`].
@@ -203,21 +205,21 @@ impl Node {
     }
 }
 
-/// Reads the modules of functions from what this node holds of the meta shard.
+/// Reads the modules of functions from this node's replica of the meta shard.
 #[derive(Clone)]
 pub struct ModuleStore {
-    /// The node's own services hold this.
+    /// Weak, because the node's own services hold the store.
     node: WeakNode,
     runtime: Handle,
 }
 
 impl ModuleStore {
-    /// The module of a function's version. Waits until this node knows of it, which a runtime
-    /// of one thread cannot.
+    /// Returns the module of a function version. If this node does not have the version yet, the
+    /// call blocks until the node has caught up, which requires a multi-threaded runtime.
     ///
     /// # Errors
-    /// [`RequestError::UnknownFunction`] if the version is not kept any more, or what reading
-    /// reports.
+    /// [`RequestError::UnknownFunction`] if the version is no longer stored, or any error of
+    /// reading the meta shard.
     pub fn read(&self, name: &str, version: u64) -> Result<Bytes, RequestError> {
         let node = self.node.upgrade().ok_or(RequestError::ShuttingDown)?;
         if let Some(module) = find(&node, name, version)? {
@@ -229,10 +231,10 @@ impl ModuleStore {
     }
 }
 
-fn find(node: &Inner, name: &str, version: u64) -> Result<Option<Bytes>, RequestError> {
+fn find(node: &NodeInner, name: &str, version: u64) -> Result<Option<Bytes>, RequestError> {
     let unavailable = || RequestError::ShardUnavailable {
         shard: ShardId::META,
-        reason: "this node does not hold it".to_owned(),
+        reason: "this node has no replica of it".to_owned(),
     };
     let meta = node.shared.shards.load().get(&ShardId::META).cloned().ok_or_else(unavailable)?;
     let engine = meta.data.engine();

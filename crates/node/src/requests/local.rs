@@ -1,4 +1,4 @@
-//! What the router asks of this node: the shards that are here.
+//! Executes the router's requests on this node's replicas.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,36 +19,37 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, TryFutureExt};
 
 use crate::health::NodeHealth;
-use crate::node::Shard;
+use crate::node::LocalShard;
 use crate::requests::memory::{ReadLimits, reply_bytes};
-use crate::requests::route::Routing;
-use crate::requests::workers::Workers;
+use crate::requests::route::LocalRoutes;
+use crate::requests::workers::WorkerPool;
 use crate::storage::replicas::ShardMap;
 
-/// How recently a replica must have heard its leader for clients to be sent to that: four
-/// heartbeats.
+/// How recently a replica must have heard from its leader for clients to be redirected to that
+/// leader: four heartbeats.
 const LEADER_HEARD_WITHIN: Duration = Duration::from_secs(1);
 
-/// The shards on this node, as the router asks them.
+/// The router's interface to the replicas on this node.
 #[derive(Clone)]
-pub(crate) struct Local {
+pub(crate) struct LocalExecutor {
     pub(crate) shards: ShardMap,
     pub(crate) health: Arc<NodeHealth>,
     pub(crate) clock: Arc<NodeClock>,
     pub(crate) services: Services,
     pub(crate) forms: RowFormats,
-    pub(crate) routing: Arc<Routing>,
-    /// For services that read: each may compute, and take memory, for as long as it may.
-    pub(crate) readers: Arc<Workers>,
+    pub(crate) routing: Arc<LocalRoutes>,
+    /// The threads for service reads, each of which may use CPU time and memory up to its limits.
+    pub(crate) readers: Arc<WorkerPool>,
     pub(crate) read_limits: ReadLimits,
 }
 
-/// The threads of services that read, beside so many of the node: rows are read beside them.
-pub(crate) fn readers(threads: usize) -> Arc<Workers> {
-    Workers::new(threads.saturating_mul(4))
+/// Creates the pool for service reads, given the node's number of threads. Plain row reads do not
+/// use this pool.
+pub(crate) fn readers(threads: usize) -> Arc<WorkerPool> {
+    WorkerPool::new(threads.saturating_mul(4))
 }
 
-impl LocalShards for Local {
+impl LocalShards for LocalExecutor {
     fn role(&self, shard: ShardId) -> LocalRole {
         let shards = self.shards.load();
         match shards.get(&shard) {
@@ -109,9 +110,9 @@ impl LocalShards for Local {
     }
 }
 
-impl Local {
-    /// A shard that is here and in service.
-    pub(crate) fn get(&self, shard: ShardId) -> Result<Shard, LocalError> {
+impl LocalExecutor {
+    /// Returns this node's replica of a shard, if it has one that is in service.
+    pub(crate) fn get(&self, shard: ShardId) -> Result<LocalShard, LocalError> {
         let absent = LocalError::NotLeader { leader: None };
         let found = self.shards.load().get(&shard).cloned().ok_or(absent)?;
         found
@@ -122,11 +123,11 @@ impl Local {
         Ok(found)
     }
 
-    /// A shard that takes these commands, as far as this node is concerned.
-    fn writable(&self, shard: ShardId, commands: &[Command]) -> Result<Shard, LocalError> {
+    /// Returns this node's replica of a shard, if the node can accept these commands for it.
+    fn writable(&self, shard: ShardId, commands: &[Command]) -> Result<LocalShard, LocalError> {
         if let Some(unknown) = commands.iter().find(|command| !self.services.know(command)) {
             let reason = format!(
-                "the node that leads it does not know a command of {}: it runs an older version",
+                "its leader runs an older version and does not support this command of {}",
                 unknown.service
             );
             return Err(RequestError::ShardUnavailable { shard, reason }.into());
@@ -138,18 +139,18 @@ impl Local {
         let found = self.get(shard)?;
         let needed = commands.iter().map(|command| self.services.level(command)).max();
         if found.data.level() < needed.unwrap_or_default() {
-            let reason = "it has not followed the cluster's upgrade yet".to_owned();
+            let reason = "the shard has not reached the cluster's feature level yet".to_owned();
             return Err(LocalError::NotNow { reason });
         }
         Ok(found)
     }
 
-    /// A shard that may be read at this moment with this consistency.
+    /// Returns this node's replica of a shard, once it may be read with the given consistency.
     pub(crate) async fn readable(
         &self,
         shard: ShardId,
         wanted: Consistency,
-    ) -> Result<Shard, LocalError> {
+    ) -> Result<LocalShard, LocalError> {
         let found = self.get(shard)?;
         let mode = match wanted {
             Consistency::Linearizable => ReadMode::Lease,
@@ -163,13 +164,15 @@ impl Local {
                 if found.group.leadership() != Leadership::Own || is_cut_off {
                     return Err(found.too_stale(max));
                 }
-                // What a leader reads after a barrier lacks nothing.
+                // After a read barrier, the leader has every acknowledged write.
                 ReadMode::Lease
             }
         };
         if !self.clock.is_settled() && found.group.group_status().members.voters.len() > 1 {
-            // What has expired is not known before this node has asked the others for the time.
-            return Err(LocalError::NotNow { reason: "it compares its clock first".to_owned() });
+            // The node cannot evaluate expiry before it has compared its clock with the others.
+            return Err(LocalError::NotNow {
+                reason: "the node has not compared its clock with the other nodes yet".to_owned(),
+            });
         }
         let passed = found.group.read_barrier_in(mode).await;
         let is_closing = self.health.is_closing();
@@ -183,7 +186,7 @@ impl Local {
         }
     }
 
-    /// Reads rows of a shard that is here.
+    /// Reads rows from this node's replica of a shard.
     pub(crate) async fn read_rows(
         &self,
         shard: ShardId,
@@ -196,7 +199,11 @@ impl Local {
         Ok(reply)
     }
 
-    async fn read_from(&self, found: &Shard, read: &KvRead) -> Result<KvReadReply, LocalError> {
+    async fn read_from(
+        &self,
+        found: &LocalShard,
+        read: &KvRead,
+    ) -> Result<KvReadReply, LocalError> {
         if let ReadOperation::Get { key, as_of: None } = &read.operation
             && let Some(row) = self.get_cached(found, read.table, key)?
         {
@@ -224,13 +231,14 @@ impl Local {
                 return Err(found.too_stale(max));
             }
             let service = services.get(asked);
-            let service = service.ok_or_else(|| malformed(format!("no {asked} here")))?;
+            let service = service
+                .ok_or_else(|| malformed(format!("{asked} is not available on this node")))?;
             let (engine, now) = (found.data.engine(), clock.now());
             let (dropped, rows) = (found.data.dropped(), LazySnapshot::new(engine.as_ref()));
             let mut read = service.read_undropped(&rows, dropped.clone(), now, request.clone());
             if rows.is_overtaken() || found.data.dropped() != dropped {
                 let snapshot = engine.snapshot();
-                // After the snapshot: of a table that is not among them it has all rows.
+                // Load after the snapshot, so that the snapshot has all rows of any other table.
                 let dropped = found.data.dropped();
                 read = service.read_undropped(snapshot.as_ref(), dropped, now, request);
             }
@@ -241,13 +249,13 @@ impl Local {
             })
         };
         match asked {
-            // Nobody may be kept from what all nodes agree on, least of all by those who compute.
+            // Reads of the cluster state must never queue behind user code.
             meta::SERVICE_ID => tokio::task::spawn_blocking(reading).await.map_err(malformed)?,
             _ => self.readers.run(reading).await.ok_or_else(|| malformed("the read panicked"))?,
         }
     }
 
-    /// Looks a row up without waiting for anything; `None` if that cannot be.
+    /// Looks up a row without waiting. The outer `None` means that the read would have to wait.
     pub(crate) fn get_at_once(
         &self,
         shard: ShardId,
@@ -265,10 +273,10 @@ impl Local {
         Ok(row)
     }
 
-    /// Looks a row up without waiting for the disk; `None` if the disk must be asked.
+    /// Looks up a row in memory. The outer `None` means that the disk must be read.
     pub(crate) fn get_cached(
         &self,
-        shard: &Shard,
+        shard: &LocalShard,
         table: TableView,
         key: &Bytes,
     ) -> Result<Option<Option<Row>>, RequestError> {
@@ -297,8 +305,8 @@ impl Local {
     }
 }
 
-impl Shard {
-    /// Whether this replica may lack only what is younger.
+impl LocalShard {
+    /// Whether this replica has every write that was acknowledged more than `max` ago.
     fn lacks_at_most(&self, max: Duration) -> bool {
         self.group.staleness().is_some_and(|age| age <= max)
     }
@@ -317,7 +325,7 @@ impl Shard {
     }
 }
 
-/// What the router may do after a proposal that has no outcomes.
+/// Converts a failed proposal into the error that tells the router whether it may retry.
 fn not_proposed(shard: ShardId, error: ProposeError, is_closing: bool) -> LocalError {
     let failed = LocalError::Failed;
     match error {

@@ -9,9 +9,10 @@ use breccia_types::read::{KvReadReply, ReadOperation};
 use breccia_types::{RequestError, ShardId};
 use bytes::Bytes;
 
-/// Bytes of responses that may wait to be sent to other nodes, beside one that is larger.
+/// The total bytes of responses that may wait to be sent to other nodes, in addition to one larger
+/// response.
 const PEER_RESPONSE_BYTES: usize = 32 << 20;
-/// A response to another node is not charged up to this many bytes.
+/// A response to another node is not charged if it has at most this many bytes.
 const PEER_RESPONSE_ALLOWANCE: usize = 16 << 10;
 
 /// Limits the reads of this node's replicas.

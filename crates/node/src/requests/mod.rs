@@ -1,4 +1,4 @@
-//! What the node is asked: reads, writes, scans, reductions, functions and tables.
+//! Request handling: reads, writes, scans, reductions, route methods, functions and tables.
 
 pub(crate) mod check;
 pub(crate) mod context;

@@ -1,4 +1,4 @@
-//! Reads of many rows by their keys, within a limit on the bytes that are held.
+//! Reads many rows by key, with a limit on the memory that the result takes.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -20,19 +20,19 @@ use crate::requests::scan::SHARDS_AT_ONCE;
 /// Bytes of keys and values after which the result of [`Node::multi_get`] ends.
 const RESULT_BYTES_MAX: usize = 64 << 20;
 
-/// The keys of a request that lie in one shard.
-struct Part {
+/// The keys of a request that belong to one shard.
+struct ShardKeys {
     slot: Slot,
-    /// Where they stand in the request, ascending.
+    /// The indexes of the keys in the request, in ascending order.
     positions: Vec<usize>,
 }
 
 impl Node {
-    /// The rows with the first of these keys, in their order; `None` where there is no row.
+    /// Returns the rows for a prefix of `keys`, in order, with `None` for a key that has no row.
     ///
-    /// The result ends early once the rows of one shard exceed 4 MiB, or all rows 64 MiB. It has at
-    /// least one row then, and the rest may be requested next. Rows of one shard are seen at one
-    /// moment, so a result never shows half of an atomic batch.
+    /// The result ends early once the rows of one shard exceed 4 MiB, or all rows exceed 64 MiB. It
+    /// then has at least one row, and the caller can request the rest. The rows of one shard are
+    /// read from one snapshot, so a result never shows half of an atomic batch.
     ///
     /// # Errors
     /// [`RequestError::TooManyKeys`], or as [`Node::get`].
@@ -51,7 +51,7 @@ impl Node {
         bytes_max: usize,
     ) -> Result<Vec<Option<Row>>, RequestError> {
         let (keys, mut waiting) = self.split_by_shard(table, keys)?;
-        let mut found = Found { rows: vec![None; keys.len()], bytes: 0 };
+        let mut found = CollectedRows { rows: vec![None; keys.len()], bytes: 0 };
         let mut reading = FuturesUnordered::new();
         loop {
             while reading.len() < SHARDS_AT_ONCE
@@ -70,8 +70,8 @@ impl Node {
         }
     }
 
-    /// The rows with all of these keys, in their order; `None` where there is no row. Rows of one
-    /// shard are seen at one moment, unless they exceed 4 MiB.
+    /// Returns the rows for all `keys`, in order, with `None` for a key that has no row. The rows
+    /// of one shard are read from one snapshot, unless they exceed 4 MiB.
     ///
     /// # Errors
     /// [`RequestError::InvalidArgument`] as soon as the rows that were read exceed `bytes_max`
@@ -84,7 +84,7 @@ impl Node {
     ) -> BoxFuture<'a, Result<Vec<Option<Row>>, RequestError>> {
         Box::pin(async move {
             let (keys, mut waiting) = self.split_by_shard(table, keys)?;
-            let mut found = Found { rows: vec![None; keys.len()], bytes: 0 };
+            let mut found = CollectedRows { rows: vec![None; keys.len()], bytes: 0 };
             let mut reading = FuturesUnordered::new();
             loop {
                 while reading.len() < SHARDS_AT_ONCE
@@ -96,8 +96,8 @@ impl Node {
                 let unread = found.insert(part, rows);
                 if found.bytes > bytes_max {
                     let reason = format!(
-                        "the rows have more than {bytes_max} bytes together, which is the limit \
-                         of one response; ask for fewer at once"
+                        "the rows total more than {bytes_max} bytes, which is the limit for one \
+                         response; request fewer keys at once"
                     );
                     return Err(RequestError::InvalidArgument { argument: "keys", reason });
                 }
@@ -108,17 +108,17 @@ impl Node {
         })
     }
 
-    /// Checks the keys of a request. Returns them as they are stored, and grouped by shard.
+    /// Checks the keys of a request. Returns them in their stored form, and grouped by shard.
     fn split_by_shard(
         &self,
         table: &Table,
         keys: &[Bytes],
-    ) -> Result<(Vec<Bytes>, Vec<Part>), RequestError> {
+    ) -> Result<(Vec<Bytes>, Vec<ShardKeys>), RequestError> {
         if keys.len() > MULTI_GET_KEYS_MAX {
             return Err(RequestError::TooManyKeys { keys: keys.len() });
         }
         let mut stored = Vec::with_capacity(keys.len());
-        let mut by_shard: BTreeMap<ShardId, Part> = BTreeMap::new();
+        let mut by_shard: BTreeMap<ShardId, ShardKeys> = BTreeMap::new();
         for (at, key) in keys.iter().enumerate() {
             let key = match self.row_formats().key(table, key)? {
                 Cow::Borrowed(_) => key.clone(),
@@ -127,20 +127,20 @@ impl Node {
             check_key(&key)?;
             self.check_keys(Right::Read, table, Keys::One(&key))?;
             let slot = self.slot(table, &key);
-            let empty = Part { slot, positions: Vec::new() };
+            let empty = ShardKeys { slot, positions: Vec::new() };
             by_shard.entry(self.shard_of(slot)).or_insert(empty).positions.push(at);
             stored.push(key);
         }
         Ok((stored, by_shard.into_values().collect()))
     }
 
-    /// Reads the first rows of a part, at least one, as they were at one moment.
+    /// Reads the rows for a prefix of one shard's keys from one snapshot. Reads at least one key.
     async fn read_part(
         &self,
         table: &Table,
         keys: &[Bytes],
-        part: Part,
-    ) -> Result<(Part, Vec<Option<Row>>), RequestError> {
+        part: ShardKeys,
+    ) -> Result<(ShardKeys, Vec<Option<Row>>), RequestError> {
         let keys: Vec<_> = part.positions.iter().filter_map(|at| keys.get(*at).cloned()).collect();
         let rows = match keys.as_slice() {
             [key] => vec![self.read_row(table, part.slot, key, None).await?],
@@ -154,14 +154,14 @@ impl Node {
 }
 
 /// The result so far: an entry for each key that is still wanted, `None` until it is read.
-struct Found {
+struct CollectedRows {
     rows: Vec<Option<Row>>,
     bytes: usize,
 }
 
-impl Found {
-    /// Takes in the first rows of a part, and returns what is left of the part.
-    fn insert(&mut self, mut part: Part, rows: Vec<Option<Row>>) -> Part {
+impl CollectedRows {
+    /// Stores the rows for a prefix of one shard's keys, and returns the keys that remain.
+    fn insert(&mut self, mut part: ShardKeys, rows: Vec<Option<Row>>) -> ShardKeys {
         let read = rows.len().min(part.positions.len());
         for (at, row) in part.positions.drain(..read).zip(rows) {
             if let Some(entry) = self.rows.get_mut(at) {
@@ -178,7 +178,7 @@ impl Found {
         }
     }
 
-    /// Gives up the last keys for as long as the rows before them exceed the limit.
+    /// Removes keys from the end for as long as the rows before them exceed the limit.
     fn drop_surplus(&mut self, bytes_max: usize) {
         while let Some(last) = self.rows.last()
             && self.bytes - bytes_of(last.as_ref()) > bytes_max

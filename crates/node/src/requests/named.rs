@@ -1,9 +1,9 @@
-//! Requests on a table by its name.
+//! Requests that identify their table by name.
 //!
-//! A node learns of a dropped table, and of another that has taken its name, a moment after
-//! the cluster has agreed on it. What it asks of the dropped one in this moment is refused by
-//! the shards, whether it reads or writes; the node then asks what is agreed on, and makes the
-//! request once more.
+//! A node learns that a table was dropped, and that another table has taken its name, shortly after
+//! the cluster has committed the change. Until then it sends requests for the dropped table, which
+//! the shards reject, whether they read or write. The node then catches up with the meta shard and
+//! retries on the new table. In all, a request can run up to three times: see [`Node::on_table`].
 
 use std::future::Future;
 use std::sync::Arc;
@@ -12,19 +12,20 @@ use breccia_types::{RequestError, RequestId, Table};
 
 use crate::node::Node;
 
-/// A table as a request that names it is to use it.
+/// The table that a name resolved to, for one attempt of [`Node::on_table`].
 #[derive(Debug, Clone)]
 pub struct Named {
     /// The table.
     pub table: Arc<Table>,
-    /// Whether the shard remembers, under the id that the client gave, that a dropped table refused
-    /// the request. Shards of the first level do.
+    /// Whether the shard has stored a dropped table's rejection under the client's request id.
+    /// Shards at the initial feature level do this.
     is_refused: bool,
 }
 
 impl Named {
-    /// The id of the request as the table's shards are to remember it. Under the one which
-    /// the client gave they may remember that a dropped table refused it.
+    /// Returns the request id to use for this attempt. This is the client's id, unless the shard
+    /// has stored a dropped table's rejection under it. In that case it is an id derived from the
+    /// client's id and the table.
     #[must_use]
     pub fn request_id(&self, given: Option<RequestId>) -> Option<RequestId> {
         match self.is_refused {
@@ -35,13 +36,22 @@ impl Named {
 }
 
 impl Node {
-    /// Makes a request on the table of a name; once more if that table turns out to be dropped and
-    /// another has its name. Nothing was written then by the first. A request id that is known from
-    /// another request may be known from this one, as a node made it that had heard of the new table.
+    /// Runs a request on the table with this name. The request runs up to three times:
+    ///
+    /// 1. The first attempt uses the table that this node knows by that name.
+    /// 2. If that fails with [`RequestError::TableDropped`] or [`RequestError::RequestIdReused`],
+    ///    and the name now refers to another table, the second attempt uses the new table. The id
+    ///    may appear reused because an earlier try of the same request went through a node that
+    ///    already knew the new table.
+    /// 3. If that also fails with [`RequestError::TableDropped`], the shard may be repeating the
+    ///    rejection that it stored under the request id. In the third attempt,
+    ///    [`Named::request_id`] therefore returns a different id.
+    ///
+    /// An attempt that is retried has written nothing.
     ///
     /// # Errors
-    /// [`RequestError::UnknownTable`] also if the table turns out to be dropped; or what
-    /// looking it up or the request reports.
+    /// [`RequestError::UnknownTable`] if the table does not exist or turns out to be dropped, or
+    /// any error of the lookup or the request.
     pub async fn on_table<T, F>(
         &self,
         name: &str,

@@ -1,5 +1,5 @@
-//! Point reads: from memory on the spot if possible, else on a blocking thread, or on the
-//! node that leads the shard.
+//! Point reads. A read is served from memory on the calling thread if possible, and otherwise on a
+//! blocking thread or by the shard's leader.
 
 use breccia_resources::memory::read_within_current;
 use breccia_router::{Consistency, LocalError, ShardRead};
@@ -12,16 +12,16 @@ use breccia_types::{RequestError, Right, ShardId, Slot, Table, Timestamp};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
-use crate::node::{Node, Shard};
+use crate::node::{LocalShard, Node};
 use crate::requests::check::{check_key, needs};
 use crate::requests::context;
 use crate::requests::memory::reply_bytes;
 
 impl Node {
-    /// The row with this key, in a versioned table its newest version.
+    /// Returns the row with this key. In a versioned table, returns its newest version.
     ///
     /// # Errors
-    /// [`RequestError::KeyTooLong`], or what reading the shard reports.
+    /// [`RequestError::KeyTooLong`], or any error of reading the shard.
     pub async fn get(&self, table: &Table, key: &[u8]) -> Result<Option<Row>, RequestError> {
         let key = self.row_formats().key(table, key)?;
         check_key(&key)?;
@@ -29,8 +29,8 @@ impl Node {
         self.read_row(table, self.slot(table, &key), &key, None).await
     }
 
-    /// What [`Node::get`] returns, if it is in memory and this node leads its shard beyond doubt;
-    /// otherwise `None`. Never waits, and so costs less.
+    /// A cheaper [`Node::get`] that never waits. The outer `Option` is `None` unless the result is
+    /// in memory and this node is certain that it leads the shard.
     ///
     /// # Errors
     /// As [`Node::get`].
@@ -48,7 +48,7 @@ impl Node {
         self.inner.requests.local.get_at_once(shard, table.view(), key)
     }
 
-    /// The row as it was at an instant.
+    /// Returns the row as it was at the timestamp `as_of`.
     ///
     /// # Errors
     /// [`RequestError::WrongKind`] unless the table is versioned, or as [`Node::get`].
@@ -59,7 +59,7 @@ impl Node {
         as_of: Timestamp,
     ) -> BoxFuture<'a, Result<Option<Row>, RequestError>> {
         Box::pin(async move {
-            needs(table, RowKind::Versioned, "a read as of an instant")?;
+            needs(table, RowKind::Versioned, "a read as of a timestamp")?;
             let key = self.row_formats().key(table, key)?;
             check_key(&key)?;
             self.check_keys(Right::Read, table, Keys::One(&key))?;
@@ -82,7 +82,7 @@ impl Node {
         }
     }
 
-    /// The versions of a row, newest first.
+    /// Returns the versions of a row, newest first.
     ///
     /// # Errors
     /// [`RequestError::WrongKind`] unless the table is versioned, or as [`Node::get`].
@@ -153,8 +153,8 @@ impl Node {
     }
 }
 
-impl Shard {
-    /// Reads this shard on the spot. May wait for the disk.
+impl LocalShard {
+    /// Reads this replica on the calling thread. May block on the disk.
     pub(crate) fn read(&self, read: &KvRead, now: Timestamp) -> Result<KvReadReply, RequestError> {
         let engine = self.data.engine();
         let found = match read.operation {
@@ -165,7 +165,7 @@ impl Shard {
     }
 }
 
-/// A read was answered by something that does not answer it.
+/// The error for a reply whose kind does not match the read.
 pub(crate) fn unexpected(reply: &KvReadReply) -> RequestError {
     let kind = match reply {
         KvReadReply::Row(_) => "a row",
@@ -176,5 +176,5 @@ pub(crate) fn unexpected(reply: &KvReadReply) -> RequestError {
         KvReadReply::Count(_) => "a count",
         KvReadReply::Key(_) => "a key",
     };
-    RequestError::Internal { reason: format!("a read was answered with {kind}") }
+    RequestError::Internal { reason: format!("unexpected response to a read: {kind}") }
 }

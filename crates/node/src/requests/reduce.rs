@@ -1,4 +1,4 @@
-//! Reductions: how this node asks for them, and what it does of them itself.
+//! Reductions: starting them across the cluster, and running them on this node's replicas.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -21,61 +21,61 @@ use futures::future::{BoxFuture, FutureExt, ready};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use crate::node::{Node, Shard};
+use crate::node::{LocalShard, Node};
 use crate::requests::check::check_key;
-use crate::requests::local::Local;
+use crate::requests::local::LocalExecutor;
 
-/// Partials of up to so many bytes together are combined on the runtime's own threads.
+/// Partials up to this total size are combined directly on a runtime thread.
 const COMBINED_AT_ONCE_BYTES: usize = 64 << 10;
 
-/// What a reduction has come to.
+/// The result of a reduction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reduction {
-    /// What people see of it, as JSON text.
+    /// The result for display, as JSON text.
     pub presented: String,
-    /// The same as nodes give it to each other; `None` if no shard was covered.
+    /// The result in the encoding that nodes exchange; `None` if no shard was covered.
     pub partial: Option<Bytes>,
-    /// What it covers.
+    /// The shards and rows that the result covers.
     pub coverage: Coverage,
 }
 
-/// What this node has done of reductions since it was opened.
+/// Counters of the reductions on this node's replicas since the node was opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ReduceMetrics {
-    /// Shards that are being read just now.
+    /// Shard reads that are in progress.
     pub running: u64,
-    /// Shards that were read through.
+    /// Shard reads that completed.
     pub finished: u64,
-    /// Shards whose reading ended early, because nobody waited any more or it failed.
+    /// Shard reads that ended early, because they failed or the caller stopped waiting.
     pub broken_off: u64,
 }
 
-/// This node's part in reductions.
+/// Runs reductions on this node's replicas.
 #[derive(Clone)]
 pub(crate) struct LocalReducer {
-    local: Local,
+    local: LocalExecutor,
     reductions: Reductions,
     /// One permit per thread that may read at a time.
     threads: Arc<Semaphore>,
-    counters: Arc<Counters>,
+    counters: Arc<ReduceCounters>,
 }
 
 #[derive(Default)]
-struct Counters {
+struct ReduceCounters {
     running: AtomicU64,
     finished: AtomicU64,
     broken_off: AtomicU64,
 }
 
 impl Node {
-    /// Reduces the rows of a table, where they are. The meter tells how far it has come.
-    /// Cancel-safe: dropping the future ends the reading on all nodes.
+    /// Reduces the rows of a table on the nodes that hold them. `meter` reports the progress.
+    /// Cancel-safe: dropping the future stops the reads on all nodes.
     ///
     /// # Errors
-    /// [`RequestError::WrongKind`] if the table's rows cannot be reduced so,
-    /// [`RequestError::UnfitRow`] if it is strict and one cannot;
-    /// [`RequestError::ShardUnavailable`] names a shard that could not be read in time, unless
-    /// the scope allows gaps.
+    /// [`RequestError::WrongKind`] if the aggregate does not apply to this kind of table;
+    /// [`RequestError::UnfitRow`] if the scope is strict and a row cannot be reduced;
+    /// [`RequestError::ShardUnavailable`] for a shard that could not be read in time, unless the
+    /// scope allows gaps.
     pub async fn reduce(
         &self,
         table: &Table,
@@ -86,10 +86,11 @@ impl Node {
         self.reduce_encoded(table, encode_aggregate(table, aggregate)?, scope, meter).await
     }
 
-    /// Reduces the rows of a table by a reduction as nodes name it to each other.
+    /// Reduces the rows of a table with a reduction that is given by its id and encoded request.
     ///
     /// # Errors
-    /// As [`Node::reduce`], or [`RequestError::InvalidArgument`] if a node lacks it.
+    /// As [`Node::reduce`], or [`RequestError::InvalidArgument`] if a node does not have the
+    /// reduction.
     pub async fn reduce_encoded(
         &self,
         table: &Table,
@@ -100,7 +101,7 @@ impl Node {
         let reduced = self.reduce_as(table, asked.clone(), scope, meter).await?;
         let (local_reducer, partial) =
             (self.inner.requests.local_reducer.clone(), reduced.partial.clone());
-        // What users wrote may take its time.
+        // Presenting the result may run slow user code.
         let presenting = tokio::task::spawn_blocking(move || {
             let Some(whole) = partial else { return Ok("null".to_owned()) };
             Ok::<_, RequestError>(local_reducer.decode(asked.0, asked.1)?.present_bytes(whole)?)
@@ -113,11 +114,12 @@ impl Node {
         })
     }
 
-    /// Reduces the rows of a table by a reduction of one's own, which every node of the
-    /// cluster must have. The partial is `None` if no shard was covered.
+    /// Reduces the rows of a table with a custom reduction, which every node of the cluster must
+    /// have. The partial is `None` if no shard was covered.
     ///
     /// # Errors
-    /// As [`Node::reduce`], or [`RequestError::InvalidArgument`] if a node lacks it.
+    /// As [`Node::reduce`], or [`RequestError::InvalidArgument`] if a node does not have the
+    /// reduction.
     pub async fn reduce_with<R: Reduce>(
         &self,
         table: &Table,
@@ -161,11 +163,11 @@ impl Node {
         Ok(reduced)
     }
 
-    /// The keys that are meant by those that somebody has written: themselves, or in a table of a service the one
-    /// that they name.
+    /// Converts keys as a user wrote them to their stored form. Only a single key in the table of a
+    /// service can change; any other range is returned as it is.
     ///
     /// # Errors
-    /// If the service of the table is still being opened.
+    /// Fails if the table's service is still starting.
     pub fn stored_keys(&self, table: &Table, keys: KeyRange) -> Result<KeyRange, RequestError> {
         let Some(key) = keys.only_key() else { return Ok(keys) };
         let named = match self.row_formats().key(table, key)? {
@@ -175,8 +177,8 @@ impl Node {
         Ok(named.unwrap_or(keys))
     }
 
-    /// Divides ascending key ranges into groups that can each be read with one reduction: the caller
-    /// may also read the keys between the ranges of a group.
+    /// Divides ascending key ranges into groups that can each be read with one reduction: the
+    /// caller may also read the keys between the ranges of a group.
     ///
     /// # Errors
     /// If the caller may not read one of the ranges, as [`Node::check_right_on`].
@@ -202,7 +204,7 @@ impl Node {
         Ok(groups)
     }
 
-    /// The shards in which rows with these keys may lie.
+    /// Returns the shards that may hold rows with these keys.
     #[must_use]
     pub fn shards_of(&self, table: &Table, keys: &KeyRange) -> Vec<ShardId> {
         let rule = table.options.partition;
@@ -213,7 +215,7 @@ impl Node {
         slot.map_or_else(|| self.all_shards(), |slot| vec![self.shard_of(slot)])
     }
 
-    /// Takes the shards out that no node can read, if gaps are allowed.
+    /// Removes and returns the shards that no node can read. Fails instead if gaps are not allowed.
     fn take_broken(
         &self,
         shards: &mut Vec<ShardId>,
@@ -232,7 +234,7 @@ impl Node {
         Ok(broken)
     }
 
-    /// What this node has done of reductions, its own and those of others.
+    /// Returns counters of the reductions on this node's replicas, whichever node started them.
     #[must_use]
     pub fn reduce_metrics(&self) -> ReduceMetrics {
         let counters = &self.inner.requests.local_reducer.counters;
@@ -246,8 +248,8 @@ impl Node {
 }
 
 impl LocalReducer {
-    /// At most so many threads read at a time.
-    pub(crate) fn new(local: Local, reductions: Reductions, threads: usize) -> Self {
+    /// Creates a reducer that reads on at most `threads` threads at a time.
+    pub(crate) fn new(local: LocalExecutor, reductions: Reductions, threads: usize) -> Self {
         let threads = Arc::new(Semaphore::new(threads.clamp(1, Semaphore::MAX_PERMITS)));
         Self { local, reductions, threads, counters: Arc::default() }
     }
@@ -267,7 +269,7 @@ impl LocalReducer {
         let form = self.local.forms.of(order.table.id);
         let form = form.map_err(|awaited| LocalError::NotNow { reason: awaited.to_string() })?;
         let thread = Arc::clone(&self.threads).acquire_owned().await.map_err(internal)?;
-        let given_up = GivenUp::default();
+        let given_up = CancelOnDrop::default();
         let is_given_up = Arc::clone(&given_up.0);
         let stop = Stop { deadline: work.deadline.into_std(), is_given_up };
         let (now, counters) = (self.local.clock.now(), Arc::clone(&self.counters));
@@ -286,7 +288,7 @@ impl LocalReducer {
                 Ok(Part { partial: Some(partial), read: rows.read() })
             });
             let (name, read) = (reduction.name(), rows.read());
-            tracing::debug!(%shard, name, read.rows, is_whole = checked.is_ok(), "was reduced");
+            tracing::debug!(%shard, name, read.rows, is_whole = checked.is_ok(), "reduced a shard");
             match checked {
                 Ok(_) => running.has_finished(),
                 Err(_) => meter.take_back(rows.told()),
@@ -328,36 +330,36 @@ impl LocalReduce for LocalReducer {
     }
 }
 
-/// Tells a thread that reads, when it is dropped, that nobody waits for it any more.
+/// When dropped, signals to the reading thread that its result is no longer needed.
 #[derive(Default)]
-struct GivenUp(Arc<AtomicBool>);
+struct CancelOnDrop(Arc<AtomicBool>);
 
-impl Drop for GivenUp {
+impl Drop for CancelOnDrop {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
 }
 
-impl Counters {
-    fn begin(self: Arc<Self>) -> Running {
+impl ReduceCounters {
+    fn begin(self: Arc<Self>) -> RunningReduction {
         self.running.fetch_add(1, Ordering::Relaxed);
-        Running { counters: self, is_finished: false }
+        RunningReduction { counters: self, is_finished: false }
     }
 }
 
-/// A shard that is being read; counted until it is dropped.
-struct Running {
-    counters: Arc<Counters>,
+/// Counts a shard read as running until this guard is dropped.
+struct RunningReduction {
+    counters: Arc<ReduceCounters>,
     is_finished: bool,
 }
 
-impl Running {
+impl RunningReduction {
     fn has_finished(mut self) {
         self.is_finished = true;
     }
 }
 
-impl Drop for Running {
+impl Drop for RunningReduction {
     fn drop(&mut self) {
         let ended = match self.is_finished {
             true => &self.counters.finished,
@@ -368,7 +370,7 @@ impl Drop for Running {
     }
 }
 
-fn failed(shard: &Shard, error: ReduceError) -> RequestError {
+fn failed(shard: &LocalShard, error: ReduceError) -> RequestError {
     match error {
         ReduceError::Store(error) => shard.on_read_error(&error),
         error => error.into(),

@@ -1,4 +1,4 @@
-//! Route methods: how this node asks for them, and how it answers for the shards it leads.
+//! Route methods: sending their requests, and serving them for the shards that this node leads.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -16,28 +16,28 @@ use thiserror::Error;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::node::{Node, Shard, WeakNode};
+use crate::node::{LocalShard, Node, WeakNode};
 use crate::requests::context::write_deadline;
-use crate::requests::local::Local;
-use crate::requests::tenures::{Answer, Tenures, too_long};
+use crate::requests::local::LocalExecutor;
+use crate::requests::tenures::{RouteHandler, Tenures, too_long};
 use crate::requests::write::no_reply;
 use crate::storage::replicas::ShardMap;
 
-/// How long a leader may have heard no majority before what route methods keep is ended. With
-/// [`LOOKED_EVERY`] it is less than the time after which others elect another.
+/// How long a leader may go without contact with a majority before its tenures end. Together with
+/// [`LOOKED_EVERY`], this is less than the time after which the others elect a new leader.
 const MAJORITY_HEARD_WITHIN: Duration = Duration::from_secs(1);
-/// How often the node looks whether it still leads the shards for which something is kept.
+/// How often the node checks that it still leads the shards that have tenures.
 const LOOKED_EVERY: Duration = Duration::from_millis(100);
 
-/// How a route method begins for a shard.
+/// Creates the state of a route method for a shard.
 #[derive(Clone)]
-struct Begin {
-    make: Arc<dyn Fn(Lead) -> Answer + Send + Sync>,
-    /// Or with the first request.
+struct RouteFactory {
+    make: Arc<dyn Fn(Lead) -> RouteHandler + Send + Sync>,
+    /// Whether the state is created on gaining leadership, rather than on the first request.
     is_with_lead: bool,
 }
 
-/// The route methods of a node, by name. All nodes of a cluster had better have the same.
+/// The route methods of a node, by name. All nodes of a cluster should have the same ones.
 ///
 /// ```no_run
 /// # use breccia_node::{Node, NodeConfig, Routes};
@@ -59,16 +59,16 @@ struct Begin {
 /// # }
 /// ```
 #[derive(Clone, Default)]
-pub struct Routes(Arc<BTreeMap<&'static str, Begin>>);
+pub struct Routes(Arc<BTreeMap<&'static str, RouteFactory>>);
 
 impl Routes {
-    /// These and one more. Of two with the same name the later one counts.
+    /// Adds a route method, replacing any earlier one with the same name.
     ///
-    /// `begin` makes what the method keeps for a shard that this node has come to lead. It
-    /// must not wait: what takes its time, such as reading rows, is for the first request.
+    /// `begin` creates the method's state for a shard that this node has started to lead. It must
+    /// not block: leave slow work, such as reading rows, to the first request.
     #[must_use]
     pub fn with<R: Route>(self, begin: impl Fn(Lead) -> R + Send + Sync + 'static) -> Self {
-        let make = Arc::new(move |lead| -> Answer {
+        let make = Arc::new(move |lead| -> RouteHandler {
             let kept = Arc::new(begin(lead));
             Arc::new(move |request| {
                 let kept = Arc::clone(&kept);
@@ -76,53 +76,55 @@ impl Routes {
             })
         });
         let mut routes = self.0.as_ref().clone();
-        routes.insert(R::NAME, Begin { make, is_with_lead: R::begins_with_lead() });
+        routes.insert(R::NAME, RouteFactory { make, is_with_lead: R::begins_with_lead() });
         Self(Arc::new(routes))
     }
 }
 
-/// A shard that this node leads, as a route method is told of it. Cheap to clone.
+/// A route method's handle to this node's leadership of one shard in one term. Cheap to clone.
 #[derive(Clone)]
 pub struct Lead {
     shard: ShardId,
     term: u64,
-    /// Cancelled before another lead of this node can begin.
+    /// Canceled before another tenure on this node can begin.
     ended: CancellationToken,
-    /// The node holds what methods keep.
+    /// Weak, because the node owns the state of the route methods.
     node: WeakNode,
 }
 
 impl Lead {
-    /// The shard.
+    /// Returns the shard's id.
     #[must_use]
     pub const fn shard(&self) -> ShardId {
         self.shard
     }
 
-    /// The term in which the node leads it. The next leader's is greater, so that something
-    /// outside of the cluster which remembers the greatest can refuse a leader of before.
+    /// Returns the term in which the node leads the shard. Every later leader has a greater term,
+    /// so an external system can use the term as a fencing token to reject a former leader.
     #[must_use]
     pub const fn term(&self) -> u64 {
         self.term
     }
 
-    /// Waits until the node no longer leads it.
+    /// Waits until the node no longer leads the shard.
     pub async fn ended(&self) {
         self.ended.cancelled().await;
     }
 
-    /// The node, to read and write rows by. For the length of a request: a method that kept it
-    /// would keep the node open. Rows that it keeps may change without its hearing of it.
+    /// Returns a node handle for reading and writing rows. Hold it only for the duration of a
+    /// request, because it keeps the node open. A method is not notified when rows that it has
+    /// cached change.
     ///
     /// # Errors
-    /// [`RequestError::ShuttingDown`] if it is closed.
+    /// [`RequestError::ShuttingDown`] if the node is closed.
     pub fn node(&self) -> Result<Node, RequestError> {
         let node = self.node.upgrade().ok_or(RequestError::ShuttingDown)?;
         Ok(Node::of(node))
     }
 
-    /// The shard's rows on this node, to be read on a thread that may wait. A snapshot that is taken while
-    /// a request is answered shows all that was acknowledged before the request came.
+    /// Returns this node's copy of the shard's rows, which must be read on a thread that may block.
+    /// A snapshot that is taken while a request is being served contains every write that was
+    /// acknowledged before the request arrived.
     ///
     /// # Errors
     /// [`LeadError`]
@@ -131,7 +133,8 @@ impl Lead {
         Ok(node.requests.local.get(self.shard)?.data.engine())
     }
 
-    /// How many commits each lane of the shard has seen. A snapshot that is taken later has seen as many or more.
+    /// Returns the number of commits in each lane of the shard. A snapshot that is taken later
+    /// contains at least these commits.
     ///
     /// # Errors
     /// [`LeadError`]
@@ -140,8 +143,8 @@ impl Lead {
         Ok(node.requests.local.get(self.shard)?.data.commits())
     }
 
-    /// The tables of the shard that are dropped. Those that are not among them were there in a snapshot that
-    /// was taken before.
+    /// Returns the shard's dropped tables. Any other table still has its rows in a snapshot that
+    /// was taken before this call.
     ///
     /// # Errors
     /// [`LeadError`]
@@ -150,8 +153,9 @@ impl Lead {
         Ok(node.requests.local.get(self.shard)?.data.dropped())
     }
 
-    /// Whether the lead goes on. A snapshot that was taken before says nothing that a later leader decided:
-    /// whoever decides on one asks after taking it, and before it proposes what it decided.
+    /// Checks that the node still leads the shard in this term. If so, a snapshot that was taken
+    /// before the check contains no writes of a later leader. Code that decides based on a snapshot
+    /// must call this after taking the snapshot and before proposing its decision.
     ///
     /// # Errors
     /// [`LeadError::Lost`]
@@ -164,7 +168,8 @@ impl Lead {
         }
     }
 
-    /// What it means that the rows could not be read: damaged ones take the shard out of service here.
+    /// Converts an error from reading the rows. If they are damaged, this also takes the replica
+    /// out of service.
     #[must_use]
     pub fn on_read_error(&self, error: &StoreError) -> RequestError {
         let shard = self.node.upgrade().and_then(|node| node.requests.local.get(self.shard).ok());
@@ -174,10 +179,11 @@ impl Lead {
         }
     }
 
-    /// Puts a command into the shard's log, if this node leads the shard; another one is never asked.
+    /// Appends a command to the shard's log if this node leads the shard. The command is never
+    /// forwarded to another node.
     ///
     /// # Errors
-    /// [`LeadError`]. After either the command may still be applied.
+    /// [`LeadError`]. After either variant, the command may still be applied.
     pub async fn propose(&self, command: Command) -> Result<Outcome, LeadError> {
         let node = self.node.upgrade().ok_or(LeadError::Lost)?;
         let queued = node.requests.local.write(self.shard, vec![command])?;
@@ -186,13 +192,13 @@ impl Lead {
     }
 }
 
-/// Why a lead did not do what was asked of it.
+/// Why an operation on a [`Lead`] failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum LeadError {
     /// This node may no longer lead the shard.
-    #[error("the lead is lost")]
+    #[error("this node may no longer lead the shard")]
     Lost,
-    /// It was refused.
+    /// The request was rejected or failed.
     #[error(transparent)]
     Failed(#[from] RequestError),
 }
@@ -209,17 +215,17 @@ impl From<LocalError> for LeadError {
 }
 
 impl Node {
-    /// Has a route method answer, at the node that leads the slot's shard: this one, or the
-    /// request is forwarded. That node must have been opened with the method; this one need
-    /// not.
+    /// Calls a route method on the leader of the slot's shard, forwarding the request if that is
+    /// another node. Only the leader needs to have been opened with the method.
     ///
-    /// Dropping the future gives the request up, and ends the work on it shortly after.
+    /// Dropping the future cancels the request, and the work on it stops shortly afterward.
     ///
     /// # Errors
-    /// The method's own. [`RequestError::InvalidArgument`] if the leader has no such method, or
-    /// request or answer are longer than [`ROUTE_BYTES_MAX`]; [`RequestError::OutcomeUnknown`]
-    /// if the answer was lost, unless the request may be repeated ([`Route::may_repeat`]);
-    /// [`RequestError::ShardUnavailable`] if nobody leads the shard until the deadline.
+    /// Any error of the method. [`RequestError::InvalidArgument`] if the leader has no such method,
+    /// or the request or response is longer than [`ROUTE_BYTES_MAX`];
+    /// [`RequestError::OutcomeUnknown`] if the response was lost and the request is not safe to
+    /// retry ([`Route::may_repeat`]); [`RequestError::ShardUnavailable`] if the shard has no leader
+    /// before the deadline.
     pub async fn route<R: Route>(
         &self,
         slot: Slot,
@@ -228,7 +234,7 @@ impl Node {
         self.route_until::<R>(slot, request.into(), write_deadline()).await
     }
 
-    /// The same, until a deadline.
+    /// Like [`Node::route`], with an explicit deadline.
     ///
     /// # Errors
     /// As [`Node::route`].
@@ -256,54 +262,55 @@ impl Node {
     }
 }
 
-/// This node's part in route methods.
+/// The route methods of this node and their tenures.
 #[derive(Default)]
-pub(crate) struct Routing {
+pub(crate) struct LocalRoutes {
     routes: Routes,
     tenures: Tenures,
     /// Set once the node is open.
     node: OnceLock<WeakNode>,
 }
 
-impl Routing {
+impl LocalRoutes {
     pub(crate) fn new(routes: Routes) -> Self {
         Self { routes, ..Self::default() }
     }
 
     pub(crate) fn set(&self, node: WeakNode) {
-        // It is set once, when the node is open.
+        // This is called only once, when the node is open.
         let _ = self.node.set(node);
     }
 
-    /// Ends what is kept for shards that this node no longer leads, until stopped; then all.
+    /// Ends the tenures of shards that this node no longer leads, until stopped. Then ends all
+    /// tenures.
     pub(crate) async fn watch(self: Arc<Self>, shards: ShardMap, stop: CancellationToken) {
         if self.routes.0.is_empty() {
             return;
         }
         while stop.run_until_cancelled(tokio::time::sleep(LOOKED_EVERY)).await.is_some() {
             let shards = shards.load_full();
-            let term_of = |shard| shards.get(&shard).and_then(Shard::led_in);
+            let term_of = |shard| shards.get(&shard).and_then(LocalShard::led_in);
             self.tenures.end_unless(|shard, term| term_of(shard) == Some(term));
             self.begin(shards.iter().filter_map(|(id, shard)| Some((*id, shard.led_in()?))));
         }
         self.tenures.close().await;
     }
 
-    /// Begins the methods that begin with the lead, for shards that are led in these terms.
+    /// Starts the methods that begin with leadership, for the given shards and terms.
     fn begin(&self, led: impl Iterator<Item = (ShardId, u64)> + Clone) {
         let Some(node) = self.node.get() else { return };
         for (name, begin) in self.routes.0.iter().filter(|(_, begin)| begin.is_with_lead) {
             for (shard, term) in led.clone() {
                 let make = |ended| (begin.make)(Lead { shard, term, ended, node: node.clone() });
-                // Else one of another term ends first, or the node does.
+                // This fails if a tenure of another term has yet to end, or the node is stopping.
                 let _ = self.tenures.open((shard, name), term, make);
             }
         }
     }
 }
 
-impl Local {
-    /// Answers a request of a route method, for a shard that this node leads.
+impl LocalExecutor {
+    /// Serves a request of a route method, for a shard that this node leads.
     pub(crate) async fn answer(
         &self,
         shard: ShardId,
@@ -312,26 +319,27 @@ impl Local {
         let not_now = |reason: &str| LocalError::NotNow { reason: reason.to_owned() };
         let before = self.get(shard)?.led_in();
         let found = self.readable(shard, Consistency::Linearizable).await?;
-        // It led in the one term that it was in before and after.
+        // The same term before and after the barrier means that the barrier passed in that term.
         let term = found.led_in().filter(|term| before == Some(*term));
-        let term = term.ok_or_else(|| not_now("it has only just come to lead"))?;
-        let Routing { routes, tenures, node } = self.routing.as_ref();
+        let term = term.ok_or_else(|| not_now("the node has only just become the leader"))?;
+        let LocalRoutes { routes, tenures, node } = self.routing.as_ref();
         let name = String::from_utf8_lossy(&asked.method);
         let Some((name, begin)) = routes.0.get_key_value(name.as_ref()) else {
             let reason = format!(
-                "the node that leads {shard} has no route method {name:?}: open every node with it"
+                "the leader of {shard} has no route method {name:?}; register the method on every \
+                 node"
             );
             return Err(RequestError::InvalidArgument { argument: "method", reason }.into());
         };
-        let node = node.get().cloned().ok_or_else(|| not_now("the node is being opened"))?;
+        let node = node.get().cloned().ok_or_else(|| not_now("the node is still starting"))?;
         let begin = |ended| (begin.make)(Lead { shard, term, ended, node });
         let tenure = tenures.open((shard, name), term, begin)?;
         tenure.answer(asked.request).await
     }
 }
 
-impl Shard {
-    /// The term in which this node leads the shard, if a majority has said so of late.
+impl LocalShard {
+    /// The term in which this node leads the shard, if a majority has confirmed that recently.
     pub(crate) fn led_in(&self) -> Option<u64> {
         let since = self.group.since_contact()?;
         self.group.leads_in().filter(|_| since < MAJORITY_HEARD_WITHIN)

@@ -20,17 +20,17 @@ use crate::requests::check::{check_key, needs};
 use crate::requests::context;
 use crate::requests::read::unexpected;
 
-/// How many shards are asked at once.
+/// The maximum number of shards that one request reads concurrently.
 pub(super) const SHARDS_AT_ONCE: usize = 16;
 
 impl Node {
-    /// A page of rows in key order over all shards. The page sees each shard at some moment,
-    /// but not all shards at the same one.
+    /// Returns a page of rows from all shards, in key order. Each shard is read at one point in
+    /// time, but different shards may be read at different times.
     ///
     /// # Errors
     /// [`RequestError::WrongKind`] for `as_of` unless the table is versioned;
-    /// [`RequestError::TableDropped`] if the page before was of a table that had its name;
-    /// [`RequestError::ShardUnavailable`] if one shard cannot be read: a page is never
+    /// [`RequestError::TableDropped`] if the previous page came from a dropped table of the same
+    /// name; [`RequestError::ShardUnavailable`] if a shard cannot be read, because a page is never
     /// silently incomplete.
     pub fn scan<'a>(
         &'a self,
@@ -40,7 +40,7 @@ impl Node {
         Box::pin(async move { self.scan_in(table, scan, &self.all_shards()).await })
     }
 
-    /// [`Node::scan`] over some shards.
+    /// Like [`Node::scan`], but reads only the given shards.
     ///
     /// # Errors
     /// As [`Node::scan`].
@@ -52,17 +52,17 @@ impl Node {
     ) -> BoxFuture<'a, Result<Page, RequestError>> {
         Box::pin(async move {
             if scan.as_of.is_some() {
-                needs(table, RowKind::Versioned, "a scan as of an instant")?;
+                needs(table, RowKind::Versioned, "a scan as of a timestamp")?;
             }
             check_scan(table, &scan)?;
             self.check_keys(Right::Read, table, range_of(&scan))?;
-            let source = Pages { node: self.clone(), table: table.view() };
+            let source = TablePages { node: self.clone(), table: table.view() };
             merged_page(&source, shards, scan, MergeLimits::new(scatter())).await
         })
     }
 
-    /// A page of all versions of rows, deletions too, in key order over all shards; those of a
-    /// key newest first. The scan's direction and its `as_of` do not count.
+    /// Returns a page of row versions from all shards, including deletions, in key order. The
+    /// versions of a key are listed newest first. The scan's direction and `as_of` are ignored.
     ///
     /// # Errors
     /// [`RequestError::WrongKind`] unless the table is versioned, or as [`Node::scan`].
@@ -76,12 +76,12 @@ impl Node {
             check_scan(table, &scan)?;
             self.check_keys(Right::Read, table, range_of(&scan))?;
             let scan = Scan { direction: Direction::Forward, as_of: None, ..scan };
-            let source = Pages { node: self.clone(), table: table.view() };
+            let source = TablePages { node: self.clone(), table: table.view() };
             merged_page(&source, &self.all_shards(), scan, MergeLimits::new(scatter())).await
         })
     }
 
-    /// How many rows a table has. Visits every row, where it is.
+    /// Counts the rows of a table. Every row is visited, on the node that holds it.
     ///
     /// # Errors
     /// [`RequestError::ShardUnavailable`] if one shard cannot be read in time.
@@ -91,8 +91,7 @@ impl Node {
         )
     }
 
-    /// [`Node::count`], with another limit on how long it may take. Whoever does not wait for the
-    /// end of it ends it.
+    /// Like [`Node::count`], with an explicit time limit. Dropping the future cancels the count.
     ///
     /// # Errors
     /// As [`Node::count`].
@@ -108,7 +107,8 @@ impl Node {
         })
     }
 
-    /// How many rows of a table some shards have. Visits every row, where it is.
+    /// Counts the rows of a table in the given shards. Every row is visited, on the node that holds
+    /// it.
     ///
     /// # Errors
     /// As [`Node::count`].
@@ -130,7 +130,7 @@ impl Node {
         })
     }
 
-    /// How many rows of a table lie in a slot. Visits every row of the slot's shard.
+    /// Counts the rows of a table in one slot. Every row of the slot's shard is visited.
     ///
     /// # Errors
     /// As [`Node::get`].
@@ -149,7 +149,8 @@ impl Node {
         })
     }
 
-    /// Some key of a table, if it has any. Every key can come, not all equally often.
+    /// Returns a random key of a table, or `None` if the table is empty. Any key can be returned,
+    /// but the distribution is not uniform.
     ///
     /// # Errors
     /// As [`Node::get`].
@@ -191,13 +192,13 @@ fn scatter() -> Scatter {
     Scatter { concurrency: SHARDS_AT_ONCE, deadline: context::deadline() }
 }
 
-/// The rows of one table, shard by shard.
-struct Pages {
+/// Reads pages of one table from individual shards.
+struct TablePages {
     node: Node,
     table: TableView,
 }
 
-impl Pages {
+impl TablePages {
     async fn read(
         &self,
         shard: ShardId,
@@ -207,7 +208,7 @@ impl Pages {
     }
 }
 
-impl PageSource for Pages {
+impl PageSource for TablePages {
     fn page(
         &self,
         shard: ShardId,
@@ -230,7 +231,7 @@ impl PageSource for Pages {
     }
 }
 
-impl PageSource<RowVersion> for Pages {
+impl PageSource<RowVersion> for TablePages {
     fn page(
         &self,
         shard: ShardId,
@@ -257,9 +258,9 @@ fn saturated(bytes: usize) -> u32 {
     u32::try_from(bytes).unwrap_or(u32::MAX)
 }
 
-/// The rows before the last one, if that alone is larger than what was requested. The rows of
-/// another node's response share one buffer, so these would keep the large row in memory after the
-/// merge has dropped it.
+/// Returns the rows before the last one, if the last row alone exceeds `bytes_max`. The rows in a
+/// response from another node share one buffer, so these rows would keep the large row in memory
+/// after the merge has dropped it.
 fn before_oversized<R: Scanned>(rows: &mut [R], bytes_max: usize) -> &mut [R] {
     match rows.split_last_mut() {
         Some((last, before)) if last.bytes() > bytes_max => before,

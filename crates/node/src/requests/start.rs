@@ -1,16 +1,16 @@
-//! Starts what answers requests: the router, and this node's own shards behind it.
+//! Starts the request component: the router, and this node's replicas behind it.
 
 use std::sync::Arc;
 
 use breccia_router::{Reducer, Router};
 use breccia_service::{RowFormats, Services};
 
-use super::local::{Local, readers};
+use super::local::{LocalExecutor, readers};
 use super::memory::ReadLimits;
 use super::reduce::LocalReducer;
-use super::route::{Routes, Routing};
+use super::route::{LocalRoutes, Routes};
 use crate::config::ReduceConfig;
-use crate::shared::Shared;
+use crate::shared::NodeShared;
 
 pub(crate) struct Options {
     pub(crate) threads: usize,
@@ -21,21 +21,21 @@ pub(crate) struct Options {
 
 pub(crate) struct Handle {
     pub(crate) router: Router,
-    pub(crate) local: Local,
+    pub(crate) local: LocalExecutor,
     pub(crate) reducer: Reducer,
     pub(crate) local_reducer: LocalReducer,
-    /// Held by the one request that finishes drops for a table that takes an old name.
+    /// Held by the one request that finishes a drop so that the table's name can be reused.
     pub(super) fencing: tokio::sync::Mutex<()>,
 }
 
-pub(crate) fn start(shared: &Shared, options: Options) -> Handle {
-    let local = Local {
+pub(crate) fn start(shared: &NodeShared, options: Options) -> Handle {
+    let local = LocalExecutor {
         shards: Arc::clone(&shared.shards),
         health: Arc::clone(&shared.health),
         clock: Arc::clone(&shared.clock),
         services: options.services,
         forms: RowFormats::default(),
-        routing: Arc::new(Routing::new(options.routes)),
+        routing: Arc::new(LocalRoutes::new(options.routes)),
         readers: readers(options.threads),
         read_limits: ReadLimits::new(options.threads),
     };

@@ -1,4 +1,4 @@
-//! String commands: routed together, replied to in order.
+//! Redis string writes: routed to their shards in batches, with replies in command order.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -19,13 +19,15 @@ use crate::requests::check::check_key;
 use crate::requests::write::{applied, no_reply};
 
 impl Node {
-    /// Queues write commands on strings, in this order, and returns the wait for their
-    /// replies, in this order. All keys of one command must lie in one slot. A later call's
-    /// commands on a key are applied after this one's if this one was awaited, or
-    /// [is queued](StringsInFlight::is_queued).
+    /// Queues string writes in order, and returns a future for their replies in the same order. All
+    /// keys of one command must be in one slot.
+    ///
+    /// For each key, the commands of a later call are applied after those of this call, provided
+    /// that this call was awaited first or [is queued](StringsInFlight::is_queued).
     pub fn write_strings(&self, writes: Vec<StringWrite>) -> StringsInFlight {
         let mut by_shard = BTreeMap::new();
-        let add = |write| self.route_string(write, &mut by_shard).unwrap_or_else(Expected::Refused);
+        let add =
+            |write| self.route_string(write, &mut by_shard).unwrap_or_else(ReplySource::Refused);
         let expected = writes.iter().map(add).collect();
         let followed = Followed::not_yet();
         let mut is_queued = true;
@@ -38,19 +40,19 @@ impl Node {
         StringsInFlight { is_queued, followed, replies }
     }
 
-    /// Checks a command, and adds it to those of its shard, or of every shard.
+    /// Checks a command, and adds it to the batch for its shard, or to those for all shards.
     fn route_string(
         &self,
         write: &StringWrite,
         by_shard: &mut BTreeMap<ShardId, Vec<Command>>,
-    ) -> Result<Expected, RequestError> {
+    ) -> Result<ReplySource, RequestError> {
         check_limits(write)?;
         self.check_strings(write)?;
         let payload = codec::encode_write(write);
         let command = Command { service: strings::SERVICE_ID, request_id: None, payload };
         let level = self.inner.requests.local.services.level(&command);
         if level > Level::INITIAL && self.cluster_level() < level {
-            let reason = "the cluster's upgrade is not finished: see `breccia upgrade`".to_owned();
+            let reason = "the cluster's upgrade is not finished; see `breccia upgrade`".to_owned();
             return Err(RequestError::InvalidArgument { argument: "the command", reason });
         }
         match write.first_key() {
@@ -62,7 +64,7 @@ impl Node {
                 }
                 let shard = self.shard_of(slot);
                 by_shard.entry(shard).or_default().push(command);
-                Ok(Expected::From(shard))
+                Ok(ReplySource::From(shard))
             }
             None => {
                 let shards = self.all_shards();
@@ -72,7 +74,7 @@ impl Node {
                 for shard in shards {
                     by_shard.entry(shard).or_default().push(command.clone());
                 }
-                Ok(Expected::FromAll)
+                Ok(ReplySource::FromAll)
             }
         }
     }
@@ -80,17 +82,17 @@ impl Node {
 
 /// Where the reply to one string command comes from.
 #[derive(Debug)]
-enum Expected {
+enum ReplySource {
     /// The next reply of this shard.
     From(ShardId),
     /// The next reply of every shard.
     FromAll,
-    /// Nowhere: it was refused.
+    /// No shard, because the command was rejected.
     Refused(RequestError),
 }
 
-/// String commands on their way. The replies come by awaiting it.
-#[must_use = "the replies come by awaiting"]
+/// String writes in progress. Await this future to receive their replies.
+#[must_use = "the replies are returned only when this future is awaited"]
 pub struct StringsInFlight {
     is_queued: bool,
     followed: Followed,
@@ -106,15 +108,15 @@ impl Future for StringsInFlight {
 }
 
 impl StringsInFlight {
-    /// Whether all of it entered the logs of this node's own replicas, so that what is queued
-    /// after it takes effect after it. If not, it must be awaited before anything follows.
+    /// Whether all commands were queued on this node's own replicas, so that commands queued later
+    /// take effect after them. If not, await this future before sending further commands.
     #[must_use]
     pub const fn is_queued(&self) -> bool {
         self.is_queued
     }
 
-    /// To be called before later commands of the same client are queued: from now on, none of
-    /// these takes effect later than it would have by itself.
+    /// Call this before queuing later commands of the same client. The queued commands are then no
+    /// longer retried, because a retry could take effect after the later commands.
     pub fn on_followed(&mut self) {
         self.followed.set();
     }
@@ -127,20 +129,20 @@ impl breccia_redis::front::InFlight for StringsInFlight {
 }
 
 /// The outcomes of one shard's commands, in their order.
-type OfShard = (ShardId, Result<vec::IntoIter<Outcome>, RequestError>);
+type ShardOutcomes = (ShardId, Result<vec::IntoIter<Outcome>, RequestError>);
 
-/// The replies in the order of the commands.
+/// Decodes the shards' outcomes into replies, in the order of the commands.
 fn replies_of(
-    expected: Vec<Expected>,
-    mut shards: Vec<OfShard>,
+    expected: Vec<ReplySource>,
+    mut shards: Vec<ShardOutcomes>,
 ) -> Vec<Result<StringReply, RequestError>> {
     let reply_of = |expected| match expected {
-        Expected::Refused(error) => Err(error),
-        Expected::From(shard) => {
+        ReplySource::Refused(error) => Err(error),
+        ReplySource::From(shard) => {
             let found = shards.iter_mut().find(|(of, _)| *of == shard);
             found.map_or_else(|| Err(no_reply()), next)
         }
-        Expected::FromAll => {
+        ReplySource::FromAll => {
             let replies = shards.iter_mut().map(|of| (of.0, next(of)));
             join_parts(replies, |_, last| last).unwrap_or_else(|| Err(no_reply()))
         }
@@ -148,7 +150,7 @@ fn replies_of(
     expected.into_iter().map(reply_of).collect()
 }
 
-fn next((shard, outcomes): &mut OfShard) -> Result<StringReply, RequestError> {
+fn next((shard, outcomes): &mut ShardOutcomes) -> Result<StringReply, RequestError> {
     let outcomes = outcomes.as_mut().map_err(|error| error.clone())?;
     codec::decode_reply(applied(*shard, outcomes.next())?).map_err(RequestError::internal)
 }

@@ -1,4 +1,4 @@
-//! The tables of the cluster: changes go through the log of the meta shard.
+//! Looks up, creates and drops tables. Changes go through the log of the meta shard.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -14,20 +14,20 @@ use tokio::time::{timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::meta::unexpected;
-use crate::node::{Inner, Node};
+use crate::node::{Node, NodeInner};
 use crate::requests::context;
 
-/// How long a drop may be on its way before another node finishes it.
+/// How long a drop may be in progress before another node finishes it.
 const DROP_PATIENCE: Duration = Duration::from_secs(30);
 /// How long a stale read waits for the leader of the meta shard before it uses a replica.
 const META_LEADER_PATIENCE: Duration = Duration::from_millis(500);
 
 impl Node {
-    /// The table of this name. One that this node does not know may just have been made
-    /// through another node: what the cluster has agreed on is then asked for.
+    /// Returns the table with this name. A table that this node does not know may just have been
+    /// created through another node, so the node first catches up with the meta shard in that case.
     ///
     /// # Errors
-    /// [`RequestError::UnknownTable`], or what asking reports.
+    /// [`RequestError::UnknownTable`], or any error of reading the meta shard.
     pub fn table<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<Table>, RequestError>> {
         Box::pin(async move {
             self.check_sees(name)?;
@@ -42,9 +42,9 @@ impl Node {
         })
     }
 
-    /// The table of this name, as the cluster agrees on it now. [`Node::table`] may name one
-    /// that was dropped a moment ago through another node; requests on that are answered with
-    /// [`RequestError::TableDropped`].
+    /// Returns the table with this name, after catching up with the meta shard. In contrast,
+    /// [`Node::table`] may return a table that was just dropped through another node; requests on
+    /// such a table fail with [`RequestError::TableDropped`].
     ///
     /// # Errors
     /// As [`Node::table`].
@@ -61,8 +61,8 @@ impl Node {
         })
     }
 
-    /// Waits until this node knows all that the cluster has agreed on. What it knows after a
-    /// start is what it had written to its files before, even if there is no other node.
+    /// Waits until this node has applied everything that the meta shard has committed. Even a
+    /// single node needs this after a start, when it only knows the state that it had flushed.
     pub(crate) async fn refresh(&self) -> Result<(), RequestError> {
         self.inner.cluster.meta.refresh().await
     }
@@ -82,12 +82,12 @@ impl Node {
         self.inner.cluster.meta.catch_up(self.consistency).await
     }
 
-    /// Whether there is no other node.
+    /// Whether this node is the only member of its cluster.
     pub(crate) fn stands_alone(&self) -> bool {
         self.inner.shared.view.state().is_some_and(|state| state.members.len() == 1)
     }
 
-    /// Refuses whoever may not even know whether there is such a table.
+    /// Rejects a caller who is not permitted to know whether the table exists.
     fn check_sees(&self, name: &str) -> Result<(), RequestError> {
         if self.sees(name) { Ok(()) } else { self.check_right_on(Right::Read, name) }
     }
@@ -96,10 +96,10 @@ impl Node {
         if self.inner.shared.health.is_closing() { Err(RequestError::ShuttingDown) } else { Ok(()) }
     }
 
-    /// All tables, by name.
+    /// Returns all tables that the caller may see, sorted by name.
     ///
     /// # Errors
-    /// What asking the cluster reports.
+    /// Any error of reading the meta shard.
     pub fn tables(&self) -> BoxFuture<'_, Result<Vec<Arc<Table>>, RequestError>> {
         Box::pin(async move {
             self.refresh_for_read().await?;
@@ -107,7 +107,8 @@ impl Node {
         })
     }
 
-    /// All tables that this node has heard of, and the caller may know of, by name.
+    /// Returns the tables that this node knows and the caller may see, sorted by name. The list may
+    /// be slightly out of date.
     #[must_use]
     pub fn known_tables(&self) -> Vec<Arc<Table>> {
         let mut tables = self.inner.shared.view.tables();
@@ -115,13 +116,13 @@ impl Node {
         tables
     }
 
-    /// Creates a table. One of the same name whose drop was begun is no hindrance: what is
-    /// left of that drop is done first.
+    /// Creates a table. If a table of the same name is still being dropped, that drop is finished
+    /// first.
     ///
     /// # Errors
     /// [`RequestError::TableExists`], [`RequestError::InvalidTable`],
-    /// [`RequestError::TooManyTables`], [`RequestError::ShardUnavailable`] for a shard that
-    /// cannot be told of such a drop, or what writing reports.
+    /// [`RequestError::TooManyTables`], [`RequestError::ShardUnavailable`] for a shard on which
+    /// such a drop cannot be finished, or any error of writing to the meta shard.
     pub fn create_table<'a>(
         &'a self,
         name: &'a str,
@@ -136,18 +137,18 @@ impl Node {
             self.fence_predecessors(name).await?;
             let write = MetaWrite::CreateTable { name: name.to_owned(), options };
             let table = self.change_table(name, &write).await?;
-            // A drop may have come between.
+            // A drop may have started since the check above.
             self.fence_predecessors(name).await?;
             Ok(table)
         })
     }
 
-    /// The table of a service, whose functions alone write it; made if it is not there.
+    /// Returns a table that only the functions of `service` may write, and creates it if necessary.
     ///
     /// # Errors
-    /// [`RequestError::InvalidArgument`] if the table is another's or of another kind,
-    /// [`RequestError::ShardUnavailable`] before the cluster's upgrade is finished; else as
-    /// [`Node::create_table`].
+    /// [`RequestError::InvalidArgument`] if the table does not belong to the service, or has
+    /// another kind or partitioning; [`RequestError::ShardUnavailable`] until the cluster's upgrade
+    /// is finished; otherwise as [`Node::create_table`].
     pub fn service_table<'a>(
         &'a self,
         service: &'a str,
@@ -161,7 +162,9 @@ impl Node {
             self.check_open()?;
             self.refresh().await?;
             if self.cluster_level() < Level::SERVICES {
-                let reason = "services have no tables before `breccia upgrade finish`".to_owned();
+                let reason =
+                    "service tables are not available until you run `breccia upgrade finish`"
+                        .to_owned();
                 return Err(RequestError::ShardUnavailable { shard: ShardId::META, reason });
             }
             self.fence_predecessors(name).await?;
@@ -173,7 +176,7 @@ impl Node {
             let table = match self.inner.shared.view.table(name) {
                 Ok(table) => table,
                 Err(_) => match self.change_table(name, &write).await {
-                    // Another node made it at the same time.
+                    // Another node created the table concurrently.
                     Err(RequestError::TableExists { .. }) => self.table_now(name).await?,
                     made => made?,
                 },
@@ -184,16 +187,16 @@ impl Node {
                 owner => {
                     let owner = owner.unwrap_or_else(|| "no service".to_owned());
                     return Err(invalid(format!(
-                        "{name:?} belongs to {owner}, and {service} has one of the same name: \
-                         give it another name"
+                        "{name:?} already exists and belongs to {owner}, but {service} declares a \
+                         table of the same name; give that table another name"
                     )));
                 }
             }
             let found = &table.options;
             if (&found.kind, found.partition) != (&options.kind, options.partition) {
                 return Err(invalid(format!(
-                    "{name:?} is {} by {}, and {service} has one that is {} by {}: give it another \
-                     name",
+                    "{name:?} is {}, partitioned by {}, but {service} declares it as {}, \
+                     partitioned by {}; give the service's table another name",
                     found.kind, found.partition, options.kind, options.partition
                 )));
             }
@@ -201,29 +204,31 @@ impl Node {
         })
     }
 
-    /// The service whose table it is, if it is one's.
+    /// Returns the service that owns the table, if any.
     #[must_use]
     pub fn service_of(&self, table: &Table) -> Option<String> {
         self.inner.shared.view.owner(table.id)
     }
 
-    /// Refuses what would change a service's table behind the back of its functions.
+    /// Rejects a direct write to a table that belongs to a service, which would bypass the
+    /// service's functions.
     ///
     /// # Errors
     /// [`RequestError::InvalidArgument`].
     pub fn check_owner(&self, table: &Table) -> Result<(), RequestError> {
         let Some(service) = self.service_of(table) else { return Ok(()) };
         let reason = format!(
-            "{:?} belongs to the service {service}, whose functions alone write it",
+            "{:?} belongs to the service {service}, and only its functions can write to it",
             table.name
         );
         Err(RequestError::InvalidArgument { argument: "table", reason })
     }
 
-    /// Notes the columns of a table's JSON values, and how its keys were made.
+    /// Records the columns of a table's JSON values, and the template that its keys were built
+    /// from.
     ///
     /// # Errors
-    /// [`RequestError::UnknownTable`], or what writing reports.
+    /// [`RequestError::UnknownTable`], or any error of writing to the meta shard.
     pub fn describe_columns<'a>(
         &'a self,
         name: &'a str,
@@ -238,19 +243,19 @@ impl Node {
         })
     }
 
-    /// Drops a table: no request finds it any more when this returns, and its rows are
-    /// removed. Their space comes back in the background.
+    /// Drops a table. When this returns, no request finds the table and its rows are deleted. Their
+    /// disk space is reclaimed in the background.
     ///
     /// # Errors
-    /// [`RequestError::UnknownTable`], [`RequestError::TableProtected`], or what writing
-    /// reports: if the table is gone then, its rows are removed within a minute, or when the
-    /// shards that hold them are back.
+    /// [`RequestError::UnknownTable`], [`RequestError::TableProtected`], or any error of writing.
+    /// If the table is gone despite such an error, its rows are deleted within a minute, or when
+    /// the shards that hold them are available again.
     pub fn drop_table<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), RequestError>> {
         Box::pin(async move {
             self.check_right_on(Right::Manage, name)?;
             self.check_open()?;
             let (node, name) = (self.clone(), name.to_owned());
-            // In a task of its own: a client that goes away must not leave the drop half done.
+            // Use a separate task, so that a disconnecting client cannot interrupt the drop.
             let dropping = tokio::spawn(context::detached(async move {
                 let write = MetaWrite::BeginDrop { name: name.clone() };
                 let table = node.change_table(&name, &write).await?;
@@ -260,27 +265,31 @@ impl Node {
         })
     }
 
-    /// Removes the rows of tables that are being dropped. What fails is tried again: the
-    /// tables are gone for clients in any case.
+    /// Deletes the rows of tables that are being dropped. Failures are only logged and are retried
+    /// later, because clients no longer see these tables anyway.
     pub(crate) async fn finish_drops(&self) {
         for table in self.dropping() {
             match self.remove_rows(&table).await {
                 Ok(()) => tracing::info!(table = %table.name, "removed a dropped table's rows"),
-                Err(error) => tracing::warn!(table = %table.name, %error, "rows are still there"),
+                Err(error) => {
+                    tracing::warn!(
+                        table = %table.name, %error,
+                        "cannot remove a dropped table's rows; will retry"
+                    )
+                }
             }
         }
     }
 
-    /// Sees to it that no shard takes a row for a table of this name that is dropped, or shows
-    /// one.
+    /// Ensures that no shard accepts or returns rows of a dropped table that had this name.
     ///
-    /// A node that is behind still takes the name for the dropped table. So nothing is done
-    /// with a table before every shard refuses requests on those that had its name before:
-    /// what such a node then acknowledged would be lost, and what it showed be wrong.
+    /// A node that is behind still resolves the name to the dropped table. A table is therefore not
+    /// used until every shard rejects requests on its predecessors. Otherwise, such a node could
+    /// acknowledge writes that are then lost, or return wrong rows.
     async fn fence_predecessors(&self, name: &str) -> Result<(), RequestError> {
         let deadline = context::deadline();
         while let Some(old) = self.inner.shared.view.dropping(name) {
-            // One request does it, the others wait for it.
+            // One request finishes the drop, and the others wait for it.
             let Ok(_fencing) = timeout_at(deadline, self.inner.requests.fencing.lock()).await
             else {
                 return Err(RequestError::DeadlineExceeded);
@@ -291,8 +300,8 @@ impl Node {
             self.remove_rows(&old).await.map_err(|error| match error {
                 RequestError::ShardUnavailable { shard, reason } => {
                     let reason = format!(
-                        "it must be told that the table which was called {name:?} before is \
-                         dropped; try again when it is back: {reason}"
+                        "the shard must first record that the previous table named {name:?} was \
+                         dropped; retry when it is available again: {reason}"
                     );
                     RequestError::ShardUnavailable { shard, reason }
                 }
@@ -307,10 +316,10 @@ impl Node {
         self.inner.shared.view.state().map(|state| state.dropping.clone()).unwrap_or_default()
     }
 
-    /// Finishes drops that whoever began them has left unfinished: at once, those that were
-    /// unfinished at the start, and while this node leads the meta shard those that have been
-    /// on their way for too long. Ends when the node does.
-    pub(crate) async fn keep_finishing_drops(node: Weak<Inner>, stop: CancellationToken) {
+    /// Finishes abandoned drops until the node stops. Drops that were unfinished at startup are
+    /// finished at once. While this node leads the meta shard, it also finishes drops that have
+    /// been in progress for too long.
+    pub(crate) async fn keep_finishing_drops(node: Weak<NodeInner>, stop: CancellationToken) {
         let mut seen = Vec::new();
         let mut is_start = true;
         loop {
@@ -337,7 +346,7 @@ impl Node {
         self.write_everywhere(table, &drop, None).await?;
         let range = breccia_store::key::bounds_of_prefix(table.id, table.to_ref().kind, &[]);
         let shards = self.shards();
-        // Detached on purpose: the space may come back after the reply.
+        // Deliberately detached: the space may be reclaimed after the reply.
         tokio::task::spawn_blocking(move || {
             for shard in shards {
                 shard.data.engine().compact(&range);

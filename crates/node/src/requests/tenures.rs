@@ -1,4 +1,4 @@
-//! What route methods keep in memory, for each shard that this node leads.
+//! The in-memory state of route methods, for each shard that this node leads.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,63 +12,63 @@ use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// Answers requests from what a method keeps for a shard, and holds that.
-pub(crate) type Answer =
+/// Owns a route method's state for one shard, and serves requests from it.
+pub(crate) type RouteHandler =
     Arc<dyn Fn(Bytes) -> BoxFuture<'static, Result<Bytes, RequestError>> + Send + Sync>;
 
-/// The time during which this node leads a shard, and what one method keeps meanwhile.
+/// One route method's state for one term in which this node leads a shard.
 pub(crate) struct Tenure {
-    /// The term of the shard's log: no two leaders have the same.
+    /// The shard's Raft term. No two leaders have the same term.
     term: u64,
-    answer: Answer,
+    answer: RouteHandler,
     ended: CancellationToken,
 }
 
 impl Tenure {
-    /// Answers a request, unless the tenure ends before.
+    /// Serves a request, unless the tenure ends first.
     pub(crate) async fn answer(&self, request: Bytes) -> Result<Bytes, LocalError> {
         let answering = (self.answer)(request);
         match self.ended.run_until_cancelled(answering).await {
             Some(Ok(answer)) if answer.len() > ROUTE_BYTES_MAX => {
-                Err(too_long("its answer", answer.len()).into())
+                Err(too_long("its response", answer.len()).into())
             }
             Some(Ok(answer)) => Ok(answer),
-            // The router takes this for a node that has done nothing.
+            // The router would take `ShuttingDown` to mean that the request had no effect.
             Some(Err(RequestError::ShuttingDown)) | None => Err(LocalError::Unknown),
             Some(Err(error)) => Err(error.into()),
         }
     }
 }
 
-/// What is longer than requests of route methods and their answers may be.
+/// The error for a route request or response that exceeds the size limit.
 pub(crate) fn too_long(what: &str, bytes: usize) -> RequestError {
     let reason = format!("{what} has {bytes} bytes; at most {ROUTE_BYTES_MAX} are allowed");
     RequestError::InvalidArgument { argument: "request", reason }
 }
 
-/// By shard and name of the method.
-type Held = BTreeMap<(ShardId, &'static str), Arc<Tenure>>;
+/// Tenures by shard and method name.
+type TenureMap = BTreeMap<(ShardId, &'static str), Arc<Tenure>>;
 
-/// The tenures of this node; `None` once it ends.
-pub(crate) struct Tenures(Mutex<Option<Held>>);
+/// The tenures of this node; `None` after the node has stopped.
+pub(crate) struct Tenures(Mutex<Option<TenureMap>>);
 
 impl Default for Tenures {
     fn default() -> Self {
-        Self(Mutex::new(Some(Held::new())))
+        Self(Mutex::new(Some(TenureMap::new())))
     }
 }
 
 impl Tenures {
-    /// The tenure of a shard and method in this term: the one that there is, or a new one.
+    /// Returns the tenure of a shard and method in this term, and creates it if necessary.
     ///
     /// # Errors
-    /// [`LocalError::NotNow`] while there is one of another term, and
-    /// [`RequestError::ShuttingDown`] after the close. Nothing was made then.
+    /// [`LocalError::NotNow`] while a tenure of another term exists, and
+    /// [`RequestError::ShuttingDown`] after `close`. In both cases `make` is not called.
     pub(crate) fn open(
         &self,
         whose: (ShardId, &'static str),
         term: u64,
-        make: impl FnOnce(CancellationToken) -> Answer,
+        make: impl FnOnce(CancellationToken) -> RouteHandler,
     ) -> Result<Arc<Tenure>, LocalError> {
         let mut tenures = self.0.lock();
         let tenures = tenures.as_mut().ok_or(RequestError::ShuttingDown)?;
@@ -78,27 +78,30 @@ impl Tenures {
         });
         match tenure.term == term {
             true => Ok(Arc::clone(tenure)),
-            false => Err(LocalError::NotNow { reason: "it still ends an earlier lead".into() }),
+            false => Err(LocalError::NotNow {
+                reason: "the node is still releasing the state of an earlier term".into(),
+            }),
         }
     }
 
-    /// Ends the tenures of shards that are no longer led in their terms, before others can begin. What they
-    /// kept is dropped beside: it may be much, and the next shard must not wait for it.
+    /// Ends the tenures whose shards are no longer led in their terms, before new ones can begin.
+    /// Their state is dropped in the background, because it may be large and must not delay the
+    /// next shard.
     pub(crate) fn end_unless(&self, is_led: impl Fn(ShardId, u64) -> bool) {
         let ended = match self.0.lock().as_mut() {
             Some(tenures) => {
                 let is_over =
                     |whose: &(ShardId, _), tenure: &mut Arc<Tenure>| !is_led(whose.0, tenure.term);
-                let ended: Held = tenures.extract_if(.., is_over).collect();
+                let ended: TenureMap = tenures.extract_if(.., is_over).collect();
                 ended.values().for_each(|tenure| tenure.ended.cancel());
                 ended
             }
-            None => Held::new(),
+            None => TenureMap::new(),
         };
         end(ended);
     }
 
-    /// Ends all tenures; no other begins.
+    /// Ends all tenures, and prevents new ones.
     pub(crate) async fn close(&self) {
         let ended = self.0.lock().take().unwrap_or_default();
         ended.values().for_each(|tenure| tenure.ended.cancel());
@@ -108,18 +111,19 @@ impl Tenures {
     }
 }
 
-/// Ends tenures, and drops what was kept, unless a request under way is still to notice.
-fn end(ended: Held) -> Option<JoinHandle<()>> {
+/// Drops the state of ended tenures in the background. A request that is still in progress keeps
+/// its tenure's state until it notices the end.
+fn end(ended: TenureMap) -> Option<JoinHandle<()>> {
     if ended.is_empty() {
         return None;
     }
     for ((shard, method), tenure) in &ended {
-        tracing::debug!(%shard, method, term = tenure.term, "ends what a route method kept");
+        tracing::debug!(%shard, method, term = tenure.term, "dropping the state of a route method");
     }
     Some(tokio::spawn(async move {
-        // A panic of what an embedder wrote ends a task of its own.
+        // A panic in the embedder's `Drop` code only ends this blocking task.
         if tokio::task::spawn_blocking(move || drop(ended)).await.is_err() {
-            tracing::error!("a route method panicked when its lead was lost");
+            tracing::error!("a route method panicked after its node lost leadership");
         }
     }))
 }
@@ -137,7 +141,7 @@ mod tests {
     const WHOSE: (ShardId, &str) = (SHARD, "m");
 
     /// Counts requests; one that says `wait` is never answered.
-    fn counting() -> Answer {
+    fn counting() -> RouteHandler {
         let count = Arc::new(AtomicUsize::new(0));
         Arc::new(move |request| {
             let count = Arc::clone(&count);
@@ -152,7 +156,7 @@ mod tests {
         })
     }
 
-    fn failing(error: &RequestError) -> Answer {
+    fn failing(error: &RequestError) -> RouteHandler {
         let error = error.clone();
         Arc::new(move |_| std::future::ready(Err(error.clone())).boxed())
     }

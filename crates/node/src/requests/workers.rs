@@ -1,9 +1,10 @@
-//! Threads for work that may take long, each of which does one job after the other.
+//! A thread pool for jobs that may be slow. Each thread runs one job after another.
 //!
-//! To wake a thread takes longer than most jobs do. So a thread is woken when all jobs that have come are queued, and
-//! replies leave together: those for one node or client then share a message. A task looks every [`MOMENT`] whether
-//! jobs wait behind a slow one, which then get another thread, or replies, which it sends. So what is slow holds nobody
-//! up for longer.
+//! Waking a thread takes longer than most jobs do. A thread is therefore woken only after all jobs
+//! that have arrived are queued, and replies are sent in batches, so that those for one node or
+//! client share a message. Every [`MOMENT`], a task starts another thread if jobs are waiting
+//! behind a slow one, and sends the pending replies. This bounds the delay that a slow job causes
+//! for others.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -16,41 +17,42 @@ use tokio::sync::oneshot;
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
-/// How long a job or a reply waits for a thread that is busy.
+/// How long a job or a reply waits for a busy thread.
 const MOMENT: Duration = Duration::from_millis(1);
-/// How many replies leave together at most.
+/// The maximum number of replies in one batch.
 const REPLIES_MAX: usize = 16;
 
-struct Job {
-    /// When it came.
+struct QueuedJob {
+    /// When the job was queued.
     at: Instant,
-    work: Box<dyn FnOnce() -> Reply + Send>,
+    work: Box<dyn FnOnce() -> JobReply + Send>,
 }
 
-/// Tells whoever waits for a job what came of it.
-type Reply = Box<dyn FnOnce() + Send>;
+/// Delivers the result of a job to its caller.
+type JobReply = Box<dyn FnOnce() + Send>;
 
-/// Does work in the order in which it comes.
-pub(crate) struct Workers {
+/// A pool of threads that starts jobs in the order of their arrival.
+pub(crate) struct WorkerPool {
     threads_max: usize,
-    queue: Mutex<Queue>,
+    queue: Mutex<JobQueue>,
 }
 
 #[derive(Default)]
-struct Queue {
-    jobs: VecDeque<Job>,
-    replies: Vec<Reply>,
+struct JobQueue {
+    jobs: VecDeque<QueuedJob>,
+    replies: Vec<JobReply>,
     threads: usize,
     is_watched: bool,
 }
 
-impl Workers {
-    /// At most so many threads at a time, and at least one.
+impl WorkerPool {
+    /// Creates a pool that runs at most `threads_max` threads at a time. Zero counts as one.
     pub(crate) fn new(threads_max: usize) -> Arc<Self> {
         Arc::new(Self { threads_max: threads_max.max(1), queue: Mutex::default() })
     }
 
-    /// Does a job. `None` if it panicked. What nobody waits for any more is not begun.
+    /// Runs a job, and returns `None` if it panicked. A job whose caller has stopped waiting is not
+    /// started.
     pub(crate) async fn run<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce() -> T + Send + 'static,
@@ -58,10 +60,10 @@ impl Workers {
         let (reply, done) = oneshot::channel();
         let work = move || {
             let done = (!reply.is_closed()).then(work);
-            // Whoever asked may be gone by now.
-            Box::new(move || drop(done.map(|done| reply.send(done)))) as Reply
+            // The caller may have stopped waiting by now.
+            Box::new(move || drop(done.map(|done| reply.send(done)))) as JobReply
         };
-        let job = Job { at: Instant::now(), work: Box::new(work) };
+        let job = QueuedJob { at: Instant::now(), work: Box::new(work) };
         let is_first = {
             let mut queue = self.queue.lock();
             queue.jobs.push_back(job);
@@ -71,7 +73,7 @@ impl Workers {
             queue.threads == 0 && queue.jobs.len() == 1
         };
         if is_first {
-            // Others do the same meanwhile.
+            // Let other tasks queue their jobs before a thread is woken.
             yield_now().await;
             let mut queue = self.queue.lock();
             if queue.threads == 0 {
@@ -81,13 +83,13 @@ impl Workers {
         done.await.ok()
     }
 
-    fn begin(self: &Arc<Self>, queue: &mut Queue) {
+    fn begin(self: &Arc<Self>, queue: &mut JobQueue) {
         queue.threads += 1;
         let workers = Arc::clone(self);
         tokio::task::spawn_blocking(move || workers.work());
     }
 
-    /// Sees to what has waited for a moment, as long as there is work.
+    /// Starts threads for delayed jobs and sends pending replies, for as long as there is work.
     async fn watch(self: Arc<Self>) {
         loop {
             sleep(MOMENT).await;
@@ -107,7 +109,7 @@ impl Workers {
         }
     }
 
-    /// Does what waits, until nothing does.
+    /// Runs jobs until the queue is empty.
     fn work(&self) {
         let mut reply = None;
         loop {
@@ -124,7 +126,7 @@ impl Workers {
                 (job, replies)
             };
             replies.into_iter().for_each(|reply| reply());
-            // What panics drops its reply, which tells who waits.
+            // A job that panics drops its sender, which notifies the caller.
             reply = job.and_then(|job| catch_unwind(AssertUnwindSafe(job.work)).ok());
         }
     }
@@ -141,7 +143,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_is_slow_holds_the_others_up_for_a_moment_only_while_there_are_threads() {
-        let workers = Workers::new(3);
+        let workers = WorkerPool::new(3);
         let (release, held) = mpsc::channel::<()>();
         let held = Arc::new(std::sync::Mutex::new(held));
         let slow: Vec<_> = (0..2)
@@ -165,7 +167,7 @@ mod tests {
 
     #[tokio::test]
     async fn no_reply_waits_for_the_next_job_to_end() {
-        let workers = Workers::new(1);
+        let workers = WorkerPool::new(1);
         let (release, held) = mpsc::channel::<()>();
         let busy = workers.run(|| std::thread::sleep(MOMENT * 20));
         let quick = workers.run(|| "done");
@@ -182,7 +184,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_panic_is_told_and_the_thread_goes_on() {
-        let workers = Workers::new(1);
+        let workers = WorkerPool::new(1);
         let (panicked, next) =
             tokio::join!(workers.run(|| panic!("as it must")), workers.run(|| "next"));
         assert_eq!((panicked, next), (None::<()>, Some("next")));
@@ -190,7 +192,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_nobody_waits_for_is_not_begun() {
-        let workers = Workers::new(1);
+        let workers = WorkerPool::new(1);
         let (release, held) = mpsc::channel::<()>();
         let (begins, has_begun) = oneshot::channel();
         let first = tokio::spawn({

@@ -1,4 +1,4 @@
-//! Writes: checked here, ordered by the shard's log, applied by its services.
+//! Writes. They are checked here, ordered by the shard's log and applied by its services.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -17,13 +17,14 @@ use crate::requests::check::{check, slot_of_write};
 use crate::requests::context;
 
 impl Node {
-    /// Applies one write command. A `request_id` that the shard knows gets the first reply.
+    /// Applies one write command. If the shard already knows `request_id`, it returns the original
+    /// reply instead of applying the command again.
     ///
     /// # Errors
-    /// The limits of `breccia_types::limits`; [`RequestError::WrongKind`],
-    /// [`RequestError::InvalidOperand`], [`RequestError::TableDropped`], [`RequestError::CrossSlot`] for a batch over
-    /// several slots, [`RequestError::GuardFailed`]; [`RequestError::Busy`],
-    /// [`RequestError::ReadOnly`], [`RequestError::ShardUnavailable`];
+    /// An error for any exceeded limit in `breccia_types::limits`; [`RequestError::WrongKind`],
+    /// [`RequestError::InvalidOperand`], [`RequestError::TableDropped`],
+    /// [`RequestError::CrossSlot`] for a batch that spans slots, [`RequestError::GuardFailed`];
+    /// [`RequestError::Busy`], [`RequestError::ReadOnly`], [`RequestError::ShardUnavailable`];
     /// [`RequestError::InvalidArgument`] for a version that is too far in the future, unless the
     /// [`RequestContext`](crate::RequestContext) allows it.
     pub fn write<'a>(
@@ -45,8 +46,8 @@ impl Node {
         })
     }
 
-    /// Applies many commands, each by itself: not atomic together, and in no order between
-    /// shards. One result per command, in order.
+    /// Applies many commands independently. They are not atomic as a group, and are not ordered
+    /// across shards. Returns one result per command, in order.
     pub fn write_many<'a>(
         &'a self,
         table: &'a Table,
@@ -97,12 +98,12 @@ impl Node {
         request_id: Option<RequestId>,
     ) -> Result<KvReply, RequestError> {
         let written = self.command_everywhere(&command(write, request_id)).await;
-        // A shard that cannot take part does not keep the others from it.
+        // A shard that fails does not keep the other shards from applying the command.
         let replies = written.into_iter().map(|(shard, outcomes)| {
             let replied = outcomes.and_then(|outcomes| {
                 let outcome = outcomes.into_iter().next();
                 match write {
-                    // Dropped twice is dropped.
+                    // Dropping a table that is already dropped succeeds.
                     KvWrite::DropTable { .. } => {
                         applied(shard, outcome).map(|_| KvReply::TableDropped)
                     }
@@ -112,7 +113,7 @@ impl Node {
             (shard, replied)
         });
         if matches!(write, KvWrite::DropTable { .. }) {
-            // It is begun again until every shard has done it: what keeps one is to be known.
+            // A drop is retried until every shard has applied it, so report the failure's cause.
             return replies
                 .map(|(_, replied)| replied)
                 .reduce(Result::and)
@@ -121,8 +122,8 @@ impl Node {
         join_parts(replies, |_, last| last).unwrap_or_else(|| Err(no_reply()))
     }
 
-    /// Puts commands into the log of a shard, wherever that is led. If it is led here they
-    /// are queued when this returns.
+    /// Appends commands to a shard's log, on whichever node leads it. If this node is the leader,
+    /// the commands are already queued when this returns.
     pub(crate) fn write_shard(
         &self,
         shard: ShardId,
@@ -131,7 +132,8 @@ impl Node {
         self.write_in_order(shard, commands, Followed::default()).outcomes
     }
 
-    /// The same for a client that sends more before it has the outcomes.
+    /// Like [`Node::write_shard`], for a client that sends more commands before it has the
+    /// outcomes.
     pub(crate) fn write_in_order(
         &self,
         shard: ShardId,
@@ -144,7 +146,7 @@ impl Node {
         };
         let deadline = context::write_deadline();
         if let Err(error) = refused {
-            // Nothing can overtake what was refused.
+            // A rejected write has no effect, so later writes need not wait for it.
             return Written { is_queued: true, outcomes: Either::Left(ready(Err(error))) };
         }
         let Written { is_queued, outcomes } =

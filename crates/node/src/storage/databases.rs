@@ -1,4 +1,4 @@
-//! A node's databases: what lies in its data directory, or in its memory.
+//! Opens a node's two databases, for the shards and for the log, on disk or in memory.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -17,17 +17,18 @@ use crate::config::Storage;
 use crate::open::OpenError;
 use crate::storage::directory::{Directory, DirectoryError};
 
-/// How often, and after what pause, a step of the start is retried on a full disk.
+/// How many times, and after what pause, a startup step is retried on a full disk.
 const FULL_DISK_RETRIES: usize = 15;
 const FULL_DISK_PAUSE: Duration = Duration::from_millis(300);
 
-/// A node's databases, opened.
+/// A node's open databases.
 pub(crate) struct Databases {
     pub(crate) id: NodeId,
     pub(crate) incarnation: u64,
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) log: Arc<dyn LogStore>,
-    /// Where snapshots lie on their way. A node in memory has a folder that goes with it.
+    /// The directory for snapshots in transit. An in-memory node uses a temporary directory, which
+    /// is deleted with the node.
     pub(crate) snapshots: PathBuf,
     pub(crate) temporary: Option<tempfile::TempDir>,
     pub(crate) directory: Option<Directory>,
@@ -69,7 +70,7 @@ pub(crate) fn open_databases(
                 ..RocksLogOptions::default()
             };
             allow_many_files();
-            // The log first: on a full disk it gives up its reserve, and the data needs some.
+            // Open the log first: on a full disk it releases its reserve, which the data needs.
             let log = RocksLog::open(&directory.log, &log_options)?;
             let open = || RocksEngine::open(&directory.database, &options, Arc::clone(rules));
             let engine = retry_on_full_disk(open, StoreError::is_transient)?;
@@ -91,8 +92,9 @@ pub(crate) fn open_databases(
     }
 }
 
-/// A database that has just been opened may start a compaction, which fills a nearly full disk and
-/// deletes its output only a second after it has failed. So a full disk is an error only if it lasts.
+/// Retries a step for as long as a full disk may be temporary. A database that has just been opened
+/// may start a compaction, which fills a nearly full disk and deletes its output only a second
+/// after it has failed.
 fn retry_on_full_disk<T, E>(
     mut step: impl FnMut() -> Result<T, E>,
     is_full: impl Fn(&E) -> bool,
@@ -106,17 +108,17 @@ fn retry_on_full_disk<T, E>(
     step()
 }
 
-/// Lets the process have as many files open as it may. RocksDB needs thousands; the limit that
-/// processes begin with is for programs that use `select`.
+/// Raises the limit on open files to the hard limit. RocksDB needs thousands of files, and the
+/// default soft limit only exists for programs that use `select`.
 fn allow_many_files() {
     let limit = getrlimit(Resource::Nofile);
     let raised = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
     if let Err(error) = raised {
-        tracing::warn!(%error, "the limit on open files stays as it is");
+        tracing::warn!(%error, "cannot raise the limit on open files");
     }
 }
 
-/// The latest time at which anything was written. A damaged shard does not say.
+/// The latest timestamp that any shard has applied. Damaged shards are skipped.
 pub(crate) fn latest_timestamp(engine: &dyn Engine) -> Result<Timestamp, StoreError> {
     let mut latest = Timestamp::MIN;
     for shard in engine.shards() {

@@ -1,4 +1,4 @@
-//! A node's data directory: its format, and who the node is.
+//! A node's data directory: its layout, its format version and the node's identity.
 //!
 //! ```text
 //! <data>/node.json   {"format":2,"node_id":<u64>,"initialised":<bool>,"incarnation":<u64>,
@@ -8,9 +8,7 @@
 //! <data>/snapshots/  snapshots on their way to and from other nodes
 //! ```
 //!
-//! Format 1 had no log, no incarnation and no cluster: its rows are all in the shards' database.
-//! It is read, and becomes format 2 when its log is there; versions that know only format 1
-//! refuse it then.
+//! A directory of any other format is rejected.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -20,7 +18,7 @@ use breccia_types::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// The format of data directories that this version writes and reads.
+/// The data directory format that this version reads and writes.
 const FORMAT: u32 = 2;
 const IDENTITY_FILE: &str = "node.json";
 const DATABASE_DIRECTORY: &str = "db";
@@ -31,17 +29,17 @@ const SNAPSHOTS_DIRECTORY: &str = "snapshots";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Directory {
     pub(crate) node: NodeId,
-    /// Which run of the node this is, once it is started.
+    /// The number of the current run of the node, once `begin_run` has been called.
     pub(crate) incarnation: u64,
-    /// The cluster that the node has begun to join, or belongs to.
+    /// The cluster that the node belongs to or has started to join.
     pub(crate) cluster: Option<ClusterId>,
-    /// Whether the node was told to join a cluster before it belonged to one.
+    /// Whether the node was first started to join a cluster, rather than to bootstrap one.
     pub(crate) is_joining: bool,
     pub(crate) path: PathBuf,
     pub(crate) database: PathBuf,
     pub(crate) log: PathBuf,
     pub(crate) snapshots: PathBuf,
-    /// Whether the database and the log were opened before, and so must be there.
+    /// Whether the database and the log have been opened before, and therefore must exist.
     pub(crate) is_initialised: bool,
 }
 
@@ -49,37 +47,38 @@ pub(crate) struct Directory {
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum DirectoryError {
-    /// It cannot be read or written.
+    /// The directory or one of its files cannot be read or written.
     #[error("cannot use {path}: {source}")]
     Io {
         /// The file or directory.
         path: PathBuf,
-        /// What the operating system said.
+        /// The error from the operating system.
         source: io::Error,
     },
-    /// It was written by a version that this one does not read.
+    /// The directory has a format that this version cannot read.
     #[error(
-        "{path} has format {found}, and this version of breccia reads format {FORMAT}; use the version that wrote it, or choose another data directory"
+        "{path} has format {found}, but this version of breccia reads format {FORMAT}; use the \
+         version that wrote it, or choose another data directory"
     )]
     Format {
         /// The directory.
         path: PathBuf,
-        /// Its format.
+        /// The directory's format version.
         found: u32,
     },
-    /// Its identity file is damaged.
+    /// The identity file, `node.json`, is damaged.
     #[error(
         "{path} is damaged ({reason}); restore it from a backup, or choose another data directory"
     )]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// A description of the damage.
         reason: String,
     },
-    /// It holds something else.
+    /// The directory is not empty and is not a data directory.
     #[error(
-        "{path} is not empty and is no data directory of breccia; choose an empty or a new one"
+        "{path} is not empty and is not a breccia data directory; choose an empty or new directory"
     )]
     Foreign {
         /// The directory.
@@ -102,7 +101,7 @@ struct Identity {
 }
 
 impl Directory {
-    /// Opens a data directory, creating it and drawing an identity if there is none.
+    /// Opens a data directory. If there is none, creates it with a random node id.
     pub(crate) fn open(path: &Path) -> Result<Self, DirectoryError> {
         let at = |path: &Path| {
             let path = path.to_owned();
@@ -131,7 +130,7 @@ impl Directory {
         };
         let cluster = match identity.cluster.as_deref().map(ClusterId::parse) {
             Some(None) => {
-                let reason = "its cluster is no cluster's identity".to_owned();
+                let reason = "the cluster id is not valid".to_owned();
                 return Err(DirectoryError::Damaged { path: file, reason });
             }
             known => known.flatten(),
@@ -149,14 +148,14 @@ impl Directory {
         })
     }
 
-    /// Begins another run of the node. To be called when its databases are open, so that no
-    /// other process has the directory, and before any other node hears of it.
+    /// Increments the incarnation. Call this after the databases are open, which ensures that no
+    /// other process uses the directory, and before contacting any other node.
     pub(crate) fn begin_run(&mut self) -> Result<(), DirectoryError> {
         self.incarnation += 1;
         self.write()
     }
 
-    /// Notes that the node is to join a cluster: it founds none from now on.
+    /// Records that the node is joining a cluster, so that it never bootstraps one.
     pub(crate) fn set_joining(&mut self) -> Result<(), DirectoryError> {
         if self.is_joining {
             return Ok(());
@@ -165,13 +164,13 @@ impl Directory {
         self.write()
     }
 
-    /// Notes which cluster the node joins: it joins no other from now on.
+    /// Records the node's cluster, so that it never joins another one.
     pub(crate) fn set_cluster(&mut self, cluster: ClusterId) -> Result<(), DirectoryError> {
         self.cluster = Some(cluster);
         self.write()
     }
 
-    /// Notes that the database and the log are complete: from now on they must be there.
+    /// Records that the database and the log are complete. From now on they must exist.
     pub(crate) fn set_initialised(&mut self) -> Result<(), DirectoryError> {
         if self.is_initialised {
             return Ok(());
@@ -195,16 +194,16 @@ impl Directory {
     }
 }
 
-/// Makes a directory if there is none, and its name durable: a loss of power would take all that
-/// it holds away with it.
+/// Creates a directory if necessary, and syncs its parents. Otherwise a power failure could lose
+/// the directory entry, and with it all contents.
 fn create(path: &Path) -> io::Result<()> {
     let path = std::path::absolute(path)?;
     let missing = path.ancestors().take_while(|path| !path.exists()).count();
     fs::create_dir_all(&path)?;
-    // If it was there, whoever made it may have died before this.
+    // Sync even if the directory existed: its creator may have crashed before the sync.
     for parent in path.ancestors().skip(1).take(missing.max(1)) {
         match File::open(parent) {
-            // Then it was made by somebody else.
+            // A parent that this process cannot read was created by another user.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
             opened => opened?.sync_all()?,
         }
@@ -222,7 +221,7 @@ fn read_identity(path: &Path, file: &Path, bytes: &[u8]) -> Result<Identity, Dir
     Ok(identity)
 }
 
-/// Writes the identity so that a crash leaves either none or all of it.
+/// Writes the identity file atomically.
 fn write_identity(path: &Path, file: &Path, identity: &Identity) -> io::Result<()> {
     let unfinished = path.join("node.json.new");
     let mut out = File::create(&unfinished)?;
@@ -232,7 +231,8 @@ fn write_identity(path: &Path, file: &Path, identity: &Identity) -> io::Result<(
     File::open(path)?.sync_all()
 }
 
-/// Whether a directory holds nothing but what an interrupted first start leaves.
+/// Whether a directory is empty, apart from `lost+found` and the remains of an interrupted first
+/// start.
 fn is_empty(path: &Path) -> io::Result<bool> {
     for entry in fs::read_dir(path)? {
         let name = entry?.file_name();

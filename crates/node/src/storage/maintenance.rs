@@ -1,5 +1,6 @@
-//! Work in the background: watches the disk, and gives back the space of expired rows. Each
-//! has its thread: a compaction may be long, and takes space itself.
+//! Background maintenance: monitors free disk space, and reclaims the space of deleted and expired
+//! rows. Each task has its own thread, because a compaction can be slow and needs disk space
+//! itself.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -17,32 +18,32 @@ use futures::FutureExt;
 use parking_lot::{Condvar, Mutex};
 
 use crate::health::{NodeHealth, RESTART};
-use crate::node::Shard;
-use crate::storage::replica::Machines;
+use crate::node::LocalShard;
+use crate::storage::replica::LocalMachines;
 
-/// How often the disk is looked at.
+/// How often free disk space is checked.
 const DISK_INTERVAL: Duration = Duration::from_secs(1);
-/// How often shards are looked through for expired rows.
+/// How often shards are checked for expired rows.
 const RECLAIM_INTERVAL: Duration = Duration::from_secs(20);
 
-/// How long a compaction waits for the entry that tells the time.
+/// How long a compaction waits for the empty entry that advances the shard's timestamp.
 const PROPOSAL_PATIENCE: Duration = Duration::from_secs(5);
 const PROPOSAL_POLL: Duration = Duration::from_millis(5);
 
-/// What the background threads look after.
+/// The parts of the node that the maintenance threads work on.
 pub(crate) struct Watch {
     pub(crate) data_dir: Option<PathBuf>,
-    /// Depends on the size of the disk if `None`.
+    /// If `None`, the reserve depends on the size of the disk.
     pub(crate) disk_reserve_bytes: Option<u64>,
     pub(crate) engine: Arc<dyn Engine>,
-    pub(crate) machines: Arc<Machines>,
+    pub(crate) machines: Arc<LocalMachines>,
     pub(crate) log: Arc<SharedLog>,
-    pub(crate) shards: Arc<ArcSwap<BTreeMap<ShardId, Shard>>>,
+    pub(crate) shards: Arc<ArcSwap<BTreeMap<ShardId, LocalShard>>>,
     pub(crate) health: Arc<NodeHealth>,
     pub(crate) clock: Arc<NodeClock>,
 }
 
-/// The background threads.
+/// The maintenance threads. Dropping this stops them.
 pub(crate) struct Maintenance {
     stop: Arc<Stop>,
     engine: Arc<dyn Engine>,
@@ -69,7 +70,7 @@ impl Maintenance {
         Ok(Self { stop, engine, threads: Mutex::new(threads) })
     }
 
-    /// Ends the threads; a compaction that they may have begun is given up.
+    /// Stops the threads, and cancels any compaction that they have started.
     pub(crate) fn stop(&self) {
         *self.stop.is_set.lock() = true;
         self.stop.set.notify_all();
@@ -90,7 +91,7 @@ impl Drop for Maintenance {
 }
 
 impl Stop {
-    /// Waits until stopped, but no longer than the interval; whether stopped.
+    /// Waits for the stop signal for at most `interval`. Returns whether it was given.
     fn wait(&self, interval: Duration) -> bool {
         let mut is_set = self.is_set.lock();
         if !*is_set {
@@ -107,7 +108,10 @@ impl Watch {
             self.machines.catch_up_view();
             for shard in self.shards.load().values() {
                 if let Err(error) = shard.data.keep_results() {
-                    tracing::warn!(shard = %shard.id(), %error, "a restart will take longer");
+                    tracing::warn!(
+                        shard = %shard.id(), %error,
+                        "cannot flush the results of functions; a restart will take longer"
+                    );
                 }
             }
         }
@@ -122,7 +126,7 @@ impl Watch {
             if reclaimed.elapsed() >= RECLAIM_INTERVAL {
                 self.reclaim(stop);
                 if let Err(error) = self.log.tidy() {
-                    tracing::warn!(%error, "the log keeps the room of what was purged");
+                    tracing::warn!(%error, "cannot reclaim the space of purged log entries");
                 }
                 reclaimed = Instant::now();
             }
@@ -134,7 +138,7 @@ impl Watch {
         let space = match disk_space(path) {
             Ok(space) => space,
             Err(error) => {
-                tracing::warn!(%error, path = %path.display(), "cannot tell the free disk space");
+                tracing::warn!(%error, path = %path.display(), "cannot get free disk space");
                 return;
             }
         };
@@ -145,8 +149,9 @@ impl Watch {
         });
         if free < reserve {
             self.health.set_read_only(format!(
-                "the disk of {} has {free} bytes left, less than the reserve of {reserve} (--disk-reserve); \
-                 delete rows or other files, or enlarge the disk, and writes resume automatically",
+                "the disk of {} has {free} bytes left, less than the reserve of {reserve} \
+                 (--disk-reserve); delete rows or other files, or enlarge the disk, and writes \
+                 resume automatically",
                 path.display(),
             ));
             // Deletions must still be applied. The reason above stands whether or not this works.
@@ -179,12 +184,15 @@ impl Watch {
         }
     }
 
-    /// While the disk is full, gives back at once what clients delete.
+    /// Compacts shards with deletions, so that deleting rows frees space at once on a full disk.
     fn make_room(&self) {
         for shard in self.shards.load().values() {
             let engine = shard.data.engine();
             if engine.has_deletions() {
-                tracing::info!(shard = %shard.id(), "compacting, to give back deleted rows' space");
+                tracing::info!(
+                    shard = %shard.id(),
+                    "compacting to reclaim the space of deleted rows"
+                );
                 engine.compact(&Bounds::all());
             }
         }
@@ -196,29 +204,29 @@ impl Watch {
             if shard.data.health.quarantined().is_some() {
                 continue;
             }
-            // The horizon is for the compactions that RocksDB starts by itself.
+            // The horizon also applies to the compactions that RocksDB starts on its own.
             let time = advance_horizon(engine.as_ref()).and_then(|()| self.log_time(shard, stop));
             let ranges = match time {
                 Ok(time) => engine.reclaimable(time),
                 Err(error) => {
-                    tracing::warn!(shard = %shard.id(), %error, "expired rows are kept for now");
+                    tracing::warn!(shard = %shard.id(), %error, "cannot check for expired rows");
                     continue;
                 }
             };
             if ranges.is_empty() {
                 continue;
             }
-            tracing::info!(shard = %shard.id(), "compacting, to give back the space of rows that are gone");
+            tracing::info!(shard = %shard.id(), "compacting to reclaim the space of obsolete rows");
             if let Err(error) = reclaim(engine.as_ref(), &ranges) {
-                tracing::warn!(shard = %shard.id(), %error, "not compacted");
+                tracing::warn!(shard = %shard.id(), %error, "compaction failed");
             }
         }
     }
 
-    /// The latest timestamp that a shard has applied: compaction drops only what has expired by then.
-    /// It stands still in an idle shard, so whenever something has expired since, the leader advances
-    /// it for all replicas with an entry that has no commands.
-    fn log_time(&self, shard: &Shard, stop: &Stop) -> Result<Timestamp, StoreError> {
+    /// Returns the latest timestamp that a shard has applied. Compaction drops only rows that have
+    /// expired by then. The timestamp does not advance in an idle shard, so if rows have expired
+    /// since, the leader advances it on all replicas with an empty entry.
+    fn log_time(&self, shard: &LocalShard, stop: &Stop) -> Result<Timestamp, StoreError> {
         let engine = shard.data.engine();
         if engine.expires_between(read_applied(engine.as_ref())?.stamp, self.clock.now()) {
             self.wait_for(shard.group.propose(Vec::new()), stop);
@@ -226,8 +234,8 @@ impl Watch {
         Ok(read_applied(engine.as_ref())?.stamp)
     }
 
-    /// Waits for an entry to be applied, but not for long: without it a little less is
-    /// dropped.
+    /// Waits a limited time for an entry to be applied. After a timeout, the compaction merely
+    /// drops fewer rows.
     fn wait_for(&self, mut proposal: Proposal, stop: &Stop) {
         let deadline = Instant::now() + PROPOSAL_PATIENCE;
         while (&mut proposal).now_or_never().is_none() && Instant::now() < deadline {
@@ -238,8 +246,8 @@ impl Watch {
     }
 }
 
-/// Drops what has expired by the last timestamp that was applied. Entries that a crash makes the
-/// log repeat must find what they found the first time, so that timestamp is made durable first.
+/// Drops rows that have expired by the last applied timestamp. Entries that are replayed after a
+/// crash must see the same rows as the first time, so that timestamp is made durable first.
 fn reclaim(shard: &dyn ShardEngine, ranges: &[Bounds]) -> Result<(), StoreError> {
     shard.flush()?;
     advance_horizon(shard)?;
@@ -247,22 +255,22 @@ fn reclaim(shard: &dyn ShardEngine, ranges: &[Bounds]) -> Result<(), StoreError>
     Ok(())
 }
 
-/// Lets compactions drop what had expired when the last flush began.
+/// Allows compactions to drop rows that had expired when the last flush began.
 fn advance_horizon(shard: &dyn ShardEngine) -> Result<(), StoreError> {
     shard.advance_horizon(read_durable_applied(shard)?.stamp);
     Ok(())
 }
 
-/// The space of a file system, in bytes.
+/// The size and free space of a file system, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct DiskSpace {
-    /// What is free for this process.
+    /// The space that is available to this process.
     pub free_bytes: u64,
-    /// All of it.
+    /// The total size.
     pub all_bytes: u64,
 }
 
-/// The space of the file system that holds a path.
+/// Returns the size and free space of the file system that holds `path`.
 pub(crate) fn disk_space(path: &Path) -> std::io::Result<DiskSpace> {
     let stat = rustix::fs::statvfs(path)?;
     Ok(DiskSpace {

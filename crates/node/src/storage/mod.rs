@@ -1,4 +1,4 @@
-//! What lies on this node: its directory, its databases, and the replicas in them.
+//! Local storage: the node's data directory, its databases and the replicas in them.
 
 pub(crate) mod databases;
 pub(crate) mod directory;

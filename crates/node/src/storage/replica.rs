@@ -20,39 +20,39 @@ use parking_lot::{Mutex, RwLock};
 use crate::cluster::view::ClusterView;
 use crate::health::{NodeHealth, RESTART, ShardHealth};
 
-/// Fuel that may be used once more after a crash: about half a second.
+/// The most fuel that functions should have to spend again after a crash: about half a second.
 const FUEL_AT_RISK_MAX: u64 = 200_000_000;
 
-/// A shard's data on this node. Outlives its state machine, which is opened anew after a
-/// failure.
+/// A shard's data on this node. It outlives the state machine, which is reopened after a failure.
 pub(crate) struct ShardData {
     pub(crate) id: ShardId,
     pub(crate) health: ShardHealth,
     engine: ArcSwap<Arc<dyn ShardEngine>>,
-    /// The tables that the shard was told are dropped. One is here before its rows are gone.
+    /// The tables that the shard knows to be dropped. A table is added before its rows are deleted.
     dropped: ArcSwap<DroppedTables>,
-    /// How many commits each lane of the shard had seen. There may be more by now.
+    /// The number of commits in each lane of the shard. It may lag behind the state machine.
     commits: ArcSwap<CommitCounts>,
-    /// The shard's level; the first until its machine is open.
+    /// The shard's feature level; the initial level until the state machine is open.
     level: AtomicU16,
-    /// Fuel of the functions that would be run again if the process died now.
+    /// The fuel used by functions that would run again if the process crashed now.
     fuel_at_risk: AtomicU64,
 }
 
 impl ShardData {
-    /// The present generation of the data.
+    /// The current generation of the data.
     pub(crate) fn engine(&self) -> Arc<dyn ShardEngine> {
         Arc::clone(&self.engine.load())
     }
 
-    /// A level that the shard has reached. It may be further by now.
+    /// A feature level that the shard has reached. The current level may be higher.
     pub(crate) fn level(&self) -> Level {
         Level::new(self.level.load(Ordering::Acquire))
     }
 
-    /// Takes over what a machine knows of the shard.
+    /// Makes the state machine's dropped tables, commit counts and feature level visible to
+    /// readers.
     fn publish(&self, machine: &ShardMachine) {
-        // Storing visits every thread that has ever read, and they seldom change.
+        // A store visits every thread that has ever loaded, and these values rarely change.
         if **self.dropped.load() != *machine.dropped() {
             self.dropped.store(Arc::new(machine.dropped().clone()));
         }
@@ -62,32 +62,32 @@ impl ShardData {
         self.level.store(machine.level().get(), Ordering::Release);
     }
 
-    /// How many commits each lane of the shard has seen, or had a moment ago.
+    /// The number of commits in each lane of the shard, possibly a moment ago.
     pub(crate) fn commits(&self) -> CommitCounts {
         self.commits.load().as_ref().clone()
     }
 
-    /// The tables of which the shard was told that they are dropped. Those that are not among them were there
-    /// in a snapshot that was taken before.
+    /// The tables that the shard knows to be dropped. Any other table still has its rows in a
+    /// snapshot that was taken before this call.
     pub(crate) fn dropped(&self) -> DroppedTables {
         self.dropped.load().as_ref().clone()
     }
 
-    /// Makes what functions have done survive a crash, if running them again would take long.
+    /// Flushes the shard if replaying its function calls after a crash would take too long.
     ///
     /// # Errors
-    /// What flushing reports.
+    /// Fails if the flush fails.
     pub(crate) fn keep_results(&self) -> Result<(), StoreError> {
         if self.fuel_at_risk.load(Ordering::Relaxed) < FUEL_AT_RISK_MAX {
             return Ok(());
         }
-        // Before: what comes meanwhile counts for the next time.
+        // Reset before the flush, so that fuel used during it counts toward the next one.
         self.fuel_at_risk.store(0, Ordering::Relaxed);
         self.engine().flush()
     }
 
-    /// Refuses what was read of a table that is dropped: that its rows are gone says nothing
-    /// of the table which has its name now. To be asked after the rows were read.
+    /// Rejects a read of a dropped table, whose missing rows say nothing about the table that has
+    /// its name now. Call this after reading the rows.
     pub(crate) fn check_table(&self, table: TableId) -> Result<(), RequestError> {
         match self.dropped.load().contains(table) {
             true => Err(RequestError::TableDropped { id: table }),
@@ -97,19 +97,20 @@ impl ShardData {
 }
 
 /// Opens the state machines of this node's replicas.
-pub(crate) struct Machines {
+pub(crate) struct LocalMachines {
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) services: Services,
     pub(crate) health: Arc<NodeHealth>,
     pub(crate) cluster: Arc<ClusterView>,
     pub(crate) commands_applied: Arc<AtomicU64>,
     pub(crate) shards: RwLock<BTreeMap<ShardId, Arc<ShardData>>>,
-    /// Held while the meta shard is published, so that an older state never replaces a newer one.
+    /// Held while the cluster state is published, so that an older state never replaces a newer
+    /// one.
     pub(crate) publishing: Arc<Mutex<()>>,
 }
 
-impl Machines {
-    /// A shard's data, made empty if it is not here.
+impl LocalMachines {
+    /// Returns a shard's data, and creates it empty if this node has none.
     pub(crate) fn data(&self, shard: ShardId) -> Result<Arc<ShardData>, StoreError> {
         if let Some(data) = self.shards.read().get(&shard) {
             return Ok(Arc::clone(data));
@@ -123,13 +124,14 @@ impl Machines {
     }
 }
 
-impl Machines {
-    /// Forgets a shard's data, which is to be removed.
+impl LocalMachines {
+    /// Forgets a shard's data before it is removed.
     pub(crate) fn forget(&self, shard: ShardId) {
         self.shards.write().remove(&shard);
     }
 
-    /// Publishes the meta shard if a read error kept its machine from doing so.
+    /// Publishes the cluster state if a read error kept the meta shard's state machine from doing
+    /// so.
     pub(crate) fn catch_up_view(&self) {
         let Some(meta) = self.shards.read().get(&ShardId::META).cloned() else { return };
         let _publishing = self.publishing.lock();
@@ -144,7 +146,7 @@ impl Machines {
     }
 }
 
-impl MachineSource for Machines {
+impl MachineSource for LocalMachines {
     fn open(
         &self,
         shard: ShardId,
@@ -155,8 +157,8 @@ impl MachineSource for Machines {
         let machine = opened.map_err(|error| on_read_error(&data, &error))?;
         data.publish(&machine);
         let (engine, health) = (Arc::clone(&self.engine), Arc::clone(&self.health));
-        let replica = Machine {
-            store: Arc::new(Store { data, engine, health }),
+        let replica = LocalMachine {
+            store: Arc::new(LocalStore { data, engine, health }),
             services: self.services.clone(),
             cluster: Arc::clone(&self.cluster),
             publishing: Arc::clone(&self.publishing),
@@ -168,9 +170,9 @@ impl MachineSource for Machines {
     }
 }
 
-/// A replica's state machine: applies entries to the data.
-struct Machine {
-    store: Arc<Store>,
+/// A replica's state machine, which applies entries to the data.
+struct LocalMachine {
+    store: Arc<LocalStore>,
     services: Services,
     cluster: Arc<ClusterView>,
     publishing: Arc<Mutex<()>>,
@@ -178,15 +180,15 @@ struct Machine {
     machine: ShardMachine,
 }
 
-/// A replica's data, and where it lies.
-struct Store {
+/// A replica's data and the engine that stores it.
+struct LocalStore {
     data: Arc<ShardData>,
     engine: Arc<dyn Engine>,
     health: Arc<NodeHealth>,
 }
 
-impl Machine {
-    /// Tells the node what all nodes agree on, if this is where it is kept.
+impl LocalMachine {
+    /// Publishes the cluster state to the node, if this is the meta shard.
     fn publish(&self) {
         let data = &self.store.data;
         if data.id == ShardId::META {
@@ -196,7 +198,7 @@ impl Machine {
     }
 }
 
-impl Store {
+impl LocalStore {
     fn on_write_error(&self, error: &StoreError) -> ApplyError {
         if let Some(reason) = error.transient_reason() {
             self.health.set_read_only(reason.clone());
@@ -208,7 +210,7 @@ impl Store {
     }
 }
 
-impl ReplicaMachine for Machine {
+impl ReplicaMachine for LocalMachine {
     fn position(&self) -> Result<Option<Bytes>, ApplyError> {
         self.store.position()
     }
@@ -218,14 +220,14 @@ impl ReplicaMachine for Machine {
         entries: Vec<Entry>,
         position: Bytes,
     ) -> Result<Vec<Vec<Outcome>>, ApplyError> {
-        let Store { data, engine, .. } = self.store.as_ref();
+        let LocalStore { data, engine, .. } = self.store.as_ref();
         if let Some(reason) = data.health.quarantined() {
             return Err(ApplyError::Quarantined { reason });
         }
         let prepared = self.machine.prepare_up_to(&entries, Some(&position));
         let mut prepared = prepared.map_err(|error| on_retryable_read_error(data, &error))?;
         let batch = std::mem::take(&mut prepared.batch);
-        // Before the rows are gone, so that no read takes them for rows that never were.
+        // Publish drops before deleting the rows, so that no read mistakes the table for empty.
         if let Some(dropped) = prepared.dropped() {
             data.dropped.store(Arc::new(dropped.clone()));
         }
@@ -244,18 +246,19 @@ impl ReplicaMachine for Machine {
     }
 
     fn store(&self) -> Arc<dyn ReplicaStore> {
-        Arc::<Store>::clone(&self.store)
+        Arc::<LocalStore>::clone(&self.store)
     }
 
     fn install(&mut self, from: &Path, position: &Bytes) -> Result<(), ApplyError> {
-        let Store { data, engine, .. } = self.store.as_ref();
+        let LocalStore { data, engine, .. } = self.store.as_ref();
         let imported = engine.import_shard(data.id, from);
         let imported = imported.map_err(|error| self.store.on_write_error(&error))?;
         let machine = self.open(&imported, position);
         if let Ok(machine) = &machine {
             data.publish(machine);
         }
-        // Whatever was found in it, it is what there is now: the machine may be opened anew on it.
+        // The import has replaced the data even if it is invalid, and a reopened state machine must
+        // use the new generation.
         data.engine.store(Arc::new(imported));
         self.machine = machine?;
         self.publish();
@@ -263,8 +266,8 @@ impl ReplicaMachine for Machine {
     }
 }
 
-impl Machine {
-    /// The state machine of data that came as a snapshot.
+impl LocalMachine {
+    /// Opens a state machine on an imported snapshot, after checking the snapshot's position.
     fn open(
         &self,
         imported: &Arc<dyn ShardEngine>,
@@ -273,7 +276,10 @@ impl Machine {
         let found = read_position(imported.as_ref());
         let found = found.map_err(|error| on_read_error(&self.store.data, &error))?;
         if found.as_ref() != Some(position) {
-            let reason = "an installed snapshot has another position than it says".to_owned();
+            let reason =
+                "the position of an installed snapshot differs from the position that its sender \
+                 declared"
+                    .to_owned();
             return Err(ApplyError::Quarantined { reason });
         }
         let machine = ShardMachine::open(Arc::clone(imported), self.services.clone());
@@ -281,14 +287,14 @@ impl Machine {
     }
 }
 
-impl Store {
+impl LocalStore {
     fn position(&self) -> Result<Option<Bytes>, ApplyError> {
         let found = read_position(self.data.engine().as_ref());
         found.map_err(|error| on_read_error(&self.data, &error))
     }
 }
 
-impl ReplicaStore for Store {
+impl ReplicaStore for LocalStore {
     fn durable_position(&self) -> Result<Option<Bytes>, ApplyError> {
         let engine = self.data.engine();
         engine.flush().map_err(|error| self.on_write_error(&error))?;
@@ -297,15 +303,16 @@ impl ReplicaStore for Store {
     }
 
     fn export(&self, into: &Path, on_settled: &mut dyn FnMut(Bytes)) -> Result<(), ApplyError> {
-        // The store makes the folder itself.
+        // The store creates the directory itself.
         std::fs::remove_dir(into).map_err(|error| ApplyError::Storage {
             reason: format!("cannot replace {}: {error}", into.display()),
         })?;
         let position = self.position()?;
-        let never_filled = || ApplyError::Quarantined { reason: "it was never filled".into() };
+        let never_filled =
+            || ApplyError::Quarantined { reason: "the replica has not been initialized".into() };
         let position = position.ok_or_else(never_filled)?;
         let engine = self.data.engine();
-        // What was to be written is a copy: the node's own data is as it was.
+        // A failed export only affects the copy, so the node's health does not change.
         let exported = engine.export(into, &mut || on_settled(position.clone()));
         exported.map_err(|error| storage_failed(&error))
     }
@@ -316,7 +323,8 @@ impl ReplicaStore for Store {
     }
 }
 
-/// For a read that has changed nothing: after a transient error the replica keeps running.
+/// Converts the error of a read that had no effects. After a transient error the replica keeps
+/// running.
 fn on_retryable_read_error(data: &ShardData, error: &StoreError) -> ApplyError {
     match error.transient_reason() {
         Some(reason) => ApplyError::ReadOnly { reason },

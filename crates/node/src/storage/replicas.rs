@@ -1,8 +1,8 @@
-//! The replicas that this node holds: opened and let go as the placement says.
+//! Opens and removes this node's replicas according to the placement.
 //!
-//! A node acts on a placement only when its replica of the meta shard has it on disk. So
-//! what it reads there at its next start is never older than what it has acted on, and what
-//! else it finds on its disk is left over from a replica that was let go.
+//! A node acts on a placement only after its replica of the meta shard has stored it on disk. The
+//! placement that the node reads at its next start is therefore never older than the one it acted
+//! on, and any other replica on its disk is left over from a removal.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,18 +19,18 @@ use thiserror::Error;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::view::ClusterView;
-use crate::node::Shard;
-use crate::storage::replica::Machines;
+use crate::node::LocalShard;
+use crate::storage::replica::LocalMachines;
 
-/// The node's record of which replica the data of each shard belongs to, as JSON.
+/// The name of the node record that maps each local shard to its replica id, as JSON.
 const HELD: &str = "replicas";
-/// How long a node waits before it tries again to open or let go a replica.
+/// The pause before a failed attempt to open or remove a replica is retried.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
-/// The shards on this node.
-pub(crate) type ShardMap = Arc<ArcSwap<BTreeMap<ShardId, Shard>>>;
+/// The open replicas on this node, by shard.
+pub(crate) type ShardMap = Arc<ArcSwap<BTreeMap<ShardId, LocalShard>>>;
 
-/// Why a replica could not be opened or let go.
+/// Why a replica could not be opened or removed.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum HoldError {
@@ -40,30 +40,31 @@ pub enum HoldError {
     /// The replica cannot be opened or closed.
     #[error(transparent)]
     Replica(#[from] OpenError),
-    /// Its log failed.
+    /// The replica's log failed.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// The work on the disk did not end.
-    #[error("a thread ended before its work: {0}")]
+    /// A blocking task panicked or was canceled.
+    #[error("a background task did not finish: {0}")]
     Thread(#[from] tokio::task::JoinError),
 }
 
-/// What this node holds.
+/// The replicas that this node holds.
 pub(crate) struct LocalReplicas {
     pub(crate) node: NodeId,
     pub(crate) cluster: Arc<ClusterView>,
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) log: Arc<SharedLog>,
-    pub(crate) machines: Arc<Machines>,
+    pub(crate) machines: Arc<LocalMachines>,
     pub(crate) groups: Replicas,
     pub(crate) shards: ShardMap,
-    /// Held while replicas come and go. The members that are on disk, as far as is known.
+    /// Held while replicas are opened or removed. Contains the members that are known to be on
+    /// disk.
     pub(crate) changing: tokio::sync::Mutex<BTreeMap<NodeId, Member>>,
 }
 
 impl LocalReplicas {
-    /// Removes what replicas that were let go left behind when the node last ended. To be
-    /// called before any replica is opened.
+    /// Deletes the logs and data of replicas whose removal was interrupted when the node last
+    /// stopped. Call this before any replica is opened.
     pub(crate) async fn clean_up(&self) -> Result<(), HoldError> {
         let Some(state) = self.cluster.state() else { return Ok(()) };
         let wanted = self.wanted(&state)?;
@@ -71,13 +72,13 @@ impl LocalReplicas {
         let logs = tokio::task::spawn_blocking(move || log.groups()).await??;
         for key in logs {
             if wanted.get(&key.shard) != Some(&key.replica) {
-                tracing::info!(shard = %key.shard, replica = %key.replica, "removes an old log");
+                tracing::info!(shard = %key.shard, replica = %key.replica, "removing old log");
                 self.log.destroy(key.shard, key.replica).await?;
             }
         }
         for shard in engine.shards() {
             if shard != ShardId::META && !wanted.contains_key(&shard) {
-                tracing::info!(%shard, "removes the data of a replica that was let go");
+                tracing::info!(%shard, "removing the data of an obsolete replica");
                 self.remove_data(shard).await?;
             }
         }
@@ -90,7 +91,7 @@ impl LocalReplicas {
         loop {
             let settled = self.follow_placement().await;
             if let Err(error) = &settled {
-                tracing::error!(%error, "a replica cannot be opened or let go; tries again");
+                tracing::error!(%error, "cannot open or remove a replica; will retry");
             }
             let next = async {
                 match settled {
@@ -107,15 +108,16 @@ impl LocalReplicas {
         }
     }
 
-    /// Opens what the placement gives this node, and lets go what it takes away.
+    /// Opens the replicas that the placement assigns to this node, and removes all others.
     pub(crate) async fn follow_placement(&self) -> Result<(), HoldError> {
         let mut members = self.changing.lock().await;
         let Some(state) = self.cluster.state() else { return Ok(()) };
         if *members != state.members {
-            // By these a node that starts again finds the others; or they dial it.
+            // After a restart, the node needs the member list to find the others. If the list is
+            // not on disk, it depends on them to connect to it.
             match self.keep_what_is_known().await {
                 Ok(()) => members.clone_from(&state.members),
-                Err(error) => tracing::warn!(%error, "the members are not on disk yet"),
+                Err(error) => tracing::warn!(%error, "cannot flush the member list to disk"),
             }
         }
         let wanted = self.wanted(&state)?;
@@ -139,7 +141,7 @@ impl LocalReplicas {
         Ok(())
     }
 
-    /// Opens a replica. Data of another replica of the shard is removed before.
+    /// Opens a replica. Any data of an earlier replica of the same shard is removed first.
     pub(crate) async fn open(&self, shard: ShardId, replica: ReplicaId) -> Result<(), HoldError> {
         let mut held = self.held()?;
         match held.get(&shard) {
@@ -156,8 +158,8 @@ impl LocalReplicas {
         let machines = Arc::clone(&self.machines);
         let data = tokio::task::spawn_blocking(move || machines.data(shard)).await??;
         let group = self.groups.open(shard, replica).await?;
-        tracing::info!(%shard, %replica, "holds a replica");
-        let opened = Shard { data, group };
+        tracing::info!(%shard, %replica, "opened a replica");
+        let opened = LocalShard { data, group };
         self.shards.rcu(|shards| {
             let mut shards = BTreeMap::clone(shards);
             shards.insert(shard, opened.clone());
@@ -166,9 +168,9 @@ impl LocalReplicas {
         Ok(())
     }
 
-    /// Exchanges the replica of the meta shard for the one that was placed here since. Its
-    /// data stay: they are what was agreed on once, and the new replica goes on from there.
-    /// Its log goes, and its id is not used again.
+    /// Replaces this node's replica of the meta shard with the one that has since been placed here.
+    /// The data is kept unless it is damaged: it is a committed state, from which the new replica
+    /// continues. The old log is deleted, and the old replica id is never used again.
     pub(crate) async fn renew_meta(&self, replica: ReplicaId) -> Result<(), HoldError> {
         let _changing = self.changing.lock().await;
         let open = self.shards.load_full();
@@ -176,7 +178,7 @@ impl LocalReplicas {
         if present == Some(replica) {
             return Ok(());
         }
-        // First, so that an end of the process on the way does not bring the old one back.
+        // Record the new id first, so that a crash cannot bring the old replica back.
         let mut held = self.held()?;
         held.insert(ShardId::META, replica);
         self.put_held(held).await?;
@@ -185,7 +187,7 @@ impl LocalReplicas {
             open.get(&ShardId::META).is_some_and(|meta| meta.data.health.quarantined().is_some());
         match is_damaged {
             true => self.remove_data(ShardId::META).await?,
-            // The new replica's log starts where these data end: they must not go back.
+            // The new replica's log starts where this data ends, so the data must be durable.
             false => self.keep_what_is_known().await?,
         }
         self.open(ShardId::META, replica).await
@@ -207,7 +209,7 @@ impl LocalReplicas {
         let mut held = self.held()?;
         held.remove(&shard);
         self.put_held(held).await?;
-        tracing::info!(%shard, "has let a replica go");
+        tracing::info!(%shard, "removed a replica");
         Ok(())
     }
 
@@ -220,7 +222,7 @@ impl LocalReplicas {
         Ok(removing.await??)
     }
 
-    /// Writes what this node knows of the cluster to files, before it acts on it.
+    /// Flushes the meta shard, so that the cluster state is on disk before the node acts on it.
     async fn keep_what_is_known(&self) -> Result<(), HoldError> {
         let engine = Arc::clone(&self.engine);
         let keeping =
@@ -228,9 +230,9 @@ impl LocalReplicas {
         Ok(keeping.await??)
     }
 
-    /// The replicas that this node is to hold. That of the meta shard stays as it is until
-    /// the cluster has said which other one is placed here: this node's view of that ends
-    /// with its replica.
+    /// The replicas that this node should hold. The meta shard's replica is kept until another node
+    /// reports which replica has replaced it, because this node receives the placement only through
+    /// that replica.
     fn wanted(&self, state: &ClusterState) -> Result<BTreeMap<ShardId, ReplicaId>, StoreError> {
         let mut wanted = replicas_on(self.node, state);
         if let Some(meta) = self.held()?.get(&ShardId::META) {
@@ -250,7 +252,7 @@ impl LocalReplicas {
 
     async fn put_held(&self, held: BTreeMap<ShardId, ReplicaId>) -> Result<(), HoldError> {
         let entries: Vec<_> = held.into_iter().collect();
-        // Pairs of numbers are always JSON.
+        // Serializing pairs of numbers cannot fail.
         let stored = serde_json::to_vec(&entries).unwrap_or_default();
         let engine = Arc::clone(&self.engine);
         let putting = tokio::task::spawn_blocking(move || engine.put_node_record(HELD, &stored));
@@ -258,7 +260,7 @@ impl LocalReplicas {
     }
 }
 
-/// The replicas that a node is to hold.
+/// The replicas that the placement assigns to a node, including that of the meta shard.
 pub(crate) fn replicas_on(node: NodeId, state: &ClusterState) -> BTreeMap<ShardId, ReplicaId> {
     let held = |placement: &Placement| -> Vec<_> {
         placement.held_by(node).map(|(shard, place)| (shard, place.replica)).collect()

@@ -1,4 +1,4 @@
-//! Starts the log, the replicas that it drives, and their maintenance.
+//! Starts the storage component: the shared log, the replicas and their maintenance.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,17 +11,17 @@ use breccia_store::{Engine, StoreError};
 
 use super::databases::Databases;
 use super::maintenance::{Maintenance, Watch};
-use super::replica::Machines;
+use super::replica::LocalMachines;
 use super::replicas::LocalReplicas;
 use crate::health::RESTART;
 use crate::open::OpenError;
-use crate::shared::Shared;
+use crate::shared::NodeShared;
 
-/// How long the logs may get before they are cut.
+/// The sizes at which logs are truncated.
 const LOG_LIMITS: LogLimits = LogLimits { shard_bytes_max: 64 << 20, node_bytes_max: 4 << 30 };
 
 pub(crate) struct Options {
-    /// `None` for a node in memory.
+    /// `None` for an in-memory node.
     pub(crate) data_dir: Option<PathBuf>,
     pub(crate) memory_bytes: usize,
     pub(crate) threads: usize,
@@ -37,20 +37,21 @@ pub(crate) struct Handle {
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) commands_applied: Arc<AtomicU64>,
     maintenance: Maintenance,
-    /// Goes with the node.
+    /// The snapshot directory of an in-memory node, which is deleted when the node is dropped.
     _temporary: Option<tempfile::TempDir>,
 }
 
-/// No replica is open yet: the placement says which belong here.
+/// Starts the storage component without opening any replica. The placement determines later which
+/// replicas belong here.
 pub(crate) fn start(
-    shared: &Shared,
+    shared: &NodeShared,
     databases: Databases,
     options: Options,
 ) -> Result<Handle, OpenError> {
     let log = Arc::new(open_log(shared, &databases, &options)?);
     let Databases { engine, snapshots, temporary: _temporary, .. } = databases;
     let commands_applied = Arc::default();
-    let machines = Arc::new(Machines {
+    let machines = Arc::new(LocalMachines {
         engine: Arc::clone(&engine),
         services: options.services.clone(),
         health: Arc::clone(&shared.health),
@@ -94,7 +95,7 @@ pub(crate) fn start(
 }
 
 fn open_log(
-    shared: &Shared,
+    shared: &NodeShared,
     databases: &Databases,
     options: &Options,
 ) -> Result<SharedLog, OpenError> {
@@ -109,7 +110,7 @@ fn open_log(
             LogEvent::Failed { error } => {
                 failing.fail(format!("{error}; {RESTART}"));
             }
-            // Maintenance takes writes again when the data has room, too.
+            // Maintenance re-enables writes once the data has disk space, too.
             _ => {}
         }
     });
@@ -117,7 +118,8 @@ fn open_log(
 }
 
 impl Handle {
-    /// Writes everything to files, once the replicas are closed. Waits for the disk.
+    /// Stops maintenance, closes the log and flushes all data. Call this after the replicas are
+    /// closed. Blocks on the disk.
     pub(crate) fn close(&self) -> Result<(), StoreError> {
         self.maintenance.stop();
         self.log.close();

@@ -170,7 +170,7 @@ async fn a_running_cluster_gets_keys_and_replaces_them_without_a_failed_write() 
     let before = founder.cluster_keys().expect("keys").agreed.signing;
     founder.replace_cluster_keys().await.expect("begins");
     let again = founder.replace_cluster_keys().await.expect_err("begun").to_string();
-    assert!(again.contains("being replaced"), "{again}");
+    assert!(again.contains("a rotation is already in progress"), "{again}");
     let config = || NodeConfig { shards: None, ..cluster::config(place.path(), &[]) };
     let back = open_again(config).await;
     have_only(&[&founder, &back], |signing| signing != before).await;

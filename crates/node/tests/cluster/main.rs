@@ -156,7 +156,7 @@ async fn a_node_that_lost_its_directory_founds_no_cluster_where_the_others_call_
     let mut config = config(directory.path(), &[]);
     config.peering.as_mut().expect("it has peers").listen = address;
     let refused = Node::open(config).await.err().expect("refused").to_string();
-    let expected = format!("looks for its node {old}");
+    let expected = format!("expects its node {old}");
     assert!(refused.contains(&expected) && refused.contains("--join"), "{refused}");
     cluster.shut_down().await;
 }

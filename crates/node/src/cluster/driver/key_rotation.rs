@@ -1,7 +1,7 @@
-//! The steps by which a cluster gets keys, and replaces them while it runs.
+//! The steps that give a running cluster its CA, and that rotate the CA.
 //!
-//! Each waits until every node has done the one before: a node that is away is waited for. So it
-//! can always speak with the others when it comes back.
+//! Each step waits until every node has completed the previous one, including nodes that are
+//! offline. A node can therefore always connect to the others when it returns.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use super::Driver;
 use super::look::Look;
 
 impl Driver {
-    /// Takes the next step; whether there was one.
+    /// Takes the next step of creating or rotating the CA. Returns whether there was one.
     pub(super) async fn renew_keys(&self, look: &Look) -> Result<bool, RequestError> {
         let state = &look.state;
         if state.level < Level::ACCESS_CONTROL {
@@ -32,9 +32,11 @@ impl Driver {
                 let Some(told) = told.collect::<Option<Vec<_>>>() else { return Ok(false) };
                 match present.without_lost(told.iter().copied()) {
                     Some(Some(without)) => Some(without),
-                    // A node that stands alone has lost its keys. Nobody else can miss them.
+                    // No member has the only key any more, so replacing it locks no node out.
                     Some(None) => {
-                        tracing::warn!("the key of the CA is lost: clients need the new ca.pem");
+                        tracing::warn!(
+                            "the CA key is lost; creating a new CA, so clients need the new ca.pem"
+                        );
                         Some(make(present.is_required).await?)
                     }
                     None => present.next(told.iter().copied()),

@@ -1,4 +1,4 @@
-//! Where the shards are led.
+//! Balances the leadership of shards across nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,12 +12,12 @@ use super::look::{Look, Watch};
 use super::{CHANGE_WITHIN, CHANGES_AT_ONCE, Driver};
 use crate::cluster::control::{Ask, LedShard};
 
-/// How long a leader is left where it is after it could not be moved.
+/// How long a shard's leadership stays in place after a failed transfer.
 const TRANSFER_PAUSE: Duration = Duration::from_secs(30);
-/// How many leaders are moved before the driver looks again.
+/// The maximum number of leadership transfers in one round.
 const TRANSFERS_PER_LOOK: usize = 2 * CHANGES_AT_ONCE;
 
-/// A shard's lead that is to go to another of its voters.
+/// A planned transfer of a shard's leadership to another voter.
 pub(super) struct Transfer {
     pub(super) leader: NodeId,
     pub(super) shard: ShardId,
@@ -25,8 +25,8 @@ pub(super) struct Transfer {
 }
 
 impl Driver {
-    /// Spreads the leaders evenly over the nodes that answer and take writes, a few at a time;
-    /// whether there may be more to move at once.
+    /// Spreads leaders evenly across the nodes that respond and accept writes, a few at a time.
+    /// Returns whether more transfers may be due immediately.
     pub(super) async fn spread_leaders(&self, look: &Look, watch: &mut Watch) -> bool {
         let now = Instant::now();
         watch.unmoved.retain(|_, since| now.duration_since(*since) < TRANSFER_PAUSE);
@@ -37,9 +37,11 @@ impl Driver {
         let is_full = moves.len() == TRANSFERS_PER_LOOK;
         for (Transfer { shard, to, .. }, answer) in self.transfer_all(moves).await {
             match answer {
-                Ok(()) => tracing::info!(%shard, %to, "leads now, to spread the leaders"),
+                Ok(()) => {
+                    tracing::info!(%shard, %to, "transferred leadership to rebalance")
+                }
                 Err(reason) => {
-                    tracing::info!(%shard, %to, %reason, "does not lead yet");
+                    tracing::info!(%shard, %to, %reason, "cannot transfer leadership; will retry");
                     watch.unmoved.insert(shard, now);
                 }
             }
@@ -47,7 +49,7 @@ impl Driver {
         is_full
     }
 
-    /// Asks leaders to hand over, several at once; what became of each.
+    /// Requests leadership transfers concurrently, and returns the result of each.
     pub(super) async fn transfer_all(
         &self,
         transfers: Vec<Transfer>,
@@ -60,7 +62,7 @@ impl Driver {
         stream::iter(transferring).buffer_unordered(CHANGES_AT_ONCE).collect().await
     }
 
-    /// Hands the lead of the meta shard over if its node is one of these.
+    /// Transfers leadership of the meta shard if its leader is one of the `avoided` nodes.
     async fn move_meta_off(&self, avoided: &BTreeSet<NodeId>, look: &Look) {
         let Some((leader, led)) = look.led.get(&ShardId::META) else { return };
         if !avoided.contains(leader) {
@@ -73,15 +75,17 @@ impl Driver {
         let question = Ask::Transfer { shard: ShardId::META, to };
         match self.ask(*leader, question, CHANGE_WITHIN).await {
             Ok(_) => {
-                tracing::info!(%to, "leads the meta shard now, which its leader is not to lead")
+                tracing::info!(%to, "moved meta shard leadership off a draining or unhealthy node")
             }
-            Err(reason) => tracing::info!(%to, %reason, "does not lead the meta shard yet"),
+            Err(reason) => {
+                tracing::info!(%to, %reason, "cannot transfer meta shard leadership")
+            }
         }
     }
 }
 
-/// The next transfers that spread the leaders of the shards of rows over the `fit` nodes. A shard whose last transfer
-/// has failed stays where it is, unless it takes no writes there.
+/// Returns the next transfers that spread the leaders of the data shards across the `fit` nodes. A
+/// shard whose last transfer failed stays in place, unless its leader is read-only.
 fn transfers(
     led: &BTreeMap<ShardId, (NodeId, LedShard)>,
     fit: &BTreeSet<NodeId>,

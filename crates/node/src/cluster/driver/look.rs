@@ -1,4 +1,5 @@
-//! What the nodes say of themselves and of the shards they lead, and what follows from it.
+//! Collects the nodes' reports on themselves and on the shards that they lead, and classifies the
+//! nodes for planning.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,58 +16,60 @@ use tokio::time::Instant;
 use super::Driver;
 use crate::cluster::control::{Answer, Ask, LedShard, MembersSeen};
 
-/// How long a node may take to say what it leads.
+/// How long a node may take to report the shards that it leads.
 const REPORT_WITHIN: Duration = Duration::from_secs(1);
-/// How long a node must have been missed before it is taken for replaced by one that has its
-/// address. Nodes that come back with swapped addresses find each other sooner.
+/// How long a node must be silent before it counts as replaced by a node with the same address.
+/// Nodes that return with swapped addresses find each other sooner than this.
 const REPLACED_AFTER: Duration = Duration::from_secs(5);
-/// The most voters of the meta shard; further nodes follow it without a vote.
+/// The maximum number of voters in the meta shard. Additional nodes follow it as learners.
 const META_VOTERS_MAX: usize = 5;
 
-/// What one run of leading the meta shard remembers.
+/// The state that the driver keeps between rounds, for as long as this node leads the meta shard.
 #[derive(Default)]
 pub(super) struct Watch {
-    /// When each node was last heard, by this one or by a shard's leader, or first missed.
+    /// When this node or a shard's leader last heard from each node, or when tracking began.
     pub(super) heard: BTreeMap<NodeId, Instant>,
-    /// When each node last answered this one, or was first asked.
+    /// When each node last responded to this node, or was first queried.
     answered: BTreeMap<NodeId, Instant>,
-    /// Leaders that could not be moved, and since when.
+    /// The shards whose leadership transfer failed, with the time of the failure.
     pub(super) unmoved: BTreeMap<ShardId, Instant>,
 }
 
-/// What the nodes say, and what follows from it.
+/// The driver's view of the cluster in one round: the nodes' reports and the conclusions from them.
 pub(super) struct Look {
     pub(super) state: Arc<ClusterState>,
     /// Every shard that has a leader, as the leader of the highest term sees it.
     pub(super) led: BTreeMap<ShardId, (NodeId, LedShard)>,
+    /// Nodes that responded in this round and whose storage has not failed.
     pub(super) answering: BTreeSet<NodeId>,
+    /// Nodes that have been silent for `replace_after`, or were replaced.
     pub(super) lost: BTreeSet<NodeId>,
-    /// Those of the lost in whose place there is another.
+    /// Lost nodes whose address another node has taken over.
     pub(super) replaced: BTreeSet<NodeId>,
-    /// Those that have not answered for a while and vote nowhere, as of a node that joined and
-    /// could not serve: no shard waits for them.
+    /// Nodes that have been silent for a while and are not voters in any shard, such as a node that
+    /// joined and then failed. No shard waits for them.
     pub(super) unsettled: BTreeSet<NodeId>,
-    /// Those that did not answer just now, but for those that only this one cannot reach.
+    /// Nodes that did not respond in this round, except those that only this node cannot reach.
     pub(super) absent: BTreeSet<NodeId>,
-    /// Those whose shards are to go elsewhere: the replaced, and those that are told to leave.
+    /// Nodes whose replicas must move elsewhere: replaced nodes, and nodes that are being drained.
     pub(super) draining: BTreeSet<NodeId>,
-    /// Those that have left: they are to be forgotten.
+    /// Nodes that have left, and must be removed from the members.
     pub(super) left: BTreeSet<NodeId>,
-    /// The nodes that take no writes, and those whose clock is wrong: no shard is to be led there.
+    /// Nodes that should lead no shards, because they reject writes or their clock is wrong.
     pub(super) passed_over: BTreeSet<NodeId>,
-    /// Those of them that take no writes.
+    /// Nodes that reject writes.
     pub(super) read_only: BTreeSet<NodeId>,
     pub(super) damaged: BTreeSet<(ShardId, ReplicaId)>,
-    /// The keys of those that answered, unless they are registering a new node.
+    /// The keys of the nodes that responded, except nodes that are registering a new node.
     pub(super) keys: BTreeMap<NodeId, KeysHeld>,
 }
 
-/// What the nodes answered.
+/// The nodes' responses in one round.
 #[derive(Default)]
 struct Answers {
     led: BTreeMap<ShardId, (NodeId, LedShard)>,
     answering: BTreeSet<NodeId>,
-    /// They answer, and keep nothing that they are given.
+    /// Nodes that respond, but whose storage has failed.
     failed: BTreeSet<NodeId>,
     passed_over: BTreeSet<NodeId>,
     read_only: BTreeSet<NodeId>,
@@ -75,7 +78,7 @@ struct Answers {
 }
 
 impl Driver {
-    /// Asks every node what it leads.
+    /// Requests a report from every node, and classifies the nodes.
     pub(super) async fn look(&self, state: Arc<ClusterState>, watch: &mut Watch) -> Look {
         let asked = state.members.keys().map(async |node| {
             let answer = self.ask(*node, Ask::Led, REPORT_WITHIN).await;
@@ -126,8 +129,8 @@ impl Answers {
 }
 
 impl Watch {
-    /// Notes who answered. Returns the nodes that leaders hear: one that only this node cannot reach is missed by
-    /// nobody else.
+    /// Records which nodes responded. Returns the nodes that shard leaders are in contact with,
+    /// because a node that only this node cannot reach is not lost.
     fn note(&mut self, answers: &Answers, state: &ClusterState, now: Instant) -> BTreeSet<NodeId> {
         for node in state.members.keys() {
             self.heard.entry(*node).or_insert(now);
@@ -146,7 +149,7 @@ impl Watch {
 }
 
 impl Look {
-    /// What follows from the answers, and from who was heard when.
+    /// Classifies the nodes by their responses and by when they were last heard from.
     fn new(
         (state, answers): (Arc<ClusterState>, Answers),
         watch: &Watch,
@@ -160,8 +163,8 @@ impl Look {
             let members = state.members.values().filter(|member| which(member));
             members.map(|member| member.node).collect()
         };
-        // A node that was started anew with an empty directory never comes back as it was. One
-        // whose address another has by chance is heard of again.
+        // A node that was restarted with an empty directory never returns under its old id. A node
+        // whose address was merely reused by another will be heard from again.
         let is_missed = |node: NodeId| is_since(&watch.heard, node, REPLACED_AFTER);
         let replaced =
             nodes(&|member| is_missed(member.node) && is_replaced(&state, &answering, member));
@@ -169,7 +172,7 @@ impl Look {
             replaced.contains(node)
                 || !answering.contains(node) && is_since(&watch.heard, *node, replace_after)
         });
-        // What leaders heard a moment ago says nothing of a node that ended since.
+        // A leader's recent contact does not prove that a node has not stopped since.
         let is_out_of_reach =
             |node: NodeId| heard.contains(&node) && is_since(&watch.answered, node, REPLACED_AFTER);
         let absent =
@@ -214,7 +217,7 @@ impl Look {
         }
     }
 
-    /// Where the ring wants the shards.
+    /// The hash ring's assignment of shards to nodes.
     pub(super) fn wanted(&self) -> Result<Assignment, RingError> {
         let away = [&self.lost, &self.draining, &self.unsettled];
         let open = |node: &NodeId| !away.iter().any(|nodes| nodes.contains(node));
@@ -234,17 +237,17 @@ impl Look {
         Ok(HashRing::new(&nodes)?.assign(shards, replicas))
     }
 
-    /// The nodes that a placement is to do without.
+    /// The nodes whose replicas must be removed from a placement.
     pub(super) fn emptied(&self, of: PlacementOf) -> BTreeSet<NodeId> {
         match of {
-            // A node follows what is agreed on for as long as it runs, and soon learns it anew.
+            // A node follows the meta shard for as long as it runs, and can quickly fetch it again.
             PlacementOf::Meta => self.left.union(&self.unsettled).copied().collect(),
-            // Its copies of the rows may be large, and the only ones beside the leader's.
+            // A node's data replicas may be large, and may be the only copies besides the leader's.
             PlacementOf::Shards => self.draining.clone(),
         }
     }
 
-    /// The nodes that are to have copies of a placement's shards, and no vote.
+    /// The nodes that keep their replicas in a placement, but must not vote.
     pub(super) fn retiring(&self, of: PlacementOf) -> BTreeSet<NodeId> {
         match of {
             PlacementOf::Meta => self.draining.difference(&self.left).copied().collect(),
@@ -252,7 +255,7 @@ impl Look {
         }
     }
 
-    /// Every node follows the meta shard.
+    /// The target assignment for the meta shard, which has a replica on every node.
     pub(super) fn wanted_meta(&self) -> Assignment {
         let away = |node: &NodeId| self.lost.contains(node) || self.unsettled.contains(node);
         let nodes: BTreeSet<_> =
@@ -262,18 +265,18 @@ impl Look {
 }
 
 impl LedShard {
-    /// Whether another replica answered of late.
+    /// Whether another replica responded to the leader recently.
     pub(super) fn answers(&self, replica: ReplicaId) -> bool {
         self.answering.iter().any(|(answering, _)| *answering == replica)
     }
 
-    /// The nodes whose replicas answered of late.
+    /// The nodes whose replicas responded to the leader recently.
     pub(super) fn nodes_that_answer(&self) -> impl Iterator<Item = NodeId> {
         let members = self.members.voters.iter().chain(&self.members.learners);
         members.filter(|(replica, _)| self.answers(*replica)).map(|(_, node)| *node)
     }
 
-    /// The voter that would be the quickest to lead when these leave.
+    /// The most up-to-date responding voter that is not among `leaving`.
     pub(super) fn heir(&self, leaving: &[ReplicaId]) -> Option<ReplicaId> {
         let votes = |replica| self.members.voters.iter().any(|(voter, _)| *voter == replica);
         let heirs = self.answering.iter();
@@ -304,8 +307,8 @@ impl MembersSeen {
     }
 }
 
-/// Whether a node that is there has the address of one that is not: then that one was
-/// started anew with an empty directory.
+/// Whether a responding node has the address of a silent one, which means that the silent node was
+/// restarted with an empty directory.
 fn is_replaced(state: &ClusterState, answering: &BTreeSet<NodeId>, silent: &Member) -> bool {
     let has_its_address = |member: &Member| {
         member.node != silent.node
@@ -316,7 +319,7 @@ fn is_replaced(state: &ClusterState, answering: &BTreeSet<NodeId>, silent: &Memb
     !answering.contains(&silent.node) && state.members.values().any(has_its_address)
 }
 
-/// The shard that a placement means: that of the meta shard calls it 0.
+/// The actual id of a shard in a placement. The meta shard's placement numbers it 0.
 pub(super) const fn real(of: PlacementOf, shard: ShardId) -> ShardId {
     match of {
         PlacementOf::Meta => ShardId::META,

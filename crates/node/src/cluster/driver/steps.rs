@@ -1,4 +1,4 @@
-//! The steps by which a shard's log and its placement come to the same.
+//! The steps that bring a shard's log membership and its placement into agreement.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use super::look::{Look, real};
 use super::{CHANGE_WITHIN, CHANGES_AT_ONCE, Driver, Planned};
 use crate::cluster::control::{Ask, Change, LedShard, MembersSeen};
 
-/// A change that the leader of a shard is asked for.
+/// A membership change to request from a shard's leader.
 struct AskedChange {
     leader: NodeId,
     shard: ShardId,
@@ -21,15 +21,15 @@ struct AskedChange {
     change: Change,
 }
 
-/// What is to be done first for a step.
+/// The first action that a step requires.
 enum First {
-    /// The placement alone changes.
+    /// Only the placement changes.
     Place,
-    /// The leader is asked for a change.
+    /// The leader must change the log's membership.
     Change(Change),
-    /// Another replica is to lead, as the leader's own is to leave.
+    /// Leadership must move to this replica, because the leader's own replica is leaving.
     HandOver(ReplicaId),
-    /// Nothing, until there is another voter.
+    /// Nothing can be done until there is another voter.
     Wait,
 }
 
@@ -37,7 +37,7 @@ impl LedShard {
     fn first_for(&self, step: &Step) -> First {
         let (change, leaving) = match step {
             Step::AddLearner { .. } => return First::Place,
-            // Its log does not have it, any more or yet: no one will miss it.
+            // The replica is not in the log's membership, so only the placement has to change.
             Step::Remove { replica, .. } if !self.members.has(*replica) => return First::Place,
             Step::Promote { replicas, .. } => {
                 (Change::Promote { replicas: replicas.iter().copied().collect() }, Vec::new())
@@ -53,7 +53,7 @@ impl LedShard {
         match (leaving.contains(&self.replica), self.heir(&leaving), step) {
             (false, ..) => First::Change(change),
             (true, Some(heir), _) => First::HandOver(heir),
-            // Nobody else votes: who is to take over does so first.
+            // There is no other voter, so promote the successor first.
             (true, None, Step::Replace { add, .. }) => {
                 First::Change(Change::Promote { replicas: BTreeSet::from([*add]) })
             }
@@ -65,8 +65,8 @@ impl LedShard {
         AskedChange { leader, shard: self.shard, seen: self.members.clone(), change }
     }
 
-    /// Whether the copies that a step gives a vote have caught up. Until then the leader would
-    /// refuse, after it was moved out of the way perhaps.
+    /// Whether the replicas that a step promotes have caught up. Until then the leader would reject
+    /// the change, possibly after a needless leadership transfer.
     fn has_filled(&self, step: &Step) -> bool {
         let is_filled = |replica: &ReplicaId| {
             self.answering
@@ -82,7 +82,7 @@ impl LedShard {
 }
 
 impl Driver {
-    /// Takes over into the placement what logs went ahead with; whether there was anything.
+    /// Copies membership changes from the logs into the placement. Returns whether there were any.
     pub(super) async fn follow_the_logs(&self, look: &Look) -> Result<bool, RequestError> {
         let mut has_followed = false;
         for of in [PlacementOf::Meta, PlacementOf::Shards] {
@@ -96,7 +96,7 @@ impl Driver {
                 let (term, index) = led.members.version;
                 let as_of = LogPoint { term, index };
                 if let Some(after) = next.after_log(shard, &led.members.places(), as_of) {
-                    tracing::info!(shard = %real(of, shard), "placed as its log says");
+                    tracing::info!(shard = %real(of, shard), "updating placement from the log");
                     next = after;
                 }
             }
@@ -105,8 +105,8 @@ impl Driver {
         Ok(has_followed)
     }
 
-    /// Lets logs know of replicas that are placed, and forget those that are not; the shards
-    /// where that was needed and could be done. A replica that is to go is not made known.
+    /// Adds placed replicas to their logs, and removes replicas that are no longer placed. A
+    /// replica that is about to be removed is not added. Returns the shards that were changed.
     pub(super) async fn mend_members(&self, look: &Look, plans: &[Planned]) -> BTreeSet<ShardId> {
         let mut asks = Vec::new();
         for Planned { of, steps } in plans {
@@ -116,7 +116,7 @@ impl Driver {
                     continue;
                 }
                 let places = look.placement(*of).replicas(shard);
-                // One at a time, and only to nodes that are there.
+                // Add one replica at a time, and only on a node that responds.
                 let is_to_go = |replica| steps.contains(&Step::Remove { shard, replica });
                 let missing = places.iter().find(|place| {
                     !led.members.has(place.replica)
@@ -138,7 +138,7 @@ impl Driver {
         self.change_all(asks).await.into_iter().collect()
     }
 
-    /// Takes planned steps; whether anything came of them.
+    /// Takes planned steps. Returns whether any of them had an effect.
     pub(super) async fn take_steps(
         &self,
         look: &Look,
@@ -156,7 +156,7 @@ impl Driver {
             if led.is_changing || !led.has_filled(&step) {
                 continue;
             }
-            // A node that joins answers as a member once it is told of its replica of the meta shard.
+            // A joining node responds as a member only once it knows its replica of the meta shard.
             if let (PlacementOf::Shards, Step::AddLearner { node, .. }) = (of, &step)
                 && !look.answering.contains(node)
             {
@@ -164,7 +164,7 @@ impl Driver {
             }
             let change = match led.first_for(&step) {
                 First::Place => {
-                    tracing::info!(%step, "placed");
+                    tracing::info!(%step, "applying a step to the placement");
                     next = next.after(&step).unwrap_or(next);
                     continue;
                 }
@@ -182,14 +182,14 @@ impl Driver {
         has_acted |= self.transfer_all(handovers).await.iter().any(|(_, answer)| answer.is_ok());
         for shard in self.change_all(asks).await {
             if let Some(step) = asked.get(&shard) {
-                tracing::info!(%step, "done");
+                tracing::info!(%step, "completed a placement step");
             }
             has_acted = true;
         }
         Ok(has_acted)
     }
 
-    /// Asks the leaders of shards to change their replicas; those that did.
+    /// Requests membership changes from the shards' leaders. Returns the shards that were changed.
     async fn change_all(&self, asks: Vec<AskedChange>) -> Vec<ShardId> {
         let changing: Vec<_> = asks.into_iter().map(|asked| self.change(asked)).collect();
         let changed: Vec<_> =
@@ -197,20 +197,21 @@ impl Driver {
         changed.into_iter().flatten().collect()
     }
 
-    /// Asks the leader of a shard to change its replicas; the shard, if it did.
+    /// Requests a membership change from a shard's leader. Returns the shard if it was changed.
     async fn change(&self, asked: AskedChange) -> Option<ShardId> {
         let AskedChange { leader, shard, seen, change } = asked;
         let question = Ask::Change { shard, seen, change: change.clone() };
         match self.ask(leader, question, CHANGE_WITHIN).await {
             Ok(_) => Some(shard),
             Err(reason) => {
-                tracing::debug!(%shard, ?change, %reason, "not done yet");
+                tracing::debug!(%shard, ?change, %reason, "cannot change the replicas yet");
                 None
             }
         }
     }
 
-    /// Replaces a placement, unless it is the same; whether it was replaced.
+    /// Replaces a placement if `next` differs from it. Returns whether the stored placement has
+    /// changed.
     async fn place(
         &self,
         of: PlacementOf,
@@ -223,7 +224,7 @@ impl Driver {
         let write = MetaWrite::Place { of, from_epoch, placement: next.encode() };
         match self.meta.change(&write).await? {
             MetaReply::Done => Ok(true),
-            // Someone else drives, too; look again.
+            // Another driver has changed the placement, so start a new round.
             MetaReply::Refused { .. } => Ok(true),
             other => Err(crate::cluster::meta::unexpected(&other)),
         }

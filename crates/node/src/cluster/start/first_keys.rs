@@ -1,4 +1,4 @@
-//! How a node that opens comes by the keys of its cluster.
+//! How a starting node obtains the keys of its cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::access::key_exchange::ask_for_first_keys;
 use crate::cluster::join::{JOIN_WITHIN, JoinError};
 
 impl Starting {
-    /// Goes by the keys that the node has kept, before it speaks with anybody.
+    /// Secures the transport with the node's stored keys, before any connection is made.
     pub(super) fn use_kept_keys(&self, tcp: Option<&TcpTransport>) -> Result<(), OpenError> {
         let state = self.cluster.state();
         let agreed = state.as_ref().and_then(|state| state.authorities.as_ref());
@@ -20,7 +20,7 @@ impl Starting {
         }
         let is_required = match &state {
             Some(_) => agreed.is_some_and(|agreed| agreed.is_required),
-            // It may have been stopped between getting the keys and joining.
+            // The node may have stopped after it received the keys but before it joined.
             None => self.joining.invitation.is_some() || self.keys.used().is_some(),
         };
         let is_alone = state.as_ref().is_some_and(|state| state.members.len() == 1);
@@ -31,7 +31,8 @@ impl Starting {
         Ok(self.keys.secure(tcp, is_required || self.options.is_secured, Duration::ZERO)?)
     }
 
-    /// Has the nodes that a join token names give this one the keys of their cluster, unless it has them.
+    /// Fetches the cluster's keys from the nodes named in the join token, unless this node already
+    /// has them.
     pub(super) async fn get_keys(&self, tcp: &TcpTransport) -> Result<(), OpenError> {
         let state = self.cluster.state();
         let held = self.keys.told().held;
@@ -45,7 +46,7 @@ impl Starting {
             }
             return Ok(());
         };
-        // The token that a member has joined by stays in its settings, long after it has ended.
+        // The token that a member joined with may remain in its settings long after it expires.
         let can_do_without = state.is_some() && !held.is_empty();
         let within = if can_do_without { Duration::ZERO } else { JOIN_WITHIN };
         let given = match ask_for_first_keys(&self.member, &self.joining, invitation, within).await

@@ -1,4 +1,4 @@
-//! Whether a node that opens founds a cluster.
+//! Decides whether a starting node bootstraps a cluster.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::cluster::join::JoinError;
 use crate::cluster::missed::{check_not_missed, is_known};
 
 impl Starting {
-    /// Founds a cluster, unless the node belongs to one or is to join one.
+    /// Bootstraps a cluster, unless the node belongs to one or is configured to join one.
     pub(super) async fn found(&mut self, databases: &Arc<dyn Engine>) -> Result<(), OpenError> {
         let engine = Arc::clone(databases);
         let (founder, shards, replicas) =
@@ -39,7 +39,9 @@ impl Starting {
             && never_joined.is_none()
         {
             check_not_missed(peering, self.member.node).await?;
-            tracing::info!("founds a new cluster; to join another instead, start with --join");
+            tracing::info!(
+                "bootstrapping a new cluster; to join an existing one instead, start with --join"
+            );
         }
         let founding = tokio::task::spawn_blocking(move || {
             let meta = engine.open_shard(ShardId::META)?;
@@ -52,7 +54,8 @@ impl Starting {
                 (false, false, None, Some(directory)) => {
                     Err(OpenError::Join(JoinError::NeverJoined { directory }))
                 }
-                // The number of shards had no effect when it joined, and is not checked now.
+                // The configured number of shards was ignored when the node joined, so do not check
+                // it.
                 (true, ..) if has_joined => Ok(()),
                 _ => {
                     let wanted = Wanted { shards, replicas, keys: keys.as_deref() };

@@ -1,4 +1,4 @@
-//! How a node that opens meets the others.
+//! Connects a starting node to the other nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,22 +19,23 @@ use crate::cluster::missed::{is_known, watch_while_alone};
 use crate::cluster::{join, members};
 use crate::config::Peering;
 use crate::requests;
-use crate::shared::Shared;
+use crate::shared::NodeShared;
 use crate::storage::replicas::LocalReplicas;
 
-/// How long a new node waits for what its cluster has agreed on.
+/// How long a new node waits for the cluster state.
 const STATE_WITHIN: Duration = Duration::from_secs(60);
 
 impl Starting {
-    /// Listens to other nodes, joins them if it is new, and goes by their time; or stands alone.
+    /// Listens for other nodes, joins the cluster if this node is new, and compares clocks. A
+    /// standalone node only cleans up its replicas.
     pub(super) async fn meet_cluster(
         &mut self,
-        shared: &Shared,
+        shared: &NodeShared,
         replicas: &Arc<LocalReplicas>,
         requests: &requests::Handle,
         control: &Control,
     ) -> Result<Option<FailureDetector>, OpenError> {
-        let Shared { network, clock, health, tasks, .. } = shared;
+        let NodeShared { network, clock, health, tasks, .. } = shared;
         let (Some(tcp), Some(peering)) = (network, self.options.peering.clone()) else {
             replicas.clean_up().await?;
             return Ok(None);
@@ -51,7 +52,7 @@ impl Starting {
         self.member.peer = advertised(&peering, &listener);
         let stop = tasks.stop.clone();
         let listening = async move {
-            // Ended by the transport's shutdown at the latest.
+            // The transport's shutdown also stops the listener.
             let _ = stop.run_until_cancelled(listener.run()).await;
         };
         tasks.spawn(listening);
@@ -71,7 +72,7 @@ impl Starting {
             transport: Arc::clone(&shared.transport),
             replicas: Arc::clone(replicas),
         };
-        // Mostly that is all it takes.
+        // The first comparison usually settles the clock.
         clock.unsettle();
         clocks.compare(Duration::ZERO).await;
         tasks.spawn(clocks.watch(tasks.stop.clone()));
@@ -83,8 +84,8 @@ impl Starting {
         Ok(watching)
     }
 
-    /// Makes sure that the node belongs to the cluster that it was told to join, and that it
-    /// knows what that cluster has agreed on.
+    /// Ensures that the node belongs to the cluster that it was configured to join, and that it has
+    /// the cluster state.
     async fn enter(
         &mut self,
         tcp: &TcpTransport,
@@ -114,14 +115,14 @@ impl Starting {
         if let Some(directory) = &mut self.directory {
             directory.set_cluster(cluster)?;
         }
-        // It can only be the cluster that the transport knows already, or its first one.
+        // The transport either has no cluster yet or already has this one.
         if let Err(error) = tcp.adopt(cluster) {
-            tracing::debug!(%error, "the transport knows its cluster");
+            tracing::debug!(%error, "the transport already has a cluster id");
         }
         for member in joined.members.iter().filter(|member| member.node != self.member.node) {
             tcp.peers().set(member.node, &member.peer);
         }
-        tracing::info!(%cluster, "joined; waits for what the cluster has agreed on");
+        tracing::info!(%cluster, "joined the cluster; waiting for the cluster state");
         replicas.open(ShardId::META, joined.meta_replica).await?;
         if !self.cluster.wait_until(STATE_WITHIN, |_| true).await {
             return Err(OpenError::Silence { cluster });
@@ -130,7 +131,7 @@ impl Starting {
     }
 }
 
-/// Where others reach a node that listens.
+/// The address at which other nodes reach this listener.
 fn advertised(peering: &Peering, listener: &Listener) -> String {
     let listening = listener.local_addr();
     match &peering.advertise {
