@@ -1,54 +1,54 @@
-//! What may be done about an attempt that brought no answer. Pure.
+//! Pure logic that decides whether a failed attempt may be retried.
 //!
-//! The one question is whether something may have been done. If not, another try is safe.
-//! If so, it is safe only for what may be done twice; and from then on no refusal says any
-//! more that nothing was done.
+//! The decision depends on whether the attempt may have taken effect. If it cannot have, a retry is
+//! safe. If it may have, a retry is safe only for a request that can be executed twice, and no
+//! later error may claim that the request had no effect.
 
 use breccia_transport::TransportError;
 use breccia_types::{NodeId, Outcome, Rejected, RequestError, ShardId};
 use bytes::Bytes;
 use thiserror::Error;
 
-use crate::router::Asked;
+use crate::router::ShardRequest;
 use crate::wire::Repetition;
 
-/// The answer to a request.
+/// The successful response to a request for one shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Answer {
-    /// To a write.
+pub(crate) enum ShardResponse {
+    /// The response to a write.
     Outcomes(Vec<Outcome>),
-    /// To a read, or of a route method.
+    /// The response to a read or to a route method.
     Bytes(Bytes),
 }
 
-/// How one attempt ended, or all attempts of a round.
+/// The result of one attempt, or of all attempts in a round.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum End {
-    /// With the answer.
+pub(crate) enum AttemptResult {
+    /// The request succeeded.
     Answered {
-        /// The node that ran it.
+        /// The node that executed the request.
         by: NodeId,
-        /// What came of it.
-        answer: Answer,
+        /// The node's response.
+        answer: ShardResponse,
     },
-    /// With the client's error.
+    /// The request failed with an error for the client.
     Failed(RequestError),
-    /// Nothing was done.
+    /// The request had no effect.
     NotDone(Obstacle),
-    /// It may or may not have been done.
+    /// The request may or may not have taken effect.
     Unknown,
 }
 
-/// Why nothing was done.
+/// Why an attempt had no effect. The messages follow the name of the shard, to which "its" refers.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub(crate) enum Obstacle {
-    #[error("no node is known to hold it")]
+    #[error("none of its replicas is known")]
     Unplaced,
-    #[error("no leader of it is known")]
+    #[error("its leader is not known")]
     Leaderless,
-    #[error("the contact to the node that was asked was lost")]
+    #[error("lost contact with the node that received the request")]
     Lost,
-    #[error("{node} does not lead it")]
+    #[error("{node} is not its leader")]
     NotLeader { node: NodeId },
     #[error("{node}: {reason}")]
     NotNow { node: NodeId, reason: String },
@@ -57,8 +57,9 @@ pub(crate) enum Obstacle {
 }
 
 impl Obstacle {
-    /// Whether a replica itself rejected the request. For a stale read this is the obstacle to
-    /// report: it says how old the replica is, which helps more than that the others are down.
+    /// Whether a replica itself rejected the request. A stale read reports this obstacle in
+    /// preference to others, because the age of the replica is more useful to the client than the
+    /// fact that the other replicas are down.
     pub(crate) const fn is_rejection(&self) -> bool {
         matches!(self, Self::NotNow { .. })
     }
@@ -70,8 +71,8 @@ impl Obstacle {
         }
     }
 
-    /// What the client is told if there is no time left for another try; the assurance is what
-    /// it may hold by when it makes one.
+    /// The error for the client when there is no time left for a retry. The `assurance` tells the
+    /// client what it can rely on if it retries.
     fn into_error(self, shard: ShardId, assurance: &str) -> RequestError {
         match self {
             Self::Transport(TransportError::Busy { .. }) => RequestError::Busy { shard },
@@ -87,48 +88,52 @@ const fn is_put_off(outcome: &Outcome) -> bool {
     matches!(outcome, Err(Rejected::TooMuch { .. }))
 }
 
-/// What the attempts at a request have come to so far.
+/// The combined result of a request's attempts so far.
 #[derive(Debug)]
-pub(crate) struct Progress {
+pub(crate) struct RetryState {
     shard: ShardId,
     repetition: Repetition,
-    /// Whether an attempt may have done something.
+    /// Whether an attempt may have taken effect.
     is_uncertain: bool,
     is_stale_read: bool,
     obstacle: Obstacle,
 }
 
-impl Progress {
+impl RetryState {
     pub(crate) const fn new(shard: ShardId, repetition: Repetition) -> Self {
         let obstacle = Obstacle::Unplaced;
         Self { shard, repetition, is_uncertain: false, is_stale_read: false, obstacle }
     }
 
-    pub(crate) fn of(asked: &Asked) -> Self {
-        Self { is_stale_read: asked.is_stale(), ..Self::new(asked.shard, asked.repetition()) }
+    pub(crate) fn of(request: &ShardRequest) -> Self {
+        Self { is_stale_read: request.is_stale(), ..Self::new(request.shard, request.repetition()) }
     }
 
-    /// The result, or `None` if another try is allowed.
-    pub(crate) fn after(&mut self, end: End) -> Option<Result<Answer, RequestError>> {
-        match end {
-            // It was refused before anyone looked whether it is known.
-            End::Answered { by, answer: Answer::Outcomes(outcomes) }
+    /// Records an attempt. Returns the final result, or `None` if a retry is allowed.
+    pub(crate) fn after(
+        &mut self,
+        attempt: AttemptResult,
+    ) -> Option<Result<ShardResponse, RequestError>> {
+        match attempt {
+            // The command was rejected before its request id was looked up, so an earlier attempt
+            // may still have been applied.
+            AttemptResult::Answered { by, answer: ShardResponse::Outcomes(outcomes) }
                 if self.is_uncertain && outcomes.iter().any(is_put_off) =>
             {
-                let reason = "it does too much at once".to_owned();
+                let reason = "too much work in one log entry".to_owned();
                 self.obstacle = Obstacle::NotNow { node: by, reason };
                 None
             }
-            End::Answered { answer, .. } => Some(Ok(answer)),
-            End::Failed(error) => Some(Err(self.without_false_certainty(error))),
-            End::NotDone(obstacle) => {
+            AttemptResult::Answered { answer, .. } => Some(Ok(answer)),
+            AttemptResult::Failed(error) => Some(Err(self.without_false_certainty(error))),
+            AttemptResult::NotDone(obstacle) => {
                 self.obstacle.update(obstacle, self.is_stale_read);
                 None
             }
-            End::Unknown if self.repetition == Repetition::Harmful => {
+            AttemptResult::Unknown if self.repetition == Repetition::Harmful => {
                 Some(Err(RequestError::OutcomeUnknown { shard: self.shard }))
             }
-            End::Unknown => {
+            AttemptResult::Unknown => {
                 self.is_uncertain = true;
                 self.obstacle.update(Obstacle::Lost, self.is_stale_read);
                 None
@@ -136,17 +141,17 @@ impl Progress {
         }
     }
 
-    /// The result if no other try is made, though one were allowed.
+    /// The error to return when a retry is allowed but will not be made.
     pub(crate) fn give_up(self) -> RequestError {
         let assurance = match self.is_uncertain {
-            true => "another try is safe",
-            false => "nothing was done, so another try is safe",
+            true => "the request is safe to retry",
+            false => "the request had no effect, so it is safe to retry",
         };
         let error = self.obstacle.clone().into_error(self.shard, assurance);
         self.without_false_certainty(error)
     }
 
-    /// An error of a later attempt must not read as if the first had done nothing.
+    /// Prevents the error of a later attempt from implying that an earlier attempt had no effect.
     fn without_false_certainty(&self, error: RequestError) -> RequestError {
         match error {
             RequestError::DeadlineExceeded => error,
@@ -167,34 +172,37 @@ mod tests {
     const SHARD: ShardId = ShardId::new(3);
     const NODE: NodeId = NodeId::new(2);
 
-    fn not_done() -> End {
-        End::NotDone(Obstacle::NotLeader { node: NODE })
+    fn not_done() -> AttemptResult {
+        AttemptResult::NotDone(Obstacle::NotLeader { node: NODE })
     }
 
-    fn unknown() -> Option<Result<Answer, RequestError>> {
+    fn unknown() -> Option<Result<ShardResponse, RequestError>> {
         Some(Err(RequestError::OutcomeUnknown { shard: SHARD }))
     }
 
     #[test]
     fn what_was_not_done_may_be_tried_again_and_the_last_obstacle_is_told() {
         for repetition in [Repetition::Harmless, Repetition::Recognised, Repetition::Harmful] {
-            let mut progress = Progress::new(SHARD, repetition);
+            let mut progress = RetryState::new(SHARD, repetition);
             assert_eq!(progress.after(not_done()), None);
             let RequestError::ShardUnavailable { shard, reason } = progress.give_up() else {
                 panic!("another error");
             };
             assert_eq!(shard, SHARD);
-            assert_eq!(reason, "n2 does not lead it; nothing was done, so another try is safe");
+            assert_eq!(
+                reason,
+                "n2 is not its leader; the request had no effect, so it is safe to retry"
+            );
         }
-        let mut progress = Progress::new(SHARD, Repetition::Harmful);
+        let mut progress = RetryState::new(SHARD, Repetition::Harmful);
         let busy = Obstacle::from(TransportError::Busy { node: NODE });
-        assert_eq!(progress.after(End::NotDone(busy)), None);
+        assert_eq!(progress.after(AttemptResult::NotDone(busy)), None);
         assert_eq!(progress.give_up(), RequestError::Busy { shard: SHARD });
     }
 
     #[test]
     fn an_unknown_outcome_ends_what_must_not_be_done_twice() {
-        let after = |repetition| Progress::new(SHARD, repetition).after(End::Unknown);
+        let after = |repetition| RetryState::new(SHARD, repetition).after(AttemptResult::Unknown);
         assert_eq!(after(Repetition::Harmful), unknown());
         assert_eq!(after(Repetition::Recognised), None);
         assert_eq!(after(Repetition::Harmless), None);
@@ -202,33 +210,33 @@ mod tests {
 
     #[test]
     fn a_read_never_ends_with_an_unknown_outcome() {
-        let mut progress = Progress::new(SHARD, Repetition::Harmless);
-        assert_eq!(progress.after(End::Unknown), None);
+        let mut progress = RetryState::new(SHARD, Repetition::Harmless);
+        assert_eq!(progress.after(AttemptResult::Unknown), None);
         assert!(matches!(progress.give_up(), RequestError::ShardUnavailable { .. }));
     }
 
     #[test]
     fn after_an_unknown_outcome_no_error_claims_that_nothing_was_done() {
         let uncertain = || {
-            let mut progress = Progress::new(SHARD, Repetition::Recognised);
-            assert_eq!(progress.after(End::Unknown), None);
+            let mut progress = RetryState::new(SHARD, Repetition::Recognised);
+            assert_eq!(progress.after(AttemptResult::Unknown), None);
             progress
         };
         let busy = RequestError::Busy { shard: SHARD };
-        assert_eq!(uncertain().after(End::Failed(busy.clone())), unknown());
+        assert_eq!(uncertain().after(AttemptResult::Failed(busy.clone())), unknown());
         let late = RequestError::DeadlineExceeded;
-        assert_eq!(uncertain().after(End::Failed(late.clone())), Some(Err(late)));
+        assert_eq!(uncertain().after(AttemptResult::Failed(late.clone())), Some(Err(late)));
         let mut progress = uncertain();
         assert_eq!(progress.after(not_done()), None);
         assert_eq!(progress.give_up(), RequestError::OutcomeUnknown { shard: SHARD });
         let service = ServiceId::new(1);
-        let put_off = Answer::Outcomes(vec![Err(Rejected::TooMuch { service })]);
-        let put_off = || End::Answered { by: NODE, answer: put_off.clone() };
+        let put_off = ShardResponse::Outcomes(vec![Err(Rejected::TooMuch { service })]);
+        let put_off = || AttemptResult::Answered { by: NODE, answer: put_off.clone() };
         let mut progress = uncertain();
         assert_eq!(progress.after(put_off()), None);
         assert_eq!(progress.give_up(), RequestError::OutcomeUnknown { shard: SHARD });
-        let mut certain = Progress::new(SHARD, Repetition::Recognised);
+        let mut certain = RetryState::new(SHARD, Repetition::Recognised);
         assert!(matches!(certain.after(put_off()), Some(Ok(_))));
-        assert_eq!(certain.after(End::Failed(busy.clone())), Some(Err(busy)));
+        assert_eq!(certain.after(AttemptResult::Failed(busy.clone())), Some(Err(busy)));
     }
 }

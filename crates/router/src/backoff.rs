@@ -1,25 +1,27 @@
-//! How long to wait before the next round, and when to stop. Pure.
+//! Pure functions that compute the pause between rounds and the margin before a deadline.
 
 use std::time::Duration;
 
 /// The longest margin of [`without_margin`].
 const MARGIN_MAX: Duration = Duration::from_millis(500);
 
-/// The first wait, before jitter.
+/// The first pause, before jitter.
 const FIRST: Duration = Duration::from_millis(10);
-/// How often the wait doubles: 320 ms is the longest.
+/// The maximum number of times that the pause doubles, which limits it to 320 ms.
 const DOUBLINGS_MAX: u32 = 5;
 
-/// The wait before round `round`, the first being 1: doubled each time, and by `draw`
-/// somewhere in the upper half, so that those who failed together do not return together.
+/// The pause after round `round`, counted from 1. The upper bound doubles with each round, and
+/// `draw` selects a value in its upper half, so that requests that failed together do not retry
+/// together.
 pub(crate) fn backoff(round: u32, draw: u16) -> Duration {
     let longest = FIRST * 2u32.pow(round.saturating_sub(1).min(DOUBLINGS_MAX));
     let share = f64::from(draw) / f64::from(u16::MAX);
     longest.mul_f64(0.5 + share / 2.0)
 }
 
-/// How much of the remaining time a step may use, so that its result or the reason for its failure
-/// reaches the caller before the deadline: all but a tenth, or all but half a second.
+/// The part of the remaining time that a step may use, so that its result or the reason for its
+/// failure reaches the caller before the deadline. The margin is a tenth of the remaining time, and
+/// at most half a second.
 #[must_use]
 pub fn without_margin(left: Duration) -> Duration {
     left.saturating_sub((left / 10).min(MARGIN_MAX))

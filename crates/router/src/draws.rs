@@ -1,17 +1,17 @@
-//! Random numbers that a seed repeats.
+//! Random numbers that are reproducible from a seed.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A sequence of numbers; every task that draws takes the next.
+/// A sequence of random numbers that tasks share. Each call takes the next number.
 #[derive(Debug)]
-pub(crate) struct Draws(AtomicU64);
+pub(crate) struct RandomDraws(AtomicU64);
 
-impl Draws {
+impl RandomDraws {
     pub(crate) const fn new(seed: u64) -> Self {
         Self(AtomicU64::new(seed))
     }
 
-    /// SplitMix64 (Steele, Lea, Flood 2014), of which the upper bits are given out.
+    /// Returns the upper bits of the next SplitMix64 output (Steele, Lea, Flood 2014).
     pub(crate) fn next(&self) -> u16 {
         const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
         let mut mixed = self.0.fetch_add(STEP, Ordering::Relaxed).wrapping_add(STEP);
@@ -29,7 +29,7 @@ mod tests {
     #[test]
     fn a_seed_repeats_its_draws_and_they_spread() {
         let drawn = |seed| {
-            let draws = Draws::new(seed);
+            let draws = RandomDraws::new(seed);
             std::iter::repeat_with(|| draws.next()).take(3_000).collect::<Vec<_>>()
         };
         assert_eq!(drawn(7), drawn(7));

@@ -1,28 +1,28 @@
-//! Asking another node, and learning from what it says.
+//! Forwards a request to another node, and learns about the leader from the response.
 
 use breccia_transport::{Call, TransportError};
 use breccia_types::{NodeId, RequestError, ShardId};
 use bytes::Bytes;
 use tokio::time::{Instant, timeout_at};
 
-use crate::attempt::{Answer, End, Obstacle};
+use crate::attempt::{AttemptResult, Obstacle, ShardResponse};
 use crate::metrics::count;
 use crate::receive::METHOD;
 use crate::route::{Hint, Journey};
-use crate::router::{Asked, Inner};
+use crate::router::{RouterState, ShardRequest};
 use crate::wire::{ForwardedReply, ForwardedRequest, Repetition};
 
-impl Inner {
+impl RouterState {
     pub(crate) async fn forward(
         &self,
         to: NodeId,
         hops_left: u8,
-        asked: &Asked,
+        request: &ShardRequest,
         journey: &Journey,
-    ) -> End {
-        let time_left = asked.deadline.saturating_duration_since(Instant::now());
+    ) -> AttemptResult {
+        let time_left = request.deadline.saturating_duration_since(Instant::now());
         if time_left.is_zero() {
-            return End::Failed(RequestError::DeadlineExceeded);
+            return AttemptResult::Failed(RequestError::DeadlineExceeded);
         }
         count(&self.counters.forwards);
         let mut visited = match journey {
@@ -33,57 +33,57 @@ impl Inner {
             }
         };
         visited.push(self.node);
-        let request = ForwardedRequest {
-            epoch: self.placements.borrow().epoch(asked.shard),
-            shard: asked.shard,
+        let forwarded = ForwardedRequest {
+            epoch: self.placements.borrow().epoch(request.shard),
+            shard: request.shard,
             hops_left,
             visited,
             time_left,
-            body: asked.body.clone(),
+            body: request.body.clone(),
         };
-        let call = Call { method: METHOD, body: request.encode(), timeout: time_left };
-        let replied = timeout_at(asked.deadline, self.transport.call(to, call)).await;
-        let end = match replied {
-            Err(_) => End::Failed(RequestError::DeadlineExceeded),
-            Ok(Ok(reply)) => self.on_reply(to, asked, reply),
-            Ok(Err(error)) => self.on_transport_error(to, asked, error),
+        let call = Call { method: METHOD, body: forwarded.encode(), timeout: time_left };
+        let replied = timeout_at(request.deadline, self.transport.call(to, call)).await;
+        let attempt = match replied {
+            Err(_) => AttemptResult::Failed(RequestError::DeadlineExceeded),
+            Ok(Ok(reply)) => self.on_reply(to, request, reply),
+            Ok(Err(error)) => self.on_transport_error(to, request, error),
         };
-        if let End::Answered { by, .. } = end
-            && !asked.is_stale()
+        if let AttemptResult::Answered { by, .. } = attempt
+            && !request.is_stale()
         {
-            self.leaders.show(asked.shard, Hint { leader: by, epoch: request.epoch });
+            self.leaders.show(request.shard, Hint { leader: by, epoch: forwarded.epoch });
         }
-        end
+        attempt
     }
 
-    fn on_reply(&self, from: NodeId, asked: &Asked, reply: Bytes) -> End {
+    fn on_reply(&self, from: NodeId, request: &ShardRequest, reply: Bytes) -> AttemptResult {
         self.suspects.clear(from);
         match ForwardedReply::decode(reply) {
             Ok(ForwardedReply::Outcomes { by, outcomes }) => {
-                End::Answered { by, answer: Answer::Outcomes(outcomes) }
+                AttemptResult::Answered { by, answer: ShardResponse::Outcomes(outcomes) }
             }
             Ok(ForwardedReply::Bytes { by, bytes }) => {
-                End::Answered { by, answer: Answer::Bytes(bytes) }
+                AttemptResult::Answered { by, answer: ShardResponse::Bytes(bytes) }
             }
             Ok(ForwardedReply::WrongOwner { leader, epoch }) => {
                 count(&self.counters.wrong_owners);
                 let hint = leader.map(|leader| Hint { leader, epoch });
-                self.on_wrong_owner(from, asked.shard, hint);
-                End::NotDone(Obstacle::NotLeader { node: from })
+                self.on_wrong_owner(from, request.shard, hint);
+                AttemptResult::NotDone(Obstacle::NotLeader { node: from })
             }
             Ok(ForwardedReply::NotNow { reason }) => {
-                End::NotDone(Obstacle::NotNow { node: from, reason })
+                AttemptResult::NotDone(Obstacle::NotNow { node: from, reason })
             }
-            Ok(ForwardedReply::Unknown) => End::Unknown,
-            Ok(ForwardedReply::Failed(error)) => End::Failed(error),
-            // It was done, perhaps, and another try would be answered the same.
-            Err(error) => End::Failed(RequestError::Internal {
-                reason: format!("the reply of {from} cannot be read: {error}"),
+            Ok(ForwardedReply::Unknown) => AttemptResult::Unknown,
+            Ok(ForwardedReply::Failed(error)) => AttemptResult::Failed(error),
+            // The request may have taken effect, and a retry would get an equally unreadable reply.
+            Err(error) => AttemptResult::Failed(RequestError::Internal {
+                reason: format!("cannot decode the response from {from}: {error}"),
             }),
         }
     }
 
-    /// `from` does not lead the shard, and says who does.
+    /// Records that `from` is not the shard's leader, and the leader that it named, if any.
     pub(crate) fn on_wrong_owner(&self, from: NodeId, shard: ShardId, hint: Option<Hint>) {
         match hint.filter(|hint| hint.leader != from && hint.leader != self.node) {
             Some(hint) => self.leaders.learn(shard, hint),
@@ -91,35 +91,40 @@ impl Inner {
         }
     }
 
-    fn on_transport_error(&self, to: NodeId, asked: &Asked, error: TransportError) -> End {
+    fn on_transport_error(
+        &self,
+        to: NodeId,
+        request: &ShardRequest,
+        error: TransportError,
+    ) -> AttemptResult {
         match error {
             TransportError::Unreachable { .. } => {
                 count(&self.counters.unreachable);
                 self.suspects.add(to);
-                End::NotDone(error.into())
+                AttemptResult::NotDone(error.into())
             }
             TransportError::Busy { .. }
             | TransportError::NotServed { .. }
-            | TransportError::NotAMember { .. } => End::NotDone(error.into()),
-            // The message or the reply: another try would end the same.
-            TransportError::TooLarge { .. } => End::Failed(match asked.repetition() {
+            | TransportError::NotAMember { .. } => AttemptResult::NotDone(error.into()),
+            // Either the request or its reply is too large, so a retry would fail in the same way.
+            TransportError::TooLarge { .. } => AttemptResult::Failed(match request.repetition() {
                 Repetition::Harmless => RequestError::InvalidArgument {
                     argument: "request",
-                    reason: format!("{error}; ask for less at once"),
+                    reason: format!("{error}; request less data at a time"),
                 },
                 Repetition::Recognised | Repetition::Harmful => {
-                    RequestError::OutcomeUnknown { shard: asked.shard }
+                    RequestError::OutcomeUnknown { shard: request.shard }
                 }
             }),
             TransportError::Refused { node, refusal } => {
                 let reason = String::from_utf8_lossy(&refusal.0).into_owned();
-                End::NotDone(Obstacle::NotNow { node, reason })
+                AttemptResult::NotDone(Obstacle::NotNow { node, reason })
             }
-            TransportError::TimedOut { .. } if Instant::now() >= asked.deadline => {
-                End::Failed(RequestError::DeadlineExceeded)
+            TransportError::TimedOut { .. } if Instant::now() >= request.deadline => {
+                AttemptResult::Failed(RequestError::DeadlineExceeded)
             }
-            // An error that is not known here may have come after the message was sent.
-            _ => End::Unknown,
+            // Any other error may have occurred after the request was sent.
+            _ => AttemptResult::Unknown,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What a node has learned from others: who leads which shard, and who cannot be reached.
+//! A node's knowledge of other nodes: the leader of each shard, and the unreachable nodes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,53 +9,53 @@ use tokio::time::Instant;
 
 use crate::route::Hint;
 
-/// How long a node that could not be reached is passed over.
+/// The time for which an unreachable node is skipped.
 const SUSPECTED_FOR: Duration = Duration::from_secs(1);
 
-/// How long it is taken for granted that a node leads which has shown that it does. Clients
-/// are sent to it for as long; what is sent by this node itself finds out.
+/// The time for which a node's confirmation of its leadership stays valid for redirecting clients.
+/// Requests that this node forwards need no such limit, because the response corrects it.
 pub(crate) const SHOWN_FOR: Duration = Duration::from_secs(1);
 
-/// Who led each shard when somebody last said so. At most one entry per shard.
+/// The most recently reported leader of each shard. Holds at most one entry per shard.
 ///
-/// What other nodes say of a third serves to find the leader: it may be old, or a circle. Only
-/// what a leader did or said itself shows that it leads.
+/// A report about a third node only helps to find the leader, because it may be outdated or
+/// circular. Only a node's own response or statement confirms that it is the leader.
 #[derive(Debug, Default)]
-pub(crate) struct Leaders(Mutex<BTreeMap<ShardId, Known>>);
+pub(crate) struct LeaderCache(Mutex<BTreeMap<ShardId, KnownLeader>>);
 
-/// What is known of a shard's leader.
+/// The reported leader of one shard.
 #[derive(Debug, Clone, Copy)]
-struct Known {
+struct KnownLeader {
     hint: Hint,
-    /// When the node itself last showed that it leads.
+    /// The last time that the node itself confirmed its leadership.
     shown: Option<Instant>,
 }
 
-impl Leaders {
+impl LeaderCache {
     pub(crate) fn get(&self, shard: ShardId) -> Option<Hint> {
         self.0.lock().get(&shard).map(|known| known.hint)
     }
 
-    /// The node that has shown of late that it leads the shard.
+    /// The node that has recently confirmed that it leads the shard.
     pub(crate) fn shown(&self, shard: ShardId) -> Option<NodeId> {
         let known = self.0.lock().get(&shard).copied()?;
         known.shown.is_some_and(|at| at.elapsed() < SHOWN_FOR).then_some(known.hint.leader)
     }
 
-    /// Notes what was heard of the leader.
+    /// Records a report about the shard's leader.
     pub(crate) fn learn(&self, shard: ShardId, hint: Hint) {
         let mut leaders = self.0.lock();
         let before = leaders.get(&shard).filter(|known| known.hint.leader == hint.leader);
         let shown = before.and_then(|known| known.shown);
-        leaders.insert(shard, Known { hint, shown });
+        leaders.insert(shard, KnownLeader { hint, shown });
     }
 
-    /// Notes that the node which the hint names has shown that it leads.
+    /// Records that the node named in the hint has confirmed its leadership.
     pub(crate) fn show(&self, shard: ShardId, hint: Hint) {
-        self.0.lock().insert(shard, Known { hint, shown: Some(Instant::now()) });
+        self.0.lock().insert(shard, KnownLeader { hint, shown: Some(Instant::now()) });
     }
 
-    /// Forgets that `node` leads the shard, if that was believed.
+    /// Removes the shard's entry if it names `node` as the leader.
     pub(crate) fn forget(&self, shard: ShardId, node: NodeId) {
         let mut leaders = self.0.lock();
         if leaders.get(&shard).is_some_and(|known| known.hint.leader == node) {
@@ -64,11 +64,11 @@ impl Leaders {
     }
 }
 
-/// Nodes that could not be reached lately. At most one entry per node that was ever asked.
+/// Nodes that were recently unreachable. Holds at most one entry per node ever contacted.
 #[derive(Debug, Default)]
-pub(crate) struct Suspects(Mutex<BTreeMap<NodeId, Instant>>);
+pub(crate) struct SuspectNodes(Mutex<BTreeMap<NodeId, Instant>>);
 
-impl Suspects {
+impl SuspectNodes {
     pub(crate) fn add(&self, node: NodeId) {
         self.0.lock().insert(node, Instant::now() + SUSPECTED_FOR);
     }

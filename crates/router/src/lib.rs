@@ -1,12 +1,12 @@
-//! Where a request runs: here, there, or everywhere. Deadlines and retries live here and
-//! nowhere else.
+//! Routes each request to the local replica, to another node, or to all shards. Within a node, only
+//! this crate retries routed requests and enforces their deadlines.
 //!
-//! A request for one shard takes this way: [`Router::write`], [`Router::read`] or
-//! [`Router::route`], the decision in [`route`](mod@route), then either this node's [`LocalShards`] or the
-//! transport, at whose other end [`Router`] is the handler and decides again. What may be
-//! done about an attempt that did not succeed is decided in `attempt`. Requests for many
-//! shards go through [`scatter`](mod@scatter), and pages of rows through
-//! [`merge`](mod@merge); reductions of all rows through [`reduce`](mod@reduce).
+//! A request for one shard enters through [`Router::write`], [`Router::read`] or [`Router::route`],
+//! and [`route`](mod@route) decides where it runs. The request then goes either to this node's
+//! [`LocalShards`], or through the transport to another node, whose [`Router`] handles it and
+//! decides again. `attempt` decides whether a failed attempt may be retried. Requests for many
+//! shards go through [`scatter`](mod@scatter), pages of rows through [`merge`](mod@merge), and
+//! reductions through [`reduce`](mod@reduce).
 
 pub mod route;
 

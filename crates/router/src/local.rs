@@ -1,4 +1,4 @@
-//! The seam to this node's own shards.
+//! The router's interface to the shards on this node.
 
 use breccia_types::{Command, NodeId, Outcome, RequestError, ServiceId, ShardId};
 use bytes::Bytes;
@@ -7,35 +7,37 @@ use thiserror::Error;
 
 use crate::route::{Consistency, LocalRole};
 
-/// Commands in a shard's log, and the wait for their outcomes.
+/// Resolves to the outcomes of commands that are queued for a shard's log.
 pub type Queued = BoxFuture<'static, Result<Vec<Outcome>, LocalError>>;
 
-/// The shards of this node. The node implements it over its replicas.
+/// The shards on this node. The node implements this trait for its replicas.
 pub trait LocalShards: Send + Sync + 'static {
-    /// What this node is to a shard. Called for every request: must be cheap and not wait.
+    /// This node's role in a shard. Called for every request, so it must be cheap and must not
+    /// block.
     fn role(&self, shard: ShardId) -> LocalRole;
 
-    /// Whether the leader that [`LocalShards::role`] names for a replica on this node was heard
-    /// by it of late. If not, no client is sent there. Cheap, too.
+    /// Whether the local replica has recently heard from the leader that [`LocalShards::role`]
+    /// names. If not, no client is redirected to that leader. Must also be cheap.
     fn hears_leader(&self, shard: ShardId) -> bool;
 
-    /// Puts commands into the shard's log, in this order and next to each other. They are
-    /// queued when this returns, so that calls take effect in their order; awaiting only
-    /// waits for the outcomes, one per command. Dropping the future does not withdraw them.
+    /// Appends commands to the shard's log, consecutively and in this order. The commands are
+    /// already queued when this method returns, so calls take effect in order. The future only
+    /// waits for the outcomes, one per command; dropping it does not withdraw the commands.
     ///
     /// # Errors
-    /// Why they were not queued.
+    /// The reason why the commands were not queued.
     fn write(&self, shard: ShardId, commands: Vec<Command>) -> Result<Queued, LocalError>;
 
-    /// Answers a read from this node's replica, with the consistency that it asks for.
+    /// Serves a read from the local replica, with the requested consistency.
     fn read(
         &self,
         shard: ShardId,
         read: ShardRead,
     ) -> BoxFuture<'static, Result<Bytes, LocalError>>;
 
-    /// Answers a request of a route method, if this node leads the shard for certain. Only
-    /// [`LocalError::Unknown`] and [`LocalError::Failed`] may come of a method that has begun.
+    /// Serves a request for a route method, if this node is certain that it leads the shard. Once
+    /// the method has started, the only possible errors are [`LocalError::Unknown`] and
+    /// [`LocalError::Failed`].
     fn route(
         &self,
         shard: ShardId,
@@ -43,48 +45,49 @@ pub trait LocalShards: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<Bytes, LocalError>>;
 }
 
-/// A read of one shard, as its service encodes it.
+/// A read of one shard, in the encoding of its service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShardRead {
-    /// The service that answers.
+    /// The service that serves the read.
     pub service: ServiceId,
-    /// What is asked, in the service's encoding.
+    /// The request, in the service's encoding.
     pub request: Bytes,
-    /// What it must have seen.
+    /// The writes that the read must observe.
     pub consistency: Consistency,
 }
 
-/// A request of a route method, for the node that leads a shard.
+/// A request for a route method, which runs on the leader of a shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShardRoute {
     /// The method's name.
     pub method: Bytes,
-    /// What is asked, in the method's encoding.
+    /// The request, in the method's encoding.
     pub request: Bytes,
-    /// Whether it does no harm to answer it twice.
+    /// Whether the request is safe to execute twice.
     pub may_repeat: bool,
 }
 
-/// Why this node did not answer. Which variant it is decides whether another try is safe.
+/// Why this node did not serve a request. The variant determines whether a retry is safe.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum LocalError {
-    /// Another replica must be asked. Nothing was done.
-    #[error("this node does not lead the shard")]
+    /// The request must go to another replica. It had no effect.
+    #[error("this node is not the leader of the shard")]
     NotLeader {
-        /// The one that leads, if the replica knows.
+        /// The leader, if the replica knows it.
         leader: Option<NodeId>,
     },
-    /// This replica cannot answer for now: it has no majority, its log is closed, it is too
-    /// far behind. Nothing was done; here or elsewhere another try may succeed.
+    /// This replica cannot serve the request at the moment, for example because it has no majority,
+    /// its log is closed or it is too far behind. The request had no effect, and a retry on this or
+    /// another node may succeed.
     #[error("{reason}")]
     NotNow {
-        /// What keeps it.
+        /// Why the replica cannot serve the request.
         reason: String,
     },
-    /// Nothing more will be heard of the request; it may or may not have been done.
+    /// The request may or may not have taken effect, and its outcome will never be reported.
     #[error("the outcome is unknown")]
     Unknown,
-    /// The answer is that there is none. It goes to the client as it is.
+    /// The request failed. The error is returned to the client unchanged.
     #[error(transparent)]
     Failed(#[from] RequestError),
 }

@@ -1,14 +1,14 @@
-//! Pages of rows of many shards, merged in key order into one; or of versions of rows.
+//! Merges pages of rows, or of row versions, from many shards into one page in key order.
 //!
-//! Every shard that may have more holds its next row at the ready; the first of these in key
-//! order is the page's next row. A shard that runs out is asked for more before the merge
-//! goes on, because its next row may be the first of all. The cursor is the place of the last
-//! row returned and nothing else, so every shard goes on after that, whatever it had sent
-//! beyond it.
+//! The merge buffers at least one row from every shard that may have more, and the first buffered
+//! row in key order becomes the page's next row. When a shard's buffer runs out, it is refilled
+//! before the merge continues, because that shard's next row may come first. The cursor is only the
+//! position of the last row returned, so every shard resumes from there, even if it had already
+//! sent later rows.
 //!
-//! Rows that cannot be part of the page are dropped as soon as that is known: those that come
-//! after enough other rows to fill it. So the page and the buffered rows together never exceed
-//! the byte limit by more than one row, however many shards there are.
+//! A row is dropped as soon as enough earlier rows are buffered to fill the page. The page and the
+//! buffered rows together therefore never exceed the byte limit by more than one row, regardless of
+//! the number of shards.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -19,15 +19,16 @@ use futures::future::{BoxFuture, FutureExt, TryFutureExt};
 
 use crate::scatter::Scatter;
 
-/// Bytes that a shard may send at once when the page is nearly full, unless its share of a whole
-/// page is smaller.
+/// The bytes that a shard may send in one response when the page is nearly full, unless its share
+/// of a whole page is smaller.
 const CHUNK_BYTES_MIN: usize = 64 << 10;
 
-/// Where the rows of a shard come from.
+/// A source of pages of rows, by shard.
 pub trait PageSource<R = Row>: Send + Sync {
-    /// The next rows of a shard: in the scan's order, after its cursor, at most `scan.limit`.
-    /// A page ends after about `bytes_max` bytes of keys and values, with at least one row if
-    /// there is any. A page without a cursor is the last; one with a cursor may be, too.
+    /// Returns the next rows of a shard: at most `scan.limit` rows after the scan's cursor, in the
+    /// scan's order. A page ends after about `bytes_max` bytes of keys and values, and has at least
+    /// one row if any exists. A page without a cursor is the last; a page with a cursor may also be
+    /// the last.
     fn page(
         &self,
         shard: ShardId,
@@ -36,32 +37,33 @@ pub trait PageSource<R = Row>: Send + Sync {
     ) -> BoxFuture<'_, Result<Page<R>, RequestError>>;
 }
 
-/// What bounds a merged page, beside the scan's own limit of rows.
+/// The limits of a merged page, in addition to the scan's row limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MergeLimits {
     /// Bytes of keys and values after which the page ends.
     pub bytes_max: usize,
-    /// How many shards are asked at once, and until when.
+    /// The concurrency and deadline of the requests to the shards.
     pub scatter: Scatter,
 }
 
 impl MergeLimits {
-    /// A page as long as pages may be.
+    /// Creates limits for a page of the maximum size.
     #[must_use]
     pub const fn new(scatter: Scatter) -> Self {
         Self { bytes_max: PAGE_BYTES_MAX, scatter }
     }
 }
 
-/// A page of the rows of all `shards` in key order. It has a cursor exactly if there are more
-/// rows. Each page of each shard is of one moment; they are not all of the same one.
+/// Returns a page of the rows of all `shards` in key order. The page has a cursor if and only if
+/// there are more rows. Each page from a shard reflects a single point in time, but different pages
+/// may reflect different points.
 ///
 /// At most about twice `limits.bytes_max` bytes of keys and values are held at a time, plus one
 /// row for each call in flight.
 ///
 /// # Errors
-/// The first error of any shard: a page is never silently incomplete.
-/// [`RequestError::Internal`] if a source sends rows out of order or twice.
+/// The first error of any shard, so a page is never silently incomplete. [`RequestError::Internal`]
+/// if a source sends rows out of order or more than once.
 pub async fn merged_page<R: Scanned + Send + Sync>(
     source: &dyn PageSource<R>,
     shards: &[ShardId],
@@ -69,10 +71,10 @@ pub async fn merged_page<R: Scanned + Send + Sync>(
     limits: MergeLimits,
 ) -> Result<Page<R>, RequestError> {
     let limit = page_rows(scan.limit);
-    let mut merge = Merge {
+    let mut merge = PageMerge {
         source,
         limits,
-        heads: shards.iter().map(|shard| Head::new(*shard, scan.cursor.clone())).collect(),
+        heads: shards.iter().map(|shard| ShardBuffer::new(*shard, scan.cursor.clone())).collect(),
         run_out: (0..shards.len()).collect(),
         next: BTreeMap::new(),
         last: BTreeMap::new(),
@@ -82,8 +84,9 @@ pub async fn merged_page<R: Scanned + Send + Sync>(
     let mut page = Page::default();
     let mut bytes = 0;
     while page.rows.len() < limit && bytes < limits.bytes_max {
-        // One more than is missing: so the last answer also says whether there is more.
-        let room = Room { rows: limit - page.rows.len() + 1, bytes: limits.bytes_max - bytes };
+        // Request one extra row, so that the last response also shows whether there are more.
+        let room =
+            PageBudget { rows: limit - page.rows.len() + 1, bytes: limits.bytes_max - bytes };
         merge.refill(room).await?;
         let Some(row) = merge.take_next()? else {
             return Ok(page);
@@ -97,68 +100,72 @@ pub async fn merged_page<R: Scanned + Send + Sync>(
     Ok(page)
 }
 
-/// What the page still has room for.
+/// A number of rows and bytes: the remaining capacity of the page, or one shard's share of it.
 #[derive(Debug, Clone, Copy)]
-struct Room {
+struct PageBudget {
     rows: usize,
     bytes: usize,
 }
 
-struct Merge<'s, R> {
+struct PageMerge<'s, R> {
     source: &'s dyn PageSource<R>,
     limits: MergeLimits,
     scan: Scan,
-    heads: Vec<Head<R>>,
-    /// The positions of the heads that hold no rows and may have more.
+    heads: Vec<ShardBuffer<R>>,
+    /// The indexes in `heads` of the buffers that are empty and whose shards may have more rows.
     run_out: Vec<usize>,
-    /// The place of the next row of every shard that holds some, and the position of its head.
+    /// The position of the first row of every non-empty buffer, with the buffer's index.
     next: BTreeMap<Cursor, usize>,
-    /// The same for the last row that each holds.
+    /// The position of the last row of every non-empty buffer, with the buffer's index.
     last: BTreeMap<Cursor, usize>,
-    /// Bytes of the rows of all heads.
+    /// The total bytes of the rows in all buffers.
     buffered_bytes: usize,
 }
 
-/// One shard: the rows that it has sent and that are not returned yet.
-struct Head<R> {
+/// The rows that one shard has sent and that have not been returned yet.
+struct ShardBuffer<R> {
     shard: ShardId,
     rows: VecDeque<R>,
-    rest: Rest,
+    rest: ShardRemainder,
 }
 
-/// What a shard has beyond the rows that it has sent.
-enum Rest {
-    /// Perhaps more, after this.
+/// Whether a shard has more rows than it has sent.
+enum ShardRemainder {
+    /// The shard may have more rows after this cursor.
     After(Option<Cursor>),
-    /// More, but nothing that belongs in this page.
+    /// The shard has more rows, but none that belongs in this page.
     Dropped,
-    /// Nothing.
+    /// The shard has no more rows.
     Nothing,
 }
 
-impl<R> Head<R> {
+impl<R> ShardBuffer<R> {
     const fn new(shard: ShardId, cursor: Option<Cursor>) -> Self {
-        Self { shard, rows: VecDeque::new(), rest: Rest::After(cursor) }
+        Self { shard, rows: VecDeque::new(), rest: ShardRemainder::After(cursor) }
     }
 }
 
-impl<R: Scanned + Send + Sync> Merge<'_, R> {
-    /// Asks the shards that have run out for more, together, until each holds a row or is at
-    /// its end.
-    async fn refill(&mut self, room: Room) -> Result<(), RequestError> {
+impl<R: Scanned + Send + Sync> PageMerge<'_, R> {
+    /// Refills all empty buffers concurrently, until each has a row or its shard has no more.
+    async fn refill(&mut self, room: PageBudget) -> Result<(), RequestError> {
         while !self.run_out.is_empty() {
             self.ask(room).await??;
         }
         Ok(())
     }
 
-    /// Asks the shards that have run out for their next rows, and takes each page in as it
-    /// arrives. The outer error is a shard's, the inner one is about what it sent.
-    fn ask(&mut self, room: Room) -> BoxFuture<'_, Result<Result<(), RequestError>, RequestError>> {
+    /// Requests the next rows for all empty buffers, and processes each page as it arrives. The
+    /// outer error is returned by a shard; the inner error reports an invalid page.
+    fn ask(
+        &mut self,
+        room: PageBudget,
+    ) -> BoxFuture<'_, Result<Result<(), RequestError>, RequestError>> {
         let share = self.share_of(room);
         let mut calls = Vec::new();
         for at in std::mem::take(&mut self.run_out) {
-            if let Some(Head { shard, rest: Rest::After(cursor), .. }) = self.heads.get(at) {
+            if let Some(ShardBuffer { shard, rest: ShardRemainder::After(cursor), .. }) =
+                self.heads.get(at)
+            {
                 let scan = Scan { limit: share.rows, cursor: cursor.clone(), ..self.scan.clone() };
                 let page = self.source.page(*shard, scan, share.bytes);
                 calls.push(page.map_ok(move |page| (at, page)).boxed());
@@ -173,9 +180,9 @@ impl<R: Scanned + Send + Sync> Merge<'_, R> {
         scatter.fold(calls, Ok(()), take_in).boxed()
     }
 
-    /// What one shard is asked for: its even share and a little more, because the even share
-    /// would leave every other shard one row short.
-    fn share_of(&self, room: Room) -> Room {
+    /// The amount to request from one shard: slightly more than an even share, because an exactly
+    /// even share would leave about half of the shards one row short.
+    fn share_of(&self, room: PageBudget) -> PageBudget {
         let shards = (self.next.len() + self.run_out.len()).max(1);
         let even = room.rows.div_ceil(shards);
         let rows = (even + 2 * even.isqrt() + 1).min(room.rows).min(PAGE_ROWS_MAX);
@@ -184,7 +191,7 @@ impl<R: Scanned + Send + Sync> Merge<'_, R> {
             even.saturating_add(even / 2).min(bytes)
         };
         let bytes = share(room.bytes).max(share(self.limits.bytes_max).min(CHUNK_BYTES_MIN));
-        Room { rows, bytes }
+        PageBudget { rows, bytes }
     }
 
     fn receive(&mut self, at: usize, page: Page<R>) -> Result<(), RequestError> {
@@ -193,8 +200,8 @@ impl<R: Scanned + Send + Sync> Merge<'_, R> {
             return Ok(());
         };
         let mut last = match &head.rest {
-            Rest::After(cursor) => cursor.clone(),
-            Rest::Dropped | Rest::Nothing => None,
+            ShardRemainder::After(cursor) => cursor.clone(),
+            ShardRemainder::Dropped | ShardRemainder::Nothing => None,
         };
         for row in &page.rows {
             let place = row.place();
@@ -204,19 +211,22 @@ impl<R: Scanned + Send + Sync> Merge<'_, R> {
             last = Some(place);
             self.buffered_bytes += row.bytes();
         }
-        // A page without rows must at least have come further.
+        // An empty page must at least advance the cursor.
         if let (true, Some(cursor), Some(last)) = (page.rows.is_empty(), &page.cursor, &last)
             && !is_ahead(direction, cursor, last)
         {
             return Err(out_of_order(head.shard));
         }
-        head.rest = page.cursor.map_or(Rest::Nothing, |cursor| Rest::After(Some(cursor)));
+        head.rest = page
+            .cursor
+            .map_or(ShardRemainder::Nothing, |cursor| ShardRemainder::After(Some(cursor)));
         head.rows = page.rows.into();
         enter(&mut self.last, head.rows.back(), at, head.shard)?;
         self.put_in_line(at)
     }
 
-    /// Drops the farthest buffered rows for as long as the others fill the rest of the page.
+    /// Drops the last buffered rows in scan order, as long as the other rows fill the rest of the
+    /// page.
     fn drop_surplus(&mut self, room_bytes: usize) -> Result<(), RequestError> {
         while self.buffered_bytes > room_bytes {
             let farthest = match self.scan.direction {
@@ -231,7 +241,7 @@ impl<R: Scanned + Send + Sync> Merge<'_, R> {
             }
             let (place, at) = farthest.remove_entry();
             head.rows.pop_back();
-            head.rest = Rest::Dropped;
+            head.rest = ShardRemainder::Dropped;
             self.buffered_bytes = others;
             if head.rows.is_empty() {
                 self.next.remove(&place);
@@ -241,12 +251,12 @@ impl<R: Scanned + Send + Sync> Merge<'_, R> {
         Ok(())
     }
 
-    /// Lines up the next row of a head, or notes that its shard must be asked for more.
+    /// Adds a buffer's first row to `next`, or marks the buffer for refilling if it is empty.
     fn put_in_line(&mut self, at: usize) -> Result<(), RequestError> {
         let Some(head) = self.heads.get(at) else {
             return Ok(());
         };
-        if head.rows.is_empty() && matches!(head.rest, Rest::After(_)) {
+        if head.rows.is_empty() && matches!(head.rest, ShardRemainder::After(_)) {
             self.run_out.push(at);
         }
         enter(&mut self.next, head.rows.front(), at, head.shard)
@@ -272,19 +282,19 @@ impl<R: Scanned + Send + Sync> Merge<'_, R> {
         Ok(row)
     }
 
-    /// Whether there is a row that is not returned yet.
+    /// Whether any row has not been returned yet.
     async fn has_more(&mut self) -> Result<bool, RequestError> {
-        if self.heads.iter().any(|head| matches!(head.rest, Rest::Dropped)) {
+        if self.heads.iter().any(|head| matches!(head.rest, ShardRemainder::Dropped)) {
             return Ok(true);
         }
         if self.next.is_empty() {
-            self.refill(Room { rows: 1, bytes: 1 }).await?;
+            self.refill(PageBudget { rows: 1, bytes: 1 }).await?;
         }
         Ok(!self.next.is_empty())
     }
 }
 
-/// Notes the place of a row of the head at `at`, if there is one.
+/// Records the position of `row`, if any, for the buffer with the index `at`.
 fn enter<R: Scanned>(
     places: &mut BTreeMap<Cursor, usize>,
     row: Option<&R>,
@@ -292,7 +302,7 @@ fn enter<R: Scanned>(
     shard: ShardId,
 ) -> Result<(), RequestError> {
     match row {
-        // A key lies in one shard only.
+        // A key belongs to only one shard.
         Some(row) if places.insert(row.place(), at).is_some() => Err(out_of_order(shard)),
         _ => Ok(()),
     }
@@ -306,7 +316,7 @@ fn is_ahead(direction: Direction, place: &Cursor, than: &Cursor) -> bool {
 }
 
 fn out_of_order(shard: ShardId) -> RequestError {
-    RequestError::Internal { reason: format!("{shard} sent rows out of order or twice") }
+    RequestError::Internal { reason: format!("{shard} sent rows out of order or more than once") }
 }
 
 #[cfg(test)]

@@ -1,31 +1,31 @@
-//! What the router counts.
+//! The router's counters.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// What the router has done since it was made.
+/// Counts of the router's activity since the node started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct RouterMetrics {
-    /// Requests that this node answered itself, for clients and other nodes.
+    /// Requests that this node served itself, for clients and for other nodes.
     pub here: u64,
-    /// Requests that this node sent to another.
+    /// Requests that this node forwarded to another node.
     pub forwards: u64,
-    /// Requests of other nodes that this node passed on to a third.
+    /// Requests from other nodes that this node relayed to a third node.
     pub hops: u64,
-    /// Rounds after the first of a request.
+    /// Retries: the rounds of attempts after a request's first round.
     pub retries: u64,
-    /// Times that another node said that it is the wrong one.
+    /// Responses in which another node reported that it is the wrong node for the request.
     pub wrong_owners: u64,
-    /// Times that another node could not be reached.
+    /// Attempts that failed because another node was unreachable.
     pub unreachable: u64,
     /// Requests that ended with an unknown outcome.
     pub outcomes_unknown: u64,
-    /// Requests refused because too many bytes wait for other nodes.
+    /// Requests rejected because too many bytes were already waiting for other nodes.
     pub refused_busy: u64,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Counters {
+pub(crate) struct RouterCounters {
     pub(crate) here: AtomicU64,
     pub(crate) forwards: AtomicU64,
     pub(crate) hops: AtomicU64,
@@ -36,12 +36,12 @@ pub(crate) struct Counters {
     pub(crate) refused_busy: AtomicU64,
 }
 
-/// Counts one.
+/// Increments a counter.
 pub(crate) fn count(counter: &AtomicU64) {
     counter.fetch_add(1, Ordering::Relaxed);
 }
 
-impl Counters {
+impl RouterCounters {
     pub(crate) fn snapshot(&self) -> RouterMetrics {
         let of = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         RouterMetrics {

@@ -1,4 +1,4 @@
-//! Answering requests that other nodes send here.
+//! Serves requests that other nodes forward to this node.
 
 use breccia_transport::{Duplex, Handler, Method, Peer, Refusal};
 use breccia_types::RequestError;
@@ -7,12 +7,12 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use tokio::time::Instant;
 
-use crate::attempt::{Answer, End, Obstacle};
+use crate::attempt::{AttemptResult, Obstacle, ShardResponse};
 use crate::route::{Journey, serves};
-use crate::router::{Asked, Inner, Router};
+use crate::router::{Router, RouterState, ShardRequest};
 use crate::wire::{ForwardedReply, ForwardedRequest};
 
-/// The transport's number for forwarded requests.
+/// The transport method for forwarded requests.
 pub const METHOD: Method = Method(0x40);
 
 impl Handler for Router {
@@ -25,7 +25,7 @@ impl Handler for Router {
         let router = self.clone();
         async move {
             if method != METHOD {
-                let text = format!("method {} is none of the router's", method.0);
+                let text = format!("the router does not serve method {}", method.0);
                 return Err(Refusal(text.into()));
             }
             let mut request = ForwardedRequest::decode(body)
@@ -39,48 +39,48 @@ impl Handler for Router {
     }
 
     fn on_open(&self, _: Peer, _: Method, _: Bytes, _: Duplex) -> BoxFuture<'static, ()> {
-        // The router has no streams: what is dropped here is closed.
+        // The router serves no streams. Dropping the stream closes it.
         futures::future::ready(()).boxed()
     }
 }
 
-impl Inner {
+impl RouterState {
     async fn answer(&self, request: ForwardedRequest) -> ForwardedReply {
         let ForwardedRequest { shard, hops_left, visited, time_left, body, .. } = request;
         let now = Instant::now();
         let deadline = now.checked_add(time_left).unwrap_or(now + REQUEST_DEADLINE_DEFAULT);
-        let asked = Asked::new(shard, body, deadline);
-        // What this node does itself is bounded by the log's own queue.
-        let waiting = match serves(self.local.role(shard), asked.body.consistency()) {
+        let request = ShardRequest::new(shard, body, deadline);
+        // Requests that run locally are bounded by the log's own queue.
+        let waiting = match serves(self.local.role(shard), request.body.consistency()) {
             true => None,
-            false => match self.admit(&asked.body) {
+            false => match self.admit(&request.body) {
                 None => return ForwardedReply::Failed(RequestError::Busy { shard }),
                 waiting => waiting,
             },
         };
-        // One round: whoever took the request in tries again, not those on its way.
-        let end = self.round(&asked, &Journey::Forwarded { hops_left, visited }).await;
+        // Only one round: the originating node retries, and relaying nodes do not.
+        let attempt = self.round(&request, &Journey::Forwarded { hops_left, visited }).await;
         drop(waiting);
-        match end {
-            End::Answered { by, answer: Answer::Outcomes(outcomes) } => {
+        match attempt {
+            AttemptResult::Answered { by, answer: ShardResponse::Outcomes(outcomes) } => {
                 ForwardedReply::Outcomes { by, outcomes }
             }
-            End::Answered { by, answer: Answer::Bytes(bytes) } => {
+            AttemptResult::Answered { by, answer: ShardResponse::Bytes(bytes) } => {
                 ForwardedReply::Bytes { by, bytes }
             }
-            // It is this node that ends: for whoever sent this, others may do it.
-            End::Failed(error @ RequestError::ShuttingDown) => {
+            // Only this node is shutting down, so the sender can still try other nodes.
+            AttemptResult::Failed(error @ RequestError::ShuttingDown) => {
                 ForwardedReply::NotNow { reason: error.to_string() }
             }
-            End::Failed(error) => ForwardedReply::Failed(error),
-            End::Unknown => ForwardedReply::Unknown,
-            End::NotDone(Obstacle::NotNow { node, reason }) if node == self.node => {
+            AttemptResult::Failed(error) => ForwardedReply::Failed(error),
+            AttemptResult::Unknown => ForwardedReply::Unknown,
+            AttemptResult::NotDone(Obstacle::NotNow { node, reason }) if node == self.node => {
                 ForwardedReply::NotNow { reason }
             }
-            End::NotDone(obstacle @ Obstacle::NotNow { .. }) => {
+            AttemptResult::NotDone(obstacle @ Obstacle::NotNow { .. }) => {
                 ForwardedReply::NotNow { reason: obstacle.to_string() }
             }
-            End::NotDone(_) => self.view(shard, &[], |view| {
+            AttemptResult::NotDone(_) => self.view(shard, &[], |view| {
                 let leader = view.believed_leaders().next();
                 ForwardedReply::WrongOwner { leader, epoch: view.epoch }
             }),

@@ -1,14 +1,16 @@
-//! Reductions of all shards: asked along a tree of nodes, combined on the way back.
+//! Reductions over all shards, which are distributed along a tree of nodes and combined on the way
+//! back.
 //!
-//! The node asked decides which node leads each shard, and divides those nodes into at most
-//! `fan_in` branches. The first node of a branch is asked for its own shards and for the rest
-//! of the branch, which it divides in the same way. Each node combines what it is given as it
-//! comes, so that none holds more than the partials under way to it.
+//! The originating node determines the leader of each shard, and divides those nodes into at most
+//! `fan_in` branches. The first node of a branch receives a request for its own shards and for the
+//! rest of the branch, which it divides in the same way. Each node combines partials as they
+//! arrive, so it holds no more than the partials that are in flight to it.
 //!
-//! An answer names the shards that it covers. It counts as a whole or, lost, late or unfit,
-//! not at all; then all its shards are asked again. A shard is asked of one node at a time,
-//! and what is given up is never listened to again, so none counts twice. A node hears by the
-//! end of its stream that nobody waits for it, and stops its scans and those it asked for.
+//! A response lists the shards that it covers. It counts either in full or, if it is lost, late or
+//! invalid, not at all; in that case all of its shards are retried. A shard is requested from one
+//! node at a time, and the response to an abandoned request is never used, so no shard is counted
+//! twice. When its stream closes, a node knows that the caller has stopped waiting, and stops its
+//! own scans and those that it delegated.
 
 mod branch;
 mod gathered;
@@ -36,18 +38,18 @@ use gathered::{Gathered, Missed};
 use plan::{Task, branches};
 use search::Search;
 
-/// The transport's number for reductions.
+/// The transport method for reductions.
 pub const METHOD: Method = Method(0x41);
 
-/// Shards of this node that are under way at once; the node itself decides how many of them
-/// get a thread.
+/// The maximum number of local shards in progress at a time. The node decides how many of them get
+/// a thread.
 const SHARDS_AT_ONCE: usize = 16;
 
-/// This node's part in reductions. The node implements it over its replicas.
+/// The local part of reductions. The node implements this trait for its replicas.
 pub trait LocalReduce: Send + Sync + 'static {
-    /// Reduces one shard, from one state that a read may see now. Dropping the future ends
-    /// the scan shortly after. The meter is told of rows as they are read; if this fails, it
-    /// is as before.
+    /// Reduces one shard, from a single state that a read may observe now. Dropping the future
+    /// stops the scan shortly afterwards. Rows are reported to the meter as they are read; on
+    /// failure, the meter is restored to its previous value.
     fn reduce(&self, shard: ShardId, work: &Work) -> BoxFuture<'static, Result<Part, LocalError>>;
 
     /// Combines two partials of a reduction.
@@ -59,54 +61,55 @@ pub trait LocalReduce: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<Bytes, RequestError>>;
 }
 
-/// A reduction under way.
+/// A reduction in progress.
 #[derive(Debug, Clone)]
 pub struct Work {
-    /// What is reduced.
+    /// The reduction and the rows that it covers.
     pub order: Arc<Order>,
-    /// What each shard must have seen.
+    /// The consistency with which each shard is read.
     pub consistency: Consistency,
-    /// Until when.
+    /// The deadline of the reduction.
     pub deadline: Instant,
-    /// Told how far it has come.
+    /// Receives the progress of the reduction.
     pub meter: Arc<Meter>,
 }
 
-/// What a reduction has come to.
+/// The result of a reduction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reduced {
-    /// The partial of all shards covered; `None` if that is none.
+    /// The combined partial of all covered shards; `None` if no shard is covered.
     pub partial: Option<Bytes>,
-    /// Which they are.
+    /// The shards that the result covers, and those that are missing.
     pub coverage: Coverage,
 }
 
-/// Runs reductions, and this node's part in those of others. A handle: clones share
-/// everything.
+/// Runs this node's reductions, and its part of other nodes' reductions. Clones share the same
+/// state.
 #[derive(Clone)]
-pub struct Reducer(Arc<Inner>);
+pub struct Reducer(Arc<ReducerState>);
 
-struct Inner {
+struct ReducerState {
     router: Router,
     local: Arc<dyn LocalReduce>,
     fan_in: usize,
 }
 
 impl Reducer {
-    /// The reducer of the router's node, which asks at most `fan_in` others at once.
+    /// Creates the reducer for the router's node. It contacts at most `fan_in` other nodes at a
+    /// time.
     #[must_use]
     pub fn new(router: Router, local: Arc<dyn LocalReduce>, fan_in: Option<usize>) -> Self {
         let fan_in = fan_in.unwrap_or(REDUCE_FAN_IN).max(1);
-        Self(Arc::new(Inner { router, local, fan_in }))
+        Self(Arc::new(ReducerState { router, local, fan_in }))
     }
 
-    /// Reduces these shards, each once. One that cannot be read is tried again until the
-    /// deadline; `gaps` says what becomes of it then. Cancel-safe: dropping the future ends
-    /// the scans on all nodes.
+    /// Reduces each of these shards once. A shard that cannot be read is retried until the
+    /// deadline, after which `gaps` decides whether the reduction fails. Cancel-safe: dropping the
+    /// future stops the scans on all nodes.
     ///
     /// # Errors
-    /// [`RequestError::ShardUnavailable`] that names a shard, if gaps are refused; any other
-    /// error is the reduction's own.
+    /// [`RequestError::ShardUnavailable`] for a missing shard, if `gaps` does not allow missing
+    /// shards. Any other error comes from the reduction itself.
     pub async fn reduce(
         &self,
         shards: &[ShardId],
@@ -141,8 +144,8 @@ impl Reducer {
     }
 }
 
-impl Inner {
-    /// Reduces shards of this node, asks others for theirs, and combines what comes.
+impl ReducerState {
+    /// Reduces the local shards, delegates the others, and combines the results.
     async fn carry_out(
         &self,
         own: Vec<ShardId>,
@@ -187,7 +190,7 @@ impl Inner {
         }
     }
 
-    /// Both together. They cover no shard in common.
+    /// Combines two results, which must not cover any shard in common.
     async fn join(
         &self,
         mut left: Gathered,
@@ -204,7 +207,7 @@ impl Inner {
         Ok(left)
     }
 
-    /// Waits before another round, or until replicas have moved.
+    /// Waits before the next round, or until the placement changes.
     async fn pause(&self, round: u32, deadline: Instant) {
         let draw = self.router.0.draws.next();
         let until = deadline.min(Instant::now() + backoff(round, draw));
@@ -215,16 +218,16 @@ impl Inner {
                 std::future::pending::<()>().await;
             }
         };
-        // Either way it is time for another round.
+        // The next round starts when the pause is over or the placement changes.
         let _ = timeout_at(until, changed).await;
     }
 }
 
-/// Whether another try may succeed where this came of one.
+/// Whether a retry may succeed after this error.
 fn may_pass(error: &RequestError) -> bool {
     error.actor() == Actor::Retry || matches!(error, RequestError::Storage { .. })
 }
 
 fn late() -> String {
-    "it was not read through before the deadline".to_owned()
+    "its scan did not finish before the deadline".to_owned()
 }

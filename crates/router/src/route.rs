@@ -1,11 +1,11 @@
-//! The decision where a request runs. Pure: everything that it depends on is an argument.
+//! Decides where a request runs. The decision is pure: all of its inputs are arguments.
 //!
-//! A request starts at the node that took it in. That node asks whom it believes to be the
-//! leader; a node that is asked and does not lead says who does, so that the first node
-//! learns it and asks again. Only when the first node cannot reach the leader does it ask
-//! another replica to pass the request on. A request that is passed on carries the nodes it
-//! has visited and never visits one twice, and each node that passes it on takes one from
-//! its hops. So views that differ cost a few messages and never a loop.
+//! A request starts at the node that received it from the client. That node sends it to the node
+//! that it believes to be the leader. A receiver that is not the leader responds with the leader's
+//! id, and the first node records it and tries again. The first node asks another replica to relay
+//! the request only if it cannot reach the leader itself. A relayed request carries the list of
+//! nodes that it has visited and never visits one twice, and each relaying node decrements its
+//! remaining hops. Inconsistent views therefore cost a few messages, but never cause a loop.
 
 use std::time::Duration;
 
@@ -13,17 +13,19 @@ use breccia_ring::{ReplicaPlace, Role};
 use breccia_types::limits::FORWARD_HOPS_MAX;
 use breccia_types::{Epoch, NodeId};
 
-/// What a read must have seen.
+/// The writes that a read must observe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Consistency {
-    /// Everything that was acknowledged before it started. The leader may rely on its lease.
+    /// The read observes every write that was acknowledged before it started. The leader may rely
+    /// on its lease.
     Linearizable,
-    /// The same, and no clock is trusted: the leader asks a majority.
+    /// Like [`Consistency::Linearizable`], but without relying on clocks: the leader confirms its
+    /// leadership with a majority.
     Strict,
-    /// Everything that was acknowledged longer than `max` before it. Any replica that has it
-    /// answers.
+    /// The read observes every write that was acknowledged more than `max` before it started. Any
+    /// replica that has those writes can serve it.
     Stale {
-        /// How old the answer may be.
+        /// The maximum staleness of the response.
         max: Duration,
     },
 }
@@ -34,92 +36,92 @@ impl Consistency {
     }
 }
 
-/// What this node is to a shard.
+/// This node's role in a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum LocalRole {
-    /// It orders the shard's writes.
+    /// This node orders the shard's writes.
     Leader,
-    /// It holds a replica.
+    /// This node has a replica, but is not the leader.
     Follower {
-        /// Who leads, as far as the replica knows.
+        /// The leader, as far as the replica knows.
         leader: Option<NodeId>,
     },
-    /// It holds no replica.
+    /// This node has no replica.
     Absent,
 }
 
-/// Who led a shard when somebody last said so.
+/// The most recently reported leader of a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Hint {
     /// The leader.
     pub leader: NodeId,
-    /// The epoch of the placement of whoever said so.
+    /// The placement epoch of the node that reported the leader.
     pub epoch: Epoch,
 }
 
-/// What is known of a shard.
+/// This node's knowledge of a shard.
 #[derive(Debug, Clone, Copy)]
 pub struct View<'a> {
     /// This node.
     pub node: NodeId,
-    /// What it is to the shard.
+    /// This node's role in the shard.
     pub role: LocalRole,
     /// The epoch of the placement.
     pub epoch: Epoch,
     /// The shard's replicas in the placement.
     pub replicas: &'a [ReplicaPlace],
-    /// Who led the shard when somebody last said so.
+    /// The most recently reported leader of the shard.
     pub hint: Option<Hint>,
     /// Nodes that are believed to be unreachable.
     pub suspects: &'a [NodeId],
-    /// Nodes that could not help in this round.
+    /// Nodes that have already been tried without success in this round.
     pub tried: &'a [NodeId],
-    /// A random number; decides among nodes that are equally good.
+    /// A random number that breaks ties between equally good nodes.
     pub draw: usize,
 }
 
-/// How a request came to this node.
+/// The origin of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Journey {
-    /// A client sent it.
+    /// A client sent the request.
     Starts,
-    /// Another node sent it.
+    /// Another node forwarded the request.
     Forwarded {
-        /// How many more nodes it may be passed on to.
+        /// The number of further nodes to which the request may be relayed.
         hops_left: u8,
-        /// The nodes that it came through, the sender last.
+        /// The nodes that the request has passed through, ending with the sender.
         visited: Vec<NodeId>,
     },
 }
 
-/// Where a request goes from here.
+/// The next destination of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Route {
-    /// It runs on this node.
+    /// The request runs on this node.
     Here,
-    /// Another node is asked.
+    /// The request is forwarded to another node.
     Forward {
-        /// Which.
+        /// The receiving node.
         to: NodeId,
-        /// How many more nodes it may pass the request on to.
+        /// The number of further nodes to which the receiver may relay the request.
         hops_left: u8,
     },
-    /// Nowhere, for now.
+    /// The request cannot be sent anywhere at the moment.
     Refuse(Reason),
 }
 
-/// Why a request goes nowhere.
+/// Why a request cannot be sent anywhere.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Reason {
-    /// No node is known to hold the shard.
+    /// No replica of the shard is known.
     Unplaced,
-    /// All that might help were asked in this round.
+    /// All candidate nodes have been tried in this round.
     Exhausted,
-    /// Not for this node; the sender is told who it is for.
+    /// This node can neither serve nor relay the request, and reports the leader to the sender.
     NotHere,
 }
 
-/// Whether a node in this role answers itself.
+/// Whether a node in this role serves requests of this consistency itself.
 #[must_use]
 pub const fn serves(role: LocalRole, wanted: Consistency) -> bool {
     matches!(
@@ -128,7 +130,8 @@ pub const fn serves(role: LocalRole, wanted: Consistency) -> bool {
     )
 }
 
-/// Where a request goes that wants `wanted`; writes want [`Consistency::Linearizable`].
+/// Decides where a request with the consistency `wanted` goes. Writes use
+/// [`Consistency::Linearizable`].
 #[must_use]
 pub fn decide(view: &View<'_>, journey: &Journey, wanted: Consistency) -> Route {
     if serves(view.role, wanted) && !view.tried.contains(&view.node) {
@@ -143,7 +146,7 @@ pub fn decide(view: &View<'_>, journey: &Journey, wanted: Consistency) -> Route 
 }
 
 impl View<'_> {
-    /// Who leads the shard, best guess first.
+    /// The nodes that may be the shard's leader, most likely first.
     pub fn believed_leaders(&self) -> impl Iterator<Item = NodeId> {
         let own = match self.role {
             LocalRole::Leader => Some(self.node),
@@ -157,21 +160,21 @@ impl View<'_> {
         own.into_iter().chain(told)
     }
 
-    /// The node that a client may be sent to because it leads the shard; `None` if that is
-    /// not certain enough, so that this node had better forward what it is asked. `shown` has
-    /// shown of late that it leads; `hears_leader` says whether this node's replica hears the
-    /// leader that it names.
+    /// The leader to which a client may be redirected. Returns `None` if the leader is not certain
+    /// enough, in which case this node should forward the client's requests. `shown` is a node that
+    /// has recently confirmed its leadership, and `hears_leader` says whether the local replica is
+    /// in contact with the leader that it names.
     ///
-    /// A client that is sent somewhere comes back with nothing but an error if nobody is
-    /// there, and asks this node again. So what third nodes said does not count here, and two
-    /// nodes which have old news of each other do not send a client to and fro.
+    /// A client that is redirected to an unreachable node only gets an error, and returns to this
+    /// node. Reports from third nodes are therefore ignored here, which also prevents two nodes
+    /// with outdated information from redirecting a client back and forth.
     pub fn certain_leader(&self, shown: Option<NodeId>, hears_leader: bool) -> Option<NodeId> {
         let told = match self.role {
             LocalRole::Leader => return Some(self.node),
             LocalRole::Follower { leader } => leader.filter(|_| hears_leader),
             LocalRole::Absent => None,
         };
-        // This node would have known that it leads.
+        // If this node were the leader, its role would say so.
         let mut leaders = told.into_iter().chain(shown).filter(|leader| *leader != self.node);
         leaders.find(|leader| !self.suspects.contains(leader))
     }
@@ -202,8 +205,8 @@ impl View<'_> {
         }
     }
 
-    /// A request that another node sent is passed on to the leader or not at all: a search
-    /// by every node on its way would multiply the messages.
+    /// Relays a forwarded request to the leader or not at all, because a search by every node on
+    /// the path would multiply the messages.
     fn onward(&self, hops_left: u8, visited: &[NodeId]) -> Route {
         let leader = self.believed_leaders().find(|leader| {
             *leader != self.node && self.is_fresh(*leader) && !visited.contains(leader)
@@ -214,8 +217,8 @@ impl View<'_> {
         }
     }
 
-    /// If there is nobody but nodes that are believed to be unreachable, one of them is
-    /// tried all the same, once a round.
+    /// If all remaining nodes are believed to be unreachable, tries one of them anyway, once per
+    /// round.
     fn as_a_last_resort(&self) -> Route {
         let has_asked = self.tried.iter().any(|node| *node != self.node);
         let leader = self.believed_leaders().find(|leader| *leader != self.node);

@@ -1,4 +1,4 @@
-//! The router of a node: carries out what `route` decides, until the deadline.
+//! The router of a node, which carries out the decisions of `route` until a request's deadline.
 
 mod rounds;
 
@@ -15,25 +15,25 @@ use futures::FutureExt;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
-use self::rounds::Running;
-use crate::attempt::{Answer, Progress};
+use self::rounds::LocalAttempt;
+use crate::attempt::{RetryState, ShardResponse};
 use crate::backoff::without_margin;
-use crate::draws::Draws;
-use crate::knowledge::{Leaders, Suspects};
+use crate::draws::RandomDraws;
+use crate::knowledge::{LeaderCache, SuspectNodes};
 use crate::local::{LocalShards, ShardRead, ShardRoute};
-use crate::metrics::{Counters, RouterMetrics};
+use crate::metrics::{RouterCounters, RouterMetrics};
 use crate::route::{Consistency, Hint, serves};
 use crate::wire::{Body, Repetition};
 
-/// The placements as this node knows them, and their changes.
+/// The placements that this node knows, with notification of changes.
 pub type PlacementWatch = watch::Receiver<Placements>;
 
-/// Where all shards are.
+/// The placements of all shards.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Placements {
-    /// Those that hold slots.
+    /// The placement of the shards that hold slots.
     pub shards: Arc<Placement>,
-    /// The meta shard: the one shard of its placement.
+    /// The placement of the meta shard, which is the only shard in it.
     pub meta: Arc<Placement>,
 }
 
@@ -56,33 +56,33 @@ impl Placements {
     }
 }
 
-/// Runs requests where they belong. A handle: clones share everything.
+/// Runs each request on a node that can serve it. Clones share the same state.
 #[derive(Clone)]
-pub struct Router(pub(crate) Arc<Inner>);
+pub struct Router(pub(crate) Arc<RouterState>);
 
-pub(crate) struct Inner {
+pub(crate) struct RouterState {
     pub(crate) node: NodeId,
     pub(crate) local: Arc<dyn LocalShards>,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) placements: PlacementWatch,
-    pub(crate) leaders: Leaders,
-    pub(crate) suspects: Suspects,
-    pub(crate) counters: Counters,
-    pub(crate) draws: Draws,
-    /// One permit per byte that may wait for other nodes.
+    pub(crate) leaders: LeaderCache,
+    pub(crate) suspects: SuspectNodes,
+    pub(crate) counters: RouterCounters,
+    pub(crate) draws: RandomDraws,
+    /// One permit for each byte of the requests that may be waiting for other nodes.
     waiting: Semaphore,
 }
 
-/// A request of one shard.
-pub(crate) struct Asked {
+/// A request for one shard.
+pub(crate) struct ShardRequest {
     pub(crate) shard: ShardId,
     pub(crate) body: Body,
     pub(crate) deadline: Instant,
-    /// Whether who answers knows the request again, and does it once.
+    /// Whether the receiver recognizes a retry of this request, and so executes it only once.
     pub(crate) is_recognised: bool,
 }
 
-impl Asked {
+impl ShardRequest {
     pub(crate) const fn new(shard: ShardId, body: Body, deadline: Instant) -> Self {
         Self { shard, body, deadline, is_recognised: false }
     }
@@ -91,15 +91,15 @@ impl Asked {
         self.body.consistency().is_stale()
     }
 
-    /// What it means to do it twice.
+    /// The effect of executing this request twice.
     pub(crate) fn repetition(&self) -> Repetition {
         if self.is_recognised { Repetition::Recognised } else { self.body.repetition() }
     }
 }
 
 impl Router {
-    /// The router of `node`. The `seed` decides among nodes that are equally good, and how
-    /// long waits are; each node has another.
+    /// Creates the router of `node`. The `seed` breaks ties between equally good nodes and
+    /// determines the backoff jitter; each node should use a different seed.
     #[must_use]
     pub fn new(
         node: NodeId,
@@ -108,35 +108,35 @@ impl Router {
         placements: PlacementWatch,
         seed: u64,
     ) -> Self {
-        Self(Arc::new(Inner {
+        Self(Arc::new(RouterState {
             node,
             local,
             transport,
             placements,
-            leaders: Leaders::default(),
-            suspects: Suspects::default(),
-            counters: Counters::default(),
-            draws: Draws::new(seed),
+            leaders: LeaderCache::default(),
+            suspects: SuspectNodes::default(),
+            counters: RouterCounters::default(),
+            draws: RandomDraws::new(seed),
             waiting: Semaphore::new(FORWARD_BYTES_WAITING_MAX),
         }))
     }
 
-    /// Puts commands into a shard's log, in this order and next to each other, wherever the
-    /// shard's leader is. One outcome per command.
+    /// Appends commands to a shard's log, consecutively and in this order, on whichever node leads
+    /// the shard. Returns one outcome per command.
     ///
-    /// If this node leads the shard, the commands are queued when this returns, so that
-    /// calls take effect in their order. Otherwise they are sent when the future is polled,
-    /// and calls whose futures are in flight together may take effect in any order.
+    /// If this node leads the shard, the commands are already queued when this method returns, so
+    /// calls take effect in order. Otherwise the commands are sent when the future is polled, and
+    /// calls whose futures are in flight together may take effect in any order.
     ///
-    /// It is tried again, until the deadline, as long as nothing was done; and if every
-    /// command has a request id, also when that is unknown. Dropping the future ends the
-    /// tries; it withdraws nothing that was queued or sent.
+    /// The write is retried until the deadline as long as it has had no effect. If every command
+    /// has a request id, the write is also retried when its outcome is unknown. Dropping the future
+    /// stops the retries, but does not withdraw commands that were queued or sent.
     ///
     /// # Errors
-    /// [`RequestError::OutcomeUnknown`] and [`RequestError::DeadlineExceeded`]: it may or
-    /// may not have been applied. [`RequestError::Busy`] and
-    /// [`RequestError::ShardUnavailable`] of this layer: nothing was applied. Any other
-    /// error is the leader's own.
+    /// After [`RequestError::OutcomeUnknown`] or [`RequestError::DeadlineExceeded`], the write may
+    /// or may not have been applied. After a [`RequestError::Busy`] or
+    /// [`RequestError::ShardUnavailable`] from the router, nothing was applied. Any other error
+    /// comes from the leader.
     pub fn write(
         &self,
         shard: ShardId,
@@ -146,10 +146,10 @@ impl Router {
         self.write_in_order(shard, commands, deadline, Followed::default()).outcomes
     }
 
-    /// The same for a client that sends more before it has the outcomes.
+    /// Like [`Router::write`], for a client that sends further writes before it has the outcomes.
     ///
-    /// Once it is `followed`, what was queued here and came to nothing is not tried again: it would
-    /// take effect after what followed.
+    /// Once `followed` is set, commands that were queued on this node and had no effect are not
+    /// retried, because a retry would take effect after the writes that followed them.
     pub fn write_in_order(
         &self,
         shard: ShardId,
@@ -158,27 +158,29 @@ impl Router {
         followed: Followed,
     ) -> Written<impl Future<Output = Result<Vec<Outcome>, RequestError>> + Send + use<>> {
         let expected = commands.len();
-        let asked = Asked::new(shard, Body::Write { commands }, deadline);
-        let started = self.start(&asked);
-        let is_queued = matches!(started, Some(Running::Outcomes(_)));
-        // An `async` block would hold the future twice, and each write would copy that.
-        let outcomes = self.finish(asked, started, followed).map(move |answer| match answer? {
-            Answer::Outcomes(outcomes) if outcomes.len() == expected => Ok(outcomes),
-            Answer::Outcomes(outcomes) => {
-                Err(misfit(format!("{} outcomes of {expected} commands", outcomes.len())))
+        let request = ShardRequest::new(shard, Body::Write { commands }, deadline);
+        let started = self.start(&request);
+        let is_queued = matches!(started, Some(LocalAttempt::Outcomes(_)));
+        // An `async` block would hold the future twice, and every write would copy both.
+        let outcomes = self.finish(request, started, followed).map(move |answer| match answer? {
+            ShardResponse::Outcomes(outcomes) if outcomes.len() == expected => Ok(outcomes),
+            ShardResponse::Outcomes(outcomes) => Err(internal_error(format!(
+                "received {} outcomes for {expected} commands",
+                outcomes.len()
+            ))),
+            ShardResponse::Bytes(_) => {
+                Err(internal_error("a write received the response to a read".to_owned()))
             }
-            Answer::Bytes(_) => Err(misfit("a write was answered as a read".to_owned())),
         });
         Written { is_queued, outcomes }
     }
 
-    /// Asks a shard, on its leader or on any replica as the read's consistency allows, and
-    /// returns the answer in the encoding of its service. Cancel-safe.
+    /// Reads from a shard, on its leader or on any replica as the read's consistency allows, and
+    /// returns the response in the encoding of its service. Cancel-safe.
     ///
     /// # Errors
-    /// [`RequestError::DeadlineExceeded`], [`RequestError::Busy`] and
-    /// [`RequestError::ShardUnavailable`] of this layer; any other error is the replica's
-    /// own.
+    /// The router returns [`RequestError::DeadlineExceeded`], [`RequestError::Busy`] and
+    /// [`RequestError::ShardUnavailable`]. Any other error comes from the replica.
     pub fn read(
         &self,
         shard: ShardId,
@@ -186,65 +188,67 @@ impl Router {
         deadline: Instant,
     ) -> impl Future<Output = Result<Bytes, RequestError>> + Send + use<> {
         let deadline = last_try(read.consistency, deadline);
-        let running = self.carry_out(Asked::new(shard, Body::Read(read), deadline));
+        let running = self.carry_out(ShardRequest::new(shard, Body::Read(read), deadline));
         running.map(|answer| bytes_of(answer?))
     }
 
-    /// Has a route method answer, at the node that leads the shard.
+    /// Calls a route method on the node that leads the shard.
     ///
-    /// It is tried again, until the deadline, as long as nothing was done; and if it may be
-    /// repeated, also when that is unknown. Dropping the future ends the tries, and the work
-    /// on the answer shortly after.
+    /// The request is retried until the deadline as long as it has had no effect. If `may_repeat`
+    /// is set, the request is also retried when its outcome is unknown. Dropping the future stops
+    /// the retries, and cancels the method shortly afterwards.
     ///
     /// # Errors
-    /// [`RequestError::OutcomeUnknown`] and [`RequestError::DeadlineExceeded`]: the method may
-    /// or may not have done something. [`RequestError::Busy`] and
-    /// [`RequestError::ShardUnavailable`] of this layer: another try is safe. Any other error
-    /// is the method's own.
+    /// After [`RequestError::OutcomeUnknown`] or [`RequestError::DeadlineExceeded`], the method may
+    /// or may not have had an effect. After a [`RequestError::Busy`] or
+    /// [`RequestError::ShardUnavailable`] from the router, a retry is safe. Any other error comes
+    /// from the method.
     pub fn route(
         &self,
         shard: ShardId,
         request: ShardRoute,
         deadline: Instant,
     ) -> impl Future<Output = Result<Bytes, RequestError>> + Send + use<> {
-        let running = self.carry_out(Asked::new(shard, Body::Route(request), deadline));
+        let running = self.carry_out(ShardRequest::new(shard, Body::Route(request), deadline));
         running.map(|answer| bytes_of(answer?))
     }
 
-    /// The same for a request that the method knows again: it is tried until the deadline, and done once.
+    /// Like [`Router::route`], for a request whose retries the method recognizes. The request is
+    /// retried until the deadline, and takes effect only once.
     ///
     /// # Errors
-    /// As [`Router::route`].
+    /// See [`Router::route`].
     pub fn route_once(
         &self,
         shard: ShardId,
         request: ShardRoute,
         deadline: Instant,
     ) -> impl Future<Output = Result<Bytes, RequestError>> + Send + use<> {
-        let asked = Asked::new(shard, Body::Route(request), deadline);
-        let running = self.carry_out(Asked { is_recognised: true, ..asked });
+        let request = ShardRequest::new(shard, Body::Route(request), deadline);
+        let running = self.carry_out(ShardRequest { is_recognised: true, ..request });
         running.map(|answer| bytes_of(answer?))
     }
 
-    /// Whether this node answers such requests of a shard itself, so that its caller may do
-    /// so without encoding them. If the replica then says otherwise, they go to
-    /// [`Router::read`].
+    /// Whether this node serves a shard's requests of this consistency itself, in which case the
+    /// caller may run them without encoding them. If the replica then rejects a request, the caller
+    /// passes it to [`Router::read`].
     #[must_use]
     pub fn serves(&self, shard: ShardId, wanted: Consistency) -> bool {
         serves(self.0.local.role(shard), wanted)
     }
 
-    /// The node that leads a shard, as far as this one knows. For what clients are told; no
-    /// request is to be routed by it.
+    /// The leader of a shard, as far as this node knows. Use it only to inform clients, never to
+    /// route requests.
     #[must_use]
     pub fn leader(&self, shard: ShardId) -> Option<NodeId> {
         self.0.view(shard, &[], |view| view.believed_leaders().next())
     }
 
-    /// The node that leads a shard, if that is certain enough to send clients there: this one,
-    /// one that its replica hears, or one that has shown within the last second that it
-    /// leads; and none that could not be reached just now. If there is none, what is asked of
-    /// this node is forwarded, and whoever answers has shown it.
+    /// The leader of a shard, if it is certain enough to redirect clients to. That is this node, a
+    /// leader that the local replica is in contact with, or a node that has confirmed its
+    /// leadership within the last second; a node that was recently unreachable never qualifies. If
+    /// there is no such leader, this node forwards its requests, and the response confirms the
+    /// leader.
     #[must_use]
     pub fn certain_leader(&self, shard: ShardId) -> Option<NodeId> {
         let shown = self.0.leaders.shown(shard);
@@ -252,18 +256,18 @@ impl Router {
         self.0.view(shard, &[], |view| view.certain_leader(shown, hears_leader))
     }
 
-    /// Takes it from a node itself that it leads a shard.
+    /// Records that a node has itself confirmed that it leads a shard.
     pub fn on_leader(&self, shard: ShardId, leader: NodeId) {
         let epoch = self.0.placements.borrow().epoch(shard);
         self.0.leaders.show(shard, Hint { leader, epoch });
     }
 
-    /// Takes it that a node cannot be reached for now.
+    /// Records that a node is currently unreachable.
     pub fn on_unreachable(&self, node: NodeId) {
         self.0.suspects.add(node);
     }
 
-    /// What has been counted.
+    /// The current values of the router's counters.
     #[must_use]
     pub fn metrics(&self) -> RouterMetrics {
         self.0.counters.snapshot()
@@ -271,64 +275,65 @@ impl Router {
 
     fn carry_out(
         &self,
-        asked: Asked,
-    ) -> impl Future<Output = Result<Answer, RequestError>> + Send + use<> {
-        let started = self.start(&asked);
-        self.finish(asked, started, Followed::default())
+        request: ShardRequest,
+    ) -> impl Future<Output = Result<ShardResponse, RequestError>> + Send + use<> {
+        let started = self.start(&request);
+        self.finish(request, started, Followed::default())
     }
 
-    /// Starts a request, if this node does it itself.
-    fn start(&self, asked: &Asked) -> Option<Running> {
-        let is_local = serves(self.0.local.role(asked.shard), asked.body.consistency());
-        is_local.then(|| self.0.start_here(asked))
+    /// Starts a request on the local replica, if this node can serve it.
+    fn start(&self, request: &ShardRequest) -> Option<LocalAttempt> {
+        let is_local = serves(self.0.local.role(request.shard), request.body.consistency());
+        is_local.then(|| self.0.start_here(request))
     }
 
     fn finish(
         &self,
-        asked: Asked,
-        started: Option<Running>,
+        request: ShardRequest,
+        started: Option<LocalAttempt>,
         followed: Followed,
-    ) -> impl Future<Output = Result<Answer, RequestError>> + Send + use<> {
+    ) -> impl Future<Output = Result<ShardResponse, RequestError>> + Send + use<> {
         let inner = Arc::clone(&self.0);
         async move {
-            let mut progress = Progress::of(&asked);
+            let mut progress = RetryState::of(&request);
             if let Some(running) = started {
-                let end = inner.finish_here(&asked, running).await;
-                if let Some(result) = progress.after(end) {
+                let attempt = inner.finish_here(&request, running).await;
+                if let Some(result) = progress.after(attempt) {
                     return inner.counted(result);
                 }
                 if followed.is_set() {
                     return Err(progress.give_up());
                 }
             }
-            // Boxed, or each request that is answered here would copy its kilobytes around.
-            let result = Box::pin(inner.try_until_the_deadline(&asked, progress)).await;
+            // Boxed so that requests served locally do not copy this future, which has several
+            // kilobytes.
+            let result = Box::pin(inner.try_until_the_deadline(&request, progress)).await;
             inner.counted(result)
         }
     }
 }
 
-/// Commands on their way into a shard's log.
+/// Commands that have been submitted to a shard's log.
 pub struct Written<F> {
-    /// Whether they entered the log of this node's own replica, so that what is queued after them
-    /// takes effect after them. If not, they must be awaited before anything follows.
+    /// Whether the commands were queued on the local replica, so that later commands take effect
+    /// after them. If not, the caller must await the outcomes before it sends further writes.
     pub is_queued: bool,
-    /// The wait for their outcomes.
+    /// Resolves to the outcomes of the commands.
     pub outcomes: F,
 }
 
-/// Whether later writes of the same client are on their way. A handle: clones share it.
+/// A flag that says whether later writes of the same client have been submitted. Clones share it.
 #[derive(Debug, Clone, Default)]
 pub struct Followed(Option<Arc<AtomicBool>>);
 
 impl Followed {
-    /// That of a client that may send more.
+    /// Creates an unset flag, for a client that may send more writes.
     #[must_use]
     pub fn not_yet() -> Self {
         Self(Some(Arc::default()))
     }
 
-    /// To be called before later writes are queued.
+    /// Sets the flag. Call this before queuing later writes.
     pub fn set(&self) {
         if let Some(is_set) = &self.0 {
             is_set.store(true, Ordering::Relaxed);
@@ -340,8 +345,8 @@ impl Followed {
     }
 }
 
-/// Until when a read is tried. A stale read stops a little early, so that its client learns that no
-/// replica is recent enough, and not just that the time is up.
+/// The time at which a read stops retrying. A stale read stops a little before its deadline, so
+/// that the client learns that no replica is recent enough instead of getting a timeout.
 pub(crate) fn last_try(wanted: Consistency, deadline: Instant) -> Instant {
     if !wanted.is_stale() {
         return deadline;
@@ -350,13 +355,15 @@ pub(crate) fn last_try(wanted: Consistency, deadline: Instant) -> Instant {
     now + without_margin(deadline.saturating_duration_since(now))
 }
 
-fn bytes_of(answer: Answer) -> Result<Bytes, RequestError> {
+fn bytes_of(answer: ShardResponse) -> Result<Bytes, RequestError> {
     match answer {
-        Answer::Bytes(bytes) => Ok(bytes),
-        Answer::Outcomes(_) => Err(misfit("it was answered as a write".to_owned())),
+        ShardResponse::Bytes(bytes) => Ok(bytes),
+        ShardResponse::Outcomes(_) => Err(internal_error(
+            "a read or route request received the response to a write".to_owned(),
+        )),
     }
 }
 
-fn misfit(reason: String) -> RequestError {
+fn internal_error(reason: String) -> RequestError {
     RequestError::Internal { reason }
 }

@@ -1,4 +1,4 @@
-//! One call to each of many shards, so many at a time, until one deadline.
+//! Calls many shards with limited concurrency and a common deadline.
 
 use std::future::Future;
 
@@ -6,19 +6,19 @@ use breccia_types::{RequestError, ShardId};
 use futures::stream::{self, Stream, StreamExt, TryStreamExt};
 use tokio::time::{Instant, timeout_at};
 
-/// How many shards are asked at once, and until when.
+/// The concurrency and deadline of calls to many shards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Scatter {
-    /// Calls in flight at once; at least one.
+    /// The maximum number of calls in flight. Zero is treated as one.
     pub concurrency: usize,
-    /// When those that have not answered fail with [`RequestError::DeadlineExceeded`].
+    /// The time at which unfinished calls fail with [`RequestError::DeadlineExceeded`].
     pub deadline: Instant,
 }
 
 impl Scatter {
-    /// Calls every shard, and gives each answer or error as it comes, in any order. Dropping
-    /// the stream gives the rest up. For those who can make do with a part: they must say
-    /// which.
+    /// Calls every shard, and yields each response or error as it arrives, in any order. Dropping
+    /// the stream cancels the remaining calls. A caller that accepts a partial result must report
+    /// which shards it covers.
     pub fn each<T, F>(
         self,
         shards: impl IntoIterator<Item = ShardId>,
@@ -31,10 +31,10 @@ impl Scatter {
         self.run(calls)
     }
 
-    /// The answers of all calls, in the order of `calls`.
+    /// Returns the responses of all calls, in the order of `calls`.
     ///
     /// # Errors
-    /// The first error of any; the calls under way are then dropped.
+    /// The first error of any call. The calls in flight are then dropped.
     pub async fn all<T, F>(self, calls: impl IntoIterator<Item = F>) -> Result<Vec<T>, RequestError>
     where
         F: Future<Output = Result<T, RequestError>>,
@@ -46,11 +46,11 @@ impl Scatter {
         Ok(answers.into_iter().map(|(_, answer)| answer).collect())
     }
 
-    /// The answers of all shards, combined as they come, in any order: what is held at once
-    /// is one result and the calls in flight, not one answer per shard.
+    /// Combines the responses of all calls as they arrive, in any order. Only the combined result
+    /// and the calls in flight are held in memory, rather than one response per shard.
     ///
     /// # Errors
-    /// The first error of any shard; the calls under way are then dropped.
+    /// The first error of any call. The calls in flight are then dropped.
     pub async fn fold<T, A, F>(
         self,
         calls: impl IntoIterator<Item = F>,

@@ -1,20 +1,20 @@
-//! The bytes of a request that one node sends to another, and of the reply.
+//! The wire format of forwarded requests and their replies.
 //!
 //! ```text
 //! request   01 | epoch varint | shard varint | hops left u8 | visited: count, (node u64 BE ...)
 //!              | time left varint, microseconds | body
 //! body      1 | commands: count, (service varint | flag [request id, 16 bytes] | bytes ...)
 //!           2 | service varint | request bytes | consistency
-//!           3 | name of the method | request bytes | flag: may be repeated
+//!           3 | name of the method | request bytes | flag: safe to retry
 //! consistency   0 linearizable; 1 strict; 2 | varint, microseconds: stale
 //!
 //! reply     01 | kind, and
 //!   1 outcomes: by u64 BE | count, each 1 | bytes, or 0 | a rejection, see `Rejected::put`
-//!   2 by u64 BE | bytes: the answer to a read, or of a route method
-//!   3 wrong owner: flag [leader u64 BE] | epoch varint      nothing was done
-//!   4 not now: reason bytes                                 nothing was done
-//!   5 unknown                                               it may or may not have been done
-//!   6 failed: an error, see `RequestError::put`             goes to the client as it is
+//!   2 by u64 BE | bytes: the response to a read or to a route method
+//!   3 wrong owner: flag [leader u64 BE] | epoch varint      the request had no effect
+//!   4 not now: reason bytes                                 the request had no effect
+//!   5 unknown                                               it may have taken effect
+//!   6 failed: an error, see `RequestError::put`             returned to the client unchanged
 //! ```
 
 use std::time::Duration;
@@ -43,85 +43,85 @@ const NOT_NOW: u8 = 4;
 const UNKNOWN: u8 = 5;
 const FAILED: u8 = 6;
 
-/// What is asked of a shard.
+/// The operation that a request performs on a shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Body {
-    /// To put commands into its log.
+    /// Appends commands to the shard's log.
     Write {
         /// The commands.
         commands: Vec<Command>,
     },
-    /// To answer a read.
+    /// Reads from the shard.
     Read(ShardRead),
-    /// To have a route method answer.
+    /// Calls a route method.
     Route(ShardRoute),
 }
 
-/// What it means to do a request twice.
+/// The effect of executing a request twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Repetition {
-    /// Nothing: it is a read, or as harmless as one.
+    /// The request is a read, or is as safe to repeat as a read.
     Harmless,
-    /// It is done once: every command carries a request id.
+    /// The request takes effect only once, because every command carries a request id.
     Recognised,
-    /// It may be done twice.
+    /// The request could take effect twice.
     Harmful,
 }
 
-/// A request on its way from one node to another.
+/// A request that one node forwards to another.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ForwardedRequest {
-    /// The epoch of the placement that the sender went by.
+    /// The epoch of the placement that the sender used.
     pub epoch: Epoch,
-    /// Of which shard.
+    /// The target shard.
     pub shard: ShardId,
-    /// How many more nodes the receiver may pass it on to.
+    /// The number of further nodes to which the receiver may relay the request.
     pub hops_left: u8,
-    /// The nodes that it came through, the sender last.
+    /// The nodes that the request has passed through, ending with the sender.
     pub visited: Vec<NodeId>,
-    /// How long the client still waits.
+    /// The time remaining until the client's deadline.
     pub time_left: Duration,
-    /// What is asked.
+    /// The operation to perform.
     pub body: Body,
 }
 
-/// What the node that was asked has to say.
+/// The reply to a forwarded request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ForwardedReply {
-    /// To a write.
+    /// The response to a write.
     Outcomes {
-        /// The node that ran it.
+        /// The node that executed the write.
         by: NodeId,
-        /// The outcomes of the commands, in their order.
+        /// The outcomes of the commands, in order.
         outcomes: Vec<Outcome>,
     },
-    /// To a read, or of a route method.
+    /// The response to a read or to a route method.
     Bytes {
-        /// The node that ran it.
+        /// The node that executed the request.
         by: NodeId,
-        /// The answer in the service's encoding.
+        /// The response, in the service's encoding.
         bytes: Bytes,
     },
-    /// Another node must be asked. Nothing was done.
+    /// The request must go to another node. It had no effect.
     WrongOwner {
-        /// Who leads the shard, if that is known.
+        /// The shard's leader, if known.
         leader: Option<NodeId>,
-        /// The epoch of the placement that says so.
+        /// The placement epoch of the responding node.
         epoch: Epoch,
     },
-    /// Nothing was done; a little later it may.
+    /// The request had no effect, and may succeed a little later.
     NotNow {
-        /// What keeps the node.
+        /// Why the node cannot serve the request.
         reason: String,
     },
-    /// The request may or may not have been done.
+    /// The request may or may not have taken effect.
     Unknown,
-    /// The answer is that there is none.
+    /// The request failed with an error for the client.
     Failed(RequestError),
 }
 
 impl ForwardedRequest {
-    /// The bytes of the request.
+    /// Encodes the request.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(64 + self.body.bytes());
@@ -153,10 +153,10 @@ impl ForwardedRequest {
         out.into()
     }
 
-    /// Reads a request; its byte fields share the memory of `bytes`.
+    /// Decodes a request. Its byte fields share the memory of `bytes`.
     ///
     /// # Errors
-    /// [`DecodeError`]; the bytes are no request of a version that this build reads.
+    /// [`DecodeError`] if the bytes are not a request in a version that this build supports.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut from = Reader::versioned(bytes, VERSION)?;
         let request = Self {
@@ -173,7 +173,7 @@ impl ForwardedRequest {
 }
 
 impl ForwardedReply {
-    /// The bytes of the reply.
+    /// Encodes the reply.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(64);
@@ -208,10 +208,10 @@ impl ForwardedReply {
         out.into()
     }
 
-    /// Reads a reply; its byte fields share the memory of `bytes`.
+    /// Decodes a reply. Its byte fields share the memory of `bytes`.
     ///
     /// # Errors
-    /// [`DecodeError`]; the bytes are no reply of a version that this build reads.
+    /// [`DecodeError`] if the bytes are not a reply in a version that this build supports.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut from = Reader::versioned(bytes, VERSION)?;
         let reply = match from.take_u8()? {
@@ -238,8 +238,8 @@ impl ForwardedReply {
 }
 
 impl Body {
-    /// What it must have seen; a write sees everything before it, and what a leader keeps in
-    /// memory is as new.
+    /// The consistency that the operation requires. A write observes all earlier writes, and the
+    /// in-memory state of a route method is equally current.
     #[must_use]
     pub const fn consistency(&self) -> Consistency {
         match self {
@@ -248,10 +248,10 @@ impl Body {
         }
     }
 
-    /// Bytes that it holds, for windows.
+    /// The approximate size of the operation in bytes, for limiting the requests in flight.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        /// Of a command, beside its payload.
+        /// The bytes counted for each command in addition to its payload.
         const OVERHEAD: usize = 32;
         match self {
             Self::Write { commands } => {
@@ -262,7 +262,7 @@ impl Body {
         }
     }
 
-    /// What it means to do it twice.
+    /// The effect of executing the operation twice.
     #[must_use]
     pub fn repetition(&self) -> Repetition {
         match self {

@@ -1,4 +1,4 @@
-//! Asking another node for its branch of a reduction.
+//! Delegates a branch of a reduction to another node.
 
 use std::time::Duration;
 
@@ -11,27 +11,27 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::gathered::{Gathered, Missed};
 use super::plan::Branch;
 use super::wire::{Message, Request};
-use super::{Inner, METHOD, Work, late};
+use super::{METHOD, ReducerState, Work, late};
 use crate::backoff::without_margin;
 
-/// How long a node may be silent: it tells its progress far more often.
+/// The longest time that a node may be silent. Nodes report their progress far more often.
 const SILENCE_MAX: Duration = Duration::from_secs(4);
 
 const _: () = assert!(SILENCE_MAX.as_millis() > 10 * REDUCE_PROGRESS_INTERVAL.as_millis());
 
-/// Why there is no answer of a branch.
-enum Lost {
-    /// Its node could not be asked, or was lost.
+/// Why a branch returned no result.
+enum BranchFailure {
+    /// The branch's first node was unreachable, or contact with it was lost.
     Contact(String),
-    /// The reduction failed for good.
+    /// The reduction failed permanently.
     Failed(RequestError),
 }
 
-impl Inner {
-    /// What a branch comes to. If its node is lost, so is the whole branch, with the shards
-    /// of nodes behind it that may have answered.
+impl ReducerState {
+    /// Returns the result of a branch. If its first node is lost, the whole branch is lost,
+    /// including the shards of other nodes that may already have responded.
     pub(super) async fn ask(&self, branch: Branch, work: &Work) -> Result<Gathered, RequestError> {
-        let mut told = Told { meter: &work.meter, progress: Progress::default() };
+        let mut told = ReportedProgress { meter: &work.meter, progress: Progress::default() };
         let heard = timeout_at(work.deadline, self.hear(&branch, work, &mut told)).await;
         let reason = match heard {
             Ok(Ok(gathered)) if gathered.answers(branch.shards()) => {
@@ -39,17 +39,20 @@ impl Inner {
                 return Ok(gathered);
             }
             Ok(Ok(_)) => {
-                format!("{} answered for other shards than it was asked", branch.head.node)
+                format!(
+                    "the response from {} does not match the requested shards",
+                    branch.head.node
+                )
             }
-            Ok(Err(Lost::Failed(error))) => return Err(error),
-            Ok(Err(Lost::Contact(reason))) => reason,
+            Ok(Err(BranchFailure::Failed(error))) => return Err(error),
+            Ok(Err(BranchFailure::Contact(reason))) => reason,
             Err(_) => late(),
         };
-        tracing::debug!(node = %branch.head.node, reason, "a branch of a reduction is lost");
+        tracing::debug!(node = %branch.head.node, reason, "lost a branch of a reduction");
         let head = branch.head.shards.len();
         let missed = branch.shards().enumerate().map(|(at, shard)| Missed {
             shard,
-            // Of the others nobody knows whether their nodes would have answered.
+            // The other nodes of the branch might have responded, so they do not count as tried.
             asked: (at < head).then_some(branch.head.node),
             leader: None,
             reason: reason.clone(),
@@ -61,8 +64,8 @@ impl Inner {
         &self,
         branch: &Branch,
         work: &Work,
-        told: &mut Told<'_>,
-    ) -> Result<Gathered, Lost> {
+        told: &mut ReportedProgress<'_>,
+    ) -> Result<Gathered, BranchFailure> {
         let (router, node) = (&self.router.0, branch.head.node);
         let left = work.deadline.saturating_duration_since(Instant::now());
         let request = Request {
@@ -77,36 +80,44 @@ impl Inner {
             if matches!(error, TransportError::Unreachable { .. }) {
                 router.suspects.add(node);
             }
-            Lost::Contact(error.to_string())
+            BranchFailure::Contact(error.to_string())
         };
         let mut stream = router.transport.open(node, open).await.map_err(lost)?;
         loop {
             let heard = timeout(SILENCE_MAX, stream.receiver.receive()).await;
             let Ok(heard) = heard else {
                 router.suspects.add(node);
-                return Err(Lost::Contact(format!("{node} has been silent for {SILENCE_MAX:?}")));
+                return Err(BranchFailure::Contact(format!(
+                    "{node} has not responded for {SILENCE_MAX:?}"
+                )));
             };
-            let unread = |reason| Lost::Contact(format!("{node} does not make sense: {reason}"));
+            let unread = |reason| {
+                BranchFailure::Contact(format!("{node} sent an invalid message: {reason}"))
+            };
             let message = match heard {
                 Some(message) => message.map_err(lost)?,
-                None => return Err(Lost::Contact(format!("{node} broke off"))),
+                None => {
+                    return Err(BranchFailure::Contact(format!(
+                        "{node} closed the stream without a result"
+                    )));
+                }
             };
             match Message::decode(message).map_err(|error| unread(error.to_string()))? {
                 Message::Progress(progress) => told.set(progress),
                 Message::Gathered(gathered) => return Ok(gathered),
-                Message::Failed(error) => return Err(Lost::Failed(error)),
+                Message::Failed(error) => return Err(BranchFailure::Failed(error)),
             }
         }
     }
 }
 
-/// What the meter was told of a branch; taken back when it is dropped.
-struct Told<'m> {
+/// The progress of a branch that was added to the meter. Dropping this value subtracts it again.
+struct ReportedProgress<'m> {
     meter: &'m Meter,
     progress: Progress,
 }
 
-impl Told<'_> {
+impl ReportedProgress<'_> {
     fn set(&mut self, progress: Progress) {
         self.meter.add(progress);
         self.meter.take_back(std::mem::replace(&mut self.progress, progress));
@@ -117,7 +128,7 @@ impl Told<'_> {
     }
 }
 
-impl Drop for Told<'_> {
+impl Drop for ReportedProgress<'_> {
     fn drop(&mut self) {
         self.meter.take_back(self.progress);
     }

@@ -1,15 +1,15 @@
-//! What some shards have come to, and which they are.
+//! The combined result of a set of shards, and its coverage.
 
 use std::collections::BTreeSet;
 
 use breccia_types::reduce::Part;
 use breccia_types::{NodeId, ShardId};
 
-/// What some shards come to together, and those that could not be reduced.
+/// The combined result of some shards, and the shards that could not be reduced.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Gathered {
     pub(crate) part: Part,
-    /// The shards that the part covers, each wholly and once.
+    /// The shards that the part covers, each in full and exactly once.
     pub(crate) covered: BTreeSet<ShardId>,
     pub(crate) missed: Vec<Missed>,
 }
@@ -18,25 +18,25 @@ pub(crate) struct Gathered {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Missed {
     pub(crate) shard: ShardId,
-    /// The node that could not, if it was asked at all.
+    /// The node that failed to reduce the shard; `None` if the request may not have reached it.
     pub(crate) asked: Option<NodeId>,
-    /// Who leads the shard, as that node knows.
+    /// The shard's leader, as far as that node knows.
     pub(crate) leader: Option<NodeId>,
     pub(crate) reason: String,
 }
 
 impl Gathered {
-    /// What one shard came to.
+    /// The result of one shard.
     pub(crate) fn one(shard: ShardId, part: Part) -> Self {
         Self { part, covered: BTreeSet::from([shard]), missed: Vec::new() }
     }
 
-    /// Nothing, for this reason.
+    /// An empty result in which these shards are missing.
     pub(crate) fn none(missed: Vec<Missed>) -> Self {
         Self { missed, ..Self::default() }
     }
 
-    /// Whether it says of each of these shards, and of no other, what became of it, once.
+    /// Whether this result accounts for each of these shards exactly once, and for no others.
     pub(crate) fn answers(&self, asked: impl IntoIterator<Item = ShardId>) -> bool {
         let asked: BTreeSet<ShardId> = asked.into_iter().collect();
         let missed: BTreeSet<ShardId> = self.missed.iter().map(|missed| missed.shard).collect();

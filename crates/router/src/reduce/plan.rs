@@ -1,4 +1,4 @@
-//! Who asks whom for its part of a reduction. Pure.
+//! Pure logic that arranges the nodes of a reduction in a tree.
 
 use breccia_types::{NodeId, ShardId};
 
@@ -9,7 +9,7 @@ pub(crate) struct Task {
     pub(crate) shards: Vec<ShardId>,
 }
 
-/// What is asked of one node: its own task, and the tasks of nodes that it asks in turn.
+/// The work sent to one node: its own task, and the tasks that it delegates to other nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Branch {
     pub(crate) head: Task,
@@ -24,8 +24,8 @@ impl Branch {
     }
 }
 
-/// Divides tasks among at most `fan_in` branches, as evenly as can be. Each task is in one of
-/// them, and each branch is smaller than all together by its head, so asking on ends.
+/// Divides tasks as evenly as possible among at most `fan_in` branches. Each task is in exactly one
+/// branch. Every level of delegation removes a branch's head, so the recursion terminates.
 pub(crate) fn branches(tasks: Vec<Task>, fan_in: usize) -> Vec<Branch> {
     let count = fan_in.clamp(1, tasks.len().max(1));
     let mut left = tasks.len();

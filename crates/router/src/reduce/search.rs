@@ -1,11 +1,11 @@
-//! The shards that a reduction still lacks, and who is asked for them.
+//! Tracks the shards that a reduction has not covered yet, and chooses a node for each.
 
 use std::collections::BTreeMap;
 
 use breccia_types::reduce::MissingShard;
 use breccia_types::{NodeId, ShardId};
 
-use super::Inner;
+use super::ReducerState;
 use super::gathered::{Gathered, Missed};
 use super::plan::Task;
 use crate::route::{Consistency, Hint, Journey, Route, decide};
@@ -13,14 +13,14 @@ use crate::route::{Consistency, Hint, Journey, Route, decide};
 /// The shards that are not covered yet.
 pub(super) struct Search {
     shards: BTreeMap<ShardId, Sought>,
-    /// Whether any replica may answer, so that each has its own reason not to.
+    /// Whether any replica may serve the read, in which case each can fail for a different reason.
     is_stale: bool,
 }
 
 /// A shard that is not covered yet.
 #[derive(Default)]
 struct Sought {
-    /// Nodes that could not reduce it, since it was last left alone for a while.
+    /// Nodes that have failed to reduce the shard since the last pause.
     tried: Vec<NodeId>,
     /// Why the last attempt failed; in a stale read, the last attempt at each node.
     reasons: BTreeMap<Option<NodeId>, String>,
@@ -29,7 +29,7 @@ struct Sought {
 impl Sought {
     fn reason(&self) -> String {
         if self.reasons.is_empty() {
-            return "no leader of it is known".to_owned();
+            return "its leader is not known".to_owned();
         }
         let reasons = self.reasons.iter().map(|(node, reason)| match node {
             Some(node) if !reason.starts_with(&node.to_string()) => format!("{node}: {reason}"),
@@ -45,7 +45,7 @@ impl Search {
         Self { shards, is_stale: wanted.is_stale() }
     }
 
-    /// Takes what a round has brought.
+    /// Records the results of a round.
     pub(super) fn after(&mut self, gathered: &Gathered) {
         self.shards.retain(|shard, _| !gathered.covered.contains(shard));
         for missed in &gathered.missed {
@@ -57,9 +57,9 @@ impl Search {
         }
     }
 
-    /// Decides who is asked for each shard: this node, or which others. When nobody is left for
-    /// any of them it is time for a pause, and then all are asked of everybody again: were one
-    /// shard asked again before the others are through, they might never come to a pause.
+    /// Assigns each shard to this node or to another node. When no shard has an untried node left,
+    /// the caller pauses, and all nodes become candidates again. All shards are reset together,
+    /// because shards that were reset at different times might never reach a pause.
     fn assign(
         &mut self,
         decide: impl Fn(ShardId, &[NodeId]) -> Route,
@@ -84,15 +84,15 @@ impl Search {
         self.shards.is_empty()
     }
 
-    /// The shards that are lacking for good.
+    /// The shards that are still missing when the reduction ends.
     pub(super) fn into_missing(self) -> Vec<MissingShard> {
         let missing = self.shards.into_iter();
         missing.map(|(shard, sought)| MissingShard { shard, reason: sought.reason() }).collect()
     }
 }
 
-impl Inner {
-    /// Decides who is asked for each shard: this node, or which others.
+impl ReducerState {
+    /// Assigns each shard to this node or to another node.
     pub(super) fn assign(
         &self,
         search: &mut Search,
@@ -103,7 +103,7 @@ impl Inner {
         })
     }
 
-    /// Learns from shards that were missed who leads them, as their replicas know.
+    /// Records the leaders that replicas reported for the missed shards.
     pub(super) fn learn(&self, missed: &[Missed]) {
         let router = &self.router.0;
         for Missed { shard, asked, leader, .. } in missed {

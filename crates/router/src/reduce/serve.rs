@@ -1,4 +1,4 @@
-//! This node's part in the reductions of other nodes.
+//! Serves this node's part of the reductions of other nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ impl Handler for Reducer {
         method: Method,
         _: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, Refusal>> {
-        ready(Err(Refusal(format!("{method} is a stream").into()))).boxed()
+        ready(Err(Refusal(format!("{method} is a stream, not a call").into()))).boxed()
     }
 
     fn on_open(
@@ -39,7 +39,7 @@ impl Handler for Reducer {
                 Err(error) => Some(Message::Failed(unread(&error))),
             };
             if let Some(end) = end {
-                // Whoever asked may be gone.
+                // The caller may already be gone.
                 let _ = duplex.sender.send(end.encode()).await;
             }
         }
@@ -48,7 +48,7 @@ impl Handler for Reducer {
 }
 
 impl Reducer {
-    /// The answer to another node; `None` if it is not waited for any more.
+    /// Returns the final message for the caller, or `None` if the caller has stopped waiting.
     async fn work_for(&self, request: Request, duplex: &mut Duplex) -> Option<Message> {
         let Request { time_left, consistency, order, own, others } = request;
         let meter = Arc::new(Meter::default());
@@ -66,17 +66,17 @@ impl Reducer {
                     return Some(end.map_or_else(Message::Failed, Message::Gathered));
                 }
                 _ = ticks.tick() => duplex.sender.send(progress()).await.ok()?,
-                // Nothing is sent to this side: this is the end of the stream.
+                // The caller sends no messages, so this is the end of the stream.
                 _ = duplex.receiver.receive() => return None,
             }
         }
     }
 }
 
-/// However much time a message claims to leave.
+/// The upper bound on the remaining time that a request can specify.
 const REQUEST_DEADLINE_MAX: Duration = REQUEST_DEADLINE_DEFAULT.saturating_mul(2_880);
 
 fn unread(error: &DecodeError) -> RequestError {
-    let reason = format!("the request of another node cannot be read: {error}");
+    let reason = format!("cannot decode the request from another node: {error}");
     RequestError::InvalidArgument { argument: "reduction", reason }
 }

@@ -1,4 +1,4 @@
-//! The bytes of a reduction between nodes: the header of a stream, and what comes back.
+//! The wire format of a reduction between nodes: the stream's header, and the response messages.
 //!
 //! ```text
 //! request   01 | time left varint, microseconds | consistency | order
@@ -11,8 +11,9 @@
 //!   3 failed: an error, see `RequestError::put`
 //! ```
 //!
-//! The consistency is as in `crate::wire`, orders and parts as `breccia_types::reduce` writes
-//! them. Progress comes from time to time, then one of the other two, then nothing.
+//! The consistency is encoded as in `crate::wire`, and orders and parts as in
+//! `breccia_types::reduce`. Progress messages are sent periodically, followed by one final message
+//! of either of the other two kinds.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -33,19 +34,19 @@ const PROGRESS: u8 = 1;
 const GATHERED: u8 = 2;
 const FAILED: u8 = 3;
 
-/// What is asked of a node.
+/// A request to reduce a branch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Request {
     pub(crate) time_left: Duration,
     pub(crate) consistency: Consistency,
     pub(crate) order: Order,
-    /// The shards that it reduces itself.
+    /// The shards that the receiver reduces itself.
     pub(crate) own: Vec<ShardId>,
-    /// What it asks other nodes.
+    /// The tasks that the receiver delegates to other nodes.
     pub(crate) others: Vec<Task>,
 }
 
-/// What comes back.
+/// A message in the response stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Message {
     Progress(Progress),
@@ -147,7 +148,7 @@ fn take_missed(from: &mut Reader) -> Result<Missed, DecodeError> {
     })
 }
 
-/// A shard that is named twice might have been counted twice.
+/// Rejects duplicates, because a shard that is listed twice might have been counted twice.
 fn take_covered(from: &mut Reader) -> Result<BTreeSet<ShardId>, DecodeError> {
     let at = from.position();
     let shards = take_shards(from)?;

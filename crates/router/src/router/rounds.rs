@@ -1,4 +1,4 @@
-//! The attempts of one request, round after round until its deadline.
+//! Runs the attempts of one request, in rounds, until its deadline.
 
 use breccia_types::{NodeId, RequestError, ShardId};
 use bytes::Bytes;
@@ -6,46 +6,46 @@ use futures::future::BoxFuture;
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::{Asked, Inner};
-use crate::attempt::{Answer, End, Obstacle, Progress};
+use super::{RouterState, ShardRequest};
+use crate::attempt::{AttemptResult, Obstacle, RetryState, ShardResponse};
 use crate::backoff::backoff;
 use crate::local::{LocalError, Queued};
 use crate::metrics::count;
 use crate::route::{Hint, Journey, Reason, Route, View, decide};
 use crate::wire::Body;
 
-/// Nodes that are asked at most in one round by the node that a request starts at.
+/// The maximum number of nodes that the originating node tries in one round.
 const ROUND_ATTEMPTS_MAX: u32 = 8;
-/// Nodes that are asked at most by one that passes a request on: whom it believes to lead,
-/// and whom that one names.
+/// The maximum number of nodes that a relaying node tries: the presumed leader, and the leader
+/// named in its response.
 const ONWARD_ATTEMPTS_MAX: u32 = 2;
-/// What a waiting request counts beside its own bytes.
+/// The bytes charged to a waiting request in addition to its own size.
 const WAITING_OVERHEAD_BYTES: usize = 1 << 10;
 
-/// Work of this node's own replica under way.
-pub(crate) enum Running {
+/// An attempt that has been started on the local replica.
+pub(crate) enum LocalAttempt {
     Outcomes(Queued),
     Refused(LocalError),
     Bytes(BoxFuture<'static, Result<Bytes, LocalError>>),
 }
 
-impl Inner {
+impl RouterState {
     pub(super) async fn try_until_the_deadline(
         &self,
-        asked: &Asked,
-        mut progress: Progress,
-    ) -> Result<Answer, RequestError> {
-        let Some(_waiting) = self.admit(&asked.body) else {
-            let busy = End::Failed(RequestError::Busy { shard: asked.shard });
+        request: &ShardRequest,
+        mut progress: RetryState,
+    ) -> Result<ShardResponse, RequestError> {
+        let Some(_waiting) = self.admit(&request.body) else {
+            let busy = AttemptResult::Failed(RequestError::Busy { shard: request.shard });
             return progress.after(busy).unwrap_or_else(|| Err(progress.give_up()));
         };
         for round in 1..=u32::MAX {
-            let end = self.round(asked, &Journey::Starts).await;
-            if let Some(result) = progress.after(end) {
+            let attempt = self.round(request, &Journey::Starts).await;
+            if let Some(result) = progress.after(attempt) {
                 return result;
             }
             let pause = backoff(round, self.draws.next());
-            if asked.deadline.saturating_duration_since(Instant::now()) <= pause {
+            if request.deadline.saturating_duration_since(Instant::now()) <= pause {
                 break;
             }
             let mut placements = self.placements.clone();
@@ -55,10 +55,10 @@ impl Inner {
                     std::future::pending::<()>().await;
                 }
             };
-            // Either way it is time for another round.
+            // The next round starts when the pause is over or the placement changes.
             let _ = timeout(pause, changed).await;
-            // Timers may be late.
-            if Instant::now() >= asked.deadline {
+            // The timer may have fired late.
+            if Instant::now() >= request.deadline {
                 break;
             }
             count(&self.counters.retries);
@@ -66,8 +66,9 @@ impl Inner {
         Err(progress.give_up())
     }
 
-    /// Asks one node after the other until one has something to say, each at most once.
-    pub(crate) async fn round(&self, asked: &Asked, journey: &Journey) -> End {
+    /// Tries one node after another, each at most once, until an attempt succeeds, fails or has an
+    /// unknown outcome.
+    pub(crate) async fn round(&self, request: &ShardRequest, journey: &Journey) -> AttemptResult {
         let mut tried = Vec::new();
         let mut obstacle = Obstacle::Unplaced;
         let attempts_max = match journey {
@@ -75,35 +76,40 @@ impl Inner {
             Journey::Forwarded { .. } => ONWARD_ATTEMPTS_MAX,
         };
         for _ in 0..attempts_max {
-            let wanted = asked.body.consistency();
-            let decided = self.view(asked.shard, &tried, |view| decide(&view, journey, wanted));
-            let (node, end) = match decided {
-                Route::Here => (self.node, self.finish_here(asked, self.start_here(asked)).await),
+            let wanted = request.body.consistency();
+            let decided = self.view(request.shard, &tried, |view| decide(&view, journey, wanted));
+            let (node, attempt) = match decided {
+                Route::Here => {
+                    (self.node, self.finish_here(request, self.start_here(request)).await)
+                }
                 Route::Forward { to, hops_left } => {
-                    (to, self.forward(to, hops_left, asked, journey).await)
+                    (to, self.forward(to, hops_left, request, journey).await)
                 }
                 Route::Refuse(Reason::Exhausted) if tried.is_empty() => {
-                    return End::NotDone(Obstacle::Leaderless);
+                    return AttemptResult::NotDone(Obstacle::Leaderless);
                 }
                 Route::Refuse(_) => break,
             };
-            let met = match end {
-                End::NotDone(met) => met,
-                End::Failed(RequestError::DeadlineExceeded)
-                    if asked.is_stale() && obstacle.is_rejection() =>
+            let met = match attempt {
+                AttemptResult::NotDone(met) => met,
+                AttemptResult::Failed(RequestError::DeadlineExceeded)
+                    if request.is_stale() && obstacle.is_rejection() =>
                 {
                     break;
                 }
-                end => return end,
+                attempt => return attempt,
             };
-            tracing::trace!(shard = %asked.shard, %node, obstacle = %met, "nothing was done");
-            obstacle.update(met, asked.is_stale());
+            tracing::trace!(
+                shard = %request.shard, %node, obstacle = %met, "the attempt had no effect"
+            );
+            obstacle.update(met, request.is_stale());
             tried.push(node);
         }
-        End::NotDone(obstacle)
+        AttemptResult::NotDone(obstacle)
     }
 
-    /// Room for a request while it waits for other nodes; `None` if there is none.
+    /// Reserves capacity for a request while it waits for other nodes. Returns `None` if the limit
+    /// has been reached.
     pub(crate) fn admit(&self, body: &Body) -> Option<SemaphorePermit<'_>> {
         let bytes = u32::try_from(body.bytes() + WAITING_OVERHEAD_BYTES).unwrap_or(u32::MAX);
         let permit = self.waiting.try_acquire_many(bytes).ok();
@@ -113,7 +119,7 @@ impl Inner {
         permit
     }
 
-    /// Shows what is known of a shard.
+    /// Calls `show` with this node's current view of a shard.
     pub(crate) fn view<T>(
         &self,
         shard: ShardId,
@@ -134,51 +140,57 @@ impl Inner {
         })
     }
 
-    pub(super) fn start_here(&self, asked: &Asked) -> Running {
+    pub(super) fn start_here(&self, request: &ShardRequest) -> LocalAttempt {
         count(&self.counters.here);
-        match &asked.body {
+        match &request.body {
             Body::Write { commands } => {
-                let queued = self.local.write(asked.shard, commands.clone());
-                queued.map_or_else(Running::Refused, Running::Outcomes)
+                let queued = self.local.write(request.shard, commands.clone());
+                queued.map_or_else(LocalAttempt::Refused, LocalAttempt::Outcomes)
             }
-            Body::Read(read) => Running::Bytes(self.local.read(asked.shard, read.clone())),
-            Body::Route(request) => Running::Bytes(self.local.route(asked.shard, request.clone())),
+            Body::Read(read) => LocalAttempt::Bytes(self.local.read(request.shard, read.clone())),
+            Body::Route(route) => {
+                LocalAttempt::Bytes(self.local.route(request.shard, route.clone()))
+            }
         }
     }
 
-    pub(super) async fn finish_here(&self, asked: &Asked, running: Running) -> End {
+    pub(super) async fn finish_here(
+        &self,
+        request: &ShardRequest,
+        running: LocalAttempt,
+    ) -> AttemptResult {
         let late = Err(LocalError::Failed(RequestError::DeadlineExceeded));
         let result = match running {
-            Running::Refused(error) => Err(error),
-            Running::Outcomes(running) => {
-                let result = timeout_at(asked.deadline, running).await;
-                result.map_or_else(|_| late, |result| result.map(Answer::Outcomes))
+            LocalAttempt::Refused(error) => Err(error),
+            LocalAttempt::Outcomes(running) => {
+                let result = timeout_at(request.deadline, running).await;
+                result.map_or_else(|_| late, |result| result.map(ShardResponse::Outcomes))
             }
-            Running::Bytes(running) => {
-                let result = timeout_at(asked.deadline, running).await;
-                result.map_or_else(|_| late, |result| result.map(Answer::Bytes))
+            LocalAttempt::Bytes(running) => {
+                let result = timeout_at(request.deadline, running).await;
+                result.map_or_else(|_| late, |result| result.map(ShardResponse::Bytes))
             }
         };
         match result {
-            Ok(answer) => End::Answered { by: self.node, answer },
+            Ok(answer) => AttemptResult::Answered { by: self.node, answer },
             Err(LocalError::NotLeader { leader }) => {
-                let epoch = self.placements.borrow().epoch(asked.shard);
+                let epoch = self.placements.borrow().epoch(request.shard);
                 let hint = leader.map(|leader| Hint { leader, epoch });
-                self.on_wrong_owner(self.node, asked.shard, hint);
-                End::NotDone(Obstacle::NotLeader { node: self.node })
+                self.on_wrong_owner(self.node, request.shard, hint);
+                AttemptResult::NotDone(Obstacle::NotLeader { node: self.node })
             }
             Err(LocalError::NotNow { reason }) => {
-                End::NotDone(Obstacle::NotNow { node: self.node, reason })
+                AttemptResult::NotDone(Obstacle::NotNow { node: self.node, reason })
             }
-            Err(LocalError::Unknown) => End::Unknown,
-            Err(LocalError::Failed(error)) => End::Failed(error),
+            Err(LocalError::Unknown) => AttemptResult::Unknown,
+            Err(LocalError::Failed(error)) => AttemptResult::Failed(error),
         }
     }
 
     pub(super) fn counted(
         &self,
-        result: Result<Answer, RequestError>,
-    ) -> Result<Answer, RequestError> {
+        result: Result<ShardResponse, RequestError>,
+    ) -> Result<ShardResponse, RequestError> {
         if let Err(RequestError::OutcomeUnknown { .. }) = result {
             count(&self.counters.outcomes_unknown);
         }

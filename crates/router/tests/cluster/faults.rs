@@ -162,7 +162,7 @@ async fn a_message_that_cannot_be_read_is_refused_by_name() {
     for (method, body, text) in [
         (METHOD, &b"\x63"[..], "format version 99 is not known"),
         (METHOD, b"\x01", "the bytes end at 1, within a field that needs 1 more"),
-        (Method(1), b"", "method 1 is none of the router's"),
+        (Method(1), b"", "the router does not serve method 1"),
     ] {
         let refused = world.router(1).on_call(from, method, Bytes::from_static(body)).await;
         assert_eq!(refused.expect_err("refused").0, text);

@@ -92,7 +92,7 @@ async fn two_nodes_that_point_at_each_other_cost_a_few_messages_a_round_and_no_l
         panic!("{result:?}");
     };
     assert_eq!(shard, SHARD);
-    assert!(reason.contains("nothing was done"), "{reason}");
+    assert!(reason.contains("the request had no effect"), "{reason}");
     assert!(started.elapsed() <= SECOND);
     let calls = world.network.calls();
     assert!(calls.iter().all(|(from, _)| *from == 4), "{calls:?}");

@@ -90,6 +90,6 @@ async fn after_a_lost_answer_no_error_claims_that_nothing_was_done() {
     let Err(RequestError::ShardUnavailable { reason, .. }) = answer else {
         panic!("another answer: {answer:?}");
     };
-    assert!(reason.ends_with("; another try is safe"), "{reason}");
-    assert!(!reason.contains("nothing was done"), "{reason}");
+    assert!(reason.ends_with("; the request is safe to retry"), "{reason}");
+    assert!(!reason.contains("the request had no effect"), "{reason}");
 }
