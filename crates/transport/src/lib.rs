@@ -1,9 +1,9 @@
-//! Messages between nodes: calls with one reply, and streams both ways.
+//! Messages between nodes: calls with one reply, and bidirectional streams.
 //!
-//! Everything that nodes say to each other goes through the [`Transport`] trait: the entries
-//! and votes of the shards' logs, snapshots, forwarded requests. There are two transports:
-//! [`tcp`] between processes, and [`memory`] between nodes of one process, whose faults are
-//! chosen by a test.
+//! All traffic between nodes except gossip goes through the [`Transport`] trait: the entries and
+//! votes of the shards' logs, snapshots and forwarded requests. There are two implementations:
+//! [`tcp`] connects processes, and [`memory`] connects nodes within one process and lets tests
+//! inject faults.
 
 pub mod transport;
 

@@ -1,4 +1,4 @@
-//! Which layer serves which methods.
+//! Maps method numbers to the handlers that serve them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,35 +12,35 @@ use thiserror::Error;
 use crate::stream::Duplex;
 use crate::transport::{Access, Handler, Method, Peer, Refusal};
 
-/// Hands every message to the handler that its method is registered for.
+/// Dispatches every message to the handler that is registered for its method.
 #[derive(Default)]
 pub struct MethodTable {
-    /// By the first number of each range; ranges do not overlap.
-    ranges: BTreeMap<u8, Range>,
+    /// The ranges, keyed by their first method number. Ranges do not overlap.
+    ranges: BTreeMap<u8, MethodRange>,
 }
 
-struct Range {
+struct MethodRange {
     last: u8,
     access: Access,
     handler: Arc<dyn Handler>,
 }
 
-/// Two layers claim the same method.
+/// Two handlers were registered for the same method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[error("{method} is served already")]
+#[error("{method} already has a handler")]
 pub struct MethodTaken {
-    /// The lowest number of the range that was served already.
+    /// The first method of the range that was already registered.
     pub method: Method,
 }
 
 impl MethodTable {
-    /// A table that serves nothing.
+    /// Creates an empty table.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Lets `handler` serve the methods of a range, for those whom `access` admits.
+    /// Registers `handler` for a range of methods, for the peers that `access` admits.
     ///
     /// # Errors
     /// [`MethodTaken`].
@@ -57,11 +57,11 @@ impl MethodTable {
         {
             return Err(MethodTaken { method: Method(*start) });
         }
-        self.ranges.insert(first, Range { last, access, handler });
+        self.ranges.insert(first, MethodRange { last, access, handler });
         Ok(self)
     }
 
-    fn of(&self, method: Method) -> Option<&Range> {
+    fn of(&self, method: Method) -> Option<&MethodRange> {
         let (_, range) = self.ranges.range(..=method.0).next_back()?;
         (method.0 <= range.last).then_some(range)
     }

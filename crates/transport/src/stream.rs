@@ -1,11 +1,11 @@
-//! A stream's two ends, whatever transport carries it.
+//! The two ends of a stream, independent of the transport that carries it.
 //!
-//! A sender may be ahead of its receiver by [`STREAM_WINDOW_BYTES`] or
-//! [`STREAM_WINDOW_MESSAGES`], whichever is less. Both limits are one: every message is
-//! charged its length, but no less than a 64th of the window, and sending waits until the
-//! window has room for the charge. What the receiver has taken is given back in steps of a
-//! quarter of the window, so that small messages do not each cause an answer; hence no
-//! message is charged more than the other three quarters, or it might wait forever.
+//! A sender may be ahead of its receiver by [`STREAM_WINDOW_BYTES`] or [`STREAM_WINDOW_MESSAGES`],
+//! whichever is reached first. One window enforces both limits: every message is charged its
+//! length, but at least a 64th of the window, and sending waits until the charge fits in the
+//! window. The receiver returns credit in steps of a quarter of the window, so that small messages
+//! do not each need a response. No message is therefore charged more than the other three quarters,
+//! or it might wait forever.
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::transport::TransportError;
 pub const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 /// How far a sender may be ahead of its receiver, in messages.
 pub const STREAM_WINDOW_MESSAGES: u32 = 64;
-/// Charges that a receiver gathers before it gives them back, in bytes.
+/// The credit that a receiver accumulates before it returns it to the sender, in bytes.
 const CREDIT_STEP: u32 = STREAM_WINDOW_BYTES / 4;
 
 const _: () = assert!(STREAM_WINDOW_BYTES.is_multiple_of(STREAM_WINDOW_MESSAGES));
@@ -28,36 +28,36 @@ const _: () = assert!(CREDIT_STEP >= STREAM_WINDOW_BYTES / STREAM_WINDOW_MESSAGE
 /// Both directions of a stream.
 #[derive(Debug)]
 pub struct Duplex {
-    /// To the other side.
+    /// Sends messages to the peer.
     pub sender: MessageSender,
-    /// From the other side.
+    /// Receives messages from the peer.
     pub receiver: MessageReceiver,
 }
 
-/// Sends messages. Dropping it tells the other side that no more will come.
+/// The sending half of a stream. Dropping it tells the peer that no more messages will follow.
 #[derive(Debug, Clone)]
 pub struct MessageSender {
     messages: mpsc::Sender<Bytes>,
-    /// `None`: only the channel's own bound holds.
+    /// The flow-control window. If `None`, only the capacity of the channel limits the sender.
     window: Option<Arc<Semaphore>>,
 }
 
-/// Receives messages, in the order in which they were sent. Dropping it tells the other side
-/// that no more are wanted.
+/// The receiving half of a stream, which yields messages in the order in which they were sent.
+/// Dropping it tells the peer to stop sending.
 #[derive(Debug)]
 pub struct MessageReceiver {
     messages: mpsc::Receiver<Result<Bytes, TransportError>>,
-    receipts: Option<Receipts>,
+    receipts: Option<PendingCredit>,
 }
 
-/// The stream was closed by the other side or lost; what was sent may not have arrived.
+/// The peer closed the stream, or the stream was lost. Sent messages may not have arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the stream is closed")]
 pub struct StreamClosed;
 
-/// The two ends between a user of a stream and the transport that carries it: the duplex for
-/// the user, then where the transport takes messages from, and where it puts those that
-/// arrive. At most `window` messages wait in each direction.
+/// Creates the channels between a stream's user and the transport that carries it. Returns the
+/// user's duplex, the channel from which the transport takes outgoing messages, and the channel
+/// into which it puts incoming messages. At most `window` messages wait in each direction.
 #[must_use]
 pub fn duplex(
     window: usize,
@@ -75,8 +75,8 @@ pub fn duplex(
 }
 
 impl MessageSender {
-    /// Sends a message, once there is room for it in the stream's window. Cancel-safe:
-    /// dropped before it is ready, nothing was sent.
+    /// Sends a message as soon as it fits in the stream's window. Cancel-safe: if the future is
+    /// dropped before it completes, nothing was sent.
     ///
     /// # Errors
     /// [`StreamClosed`].
@@ -85,7 +85,7 @@ impl MessageSender {
             return self.messages.send(message).await.map_err(|_| StreamClosed);
         };
         let room = window.acquire_many(charge(message.len())).await.map_err(|_| StreamClosed)?;
-        // The channel has room for every message that the window admits.
+        // The channel has capacity for every message that the window admits.
         self.messages.try_send(message).map_err(|_| StreamClosed)?;
         room.forget();
         Ok(())
@@ -93,10 +93,10 @@ impl MessageSender {
 }
 
 impl MessageReceiver {
-    /// The next message; `None` when the other side will send no more. Cancel-safe.
+    /// Returns the next message, or `None` when the peer has finished sending. Cancel-safe.
     ///
     /// # Errors
-    /// [`TransportError`] if the stream was lost; nothing comes after that.
+    /// [`TransportError`] if the stream was lost. No messages follow an error.
     pub async fn receive(&mut self) -> Option<Result<Bytes, TransportError>> {
         let message = self.messages.recv().await;
         if let (Some(Ok(message)), Some(receipts)) = (&message, &mut self.receipts) {
@@ -114,28 +114,28 @@ impl Drop for MessageReceiver {
     }
 }
 
-/// What a message takes from the window, in bytes.
+/// The part of the window that a message uses, in bytes.
 pub(crate) fn charge(bytes: usize) -> u32 {
     u32::try_from(bytes)
         .unwrap_or(u32::MAX)
         .clamp(STREAM_WINDOW_BYTES / STREAM_WINDOW_MESSAGES, STREAM_WINDOW_BYTES - CREDIT_STEP)
 }
 
-/// What the transport learns from a stream's receiver.
-pub(crate) trait Carrier: Send + Sync {
-    /// Messages were taken; their charges go back to the sender.
+/// Notifies the transport of events at a stream's receiver.
+pub(crate) trait StreamCarrier: Send + Sync {
+    /// Called when messages have been received, to return their charges to the sender.
     fn on_taken(&self, charge: u32);
-    /// The receiver is gone.
+    /// Called when the receiver is dropped.
     fn on_dropped(&self);
 }
 
-/// Gathers charges on their way back to the sender.
-struct Receipts {
-    carrier: Arc<dyn Carrier>,
+/// Accumulates credit before it is returned to the sender.
+struct PendingCredit {
+    carrier: Arc<dyn StreamCarrier>,
     gathered: u32,
 }
 
-impl Receipts {
+impl PendingCredit {
     fn on_taken(&mut self, charge: u32) {
         self.gathered = self.gathered.saturating_add(charge);
         if self.gathered >= CREDIT_STEP {
@@ -144,24 +144,24 @@ impl Receipts {
     }
 }
 
-impl fmt::Debug for Receipts {
+impl fmt::Debug for PendingCredit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Receipts").field("gathered", &self.gathered).finish_non_exhaustive()
+        f.debug_struct("PendingCredit").field("gathered", &self.gathered).finish_non_exhaustive()
     }
 }
 
-/// The transport's side of a stream's user.
-pub(crate) struct Ends {
-    /// Messages to be carried to the other side.
+/// The transport's ends of the channels of a [`Duplex`].
+pub(crate) struct StreamEnds {
+    /// Messages to be sent to the peer.
     pub(crate) outgoing: mpsc::Receiver<Bytes>,
-    /// Where messages from the other side go. Has room for a whole window and an error.
+    /// The destination of messages from the peer. Has capacity for a whole window and one error.
     pub(crate) incoming: mpsc::Sender<Result<Bytes, TransportError>>,
-    /// Room for messages to the other side, in bytes of charge. Closed with the stream.
+    /// The window for messages to the peer, in bytes of charge. Closed together with the stream.
     pub(crate) window: Arc<Semaphore>,
 }
 
-/// A stream's user and the transport's side of it.
-pub(crate) fn windowed(carrier: Arc<dyn Carrier>) -> (Duplex, Ends) {
+/// Creates a flow-controlled [`Duplex`] and the transport's ends of it.
+pub(crate) fn windowed(carrier: Arc<dyn StreamCarrier>) -> (Duplex, StreamEnds) {
     let messages_max = STREAM_WINDOW_MESSAGES as usize;
     let window = Arc::new(Semaphore::new(STREAM_WINDOW_BYTES as usize));
     let (messages, outgoing) = mpsc::channel(messages_max);
@@ -170,8 +170,8 @@ pub(crate) fn windowed(carrier: Arc<dyn Carrier>) -> (Duplex, Ends) {
         sender: MessageSender { messages, window: Some(Arc::clone(&window)) },
         receiver: MessageReceiver {
             messages: receiver,
-            receipts: Some(Receipts { carrier, gathered: 0 }),
+            receipts: Some(PendingCredit { carrier, gathered: 0 }),
         },
     };
-    (duplex, Ends { outgoing, incoming, window })
+    (duplex, StreamEnds { outgoing, incoming, window })
 }

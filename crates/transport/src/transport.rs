@@ -1,4 +1,4 @@
-//! The seam: what a transport offers to those who send, and asks of those who receive.
+//! The interfaces of a transport: [`Transport`] for senders, and [`Handler`] for receivers.
 
 use std::fmt;
 use std::time::Duration;
@@ -10,27 +10,27 @@ use thiserror::Error;
 
 use crate::stream::Duplex;
 
-/// Sends to other nodes.
+/// Sends calls and opens streams to other nodes.
 pub trait Transport: Send + Sync + 'static {
-    /// Sends a message and waits for its reply. Dropping the future gives the reply up; the
-    /// other side may still have acted.
+    /// Sends a message and waits for its reply. Dropping the future abandons the reply, but the
+    /// peer may still have processed the message.
     fn call(&self, to: NodeId, call: Call) -> BoxFuture<'static, Result<Bytes, TransportError>>;
 
-    /// Opens a stream of messages both ways. Messages arrive in order, each once, or the
+    /// Opens a bidirectional stream. Either messages arrive in order and exactly once, or the
     /// stream ends with an error on both sides.
     fn open(&self, to: NodeId, open: Open) -> BoxFuture<'static, Result<Duplex, TransportError>>;
 }
 
-/// Receives from other nodes.
+/// Serves calls and streams from other nodes.
 pub trait Handler: Send + Sync + 'static {
-    /// Who may use the method. The transport asks before it hands a message over.
+    /// The peers that may use the method. The transport checks this before it delivers a message.
     fn access(&self, method: Method) -> Access {
         let _ = method;
         Access::Members
     }
 
-    /// Answers a call. The future is dropped when the caller's timeout has passed or its
-    /// connection is gone.
+    /// Serves a call. The future is dropped when the caller's timeout expires or its connection
+    /// closes.
     fn on_call(
         &self,
         from: Peer,
@@ -38,7 +38,8 @@ pub trait Handler: Send + Sync + 'static {
         body: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, Refusal>>;
 
-    /// Serves a stream until the future ends. It is dropped when the connection is gone.
+    /// Serves a stream until the future completes. The future is dropped when the connection
+    /// closes.
     fn on_open(
         &self,
         from: Peer,
@@ -48,20 +49,22 @@ pub trait Handler: Send + Sync + 'static {
     ) -> BoxFuture<'static, ()>;
 }
 
-/// Who may use a method.
+/// The peers that may use a method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Access {
-    /// Nobody: it is not served here.
+    /// No peer: this node does not serve the method.
     Nobody,
     /// Nodes of the same cluster.
     Members,
-    /// Nodes that belong to no cluster yet, too; with a certificate, if nodes are asked for one.
+    /// Members, and nodes that belong to no cluster yet. A certificate is needed if the cluster
+    /// requires one.
     Anyone,
-    /// Everybody who speaks TLS: for secrets, of which the handler itself judges who gets them.
+    /// Any peer that uses TLS. Intended for methods that return secrets, whose handlers authorize
+    /// the caller themselves.
     Guests,
 }
 
-/// What a message is about. Each layer that listens owns some numbers.
+/// The number that selects the handler of a message. Each listening layer owns some numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Method(pub u8);
 
@@ -71,90 +74,90 @@ impl fmt::Display for Method {
     }
 }
 
-/// Which connection carries a stream.
+/// The connection that carries a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Lane {
-    /// The one for small messages that must not wait.
+    /// The connection for small, latency-sensitive messages.
     Control,
-    /// The one for snapshots and other bulk, which must not make small messages wait.
+    /// The connection for snapshots and other bulk data, which must not delay small messages.
     Bulk,
 }
 
-/// A message that wants a reply.
+/// A message that expects a reply.
 #[derive(Debug, Clone)]
 pub struct Call {
-    /// What it is about.
+    /// The method to call.
     pub method: Method,
-    /// Its content.
+    /// The content of the message.
     pub body: Bytes,
-    /// How long the reply may take, connecting included.
+    /// The time limit for the reply, including the time to connect.
     pub timeout: Duration,
 }
 
-/// A stream to be opened.
+/// A request to open a stream.
 #[derive(Debug, Clone)]
 pub struct Open {
-    /// What it is about.
+    /// The method that serves the stream.
     pub method: Method,
-    /// What the other side is told before the first message.
+    /// The data that the peer receives before the first message.
     pub header: Bytes,
-    /// Which connection carries it.
+    /// The connection that carries the stream.
     pub lane: Lane,
 }
 
-/// The node at the other end, as its connection has proved.
+/// The node at the other end of a connection, as established by the handshake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Peer {
-    /// Which node.
+    /// The node's id.
     pub node: NodeId,
-    /// Which run of it: grows at every start of its process.
+    /// The node's incarnation, which increases every time its process starts.
     pub incarnation: u64,
 }
 
-/// A handler's answer that it will not do what it was asked, as the layer above encodes it.
+/// A handler's rejection of a call, in the encoding of the layer above.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal(pub Bytes);
 
-/// Why there is no reply, or no stream.
+/// Why a call or stream failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum TransportError {
-    /// The node cannot be reached. It has not seen the message.
-    #[error("{node} cannot be reached: {reason}")]
+    /// The node is unreachable. It has not received the message.
+    #[error("cannot reach {node}: {reason}")]
     Unreachable {
         /// The node.
         node: NodeId,
-        /// What was tried, and how it failed.
+        /// The attempt that was made, and how it failed.
         reason: String,
     },
-    /// Too much waits for the node already. It has not seen the message.
-    #[error("too much waits for {node}")]
+    /// Too many calls or streams are already pending for the node. It has not processed the
+    /// message.
+    #[error("too many requests are pending for {node}")]
     Busy {
         /// The node.
         node: NodeId,
     },
-    /// The connection was lost after the message had been sent; the other side may have
-    /// acted.
+    /// The connection was lost after the message was sent. The peer may have processed it.
     #[error("the connection to {node} was lost")]
     Lost {
         /// The node.
         node: NodeId,
     },
-    /// No reply came in time; the other side may have acted.
+    /// No reply arrived in time. The peer may have processed the message.
     #[error("{node} did not reply in time")]
     TimedOut {
         /// The node.
         node: NodeId,
     },
-    /// The other side said no.
-    #[error("{node} refused the message")]
+    /// The peer's handler rejected the message.
+    #[error("{node} rejected the message")]
     Refused {
         /// The node.
         node: NodeId,
-        /// Why, as the layer above encodes it.
+        /// The reason, in the encoding of the layer above.
         refusal: Refusal,
     },
-    /// The other side serves no such method. It has not seen the message.
+    /// The peer does not serve the method. It has not processed the message.
     #[error("{node} does not serve {method}")]
     NotServed {
         /// The node.
@@ -162,21 +165,21 @@ pub enum TransportError {
         /// The method.
         method: Method,
     },
-    /// The method is for nodes of the same cluster, and one side belongs to none yet. The
-    /// other side has not seen the message.
-    #[error("{node} serves {method} to members of its cluster only")]
+    /// The method is restricted to nodes of the same cluster, and one side belongs to no cluster
+    /// yet. The peer has not processed the message.
+    #[error("{node} serves {method} only to members of its cluster")]
     NotAMember {
         /// The node.
         node: NodeId,
         /// The method.
         method: Method,
     },
-    /// The message or its reply is longer than a frame may be.
+    /// The message or its reply exceeds the maximum size of a frame.
     #[error("a message to {node}, or its reply, is longer than {bytes_max} bytes")]
     TooLarge {
         /// The node.
         node: NodeId,
-        /// The longest content of a frame, in bytes.
+        /// The maximum size of a frame's body, in bytes.
         bytes_max: usize,
     },
 }

@@ -78,7 +78,7 @@ async fn an_earlier_incarnation_is_refused_by_name() {
     let earlier = start(config(A, 4)).await;
     earlier.transport.peers().set(B, b.address.clone());
     let reason = reason(&earlier.transport, B).await;
-    assert!(reason.contains("incarnation 4 is over"), "{reason}");
+    assert!(reason.contains("incarnation 4 is outdated"), "{reason}");
     let seen_at = later.address.clone();
     let stale = Rejection::Stale { node: A, incarnation: 4, seen: 5, seen_at };
     assert_eq!(only_rejection(&b), stale);
@@ -95,7 +95,7 @@ async fn an_earlier_incarnation_is_refused_where_it_is_dialed_too() {
     a.transport.peers().set(B, earlier.address.clone());
     let reason = eventually(|| async {
         let reason = reason(&a.transport, B).await;
-        reason.contains("incarnation 8 is over").then_some(reason)
+        reason.contains("incarnation 8 is outdated").then_some(reason)
     })
     .await;
     assert!(reason.contains("seen at") && reason.contains("incarnation 9"), "{reason}");
@@ -129,7 +129,7 @@ async fn two_processes_on_copies_of_one_data_directory_are_named_with_both_addre
     assert!(soon(first.transport.call(B, call(ECHO, ""))).await.is_ok());
     let reason = reason(&second.transport, B).await;
     let told = format!(
-        "n1 runs twice as incarnation 3, at {} and at {}: its data directory was copied",
+        "n1 is running twice as incarnation 3, at {} and at {}: its data directory was copied",
         first.address, second.address
     );
     assert!(reason.contains(&told), "{reason}");

@@ -57,7 +57,7 @@ async fn nodes_with_keys_speak_and_those_without_are_refused_by_name() {
     posing.transport.peers().set(B, b.address.clone());
     secure(&posing, NodeId::new(5), &keyring, true, Duration::ZERO);
     let refused = echoes(&posing.transport, B).await.unwrap_err().to_string();
-    assert!(refused.contains("does not prove"), "{refused}");
+    assert!(refused.contains("did not prove"), "{refused}");
 
     let foreign = start(config(NodeId::new(6), 1)).await;
     foreign.transport.peers().set(B, b.address.clone());

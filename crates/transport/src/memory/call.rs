@@ -1,4 +1,4 @@
-//! Calls within a process.
+//! Calls between nodes within one process.
 
 use breccia_types::NodeId;
 use bytes::Bytes;
@@ -56,7 +56,7 @@ impl Path {
         }
     }
 
-    /// One message's way. `Err`: it is cut.
+    /// Simulates the transit of one message. Fails if the path is cut.
     async fn pass(&self) -> Result<(), TransportError> {
         let delay = self.draw_delay();
         if !delay.is_zero() {

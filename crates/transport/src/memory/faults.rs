@@ -1,4 +1,4 @@
-//! What goes wrong on the way from one node to another.
+//! The faults that can be injected between two nodes.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -6,21 +6,20 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-/// What happens to that which travels from one node to another. By default nothing.
+/// The faults that affect traffic from one node to another. By default there are none.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Faults {
-    /// Nothing passes. Calls and streams fail at once, and streams that stand are lost. A
-    /// call in the other direction is answered, but its reply is lost at once.
+    /// Blocks all traffic. New calls and streams fail immediately, and open streams are lost. A
+    /// call in the other direction is served, but its reply is lost immediately.
     pub is_cut: bool,
-    /// Nothing passes until this is false again; then it all does, in order. Nobody is told.
+    /// Silently holds all traffic until this is false again, and then delivers it in order.
     pub is_held: bool,
-    /// How long each message travels, by chance. Calls may overtake each other, messages of
-    /// a stream do not.
+    /// The range from which each message's delay is chosen at random. Calls may overtake each
+    /// other, but the messages of a stream stay in order.
     pub delay: RangeInclusive<Duration>,
-    /// How many of the calls in this direction, 0 to 1, never arrive. Nobody is told.
+    /// The fraction of calls in this direction, from 0 to 1, that are silently lost.
     pub lost_requests: f64,
-    /// How many of the calls in this direction, 0 to 1, arrive, but their replies never do.
-    /// Nobody is told.
+    /// The fraction of calls in this direction, from 0 to 1, whose replies are silently lost.
     pub lost_replies: f64,
 }
 
@@ -36,8 +35,8 @@ impl Default for Faults {
     }
 }
 
-/// What chance decides. Nothing is drawn for a fault that is not there, so that adding a
-/// fault in one place does not change the others.
+/// The source of random faults. No number is drawn for a fault that is disabled, so adding a fault
+/// in one place does not change the others.
 pub(crate) struct Chance(StdRng);
 
 impl Chance {

@@ -1,12 +1,12 @@
-//! The transport between nodes of one process, for tests.
+//! The transport between nodes within one process, for tests.
 //!
-//! What passes between each two nodes can be cut, delayed, held or lost, each direction by
-//! itself. Everything runs in tokio tasks on tokio's clock, and chance comes from one seed:
-//! on a single-threaded runtime with a paused clock, the same seed gives the same run.
+//! Traffic between any two nodes can be cut, delayed, held or lost, separately in each direction.
+//! Everything runs in tokio tasks on tokio's clock, and all randomness comes from one seed. On a
+//! single-threaded runtime with a paused clock, the same seed therefore produces the same run.
 //!
-//! Unlike TCP it has no connections to be made, no budgets, and all nodes are members of one
-//! cluster. The room that a receiver gives back to its sender, and the news that an end of a
-//! stream was dropped by its receiver, travel at once and through every fault.
+//! Unlike the TCP transport, this one has no connections and no budgets, and all nodes belong to
+//! one cluster. The credit that a receiver returns to its sender, and the notification that a
+//! receiver was dropped, arrive immediately and are not affected by faults.
 
 mod call;
 mod faults;

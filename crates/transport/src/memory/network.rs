@@ -1,4 +1,4 @@
-//! The nodes of a process and what lies between them.
+//! The nodes within one process, and the simulated network between them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,26 +17,26 @@ use crate::transport::{Call, Handler, Open, Peer, Transport, TransportError};
 
 use super::faults::{Chance, Faults};
 
-/// Joins nodes of one process. Clones are the same network.
+/// Connects nodes within one process. Clones share the same network.
 #[derive(Clone)]
 pub struct MemoryNetwork {
-    shared: Arc<Shared>,
+    shared: Arc<SharedNetwork>,
 }
 
-/// What a node of a [`MemoryNetwork`] sends with.
+/// The transport of one node in a [`MemoryNetwork`].
 #[derive(Clone)]
 pub struct MemoryTransport {
     pub(super) network: MemoryNetwork,
     pub(super) own: Node,
 }
 
-struct Shared {
-    state: Mutex<State>,
+struct SharedNetwork {
+    state: Mutex<NetworkState>,
     /// Changes whenever a fault does.
     changes: watch::Sender<()>,
 }
 
-struct State {
+struct NetworkState {
     chance: Chance,
     nodes: BTreeMap<NodeId, Node>,
     faults: BTreeMap<(NodeId, NodeId), Faults>,
@@ -47,11 +47,11 @@ struct State {
 pub(super) struct Node {
     pub(super) peer: Peer,
     pub(super) handler: Arc<dyn Handler>,
-    /// Cancelled when it has left.
+    /// Canceled when the node leaves the network.
     pub(super) gone: CancellationToken,
 }
 
-/// Both nodes of a call or a stream, in these very runs.
+/// The two nodes of a call or stream, in their current runs.
 #[derive(Clone)]
 pub(super) struct Path {
     pub(super) network: MemoryNetwork,
@@ -60,12 +60,15 @@ pub(super) struct Path {
 }
 
 impl MemoryNetwork {
-    /// A network without nodes, whose delays and losses this seed decides.
+    /// Creates an empty network. The seed determines its delays and losses.
     #[must_use]
     pub fn new(seed: u64) -> Self {
-        let state =
-            State { chance: Chance::new(seed), nodes: BTreeMap::new(), faults: BTreeMap::new() };
-        let shared = Shared { state: Mutex::new(state), changes: watch::channel(()).0 };
+        let state = NetworkState {
+            chance: Chance::new(seed),
+            nodes: BTreeMap::new(),
+            faults: BTreeMap::new(),
+        };
+        let shared = SharedNetwork { state: Mutex::new(state), changes: watch::channel(()).0 };
         Self { shared: Arc::new(shared) }
     }
 
@@ -80,8 +83,8 @@ impl MemoryNetwork {
         MemoryTransport { network: self.clone(), own }
     }
 
-    /// Takes a node away, as if its process had been killed: what it serves is dropped, its
-    /// calls and streams are lost.
+    /// Removes a node as if its process had been killed. The requests that it serves are dropped,
+    /// and its calls and streams are lost.
     pub fn leave(&self, node: NodeId) {
         let old = self.shared.state.lock().nodes.remove(&node);
         if let Some(old) = old {
@@ -89,7 +92,7 @@ impl MemoryNetwork {
         }
     }
 
-    /// Changes what happens on the way from one node to another, now and from now on.
+    /// Changes the faults from one node to another, including for traffic in flight.
     pub fn change(&self, from: NodeId, to: NodeId, change: impl FnOnce(&mut Faults)) {
         change(self.shared.state.lock().faults.entry((from, to)).or_default());
         self.shared.changes.send_replace(());
@@ -144,7 +147,7 @@ impl MemoryTransport {
             return Err(unreachable("this node has left"));
         }
         let node = self.network.shared.state.lock().nodes.get(&to).cloned();
-        let node = node.ok_or_else(|| unreachable("it is not there"))?;
+        let node = node.ok_or_else(|| unreachable("it is not in the network"))?;
         if self.network.faults(self.own.peer.node, to).is_cut {
             return Err(unreachable("it is cut off"));
         }
@@ -167,7 +170,7 @@ impl Path {
         self.network.decide(|chance| chance.delay(&faults))
     }
 
-    /// Ends when one of the nodes has left.
+    /// Completes when one of the nodes has left.
     pub(super) async fn gone(&self) {
         tokio::select! {
             biased;
@@ -176,7 +179,7 @@ impl Path {
         }
     }
 
-    /// Ends when one of the nodes has left or the way is cut in either direction.
+    /// Completes when one of the nodes has left or the path is cut in either direction.
     pub(super) async fn severed(&self) {
         let cut = async {
             let mut changes = self.network.changes();
@@ -193,7 +196,7 @@ impl Path {
         }
     }
 
-    /// Ends when nothing is held on this way.
+    /// Completes when traffic on this path is not being held.
     pub(super) async fn released(&self) {
         let mut changes = self.network.changes();
         while self.faults().is_held {

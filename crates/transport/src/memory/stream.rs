@@ -1,4 +1,4 @@
-//! Streams within a process.
+//! Streams between nodes within one process.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
@@ -9,14 +9,14 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::stream::{Carrier, Duplex, Ends, windowed};
+use crate::stream::{Duplex, StreamCarrier, StreamEnds, windowed};
 use crate::transport::{Access, Open, TransportError};
 
 use super::network::{MemoryTransport, Path};
 
-/// What a receiver's end tells the one direction that leads to it.
+/// Passes the events at a receiver to the direction of the stream that feeds it.
 struct Receiver {
-    /// Room of the sender; known once both ends are made.
+    /// The sender's window, which is set once both ends have been created.
     window: OnceLock<Arc<Semaphore>>,
     left: CancellationToken,
 }
@@ -27,7 +27,7 @@ impl Receiver {
     }
 }
 
-impl Carrier for Receiver {
+impl StreamCarrier for Receiver {
     fn on_taken(&self, charge: u32) {
         if let Some(window) = self.window.get() {
             window.add_permits(usize::try_from(charge).unwrap_or_default());
@@ -48,7 +48,7 @@ struct Direction {
     left: CancellationToken,
     /// Why the stream is lost, once it is.
     lost: Lost,
-    /// What is on its way, and when it arrives. `None` is the end.
+    /// The messages in transit, with their arrival times. `None` marks the end of the stream.
     travelling: VecDeque<(Instant, Option<Bytes>)>,
     /// Nothing arrives before this.
     arrives_after: Instant,
@@ -58,7 +58,7 @@ struct Direction {
 #[derive(Clone)]
 struct Lost {
     token: CancellationToken,
-    /// A refusal that the opening side is told.
+    /// The rejection to report to the side that opened the stream.
     refusal: Arc<OnceLock<TransportError>>,
 }
 
@@ -74,14 +74,14 @@ impl MemoryTransport {
             return Err(TransportError::Unreachable { node: to, reason });
         }
         let (at_opener, at_server) = (Receiver::new(), Receiver::new());
-        let (ours, our_ends) = windowed(Arc::clone(&at_opener) as Arc<dyn Carrier>);
-        let (theirs, their_ends) = windowed(Arc::clone(&at_server) as Arc<dyn Carrier>);
-        // Each receiver gives room back to the other side's sender.
+        let (ours, our_ends) = windowed(Arc::clone(&at_opener) as Arc<dyn StreamCarrier>);
+        let (theirs, their_ends) = windowed(Arc::clone(&at_server) as Arc<dyn StreamCarrier>);
+        // Each receiver returns credit to the other side's sender.
         let _ = at_server.window.set(Arc::clone(&our_ends.window));
         let _ = at_opener.window.set(Arc::clone(&their_ends.window));
         let lost = Lost { token: CancellationToken::new(), refusal: Arc::new(OnceLock::new()) };
         let opened_at = Instant::now() + path.draw_delay();
-        let Ends { outgoing, incoming, window } = our_ends;
+        let StreamEnds { outgoing, incoming, window } = our_ends;
         let there = Direction {
             path: path.clone(),
             outgoing,
@@ -148,7 +148,7 @@ impl Direction {
                 () = self.left.cancelled() => return self.window.close(),
                 () = arrival(&path, arrives) => match self.travelling.pop_front() {
                     Some((_, Some(message))) => {
-                        // The window leaves room for it.
+                        // The window guarantees that the channel has capacity.
                         let _ = self.incoming.try_send(Ok(message));
                     }
                     _ => return,

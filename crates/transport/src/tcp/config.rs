@@ -1,4 +1,4 @@
-//! What a TCP transport is told at its start.
+//! The configuration of a TCP transport.
 
 use std::time::Duration;
 
@@ -6,38 +6,38 @@ use breccia_types::NodeId;
 
 use breccia_types::ClusterId;
 
-/// Who this node is, and its timing.
+/// This node's identity and the transport's timing.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// The node that this process is.
+    /// The id of this node.
     pub node: NodeId,
-    /// Which run of it: higher than in every earlier run of the process.
+    /// This node's incarnation, which must be higher than in every earlier run.
     pub incarnation: u64,
-    /// Its cluster; `None` until it joins one.
+    /// This node's cluster; `None` until it joins one.
     pub cluster: Option<ClusterId>,
-    /// `host:port` at which others reach it, told to them so that errors can name it. Empty:
-    /// where it listens.
+    /// The `host:port` at which other nodes reach this node. It is sent to them so that their
+    /// errors can name it. If empty, the listening address is used.
     pub address: String,
-    /// How long things may take.
+    /// The timeouts and intervals.
     pub timing: Timing,
 }
 
-/// How long things may take. The defaults suit nodes within one region.
+/// The timeouts and intervals of a transport. The defaults suit nodes within one region.
 #[derive(Debug, Clone, Copy)]
 pub struct Timing {
-    /// To resolve an address and connect to it. Default 1 s.
+    /// The time limit for resolving an address and connecting to it. Default 1 s.
     pub connect_max: Duration,
-    /// For the greetings of a new connection. Default 2 s.
+    /// The time limit for the handshake of a new connection. Default 2 s.
     pub handshake_max: Duration,
-    /// Between two pings on a connection. Default 1 s.
+    /// The interval between pings on a connection. Default 1 s.
     pub ping_interval: Duration,
-    /// Without a byte from the other side, after which a connection is closed. Default 3 s.
+    /// A connection is closed after this long without data from the peer. Default 3 s.
     pub silence_max: Duration,
     /// The pause after the first failed attempt to connect. Default 50 ms.
     pub backoff_min: Duration,
     /// The longest pause between two attempts. Default 2 s.
     pub backoff_max: Duration,
-    /// Without a stream or call, after which a bulk connection is closed. Default 60 s.
+    /// A bulk connection is closed after this long without a stream or call. Default 60 s.
     pub bulk_idle_max: Duration,
 }
 
@@ -56,8 +56,8 @@ impl Default for Timing {
 }
 
 impl Timing {
-    /// The pause after so many failed attempts in a row. `jitter` from 0 to 1 picks from its
-    /// upper half, so that nodes that lost the same peer do not come back together.
+    /// The pause after this many consecutive failed attempts. `jitter`, from 0 to 1, selects a
+    /// value in the upper half, so that nodes that lost the same peer do not reconnect together.
     pub(crate) fn backoff(&self, failures: u32, jitter: f64) -> Duration {
         let doublings = failures.saturating_sub(1).min(16);
         let full = self.backoff_min.saturating_mul(1 << doublings).min(self.backoff_max);

@@ -1,8 +1,8 @@
-//! One connection: what both its sides share, and the task that reads it.
+//! One connection: the state common to both of its sides, and the task that reads from it.
 //!
-//! The side that dialed sends calls and opens streams, the side that accepted serves them.
-//! Between two nodes that talk to each other there is one control connection each way, so
-//! neither has to agree with the other on which of two connections to keep.
+//! The dialing side sends calls and opens streams, and the accepting side serves them. Two nodes
+//! that send to each other have one control connection in each direction, so they never have to
+//! agree on which of two connections to keep.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -24,68 +24,68 @@ use super::handshake::{Established, Standing};
 use super::limits::{FRAME_BODY_BYTES_MAX, STRANGER_BODY_BYTES_MAX};
 use super::metrics::Metrics;
 use super::outbox::Outbox;
-use super::pending::Pending;
-use super::reader::{FrameReader, Heard, ReadError};
-use super::secure::{Evidence, Socket};
-use super::served::Served;
-use super::streams::{Streams, Violation};
+use super::pending::PendingCalls;
+use super::reader::{FrameReader, LastHeard, ReadError};
+use super::secure::{Socket, TlsEvidence};
+use super::served::ServedRequests;
+use super::streams::{ProtocolViolation, Streams};
 
 pub(crate) struct Connection {
     pub(crate) peer: Peer,
     pub(crate) lane: Lane,
     pub(crate) standing: Standing,
-    pub(crate) evidence: Evidence,
-    pub(crate) side: Side,
+    pub(crate) evidence: TlsEvidence,
+    pub(crate) side: ConnectionSide,
     pub(crate) outbox: Outbox,
-    pub(crate) pending: Pending,
-    pub(crate) served: Served,
+    pub(crate) pending: PendingCalls,
+    pub(crate) served: ServedRequests,
     pub(crate) streams: Streams,
     pub(crate) opened_at: Instant,
     epoch: u32,
-    /// The version of the protocol that both sides speak.
+    /// The negotiated protocol version.
     pub(crate) version: u8,
     last_id: AtomicU64,
-    heard: Heard,
-    /// The other side takes nothing new on this connection.
+    heard: LastHeard,
+    /// Whether new calls and streams must use another connection.
     is_draining: AtomicBool,
     closed: CancellationToken,
-    end: OnceLock<(Closed, Instant)>,
-    context: Context,
+    end: OnceLock<(CloseReason, Instant)>,
+    context: ConnectionContext,
 }
 
-/// What a connection needs from the transport it belongs to.
+/// The parts of the transport that a connection needs.
 #[derive(Clone)]
-pub(crate) struct Context {
+pub(crate) struct ConnectionContext {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) timing: Timing,
-    /// Cancelled when the node takes nothing new.
+    /// Canceled when the node stops accepting new work.
     pub(crate) closing: CancellationToken,
-    /// Calls that are being answered.
+    /// Tracks the calls that are being served.
     pub(crate) working: TaskTracker,
 }
 
-/// Which side of a connection this is.
-pub(crate) enum Side {
+/// Whether this node dialed or accepted a connection.
+pub(crate) enum ConnectionSide {
     Dialed,
     Accepted(Arc<dyn Handler>),
 }
 
-/// Why a connection is closed.
+/// Why a connection was closed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub(crate) enum Closed {
-    #[error("the other side closed the connection")]
+pub(crate) enum CloseReason {
+    #[error("the peer closed the connection")]
     ByPeer,
     #[error(transparent)]
     Unreadable(ReadError),
     #[error(transparent)]
-    Violation(#[from] Violation),
-    #[error("writing failed: {0}")]
+    Violation(#[from] ProtocolViolation),
+    #[error("cannot write to the connection: {0}")]
     Unwritable(std::io::ErrorKind),
-    #[error("the other side has been silent for {0:?}")]
+    #[error("the peer has not responded for {0:?}")]
     Silent(Duration),
-    #[error("incarnation {0} of the node has taken its place")]
+    #[error("the peer was replaced by its incarnation {0}")]
     Outlived(u64),
-    #[error("the other side made a new connection")]
+    #[error("the peer opened a new connection")]
     Superseded,
     #[error("this node now belongs to a cluster")]
     Adopted,
@@ -95,9 +95,9 @@ pub(crate) enum Closed {
     TooOld,
     #[error("the node's keys were replaced")]
     Renewed,
-    #[error("it was idle")]
+    #[error("the connection was idle")]
     Idle,
-    #[error("this node shuts down")]
+    #[error("this node is shutting down")]
     ShutDown,
 }
 
@@ -105,8 +105,8 @@ impl Connection {
     pub(crate) fn new(
         established: &Established,
         lane: Lane,
-        side: Side,
-        context: Context,
+        side: ConnectionSide,
+        context: ConnectionContext,
     ) -> Arc<Self> {
         Arc::new(Self {
             peer: established.theirs.peer,
@@ -115,14 +115,14 @@ impl Connection {
             evidence: established.evidence.clone(),
             side,
             outbox: Outbox::new(established.epoch),
-            pending: Pending::default(),
-            served: Served::default(),
+            pending: PendingCalls::default(),
+            served: ServedRequests::default(),
             streams: Streams::default(),
             opened_at: Instant::now(),
             epoch: established.epoch,
             version: established.version,
             last_id: AtomicU64::new(0),
-            heard: Heard::now(),
+            heard: LastHeard::now(),
             is_draining: AtomicBool::new(false),
             closed: CancellationToken::new(),
             end: OnceLock::new(),
@@ -130,7 +130,7 @@ impl Connection {
         })
     }
 
-    /// An id for a call or stream: never used before on this connection.
+    /// Returns an id for a call or stream that has never been used on this connection.
     pub(crate) fn next_id(&self) -> u64 {
         self.last_id.fetch_add(1, Ordering::Relaxed) + 1
     }
@@ -143,49 +143,49 @@ impl Connection {
         self.context.closing.is_cancelled()
     }
 
-    /// Kept while a call is answered, so that a shutdown waits for it.
+    /// Returns a token to hold while a call is being served, so that a shutdown waits for the call.
     pub(crate) fn working(&self) -> TaskTrackerToken {
         self.context.working.token()
     }
 
-    /// The longest body that the other side takes, in bytes.
+    /// The maximum size of a body that the peer accepts, in bytes.
     pub(crate) const fn sent_bytes_max(&self) -> usize {
         match (&self.side, self.standing) {
-            (Side::Dialed, Standing::Strangers) => STRANGER_BODY_BYTES_MAX,
+            (ConnectionSide::Dialed, Standing::Strangers) => STRANGER_BODY_BYTES_MAX,
             _ => FRAME_BODY_BYTES_MAX,
         }
     }
 
-    /// Whether something new may be sent.
+    /// Whether new calls and streams may use this connection.
     pub(crate) fn is_usable(&self) -> bool {
         !self.is_draining.load(Ordering::Relaxed) && !self.closed.is_cancelled()
     }
 
-    /// Why and when it was closed, if it was.
-    pub(crate) fn end(&self) -> Option<&(Closed, Instant)> {
+    /// The reason and time of closing, if the connection is closed.
+    pub(crate) fn end(&self) -> Option<&(CloseReason, Instant)> {
         self.end.get()
     }
 
     /// Closes the connection; the first reason given is kept.
-    pub(crate) fn close(&self, reason: Closed) {
+    pub(crate) fn close(&self, reason: CloseReason) {
         let _ = self.end.set((reason, Instant::now()));
         self.closed.cancel();
     }
 
-    /// Begins nothing new here: the next connection takes its place.
+    /// Stops starting new calls and streams on this connection. The next connection replaces it.
     pub(crate) fn drain(&self) {
         self.is_draining.store(true, Ordering::Relaxed);
     }
 
-    /// Tells a dialing side that nothing new is taken here.
+    /// Tells the dialing side that this connection accepts no new calls or streams.
     pub(crate) fn say_goodbye(&self) {
-        if matches!(self.side, Side::Accepted(_)) {
+        if matches!(self.side, ConnectionSide::Accepted(_)) {
             self.outbox.push(Frame::Goodbye);
         }
     }
 
-    /// Carries frames until the connection is closed. Then all calls and streams on it have
-    /// ended, and what was served for the other side is dropped.
+    /// Reads and writes frames until the connection closes. On return, all of its calls and streams
+    /// have ended, and the tasks that served the peer have been aborted.
     pub(crate) async fn run(self: Arc<Self>, socket: Socket) {
         match socket {
             Either::Left(socket) => {
@@ -212,13 +212,13 @@ impl Connection {
                 let seen_by = (&connection.heard, connection.metrics());
                 let writing = outbox.write_to(write, seen_by, expects_more);
                 if let Some(Err(error)) = connection.closed.run_until_cancelled(writing).await {
-                    connection.close(Closed::Unwritable(error.kind()));
+                    connection.close(CloseReason::Unwritable(error.kind()));
                 }
             })
         };
         let reason = tokio::select! {
             biased;
-            () = self.closed.cancelled() => Closed::ByPeer,
+            () = self.closed.cancelled() => CloseReason::ByPeer,
             reason = self.read(read) => reason,
             reason = self.keep_alive() => reason,
         };
@@ -234,11 +234,11 @@ impl Connection {
     fn report(&self) {
         let Some((reason, _)) = self.end.get() else { return };
         match reason {
-            Closed::Unreadable(ReadError::Frame(_)) | Closed::Violation(_) => {
+            CloseReason::Unreadable(ReadError::Frame(_)) | CloseReason::Violation(_) => {
                 self.metrics().frames_invalid.increment();
                 tracing::warn!(node = %self.peer.node, %reason, "connection closed");
             }
-            Closed::Silent(_) => {
+            CloseReason::Silent(_) => {
                 self.metrics().silences.increment();
                 tracing::info!(node = %self.peer.node, %reason, "connection closed");
             }
@@ -246,9 +246,9 @@ impl Connection {
         }
     }
 
-    async fn read(self: &Arc<Self>, read: impl AsyncRead + Unpin) -> Closed {
+    async fn read(self: &Arc<Self>, read: impl AsyncRead + Unpin) -> CloseReason {
         let body_bytes_max = match (&self.side, self.standing) {
-            (Side::Accepted(_), Standing::Strangers) => STRANGER_BODY_BYTES_MAX,
+            (ConnectionSide::Accepted(_), Standing::Strangers) => STRANGER_BODY_BYTES_MAX,
             _ => FRAME_BODY_BYTES_MAX,
         };
         let seen_by = (&self.heard, self.metrics());
@@ -260,31 +260,31 @@ impl Connection {
                         return violation.into();
                     }
                     if self.outbox.is_overflowing() {
-                        return Violation::Unread.into();
+                        return ProtocolViolation::Unread.into();
                     }
                 }
-                Ok(None) => return Closed::ByPeer,
-                Err(error) => return Closed::Unreadable(error),
+                Ok(None) => return CloseReason::ByPeer,
+                Err(error) => return CloseReason::Unreadable(error),
             }
         }
     }
 
-    fn on_frame(self: &Arc<Self>, frame: Frame) -> Result<(), Violation> {
+    fn on_frame(self: &Arc<Self>, frame: Frame) -> Result<(), ProtocolViolation> {
         match (frame, &self.side) {
-            (Frame::Call { id, method, timeout_ms, body }, Side::Accepted(handler)) => {
+            (Frame::Call { id, method, timeout_ms, body }, ConnectionSide::Accepted(handler)) => {
                 let timeout = Duration::from_millis(timeout_ms.into());
                 self.on_call(id, handler, method, (body, timeout));
             }
-            (Frame::Open { id, method, header }, Side::Accepted(handler)) => {
+            (Frame::Open { id, method, header }, ConnectionSide::Accepted(handler)) => {
                 self.on_open(id, handler, method, header)?;
             }
-            (Frame::Cancel { id }, Side::Accepted(_)) => self.served.drop_call(id),
-            (Frame::Ping, Side::Accepted(_)) => self.outbox.push(Frame::Pong),
-            (Frame::Reply { id, verdict, body }, Side::Dialed) => {
+            (Frame::Cancel { id }, ConnectionSide::Accepted(_)) => self.served.drop_call(id),
+            (Frame::Ping, ConnectionSide::Accepted(_)) => self.outbox.push(Frame::Pong),
+            (Frame::Reply { id, verdict, body }, ConnectionSide::Dialed) => {
                 self.pending.on_reply(id, verdict, body);
             }
-            (Frame::Pong, Side::Dialed) => {}
-            (Frame::Goodbye, Side::Dialed) => self.drain(),
+            (Frame::Pong, ConnectionSide::Dialed) => {}
+            (Frame::Goodbye, ConnectionSide::Dialed) => self.drain(),
             (Frame::Message { id, body }, _) => self.streams.on_message(id, body)?,
             (Frame::End { id }, _) => self.streams.on_end(id),
             (Frame::Stop { id }, _) => self.streams.on_stop(id),
@@ -292,13 +292,14 @@ impl Connection {
             (Frame::Reset { id, verdict }, _) => {
                 self.streams.on_reset(id, verdict, self.peer.node);
             }
-            _ => return Err(Violation::WrongSide),
+            _ => return Err(ProtocolViolation::WrongSide),
         }
         Ok(())
     }
 
-    /// Ends when the other side is silent for too long, or nobody needs the connection.
-    async fn keep_alive(&self) -> Closed {
+    /// Sends pings, and returns when the peer has been silent for too long or the connection is
+    /// idle.
+    async fn keep_alive(&self) -> CloseReason {
         let timing = self.context.timing;
         let mut tick = tokio::time::interval(timing.ping_interval);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -307,25 +308,26 @@ impl Connection {
             tick.tick().await;
             let silence = self.heard.silence();
             if silence > timing.silence_max {
-                return Closed::Silent(silence);
+                return CloseReason::Silent(silence);
             }
-            if matches!(self.side, Side::Dialed) {
+            if matches!(self.side, ConnectionSide::Dialed) {
                 self.outbox.push(Frame::Ping);
             }
-            // The side that dialed knows of every call from its first byte to its last.
-            let may_end = self.lane == Lane::Bulk && matches!(self.side, Side::Dialed);
+            // Only the dialing side can detect idleness, because it tracks each call from its first
+            // byte to its last.
+            let may_end = self.lane == Lane::Bulk && matches!(self.side, ConnectionSide::Dialed);
             if !may_end || self.under_way() > 0 {
                 used_at = Instant::now();
             }
             if used_at.elapsed() > timing.bulk_idle_max {
-                return Closed::Idle;
+                return CloseReason::Idle;
             }
         }
     }
 
-    /// How many calls and streams there are on it.
+    /// An estimate of the number of calls and streams in progress.
     fn under_way(&self) -> usize {
-        // Streams that are served count as streams and as served; none is one, still.
+        // A served stream is in both `streams` and `served`, so take the maximum, not the sum.
         self.pending.count().max(self.served.count()).max(self.streams.count())
     }
 }

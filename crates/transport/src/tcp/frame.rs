@@ -1,7 +1,7 @@
-//! The frames of a connection, and their bytes.
+//! The frames of a connection, and their encoding.
 //!
-//! After the greetings (see `greeting`) both directions of a connection are a sequence of
-//! frames: a head of 32 bytes and a body. Integers are big-endian.
+//! After the handshake (see `greeting`), each direction of a connection is a sequence of frames,
+//! each with a 32-byte header and a body. Integers are big-endian.
 //!
 //! ```text
 //! at  bytes
@@ -9,35 +9,35 @@
 //!  1  1   kind, below
 //!  2  1   method (calls and opens; otherwise 0)
 //!  3  1   verdict (replies and resets; otherwise 0)
-//!  4  4   epoch: the connection's, as the accepting side drew it at the greeting
+//!  4  4   epoch: a random number that the accepting side chose in the handshake
 //!  8  8   id of the call or stream, counted from 1 by the side that dialed (0: neither)
 //! 16  4   length of the body, in bytes
 //! 20  4   amount: the call's timeout in milliseconds, or the credit's bytes (otherwise 0)
 //! 24  4   CRC-32C of the body
-//! 28  4   CRC-32C of the 28 bytes before
+//! 28  4   CRC-32C of the preceding 28 bytes
 //! ```
 //!
 //! | kind | name | sent by | body |
 //! |---|---|---|---|
 //! | 1 | call | dialing side | the message |
-//! | 2 | reply | accepting side | the reply, or the refusal |
+//! | 2 | reply | accepting side | the reply, or the rejection |
 //! | 3 | cancel | dialing side | |
 //! | 4 | open | dialing side | the stream's header |
 //! | 5 | message | both | a message of a stream |
 //! | 6 | end | both: no more messages will come | |
 //! | 7 | stop | both: no more messages are wanted | |
 //! | 8 | reset | both: the stream is lost, for the reason that the verdict gives | |
-//! | 9 | credit | both: room for more messages | |
+//! | 9 | credit | both: the window has space for more messages | |
 //! | 10 | ping | dialing side | |
 //! | 11 | pong | accepting side | |
-//! | 12 | goodbye | accepting side: dial again for what is new | |
+//! | 12 | goodbye | accepting side: use a new connection for new calls and streams | |
 //!
-//! Verdicts: 0 done, 1 refused, 2 busy, 3 not served, 4 not a member, 5 too large, 6 failed,
-//! 7 closing.
+//! Verdicts: 0 done, 1 rejected, 2 busy, 3 not served, 4 not a member, 5 too large, 6 failed, 7
+//! closing.
 //!
-//! A frame that breaks these rules closes the connection, and nothing of it is delivered.
-//! The epoch is there so that a frame can never be taken for one of another connection,
-//! whatever goes wrong below us.
+//! A frame that violates these rules closes the connection, and no part of it is delivered. The
+//! epoch ensures that a frame is never mistaken for one of another connection, even if a lower
+//! layer misbehaves.
 
 use breccia_types::NodeId;
 use bytes::{Buf, BufMut, Bytes};
@@ -49,16 +49,16 @@ use super::limits::FRAME_BODY_BYTES_MAX;
 
 /// The version of frames that this build writes and reads.
 const FRAME_VERSION: u8 = 1;
-/// The length of a head, in bytes.
+/// The length of a frame header, in bytes.
 pub(crate) const HEAD_BYTES: usize = 32;
 
-/// A frame's bytes, of which the body is not copied.
-pub(crate) struct Encoded {
+/// An encoded frame. The body is shared rather than copied.
+pub(crate) struct EncodedFrame {
     pub(crate) head: [u8; HEAD_BYTES],
     pub(crate) body: Bytes,
 }
 
-/// What one side tells the other.
+/// A decoded frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Frame {
     Call { id: u64, method: Method, timeout_ms: u32, body: Bytes },
@@ -75,7 +75,7 @@ pub(crate) enum Frame {
     Goodbye,
 }
 
-/// How a call or a stream ended.
+/// The outcome of a call or stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Done,
@@ -84,34 +84,34 @@ pub(crate) enum Verdict {
     NotServed,
     NotAMember,
     TooLarge,
-    /// The handler panicked.
+    /// The handler panicked, or its reply was dropped because too many reply bytes were waiting.
     Failed,
-    /// The other side shuts down.
+    /// The peer is shutting down.
     Closing,
 }
 
-/// A frame that is not one.
+/// Why a frame is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub(crate) enum FrameError {
-    #[error("a frame's head is corrupted")]
+    #[error("a frame header is corrupted")]
     Head,
-    #[error("a frame's body is corrupted")]
+    #[error("a frame body is corrupted")]
     Body,
-    #[error("frame version {version} is not known")]
+    #[error("unknown frame version {version}")]
     Version { version: u8 },
-    #[error("a frame of epoch {theirs} came on a connection of epoch {ours}")]
+    #[error("received a frame with epoch {theirs} on a connection with epoch {ours}")]
     Epoch { ours: u32, theirs: u32 },
-    #[error("a frame claims {bytes} bytes, more than {bytes_max}")]
+    #[error("a frame declares {bytes} bytes, but the limit is {bytes_max}")]
     TooLarge { bytes: usize, bytes_max: usize },
-    #[error("a frame of kind {kind} with verdict {verdict} is not known")]
+    #[error("unknown frame of kind {kind} with verdict {verdict}")]
     Unknown { kind: u8, verdict: u8 },
-    #[error("the connection ended within a frame")]
+    #[error("the connection closed in the middle of a frame")]
     Truncated,
 }
 
-/// A head whose checksum is right.
+/// A frame header whose checksum has been verified.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Head {
+pub(crate) struct FrameHeader {
     kind: u8,
     method: u8,
     verdict: u8,
@@ -121,9 +121,9 @@ pub(crate) struct Head {
     body_crc: u32,
 }
 
-/// The fields of a head that differ from kind to kind.
+/// The header fields whose values depend on the kind of frame.
 #[derive(Default)]
-struct Fields {
+struct HeaderFields {
     kind: u8,
     method: u8,
     verdict: u8,
@@ -132,8 +132,8 @@ struct Fields {
 }
 
 impl Frame {
-    /// The frame's bytes, on a connection of this epoch.
-    pub(crate) fn encode(self, epoch: u32) -> Encoded {
+    /// Encodes the frame for a connection with this epoch.
+    pub(crate) fn encode(self, epoch: u32) -> EncodedFrame {
         let (fields, body) = self.into_fields();
         let mut head = [0; HEAD_BYTES];
         let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
@@ -146,39 +146,43 @@ impl Frame {
         to.put_u32(fields.amount);
         to.put_u32(crc32c::crc32c(&body));
         last.put_u32(crc32c::crc32c(covered));
-        Encoded { head, body }
+        EncodedFrame { head, body }
     }
 
-    fn into_fields(self) -> (Fields, Bytes) {
-        let of = |kind, id| Fields { kind, id, ..Fields::default() };
+    fn into_fields(self) -> (HeaderFields, Bytes) {
+        let of = |kind, id| HeaderFields { kind, id, ..HeaderFields::default() };
         match self {
             Self::Call { id, method, timeout_ms, body } => {
-                (Fields { method: method.0, amount: timeout_ms, ..of(1, id) }, body)
+                (HeaderFields { method: method.0, amount: timeout_ms, ..of(1, id) }, body)
             }
             Self::Reply { id, verdict, body } => {
-                (Fields { verdict: verdict.to_u8(), ..of(2, id) }, body)
+                (HeaderFields { verdict: verdict.to_u8(), ..of(2, id) }, body)
             }
             Self::Cancel { id } => (of(3, id), Bytes::new()),
-            Self::Open { id, method, header } => (Fields { method: method.0, ..of(4, id) }, header),
+            Self::Open { id, method, header } => {
+                (HeaderFields { method: method.0, ..of(4, id) }, header)
+            }
             Self::Message { id, body } => (of(5, id), body),
             Self::End { id } => (of(6, id), Bytes::new()),
             Self::Stop { id } => (of(7, id), Bytes::new()),
             Self::Reset { id, verdict } => {
-                (Fields { verdict: verdict.to_u8(), ..of(8, id) }, Bytes::new())
+                (HeaderFields { verdict: verdict.to_u8(), ..of(8, id) }, Bytes::new())
             }
-            Self::Credit { id, charge } => (Fields { amount: charge, ..of(9, id) }, Bytes::new()),
+            Self::Credit { id, charge } => {
+                (HeaderFields { amount: charge, ..of(9, id) }, Bytes::new())
+            }
             Self::Ping => (of(10, 0), Bytes::new()),
             Self::Pong => (of(11, 0), Bytes::new()),
             Self::Goodbye => (of(12, 0), Bytes::new()),
         }
     }
 
-    /// The frame of a head and the body that followed it.
-    pub(crate) fn decode(head: Head, body: Bytes) -> Result<Self, FrameError> {
+    /// Decodes a frame from its header and body.
+    pub(crate) fn decode(head: FrameHeader, body: Bytes) -> Result<Self, FrameError> {
         if crc32c::crc32c(&body) != head.body_crc {
             return Err(FrameError::Body);
         }
-        let Head { id, kind, amount, .. } = head;
+        let FrameHeader { id, kind, amount, .. } = head;
         let unknown = FrameError::Unknown { kind, verdict: head.verdict };
         let method = Method(head.method);
         let verdict = Verdict::from_u8(head.verdict).ok_or(unknown)?;
@@ -200,8 +204,8 @@ impl Frame {
     }
 }
 
-impl Head {
-    /// The head in these bytes, on a connection of this epoch whose frames have at most
+impl FrameHeader {
+    /// Decodes and validates a header, for a connection with this epoch whose bodies are limited to
     /// `body_bytes_max`.
     pub(crate) fn decode(
         bytes: &[u8; HEAD_BYTES],
@@ -259,7 +263,7 @@ impl Verdict {
         Self::ALL.get(usize::from(raw)).copied()
     }
 
-    /// What the caller of `node` is told; `body` came with a reply.
+    /// Converts the verdict from `node` into the caller's result. `body` is the body of the reply.
     pub(crate) fn outcome(
         self,
         node: NodeId,

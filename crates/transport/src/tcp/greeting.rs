@@ -1,13 +1,13 @@
-//! What both sides of a new connection say about themselves, and its bytes.
+//! The greetings in which both sides of a new connection identify themselves, and their encoding.
 //!
-//! The dialing side says *hello*, the accepting side *welcome*, the dialing side *confirm*;
-//! then frames follow. Each is a greeting:
+//! The dialing side sends *hello*, the accepting side *welcome*, and the dialing side *confirm*.
+//! Frames follow after that. Each of the three greetings has this format:
 //!
 //! ```text
 //! "BRCT" | length u16 BE | CRC-32C of the body, u32 BE | body of that length, at most 1 KiB
 //! ```
 //!
-//! Fields of bodies are those of `breccia_types::wire`; `run`, nonces and echoes are 8 bytes.
+//! Body fields use the encodings of `breccia_types::wire`. `run`, nonces and echoes are 8 bytes.
 //!
 //! ```text
 //! hello    1 | lowest version u8 | highest version u8 | purpose u8 | identity
@@ -27,9 +27,9 @@
 //!            7 | node                                                      unproved
 //! ```
 //!
-//! The echoes show that the other side is alive and means this very connection; a greeting
-//! that was recorded cannot be played back. That it is who it says it is, the certificate shows that
-//! TLS has brought before (`secure.rs`), once the cluster asks for one.
+//! The echoes prove that the peer is alive and is responding on this connection, so a recorded
+//! greeting cannot be replayed. If the cluster requires certificates, the peer's identity is proved
+//! by the preceding TLS handshake (`secure.rs`).
 
 use breccia_types::wire::{DecodeError, Reader, Writer};
 use breccia_types::{ClusterId, Level, NodeId};
@@ -39,30 +39,30 @@ use thiserror::Error;
 use super::limits::ADDRESS_BYTES_MAX;
 use crate::transport::Peer;
 
-/// The lowest protocol version that this build speaks.
+/// The lowest protocol version that this build supports.
 pub(crate) const PROTOCOL_VERSION_MIN: u8 = 1;
-/// The highest protocol version that this build speaks. All say the same: who speaks one knows the
-/// level of shards that has its number.
+/// The highest protocol version that this build supports. All versions use the same messages; a
+/// node's version only announces that it supports the feature level with the same number.
 pub(crate) const PROTOCOL_VERSION_MAX: u8 = Level::KNOWN.get().to_le_bytes()[0];
 
-/// Who a side says it is.
+/// The identity that one side of a connection claims.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Identity {
-    /// `None`: a member of no cluster yet.
+    /// `None` if the node belongs to no cluster yet.
     pub(crate) cluster: Option<ClusterId>,
     pub(crate) peer: Peer,
-    /// Drawn at random when the process starts: tells a node from its copy.
+    /// A random number chosen when the process starts, which distinguishes a node from its copy.
     pub(crate) run: u64,
-    /// Where it says that it can be reached; may be empty.
+    /// The address that the node advertises; may be empty.
     pub(crate) address: String,
 }
 
-/// What a connection is for.
+/// The purpose of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
     Control,
     Bulk,
-    /// To learn who is there.
+    /// The connection only identifies the node at an address.
     Probe,
 }
 
@@ -92,87 +92,88 @@ pub(crate) struct Confirm {
     pub(crate) rejection: Option<Rejection>,
 }
 
-/// Why one side of a new connection will have nothing to do with the other.
+/// Why one side of a new connection rejects the other.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum Rejection {
     /// The two builds have no protocol version in common. Update the older one.
     #[error(
-        "the dialing node speaks versions {} to {} of the protocol, the accepting node {} to {}: \
-         update the older node",
+        "the connecting node supports versions {} to {} of the protocol, but the accepting node \
+         supports {} to {}; update the older node",
         dialing.0, dialing.1, accepting.0, accepting.1
     )]
     NoCommonVersion {
-        /// Lowest and highest of the dialing node.
+        /// The lowest and highest versions of the dialing node.
         dialing: (u8, u8),
-        /// Lowest and highest of the accepting node.
+        /// The lowest and highest versions of the accepting node.
         accepting: (u8, u8),
     },
-    /// The two nodes belong to different clusters. An address is wrong.
+    /// The two nodes belong to different clusters, so an address is wrong.
     #[error(
-        "{dialing} belongs to cluster {dialing_cluster}, but {accepting}, which it dialed, to \
-         cluster {accepting_cluster}"
+        "{dialing} belongs to cluster {dialing_cluster}, but connected to {accepting}, which \
+         belongs to cluster {accepting_cluster}"
     )]
     OtherCluster {
         /// The node that dialed.
         dialing: NodeId,
-        /// Its cluster.
+        /// The cluster of the dialing node.
         dialing_cluster: ClusterId,
         /// The node that was dialed.
         accepting: NodeId,
-        /// Its cluster.
+        /// The cluster of the accepting node.
         accepting_cluster: ClusterId,
     },
-    /// Another node than the expected one lives at the address.
+    /// The node at the address is not the expected one.
     #[error("{expected} was expected at the address, but {found} is there")]
     OtherNode {
         /// The expected node.
         expected: NodeId,
-        /// The node that answered.
+        /// The node that responded.
         found: NodeId,
     },
-    /// A later run of the node was seen already. Either this is a connection from before the
-    /// node's restart, or the node's data directory was copied and both copies run.
+    /// A later incarnation of the node has already been seen. Either the connection dates from
+    /// before the node's restart, or the node's data directory was copied and both copies are
+    /// running.
     #[error(
         "{node} was seen at {seen_at} as incarnation {seen}; incarnation {incarnation} is \
-         over, or runs on a copy of the node's data directory"
+         outdated, or is running on a copy of the node's data directory"
     )]
     Stale {
         /// The node.
         node: NodeId,
-        /// What the connection says.
+        /// The incarnation that the connection claims.
         incarnation: u64,
-        /// The highest that was seen.
+        /// The highest incarnation that has been seen.
         seen: u64,
-        /// Where that was seen.
+        /// The address at which the highest incarnation was seen.
         seen_at: String,
     },
-    /// Two processes say that they are the same run of the same node: the node's data
-    /// directory was copied. Stop one and remove its directory.
+    /// Two processes claim to be the same incarnation of the same node, so the node's data
+    /// directory was copied. Stop one of them and remove its directory.
     #[error(
-        "{node} runs twice as incarnation {incarnation}, at {seen_at} and at {found_at}: its \
+        "{node} is running twice as incarnation {incarnation}, at {seen_at} and at {found_at}: its \
          data directory was copied"
     )]
     Twin {
         /// The node.
         node: NodeId,
-        /// What the rejected process says.
+        /// The incarnation that the rejected process claims.
         incarnation: u64,
-        /// Where the node was seen first.
+        /// The address at which the node was first seen.
         seen_at: String,
-        /// Where the rejected process is.
+        /// The address of the rejected process.
         found_at: String,
     },
-    /// The node shuts down.
-    #[error("the node shuts down")]
+    /// The node is shutting down.
+    #[error("the node is shutting down")]
     Closing,
-    /// The node shows no certificate of its cluster.
+    /// The node did not present a certificate of the cluster.
     #[error(
-        "{node} does not prove that it is a node of this cluster: start it with --join TOKEN, which \
-         `breccia join-token` prints on any other node"
+        "{node} did not prove that it belongs to this cluster; start it with --join TOKEN, using a \
+         token from `breccia join-token` on any other node"
     )]
     Unproved {
-        /// Who it says that it is.
+        /// The id that the node claims.
         node: NodeId,
     },
 }

@@ -1,8 +1,8 @@
-//! The exchange of greetings at the start of a connection.
+//! The handshake: the exchange of greetings at the start of a connection.
 //!
-//! Each side judges the other by itself and tells it the verdict, so that both can name the
-//! reason. What was judged is only remembered once the echo has shown that the other side
-//! is alive.
+//! Each side validates the other independently and sends it the verdict, so that both can report
+//! the reason for a rejection. A peer's identity is recorded only after the echo has proved that
+//! the peer is alive.
 
 use std::io;
 
@@ -17,86 +17,86 @@ use super::greeting::{
     Welcome,
 };
 use super::limits::GREETING_BYTES_MAX;
-use super::secure::Evidence;
+use super::secure::TlsEvidence;
 
 const MAGIC: [u8; 4] = *b"BRCT";
 
-/// Why a connection did not get past its greetings.
+/// Why the handshake of a connection failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum HandshakeError {
-    /// One side will have nothing to do with the other.
+    /// One side rejected the other.
     #[error(transparent)]
     Rejected(#[from] Rejection),
-    /// The two do not agree by TLS who they are.
+    /// TLS authentication failed.
     #[error("{reason}")]
     Tls {
-        /// Why not.
+        /// The reason for the failure.
         reason: String,
     },
-    /// The other side does not speak this protocol.
-    #[error("what answers is not a node of Breccia")]
+    /// The peer does not use this protocol.
+    #[error("the peer is not a Breccia node")]
     NotANode,
-    /// A greeting is not one.
-    #[error("a greeting cannot be read")]
+    /// A greeting cannot be decoded.
+    #[error("cannot decode a handshake message")]
     Malformed(#[from] DecodeError),
     /// A greeting's checksum is wrong.
-    #[error("a greeting is corrupted")]
+    #[error("a handshake message is corrupted")]
     Corrupted,
-    /// The other side answered a greeting that was not sent.
-    #[error("the other side answers another greeting")]
+    /// The peer responded to a greeting that was not sent on this connection.
+    #[error("the peer responded to a different handshake")]
     OtherEcho,
-    /// The other side took too long.
-    #[error("no greeting came in time")]
+    /// The handshake timed out.
+    #[error("the handshake timed out")]
     TimedOut,
-    /// The connection broke.
-    #[error("the connection broke during the greetings: {kind}")]
+    /// The connection failed.
+    #[error("the connection failed during the handshake: {kind}")]
     Io {
-        /// How.
+        /// The kind of I/O error.
         kind: io::ErrorKind,
     },
 }
 
-/// What both sides know of each other once the connection stands.
+/// The result of a successful handshake.
 #[derive(Debug, Clone)]
 pub(crate) struct Established {
     pub(crate) theirs: Identity,
     pub(crate) standing: Standing,
     pub(crate) epoch: u32,
-    /// The version of the protocol that both speak.
+    /// The negotiated protocol version.
     pub(crate) version: u8,
-    /// What TLS has shown of the other side.
-    pub(crate) evidence: Evidence,
+    /// The evidence of the peer's identity that TLS provided.
+    pub(crate) evidence: TlsEvidence,
 }
 
-/// What two nodes are to each other.
+/// The relationship between two nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Standing {
-    /// Members of the same cluster.
+    /// Both nodes belong to the same cluster.
     Members,
-    /// At least one is a member of no cluster.
+    /// At least one node belongs to no cluster, or a probe found another cluster.
     Strangers,
 }
 
-/// Whether the other side's incarnation and run fit what was seen of its node before.
+/// Validates a peer's identity, including its incarnation and run against earlier observations.
 pub(crate) trait Judge {
     fn judge(&self, theirs: &Identity) -> Result<(), Rejection>;
 
-    /// Whether the other side has proved who it is, if this one's cluster asks for that.
+    /// Checks that the peer has proved its identity, if this node's cluster requires that.
     fn judge_proof(&self, _theirs: &Identity, _ours: Option<ClusterId>) -> Result<(), Rejection> {
         Ok(())
     }
 
-    /// A connection was made to another node than this one: members of a cluster look for it here.
+    /// Called when a peer expected a different node at this address.
     fn on_misdirected(&self, _from: &Identity, _expected: NodeId) {}
 
-    /// The lowest protocol version that this side speaks now.
+    /// The lowest protocol version that this side currently accepts.
     fn version_min(&self) -> u8 {
         PROTOCOL_VERSION_MIN
     }
 }
 
-/// Greets as the side that dialed.
+/// Performs the handshake as the dialing side.
 pub(crate) async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     socket: &mut S,
     ours: &Identity,
@@ -126,11 +126,11 @@ pub(crate) async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     let rejection = judged.as_ref().err().cloned();
     write(socket, &Confirm { echo: welcome.nonce, rejection }.encode()).await?;
     let (epoch, version) = (welcome.epoch, welcome.version);
-    let evidence = Evidence::default();
+    let evidence = TlsEvidence::default();
     Ok(Established { theirs, standing: judged?, epoch, version, evidence })
 }
 
-/// Greets as the side that was dialed.
+/// Performs the handshake as the accepting side.
 pub(crate) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     socket: &mut S,
     ours: &Identity,
@@ -164,7 +164,7 @@ pub(crate) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     }
     let theirs = hello.identity;
     let (epoch, version) = (welcome.epoch, welcome.version);
-    let evidence = Evidence::default();
+    let evidence = TlsEvidence::default();
     Ok((Established { theirs, standing, epoch, version, evidence }, purpose))
 }
 
@@ -214,8 +214,8 @@ fn judge_clusters(
     }
 }
 
-/// A stranger may call itself what it likes, so what it says is neither judged by what is
-/// known of members nor remembered.
+/// Validates members only. A non-member can claim any id, so its identity is neither checked
+/// against the known members nor recorded.
 fn judge_member(
     judge: &impl Judge,
     purpose: Purpose,

@@ -1,58 +1,64 @@
-//! Every limit of the TCP transport, with its unit and what happens at it.
+//! The limits of the TCP transport, each with its unit and the behavior when it is reached.
 
 use std::time::Duration;
 
-/// The longest content of a frame, in bytes: a value may have 64 MiB. A longer call is
-/// refused as `TooLarge`; a frame that claims more closes its connection.
+/// The maximum size of a frame's body, in bytes; it must fit a value of 64 MiB. A larger call fails
+/// with `TooLarge`, and a frame that declares a larger body closes its connection.
 pub const FRAME_BODY_BYTES_MAX: usize = 80 << 20;
-/// The same while the other side is a member of no cluster.
+/// The maximum size of a frame's body, in bytes, from a dialing node while either side belongs to
+/// no cluster.
 pub const STRANGER_BODY_BYTES_MAX: usize = 1 << 20;
-/// Calls longer than this, in bytes, go by the bulk connection, so that small ones need not
-/// wait behind them.
+/// Calls larger than this, in bytes, use the bulk connection, so that they do not delay small
+/// calls.
 pub const CONTROL_CALL_BYTES_MAX: usize = 1 << 20;
-/// Bytes of calls that may wait for one peer's replies. Beyond: `Busy`, at once. The peer
-/// holds each of our connections to the same.
+/// The maximum bytes of calls that wait for replies from one peer. Further calls fail immediately
+/// with `Busy`. The peer applies the same limit to each incoming connection.
 pub const CALL_BYTES_PER_PEER_MAX: usize = 128 << 20;
-/// What a call counts at least against that, in bytes; so there are at most 128 Ki calls.
+/// The minimum charge of a call against [`CALL_BYTES_PER_PEER_MAX`], in bytes, which limits the
+/// number of calls to 128 Ki.
 pub const CALL_BYTES_CHARGED_MIN: usize = 1 << 10;
-/// Bytes of stream messages and replies that one connection queues before those who send
-/// wait; one message may exceed it.
+/// The bytes of stream messages and replies that one connection queues before senders must wait. A
+/// single message may exceed this limit.
 pub const QUEUE_BYTES_MAX: usize = 4 << 20;
-/// Bytes of long replies that may wait on one connection to be queued. Beyond, a long one is
-/// replaced by `Failed`: what it came from is in memory no longer.
+/// The maximum bytes of large replies that wait to be queued on one connection. A further large
+/// reply is replaced by `Failed`, which frees its memory.
 pub const REPLY_BYTES_WAITING_MAX: usize = 256 << 20;
-/// A reply of at most so many bytes does not count for that, and is always sent.
+/// Replies up to this size, in bytes, do not count against [`REPLY_BYTES_WAITING_MAX`] and are
+/// always sent.
 pub(crate) const REPLY_BYTES_UNCOUNTED_MAX: usize = 4 << 10;
-/// Frames that one connection queues, whatever their length. Beyond, the other side asks
-/// without reading the answers, and the connection is closed.
+/// The maximum number of frames that one connection queues, regardless of their size. Exceeding it
+/// means that the peer sends requests without reading the responses, and closes the connection.
 pub const QUEUE_FRAMES_MAX: usize = 512 << 10;
-/// Streams open on one connection. Beyond, a stream ends at once with `Busy`.
+/// The maximum number of open streams on one connection. Further streams end immediately with
+/// `Busy`.
 pub const STREAMS_PER_CONNECTION_MAX: usize = 4_096;
-/// Connections accepted. Beyond, a connection is closed as soon as it is made.
+/// The maximum number of accepted connections. Further connections are closed immediately.
 pub const CONNECTIONS_ACCEPTED_MAX: usize = 1_024;
-/// Nodes whose incarnations are remembered. Beyond, a node without a connection is forgotten.
+/// The maximum number of nodes whose incarnations are remembered. At the limit, a node without a
+/// connection is evicted.
 pub const NODES_SEEN_MAX: usize = 4_096;
-/// The longest greeting, in bytes. A longer one closes the connection.
+/// The maximum size of a greeting, in bytes. A larger greeting closes the connection.
 pub const GREETING_BYTES_MAX: usize = 1 << 10;
-/// The longest address, in bytes; a longer one is cut in greetings.
+/// The maximum length of an address, in bytes. Longer addresses are truncated in greetings.
 pub const ADDRESS_BYTES_MAX: usize = 255;
-/// Refused connections that the status remembers; the oldest go first.
+/// The maximum number of rejected connections in the status. The oldest are evicted first.
 pub const REFUSALS_REMEMBERED: usize = 16;
-/// For how long it remembers them.
+/// The time for which a rejected connection stays in the status.
 pub const REFUSALS_REMEMBERED_FOR: Duration = Duration::from_secs(60);
 
-/// Frames whose content is no longer than this, in bytes, are gathered in one buffer.
+/// Frames whose bodies are at most this size, in bytes, are batched in one buffer.
 pub(crate) const GATHERED_BODY_BYTES_MAX: usize = 16 << 10;
-/// The size at which the buffer of gathered frames is written, in bytes.
+/// The size at which the buffer of batched frames is written, in bytes.
 pub(crate) const WRITE_BYTES: usize = 256 << 10;
-/// The size of a connection's buffer of read bytes.
+/// The size of a connection's read buffer, in bytes.
 pub(crate) const READ_BYTES: usize = 64 << 10;
-/// How much memory a frame's claimed length reserves before its bytes are there.
+/// The maximum memory reserved for a frame's declared length before its bytes arrive.
 pub(crate) const RESERVED_BYTES_MAX: usize = 1 << 20;
-/// Connections that one call may wait for, if they break before it could be sent.
+/// The maximum number of connections that one call tries, if they close before it is sent.
 pub(crate) const CONNECTIONS_PER_CALL_MAX: usize = 3;
 
 const _: () = assert!(CALL_BYTES_PER_PEER_MAX >= FRAME_BODY_BYTES_MAX);
-/// Each call may queue itself and its cancelling; as much again is left for the rest.
+/// Each call may queue two frames, itself and its cancellation. The same number again is left for
+/// other frames.
 const _: () = assert!(QUEUE_FRAMES_MAX >= 4 * CALL_BYTES_PER_PEER_MAX / CALL_BYTES_CHARGED_MIN);
 const _: () = assert!(GREETING_BYTES_MAX >= 3 * ADDRESS_BYTES_MAX);

@@ -1,4 +1,4 @@
-//! Accepts connections.
+//! Accepts connections from other nodes.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,25 +12,25 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::transport::{Handler, Lane};
 
-use super::connection::{Connection, Side};
+use super::connection::{Connection, ConnectionSide};
 use super::greeting::{Identity, Purpose};
 use super::handshake::{self, Established, HandshakeError, Standing};
 use super::limits::CONNECTIONS_ACCEPTED_MAX;
 use super::peers::Peers;
 use super::secure::Socket;
-use super::shared::{DialError, Shared};
-use super::sightings::{Asked, At, Misdirected};
+use super::shared::{DialError, TransportState};
+use super::sightings::{HandshakeJudge, Misdirected, RequiredProof};
 
-/// How long accepting rests when the operating system refuses it, for want of descriptors,
-/// say.
+/// The pause after the operating system fails to accept a connection, for example because there are
+/// no free file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// A socket that listens for other nodes, and who serves them.
+/// A socket that listens for other nodes, and the handler that serves them.
 pub struct Listener {
     socket: TcpListener,
     local_addr: SocketAddr,
     handler: Arc<dyn Handler>,
-    shared: Arc<Shared>,
+    shared: Arc<TransportState>,
     room: Arc<Semaphore>,
     /// Each connection holds a clone during its handshake.
     handshakes: Arc<()>,
@@ -42,13 +42,13 @@ pub struct Listener {
 pub struct ListenError {
     /// The address.
     pub address: String,
-    /// What the operating system says.
+    /// The error from the operating system.
     pub source: io::Error,
 }
 
 impl Listener {
     pub(crate) async fn bind(
-        shared: Arc<Shared>,
+        shared: Arc<TransportState>,
         address: &str,
         handler: Arc<dyn Handler>,
     ) -> Result<Self, ListenError> {
@@ -60,7 +60,7 @@ impl Listener {
         Ok(Self { socket, local_addr, handler, shared, room, handshakes: Arc::default() })
     }
 
-    /// Where it listens: with port 0, the port that was found.
+    /// The listening address. If port 0 was requested, it has the port that was assigned.
     #[must_use]
     pub const fn local_addr(&self) -> SocketAddr {
         self.local_addr
@@ -86,7 +86,7 @@ impl Listener {
 
     fn on_accepted(&self, socket: TcpStream, from: SocketAddr) {
         self.shared.metrics.accepted.increment();
-        // Anyone can open a connection, and must not be able to use up the node's descriptors.
+        // Unauthenticated peers must not be able to exhaust the node's file descriptors.
         let may_start = Arc::strong_count(&self.handshakes) <= descriptors::handshakes_max();
         let room = Arc::clone(&self.room).try_acquire_owned().ok();
         let Some(room) = room.filter(|_| may_start) else {
@@ -99,14 +99,14 @@ impl Listener {
             let _handshake = handshake;
             if let Err(error) = greet(&shared, (socket, room), from, handler).await {
                 shared.metrics.greetings_failed.increment();
-                tracing::debug!(%from, %error, "no connection");
+                tracing::debug!(%from, %error, "cannot establish an incoming connection");
             }
         });
     }
 }
 
 async fn greet(
-    shared: &Arc<Shared>,
+    shared: &Arc<TransportState>,
     (socket, room): (TcpStream, OwnedSemaphorePermit),
     from: SocketAddr,
     handler: Arc<dyn Handler>,
@@ -129,7 +129,7 @@ async fn greet(
         Purpose::Bulk => Lane::Bulk,
         Purpose::Probe => return Ok(()),
     };
-    let side = Side::Accepted(handler);
+    let side = ConnectionSide::Accepted(handler);
     let connection = Connection::new(&established, lane, side, shared.context());
     shared.start(connection, (socket, &address), (ours, &established), Some(room))?;
     if established.standing == Standing::Members {
@@ -139,7 +139,7 @@ async fn greet(
 }
 
 async fn greet_within(
-    shared: &Shared,
+    shared: &TransportState,
     socket: TcpStream,
     ours: &Identity,
     found_at: &str,
@@ -147,14 +147,14 @@ async fn greet_within(
     let secured = shared.secured();
     let on_asked = |(cluster, expected)| {
         if expected != ours.peer.node && !secured.is_required() {
-            let join = "TOKEN (from `breccia join-token` there)".to_owned();
+            let join = "TOKEN (from `breccia join-token` on that cluster)".to_owned();
             shared.sightings.on_misdirected(Misdirected { cluster, join, expected });
         }
     };
     let (mut socket, evidence) = secured.accept(socket, on_asked).await?;
     let spares_members = !secured.asks_for_proof();
-    let asked = secured.is_required().then_some(Asked { shown: &evidence, spares_members });
-    let judge = At { sightings: &shared.sightings, found_at, asked };
+    let asked = secured.is_required().then_some(RequiredProof { shown: &evidence, spares_members });
+    let judge = HandshakeJudge { sightings: &shared.sightings, found_at, asked };
     let (established, purpose) = handshake::accept(&mut socket, ours, &judge).await?;
     Ok((socket, Established { evidence, ..established }, purpose))
 }

@@ -1,4 +1,4 @@
-//! What the transport counts.
+//! The transport's counters.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -28,35 +28,35 @@ counters! {
     frames_sent,
     /// Frames received and delivered.
     frames_received,
-    /// Bytes handed to the operating system, greetings not included.
+    /// Bytes handed to the operating system, excluding handshakes.
     bytes_sent,
-    /// Bytes read, greetings not included.
+    /// Bytes read, excluding handshakes.
     bytes_received,
-    /// Writes to the operating system; frames that wait together share one.
+    /// Writes to the operating system. Frames that are queued together share one write.
     writes,
     /// Calls sent to peers.
     calls_sent,
-    /// Calls refused here as `Busy`, because too much waits for the peer.
+    /// Calls that this node rejected as `Busy`, because too many bytes were pending for the peer.
     calls_busy,
     /// Calls received from peers.
     calls_received,
     /// Attempts to connect.
     connects_attempted,
-    /// Attempts that failed.
+    /// Attempts to connect that failed.
     connects_failed,
-    /// Connections made again after an earlier one of the same peer was lost.
+    /// Connections reestablished after an earlier connection to the same peer was lost.
     reconnects,
-    /// Connections accepted, before their greetings.
+    /// Connections accepted, counted before the handshake.
     accepted,
-    /// Connections closed at once because there were too many.
+    /// Connections closed immediately because there were too many.
     turned_away,
-    /// Accepted connections that did not get past their greetings.
+    /// Accepted connections whose handshake failed.
     greetings_failed,
-    /// Nodes rejected by name, on either side.
+    /// Handshakes that either side rejected with a stated reason.
     rejections,
-    /// Connections closed because a frame broke the rules.
+    /// Connections closed because a frame violated the protocol.
     frames_invalid,
-    /// Connections closed because the other side was silent.
+    /// Connections closed because the peer stopped responding.
     silences,
 }
 

@@ -1,4 +1,4 @@
-//! The transport between processes: frames of our own over TCP.
+//! The transport between processes: a custom framing protocol over TCP.
 //!
 //! ```text
 //!  call, open ─► link ─► connection: pending calls, streams ─► outbox ─► one write
@@ -6,10 +6,10 @@
 //!  handler ◄─ served calls, streams ◄─ connection ◄─ frames ◄─ reader ◄────┘
 //! ```
 //!
-//! A node makes one *control* connection to each peer it has something to say to, which
-//! carries all its calls and small streams, and a *bulk* connection while there is bulk.
-//! The peer answers on the connection that it was asked on. `greeting` says how the two get
-//! to know each other, `frame` what they say then, `limits` how much of it.
+//! A node opens one *control* connection to each peer that it sends to, which carries its calls and
+//! small streams, and a *bulk* connection while it has bulk data to send. The peer responds on the
+//! connection on which it received the request. `greeting` describes the handshake, `frame` the
+//! messages that follow it, and `limits` their limits.
 
 pub mod config;
 pub mod limits;

@@ -1,15 +1,15 @@
-//! What waits to be written to a connection, and its one writer.
+//! The queue of frames to be written to a connection, and its single writer.
 //!
-//! Whoever has a frame to send appends it. The writer takes all that waits, gathers small
-//! frames in one buffer, and writes. A write costs far more than a frame, so while several
-//! calls or streams are under way the writer lets the tasks that are ready run once before it
-//! writes: with 64 calls in flight that quadruples their rate. Alone, a frame is written at
-//! once, and no frame ever waits for a timer.
+//! Senders append frames to the queue. The writer takes all queued frames, batches the small ones
+//! in one buffer, and writes them. A write costs far more than a frame, so while several calls or
+//! streams are in progress, the writer yields once to the ready tasks before it writes. With 64
+//! calls in flight, this quadruples their rate. A lone frame is written immediately, and no frame
+//! ever waits for a timer.
 //!
-//! What waits is bounded: calls are charged to their peer's budget until they are written,
-//! stream messages and replies first wait for [`Outbox::room`], and of the small frames there
-//! is at most one of each kind per call, stream, window step or ping. A peer that asks and
-//! asks without reading the answers is found by the number of frames.
+//! The queue is bounded. Calls are charged to their peer's budget until they are written, and
+//! stream messages and replies first wait for [`Outbox::room`]. There is at most one small frame of
+//! each kind per call, stream, window step or ping. A peer that keeps sending requests without
+//! reading the responses is detected by the number of queued frames.
 
 use std::io;
 use std::sync::Arc;
@@ -19,117 +19,119 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
-use super::frame::{Encoded, Frame, HEAD_BYTES};
+use super::frame::{EncodedFrame, Frame, HEAD_BYTES};
 use super::limits::{GATHERED_BODY_BYTES_MAX, QUEUE_BYTES_MAX, QUEUE_FRAMES_MAX, WRITE_BYTES};
 use super::metrics::Metrics;
-use super::reader::Heard;
+use super::reader::LastHeard;
 
 pub(crate) struct Outbox {
     epoch: u32,
-    queue: Mutex<Queue>,
+    queue: Mutex<FrameQueue>,
     arrived: Notify,
     room: Semaphore,
 }
 
-struct Queue {
-    frames: Vec<Queued>,
-    state: State,
+struct FrameQueue {
+    frames: Vec<QueuedFrame>,
+    state: OutboxState,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum State {
+enum OutboxState {
     Open,
-    /// Nothing more comes in; what is there is still written.
+    /// No new frames are accepted, but queued frames are still written.
     Finishing,
     Closed,
 }
 
-struct Queued {
-    frame: Encoded,
-    /// What it took of the room, in bytes.
+struct QueuedFrame {
+    frame: EncodedFrame,
+    /// The queue capacity that the frame uses, in bytes.
     room: u32,
     /// A call's share of its peer's budget.
-    _budget: Option<Budget>,
+    _budget: Option<BudgetShare>,
 }
 
-/// A call's share of its peer's budget: given back when neither the caller nor the queue
-/// holds it any more.
-pub(crate) type Budget = Arc<OwnedSemaphorePermit>;
+/// A call's share of its peer's budget. It is released when neither the caller nor the queue holds
+/// it any more.
+pub(crate) type BudgetShare = Arc<OwnedSemaphorePermit>;
 
 impl Outbox {
     pub(crate) fn new(epoch: u32) -> Self {
         Self {
             epoch,
-            queue: Mutex::new(Queue { frames: Vec::new(), state: State::Open }),
+            queue: Mutex::new(FrameQueue { frames: Vec::new(), state: OutboxState::Open }),
             arrived: Notify::new(),
             room: Semaphore::new(QUEUE_BYTES_MAX),
         }
     }
 
-    /// Waits for room for a body of this length. `None`: the connection is closed.
-    /// Cancel-safe.
+    /// Waits for queue capacity for a body of this length. Returns `None` if the connection is
+    /// closed. Cancel-safe.
     pub(crate) async fn room(&self, body_bytes: usize) -> Option<SemaphorePermit<'_>> {
         let bytes = (body_bytes + HEAD_BYTES).min(QUEUE_BYTES_MAX);
         self.room.acquire_many(u32::try_from(bytes).unwrap_or(u32::MAX)).await.ok()
     }
 
-    /// Queues a frame that is bounded in another way.
+    /// Queues a frame without reserving capacity. The number of such frames must be bounded by
+    /// other means.
     pub(crate) fn push(&self, frame: Frame) {
-        self.queue(Queued { frame: frame.encode(self.epoch), room: 0, _budget: None });
+        self.queue(QueuedFrame { frame: frame.encode(self.epoch), room: 0, _budget: None });
     }
 
     /// Queues a call, which holds its share of the budget until it is written.
-    pub(crate) fn push_call(&self, call: Frame, budget: Budget) {
-        self.queue(Queued { frame: call.encode(self.epoch), room: 0, _budget: Some(budget) });
+    pub(crate) fn push_call(&self, call: Frame, budget: BudgetShare) {
+        self.queue(QueuedFrame { frame: call.encode(self.epoch), room: 0, _budget: Some(budget) });
     }
 
-    /// Queues a frame in the room that was waited for.
+    /// Queues a frame, using capacity reserved by [`Outbox::room`].
     pub(crate) fn push_into(&self, room: SemaphorePermit<'_>, frame: Frame) {
         let bytes = u32::try_from(room.num_permits()).unwrap_or(u32::MAX);
         room.forget();
-        self.queue(Queued { frame: frame.encode(self.epoch), room: bytes, _budget: None });
+        self.queue(QueuedFrame { frame: frame.encode(self.epoch), room: bytes, _budget: None });
     }
 
-    /// Whether more waits than any side that reads its answers would cause.
+    /// Whether more frames are queued than a peer that reads its responses could cause.
     pub(crate) fn is_overflowing(&self) -> bool {
         self.queue.lock().frames.len() > QUEUE_FRAMES_MAX
     }
 
-    /// Takes no more frames; the writer ends when it has written those that wait.
+    /// Stops accepting frames. The writer exits when it has written the queued ones.
     pub(crate) fn finish(&self) {
         let mut queue = self.queue.lock();
-        if queue.state == State::Open {
-            queue.state = State::Finishing;
+        if queue.state == OutboxState::Open {
+            queue.state = OutboxState::Finishing;
         }
         drop(queue);
         self.arrived.notify_one();
     }
 
-    /// Drops what waits.
+    /// Closes the outbox and discards the queued frames.
     pub(crate) fn close(&self) {
         let mut queue = self.queue.lock();
-        queue.state = State::Closed;
+        queue.state = OutboxState::Closed;
         queue.frames = Vec::new();
         drop(queue);
         self.room.close();
         self.arrived.notify_one();
     }
 
-    /// Writes what is queued until the outbox has finished or is closed. While `expects_more`
-    /// holds, tasks that are ready to run do so first, as they may have more to send.
+    /// Writes queued frames until the outbox is finished or closed. While `expects_more` returns
+    /// true, the writer first yields to ready tasks, which may have more to send.
     ///
-    /// The other side is heard, too, when a further piece of a long frame is written: it takes
-    /// what came before, and whatever it would answer waits behind the frame.
+    /// Writing a further piece of a large frame counts as a sign of life from the peer: the peer
+    /// has consumed the earlier pieces, and any ping that it would answer is queued behind the
+    /// frame.
     pub(crate) async fn write_to(
         &self,
         mut io: impl AsyncWrite + Unpin,
-        (heard, metrics): (&Heard, &Metrics),
+        (heard, metrics): (&LastHeard, &Metrics),
         expects_more: impl Fn() -> bool,
     ) -> io::Result<()> {
         let mut frames = Vec::new();
         let mut gathered = BytesMut::new();
         while self.take(&mut frames, &expects_more).await {
-            for Queued { frame, room, _budget } in frames.drain(..) {
+            for QueuedFrame { frame, room, _budget } in frames.drain(..) {
                 metrics.frames_sent.increment();
                 gathered.put_slice(&frame.head);
                 if frame.body.len() <= GATHERED_BODY_BYTES_MAX {
@@ -154,15 +156,15 @@ impl Outbox {
             }
             write(&mut io, &gathered, metrics).await?;
             gathered.clear();
-            // TLS may hold something back.
+            // TLS may buffer data.
             io.flush().await?;
         }
         io.shutdown().await
     }
 
-    fn queue(&self, queued: Queued) {
+    fn queue(&self, queued: QueuedFrame) {
         let mut queue = self.queue.lock();
-        if queue.state != State::Open {
+        if queue.state != OutboxState::Open {
             return;
         }
         let was_empty = queue.frames.is_empty();
@@ -173,9 +175,10 @@ impl Outbox {
         }
     }
 
-    /// Swaps all frames that wait into `frames`, which is empty. `false`: there will be none.
-    async fn take(&self, frames: &mut Vec<Queued>, expects_more: &impl Fn() -> bool) -> bool {
-        // A burst's memory is not kept.
+    /// Swaps all queued frames into `frames`, which must be empty. Returns `false` if no more
+    /// frames will come.
+    async fn take(&self, frames: &mut Vec<QueuedFrame>, expects_more: &impl Fn() -> bool) -> bool {
+        // Release the memory that a burst allocated.
         frames.shrink_to(WRITE_BYTES / HEAD_BYTES);
         loop {
             {
@@ -184,7 +187,7 @@ impl Outbox {
                     std::mem::swap(&mut queue.frames, frames);
                     return true;
                 }
-                if queue.state != State::Open {
+                if queue.state != OutboxState::Open {
                     return false;
                 }
             }
@@ -229,7 +232,7 @@ mod tests {
         outbox.finish();
         let metrics = Metrics::default();
         let (here, mut there) = tokio::io::duplex(1 << 20);
-        outbox.write_to(here, (&Heard::now(), &metrics), || false).await.unwrap();
+        outbox.write_to(here, (&LastHeard::now(), &metrics), || false).await.unwrap();
         let mut written = Vec::new();
         there.read_to_end(&mut written).await.unwrap();
         assert_eq!(written.len(), 1_000 * (HEAD_BYTES + 5));
@@ -246,7 +249,7 @@ mod tests {
         assert!(futures::poll!(&mut waiting).is_pending());
         outbox.finish();
         outbox
-            .write_to(tokio::io::sink(), (&Heard::now(), &Metrics::default()), || false)
+            .write_to(tokio::io::sink(), (&LastHeard::now(), &Metrics::default()), || false)
             .await
             .unwrap();
         assert!(futures::poll!(&mut waiting).is_ready());
@@ -262,7 +265,7 @@ mod tests {
         assert_eq!(budget.available_permits(), 3);
         outbox.finish();
         outbox
-            .write_to(tokio::io::sink(), (&Heard::now(), &Metrics::default()), || false)
+            .write_to(tokio::io::sink(), (&LastHeard::now(), &Metrics::default()), || false)
             .await
             .unwrap();
         assert_eq!(budget.available_permits(), 10);
@@ -287,7 +290,7 @@ mod tests {
         outbox.push(Frame::Ping);
         assert!(outbox.room(1).await.is_none());
         let metrics = Metrics::default();
-        outbox.write_to(tokio::io::sink(), (&Heard::now(), &metrics), || false).await.unwrap();
+        outbox.write_to(tokio::io::sink(), (&LastHeard::now(), &metrics), || false).await.unwrap();
         assert_eq!(metrics.frames_sent.get(), 0);
     }
 }

@@ -1,4 +1,4 @@
-//! The address book: where each node is dialed.
+//! The address book, which holds the address at which each node is dialed.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -13,32 +13,32 @@ use crate::transport::Lane;
 use super::greeting::Identity;
 use super::limits::CALL_BYTES_PER_PEER_MAX;
 use super::link::Link;
-use super::shared::Shared;
+use super::shared::TransportState;
 use super::status::PeerStatus;
 
-/// A cheap handle on a transport's address book. Changes hold from the next connection on.
+/// A cheap handle to a transport's address book. Changes apply from the next connection on.
 #[derive(Clone)]
 pub struct Peers {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<TransportState>,
 }
 
 /// A node that can be dialed.
-pub(crate) struct Remote {
+pub(crate) struct RemoteNode {
     address: Mutex<String>,
     control: Arc<Link>,
     bulk: Arc<Link>,
-    /// Room for bodies of calls that wait for replies, in bytes.
+    /// The remaining capacity for the bodies of calls that wait for replies, in bytes.
     pub(crate) budget: Arc<Semaphore>,
 }
 
 impl Peers {
-    /// Says where a node is: `host:port`, resolved whenever it is dialed. A node at a new
-    /// address is dialed at once when it is wanted, even if attempts at the old one pause;
-    /// a connection that stands is kept.
+    /// Sets a node's address as `host:port`, which is resolved each time the node is dialed. A new
+    /// address ends any pause after failed attempts at the old one. An established connection is
+    /// kept.
     pub fn set(&self, node: NodeId, address: impl Into<String>) {
         let address = address.into();
         let mut remotes = self.shared.remotes.lock();
-        let remote = remotes.entry(node).or_insert_with(|| Remote::new(node));
+        let remote = remotes.entry(node).or_insert_with(|| RemoteNode::new(node));
         let old = std::mem::replace(&mut *remote.address.lock(), address.clone());
         if old != address {
             remote.control.end_pause();
@@ -46,11 +46,12 @@ impl Peers {
         }
     }
 
-    /// Notes where a member that dialed this node says it is, unless something else was said. So a
-    /// node whose knowledge of the cluster is old can answer one that it has never heard of.
+    /// Records the advertised address of a member that dialed this node, unless the member already
+    /// has an address. A node with an outdated view of the cluster can thus respond to a member
+    /// that it does not know yet.
     pub(super) fn learn(&self, theirs: &Identity, from: SocketAddr) {
         let address = match theirs.address.parse::<SocketAddr>() {
-            // It listens everywhere, which is nowhere in particular.
+            // A wildcard address cannot be dialed, so use the connection's source IP.
             Ok(listening) if listening.ip().is_unspecified() => {
                 SocketAddr::new(from.ip(), listening.port()).to_string()
             }
@@ -60,13 +61,13 @@ impl Peers {
         let node = theirs.peer.node;
         let mut remotes = self.shared.remotes.lock();
         remotes.entry(node).or_insert_with(|| {
-            let remote = Remote::new(node);
+            let remote = RemoteNode::new(node);
             *remote.address.lock() = address;
             remote
         });
     }
 
-    /// Forgets a node, and closes this node's connections to it.
+    /// Removes a node, and closes this node's connections to it.
     pub fn remove(&self, node: NodeId) {
         let removed = self.shared.remotes.lock().remove(&node);
         if let Some(remote) = removed {
@@ -75,13 +76,13 @@ impl Peers {
         }
     }
 
-    /// Where a node is dialed.
+    /// The address at which a node is dialed.
     #[must_use]
     pub fn address(&self, node: NodeId) -> Option<String> {
         self.shared.remotes.lock().get(&node).map(|remote| remote.address())
     }
 
-    /// All nodes and where they are dialed, by node.
+    /// All nodes and their addresses, ordered by node id.
     #[must_use]
     pub fn all(&self) -> Vec<(NodeId, String)> {
         let remotes = self.shared.remotes.lock();
@@ -95,7 +96,7 @@ impl fmt::Debug for Peers {
     }
 }
 
-impl Remote {
+impl RemoteNode {
     fn new(node: NodeId) -> Arc<Self> {
         Arc::new(Self {
             address: Mutex::default(),

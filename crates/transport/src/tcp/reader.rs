@@ -1,4 +1,4 @@
-//! Takes frames from the bytes of a connection.
+//! Reads frames from a connection.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,24 +9,24 @@ use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::Instant;
 
-use super::frame::{Frame, FrameError, HEAD_BYTES, Head};
+use super::frame::{Frame, FrameError, FrameHeader, HEAD_BYTES};
 use super::limits::{READ_BYTES, RESERVED_BYTES_MAX};
 use super::metrics::Metrics;
 
-/// When a connection's other side was last heard: any byte counts, also within a long frame,
-/// and so does its taking of one.
+/// The time of the last sign of life from a connection's peer. Any received byte counts, even
+/// within a large frame, and so does progress in writing a large frame to the peer.
 #[derive(Debug)]
-pub(crate) struct Heard {
+pub(crate) struct LastHeard {
     start: Instant,
     at_ms: AtomicU64,
 }
 
-/// Why there is no further frame.
+/// Why the next frame could not be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub(crate) enum ReadError {
     #[error(transparent)]
     Frame(#[from] FrameError),
-    #[error("reading failed: {0}")]
+    #[error("cannot read from the connection: {0}")]
     Io(io::ErrorKind),
 }
 
@@ -35,11 +35,11 @@ pub(crate) struct FrameReader<'a, R> {
     buffer: BytesMut,
     epoch: u32,
     body_bytes_max: usize,
-    heard: &'a Heard,
+    heard: &'a LastHeard,
     metrics: &'a Metrics,
 }
 
-impl Heard {
+impl LastHeard {
     pub(crate) fn now() -> Self {
         Self { start: Instant::now(), at_ms: AtomicU64::new(0) }
     }
@@ -49,7 +49,7 @@ impl Heard {
         self.at_ms.store(u64::try_from(elapsed).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
-    /// How long the other side has been silent.
+    /// The time since the last sign of life from the peer.
     pub(crate) fn silence(&self) -> Duration {
         let heard = Duration::from_millis(self.at_ms.load(Ordering::Relaxed));
         self.start.elapsed().saturating_sub(heard)
@@ -61,13 +61,13 @@ impl<'a, R: AsyncRead + Unpin> FrameReader<'a, R> {
         io: R,
         epoch: u32,
         body_bytes_max: usize,
-        (heard, metrics): (&'a Heard, &'a Metrics),
+        (heard, metrics): (&'a LastHeard, &'a Metrics),
     ) -> Self {
         let buffer = BytesMut::with_capacity(READ_BYTES);
         Self { io, buffer, epoch, body_bytes_max, heard, metrics }
     }
 
-    /// The next frame; `None` at the end of the connection.
+    /// Returns the next frame, or `None` at the end of the connection.
     pub(crate) async fn next(&mut self) -> Result<Option<Frame>, ReadError> {
         while self.buffer.len() < HEAD_BYTES {
             if !self.fill().await? {
@@ -76,7 +76,7 @@ impl<'a, R: AsyncRead + Unpin> FrameReader<'a, R> {
             }
         }
         let bytes = self.buffer.first_chunk().ok_or(FrameError::Head)?;
-        let head = Head::decode(bytes, self.epoch, self.body_bytes_max)?;
+        let head = FrameHeader::decode(bytes, self.epoch, self.body_bytes_max)?;
         self.buffer.advance(HEAD_BYTES);
         let body = self.body(head.body_bytes).await?;
         let frame = Frame::decode(head, body)?;
@@ -84,7 +84,8 @@ impl<'a, R: AsyncRead + Unpin> FrameReader<'a, R> {
         Ok(Some(frame))
     }
 
-    /// A body gets memory of its own, so that keeping it keeps no buffer alive.
+    /// Reads a body into its own allocation, so that holding it does not keep the read buffer
+    /// alive.
     async fn body(&mut self, bytes: usize) -> Result<Bytes, ReadError> {
         if let Some(body) = self.buffer.get(..bytes) {
             let body = Bytes::copy_from_slice(body);
@@ -147,7 +148,7 @@ mod tests {
                     here.write_all(bytes).await.unwrap();
                 }
             });
-            let (heard, metrics) = (Heard::now(), Metrics::default());
+            let (heard, metrics) = (LastHeard::now(), Metrics::default());
             let mut reader = FrameReader::new(there, 1, 80 << 20, (&heard, &metrics));
             for frame in &frames {
                 assert_eq!(reader.next().await, Ok(Some(frame.clone())), "in {piece}s");
@@ -159,7 +160,7 @@ mod tests {
     #[tokio::test]
     async fn a_connection_that_ends_within_a_frame_is_not_at_its_end() {
         let encoded = Frame::Ping.encode(1);
-        let (heard, metrics) = (Heard::now(), Metrics::default());
+        let (heard, metrics) = (LastHeard::now(), Metrics::default());
         let mut reader = FrameReader::new(&encoded.head[..31], 1, 0, (&heard, &metrics));
         assert_eq!(reader.next().await, Err(FrameError::Truncated.into()));
     }

@@ -1,4 +1,4 @@
-//! Calls and streams that a connection's other side has asked for, while they run here.
+//! The calls and streams that this node is serving for a connection's peer.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,23 +18,23 @@ use super::limits::{
     CALL_BYTES_CHARGED_MIN, CALL_BYTES_PER_PEER_MAX, FRAME_BODY_BYTES_MAX,
     REPLY_BYTES_UNCOUNTED_MAX, REPLY_BYTES_WAITING_MAX, STREAMS_PER_CONNECTION_MAX,
 };
-use super::streams::Violation;
+use super::streams::ProtocolViolation;
 
-pub(crate) struct Served {
+pub(crate) struct ServedRequests {
     /// `None` once the connection is closed.
     running: Mutex<Option<HashMap<u64, AbortHandle>>>,
-    /// Room for bodies of calls, in bytes.
+    /// The remaining capacity for the bodies of calls, in bytes.
     room: Arc<Semaphore>,
-    /// Room for long replies that wait until the connection takes them, in bytes.
+    /// The remaining capacity for large replies that are waiting to be queued, in bytes.
     reply_room: Semaphore,
 }
 
-/// What a call takes of its peer's budget, in bytes.
+/// The charge of a call against its peer's budget, in bytes.
 pub(crate) fn call_charge(body_bytes: usize) -> u32 {
     u32::try_from(body_bytes.max(CALL_BYTES_CHARGED_MIN)).unwrap_or(u32::MAX)
 }
 
-impl Default for Served {
+impl Default for ServedRequests {
     fn default() -> Self {
         Self {
             running: Mutex::new(Some(HashMap::new())),
@@ -44,15 +44,15 @@ impl Default for Served {
     }
 }
 
-impl Served {
-    /// Stops serving a call that the other side has given up.
+impl ServedRequests {
+    /// Stops serving a call that the peer has canceled.
     pub(crate) fn drop_call(&self, id: u64) {
         if let Some(task) = self.remove(id) {
             task.abort();
         }
     }
 
-    /// Stops serving everything, and what is still to come.
+    /// Stops serving all calls and streams, and prevents new ones from starting.
     pub(crate) fn drop_all(&self) {
         let running = self.running.lock().take();
         for task in running.into_iter().flat_map(HashMap::into_values) {
@@ -66,7 +66,7 @@ impl Served {
 
     fn spawn(&self, id: u64, task: impl Future<Output = ()> + Send + 'static) {
         let mut running = self.running.lock();
-        // Under the lock, so that the task cannot end before it is known.
+        // Spawn under the lock, so that the task cannot finish before it is registered.
         if let Some(running) = running.as_mut() {
             running.insert(id, tokio::spawn(task).abort_handle());
         }
@@ -96,14 +96,15 @@ impl Connection {
         let working = self.working();
         self.served.spawn(id, async move {
             let _working = working;
-            // Made here: a runtime that ends drops the task while it is being spawned.
-            let unanswered = Unanswered { connection: Arc::clone(&connection), id };
+            // Created inside the task: a runtime that is shutting down drops the task during
+            // `spawn`, which holds the lock that the guard's destructor takes.
+            let unanswered = UnansweredCallGuard { connection: Arc::clone(&connection), id };
             let answering = async {
                 let reply = handler.on_call(connection.peer, method, body).await;
                 connection.reply(id, reply).await;
                 drop(room);
             };
-            // After that the caller has gone; what is said then is for nobody.
+            // After the timeout the caller is no longer waiting, so no reply is sent.
             if tokio::time::timeout(timeout, answering).await.is_err() {
                 connection.served.remove(id);
             }
@@ -126,7 +127,7 @@ impl Connection {
             let bytes = u32::try_from(body.len()).unwrap_or(u32::MAX);
             waiting = self.served.reply_room.try_acquire_many(bytes).ok();
             if waiting.is_none() {
-                // The caller cannot tell what was done; reads are asked again.
+                // The caller sees an unknown outcome, and retries if the call was a read.
                 (verdict, body) = (Verdict::Failed, Bytes::new());
             }
         }
@@ -144,7 +145,7 @@ impl Connection {
         handler: &Arc<dyn Handler>,
         method: Method,
         header: Bytes,
-    ) -> Result<(), Violation> {
+    ) -> Result<(), ProtocolViolation> {
         let admitted = self.admit(handler.as_ref(), method).and_then(|()| {
             let is_full = self.streams.count() >= STREAMS_PER_CONNECTION_MAX;
             if is_full { Err(Verdict::Busy) } else { Ok(()) }
@@ -156,8 +157,8 @@ impl Connection {
         let duplex = self.accept_stream(id, method)?;
         let (connection, handler) = (Arc::clone(self), Arc::clone(handler));
         self.served.spawn(id, async move {
-            // Dropped however the handler ends.
-            let ended = Ended { connection, id };
+            // The guard is dropped even if the handler panics or is aborted.
+            let ended = StreamTaskGuard { connection, id };
             handler.on_open(ended.connection.peer, method, header, duplex).await;
         });
         Ok(())
@@ -171,7 +172,7 @@ impl Connection {
             (Access::Nobody, _) => Err(Verdict::NotServed),
             (Access::Guests, _) if self.evidence.is_private => Ok(()),
             (Access::Guests, _) => Err(Verdict::NotAMember),
-            // It was let in to show a join token.
+            // A peer without a certificate was admitted only to present a join token.
             _ if self.evidence.is_private && self.evidence.chain.is_empty() => {
                 Err(Verdict::NotAMember)
             }
@@ -181,13 +182,13 @@ impl Connection {
     }
 }
 
-/// Answers for a handler that panicked.
-struct Unanswered {
+/// Replies with `Failed` when dropped, if the handler panicked before it replied.
+struct UnansweredCallGuard {
     connection: Arc<Connection>,
     id: u64,
 }
 
-impl Drop for Unanswered {
+impl Drop for UnansweredCallGuard {
     fn drop(&mut self) {
         let Self { connection, id } = self;
         if connection.served.remove(*id).is_some() {
@@ -197,13 +198,13 @@ impl Drop for Unanswered {
     }
 }
 
-/// Forgets a stream's task when it ends.
-struct Ended {
+/// Unregisters a stream's task when dropped.
+struct StreamTaskGuard {
     connection: Arc<Connection>,
     id: u64,
 }
 
-impl Drop for Ended {
+impl Drop for StreamTaskGuard {
     fn drop(&mut self) {
         self.connection.served.remove(self.id);
     }

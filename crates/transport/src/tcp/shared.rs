@@ -1,4 +1,4 @@
-//! What all parts of a TCP transport share: who this node is, and its connections.
+//! The state that all parts of a TCP transport share: this node's identity and its connections.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -18,85 +18,85 @@ use crate::transport::{Lane, Peer};
 use breccia_types::ClusterId;
 
 use super::config::Config;
-use super::connection::{Closed, Connection, Context, Side};
+use super::connection::{CloseReason, Connection, ConnectionContext, ConnectionSide};
 use super::greeting::{Identity, Purpose, Rejection};
 use super::handshake::{self, Established, HandshakeError, Standing};
 use super::limits::{REFUSALS_REMEMBERED, REFUSALS_REMEMBERED_FOR};
 use super::metrics::Metrics;
-use super::peers::Remote;
-use super::secure::{RENEWED_WITHIN, Secured, Socket};
-use super::sightings::{At, Seen, Sightings};
+use super::peers::RemoteNode;
+use super::secure::{RENEWED_WITHIN, SecurityState, Socket};
+use super::sightings::{HandshakeJudge, NodeRun, Sightings};
 use super::status::RejectedConnection;
 
-pub(crate) struct Shared {
+pub(crate) struct TransportState {
     pub(crate) config: Config,
     pub(crate) metrics: Arc<Metrics>,
-    pub(crate) remotes: Mutex<BTreeMap<NodeId, Arc<Remote>>>,
+    pub(crate) remotes: Mutex<BTreeMap<NodeId, Arc<RemoteNode>>>,
     pub(crate) sightings: Sightings,
-    /// Cancelled when nothing new is taken any more.
+    /// Canceled when the transport stops accepting new work.
     pub(crate) closing: CancellationToken,
-    /// Everything that runs for the transport.
+    /// All tasks of the transport.
     pub(crate) tasks: TaskTracker,
     pub(crate) working: TaskTracker,
     run: u64,
-    own: Mutex<Own>,
-    secured: Mutex<Secured>,
+    own: Mutex<OwnIdentity>,
+    secured: Mutex<SecurityState>,
     connections: Mutex<BTreeMap<u64, Arc<Connection>>>,
     last_connection: AtomicU64,
-    /// With when they happened last.
+    /// Recent rejections, each with the time at which it last occurred.
     rejected: Mutex<VecDeque<(Instant, RejectedConnection)>>,
 }
 
-/// What this node says of itself and may change.
-struct Own {
+/// The parts of this node's identity that can change.
+struct OwnIdentity {
     cluster: Option<ClusterId>,
     address: String,
 }
 
-/// Why there is no connection to an address.
+/// Why a connection to an address could not be established.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum DialError {
-    /// Nobody said where the node is.
+    /// The node is not in the address book.
     #[error("its address is not known")]
     NoAddress,
-    /// The address could not be resolved, or nobody listens there.
+    /// The address could not be resolved, or nothing is listening on it.
     #[error("{address}: {kind}")]
     Connect {
         /// The address.
         address: String,
-        /// What the operating system says.
+        /// The error from the operating system.
         kind: io::ErrorKind,
     },
     /// The address could not be reached in time.
-    #[error("{address} did not answer in time")]
+    #[error("timed out connecting to {address}")]
     ConnectTimedOut {
         /// The address.
         address: String,
     },
-    /// Who listens there is not who should.
+    /// The handshake with the process at the address failed.
     #[error("{address}: {source}")]
     Handshake {
         /// The address.
         address: String,
-        /// Why not.
+        /// The reason for the failure.
         source: HandshakeError,
     },
-    /// This node's own cluster changed meanwhile.
-    #[error("this node's cluster changed meanwhile")]
+    /// This node joined a cluster while it was connecting.
+    #[error("this node joined a cluster while connecting")]
     Adopted,
-    /// The node's version has become too old for the cluster meanwhile.
+    /// The minimum version was raised above the peer's while connecting.
     #[error("its version is too old for the cluster")]
     Outdated,
-    /// This node shuts down.
-    #[error("this node shuts down")]
+    /// This node is shutting down.
+    #[error("this node is shutting down")]
     ShutDown,
 }
 
-impl Shared {
+impl TransportState {
     pub(crate) fn new(config: Config) -> Arc<Self> {
         let run = rand::random();
-        let own = Seen {
+        let own = NodeRun {
             node: config.node,
             incarnation: config.incarnation,
             run,
@@ -110,7 +110,10 @@ impl Shared {
             tasks: TaskTracker::new(),
             working: TaskTracker::new(),
             run,
-            own: Mutex::new(Own { cluster: config.cluster, address: config.address.clone() }),
+            own: Mutex::new(OwnIdentity {
+                cluster: config.cluster,
+                address: config.address.clone(),
+            }),
             secured: Mutex::default(),
             connections: Mutex::default(),
             last_connection: AtomicU64::new(0),
@@ -129,7 +132,7 @@ impl Shared {
         }
     }
 
-    /// Where others reach this node, if the configuration does not say.
+    /// Sets the advertised address, unless the configuration specifies one.
     pub(crate) fn set_address(&self, address: String) {
         let mut own = self.own.lock();
         if own.address.is_empty() {
@@ -138,8 +141,9 @@ impl Shared {
         }
     }
 
-    /// Becomes a member; who it is was told as a stranger on the connections that stand, so
-    /// they are closed. `Err`: it is a member of another cluster already.
+    /// Joins a cluster, and closes the existing connections because their handshakes identified
+    /// this node as a non-member. If the node already belongs to another cluster, returns that
+    /// cluster as the error.
     pub(crate) fn adopt(&self, cluster: ClusterId) -> Result<(), ClusterId> {
         let mut own = self.own.lock();
         match own.cluster {
@@ -149,33 +153,35 @@ impl Shared {
         }
         drop(own);
         for connection in self.connections() {
-            connection.close(Closed::Adopted);
+            connection.close(CloseReason::Adopted);
         }
         Ok(())
     }
 
-    /// Speaks with no node any more that does not know this version of the protocol.
+    /// From now on, rejects nodes that do not support this protocol version.
     pub(crate) fn require_version(&self, version: u8) {
         if self.sightings.require_version(version) {
             let connections = self.connections();
             let old = connections.iter().filter(|connection| connection.version < version);
-            old.for_each(|connection| connection.close(Closed::TooOld));
+            old.for_each(|connection| connection.close(CloseReason::TooOld));
         }
     }
 
-    pub(crate) fn secured(&self) -> Secured {
+    pub(crate) fn secured(&self) -> SecurityState {
         self.secured.lock().clone()
     }
 
-    /// Makes all connections anew, by other keys. What is under way on those that stand may end.
-    pub(crate) fn secure(self: &Arc<Self>, secured: Secured) {
+    /// Replaces all connections with ones that use the new keys. Work in progress on the existing
+    /// connections is given time to finish.
+    pub(crate) fn secure(self: &Arc<Self>, secured: SecurityState) {
         let dials_plain = secured.dials_plain();
         let dialed_plain = std::mem::replace(&mut *self.secured.lock(), secured).dials_plain();
         if dials_plain && dialed_plain && !self.secured().is_required() {
             return;
         }
         let before = self.connections();
-        let is_dialed = |connection: &&Arc<Connection>| matches!(connection.side, Side::Dialed);
+        let is_dialed =
+            |connection: &&Arc<Connection>| matches!(connection.side, ConnectionSide::Dialed);
         before.iter().filter(is_dialed).for_each(|connection| connection.drain());
         let shared = Arc::clone(self);
         self.tasks.spawn(async move {
@@ -186,13 +192,13 @@ impl Shared {
             before
                 .iter()
                 .filter(is_dialed)
-                .for_each(|connection| connection.close(Closed::Renewed));
-            // By then the others have done the same.
+                .for_each(|connection| connection.close(CloseReason::Renewed));
+            // After a second pause, the peers have replaced their connections too.
             if pause().await.is_some() {
                 let (secured, connections) = (shared.secured(), shared.connections());
                 let accepted = connections.iter().filter(|connection| !is_dialed(connection));
                 let unproved = accepted.filter(|connection| !secured.keeps(&connection.evidence));
-                unproved.for_each(|connection| connection.close(Closed::Renewed));
+                unproved.for_each(|connection| connection.close(CloseReason::Renewed));
             }
         });
     }
@@ -201,8 +207,8 @@ impl Shared {
         self.connections.lock().values().cloned().collect()
     }
 
-    pub(crate) fn context(&self) -> Context {
-        Context {
+    pub(crate) fn context(&self) -> ConnectionContext {
+        ConnectionContext {
             metrics: Arc::clone(&self.metrics),
             timing: self.config.timing,
             closing: self.closing.clone(),
@@ -210,7 +216,7 @@ impl Shared {
         }
     }
 
-    /// Makes a connection to a node in the address book.
+    /// Connects to a node in the address book.
     pub(crate) async fn connect(
         self: &Arc<Self>,
         node: NodeId,
@@ -226,12 +232,13 @@ impl Shared {
         let greeting = self.greet(&address, &ours, purpose, Some(node));
         let greeted = self.closing.run_until_cancelled(greeting).await;
         let (socket, established) = greeted.unwrap_or(Err(DialError::ShutDown))?;
-        let connection = Connection::new(&established, lane, Side::Dialed, self.context());
+        let connection =
+            Connection::new(&established, lane, ConnectionSide::Dialed, self.context());
         self.start(Arc::clone(&connection), (socket, &address), (ours, &established), None)?;
         Ok(connection)
     }
 
-    /// Connects to an address and learns who is there.
+    /// Connects to an address and performs the handshake.
     pub(crate) async fn greet(
         &self,
         address: &str,
@@ -253,8 +260,8 @@ impl Shared {
             Ok(socket) => socket,
             Err(error) => return Err(DialError::Connect { address, kind: error.kind() }),
         };
-        // Who is there has proved it by TLS, or is not asked to.
-        let judge = At { sightings: &self.sightings, found_at: &address, asked: None };
+        // The peer has either proved its identity through TLS, or is not required to.
+        let judge = HandshakeJudge { sightings: &self.sightings, found_at: &address, asked: None };
         let secured = self.secured();
         let greeting = async {
             let mut socket = secured.dial(socket, ours.cluster, expects).await?;
@@ -273,8 +280,8 @@ impl Shared {
         }
     }
 
-    /// Registers a connection and lets it run. `room` is its place among those that may be
-    /// accepted.
+    /// Registers a connection and starts its task. `room` is the permit that an incoming connection
+    /// holds against the limit of accepted connections.
     pub(crate) fn start(
         self: &Arc<Self>,
         connection: Arc<Connection>,
@@ -284,8 +291,8 @@ impl Shared {
     ) -> Result<(), DialError> {
         let id = self.last_connection.fetch_add(1, Ordering::Relaxed);
         {
-            // Under the lock, as adoption and shutdown change their state before they look
-            // at the connections.
+            // Check under the lock, because adoption and shutdown change their state before they
+            // list the connections.
             let mut connections = self.connections.lock();
             if self.closing.is_cancelled() {
                 return Err(DialError::ShutDown);
@@ -299,7 +306,7 @@ impl Shared {
             connections.insert(id, Arc::clone(&connection));
         }
         if established.standing == Standing::Members {
-            let seen = Seen::of(&established.theirs, address);
+            let seen = NodeRun::of(&established.theirs, address);
             if let Err(rejection) = self.sightings.admit(seen, &connection) {
                 self.connections.lock().remove(&id);
                 return Err(self.handshake_failed(address.to_owned(), rejection.into()));
@@ -315,7 +322,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Makes sure that a rejection is seen.
+    /// Converts a handshake error, and records it for the status and the log if it is a rejection.
     pub(crate) fn handshake_failed(&self, address: String, source: HandshakeError) -> DialError {
         if let HandshakeError::Rejected(rejection) = &source {
             self.note(&address, rejection);
@@ -328,7 +335,7 @@ impl Shared {
         let noted =
             RejectedConnection { address: address.to_owned(), rejection: rejection.clone() };
         let mut rejected = self.rejected.lock();
-        // A node that dials again and again does so from another port each time.
+        // Deduplicate by reason, because a node dials from a different port each time.
         rejected.retain(|(last, _)| last.elapsed() < REFUSALS_REMEMBERED_FOR);
         if let Some((last, _)) = rejected.iter_mut().find(|(_, of)| of.rejection == *rejection) {
             *last = Instant::now();

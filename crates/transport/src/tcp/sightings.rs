@@ -1,10 +1,10 @@
-//! Which run of each node was seen, and the connections to it.
+//! Tracks the incarnation that was seen of each node, and the connections to it.
 //!
-//! A node's incarnation grows at every start of its process, so of two incarnations the
-//! lower one is over. If it is not over, its data directory was copied and both copies run;
-//! which of them is right, only a person can say. Until then the higher one is listened to.
-//! Two processes with the same incarnation are copies for certain: the first one seen is
-//! listened to.
+//! A node's incarnation increases every time its process starts, so of two incarnations the lower
+//! one should have exited. If it is still running, the data directory was copied, and only an
+//! operator can decide which copy is the right one. Until then, the higher incarnation is accepted.
+//! Two processes with the same incarnation are certainly copies, and the first one seen is
+//! accepted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,35 +15,35 @@ use parking_lot::Mutex;
 
 use crate::transport::Lane;
 
-use super::connection::{Closed, Connection, Side};
+use super::connection::{CloseReason, Connection, ConnectionSide};
 use super::greeting::{Identity, PROTOCOL_VERSION_MIN, Rejection};
 use super::handshake::Judge;
 use super::limits::NODES_SEEN_MAX;
-use super::secure::Evidence;
+use super::secure::TlsEvidence;
 
 pub(crate) struct Sightings {
     /// This process.
-    own: Mutex<Seen>,
+    own: Mutex<NodeRun>,
     nodes: Mutex<BTreeMap<NodeId, Sighting>>,
-    /// The lowest protocol version that nodes may speak.
+    /// The lowest protocol version that peers may use.
     version_min: AtomicU8,
     misdirected: Mutex<Option<Misdirected>>,
 }
 
-/// A member of a cluster looked for another node at this one's address.
+/// A connection on which a cluster member expected a different node at this node's address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Misdirected {
-    /// Its cluster.
+    /// The member's cluster.
     pub cluster: ClusterId,
-    /// What a new node needs to join it: an address, or a token.
+    /// The `--join` argument for that cluster: an address, or a placeholder for a token.
     pub join: String,
-    /// The node that it looked for.
+    /// The node that the member expected.
     pub expected: NodeId,
 }
 
-/// A run of a node.
+/// One run of a node's process.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Seen {
+pub(crate) struct NodeRun {
     pub(crate) node: NodeId,
     pub(crate) incarnation: u64,
     pub(crate) run: u64,
@@ -51,28 +51,29 @@ pub(crate) struct Seen {
 }
 
 struct Sighting {
-    seen: Seen,
+    seen: NodeRun,
     live: Vec<Arc<Connection>>,
 }
 
-/// The judgement of a connection from where its other side was found.
-pub(crate) struct At<'a> {
+/// Validates the peer of one handshake, which was found at the address `found_at`.
+pub(crate) struct HandshakeJudge<'a> {
     pub(crate) sightings: &'a Sightings,
     pub(crate) found_at: &'a str,
-    /// What TLS has shown of it, if that matters.
-    pub(crate) asked: Option<Asked<'a>>,
+    /// The peer's TLS evidence, if proof of identity is required.
+    pub(crate) asked: Option<RequiredProof<'a>>,
 }
 
-/// What the other side has to prove who it is by.
-pub(crate) struct Asked<'a> {
-    pub(crate) shown: &'a Evidence,
-    /// Whether those who say that they are of the cluster may do without for now: they may not have heard yet.
+/// The evidence with which a peer must prove its identity.
+pub(crate) struct RequiredProof<'a> {
+    pub(crate) shown: &'a TlsEvidence,
+    /// Whether peers that claim to be members are still exempt, because they may not have learned
+    /// of the requirement yet.
     pub(crate) spares_members: bool,
 }
 
-impl Judge for At<'_> {
+impl Judge for HandshakeJudge<'_> {
     fn judge(&self, theirs: &Identity) -> Result<(), Rejection> {
-        let found = Seen::of(theirs, self.found_at);
+        let found = NodeRun::of(theirs, self.found_at);
         self.sightings.own.lock().admit_self(&found)?;
         let nodes = self.sightings.nodes.lock();
         nodes.get(&found.node).map_or(Ok(()), |sighting| sighting.seen.admit(&found))
@@ -82,7 +83,7 @@ impl Judge for At<'_> {
         let node = theirs.peer.node;
         let Some(asked) = &self.asked else { return Ok(()) };
         let is_spared = asked.spares_members && theirs.cluster.is_some();
-        // A node that is joining takes the other's word for the cluster: the certificate names it.
+        // A joining node uses the cluster that the peer claims, which the certificate must name.
         let is_proved = |cluster| asked.shown.proves(cluster, (node, theirs.cluster));
         if is_spared || ours.or(theirs.cluster).is_some_and(is_proved) {
             return Ok(());
@@ -91,9 +92,9 @@ impl Judge for At<'_> {
     }
 
     fn on_misdirected(&self, from: &Identity, expected: NodeId) {
-        // Anybody can say so, and must not stop a node that is closed to strangers.
+        // This claim is unauthenticated, so it must not stop a node that requires certificates.
         if let Some(cluster) = from.cluster.filter(|_| self.asked.is_none()) {
-            let join = Seen::of(from, self.found_at).address;
+            let join = NodeRun::of(from, self.found_at).address;
             self.sightings.on_misdirected(Misdirected { cluster, join, expected });
         }
     }
@@ -103,7 +104,7 @@ impl Judge for At<'_> {
     }
 }
 
-impl Seen {
+impl NodeRun {
     pub(crate) fn of(identity: &Identity, found_at: &str) -> Self {
         let told = &identity.address;
         Self {
@@ -114,7 +115,7 @@ impl Seen {
         }
     }
 
-    /// Whether `found` may be listened to after `self` was seen of the same node.
+    /// Checks whether `found` may be accepted, given that `self` was seen of the same node.
     fn admit(&self, found: &Self) -> Result<(), Rejection> {
         if found.incarnation < self.incarnation {
             return Err(Rejection::Stale {
@@ -130,8 +131,8 @@ impl Seen {
         Ok(())
     }
 
-    /// The same where `self` is this very process: that runs, so another one of the same
-    /// node is its copy, whatever its incarnation.
+    /// Like `admit`, where `self` is this process. Because this process is running, any other
+    /// process of the same node is a copy, regardless of its incarnation.
     fn admit_self(&self, found: &Self) -> Result<(), Rejection> {
         let is_copy = found.node == self.node && found.run != self.run;
         if is_copy { Err(self.twin(found)) } else { Ok(()) }
@@ -148,7 +149,7 @@ impl Seen {
 }
 
 impl Sightings {
-    pub(crate) fn new(own: Seen) -> Self {
+    pub(crate) fn new(own: NodeRun) -> Self {
         let version_min = AtomicU8::new(PROTOCOL_VERSION_MIN);
         Self {
             own: Mutex::new(own),
@@ -166,7 +167,7 @@ impl Sightings {
         self.misdirected.lock().clone()
     }
 
-    /// Whether it is a higher one than before.
+    /// Raises the minimum protocol version. Returns whether it changed.
     pub(crate) fn require_version(&self, version: u8) -> bool {
         self.version_min.fetch_max(version, Ordering::SeqCst) < version
     }
@@ -175,14 +176,18 @@ impl Sightings {
         self.version_min.load(Ordering::SeqCst)
     }
 
-    /// Where this process can be reached, once that is known.
+    /// Sets this process's advertised address, once it is known.
     pub(crate) fn set_own_address(&self, address: &str) {
         address.clone_into(&mut self.own.lock().address);
     }
 
-    /// Remembers a member's connection. Closes those of the node's earlier incarnations, and
-    /// the one that a new connection from the node replaces.
-    pub(crate) fn admit(&self, found: Seen, connection: &Arc<Connection>) -> Result<(), Rejection> {
+    /// Records a member's connection. Closes the connections of the node's earlier incarnations,
+    /// and the connection that the new one replaces.
+    pub(crate) fn admit(
+        &self,
+        found: NodeRun,
+        connection: &Arc<Connection>,
+    ) -> Result<(), Rejection> {
         self.own.lock().admit_self(&found)?;
         let mut nodes = self.nodes.lock();
         let mut live = match nodes.get_mut(&found.node) {
@@ -197,9 +202,9 @@ impl Sightings {
         };
         live.retain(|other| {
             let reason = if other.peer.incarnation < found.incarnation {
-                Closed::Outlived(found.incarnation)
+                CloseReason::Outlived(found.incarnation)
             } else if is_replaced(other, connection) {
-                Closed::Superseded
+                CloseReason::Superseded
             } else {
                 return other.end().is_none();
             };
@@ -211,7 +216,7 @@ impl Sightings {
         Ok(())
     }
 
-    /// Forgets a connection that is closed; its node's incarnation stays known.
+    /// Removes a closed connection. The incarnation of its node stays known.
     pub(crate) fn forget(&self, connection: &Arc<Connection>) {
         let mut nodes = self.nodes.lock();
         if let Some(sighting) = nodes.get_mut(&connection.peer.node) {
@@ -220,11 +225,12 @@ impl Sightings {
     }
 }
 
-/// The node makes a new connection on a lane only when it has given up the old one, or has other keys:
-/// then what is under way on the old one ends first.
+/// Whether `new` replaces `old`. A peer opens a new connection on a lane only when it has abandoned
+/// the old one or has changed its keys. In the second case, the old connection stays open so that
+/// its work in progress can finish.
 fn is_replaced(old: &Connection, new: &Connection) -> bool {
     let accepted = |connection: &Connection| -> Option<Lane> {
-        matches!(connection.side, Side::Accepted(_)).then_some(connection.lane)
+        matches!(connection.side, ConnectionSide::Accepted(_)).then_some(connection.lane)
     };
     accepted(old).is_some() && accepted(old) == accepted(new) && old.evidence == new.evidence
 }
@@ -243,9 +249,9 @@ fn make_room(nodes: &mut BTreeMap<NodeId, Sighting>) {
 mod tests {
     use super::*;
 
-    fn seen(incarnation: u64, run: u64) -> Seen {
+    fn seen(incarnation: u64, run: u64) -> NodeRun {
         let address = format!("host:{run}");
-        Seen { node: NodeId::new(1), incarnation, run, address }
+        NodeRun { node: NodeId::new(1), incarnation, run, address }
     }
 
     #[test]
@@ -254,11 +260,11 @@ mod tests {
         assert_eq!(known.admit(&seen(5, 50)), Ok(()));
         assert_eq!(known.admit(&seen(6, 60)), Ok(()));
         let stale = known.admit(&seen(4, 40)).unwrap_err();
-        let told = "n1 was seen at host:50 as incarnation 5; incarnation 4 is over, or runs on a \
-                    copy of the node's data directory";
+        let told = "n1 was seen at host:50 as incarnation 5; incarnation 4 is outdated, or is \
+                    running on a copy of the node's data directory";
         assert_eq!(stale.to_string(), told);
         let twin = known.admit(&seen(5, 51)).unwrap_err();
-        let told = "n1 runs twice as incarnation 5, at host:50 and at host:51: its data \
+        let told = "n1 is running twice as incarnation 5, at host:50 and at host:51: its data \
                     directory was copied";
         assert_eq!(twin.to_string(), told);
     }
@@ -271,7 +277,7 @@ mod tests {
             let rejection = own.admit_self(&seen(incarnation, 51));
             assert!(matches!(rejection, Err(Rejection::Twin { .. })), "{rejection:?}");
         }
-        let other = Seen { node: NodeId::new(2), ..seen(1, 51) };
+        let other = NodeRun { node: NodeId::new(2), ..seen(1, 51) };
         assert_eq!(own.admit_self(&other), Ok(()));
     }
 }

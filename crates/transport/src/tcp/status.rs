@@ -1,4 +1,4 @@
-//! What people see of the transport.
+//! The transport's status, as reported to operators.
 
 use std::time::Duration;
 
@@ -7,52 +7,53 @@ use breccia_types::NodeId;
 use super::greeting::Rejection;
 use super::metrics::Counts;
 
-/// The transport's state, for people and metrics.
+/// The transport's state, for operators and metrics.
 #[derive(Debug, Clone)]
 pub struct Status {
     /// Counts since the start.
     pub counts: Counts,
     /// Every node in the address book, by id.
     pub peers: Vec<PeerStatus>,
-    /// The connections that were rejected by name in the last minute, each kind once. Nodes try
-    /// again every few seconds, so what is not here any more has ended.
+    /// The connections that were rejected with a stated reason in the last minute, one per distinct
+    /// reason. Nodes retry every few seconds, so a rejection that is no longer listed has stopped
+    /// occurring.
     pub rejected: Vec<RejectedConnection>,
 }
 
-/// What is known of a peer.
+/// The state of the connections to a peer.
 #[derive(Debug, Clone)]
 pub struct PeerStatus {
     /// The node.
     pub node: NodeId,
-    /// Where it is dialed.
+    /// The address at which the peer is dialed.
     pub address: String,
     /// The connection for small messages.
     pub control: LinkStatus,
-    /// The connection for bulk.
+    /// The connection for bulk data.
     pub bulk: LinkStatus,
-    /// Bytes of calls that wait for its replies, small calls counted as 1 KiB.
+    /// The bytes of calls that wait for the peer's replies. Each call counts as at least 1 KiB.
     pub call_bytes_waiting: usize,
 }
 
-/// The state of a connection that this node makes.
+/// The state of an outgoing connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LinkStatus {
-    /// There is none, as nobody wants to send.
+    /// There is no connection, because there is nothing to send.
     Idle,
-    /// It is being made.
+    /// The connection is being established.
     Connecting,
-    /// It stands.
+    /// The connection is established.
     Connected {
-        /// Which run of the peer is at the other end.
+        /// The incarnation of the peer.
         incarnation: u64,
-        /// For how long.
+        /// The age of the connection.
         since: Duration,
     },
-    /// It could not be made; no attempt for a while.
+    /// Connecting failed, and the link waits before the next attempt.
     Pausing {
-        /// Until the next attempt may be made.
+        /// The time until the next attempt is allowed.
         left: Duration,
-        /// How the last attempt, or the last connection, failed.
+        /// The reason why the last attempt or the last connection failed.
         reason: String,
     },
 }
@@ -60,8 +61,8 @@ pub enum LinkStatus {
 /// A connection that one side rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RejectedConnection {
-    /// The address that was dialed or that it came from.
+    /// The address that was dialed, or from which the connection came.
     pub address: String,
-    /// Why.
+    /// The reason for the rejection.
     pub rejection: Rejection,
 }

@@ -1,8 +1,8 @@
 //! The streams of a connection.
 //!
-//! Each direction of a stream ends by itself: by `end` when the sender was dropped, by
-//! `stop` when the receiver was. A stream is forgotten when both have ended; what still
-//! arrives for it then was on its way, and is dropped.
+//! Each direction of a stream ends independently: with `end` when the sender is dropped, or with
+//! `stop` when the receiver is dropped. A stream is removed when both directions have ended. Frames
+//! that arrive after that were already in flight, and are discarded.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,49 +14,49 @@ use thiserror::Error;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
-use crate::stream::{Carrier, Duplex, Ends, STREAM_WINDOW_BYTES, charge, windowed};
+use crate::stream::{Duplex, STREAM_WINDOW_BYTES, StreamCarrier, StreamEnds, charge, windowed};
 use crate::transport::{Method, TransportError};
 
 use super::connection::Connection;
 use super::frame::{Frame, Verdict};
 
-/// What a side that keeps the rules never sends.
+/// A violation of the protocol by the peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-pub(crate) enum Violation {
-    #[error("the other side opened stream {id} twice")]
+pub(crate) enum ProtocolViolation {
+    #[error("the peer opened stream {id} twice")]
     OpenedTwice { id: u64 },
-    #[error("the other side sent more on stream {id} than its window allows")]
+    #[error("the peer exceeded the flow-control window of stream {id}")]
     Window { id: u64 },
-    #[error("the other side sent a frame that only this side may send")]
+    #[error("the peer sent a frame that only this side may send")]
     WrongSide,
-    #[error("the other side does not read what it asked for")]
+    #[error("the peer is not reading the responses to its requests")]
     Unread,
 }
 
 #[derive(Default)]
 pub(crate) struct Streams {
-    state: Mutex<State>,
+    state: Mutex<StreamTable>,
 }
 
 #[derive(Default)]
-struct State {
-    entries: HashMap<u64, Entry>,
+struct StreamTable {
+    entries: HashMap<u64, StreamEntry>,
     is_lost: bool,
 }
 
-struct Entry {
+struct StreamEntry {
     method: Method,
-    /// `None` once no more messages are taken: the other side ended, or our user left.
+    /// `None` once the peer has finished sending or the local receiver has been dropped.
     incoming: Option<mpsc::Sender<Result<Bytes, TransportError>>>,
-    /// Charges of messages that came and have not been given back.
+    /// The charges of received messages for which no credit has been returned yet.
     charged: u32,
-    /// Room for messages to the other side.
+    /// The window for messages to the peer.
     window: Arc<Semaphore>,
-    /// Stops what carries our messages; `None` once it has ended.
+    /// Stops the task that sends the outgoing messages; `None` once that task has ended.
     stop: Option<CancellationToken>,
 }
 
-impl Entry {
+impl StreamEntry {
     fn is_over(&self) -> bool {
         self.incoming.is_none() && self.stop.is_none()
     }
@@ -71,7 +71,8 @@ impl Entry {
     fn lose(mut self, error: TransportError) {
         self.stop_sending();
         if let Some(incoming) = self.incoming {
-            // There is room for one error beyond the window. A user that left hears nothing.
+            // The channel has capacity for one error beyond the window, so this fails only if the
+            // receiver has been dropped.
             let _ = incoming.try_send(Err(error));
         }
     }
@@ -82,17 +83,17 @@ impl Streams {
         self.state.lock().entries.len()
     }
 
-    pub(crate) fn on_message(&self, id: u64, body: Bytes) -> Result<(), Violation> {
+    pub(crate) fn on_message(&self, id: u64, body: Bytes) -> Result<(), ProtocolViolation> {
         let mut state = self.state.lock();
         let Some(entry) = state.entries.get_mut(&id) else { return Ok(()) };
         let Some(incoming) = &entry.incoming else { return Ok(()) };
         entry.charged = entry.charged.saturating_add(charge(body.len()));
         if entry.charged > STREAM_WINDOW_BYTES {
-            return Err(Violation::Window { id });
+            return Err(ProtocolViolation::Window { id });
         }
         match incoming.try_send(Ok(body)) {
-            Err(mpsc::error::TrySendError::Full(_)) => Err(Violation::Window { id }),
-            // A receiver that is being dropped is about to say so.
+            Err(mpsc::error::TrySendError::Full(_)) => Err(ProtocolViolation::Window { id }),
+            // A receiver that is being dropped will send `stop` shortly.
             Ok(()) | Err(mpsc::error::TrySendError::Closed(_)) => Ok(()),
         }
     }
@@ -102,16 +103,16 @@ impl Streams {
     }
 
     pub(crate) fn on_stop(&self, id: u64) {
-        self.change(id, Entry::stop_sending);
+        self.change(id, StreamEntry::stop_sending);
     }
 
-    pub(crate) fn on_credit(&self, id: u64, charge: u32) -> Result<(), Violation> {
+    pub(crate) fn on_credit(&self, id: u64, charge: u32) -> Result<(), ProtocolViolation> {
         let state = self.state.lock();
         let Some(entry) = state.entries.get(&id) else { return Ok(()) };
         let window = usize::try_from(STREAM_WINDOW_BYTES).unwrap_or(usize::MAX);
         let charge = usize::try_from(charge).unwrap_or(usize::MAX);
         if entry.window.available_permits().saturating_add(charge) > window {
-            return Err(Violation::Window { id });
+            return Err(ProtocolViolation::Window { id });
         }
         entry.window.add_permits(charge);
         Ok(())
@@ -125,7 +126,7 @@ impl Streams {
         entry.lose(error);
     }
 
-    /// Ends all streams with an error, and those that are still to come.
+    /// Fails all open streams, and rejects future ones.
     pub(crate) fn lose_all(&self, node: NodeId) {
         let mut state = self.state.lock();
         state.is_lost = true;
@@ -136,18 +137,18 @@ impl Streams {
         }
     }
 
-    fn insert(&self, id: u64, entry: Entry) -> Result<bool, Violation> {
+    fn insert(&self, id: u64, entry: StreamEntry) -> Result<bool, ProtocolViolation> {
         let mut state = self.state.lock();
         if state.is_lost {
             return Ok(false);
         }
         match state.entries.insert(id, entry) {
             None => Ok(true),
-            Some(_) => Err(Violation::OpenedTwice { id }),
+            Some(_) => Err(ProtocolViolation::OpenedTwice { id }),
         }
     }
 
-    fn change(&self, id: u64, change: impl FnOnce(&mut Entry)) {
+    fn change(&self, id: u64, change: impl FnOnce(&mut StreamEntry)) {
         let mut state = self.state.lock();
         if let Some(entry) = state.entries.get_mut(&id) {
             change(entry);
@@ -159,12 +160,12 @@ impl Streams {
 }
 
 impl Connection {
-    /// Opens a stream to the other side. `None`: the connection was closed before.
+    /// Opens a stream to the peer. Returns `None` if the connection is already closed.
     pub(crate) fn open_stream(self: &Arc<Self>, method: Method, header: Bytes) -> Option<Duplex> {
         let id = self.next_id();
         let (duplex, ends) = self.new_stream(id);
         let (entry, stop) = entry_of(method, &ends);
-        // Our own ids are new.
+        // Locally generated ids are unique, so this fails only on a closed connection.
         if !self.streams.insert(id, entry).unwrap_or(false) {
             return None;
         }
@@ -173,12 +174,12 @@ impl Connection {
         Some(duplex)
     }
 
-    /// Takes part in a stream that the other side has opened.
+    /// Accepts a stream that the peer has opened.
     pub(crate) fn accept_stream(
         self: &Arc<Self>,
         id: u64,
         method: Method,
-    ) -> Result<Duplex, Violation> {
+    ) -> Result<Duplex, ProtocolViolation> {
         let (duplex, ends) = self.new_stream(id);
         let (entry, stop) = entry_of(method, &ends);
         self.streams.insert(id, entry)?;
@@ -186,11 +187,11 @@ impl Connection {
         Ok(duplex)
     }
 
-    fn new_stream(self: &Arc<Self>, id: u64) -> (Duplex, Ends) {
+    fn new_stream(self: &Arc<Self>, id: u64) -> (Duplex, StreamEnds) {
         windowed(Arc::new(StreamUser { connection: Arc::clone(self), id }))
     }
 
-    /// Carries a stream's messages to the other side until either stops.
+    /// Sends a stream's messages to the peer until either side stops.
     async fn carry(
         self: Arc<Self>,
         id: u64,
@@ -214,9 +215,9 @@ impl Connection {
     }
 }
 
-fn entry_of(method: Method, ends: &Ends) -> (Entry, CancellationToken) {
+fn entry_of(method: Method, ends: &StreamEnds) -> (StreamEntry, CancellationToken) {
     let stop = CancellationToken::new();
-    let entry = Entry {
+    let entry = StreamEntry {
         method,
         incoming: Some(ends.incoming.clone()),
         charged: 0,
@@ -226,13 +227,13 @@ fn entry_of(method: Method, ends: &Ends) -> (Entry, CancellationToken) {
     (entry, stop)
 }
 
-/// Hears from a stream's receiver.
+/// Turns the events at a stream's receiver into `credit` and `stop` frames.
 struct StreamUser {
     connection: Arc<Connection>,
     id: u64,
 }
 
-impl Carrier for StreamUser {
+impl StreamCarrier for StreamUser {
     fn on_taken(&self, charge: u32) {
         let streams = &self.connection.streams;
         streams.change(self.id, |entry| entry.charged = entry.charged.saturating_sub(charge));

@@ -14,7 +14,7 @@ use crate::stream::{Duplex, STREAM_WINDOW_MESSAGES};
 use crate::transport::{Access, Handler, Method, Peer, Refusal};
 use breccia_types::ClusterId;
 
-use super::frame::{Encoded, Frame, HEAD_BYTES, Verdict};
+use super::frame::{EncodedFrame, Frame, HEAD_BYTES, Verdict};
 use super::greeting::{self, Confirm, Hello, Identity, Purpose, Rejection, Welcome};
 use super::handshake::{self, Established, HandshakeError, Judge};
 use super::limits::{FRAME_BODY_BYTES_MAX, STRANGER_BODY_BYTES_MAX};
@@ -98,7 +98,7 @@ async fn dial(honest: &Honest, cluster: Option<ClusterId>) -> Raw {
 
 impl Raw {
     async fn send(&mut self, frame: Frame) {
-        let Encoded { head, body } = frame.encode(self.established.epoch);
+        let EncodedFrame { head, body } = frame.encode(self.established.epoch);
         self.send_bytes(&[&head, &body[..]].concat()).await;
     }
 
@@ -130,7 +130,7 @@ async fn a_corrupted_frame_closes_the_connection_and_nothing_of_it_is_delivered(
     for corrupted in [1, 9, HEAD_BYTES - 1, HEAD_BYTES, HEAD_BYTES + 6] {
         let honest = honest().await;
         let mut raw = dial(&honest, Some(CLUSTER)).await;
-        let Encoded { head, body } = a_call().encode(raw.established.epoch);
+        let EncodedFrame { head, body } = a_call().encode(raw.established.epoch);
         let mut bytes = [&head, &body[..]].concat();
         bytes[corrupted] ^= 0x10;
         raw.send_bytes(&bytes).await;
@@ -172,7 +172,7 @@ async fn a_frame_of_an_older_connection_closes_the_new_one() {
     let honest = honest().await;
     let old = dial(&honest, Some(CLUSTER)).await;
     let mut new = dial(&honest, Some(CLUSTER)).await;
-    let Encoded { head, body } = a_call().encode(old.established.epoch);
+    let EncodedFrame { head, body } = a_call().encode(old.established.epoch);
     new.send_bytes(&[&head, &body[..]].concat()).await;
     closed_after(&honest, new, 0).await;
 }

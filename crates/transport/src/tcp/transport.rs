@@ -1,4 +1,4 @@
-//! The handle on a TCP transport.
+//! The public handle of a TCP transport.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,57 +15,57 @@ use crate::transport::{Call, Handler, Lane, Open, Peer, Transport, TransportErro
 use breccia_types::ClusterId;
 
 use super::config::Config;
-use super::connection::Closed;
+use super::connection::CloseReason;
 use super::greeting::Purpose;
 use super::limits::{CONNECTIONS_PER_CALL_MAX, CONTROL_CALL_BYTES_MAX, FRAME_BODY_BYTES_MAX};
 use super::listener::{ListenError, Listener};
-use super::peers::{Peers, Remote};
-use super::secure::{Secured, Security};
+use super::peers::{Peers, RemoteNode};
+use super::secure::{Security, SecurityState};
 use super::served::call_charge;
-use super::shared::{DialError, Shared};
+use super::shared::{DialError, TransportState};
 use super::sightings::Misdirected;
 use super::status::Status;
 
-/// How long replies that are ready may take to leave at a shutdown.
+/// The time allowed at shutdown for sending replies that are already queued.
 const FLUSH_MAX: Duration = Duration::from_millis(500);
 
-/// Speaks to other nodes over TCP. Clones are the same transport.
+/// Communicates with other nodes over TCP. Clones share the same transport.
 ///
-/// It works inside a tokio runtime: its connections are tasks of the runtime that first
+/// The transport needs a tokio runtime. Its connections run as tasks of the runtime that first
 /// called it.
 #[derive(Clone)]
 pub struct TcpTransport {
-    shared: Arc<Shared>,
+    shared: Arc<TransportState>,
 }
 
-/// Who was found at an address.
+/// The node that was found at an address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Dialed {
-    /// The node that is there.
+    /// The node's id and incarnation.
     pub peer: Peer,
-    /// Its cluster; `None` if it belongs to none yet.
+    /// The node's cluster; `None` if it belongs to none yet.
     pub cluster: Option<ClusterId>,
-    /// Where it says others reach it; may be empty.
+    /// The address that the node advertises; may be empty.
     pub address: String,
-    /// Whether it is this very process, which was reached at one of its own addresses.
+    /// Whether the node is this process, reached at one of its own addresses.
     pub is_own: bool,
 }
 
-/// A node belongs to one cluster for good.
+/// The node already belongs to another cluster, and membership is permanent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[error("this node belongs to cluster {ours} already, it cannot join {offered}")]
+#[error("this node already belongs to cluster {ours} and cannot join {offered}")]
 pub struct AnotherCluster {
-    /// Its cluster.
+    /// The node's cluster.
     pub ours: ClusterId,
-    /// The other one.
+    /// The cluster that the node was asked to join.
     pub offered: ClusterId,
 }
 
 impl TcpTransport {
-    /// A transport that knows no peer and does not listen yet.
+    /// Creates a transport that has no peers and is not listening yet.
     #[must_use]
     pub fn new(config: Config) -> Self {
-        Self { shared: Shared::new(config) }
+        Self { shared: TransportState::new(config) }
     }
 
     /// The address book.
@@ -74,8 +74,8 @@ impl TcpTransport {
         Peers { shared: Arc::clone(&self.shared) }
     }
 
-    /// Listens on `address` (`host:port`; port 0 finds a free one) for connections that
-    /// `handler` serves, once [`Listener::run`] runs.
+    /// Binds to `address` (`host:port`; port 0 selects a free port). `handler` serves incoming
+    /// connections once [`Listener::run`] is running.
     ///
     /// # Errors
     /// [`ListenError`].
@@ -87,8 +87,7 @@ impl TcpTransport {
         Listener::bind(Arc::clone(&self.shared), address, handler).await
     }
 
-    /// Learns who is at an address. Takes no longer than the timing's `connect_max` and
-    /// `handshake_max` together.
+    /// Identifies the node at an address. Takes at most `connect_max` plus `handshake_max`.
     ///
     /// # Errors
     /// [`DialError`].
@@ -104,8 +103,8 @@ impl TcpTransport {
         })
     }
 
-    /// Makes this node a member of its first cluster. Connections are made anew, as until
-    /// now it was a stranger on them.
+    /// Makes this node a member of its first cluster. Existing connections are replaced, because
+    /// their handshakes identified the node as a non-member.
     ///
     /// # Errors
     /// [`AnotherCluster`].
@@ -113,24 +112,24 @@ impl TcpTransport {
         self.shared.adopt(cluster).map_err(|ours| AnotherCluster { ours, offered: cluster })
     }
 
-    /// The last connection by which a member of a cluster looked for another node here.
+    /// The last connection on which a cluster member expected a different node at this address.
     #[must_use]
     pub fn misdirected(&self) -> Option<Misdirected> {
         self.shared.sightings.misdirected()
     }
 
-    /// Speaks with others by other keys from now on, or by the first. Those who have not heard of them may
-    /// come without a proof for a while.
+    /// Installs the first keys, or replaces the current ones. Peers that have not learned of the
+    /// keys yet may connect without a certificate during `without_proof_for`.
     pub fn secure(&self, security: Security, without_proof_for: Duration) {
-        self.shared.secure(Secured::new(security, without_proof_for));
+        self.shared.secure(SecurityState::new(security, without_proof_for));
     }
 
-    /// Speaks with no node any more that does not know this version of the protocol.
+    /// From now on, rejects nodes that do not support this protocol version.
     pub fn require_version(&self, version: u8) {
         self.shared.require_version(version);
     }
 
-    /// What people see of it.
+    /// The transport's current status.
     #[must_use]
     pub fn status(&self) -> Status {
         let remotes = self.shared.remotes.lock();
@@ -139,8 +138,8 @@ impl TcpTransport {
         Status { counts: self.shared.metrics.counts(), peers, rejected: self.shared.rejected() }
     }
 
-    /// Takes nothing new, answers the calls that it has for at most `grace`, then closes all
-    /// connections. Streams are lost. The transport is of no use afterwards.
+    /// Stops accepting new work, serves the calls in progress for at most `grace`, and then closes
+    /// all connections. Streams are lost. The transport cannot be used afterwards.
     pub async fn shutdown(&self, grace: Duration) {
         let shared = &self.shared;
         let deadline = Instant::now() + grace;
@@ -157,12 +156,12 @@ impl TcpTransport {
         let flushed = deadline.max(Instant::now() + FLUSH_MAX.min(grace));
         let _ = tokio::time::timeout_at(flushed, shared.tasks.wait()).await;
         for connection in shared.connections() {
-            connection.close(Closed::ShutDown);
+            connection.close(CloseReason::ShutDown);
         }
         shared.tasks.wait().await;
     }
 
-    fn remote(&self, node: NodeId) -> Result<Arc<Remote>, TransportError> {
+    fn remote(&self, node: NodeId) -> Result<Arc<RemoteNode>, TransportError> {
         let unreachable =
             |error: DialError| TransportError::Unreachable { node, reason: error.to_string() };
         if self.shared.closing.is_cancelled() {
@@ -190,7 +189,7 @@ impl TcpTransport {
                 return outcome;
             }
         }
-        Err(link.unreachable("connections to it break as soon as they are made"))
+        Err(link.unreachable("connections close as soon as they are established"))
     }
 
     async fn open_stream(self, to: NodeId, open: Open) -> Result<Duplex, TransportError> {
@@ -207,7 +206,7 @@ impl TcpTransport {
                 return Ok(duplex);
             }
         }
-        Err(link.unreachable("connections to it break as soon as they are made"))
+        Err(link.unreachable("connections close as soon as they are established"))
     }
 }
 

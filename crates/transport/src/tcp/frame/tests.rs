@@ -4,8 +4,8 @@ use super::*;
 
 const EPOCH: u32 = 0xfeed_beef;
 
-fn decoded(encoded: &Encoded) -> Result<Frame, FrameError> {
-    let head = Head::decode(&encoded.head, EPOCH, FRAME_BODY_BYTES_MAX)?;
+fn decoded(encoded: &EncodedFrame) -> Result<Frame, FrameError> {
+    let head = FrameHeader::decode(&encoded.head, EPOCH, FRAME_BODY_BYTES_MAX)?;
     assert_eq!(head.body_bytes, encoded.body.len());
     Frame::decode(head, encoded.body.clone())
 }
@@ -42,7 +42,7 @@ fn frames_come_back_as_they_were() {
 fn a_calls_bytes_are_those_of_the_format() {
     let body = Bytes::from_static(b"hi");
     let call = Frame::Call { id: 0x0102, method: Method(7), timeout_ms: 1_000, body };
-    let Encoded { head, body } = call.encode(EPOCH);
+    let EncodedFrame { head, body } = call.encode(EPOCH);
     let fixed: [u8; 24] =
         [1, 1, 7, 0, 0xfe, 0xed, 0xbe, 0xef, 0, 0, 0, 0, 0, 0, 1, 2, 0, 0, 0, 2, 0, 0, 3, 0xe8];
     assert_eq!(head[..24], fixed);
@@ -62,7 +62,7 @@ fn a_length_beyond_the_limit_is_refused_before_the_body_is_read() {
     let body = Bytes::from(vec![0; 11]);
     let encoded = Frame::Message { id: 1, body }.encode(EPOCH);
     let error = FrameError::TooLarge { bytes: 11, bytes_max: 10 };
-    assert_eq!(Head::decode(&encoded.head, EPOCH, 10).map(|_| ()), Err(error));
+    assert_eq!(FrameHeader::decode(&encoded.head, EPOCH, 10).map(|_| ()), Err(error));
 }
 
 proptest! {
@@ -72,7 +72,7 @@ proptest! {
         bit in 0..(HEAD_BYTES + 7) * 8,
     ) {
         let frames = frames();
-        let Encoded { mut head, body } = frames[which].clone().encode(EPOCH);
+        let EncodedFrame { mut head, body } = frames[which].clone().encode(EPOCH);
         let mut body = body.to_vec();
         let (byte, mask) = (bit / 8, 1 << (bit % 8));
         match byte.checked_sub(HEAD_BYTES) {
@@ -80,7 +80,7 @@ proptest! {
             Some(at) if at < body.len() => body[at] ^= mask,
             Some(_) => return Ok(()),
         }
-        let read = decoded(&Encoded { head, body: body.into() });
+        let read = decoded(&EncodedFrame { head, body: body.into() });
         prop_assert!(read.is_err());
     }
 }
