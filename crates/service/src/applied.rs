@@ -1,12 +1,15 @@
-//! The record of how far a shard has applied its log. It is written in the same batch as the rows.
+//! The record of how far a shard has applied its log, which is written in the same batch as the
+//! rows.
 //!
 //! ```text
 //! `applied`   2 | index u64 BE | timestamp i64 BE | position
 //! ```
 //!
-//! Index and timestamp are those of the last command. The position is the log's own, with its members, and is not
-//! read here. Below [`Level::SINGLE_POSITION_RECORD`] it is the record `position`, and `applied` has format 1 and ends before it:
-//! older versions look for both in the snapshots that they are sent.
+//! The index and timestamp are those of the last command. The position is opaque to this module:
+//! the log encodes it, and it includes the shard's members. Below
+//! [`Level::SINGLE_POSITION_RECORD`], the position is stored in a separate record, `position`, and
+//! `applied` has format 1, which omits it. Older versions expect both records in the snapshots that
+//! they receive.
 
 use breccia_store::{Applied, Reader, ShardBatch, ShardEngine, StoreError, key};
 use breccia_types::{Level, LogIndex, Timestamp};
@@ -17,8 +20,8 @@ const POSITION: &[u8] = b"position";
 const WITHOUT_POSITION: u8 = 1;
 const WITH_POSITION: u8 = 2;
 
-/// Notes how far a shard is after a batch that takes it from one level to the same or a higher one. Without a
-/// position the shard has no log.
+/// Adds the applied position to a batch. `levels` are the shard's feature levels before and after
+/// the batch. `position` is `None` for a shard without a log.
 pub fn put(batch: &mut ShardBatch, applied: Applied, position: Option<&[u8]>, levels: [Level; 2]) {
     let [was_joined, is_joined] = levels.map(|level| level >= Level::SINGLE_POSITION_RECORD);
     let (format, tail) = match position {
@@ -35,35 +38,36 @@ pub fn put(batch: &mut ShardBatch, applied: Applied, position: Option<&[u8]>, le
     }
 }
 
-/// How far the log of a shard is applied, as its record says.
+/// Reads how far a shard has applied its log.
 ///
 /// # Errors
-/// [`StoreError::UnknownFormat`], or what reading reports.
+/// [`StoreError::UnknownFormat`], or any error from reading the shard.
 pub fn read_applied(shard: &dyn Reader) -> Result<Applied, StoreError> {
     Ok(decode(shard.get(&key::own(APPLIED))?)?.0)
 }
 
-/// How far the log of a shard is applied so that a crash cannot take it away: at least what
+/// Reads how far a shard has durably applied its log. The result includes at least everything that
 /// was applied before the shard's last flush.
 ///
 /// # Errors
-/// As those of [`read_applied`].
+/// See [`read_applied`].
 pub fn read_durable_applied(shard: &dyn ShardEngine) -> Result<Applied, StoreError> {
     Ok(decode(shard.get_durable(&key::own(APPLIED))?)?.0)
 }
 
-/// The position of a shard as its log encodes it; `None` if the shard was never filled.
+/// Reads a shard's position in the log's encoding. Returns `None` if the shard has never been
+/// initialized.
 ///
 /// # Errors
-/// As those of [`read_applied`].
+/// See [`read_applied`].
 pub fn read_position(shard: &dyn Reader) -> Result<Option<Bytes>, StoreError> {
     position_by(|key| shard.get(key))
 }
 
-/// The position that a crash cannot take away.
+/// Reads the position that would survive a crash.
 ///
 /// # Errors
-/// As those of [`read_applied`].
+/// See [`read_applied`].
 pub fn read_durable_position(shard: &dyn ShardEngine) -> Result<Option<Bytes>, StoreError> {
     position_by(|key| shard.get_durable(key))
 }
@@ -71,7 +75,8 @@ pub fn read_durable_position(shard: &dyn ShardEngine) -> Result<Option<Bytes>, S
 fn position_by(
     get: impl Fn(&[u8]) -> Result<Option<Bytes>, StoreError>,
 ) -> Result<Option<Bytes>, StoreError> {
-    // In this order: between the two reads the position may move from the first record into the second.
+    // The order matters: between the two reads, the position may move from `position` into
+    // `applied`.
     let apart = get(&key::own(POSITION))?;
     Ok(decode(get(&key::own(APPLIED))?)?.1.or(apart))
 }

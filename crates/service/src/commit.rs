@@ -1,18 +1,22 @@
-//! Commits: what the functions of services have decided, written if nothing came between.
+//! Commits: the results of service functions, which are written only if no conflicting commit came
+//! first.
 //!
-//! A service's write function runs at the node that leads the shard, on a snapshot. The commit
-//! names the rows to write, and the numbers that its lanes had in the snapshot. Every replica compares them
-//! with the lanes' numbers; if one differs it writes nothing, else it adds one to each. So a decision on old
-//! rows has no effect, whatever the leader took for true: that it still led, or that an earlier commit was lost.
+//! A service's write function runs on the shard's leader, against a snapshot. The commit lists the
+//! rows to write, and the commit counts that its lanes had in the snapshot. Every replica compares
+//! these with the lanes' current counts. If any count differs, the replica writes nothing;
+//! otherwise it writes the rows and increments each count. A result computed from outdated rows
+//! therefore has no effect, even if the node wrongly assumed that it was still the leader or that
+//! an earlier commit was lost.
 //!
 //! ```text
-//! commit   version u8 = 2 | lanes: count, each varint and its number varint | calls: count, call ...
-//! call     flag [name] | writes: count, write ... | reply bytes | calls for later: count, each its id, service,
-//!          method and request | flag [the id of the one that it was]
-//! name     whether a node gave it | request id, 16 bytes | digest, 8 bytes
-//! write    a put, a deletion or a merge, as the key-value service writes them
-//! reply    version u8 = 1 | 1: done; 2: a number differs; 3 | table varint: it is dropped
-//! record   `c`: the number of each lane, varints
+//! commit   version u8 = 2 | lanes: count, each varint and its commit count varint
+//!          | calls: count, call ...
+//! call     flag [name] | writes: count, write ... | reply bytes | scheduled calls: count, each its
+//!          id, service, method and request | flag [the id of the scheduled call that it executed]
+//! name     whether a node generated it | request id, 16 bytes | digest, 8 bytes
+//! write    a put, a deletion or a merge, in the encoding of the key-value service
+//! reply    version u8 = 1 | 1: done; 2: a commit count differs; 3 | table varint: it was dropped
+//! record   `c`: the commit count of each lane, varints
 //! row      of the table of calls: the id | digest, 8 bytes | reply
 //! ```
 
@@ -30,7 +34,7 @@ use breccia_types::{Command, Level, RequestId, ServiceId, TableId};
 use bytes::Bytes;
 
 use crate::kv;
-use crate::requests::{Digest, digest_of};
+use crate::requests::{RequestDigest, digest_of};
 use crate::service::{DroppedTables, Service, ServiceContext, WriteError};
 use later::{LaterCall, LaterId};
 
@@ -39,79 +43,82 @@ pub use lanes::{CommitCounts, LANES, Lane};
 /// The id of this service in log entries.
 pub const SERVICE_ID: ServiceId = ServiceId::new(5);
 
-/// Of commits. Version 1 had one lane, and was never in a release.
+/// The format version of commits. Version 1 had one lane and was never released.
 const COMMIT_VERSION: u8 = 2;
-/// Of replies.
+/// The format version of replies.
 const VERSION: u8 = 1;
 const DONE: u8 = 1;
 const OVERTAKEN: u8 = 2;
 const TABLE_DROPPED: u8 = 3;
-/// Where replies are remembered. They expire, as rows do.
+/// The table that stores the replies to calls, as expiring rows.
 const CALLS: TableRef = TableRef { id: CALLS_TABLE_ID, kind: RowKind::Plain };
-/// How long those are remembered whose names nodes gave: longer than they try again.
+/// The retention of replies to calls whose ids a node generated. It exceeds the time for which
+/// nodes retry.
 const BRIEFLY: Duration = Duration::from_secs(2 * 60);
 
-/// Writes what services have decided.
+/// The service that applies commits.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct CommitService;
 
-/// What some calls come to.
+/// The results of a group of calls, which are written together.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Commit {
-    /// The lanes of the calls, each once, with the numbers that they had in the snapshot that the calls saw.
+    /// The distinct lanes of the calls, each with its commit count in the snapshot that the calls
+    /// read.
     pub lanes: Vec<(Lane, u64)>,
-    /// The calls, in their order.
+    /// The calls, in order.
     pub calls: Vec<Call>,
 }
 
-/// What one call comes to.
+/// The result of one call.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Call {
-    /// Lets a retry of the call get this reply.
+    /// The idempotency key, which lets a retry of the call receive this reply.
     pub name: Option<CallName>,
-    /// What it writes. Nothing in it depends on when it is applied.
+    /// The call's writes. They do not depend on the time at which they are applied.
     pub writes: Vec<KvWrite>,
-    /// What it replies.
+    /// The call's reply.
     pub reply: Bytes,
-    /// What it wants to be called later.
+    /// The calls that this call schedules.
     pub later: Vec<LaterCall>,
-    /// The call for later that it was, which is done with this.
+    /// The scheduled call that this call executed, which the commit removes.
     pub was: Option<LaterId>,
 }
 
-/// Names a call, and tells it from another one that has the same id by mistake.
+/// The idempotency key of a call: its id, and a digest that distinguishes it from another call that
+/// has the same id by mistake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CallName {
     id: RequestId,
-    digest: Digest,
+    digest: RequestDigest,
     is_brief: bool,
 }
 
-/// The id of a call was used for another one.
+/// The id of a call was already used for a different call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NameReused;
 
 impl CallName {
-    /// The name of a call: its id, and all that tells it from others.
+    /// Creates the name of a call from its id and the bytes that distinguish it from other calls.
     #[must_use]
     pub fn new(id: RequestId, identity: &[u8]) -> Self {
         Self { id, digest: digest_of(SERVICE_ID, identity), is_brief: false }
     }
 
-    /// The same of a call to which a node gave its id, for its own tries: it is forgotten sooner.
+    /// Marks the id as generated by a node for its own retries, so that the reply expires sooner.
     #[must_use]
     pub const fn briefly(self) -> Self {
         Self { is_brief: true, ..self }
     }
 
-    /// Writes it.
+    /// Encodes the name.
     pub fn put(self, to: &mut Writer<'_>) {
         to.put_bool(self.is_brief);
         to.put_array(self.id.as_bytes());
         to.put_array(&self.digest);
     }
 
-    /// Reads what [`CallName::put`] wrote.
+    /// Decodes a name that [`CallName::put`] encoded.
     ///
     /// # Errors
     /// [`DecodeError`].
@@ -120,7 +127,7 @@ impl CallName {
         Ok(Self { is_brief, id: RequestId::new(from.take_array()?), digest: from.take_array()? })
     }
 
-    /// Remembers the reply of the call, for as long as somebody may try it again.
+    /// Stores the call's reply for as long as the call may be retried.
     fn remember(self, transaction: &mut Transaction<'_>, reply: &Bytes) -> Result<(), StoreError> {
         let remembered = if self.is_brief { BRIEFLY } else { REQUEST_ID_REMEMBERED };
         let until = transaction.timestamp().saturating_add(remembered);
@@ -128,10 +135,10 @@ impl CallName {
         transaction.put(CALLS, self.id.as_bytes(), &stored, Some(until))
     }
 
-    /// The reply that the call got when it was committed, if it was.
+    /// Returns the call's stored reply, if the call has been committed.
     ///
     /// # Errors
-    /// What reading the shard reports.
+    /// Any error from reading the shard.
     pub fn find_reply(
         self,
         transaction: &Transaction<'_>,
@@ -143,10 +150,10 @@ impl CallName {
 }
 
 impl Call {
-    /// Writes the call's rows, and [notes](Call::note) the rest.
+    /// Writes the call's rows, and then [records](Call::note) its other effects.
     ///
     /// # Errors
-    /// What reading the shard reports.
+    /// Any error from reading the shard.
     pub fn apply(
         &self,
         transaction: &mut Transaction<'_>,
@@ -158,33 +165,33 @@ impl Call {
         self.note(transaction)
     }
 
-    /// Notes what it wants to be called later and which call of those it was, and remembers its reply if it
-    /// has a name.
+    /// Stores the calls that this call schedules, removes the scheduled call that it executed, and
+    /// stores its reply if it has a name.
     ///
     /// # Errors
-    /// What reading the shard reports.
+    /// Any error from reading the shard.
     pub fn note(&self, transaction: &mut Transaction<'_>) -> Result<(), StoreError> {
         later::apply(transaction, &self.later, self.was)?;
         self.name.map_or(Ok(()), |name| name.remember(transaction, &self.reply))
     }
 
-    /// Whether it changes nothing.
+    /// Whether the call changes nothing.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.writes.is_empty() && self.later.is_empty() && self.was.is_none()
     }
 }
 
-/// What became of a commit.
+/// The outcome of a commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Committed {
-    /// It was written.
+    /// The commit was written.
     Done,
-    /// The number of a lane is another one, or a call for later is done already. Nothing was written.
+    /// A lane's commit count has changed, or a scheduled call has already run. Nothing was written.
     Overtaken,
-    /// A table that it writes to is dropped. Nothing was written.
+    /// The commit writes to a dropped table. Nothing was written.
     TableDropped {
-        /// Which.
+        /// The dropped table.
         table: TableId,
     },
 }
@@ -256,7 +263,7 @@ impl Commit {
         writes.filter_map(|write| Some(write.table()?.id))
     }
 
-    /// The command of the log.
+    /// Encodes the commit as a log command.
     #[must_use]
     pub fn command(&self) -> Command {
         let bytes: usize = self.calls.iter().map(Call::bytes).sum();
@@ -277,7 +284,7 @@ impl Commit {
         Command { service: SERVICE_ID, request_id: None, payload: payload.into() }
     }
 
-    /// Reads the payload of [`Commit::command`].
+    /// Decodes the payload of [`Commit::command`].
     ///
     /// # Errors
     /// [`DecodeError`].
@@ -301,10 +308,10 @@ impl Commit {
 }
 
 impl Call {
-    /// Bytes that it takes in the log, roughly.
+    /// The approximate size of the call in the log, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        /// Of a write, beside its key and value.
+        /// The bytes counted for each write in addition to its key and value.
         const OVERHEAD: usize = 16;
         let writes = self.writes.iter().map(|write| write.bytes() + OVERHEAD);
         let later: usize = self.later.iter().map(LaterCall::bytes).sum();
@@ -327,7 +334,7 @@ impl Committed {
         out.into()
     }
 
-    /// Reads the reply to a commit.
+    /// Decodes the reply to a commit.
     ///
     /// # Errors
     /// [`DecodeError`].

@@ -1,10 +1,11 @@
-//! Reads JSON in place, in one pass: no document is built and nothing is copied that nobody
-//! asked for. A question reads a few members of each of millions of rows, and this is most of
-//! what it costs; `serde_json`, `sonic-rs` and `jiter` take about twice as long. What runs once
-//! per member is inlined by force, without which it takes half as long again.
+//! Reads JSON in place and in one pass, without building a document or copying values that are not
+//! needed. A query reads a few members from each of millions of rows, and parsing dominates its
+//! cost; `serde_json`, `sonic-rs` and `jiter` take about twice as long. Code that runs once per
+//! member is always inlined, because it is otherwise 50% slower.
 //!
-//! What is no JSON by RFC 8259 is refused wherever in the text it is, also behind and between
-//! what was asked for; so are texts that are not UTF-8 and those nested deeper than 128.
+//! Text that is not valid JSON according to RFC 8259 is rejected wherever the error is, even
+//! outside the requested members. So is text that is not UTF-8 or is nested more than 128 levels
+//! deep.
 
 #[cfg(test)]
 mod tests;
@@ -13,26 +14,27 @@ use std::borrow::Cow;
 
 use serde::de::DeserializeOwned;
 
-/// How deep arrays and objects may be nested. As in `serde_json`.
+/// The maximum nesting depth of arrays and objects, which is the same as in `serde_json`.
 const DEPTH_MAX: usize = 128;
 
-/// How many members of objects a [`Layout`] knows.
+/// The maximum number of object members that a [`Layout`] remembers.
 const MEMBERS_LEARNT_MAX: usize = 256;
 
-/// The text is no JSON, or nested too deep. [`explain`] tells where.
+/// The text is not valid JSON, or is nested too deeply. [`explain`] finds the position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Malformed;
 
-/// Says why a text that was refused is no `T`, and where. Reads it all again, the slow way.
+/// Explains why and where a rejected text is not a valid `T`, by parsing it again with
+/// `serde_json`.
 #[must_use]
 pub fn explain<T: DeserializeOwned>(json: &[u8]) -> String {
     match serde_json::from_slice::<T>(json) {
-        Ok(_) => "it cannot be read".to_owned(),
+        Ok(_) => "it cannot be parsed".to_owned(),
         Err(error) => error.to_string(),
     }
 }
 
-/// Where in a text one is. Each call reads what comes next, and fails if that is something else.
+/// A position in a JSON text. Each method reads the next item, and fails if it is of another kind.
 #[derive(Debug, Clone)]
 pub struct Scanner<'j> {
     /// UTF-8 throughout.
@@ -52,9 +54,9 @@ pub enum Value<'j> {
     Number(Number<'j>),
     /// A string.
     Text(Text<'j>),
-    /// An array, which was passed over.
+    /// An array, whose contents were skipped.
     Array,
-    /// An object, which was passed over.
+    /// An object, whose contents were skipped.
     Object,
 }
 
@@ -80,24 +82,25 @@ pub struct Text<'j> {
     is_escaped: bool,
 }
 
-/// What stood before each value of the objects that were read so far, as `,"name":`, and what their
-/// reader made of the name. The next object mostly has the same there, which one comparison sees.
+/// A cache of the text that preceded each value in earlier objects, such as `,"name":`, and of the
+/// caller's lookup result for that name. The next object usually has the same text in the same
+/// place, which a single comparison detects.
 #[derive(Debug, Clone)]
 pub struct Layout<T> {
     members: Vec<(Lead, T)>,
 }
 
-/// What stands before a value.
+/// The text that precedes a value.
 #[derive(Debug, Clone, Default)]
 struct Lead {
     bytes: usize,
-    /// The first sixteen bytes, as far as there are so many, and which bits count.
+    /// Up to the first sixteen bytes; `mask` selects the bits that are in use.
     first: u128,
     mask: u128,
     others: Box<[u8]>,
 }
 
-/// The values of an array, or the members of an object, that are still to come.
+/// The remaining values of an array, or the remaining members of an object.
 #[derive(Debug)]
 pub struct Rest {
     close: u8,
@@ -115,7 +118,7 @@ impl<'j> Scanner<'j> {
     /// Begins to read a text.
     ///
     /// # Errors
-    /// [`Malformed`]: it is not UTF-8.
+    /// [`Malformed`] if the text is not UTF-8.
     #[inline]
     pub fn new(json: &'j [u8]) -> Result<Self, Malformed> {
         if !is_long_ascii(json) {
@@ -124,10 +127,10 @@ impl<'j> Scanner<'j> {
         Ok(Self { json, at: 0, depth: 0 })
     }
 
-    /// The text's end, behind its one value.
+    /// Checks that the text ends after its top-level value.
     ///
     /// # Errors
-    /// [`Malformed`]: something follows.
+    /// [`Malformed`] if anything other than whitespace follows.
     #[inline]
     pub fn end(&mut self) -> Result<(), Malformed> {
         match self.peek() {
@@ -136,7 +139,7 @@ impl<'j> Scanner<'j> {
         }
     }
 
-    /// The first byte of what comes next, blanks aside. None at the text's end.
+    /// Returns the next byte after any whitespace, or `None` at the end of the text.
     #[inline(always)]
     pub fn peek(&mut self) -> Option<u8> {
         loop {
@@ -151,22 +154,22 @@ impl<'j> Scanner<'j> {
     /// Enters an object; then [`Scanner::next_name`] gives its members.
     ///
     /// # Errors
-    /// [`Malformed`]: something else comes.
+    /// [`Malformed`] if the next value is not an object.
     #[inline]
     pub fn open_object(&mut self) -> Result<Rest, Malformed> {
         self.open(b'{', b'}')
     }
 
-    /// Enters an array; then [`Scanner::has_next`] tells whether a value comes.
+    /// Enters an array; then [`Scanner::has_next`] says whether another value follows.
     ///
     /// # Errors
-    /// [`Malformed`]: something else comes.
+    /// [`Malformed`] if the next value is not an array.
     pub fn open_array(&mut self) -> Result<Rest, Malformed> {
         self.open(b'[', b']')
     }
 
-    /// The name of the object's next member, whose value is to be read next. None when it has
-    /// no more; the object is then closed.
+    /// Returns the name of the object's next member, whose value the caller must read next. Returns
+    /// `None` and closes the object if there are no more members.
     ///
     /// # Errors
     /// [`Malformed`].
@@ -181,9 +184,10 @@ impl<'j> Scanner<'j> {
         Ok(Some(name))
     }
 
-    /// What `find` makes of the name of the object's next member, whose value is to be read next; it
-    /// is not asked again about a name that came at this place in an object before. `at` counts the
-    /// members from 0. None when there are no more; the object is then closed.
+    /// Returns the result of `find` for the name of the object's next member, whose value the
+    /// caller must read next. `find` is not called if an earlier object had the same name in the
+    /// same place. `at` is the member's index, counted from 0. Returns `None` and closes the object
+    /// if there are no more members.
     ///
     /// # Errors
     /// [`Malformed`], or what `find` returns.
@@ -210,7 +214,7 @@ impl<'j> Scanner<'j> {
         Ok(Some(found))
     }
 
-    /// Whether one more comes, whose value is to be read next. Otherwise the array is closed.
+    /// Whether another value follows, which the caller must read next. If not, the array is closed.
     ///
     /// # Errors
     /// [`Malformed`].
@@ -248,10 +252,11 @@ impl<'j> Scanner<'j> {
         }
     }
 
-    /// Reads an integer if one comes that has few digits: most have. Nothing is read otherwise.
+    /// Reads the next value if it is an integer with few digits, as most are. Otherwise reads
+    /// nothing.
     #[inline(always)]
     pub fn short_integer(&mut self) -> Option<i64> {
-        /// No more digits than always fit.
+        /// A number of digits that cannot overflow.
         const DIGITS_MAX: usize = 17;
         let first = self.peek()?;
         let start = self.at + usize::from(first == b'-');
@@ -275,7 +280,7 @@ impl<'j> Scanner<'j> {
         Some(if first == b'-' { -value } else { value })
     }
 
-    /// Reads a value of any kind, and gives it as it is written.
+    /// Reads a value of any kind, and returns its source text.
     ///
     /// # Errors
     /// [`Malformed`].
@@ -286,7 +291,7 @@ impl<'j> Scanner<'j> {
         Ok(text(self.since(start)))
     }
 
-    /// Passes over a value of any kind.
+    /// Skips a value of any kind.
     ///
     /// # Errors
     /// [`Malformed`].
@@ -489,7 +494,7 @@ impl Lead {
         }
     }
 
-    /// Whether a text begins so. It may say no of the last few bytes of a text.
+    /// Whether a text starts with these bytes. May return a false negative near the end of a text.
     #[inline(always)]
     fn begins(&self, text: &[u8]) -> bool {
         let Some((first, others)) = text.split_first_chunk() else { return false };
@@ -499,27 +504,28 @@ impl Lead {
 }
 
 impl<'j> Number<'j> {
-    /// As it is written.
+    /// The source text of the number.
     #[must_use]
     pub fn text(self) -> &'j str {
         text(self.text)
     }
 
-    /// Whether it is written without a fraction and an exponent.
+    /// Whether the number has neither a fraction nor an exponent.
     #[must_use]
     pub fn is_integer(self) -> bool {
         self.form == Form::Integer
     }
 
-    /// Whether it is seen without a calculation to be no larger than the largest float.
+    /// Whether the number's form alone shows that it is within the range of a float.
     #[must_use]
     pub fn is_surely_finite(self) -> bool {
         const DIGITS: usize = f64::MAX_10_EXP.unsigned_abs() as usize;
         self.form != Form::Exponent && self.text.len() <= DIGITS
     }
 
-    /// The one text for all spellings of a number: an integer within 64 bits as it is written,
-    /// every other one as the shortest decimal that is the same float. None beyond the largest.
+    /// The canonical text of the number. An integer that fits in 64 bits keeps its source text, and
+    /// any other number becomes the shortest decimal that denotes the same float. Returns `None` if
+    /// the number is too large for a float.
     #[must_use]
     pub fn canonical(self) -> Option<Cow<'j, str>> {
         let text = self.text();
@@ -530,7 +536,7 @@ impl<'j> Number<'j> {
         self.as_f64().map(|number| Cow::Owned(number.to_string()))
     }
 
-    /// The nearest float. None beyond the largest.
+    /// The nearest float, or `None` if the number is too large.
     #[must_use]
     pub fn as_f64(self) -> Option<f64> {
         self.text().parse().ok().filter(|value: &f64| value.is_finite())
@@ -538,25 +544,25 @@ impl<'j> Number<'j> {
 }
 
 impl<'j> Text<'j> {
-    /// Whether this is what the string says.
+    /// Whether the unescaped string equals `wanted`.
     ///
     /// # Errors
-    /// [`Malformed`]: half a surrogate pair is escaped.
+    /// [`Malformed`] if the string contains an unpaired surrogate escape.
     #[inline(always)]
     pub fn is(self, wanted: &str) -> Result<bool, Malformed> {
         if self.is_escaped {
             return Ok(self.unescaped()? == wanted);
         }
-        // Names are short: comparing them here is faster than a call that does.
+        // Names are short, so an inline comparison is faster than a call.
         let wanted = wanted.as_bytes();
         let same = self.text.iter().zip(wanted).all(|(ours, theirs)| ours == theirs);
         Ok(self.text.len() == wanted.len() && same)
     }
 
-    /// What the string says: its text with the escapes resolved.
+    /// The string with its escapes resolved.
     ///
     /// # Errors
-    /// [`Malformed`]: half a surrogate pair is escaped.
+    /// [`Malformed`] if the string contains an unpaired surrogate escape.
     pub fn unescaped(self) -> Result<Cow<'j, str>, Malformed> {
         let text = text(self.text);
         if !self.is_escaped {
@@ -567,17 +573,17 @@ impl<'j> Text<'j> {
     }
 }
 
-/// Of a scanner's text, which is UTF-8, a part that begins and ends beside ASCII.
+/// Converts a part of a scanner's text, which is valid UTF-8 because ASCII bytes delimit it.
 fn text(part: &[u8]) -> &str {
     std::str::from_utf8(part).unwrap_or_default()
 }
 
-/// Which of eight bytes is the first that does not just stand for itself in a string: a quote,
-/// a backslash, a control character.
+/// The index of the first of eight bytes that is special in a string: a quote, a backslash or a
+/// control character.
 ///
-/// By "Determine if a word has a byte less than n" of Bit Twiddling Hacks (S. E. Anderson):
-/// above the first such byte the subtraction may borrow and report others falsely, the first
-/// one is exact.
+/// Based on "Determine if a word has a byte less than n" in Bit Twiddling Hacks (S. E. Anderson).
+/// Above the first such byte, the subtraction may borrow and cause false matches, but the first
+/// match is exact.
 #[inline(always)]
 const fn first_of_note(bytes: [u8; 8]) -> Option<usize> {
     const ONES: u64 = 0x0101_0101_0101_0101;
@@ -594,7 +600,8 @@ const fn first_of_note(bytes: [u8; 8]) -> Option<usize> {
     }
 }
 
-/// Whether these are 16 bytes or more, all ASCII. Unlike `is_ascii` it has no loop over the last single bytes.
+/// Whether there are at least 16 bytes and all are ASCII. Unlike `is_ascii`, this function needs no
+/// loop over the trailing bytes.
 #[inline]
 fn is_long_ascii(bytes: &[u8]) -> bool {
     const HIGHS: u128 = u128::from_ne_bytes([0x80; 16]);

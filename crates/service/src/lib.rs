@@ -1,14 +1,14 @@
-//! The programming model: a service is a set of methods that run beside the data.
+//! The programming model: a service is a set of methods that run next to the data.
 //!
-//! | kind | where it runs | here |
+//! | kind | where it runs | interface |
 //! |---|---|---|
 //! | write | every replica of a shard, in log order | [`Service::write`] |
-//! | read | a shard's leader, on its present state | [`Service::read`] |
+//! | read | a shard's leader, on its current state | [`Service::read`] |
 //! | reduce | a shard's leader, for every shard; partials are combined on the way | [`Reduce`] |
 //! | route | a shard's leader, from its memory; nothing is replicated | [`Route`] |
 //!
-//! The key-value service ([`kv`]) and the string service ([`strings`]) are written on it.
-//! A [`ShardMachine`] applies the entries of one shard's log by them.
+//! The key-value service ([`kv`]) and the string service ([`strings`]) are built on this model. A
+//! [`ShardMachine`] uses the services to apply the entries of one shard's log.
 
 pub mod applied;
 pub mod json;

@@ -1,4 +1,4 @@
-//! The state machine of one shard: applies the entries of its log, one after the other.
+//! The state machine of one shard, which applies the entries of its log in order.
 
 use std::sync::Arc;
 
@@ -11,17 +11,17 @@ use bytes::Bytes;
 use crate::applied;
 pub use crate::applied::{read_applied, read_durable_applied};
 use crate::commit::CommitCounts;
-use crate::requests::{self, Request};
+use crate::requests::{self, IdentifiedRequest};
 use crate::service::{DroppedTables, ServiceContext, Services, WriteError};
 use crate::upgrade;
 
-/// The names of the records of dropped tables: this, then the table's id as u32 BE.
+/// The name prefix of the records of dropped tables. The table's id follows as u32 BE.
 pub(crate) const DROPPED: &[u8] = b"d";
 
 /// Applies entries to one shard.
 ///
-/// Entries are first prepared, which decides what to write and what to reply, and then,
-/// once that is written, committed. Between the two nothing has happened.
+/// Entries are first prepared, which determines their writes and replies, and then committed once
+/// the writes are stored. Preparing alone has no effect.
 pub struct ShardMachine {
     shard: Arc<dyn ShardEngine>,
     services: Services,
@@ -33,7 +33,7 @@ pub struct ShardMachine {
 
 /// The effects of entries, decided but not yet written.
 pub struct Prepared {
-    /// What to write, the applied position included.
+    /// The writes to store, including the applied position.
     pub batch: ShardBatch,
     /// The outcomes of each entry's commands, in order.
     pub outcomes: Vec<Vec<Outcome>>,
@@ -51,8 +51,7 @@ impl Prepared {
         self.fuel_used
     }
 
-    /// The tables whose rows the shard no longer takes once this is written, if there are
-    /// more than before.
+    /// The shard's dropped tables after this batch is written, if the batch adds any.
     #[must_use]
     pub const fn dropped(&self) -> Option<&DroppedTables> {
         self.dropped.as_ref()
@@ -60,13 +59,14 @@ impl Prepared {
 }
 
 impl ShardMachine {
-    /// The machine of a shard, at the position that the shard holds.
+    /// Opens the state machine of a shard at the position stored in the shard.
     ///
     /// # Errors
-    /// What reading the shard's own records reports; [`StoreError::TooOld`] if the shard has a level
-    /// that this build does not know.
+    /// Any error from reading the shard's own records, or [`StoreError::TooOld`] if this build does
+    /// not support the shard's feature level.
     pub fn open(shard: Arc<dyn ShardEngine>, services: Services) -> Result<Self, StoreError> {
-        // First, as it tells best why the other records of a newer version cannot be read.
+        // Read the level first, because it gives the clearest error if a newer version wrote the
+        // other records.
         let level = upgrade::level_of(shard.as_ref())?;
         let applied = read_applied(shard.as_ref())?;
         let dropped = DroppedTables::read(shard.as_ref())?;
@@ -74,45 +74,46 @@ impl ShardMachine {
         Ok(Self { shard, services, applied, dropped, commits, level })
     }
 
-    /// How far the log is applied.
+    /// The position up to which the log has been applied.
     #[must_use]
     pub const fn applied(&self) -> Applied {
         self.applied
     }
 
-    /// The shard's level.
+    /// The shard's feature level.
     #[must_use]
     pub const fn level(&self) -> Level {
         self.level
     }
 
-    /// The tables whose rows this shard no longer takes.
+    /// The dropped tables, for which this shard no longer accepts rows.
     #[must_use]
     pub const fn dropped(&self) -> &DroppedTables {
         &self.dropped
     }
 
-    /// How many commits each lane has seen.
+    /// The number of commits in each lane.
     #[must_use]
     pub const fn commits(&self) -> &CommitCounts {
         &self.commits
     }
 
-    /// Decides what entries write and reply, one after the other. The effects do not depend
-    /// on which entries are prepared together, so replicas may do so differently.
+    /// Determines the writes and replies of entries, in order. The effects do not depend on which
+    /// entries are prepared together, so replicas may batch them differently.
     ///
     /// # Errors
-    /// What reading the shard reports, or [`StoreError::TooOld`] if this build does not know a
-    /// command. The shard must then be taken out of service: other replicas may have applied the
-    /// entries.
+    /// Any error from reading the shard, or [`StoreError::TooOld`] if this build does not support a
+    /// command. The shard must then be taken out of service, because other replicas may have
+    /// applied the entries.
     pub fn prepare(&self, entries: &[Entry]) -> Result<Prepared, StoreError> {
         self.prepare_up_to(entries, None)
     }
 
-    /// The same for a shard with a log, whose position after the entries is kept with their effects.
+    /// Like [`ShardMachine::prepare`], and also stores the log's `position` after the entries in
+    /// the same batch as their effects.
     ///
     /// # Errors
-    /// As those of [`ShardMachine::prepare`].
+    /// See [`ShardMachine::prepare`].
     pub fn prepare_up_to(
         &self,
         entries: &[Entry],
@@ -124,7 +125,8 @@ impl ShardMachine {
         let mut outcomes = Vec::with_capacity(entries.len());
         let mut fuel_used = 0;
         for entry in entries {
-            let known = Known { dropped: &mut dropped, commits: &mut commits, level: &mut level };
+            let known =
+                CachedRecords { dropped: &mut dropped, commits: &mut commits, level: &mut level };
             let done = self.run_entry(&mut transaction, known, entry)?;
             outcomes.push(done.outcomes);
             applied = Applied { index: entry.index, stamp: applied.stamp.max(done.timestamp) };
@@ -140,9 +142,9 @@ impl ShardMachine {
     fn run_entry(
         &self,
         transaction: &mut Transaction<'_>,
-        Known { dropped, commits, level }: Known<'_>,
+        CachedRecords { dropped, commits, level }: CachedRecords<'_>,
         entry: &Entry,
-    ) -> Result<DoneEntry, StoreError> {
+    ) -> Result<EntryResult, StoreError> {
         let mut outcomes = Vec::with_capacity(entry.commands.len());
         let mut timestamp = entry.stamp;
         let (mut new_requests, mut remembered_bytes) = (0, 0);
@@ -159,8 +161,9 @@ impl ShardMachine {
                 outcomes.push(Err(Rejected::TooMuch { service: command.service }));
                 continue;
             }
-            let request =
-                command.request_id.map(|id| Request::new(id, command, (*level, &self.services)));
+            let request = command
+                .request_id
+                .map(|id| IdentifiedRequest::new(id, command, (*level, &self.services)));
             let known = match &request {
                 Some(request) => requests::recall(transaction, request)?,
                 None => None,
@@ -173,9 +176,9 @@ impl ShardMachine {
                 None => {
                     let fuel_used = &mut fuel_used;
                     let mut context = ServiceContext { transaction, dropped, fuel_used };
-                    let Ran { outcome, is_done } =
+                    let CommandResult { outcome, is_done } =
                         run(&self.services, (&mut context, commits), command, *level)?;
-                    // What was not done may be asked for again.
+                    // A request that had no effect may be retried with the same id.
                     if let Some(request) = request.filter(|_| is_done) {
                         remembered_bytes += requests::remember(transaction, &request, &outcome);
                         new_requests += 1;
@@ -189,10 +192,11 @@ impl ShardMachine {
         if new_requests > 0 {
             requests::forget(transaction, new_requests, remembered_bytes)?;
         }
-        Ok(DoneEntry { outcomes, timestamp, fuel_used })
+        Ok(EntryResult { outcomes, timestamp, fuel_used })
     }
 
-    /// Takes prepared entries as applied, once their batch is written. Returns the outcomes.
+    /// Marks prepared entries as applied after their batch has been written, and returns their
+    /// outcomes.
     pub fn commit(&mut self, prepared: Prepared) -> Vec<Vec<Outcome>> {
         debug_assert!(prepared.applied.index >= self.applied.index, "entries apply in order");
         self.applied = prepared.applied;
@@ -205,36 +209,36 @@ impl ShardMachine {
     }
 }
 
-/// What became of an entry.
-struct DoneEntry {
+/// The result of applying an entry.
+struct EntryResult {
     outcomes: Vec<Outcome>,
-    /// The instant after the last command.
+    /// The timestamp that follows the last command's.
     timestamp: Timestamp,
     fuel_used: u64,
 }
 
-/// What became of a command.
-struct Ran {
+/// The result of applying a command.
+struct CommandResult {
     outcome: Outcome,
-    /// Whether its request id is used up.
+    /// Whether the command's request id is consumed.
     is_done: bool,
 }
 
-/// What a shard has in memory of its own records.
-struct Known<'k> {
+/// The shard's own records that are cached in memory.
+struct CachedRecords<'k> {
     dropped: &'k mut DroppedTables,
     commits: &'k mut CommitCounts,
     level: &'k mut Level,
 }
 
-/// Notes in the shard that a table was dropped.
+/// Records in the shard that a table was dropped.
 pub(crate) fn put_dropped(transaction: &mut Transaction<'_>, table: TableId) {
     let mut name = DROPPED.to_vec();
     name.extend_from_slice(&table.get().to_be_bytes());
     transaction.put_own(&name, Vec::new());
 }
 
-/// Whether a shard has been told that a table was dropped.
+/// Whether a shard has recorded that a table was dropped.
 ///
 /// # Errors
 /// See [`Reader::get`].
@@ -249,9 +253,10 @@ fn run(
     (context, commits): (&mut ServiceContext<'_, '_>, &mut CommitCounts),
     command: &Command,
     level: Level,
-) -> Result<Ran, StoreError> {
-    let done = |outcome| Ok(Ran { outcome, is_done: true });
-    // At the first level replicas reject what they do not know, all versions alike.
+) -> Result<CommandResult, StoreError> {
+    let done = |outcome| Ok(CommandResult { outcome, is_done: true });
+    // At the initial feature level, replicas of all versions reject unknown commands instead of
+    // stopping.
     let may_reject = |outcome: Rejected| match level > Level::INITIAL && !services.know(command) {
         true => Err(unknown(command)),
         false => done(Err(outcome)),
@@ -266,16 +271,16 @@ fn run(
         }
         Err(WriteError::Missing) => {
             let outcome = Err(Rejected::Missing { service: command.service });
-            Ok(Ran { outcome, is_done: false })
+            Ok(CommandResult { outcome, is_done: false })
         }
         Err(WriteError::Undone { reply }) => {
-            Ok(Ran { outcome: Ok(reply), is_done: level == Level::INITIAL })
+            Ok(CommandResult { outcome: Ok(reply), is_done: level == Level::INITIAL })
         }
         Err(WriteError::Store(error)) => Err(error),
     }
 }
 
-/// Raises the shard's level.
+/// Raises the shard's feature level.
 fn raise(
     transaction: &mut Transaction<'_>,
     level: &mut Level,
@@ -288,7 +293,10 @@ fn raise(
     Ok(Ok(raise.carry_out(transaction, level)?))
 }
 
-/// Others may apply a command that this build cannot read: it must not go on.
+/// The error for a command that this build cannot decode. The replica must stop, because other
+/// replicas may apply the command.
 fn unknown(command: &Command) -> StoreError {
-    StoreError::TooOld { detail: format!("a command of {} is not known", command.service) }
+    StoreError::TooOld {
+        detail: format!("its log contains an unknown command for {}", command.service),
+    }
 }

@@ -1,9 +1,8 @@
-//! Reductions: functions that travel to every shard, and whose results are combined on the
-//! way back.
+//! Reductions: functions that run on every shard, and whose results are combined on the way back.
 //!
-//! An author writes a [`Reduce`]: what is asked, decoded. The nodes see it as an
-//! [`AnyReduce`], which takes and gives bytes, each with the version of its encoding in
-//! front, and find it by its id among their [`Reductions`].
+//! To define a reduction, implement [`Reduce`] for its decoded request. Nodes look a reduction up
+//! by id in their [`Reductions`] and use it as an [`AnyReduce`], whose inputs and outputs are bytes
+//! prefixed with the version of their encoding.
 
 mod aggregate;
 mod count;
@@ -28,64 +27,64 @@ pub use operands::Operands;
 pub use registry::{AnyReduce, Reductions, decode_partial, encode_request, unversioned};
 pub use rows::{Misfit, Rows, Sight, Stop};
 
-/// A reduction of a table's rows: a request with all its parameters.
+/// A reduction of a table's rows. A value of the type is a request with all its parameters.
 ///
-/// `combine` must be associative and commutative: results are combined per node, and again on
-/// the way to the caller, in whatever order and grouping the cluster's shape gives.
+/// `combine` must be associative and commutative. Results are combined on each node and again on
+/// the way to the caller, in an order and grouping that depend on the cluster's topology.
 pub trait Reduce: Send + Sync + Sized + 'static {
-    /// The id by which nodes name it to each other. Those below 1,000 are the project's own.
+    /// The id that identifies the reduction between nodes. Ids below 1,000 are reserved for
+    /// Breccia.
     const ID: ReductionId;
-    /// Its name, for people.
+    /// The human-readable name of the reduction.
     const NAME: &'static str;
-    /// The version of its encodings, of requests and partials alike. Another one is refused.
+    /// The version of the encoding of both requests and partials. Any other version is rejected.
     const VERSION: u8 = 1;
 
-    /// What the rows of one shard, or of several together, come to.
+    /// The result for the rows of one or more shards.
     type Partial: Send;
 
-    /// Writes the request.
+    /// Encodes the request.
     fn encode(&self) -> Vec<u8>;
 
-    /// Reads what [`Reduce::encode`] wrote.
+    /// Decodes a request that [`Reduce::encode`] encoded.
     ///
     /// # Errors
     /// [`DecodeError`].
     fn decode(request: Bytes) -> Result<Self, DecodeError>;
 
-    /// Reduces the rows of one shard. Runs on a thread that may wait; [`Rows::visit`] ends it
-    /// when nobody waits for it any more.
+    /// Reduces the rows of one shard. Runs on a thread that may block. [`Rows::visit`] returns an
+    /// error when the caller stops waiting.
     ///
     /// # Errors
-    /// What [`Rows::visit`] reports, or [`ReduceError::Partial`]; the shard then counts as
-    /// not reduced.
+    /// Any error of [`Rows::visit`], or [`ReduceError::Partial`]. The shard then counts as not
+    /// reduced.
     fn partial(&self, rows: &mut Rows<'_>) -> Result<Self::Partial, ReduceError>;
 
     /// Combines two partials.
     ///
     /// # Errors
-    /// [`ReduceError::Partial`] if they do not fit each other.
+    /// [`ReduceError::Partial`] if the partials are incompatible.
     fn combine(
         &self,
         left: Self::Partial,
         right: Self::Partial,
     ) -> Result<Self::Partial, ReduceError>;
 
-    /// Whether two small partials are combined so quickly that it may be done on a thread
-    /// that must not wait.
+    /// Whether combining two small partials is fast enough for a thread that must not block.
     fn combines_at_once(&self) -> bool {
         true
     }
 
-    /// Writes a partial.
+    /// Encodes a partial.
     fn encode_partial(&self, partial: &Self::Partial) -> Vec<u8>;
 
-    /// Reads what [`Reduce::encode_partial`] wrote.
+    /// Decodes a partial that [`Reduce::encode_partial`] encoded.
     ///
     /// # Errors
     /// [`ReduceError::Malformed`] or [`ReduceError::Partial`].
     fn decode_partial(&self, partial: Bytes) -> Result<Self::Partial, ReduceError>;
 
-    /// What people see of the whole, as JSON text; without one, `null`.
+    /// Formats the final result as JSON text. The default is `null`.
     ///
     /// # Errors
     /// [`ReduceError::Partial`].
@@ -94,55 +93,55 @@ pub trait Reduce: Send + Sync + Sized + 'static {
     }
 }
 
-/// Why something was not reduced.
+/// Why a reduction failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ReduceError {
-    /// There is no such reduction here.
-    #[error("this node has no {id}: is it of an older version?")]
+    /// This node does not have the reduction.
+    #[error("this node does not have {id}; it may be running an older version")]
     Unknown {
-        /// Which was asked for.
+        /// The requested reduction.
         id: ReductionId,
     },
-    /// What is asked, or a partial, cannot be read.
-    #[error("a reduction cannot be read")]
+    /// The request or a partial cannot be decoded.
+    #[error("cannot decode the request or a partial result of a reduction")]
     Malformed(#[from] DecodeError),
-    /// A partial is none of this reduction.
-    #[error("a partial does not fit: {reason}")]
+    /// A partial is not valid for this reduction.
+    #[error("invalid partial result: {reason}")]
     Partial {
-        /// What is wrong with it.
+        /// The reason why the partial is invalid.
         reason: String,
     },
-    /// What it comes to takes too many bytes.
+    /// The result is too large.
     #[error(
-        "what it comes to has {bytes} bytes; at most {REDUCE_STATE_BYTES_MAX} are allowed: \
-         reduce fewer rows at once, or something smaller"
+        "the result has {bytes} bytes, but the limit is {REDUCE_STATE_BYTES_MAX}; \
+         reduce fewer rows at a time, or use a reduction with a smaller result"
     )]
     TooLarge {
-        /// How many.
+        /// The size of the result, in bytes.
         bytes: usize,
     },
     /// A row has no operand, and the reduction is strict.
     #[error("the row {key:?} has no operand: {reason}")]
     Unfit {
-        /// Its key.
+        /// The row's key.
         key: Bytes,
-        /// What is wrong with it.
+        /// The reason why the row has no operand.
         reason: String,
     },
-    /// The reduction cannot go on with some row, as by a division by zero.
+    /// The reduction failed on a row, for example because of a division by zero.
     #[error("{reason}")]
     Refused {
-        /// What happened.
+        /// The cause of the failure.
         reason: String,
     },
-    /// Something that is said to whoever asked as it is.
+    /// An error that is returned to the caller unchanged.
     #[error(transparent)]
     Stated(RequestError),
-    /// Whoever asked is gone.
-    #[error("nobody waits for it any more")]
+    /// The caller has stopped waiting.
+    #[error("the reduction was canceled")]
     Stopped,
-    /// The time is up.
+    /// The deadline has passed.
     #[error("the deadline passed")]
     Late,
     /// The shard cannot be read.
@@ -162,7 +161,7 @@ impl From<ReduceError> for RequestError {
             }
             ReduceError::Stated(error) => error,
             ReduceError::Refused { reason } => Self::InvalidQuery { reason },
-            ReduceError::Malformed(source) => invalid(format!("it cannot be read: {source}")),
+            ReduceError::Malformed(source) => invalid(format!("it cannot be decoded: {source}")),
             ReduceError::Stopped | ReduceError::Late => Self::DeadlineExceeded,
             ReduceError::Store(error) => Self::Storage { reason: error.to_string() },
             ReduceError::Partial { .. } => Self::Internal { reason: error.to_string() },

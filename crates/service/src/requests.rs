@@ -1,12 +1,12 @@
-//! Remembers the replies to request ids, so that a retried request is applied once.
+//! Stores the reply for each request id, so that a retried request is applied only once.
 //!
-//! From the second level of a shard on, it also remembers what was asked: another request that comes
-//! with an id in use is refused, not taken for a retry.
+//! From [`Level::STRICT_COMMANDS`] on, a shard also stores a digest of the request. A different
+//! request with an id that is already in use is then rejected rather than treated as a retry.
 //!
-//! The memory is part of the shard's own records and so survives restarts and moves with the
-//! shard. An id is forgotten [`REQUEST_ID_REMEMBERED`] after its first use, judged by the
-//! timestamps of entries, or earlier when there are more than [`REQUEST_IDS_PER_SHARD_MAX`], or their
-//! replies take more than [`REQUEST_REPLY_BYTES_PER_SHARD_MAX`].
+//! The replies are among the shard's own records, so they survive restarts and move with the shard.
+//! An id expires [`REQUEST_ID_REMEMBERED`] after its first use, measured by the timestamps of
+//! entries. It is evicted earlier if there are more than [`REQUEST_IDS_PER_SHARD_MAX`] ids, or if
+//! their replies exceed [`REQUEST_REPLY_BYTES_PER_SHARD_MAX`].
 //!
 //! ```text
 //! q | id, 16 bytes                 -> 1 | 0 | reply                  applied
@@ -15,7 +15,7 @@
 //!                                     2 | digest, 8 bytes | 0, 1 or 2 | ...
 //! o | timestamp, i64 BE biased | id    -> bytes of the reply u64 BE      oldest first
 //! n                                -> count u64 BE | bytes of replies u64 BE
-//!                                     | the name of the last that was forgotten
+//!                                     | the record name of the last id that was removed
 //! ```
 
 use breccia_store::{Reader, StoreError, Transaction, key};
@@ -35,30 +35,30 @@ const MALFORMED: u8 = 2;
 const BY_ID: u8 = b'q';
 const BY_AGE: u8 = b'o';
 const COUNT: &[u8] = b"n";
-/// How many old ids an entry forgets at most for each new one that it brings.
+/// The maximum number of old ids that an entry removes for each id that it adds.
 const FORGET_PER_NEW: usize = 2;
 
-/// A request as a shard recognises it.
-pub(crate) struct Request {
+/// The fields by which a shard recognizes a request.
+pub(crate) struct IdentifiedRequest {
     id: RequestId,
     service: ServiceId,
-    /// `None` at the first level.
-    digest: Option<Digest>,
+    /// `None` at the initial feature level.
+    digest: Option<RequestDigest>,
 }
 
-/// Tells requests apart that have the same id by mistake: the length and the checksum of what
-/// [identifies](crate::Service::identity) the command.
-pub(crate) type Digest = [u8; 8];
+/// Distinguishes requests that have the same id by mistake. It consists of the length and checksum
+/// of the command's [identity](crate::Service::identity).
+pub(crate) type RequestDigest = [u8; 8];
 
 /// The digest of a request to a service.
-pub(crate) fn digest_of(service: ServiceId, identity: &[u8]) -> Digest {
+pub(crate) fn digest_of(service: ServiceId, identity: &[u8]) -> RequestDigest {
     let service = crc32c::crc32c(&service.get().to_be_bytes());
     let checksum = crc32c::crc32c_append(service, identity);
     let length = u32::try_from(identity.len()).unwrap_or(u32::MAX);
     (u64::from(length) << 32 | u64::from(checksum)).to_be_bytes()
 }
 
-impl Request {
+impl IdentifiedRequest {
     pub(crate) fn new(
         id: RequestId,
         command: &Command,
@@ -70,20 +70,24 @@ impl Request {
     }
 }
 
-/// The reply that a request got when it was first applied, or a refusal if its id was another's.
+/// Returns the outcome of a request's first application, a rejection if a different request used
+/// its id, or `None` if the id is unknown.
 pub(crate) fn recall(
     transaction: &Transaction<'_>,
-    request: &Request,
+    request: &IdentifiedRequest,
 ) -> Result<Option<Outcome>, StoreError> {
     let Some(mut stored) = transaction.get_own(&by_id(request.id))? else {
         return Ok(None);
     };
-    let unknown =
-        |found| StoreError::UnknownFormat { what: "a request's reply", found, known: WITH_DIGEST };
+    let unknown = |found| StoreError::UnknownFormat {
+        what: "the stored reply to a request",
+        found,
+        known: WITH_DIGEST,
+    };
     let digest = match stored.try_get_u8() {
         Ok(WITHOUT_DIGEST) => None,
         Ok(WITH_DIGEST) => {
-            let mut digest = Digest::default();
+            let mut digest = RequestDigest::default();
             stored.try_copy_to_slice(&mut digest).map_err(|_| unknown(WITH_DIGEST))?;
             Some(digest)
         }
@@ -105,7 +109,7 @@ pub(crate) fn recall(
     }
 }
 
-/// Whether a shard has the reply to a request.
+/// Whether a shard has stored the reply to a request.
 ///
 /// # Errors
 /// See [`Reader::get`].
@@ -113,10 +117,10 @@ pub fn is_remembered(shard: &dyn Reader, id: RequestId) -> Result<bool, StoreErr
     Ok(shard.get(&key::own(&by_id(id)))?.is_some())
 }
 
-/// Remembers the reply to a request that was just applied. Returns its bytes.
+/// Stores the reply to a request that was just applied. Returns the number of bytes stored.
 pub(crate) fn remember(
     transaction: &mut Transaction<'_>,
-    request: &Request,
+    request: &IdentifiedRequest,
     outcome: &Outcome,
 ) -> u64 {
     let mut stored = match &request.digest {
@@ -136,8 +140,7 @@ pub(crate) fn remember(
             stored.push(UNKNOWN_SERVICE);
             stored.extend_from_slice(&service.get().to_be_bytes());
         }
-        // A rejection that this version does not know is not remembered: a retry of it is
-        // rejected again.
+        // Other rejections have no stored form, so a retry is evaluated and rejected again.
         Err(_) => return 0,
     }
     let bytes = wide(stored.len());
@@ -146,17 +149,17 @@ pub(crate) fn remember(
     bytes
 }
 
-/// What is remembered altogether.
+/// The totals of all stored replies.
 #[derive(Default)]
-struct Remembered {
+struct ReplyTotals {
     count: u64,
     bytes: u64,
-    /// The name of the last that was forgotten. Those before it are gone, too.
+    /// The record name of the last id that was removed. All earlier ids have been removed too.
     forgotten: Vec<u8>,
 }
 
-impl Remembered {
-    /// Earlier versions noted no more than the count.
+impl ReplyTotals {
+    /// Decodes the totals. Records from earlier versions contain only the count.
     fn read(stored: &[u8]) -> Self {
         let Some((count, rest)) = stored.split_first_chunk() else { return Self::default() };
         let (bytes, forgotten) = rest.split_first_chunk().unwrap_or((&[0; 8], &[]));
@@ -174,14 +177,14 @@ impl Remembered {
     }
 }
 
-/// Forgets ids that are too old or too many, after an entry that brought `new` ones with so many
-/// `bytes` of replies.
+/// Removes ids that have expired or exceed the limits, after an entry that added `new` ids with
+/// `bytes` bytes of replies.
 pub(crate) fn forget(
     transaction: &mut Transaction<'_>,
     new: usize,
     bytes: u64,
 ) -> Result<(), StoreError> {
-    let mut all = Remembered::read(&transaction.get_own(COUNT)?.unwrap_or_default());
+    let mut all = ReplyTotals::read(&transaction.get_own(COUNT)?.unwrap_or_default());
     all.count = all.count.saturating_add(wide(new));
     all.bytes = all.bytes.saturating_add(bytes);
     let oldest_kept = transaction.timestamp().saturating_sub(REQUEST_ID_REMEMBERED);
@@ -245,7 +248,7 @@ mod tests {
     fn the_oldest_ids_are_forgotten_first_when_their_replies_take_too_much() {
         let engine = MemoryEngine::default();
         let shard = engine.open_shard(ShardId::new(1)).expect("opens");
-        let request = |number| Request {
+        let request = |number| IdentifiedRequest {
             id: RequestId::new([number; 16]),
             service: ServiceId::new(1),
             digest: None,

@@ -1,14 +1,15 @@
-//! Route methods: requests that the node leading a shard answers from its memory.
+//! Route methods: requests that a shard's leader serves from its memory.
 
 use breccia_types::RequestError;
 use bytes::Bytes;
 
-/// What a node keeps in memory for a shard that it leads, and what it answers from it: a
-/// cache, a rate limiter, a session. Nothing of it is replicated.
+/// The in-memory state that a node keeps for a shard that it leads, such as a cache, a rate limiter
+/// or a session, and the method that uses that state. The state is not replicated.
 ///
-/// A value of this type is one shard's. The node makes it for the first request after it came
-/// to lead the shard, and drops it when it leads it no more; the next leader begins with
-/// another. So `Drop` is where a method hears that its lead is lost; it must not wait.
+/// Each value of this type belongs to one shard. The node creates it for the first request after
+/// becoming the shard's leader, and drops it when it loses leadership; the next leader starts with
+/// a new value. A method therefore learns of the loss of leadership in `Drop`, which must not
+/// block.
 ///
 /// ```
 /// use std::collections::HashMap;
@@ -18,7 +19,7 @@ use bytes::Bytes;
 /// use breccia_types::RequestError;
 /// use bytes::Bytes;
 ///
-/// /// How often each key of a shard was asked for.
+/// /// The number of requests for each key of a shard.
 /// #[derive(Default)]
 /// struct Visits(Mutex<HashMap<Bytes, u64>>);
 ///
@@ -36,54 +37,55 @@ use bytes::Bytes;
 ///
 /// # One at a time
 ///
-/// Before each request the node makes sure that it still leads, as it does before a
-/// linearizable read. So of two nodes that both believe to lead a shard only one takes
-/// requests. What the other one keeps may be there for a moment longer: a node looks ten times
-/// a second whether it still leads, and ends what it finds lost, requests under way included.
+/// Before each request, the node confirms that it is still the leader, as it does for a
+/// linearizable read. If two nodes both believe that they lead a shard, only one of them accepts
+/// requests. The other node's state may exist for a moment longer: a node checks its leadership ten
+/// times a second, and on losing it drops the state and cancels the requests in progress.
 ///
-/// - A leader that is cut off from the others has ended it before they elect another.
-/// - When leadership is handed over, to spread leaders or because a node ends, the old leader
-///   ends it within 100 ms of hearing of the next one.
-/// - A process that was paused (a stopped machine, a debugger) ends it within 100 ms of going on,
-///   however long the pause was.
+/// - A leader that is partitioned from the other replicas drops its state before they elect a new
+///   leader.
+/// - When leadership is transferred, to balance leaders or because a node shuts down, the old
+///   leader drops its state within 100 ms of learning of the new leader.
+/// - A process that was paused, for example by a suspended machine or a debugger, drops its state
+///   within 100 ms of resuming, regardless of the length of the pause.
 ///
-/// Work is ended where it next awaits: what never awaits is not ended, nor is what the method
-/// has spawned. Whatever must not be touched by two at once, even for that moment, had better
-/// be a row, changed by writes that say what they expect to find.
+/// Work is canceled at its next `await`. Code that never awaits is not canceled, and neither are
+/// tasks that the method has spawned. If two nodes must never access some data at the same time,
+/// even briefly, store the data in a row and change it with conditional writes.
 pub trait Route: Send + Sync + 'static {
-    /// The name by which nodes ask each other for the method. Never changes, and no other
-    /// method has it.
+    /// The name that identifies the method between nodes. It must be unique and must never change.
     const NAME: &'static str;
 
-    /// Answers a request, both as this method encodes them; each has at most
-    /// [`ROUTE_BYTES_MAX`](breccia_types::limits::ROUTE_BYTES_MAX) bytes.
+    /// Serves a request. The request and the response use this method's encoding, and each is
+    /// limited to [`ROUTE_BYTES_MAX`](breccia_types::limits::ROUTE_BYTES_MAX) bytes.
     ///
-    /// Many requests are answered at once. The future is dropped when nobody waits for the
-    /// answer any more, and when the lead is lost.
+    /// Many requests are served concurrently. The future is dropped when the caller stops waiting
+    /// or the node loses leadership.
     ///
     /// # Errors
-    /// Any; it goes to whoever asked as it is, and no other node is tried. Only
-    /// [`RequestError::ShuttingDown`], which is what the node says when it ends, counts as an
-    /// answer that was lost. What an application has to say of its own belongs into its answers.
+    /// Any error is returned to the caller unchanged, and no other node is tried. The exception is
+    /// [`RequestError::ShuttingDown`], which the node itself returns when it shuts down and which
+    /// counts as a lost response. Encode application errors in the response.
     fn answer(&self, request: Bytes) -> impl Future<Output = Result<Bytes, RequestError>> + Send;
 
-    /// Whether it does no harm to answer this request twice, the second time perhaps by
-    /// another leader that begins anew. Then it is asked again when an answer was lost;
-    /// otherwise that is [`RequestError::OutcomeUnknown`], and nothing is asked twice.
+    /// Whether this request is safe to execute twice, possibly the second time on a new leader with
+    /// fresh state. If so, the request is retried when its response is lost. Otherwise the caller
+    /// gets [`RequestError::OutcomeUnknown`], and the request is never executed twice.
     #[must_use]
     fn may_repeat(_request: &[u8]) -> bool {
         false
     }
 
-    /// Whether a request that may be repeated does something, once, since the method knows it again.
-    /// Then [`RequestError::OutcomeUnknown`] is told when an answer was lost and none came after it.
+    /// Whether a request that is safe to retry has an effect, which the method applies only once
+    /// because it recognizes retries. If so, the caller gets [`RequestError::OutcomeUnknown`] when
+    /// a response was lost and no retry received one.
     #[must_use]
     fn is_recognised(_request: &[u8]) -> bool {
         false
     }
 
-    /// Whether it begins when the node comes to lead a shard, and not with the first request: it has
-    /// something to do that nobody asks for.
+    /// Whether the state is created as soon as the node becomes the shard's leader, rather than for
+    /// the first request. Use this for a method that does background work.
     #[must_use]
     fn begins_with_lead() -> bool {
         false

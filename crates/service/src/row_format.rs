@@ -1,7 +1,7 @@
-//! How people read and name the rows of services' tables, whose bytes only the service knows.
+//! Human-readable formats for the rows of service tables, whose encoding only the service knows.
 //!
-//! A node learns it from the services that it runs. Reads for people, such as those of the command line, HTTP and
-//! SQL, then show text and JSON.
+//! A node gets the formats from the services that it runs. Reads through the command line, HTTP and
+//! SQL then show keys as text and values as JSON.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -13,19 +13,20 @@ use breccia_types::{Partition, RequestError, ShardId, Table, TableId};
 use bytes::Bytes;
 use thiserror::Error;
 
-/// The form of a table's rows.
+/// The human-readable format of a table's rows.
 pub trait RowFormat: Send + Sync + 'static {
-    /// A key as text, such as `shoe/order-1`; `None` if it is no key of the table.
+    /// Formats a key as text, such as `shoe/order-1`. Returns `None` if it is not a valid key of
+    /// the table.
     fn show_key(&self, key: &[u8]) -> Option<String>;
 
-    /// The key that a text names.
+    /// Parses a key from its text form.
     fn read_key(&self, text: &str) -> Option<Vec<u8>>;
 
-    /// A value as JSON; `None` if it is shown as it is.
+    /// Formats a value as JSON. Returns `None` if the value should be shown unchanged.
     fn show_value(&self, value: &[u8]) -> Option<String>;
 }
 
-/// Hands a row on as people read it.
+/// Calls `to` with the human-readable form of a row.
 pub fn shown<T>(form: &dyn RowFormat, row: RowRef<'_>, to: impl FnOnce(RowRef<'_>) -> T) -> T {
     let (key, value) = (form.show_key(row.key), form.show_value(row.value));
     let key = key.as_ref().map_or(row.key, |key| key.as_bytes());
@@ -33,36 +34,36 @@ pub fn shown<T>(form: &dyn RowFormat, row: RowRef<'_>, to: impl FnOnce(RowRef<'_
     to(RowRef { key, value, ..row })
 }
 
-/// The forms that a node knows. Cheap to clone.
+/// The row formats that a node knows. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct RowFormats(Arc<RwLock<Known>>);
+pub struct RowFormats(Arc<RwLock<FormatsByTable>>);
 
-/// By table; `None` while its service is being opened.
-type Known = BTreeMap<TableId, Option<Arc<dyn RowFormat>>>;
+/// The format of each table; `None` while the table's service is being opened.
+type FormatsByTable = BTreeMap<TableId, Option<Arc<dyn RowFormat>>>;
 
 /// The service of a table is still being opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[error("this node is still opening the service whose table it is")]
+#[error("this node is still opening the service that owns the table")]
 pub struct Awaited;
 
 impl RowFormats {
-    /// Tells the form of a table.
+    /// Registers the format of a table.
     pub fn set(&self, table: TableId, form: Arc<dyn RowFormat>) {
         self.0.write().unwrap_or_else(PoisonError::into_inner).insert(table, Some(form));
     }
 
-    /// Has reads of a table wait until its form is told.
+    /// Makes reads of a table wait until its format is registered.
     pub fn expect(&self, table: TableId) {
         self.0.write().unwrap_or_else(PoisonError::into_inner).entry(table).or_default();
     }
 
-    /// Has no read wait any more: what was not told will not be.
+    /// Stops waiting for formats that have not been registered.
     pub fn settle(&self) {
         let mut forms = self.0.write().unwrap_or_else(PoisonError::into_inner);
         forms.retain(|_, form| form.is_some());
     }
 
-    /// The form of a table, if it has one.
+    /// The format of a table, if it has one.
     ///
     /// # Errors
     /// [`Awaited`]
@@ -74,7 +75,7 @@ impl RowFormats {
         }
     }
 
-    /// The key that is meant by one that somebody has written: itself, or the one that it names.
+    /// Resolves a key that a user entered, which may be either the stored key or its text form.
     ///
     /// # Errors
     /// [`Awaited`]
@@ -85,21 +86,21 @@ impl RowFormats {
         Ok(named.map_or(Cow::Borrowed(key), Cow::Owned))
     }
 
-    /// A row as people read it.
+    /// Converts a row to its human-readable form.
     #[must_use]
     pub fn show(&self, table: &Table, row: Row) -> Row {
         let (key, value) = (self.show_key(table, row.key), self.show_value(table, row.value));
         Row { key, value, ..row }
     }
 
-    /// A key as people read it.
+    /// Converts a key to its human-readable form.
     #[must_use]
     pub fn show_key(&self, table: &Table, key: Bytes) -> Bytes {
         let shown = self.known(table).and_then(|form| form.show_key(&key));
         shown.map_or(key, Into::into)
     }
 
-    /// A value as people read it.
+    /// Converts a value to its human-readable form.
     #[must_use]
     pub fn show_value(&self, table: &Table, value: Bytes) -> Bytes {
         let shown = self.known(table).and_then(|form| form.show_value(&value));
@@ -111,7 +112,7 @@ impl RowFormats {
     }
 
     fn of_service(&self, table: &Table) -> Result<Option<Arc<dyn RowFormat>>, Awaited> {
-        // Only theirs are divided so: others need not be looked up.
+        // Service tables use this partition rule, so other tables need no lookup.
         if table.options.partition == Partition::Before(0) { self.of(table.id) } else { Ok(None) }
     }
 }

@@ -1,4 +1,4 @@
-//! What a service is, and the set of services of a node.
+//! The [`Service`] trait, and the set of services on a node.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -15,29 +15,30 @@ use crate::commit::CommitCounts;
 use crate::machine::DROPPED;
 use crate::upgrade;
 
-/// Methods that run beside the data.
+/// A set of methods that run next to the data.
 pub trait Service: Send + Sync + 'static {
-    /// The id by which log entries name this service. Never changes.
+    /// The id that identifies this service in log entries. It must never change.
     fn id(&self) -> ServiceId;
 
-    /// Applies one write command and returns its reply, both as this service encodes them.
+    /// Applies one write command and returns its reply, both in this service's encoding.
     ///
-    /// Must be deterministic: what it writes and replies follows from the command and from
-    /// what the transaction shows, its timestamp included, and from nothing else.
+    /// The method must be deterministic: its writes and its reply may depend only on the command
+    /// and on the transaction, including the transaction's timestamp.
     ///
     /// # Errors
-    /// [`WriteError::Malformed`] and [`WriteError::Missing`] before anything is written;
-    /// [`WriteError::Store`] stops the shard.
+    /// [`WriteError::Malformed`] and [`WriteError::Missing`] must be returned before anything is
+    /// written. [`WriteError::Store`] stops the shard.
     fn write(
         &self,
         context: &mut ServiceContext<'_, '_>,
         command: Bytes,
     ) -> Result<Bytes, WriteError>;
 
-    /// The same in a shard whose lanes have seen so many commits, for a service that counts them.
+    /// Like [`Service::write`], with the commit counts of the shard's lanes, for a service that
+    /// uses them.
     ///
     /// # Errors
-    /// As [`Service::write`].
+    /// See [`Service::write`].
     fn write_counted(
         &self,
         context: &mut ServiceContext<'_, '_>,
@@ -47,33 +48,35 @@ pub trait Service: Send + Sync + 'static {
         self.write(context, command)
     }
 
-    /// Whether this version of the service can read a write command. One that it cannot read may be
-    /// of a newer version: it is kept out of the log, and a replica that finds it there stops, since
-    /// others may apply it.
+    /// Whether this version of the service can decode a write command. A command that it cannot
+    /// decode may come from a newer version. Such a command is kept out of the log, and a replica
+    /// that finds one in the log stops, because other replicas may apply it.
     fn knows(&self, _command: &Bytes) -> bool {
         true
     }
 
-    /// The level that a shard must have before a write command may enter its log: from there on every
-    /// replica knows it.
+    /// The feature level that a shard must have before a write command may enter its log. From that
+    /// level on, every replica supports the command.
     fn level(&self, _command: &Bytes) -> Level {
         Level::INITIAL
     }
 
-    /// Whether a write command may be carried out on a full disk: it only takes rows away, or
-    /// little. What cannot be read takes space.
+    /// Whether a write command may run when the disk is full, because it only removes rows or
+    /// writes very little. A command that cannot be decoded is assumed to need space.
     fn frees_space(&self, _command: &Bytes) -> bool {
         false
     }
 
-    /// What of a write command tells it from another one that comes with the same request id. A retry
-    /// may differ in the rest: in what the node that passed it on knew at that time.
+    /// The part of a write command that distinguishes it from another command with the same request
+    /// id. A retry may differ in the other parts, which reflect what the forwarding node knew at
+    /// the time.
     fn identity(&self, command: &Bytes) -> Bytes {
         command.clone()
     }
 
-    /// Answers a read request from one state of a shard, both as this service encodes them.
-    /// `now` decides what has expired. A service without reads need not implement it.
+    /// Serves a read from a single state of a shard. The request and the response use this
+    /// service's encoding, and `now` determines which rows have expired. A service without reads
+    /// need not implement this method.
     ///
     /// # Errors
     /// [`ReadError`].
@@ -86,10 +89,10 @@ pub trait Service: Send + Sync + 'static {
         Err(ReadError::NotOffered { service: self.id() })
     }
 
-    /// The same, for a service that refuses to read tables which are dropped.
+    /// Like [`Service::read`], for a service that rejects reads of dropped tables.
     ///
     /// # Errors
-    /// As [`Service::read`].
+    /// See [`Service::read`].
     fn read_undropped(
         &self,
         shard: &dyn Reader,
@@ -101,27 +104,26 @@ pub trait Service: Send + Sync + 'static {
     }
 }
 
-/// What a write command has at hand.
+/// The state that is available to a write command.
 pub struct ServiceContext<'c, 't> {
     /// The shard as this command sees it.
     pub transaction: &'c mut Transaction<'t>,
-    /// The tables whose rows this shard no longer takes.
+    /// The dropped tables, for which this shard no longer accepts rows.
     pub dropped: &'c mut DroppedTables,
-    /// Fuel that the commands of this entry have used so far. A command that computes for
-    /// long adds what it used, the same on every replica.
+    /// The fuel that the commands of this entry have used so far. A command that runs a long
+    /// computation adds its own usage, which must be the same on every replica.
     pub fuel_used: &'c mut u64,
 }
 
-/// Tables that were dropped, as one shard knows of them. Cheap to clone: copied when one more
-/// is noted.
+/// The dropped tables that one shard knows of. Cheap to clone, because the set is copied on write.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DroppedTables(Arc<HashSet<TableId>>);
 
 impl DroppedTables {
-    /// Reads them from a shard.
+    /// Reads the dropped tables from a shard.
     ///
     /// # Errors
-    /// What reading the shard reports.
+    /// Any error from reading the shard.
     pub fn read(shard: &dyn Reader) -> Result<Self, StoreError> {
         let mut dropped = Self::default();
         for (name, _) in own_records(shard, DROPPED, usize::MAX)? {
@@ -138,14 +140,14 @@ impl DroppedTables {
         self.0.contains(&table)
     }
 
-    /// Notes that a table was dropped.
+    /// Records that a table was dropped.
     pub fn insert(&mut self, table: TableId) {
         if !self.contains(table) {
             Arc::make_mut(&mut self.0).insert(table);
         }
     }
 
-    /// Whether these are the tables of `earlier`, or some were noted since.
+    /// Whether tables have been added since `earlier`.
     pub(crate) fn has_grown_since(&self, earlier: &Self) -> bool {
         self.0.len() > earlier.0.len()
     }
@@ -155,20 +157,20 @@ impl DroppedTables {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum WriteError {
-    /// The command cannot be read.
-    #[error("the command cannot be read: {reason}")]
+    /// The command cannot be decoded.
+    #[error("cannot decode the command: {reason}")]
     Malformed {
-        /// What is wrong with it.
+        /// The decoding error.
         reason: String,
     },
-    /// The shard lacks something that another command must bring first.
-    #[error("something must be put into the shard first")]
+    /// The shard is missing a prerequisite that another command must write first.
+    #[error("a prerequisite of the command is missing from the shard")]
     Missing,
-    /// Nothing was done, and the same request may succeed under other circumstances: its id is not
-    /// used up.
-    #[error("nothing was done")]
+    /// The command had no effect, and the same request may succeed under other circumstances, so
+    /// its request id is not consumed.
+    #[error("the command had no effect")]
     Undone {
-        /// The reply, which says why.
+        /// The reply, which states the reason.
         reply: Bytes,
     },
     /// The shard cannot be read.
@@ -182,20 +184,20 @@ impl From<DecodeError> for WriteError {
     }
 }
 
-/// Why a read was not answered.
+/// Why a read failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ReadError {
-    /// The service has no reads.
-    #[error("{service} has no reads")]
+    /// The service does not support reads.
+    #[error("{service} does not support reads")]
     NotOffered {
         /// The service.
         service: ServiceId,
     },
-    /// The request cannot be read.
-    #[error("the request cannot be read")]
+    /// The request cannot be decoded.
+    #[error("cannot decode the request")]
     Malformed(#[from] DecodeError),
-    /// What was asked cannot be had, for a reason that concerns whoever asked.
+    /// The request was rejected with an error for the caller.
     #[error(transparent)]
     Refused(RequestError),
     /// The shard cannot be read.
@@ -208,13 +210,13 @@ pub enum ReadError {
 pub struct Services(Arc<BTreeMap<ServiceId, Arc<dyn Service>>>);
 
 impl Services {
-    /// A set of services. Of two with the same id the later one counts.
+    /// Creates a set of services. If two have the same id, the later one wins.
     #[must_use]
     pub fn new(services: impl IntoIterator<Item = Arc<dyn Service>>) -> Self {
         Self(Arc::new(services.into_iter().map(|service| (service.id(), service)).collect()))
     }
 
-    /// These and some more. Of two with the same id the later one counts.
+    /// Adds more services. If two have the same id, the later one wins.
     #[must_use]
     pub fn with(self, more: impl IntoIterator<Item = Arc<dyn Service>>) -> Self {
         let mut services = self.0.as_ref().clone();
@@ -222,7 +224,7 @@ impl Services {
         Self(Arc::new(services))
     }
 
-    /// Whether this build can read a write command.
+    /// Whether this build can decode a write command.
     #[must_use]
     pub fn know(&self, command: &Command) -> bool {
         match command.service {
@@ -231,20 +233,20 @@ impl Services {
         }
     }
 
-    /// The level that a shard must have for a write command.
+    /// The feature level that a shard must have for a write command.
     #[must_use]
     pub fn level(&self, command: &Command) -> Level {
         let service = self.get(command.service);
         service.map_or(Level::INITIAL, |service| service.level(&command.payload))
     }
 
-    /// Whether a write command may be carried out on a full disk.
+    /// Whether a write command may run when the disk is full.
     #[must_use]
     pub fn frees_space(&self, command: &Command) -> bool {
         self.get(command.service).is_some_and(|service| service.frees_space(&command.payload))
     }
 
-    /// What tells a command from another one with the same request id.
+    /// The part of a command that distinguishes it from another with the same request id.
     pub(crate) fn identity(&self, command: &Command) -> Bytes {
         let service = self.get(command.service);
         service.map_or_else(|| command.payload.clone(), |found| found.identity(&command.payload))

@@ -1,7 +1,7 @@
 //! The string service: Redis's strings and keys as deterministic write commands.
 //!
-//! What they do is in `breccia-redis`. Reads such as GET and PFCOUNT are no commands of it: front ends
-//! read the rows.
+//! `breccia-redis` implements the commands. Reads such as GET and PFCOUNT are not commands of this
+//! service, because front ends read the rows directly.
 
 pub use breccia_redis::hyperloglog::sketch;
 pub use breccia_redis::{apply, codec, number};

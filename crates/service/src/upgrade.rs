@@ -1,12 +1,13 @@
-//! The level of a shard: which commands and records its replicas may use.
+//! The feature level of a shard, which determines the commands and records that its replicas may
+//! use.
 //!
-//! It is raised by a command in the shard's own log, so that every replica goes on by the new rules
-//! at the same entry. What a command means depends on the level, never on the version of a node.
+//! A command in the shard's own log raises the level, so every replica switches to the new rules at
+//! the same entry. The meaning of a command depends on the level, never on a node's version.
 //!
 //! ```text
 //! command  version u8 = 1 | 1 | level varint
 //!                         | 2 | level varint | digest of the members, 16 bytes
-//! record   `level`: u16 BE; none is the first level
+//! record   `level`: u16 BE; absent at the initial level
 //! ```
 
 use breccia_store::{Reader, ShardBatch, StoreError, Transaction, key};
@@ -16,28 +17,28 @@ use bytes::Bytes;
 
 use crate::meta::{ClusterState, digest_of_members, members_in};
 
-/// The id of the shard itself in log entries, for what concerns no service.
+/// The service id in log entries for commands that concern the shard itself.
 pub const SERVICE_ID: ServiceId = ServiceId::new(0);
 
-/// The name of the record of the level.
+/// The name of the record that stores the feature level.
 const LEVEL: &[u8] = b"level";
 const VERSION: u8 = 1;
 const RAISE: u8 = 1;
 const RAISE_IF: u8 = 2;
-/// The reply of a shard whose members have changed. Else it is empty.
+/// The reply if the cluster's members have changed. Otherwise the reply is empty.
 const CHANGED: &[u8] = &[1];
 
-/// The command that raises a shard to a level.
+/// The command that raises a shard to a feature level.
 #[must_use]
 pub fn raise_to(level: Level) -> Command {
-    Raise { level, members: None }.encode()
+    RaiseCommand { level, members: None }.encode()
 }
 
-/// The command that raises the meta shard to a level, unless a node has joined or been started since
-/// the cluster had these members: it might not know the level.
+/// The command that raises the meta shard to a feature level. It has no effect if a node has joined
+/// or restarted since `state` was read, because that node might not support the level.
 #[must_use]
 pub fn raise_cluster_to(level: Level, state: &ClusterState) -> Command {
-    Raise { level, members: Some(state.members_digest) }.encode()
+    RaiseCommand { level, members: Some(state.members_digest) }.encode()
 }
 
 /// Whether the members had changed, given the reply to [`raise_cluster_to`].
@@ -46,13 +47,13 @@ pub fn has_changed(reply: &[u8]) -> bool {
     reply == CHANGED
 }
 
-/// What a command raises its shard to, and under which condition.
-pub(crate) struct Raise {
+/// A command that raises a shard's feature level, optionally only if the members are unchanged.
+pub(crate) struct RaiseCommand {
     pub(crate) level: Level,
     members: Option<[u8; 16]>,
 }
 
-impl Raise {
+impl RaiseCommand {
     fn encode(&self) -> Command {
         let mut payload = Vec::new();
         let mut to = Writer::new(&mut payload);
@@ -64,7 +65,8 @@ impl Raise {
         Command { service: SERVICE_ID, request_id: None, payload: payload.into() }
     }
 
-    /// Raises the shard, unless it is further already or the members are others. Returns the reply.
+    /// Raises the shard's level, unless it is already that high or the members have changed.
+    /// Returns the reply.
     pub(crate) fn carry_out(
         &self,
         transaction: &mut Transaction<'_>,
@@ -83,7 +85,7 @@ impl Raise {
     }
 }
 
-pub(crate) fn decode(payload: &Bytes) -> Result<Raise, DecodeError> {
+pub(crate) fn decode(payload: &Bytes) -> Result<RaiseCommand, DecodeError> {
     let mut from = Fields::versioned(payload.clone(), VERSION)?;
     let is_conditional = match from.take_u8()? {
         RAISE => false,
@@ -93,21 +95,22 @@ pub(crate) fn decode(payload: &Bytes) -> Result<Raise, DecodeError> {
     let level = from.take_number()?;
     let members = if is_conditional { Some(from.take_array()?) } else { None };
     from.finish()?;
-    Ok(Raise { level: Level::new(level), members })
+    Ok(RaiseCommand { level: Level::new(level), members })
 }
 
-/// The level of a shard.
+/// Reads the feature level of a shard.
 ///
 /// # Errors
-/// What reading the shard reports; [`StoreError::TooOld`] if this build does not know the level.
+/// Any error from reading the shard, or [`StoreError::TooOld`] if this build does not support the
+/// level.
 pub fn level_of(shard: &dyn Reader) -> Result<Level, StoreError> {
     known(shard.get(&record())?)
 }
 
-/// The level of a shard, as a command sees it.
+/// Reads the feature level of a shard within a command's transaction.
 ///
 /// # Errors
-/// As those of [`level_of`].
+/// See [`level_of`].
 pub fn level_in(transaction: &Transaction<'_>) -> Result<Level, StoreError> {
     known(transaction.get_own(LEVEL)?)
 }
@@ -116,7 +119,7 @@ fn put(transaction: &mut Transaction<'_>, level: Level) {
     transaction.put_own(LEVEL, level.get().to_be_bytes().to_vec());
 }
 
-/// Gives a shard that is founded its level.
+/// Sets the feature level of a newly created shard.
 pub fn put_level(batch: &mut ShardBatch, level: Level) {
     batch.put(record(), level.get().to_be_bytes().to_vec());
 }
@@ -135,10 +138,12 @@ fn known(stored: Option<Bytes>) -> Result<Level, StoreError> {
     }
 }
 
-const LEVEL_RECORD: &str = "the record of the shard's level";
+const LEVEL_RECORD: &str = "the shard's feature level record";
 
-/// This build must not touch a shard of this level.
+/// The error for a shard whose feature level is too high for this build.
 pub(crate) fn too_new(level: Level) -> StoreError {
     let known = Level::KNOWN;
-    StoreError::TooOld { detail: format!("it has level {level}, and this version knows {known}") }
+    StoreError::TooOld {
+        detail: format!("it has feature level {level}, but this version supports up to {known}"),
+    }
 }

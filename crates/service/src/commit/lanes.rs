@@ -1,21 +1,21 @@
-//! Lanes: calls on one are decided one after the other, and each has the number of its commits.
+//! Lanes: the calls in a lane run one at a time, and each lane counts its commits.
 
 use std::sync::Arc;
 
 use breccia_store::{Reader, StoreError, Transaction, key};
 use breccia_types::{Slot, wire};
 
-/// How many lanes a shard has at most.
+/// The maximum number of lanes in a shard.
 pub const LANES: u16 = 256;
 
 const RECORD: &[u8] = b"c";
 
-/// Slots whose calls are decided one after the other.
+/// A set of slots whose calls run one at a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Lane(u16);
 
 impl Lane {
-    /// The lane of calls for later that other shards have answered.
+    /// The lane for removing scheduled calls that another shard has executed.
     pub const ANSWERED_ELSEWHERE: Self = Self(LANES);
 
     /// The lane of a slot.
@@ -33,7 +33,8 @@ impl Lane {
     }
 }
 
-/// How many commits each lane of a shard has seen. Cheap to clone: copied when a commit is noted.
+/// The number of commits in each lane of a shard. Cheap to clone, because the counts are copied on
+/// write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommitCounts(Arc<[u64; LANES as usize + 1]>);
 
@@ -44,28 +45,32 @@ impl Default for CommitCounts {
 }
 
 impl CommitCounts {
-    /// Reads them from a shard.
+    /// Reads the commit counts from a shard.
     ///
     /// # Errors
-    /// What reading the shard reports.
+    /// Any error from reading the shard.
     pub fn read(shard: &dyn Reader) -> Result<Self, StoreError> {
         let Some(stored) = shard.get(&key::own(RECORD))? else { return Ok(Self::default()) };
         let mut stored = wire::Reader::new(stored);
         let mut counts = [0; LANES as usize + 1];
         for count in &mut counts {
-            let unknown = |_| StoreError::UnknownFormat { what: "a lane", found: 0, known: 1 };
+            let unknown = |_| StoreError::UnknownFormat {
+                what: "the commit count record",
+                found: 0,
+                known: 1,
+            };
             *count = stored.take_varint().map_err(unknown)?;
         }
         Ok(Self(Arc::new(counts)))
     }
 
-    /// The commits that a lane has seen.
+    /// The number of commits in a lane.
     #[must_use]
     pub fn of(&self, lane: Lane) -> u64 {
         self.0.get(usize::from(lane.0)).copied().unwrap_or_default()
     }
 
-    /// Notes one more of each of these lanes.
+    /// Increments the count of each of these lanes.
     pub(super) fn add(
         &mut self,
         transaction: &mut Transaction<'_>,
@@ -77,7 +82,7 @@ impl CommitCounts {
                 *count = count.saturating_add(1);
             }
         }
-        // One record for all: commits that are applied together write it once.
+        // All lanes share one record, so commits that are applied together write it only once.
         let mut stored = Vec::with_capacity(3 * counts.len());
         let mut to = wire::Writer::new(&mut stored);
         counts.iter().for_each(|count| to.put_varint(*count));

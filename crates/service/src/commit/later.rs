@@ -1,11 +1,11 @@
-//! Calls for later: what the functions of services want to be called when some time is over.
+//! Scheduled calls: calls that service functions request to run at a later time.
 //!
-//! They are written by the commit of the call that wants them, and removed by the commit of what they come
-//! to. So each has its effect once, however often leaders take it up.
+//! A scheduled call is stored by the commit of the call that schedules it, and removed by the
+//! commit of its own result. Each therefore takes effect once, even if several leaders start it.
 //!
 //! ```text
 //! t | due, i64 BE biased | 8 random bytes -> version u8 = 1 | service | method | request
-//! later                                   -> how many there are, u64 BE
+//! later                                   -> the number of scheduled calls, u64 BE
 //! ```
 
 use breccia_store::{StoreError, Transaction};
@@ -17,61 +17,62 @@ const VERSION: u8 = 1;
 const RECORD: u8 = b't';
 const COUNT: &[u8] = b"later";
 
-/// Names a call for later within its shard. They sort by the instants at which they are due.
+/// Identifies a scheduled call within its shard. Ids sort by due time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LaterId {
     due: Timestamp,
     random: [u8; 8],
 }
 
-/// A call that is to run when it is due.
+/// A call that runs when it is due.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LaterCall {
-    /// Its name.
+    /// The id of the call.
     pub id: LaterId,
     /// The full name of the service.
     pub service: String,
-    /// The method, which writes.
+    /// The name of the method, which must be a write method.
     pub method: String,
     /// The encoded request.
     pub request: Bytes,
 }
 
 impl LaterId {
-    /// Not after any other.
+    /// The smallest id.
     pub const FIRST: Self = Self::new(Timestamp::from_micros(i64::MIN), [0; 8]);
 
-    /// A name for a call at this instant. `random` tells those of one instant apart.
+    /// Creates the id of a call that is due at `due`. `random` distinguishes calls that are due at
+    /// the same time.
     #[must_use]
     pub const fn new(due: Timestamp, random: [u8; 8]) -> Self {
         Self { due, random }
     }
 
-    /// When it is due.
+    /// The time at which the call is due.
     #[must_use]
     pub const fn due(self) -> Timestamp {
         self.due
     }
 
-    /// Its bytes, which no other call of the shard has.
+    /// The encoded id, which is unique within the shard.
     #[must_use]
     pub fn as_bytes(self) -> Vec<u8> {
         let biased = self.due.as_micros().cast_unsigned() ^ (1 << 63);
         [&biased.to_be_bytes()[..], &self.random].concat()
     }
 
-    /// Whether the call still waits.
+    /// Whether the call is still pending.
     ///
     /// # Errors
-    /// What reading the shard reports.
+    /// Any error from reading the shard.
     pub fn is_waiting(self, transaction: &Transaction<'_>) -> Result<bool, StoreError> {
         Ok(transaction.get_own(&self.record())?.is_some())
     }
 
-    /// The call, if it still waits.
+    /// Returns the call, if it is still pending.
     ///
     /// # Errors
-    /// What reading the shard reports.
+    /// Any error from reading the shard.
     pub fn find(self, transaction: &Transaction<'_>) -> Result<Option<LaterCall>, StoreError> {
         let stored = transaction.get_own(&self.record())?;
         stored.map(|stored| LaterCall::of_record(self, stored)).transpose()
@@ -99,10 +100,10 @@ impl LaterId {
 }
 
 impl LaterCall {
-    /// Bytes that it takes in the log, roughly.
+    /// The approximate size of the call in the log, in bytes.
     #[must_use]
     pub const fn bytes(&self) -> usize {
-        /// Of the name and the lengths.
+        /// The bytes counted for the id and the length prefixes.
         const OVERHEAD: usize = 24;
         self.service.len() + self.method.len() + self.request.len() + OVERHEAD
     }
@@ -134,7 +135,7 @@ impl LaterCall {
         let call =
             Reader::versioned(stored, VERSION).and_then(|mut from| Self::take_call(id, &mut from));
         call.map_err(|_| StoreError::UnknownFormat {
-            what: "a call for later",
+            what: "a scheduled call",
             found,
             known: VERSION,
         })
@@ -147,20 +148,21 @@ impl LaterCall {
     }
 }
 
-/// How many calls of a shard wait.
+/// The number of pending scheduled calls in a shard.
 ///
 /// # Errors
-/// What reading the shard reports.
+/// Any error from reading the shard.
 pub fn count(transaction: &Transaction<'_>) -> Result<u64, StoreError> {
     let stored = transaction.get_own(COUNT)?.unwrap_or_default();
     Ok(stored.first_chunk().map_or(0, |count| u64::from_be_bytes(*count)))
 }
 
-/// The first calls of a shard, beginning with one that may be gone: whoever has made those before says so,
-/// and spares the search what is left of them.
+/// Returns up to `limit` pending calls of a shard, starting at the id `from`, which need not exist.
+/// A caller that has already run the earlier calls passes `from` so that the search skips their
+/// deleted records.
 ///
 /// # Errors
-/// What reading the shard reports.
+/// Any error from reading the shard.
 pub fn first(
     transaction: &Transaction<'_>,
     from: LaterId,
@@ -173,7 +175,7 @@ pub fn first(
     known.collect()
 }
 
-/// Writes the calls that are wanted, and removes one that was made.
+/// Stores newly scheduled calls, and removes the call that has run.
 pub(super) fn apply(
     transaction: &mut Transaction<'_>,
     wanted: &[LaterCall],

@@ -1,7 +1,8 @@
 //! The byte format of the key-value service's commands and replies in the log.
 //!
-//! A command is a version byte, then an operation byte and its fields in the order of the
-//! vocabulary; see `docs/internals/formats.md`. Keys and values are decoded as slices of the entry.
+//! A command consists of a version byte, an operation byte, and the operation's fields in the order
+//! in which [`KvWrite`] declares them; see `docs/internals/formats.md`. Keys and values are decoded
+//! as slices of the entry.
 
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ mod read;
 pub use read::{decode_read, decode_read_reply, encode_read, encode_read_reply};
 
 const VERSION: u8 = 1;
-/// The fewest bytes that a command within a batch takes: operation, table, kind.
+/// The minimum size of a command within a batch, in bytes: operation, table and kind.
 const COMMAND_BYTES_MIN: usize = 3;
 
 const PUT: u8 = 1;
@@ -47,7 +48,7 @@ pub fn encode_write(command: &KvWrite) -> Bytes {
 /// Decodes a command.
 ///
 /// # Errors
-/// [`DecodeError`]; the bytes are no command of a version that this build reads.
+/// [`DecodeError`] if the bytes are not a command in a version that this build supports.
 pub fn decode_write(bytes: Bytes) -> Result<KvWrite, DecodeError> {
     let mut from = Reader::versioned(bytes, VERSION)?;
     let operation = from.take_u8()?;
@@ -55,7 +56,7 @@ pub fn decode_write(bytes: Bytes) -> Result<KvWrite, DecodeError> {
         KvWrite::Batch(from.take_many(COMMAND_BYTES_MIN, |from| {
             let operation = from.take_u8()?;
             if operation == DROP_TABLE {
-                return Err(from.unknown("operation of a batch", operation));
+                return Err(from.unknown("batch operation", operation));
             }
             take_single(from, operation)
         })?)
@@ -79,7 +80,7 @@ pub fn encode_reply(reply: &KvReply) -> Bytes {
 /// Decodes a reply.
 ///
 /// # Errors
-/// [`DecodeError`]; the bytes are no reply of a version that this build reads.
+/// [`DecodeError`] if the bytes are not a reply in a version that this build supports.
 pub fn decode_reply(bytes: Bytes) -> Result<KvReply, DecodeError> {
     let mut from = Reader::versioned(bytes, VERSION)?;
     let kind = from.take_u8()?;
@@ -136,11 +137,11 @@ pub(crate) fn put_write(to: &mut Writer<'_>, command: &KvWrite) {
     }
 }
 
-/// Takes a command that touches one row, whatever is there: what a service may commit.
+/// Decodes an unconditional write of one row, which is the only kind that a service may commit.
 pub(crate) fn take_row_write(from: &mut Reader) -> Result<KvWrite, DecodeError> {
     match from.take_u8()? {
         operation @ (PUT | DELETE | MERGE) => take_single(from, operation),
-        operation => Err(from.unknown("operation of a commit", operation)),
+        operation => Err(from.unknown("commit operation", operation)),
     }
 }
 

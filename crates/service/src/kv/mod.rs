@@ -1,4 +1,4 @@
-//! The key-value service: what any front end can ask of a table.
+//! The key-value service: the table operations that are available to every front end.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ pub use read::read;
 /// The id of this service in log entries.
 pub const SERVICE_ID: ServiceId = ServiceId::new(1);
 
-/// Puts, deletes, compare-and-sets, merges and batches of them.
+/// The service for puts, deletes, compare-and-sets, merges and batches of them.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct KvService;
 
@@ -35,7 +35,7 @@ impl Service for KvService {
     ) -> Result<Bytes, WriteError> {
         let command = codec::decode_write(command)?;
         match apply(context.transaction, context.dropped, &command)? {
-            // Another table may have its name by now.
+            // A new table may now have the same name, so a retry must not get this reply.
             reply @ KvReply::TableDropped => {
                 Err(WriteError::Undone { reply: codec::encode_reply(&reply) })
             }
@@ -57,7 +57,7 @@ impl Service for KvService {
     }
 }
 
-/// Whether a write only takes rows away.
+/// Whether a write only removes rows.
 pub(crate) fn frees_space(write: &KvWrite) -> bool {
     match write {
         KvWrite::DeleteRange { .. } | KvWrite::DropTable { .. } => true,
@@ -70,7 +70,7 @@ pub(crate) fn frees_space(write: &KvWrite) -> bool {
 /// Applies one command.
 ///
 /// # Errors
-/// What reading the shard reports.
+/// Any error from reading the shard.
 pub fn apply(
     transaction: &mut Transaction<'_>,
     dropped: &mut DroppedTables,
@@ -156,12 +156,12 @@ fn apply_one(transaction: &mut Transaction<'_>, command: &KvWrite) -> Result<KvR
             transaction.merge(*table, key, operand, expires_at)?;
             Ok(done(timestamp))
         }
-        // Handled by `apply`; the codec refuses them within a batch.
+        // `apply` handles these commands, and the codec rejects them within a batch.
         KvWrite::Batch(_) | KvWrite::DropTable { .. } => Ok(done(timestamp)),
     }
 }
 
-/// A value to be written, when it expires, and the instant of its version.
+/// A value to be written, with its expiry and the timestamp of its version.
 struct NewValue<'v> {
     value: &'v [u8],
     expiry: Expiry,
@@ -218,11 +218,12 @@ fn write_or_remove(
     }
 }
 
-/// The instant of a version that takes the place of the newest one: the command's, unless a
-/// client has written a version of a later instant, which would hide it.
+/// The timestamp for a version that supersedes the newest one. This is the command's timestamp,
+/// unless a client has written a later version, which would hide the new one. In that case it is
+/// the timestamp just after that version's.
 ///
 /// # Errors
-/// What reading the shard reports.
+/// Any error from reading the shard.
 pub fn next_instant(
     transaction: &Transaction<'_>,
     table: TableRef,
@@ -236,8 +237,8 @@ pub fn next_instant(
     Ok(newest.map_or(timestamp, |newest| timestamp.max(newest.next())))
 }
 
-/// Versions expire by the table's time to live alone, those that say "absent" like the
-/// others; the node refuses other expiries.
+/// The time to live of a version. Versions, including deletion markers, expire only by the table's
+/// time to live; the node rejects other expiries.
 const fn ttl_of_versions(expiry: Expiry) -> Option<Duration> {
     match expiry {
         Expiry::After(ttl) => Some(ttl),

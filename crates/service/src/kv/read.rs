@@ -1,4 +1,4 @@
-//! What a read of the key-value service finds in one shard.
+//! Executes the reads of the key-value service on one shard.
 
 use std::ops::ControlFlow;
 
@@ -10,14 +10,14 @@ use breccia_types::read::{KvRead, KvReadReply, ReadOperation};
 use breccia_types::{Partition, Slot, Timestamp};
 use bytes::Bytes;
 
-/// Among how many neighbouring rows a random key is picked, so that keys close together all
-/// have a chance.
+/// The number of neighboring rows from which a random key is picked, so that keys that are close
+/// together all have a chance.
 const PICK_ROWS: usize = 32;
 
-/// Answers a read from one state of a shard; `now` decides what has expired.
+/// Serves a read from a single state of a shard. `now` determines which rows have expired.
 ///
 /// # Errors
-/// What reading the shard reports.
+/// Any error from reading the shard.
 pub fn read(shard: &dyn Reader, now: Timestamp, read: &KvRead) -> Result<KvReadReply, StoreError> {
     let table = TableReader::new(shard, read.table, now);
     Ok(match &read.operation {
@@ -97,7 +97,7 @@ fn version_page(
     Ok(Page { rows, cursor })
 }
 
-/// The most rows of a page, and the bytes after which it ends.
+/// The row limit of a page, and the number of bytes after which it ends.
 fn page_bounds(scan: &Scan, bytes_max: u32) -> (usize, usize) {
     let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
     (page_rows(scan.limit), bytes_max.min(PAGE_BYTES_MAX))
@@ -115,7 +115,7 @@ fn count_slot(
     Ok(count)
 }
 
-/// Some key, if there are any. Every key can come, not all equally often.
+/// Returns a random key, if there are any. Every key can be chosen, but not with equal probability.
 fn random_key(table: &TableReader<'_>, seed: u64) -> Result<Option<Bytes>, StoreError> {
     let keys = |range: &ScanRange, most: usize| {
         let rows = table.rows(range).take(most);
@@ -131,12 +131,12 @@ fn random_key(table: &TableReader<'_>, seed: u64) -> Result<Option<Bytes>, Store
         }
     }
     let count = u64::try_from(near.len()).unwrap_or(1).max(1);
-    // The high bits chose the position, the low ones choose the neighbour.
+    // The high bits of the seed chose the position, and the low bits choose the neighbor.
     let pick = usize::try_from(seed % count).unwrap_or(0);
     Ok(near.into_iter().nth(pick))
 }
 
-/// Some position in key order between two keys, from the first on.
+/// Returns a position in key order between two keys, at or after the first, chosen by `seed`.
 fn position_between(first: &Bytes, last: &Bytes, seed: u64) -> Bytes {
     let shared = first.iter().zip(last.iter()).take_while(|(a, b)| a == b).count();
     let number = |key: &Bytes| {

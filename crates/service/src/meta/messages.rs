@@ -1,4 +1,4 @@
-//! What nodes ask of the meta service, and what it replies.
+//! The commands and replies of the meta service.
 
 use breccia_types::{
     AccessMode, Authorities, Column, Function, FunctionKind, FunctionLimits, Member, MemberStatus,
@@ -9,26 +9,26 @@ use serde::{Deserialize, Serialize};
 
 use super::{Settings, base64_text};
 
-/// A change. Commands and replies are a version byte and JSON: they are rare, and the tables
-/// they carry are JSON everywhere else.
+/// A change to the cluster's state. Commands and replies are encoded as a version byte and JSON,
+/// because they are rare and the table descriptions in them are JSON everywhere else.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "op", rename_all = "snake_case")]
 pub enum MetaWrite {
-    /// Adds a node, or tells of its new run and addresses.
+    /// Adds a node, or updates its incarnation and addresses.
     Register {
         /// The node.
         member: Member,
     },
-    /// Forgets a node that holds no replica any more.
+    /// Removes a node that no longer has any replica.
     Remove {
         /// The node.
         node: NodeId,
     },
-    /// Says what is to become of a node.
+    /// Sets the status of a node.
     Mark {
         /// The node.
         node: NodeId,
-        /// What is to become of it.
+        /// The new status.
         status: MemberStatus,
     },
     /// Replaces the settings.
@@ -36,11 +36,11 @@ pub enum MetaWrite {
         /// The settings.
         settings: Settings,
     },
-    /// Replaces a placement by one that was made from it.
+    /// Replaces a placement with one that was derived from it.
     Place {
-        /// Of the shards, or of the meta shard itself.
+        /// The placement to replace.
         of: PlacementOf,
-        /// The epoch of the placement that it was made from.
+        /// The epoch of the placement from which the new one was derived.
         from_epoch: u64,
         /// The placement, encoded.
         placement: Vec<u8>,
@@ -52,7 +52,7 @@ pub enum MetaWrite {
         /// Its options.
         options: TableOptions,
     },
-    /// Creates a table that the functions of a service alone write.
+    /// Creates a table that only the functions of one service may write.
     CreateServiceTable {
         /// Its name.
         name: String,
@@ -61,35 +61,35 @@ pub enum MetaWrite {
         /// The service.
         service: String,
     },
-    /// Replaces what is known of a table's columns.
+    /// Replaces the description of a table's columns.
     DescribeColumns {
         /// The table's name.
         name: String,
         /// The columns.
         columns: Vec<Column>,
-        /// How keys were made of them.
+        /// The template by which keys were built from the columns.
         key_template: Option<String>,
     },
-    /// Takes a table from clients; its rows are still to be removed.
+    /// Hides a table from clients. Its rows are removed afterwards.
     BeginDrop {
         /// The table's name.
         name: String,
     },
-    /// Deploys a function: a further version, if there is one of the name.
+    /// Deploys a function, as a new version if a function with this name exists.
     DeployFunction {
         /// Its name.
         name: String,
-        /// What it does.
+        /// The kind of function.
         kind: FunctionKind,
-        /// Names the module.
+        /// The digest that identifies the module.
         digest: ModuleDigest,
-        /// What a call may use.
+        /// The resource limits of a call.
         limits: FunctionLimits,
         /// The module.
         #[serde(with = "base64_text")]
         module: Bytes,
     },
-    /// Forgets a function.
+    /// Removes a function.
     RemoveFunction {
         /// Its name.
         name: String,
@@ -99,45 +99,45 @@ pub enum MetaWrite {
         /// The user's name.
         name: String,
     },
-    /// Forgets a user.
+    /// Removes a user.
     RemoveUser {
         /// The user's name.
         name: String,
     },
-    /// Changes what a user may do, or signs in with.
+    /// Changes a user's permissions or credentials.
     ChangeUser {
         /// The user's name.
         name: String,
-        /// What changes.
+        /// The change.
         change: UserChange,
     },
-    /// Makes all of these changes of a user or none, and adds the user first if there is none.
+    /// Applies several changes to a user atomically, creating the user first if necessary.
     SetUser {
         /// The user's name.
         name: String,
         /// The changes, in their order.
         changes: Vec<UserChange>,
     },
-    /// Says whether users must sign in.
+    /// Sets whether users must sign in.
     SetAccess {
-        /// Whether.
+        /// The new access mode.
         mode: AccessMode,
     },
-    /// Says which keys nodes prove by who they are, if that is still as it was.
+    /// Replaces the CAs that authenticate nodes, if they have not changed in the meantime.
     SetAuthorities {
-        /// What it was.
+        /// The expected current CAs.
         from: Option<Authorities>,
-        /// What it is to be.
+        /// The new CAs.
         to: Authorities,
     },
-    /// Forgets a dropped table, once no shard holds rows of it.
+    /// Removes the record of a dropped table, once no shard has any of its rows.
     FinishDrop {
         /// The table.
         table: TableId,
     },
 }
 
-/// What a placement is of.
+/// Selects one of the two placements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PlacementOf {
@@ -151,7 +151,7 @@ pub enum PlacementOf {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "reply", rename_all = "snake_case")]
 pub enum MetaReply {
-    /// It is made.
+    /// The change was applied.
     Done,
     /// The table as it is now, or was until it was dropped.
     Table {
@@ -163,20 +163,21 @@ pub enum MetaReply {
         /// The function.
         function: Function,
     },
-    /// It was not made.
+    /// The change was rejected.
     Refused {
-        /// Why.
+        /// The reason for the rejection.
         refusal: MetaRefusal,
     },
 }
 
-/// Why a change was not made.
+/// Why a change was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "why", rename_all = "snake_case")]
 pub enum MetaRefusal {
-    /// A later run of the node is known: this one is over, or its directory was copied.
+    /// A later incarnation of the node is registered, so this one is outdated or its data directory
+    /// was copied.
     StaleIncarnation {
-        /// The run that is known.
+        /// The registered incarnation.
         known: u64,
     },
     /// The node still holds a replica.
@@ -185,31 +186,31 @@ pub enum MetaRefusal {
     UnknownNode,
     /// No other node would be left.
     LastNode,
-    /// The placement has changed meanwhile.
+    /// The placement has changed in the meantime.
     StaleEpoch {
-        /// Its epoch now.
+        /// The current epoch.
         epoch: u64,
     },
     /// There is no such table.
     UnknownTable,
-    /// There is such a table already.
+    /// The table already exists.
     TableExists,
     /// The table belongs to the system.
     TableProtected,
-    /// There are as many tables as there may be.
+    /// The maximum number of tables has been reached.
     TooManyTables,
     /// There is no such function.
     UnknownFunction,
-    /// There are as many functions as there may be.
+    /// The maximum number of functions has been reached.
     TooManyFunctions,
     /// There is no such user.
     UnknownUser,
-    /// There is such a user already.
+    /// The user already exists.
     UserExists,
-    /// There are as many users as there may be, or as many rights or tokens of one.
+    /// The maximum number of users, or of one user's permissions or tokens, has been reached.
     TooManyUsers,
-    /// Nobody could change who may do what any more.
+    /// No admin would be left to manage permissions.
     NoAdmin,
-    /// The keys of nodes have changed meanwhile.
+    /// The CAs have changed in the meantime.
     OtherAuthorities,
 }

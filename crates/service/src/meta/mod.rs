@@ -1,9 +1,9 @@
-//! The meta service: what every node must agree on. Which nodes there are, which tables, and
-//! where each shard's replicas are.
+//! The meta service, which stores the state that all nodes must agree on: the nodes, the tables and
+//! the placement of each shard's replicas.
 //!
-//! Its state is the own records of the meta shard, which every node holds a replica of. A
-//! node reads its replica after each change and so knows what it needs without asking
-//! anyone; it may be a moment behind, which the epoch of the placement tells.
+//! The state consists of the own records of the meta shard, of which every node has a replica. A
+//! node reloads its replica after each change, so it never has to query another node. The replica
+//! may be slightly behind, which the placement's epoch reveals.
 
 use breccia_ring::{Placement, Role};
 use breccia_store::{Reader, Transaction};
@@ -36,10 +36,10 @@ use records::Records;
 /// The id of this service in log entries.
 pub const SERVICE_ID: ServiceId = ServiceId::new(3);
 
-/// The version of the form of messages and records.
+/// The format version of messages and records.
 const VERSION: u8 = 1;
 
-/// Changes what all nodes agree on.
+/// The service that changes the cluster's shared state.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct MetaService;
 
@@ -54,15 +54,16 @@ impl Service for MetaService {
         command: Bytes,
     ) -> Result<Bytes, WriteError> {
         if !self.knows(&command) && level_in(context.transaction)? > Level::INITIAL {
-            let reason = "it has parts that are not known".to_owned();
+            let reason =
+                "it contains fields or values that this version does not support".to_owned();
             return Err(WriteError::Malformed { reason });
         }
         let reply = apply(context.transaction, decode(&command)?)?;
         Ok(encode(&reply))
     }
 
-    /// A field that this version does not know would be lost when a record is written again. So a
-    /// change is known if nothing of it is missing once it was read.
+    /// A field that this version does not know would be lost when its record is rewritten. A
+    /// command therefore counts as known only if decoding and encoding it reproduces its bytes.
     fn knows(&self, command: &Bytes) -> bool {
         decode::<MetaWrite>(command).is_ok_and(|write| encode(&write) == *command)
     }
@@ -82,13 +83,14 @@ impl Service for MetaService {
         }
     }
 
-    /// What all nodes agree on must go on, and is small.
+    /// Changes to the cluster's state are small, and must be possible when the disk is full.
     fn frees_space(&self, _: &Bytes) -> bool {
         true
     }
 
-    /// The one read is empty, and answered with the last entry applied: a node whose own
-    /// replica has applied it knows everything that was agreed on before it asked.
+    /// The only read has an empty request and returns the index of the last applied entry. Once a
+    /// node's own replica has applied that entry, the node has every change that was committed
+    /// before its read.
     fn read(&self, shard: &dyn Reader, _now: Timestamp, _: Bytes) -> Result<Bytes, ReadError> {
         Ok(encode(&read_applied(shard)?.index.get()))
     }
@@ -100,7 +102,7 @@ pub fn encode_write(write: &MetaWrite) -> Bytes {
     encode(write)
 }
 
-/// Decodes the answer to a read.
+/// Decodes the response to a read.
 ///
 /// # Errors
 /// [`MetaError::Malformed`].
@@ -116,27 +118,29 @@ pub fn decode_reply(reply: &[u8]) -> Result<MetaReply, MetaError> {
     decode(reply)
 }
 
-/// Encodes a message or a record: the version of its form, then JSON.
+/// Encodes a message or a record as a version byte followed by JSON.
 fn encode(value: &impl Serialize) -> Bytes {
     let mut encoded = vec![VERSION];
-    // Only a map with keys that are no text could fail, and there is none.
+    // Serialization fails only for maps with non-string keys, and there are none.
     encoded.extend(serde_json::to_vec(value).unwrap_or_default());
     encoded.into()
 }
 
 fn decode<T: for<'de> Deserialize<'de>>(bytes: &[u8]) -> Result<T, MetaError> {
-    let malformed =
-        |reason: String| MetaError::Malformed { what: "what the meta shard holds", reason };
+    let malformed = |reason: String| MetaError::Malformed {
+        what: "a record or message of the meta shard",
+        reason,
+    };
     match bytes.split_first() {
         Some((&VERSION, json)) => {
             serde_json::from_slice(json).map_err(|error| malformed(error.to_string()))
         }
-        Some((version, _)) => Err(malformed(format!("its version {version} is not known"))),
+        Some((version, _)) => Err(malformed(format!("unknown format version {version}"))),
         None => Err(malformed("it is empty".to_owned())),
     }
 }
 
-/// Applies one change. A refused one has written nothing.
+/// Applies one change. A rejected change writes nothing.
 fn apply(transaction: &mut Transaction<'_>, write: MetaWrite) -> Result<MetaReply, MetaError> {
     let transaction_timestamp = transaction.timestamp();
     let mut records = Records::new(transaction);
@@ -259,7 +263,7 @@ fn place(
     if !grows || !next.shards().all(is_led) {
         return Err(MetaError::Malformed {
             what: "a placement",
-            reason: "it does not follow the present one".to_owned(),
+            reason: "it is not a valid successor of the current placement".to_owned(),
         });
     }
     records.put_placement(of, &next);
@@ -296,8 +300,8 @@ struct NewFunction {
     deployed_at: Timestamp,
 }
 
-/// Deploys a function. The version before stays, for calls that began with it; the one before
-/// that goes.
+/// Deploys a function. The previous version is kept for calls that are in progress, and the version
+/// before that is deleted.
 fn deploy(records: &mut Records<'_, '_>, new: NewFunction) -> Result<MetaReply, MetaError> {
     let NewFunction { name, kind, digest, limits, module, deployed_at } = new;
     let present = records.function(&name)?;
@@ -345,7 +349,8 @@ fn begin_drop(records: &mut Records<'_, '_>, name: &str) -> Result<MetaReply, Me
     Ok(MetaReply::Table { table })
 }
 
-/// Bytes as base64 text: a third longer, where an array of numbers is three times as long.
+/// Serializes bytes as base64, which adds a third to their size; an array of numbers would triple
+/// it.
 mod base64_text {
     use base64::Engine;
     use base64::engine::general_purpose::STANDARD;

@@ -5,12 +5,12 @@
 //! mm | node, u64 BE      -> a member
 //! mt | table name        -> a table
 //! md | table id, u32 BE  -> a table that was dropped, with rows left in some shards
-//! mo | table id, u32 BE  -> the service whose functions alone write the table
+//! mo | table id, u32 BE  -> the service that owns the table
 //! mf | function name                        -> a function
 //! mw | function name | 0 | version, u64 BE  -> its module, as it was deployed
 //! mu | user name                            -> a user
 //! ms          -> whether users must sign in
-//! mk          -> which keys nodes prove by who they are: no key itself
+//! mk          -> the CAs that authenticate nodes, without their private keys
 //! mp          -> the placement of the shards, as `breccia-ring` encodes it
 //! mq          -> the placement of the meta shard
 //! ```
@@ -39,18 +39,18 @@ pub(super) const AUTHORITIES: &[u8] = b"mk";
 const MODULES: &[u8] = b"mw";
 pub(super) const FORMAT: u32 = 1;
 
-/// What there is one of.
+/// The single record of cluster-wide values.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ClusterRecord {
     pub(super) format: u32,
     pub(super) id: ClusterId,
     pub(super) settings: Settings,
     pub(super) next_table: TableId,
-    /// How many tables there are, dropped ones left out.
+    /// The number of tables, excluding dropped ones.
     pub(super) tables: usize,
 }
 
-/// The records as a change sees them.
+/// Access to the records within a change's transaction.
 pub(super) struct Records<'r, 't>(&'r mut Transaction<'t>);
 
 impl<'r, 't> Records<'r, 't> {
@@ -115,7 +115,7 @@ impl<'r, 't> Records<'r, 't> {
         self.get(&function(name))
     }
 
-    /// How many functions there are, up to a number.
+    /// Counts the functions, stopping at `most`.
     pub(super) fn functions_up_to(&self, most: usize) -> Result<usize, MetaError> {
         Ok(self.0.own_first(FUNCTIONS, most)?.len())
     }
@@ -137,7 +137,7 @@ impl<'r, 't> Records<'r, 't> {
         self.get(&user(name))
     }
 
-    /// All of them.
+    /// Returns all users.
     pub(super) fn users(&self) -> Result<Vec<User>, MetaError> {
         let stored = self.0.own_first(USERS, USERS_MAX)?;
         stored.iter().map(|(_, stored)| decode(stored)).collect()
@@ -202,7 +202,7 @@ fn owner(table: TableId) -> Vec<u8> {
     [OWNERS, &table.get().to_be_bytes()].concat()
 }
 
-/// The table of the name of a record of its owner.
+/// Extracts the table id from the name of an owner record.
 pub(super) fn owned(name: &[u8]) -> Option<TableId> {
     let id = name.strip_prefix(OWNERS)?.try_into().ok()?;
     Some(TableId::new(u32::from_be_bytes(id)))

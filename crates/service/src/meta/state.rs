@@ -1,4 +1,4 @@
-//! The whole of what the meta shard holds, as a node reads it from its replica.
+//! The complete contents of the meta shard, as a node reads them from its replica.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,24 +23,24 @@ use crate::machine::read_applied;
 use crate::service::WriteError;
 use crate::upgrade;
 
-/// What all nodes agree on, at one moment.
+/// The cluster's shared state at one point in time.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ClusterState {
-    /// The last entry of the meta shard's log that it takes in.
+    /// The last entry of the meta shard's log that this state includes.
     pub applied: LogIndex,
-    /// The level of the meta shard, which the other shards follow.
+    /// The feature level of the meta shard, which the other shards follow.
     pub level: Level,
     /// The cluster's identity.
     pub id: ClusterId,
-    /// What an operator has set.
+    /// The cluster-wide settings.
     pub settings: Settings,
     /// The nodes.
     pub members: BTreeMap<NodeId, Member>,
-    /// Another one whenever a node joins, leaves or is started.
+    /// A digest of the members, which changes whenever a node joins, leaves or restarts.
     pub members_digest: [u8; 16],
     /// The tables, by name.
     pub tables: BTreeMap<String, Arc<Table>>,
-    /// The services whose functions alone write a table.
+    /// The owning service of each table that only that service's functions may write.
     pub owners: BTreeMap<TableId, String>,
     /// Tables that were dropped but whose rows may still be in some shards.
     pub dropping: Vec<Table>,
@@ -50,44 +50,43 @@ pub struct ClusterState {
     pub access: AccessMode,
     /// The users, by name.
     pub users: BTreeMap<String, Arc<User>>,
-    /// Which keys nodes prove by who they are, if they do.
+    /// The CAs that authenticate nodes, if the cluster uses certificates.
     pub authorities: Option<Authorities>,
-    /// Whose each token is.
+    /// The owner of each token.
     pub tokens: BTreeMap<TokenId, Arc<User>>,
-    /// Where the shards are.
+    /// The placement of the shards.
     pub placement: Arc<Placement>,
-    /// Where the meta shard is; it is the one shard of this placement.
+    /// The placement of the meta shard, which is the only shard in it.
     pub meta_placement: Arc<Placement>,
 }
 
-/// What an operator sets for the whole cluster.
+/// The settings that an operator chooses for the whole cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
-    /// How many replicas each shard is to have, while there are nodes for them.
+    /// The target number of replicas per shard, provided that there are enough nodes.
     pub replicas: u8,
 }
 
-/// A cluster as its first node founds it.
+/// The initial state with which the first node bootstraps a cluster.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Founding {
     /// The cluster's identity.
     pub id: ClusterId,
-    /// What is set.
+    /// The cluster-wide settings.
     pub settings: Settings,
     /// The first node.
     pub member: Member,
-    /// Which keys nodes prove by who they are, if they do from the start.
+    /// The CAs that authenticate nodes, if the cluster uses certificates from the start.
     pub authorities: Option<Authorities>,
-    /// The tables there are from the start: the system's, and those of a node that stood
-    /// alone before.
+    /// The initial tables: the system tables, and those of a previously standalone node.
     pub tables: Vec<Table>,
     /// Tables that were being dropped.
     pub dropping: Vec<Table>,
     /// The id of the next table.
     pub next_table: TableId,
-    /// Where the shards are.
+    /// The placement of the shards.
     pub placement: Placement,
-    /// Where the meta shard is.
+    /// The placement of the meta shard.
     pub meta_placement: Placement,
 }
 
@@ -98,22 +97,22 @@ pub enum MetaError {
     /// The shard cannot be read.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The cluster was never founded here.
-    #[error("the meta shard holds no cluster")]
+    /// The meta shard has not been bootstrapped.
+    #[error("the meta shard has not been bootstrapped")]
     NotFounded,
-    /// Something is not what it should be.
-    #[error("{what} cannot be read: {reason}")]
+    /// A record or message is invalid.
+    #[error("{what} is invalid: {reason}")]
     Malformed {
-        /// What.
+        /// A description of the invalid item.
         what: &'static str,
-        /// What is wrong with it.
+        /// The reason why it is invalid.
         reason: String,
     },
-    /// A placement is not what it should be.
-    #[error("a placement cannot be read: {0}")]
+    /// A placement cannot be decoded.
+    #[error("cannot decode a placement: {0}")]
     Placement(#[from] DecodeError),
-    /// The records are of another version.
-    #[error("the meta shard has format {found}, and this version reads format {}", records::FORMAT)]
+    /// The records have a different format version.
+    #[error("the meta shard has format {found}, but this version reads format {}", records::FORMAT)]
     Format {
         /// The format found.
         found: u32,
@@ -121,7 +120,7 @@ pub enum MetaError {
 }
 
 impl Founding {
-    /// The records that found the cluster, to be written to a meta shard that is empty.
+    /// The records that bootstrap the cluster, to be written to an empty meta shard.
     #[must_use]
     pub fn into_batch(self) -> ShardBatch {
         let cluster = ClusterRecord {
@@ -150,10 +149,11 @@ impl Founding {
     }
 }
 
-/// The module of a function's version; `None` if it is not kept, or not yet.
+/// Reads the module of a function's version. Returns `None` if the module is no longer stored, or
+/// not yet.
 ///
 /// # Errors
-/// What reading the shard reports.
+/// Any error from reading the shard.
 pub fn read_module(
     shard: &dyn Reader,
     name: &str,
@@ -169,7 +169,7 @@ impl ClusterState {
     /// # Errors
     /// [`MetaError`].
     pub fn load(shard: &dyn Reader) -> Result<Option<Self>, MetaError> {
-        // Before anything is read that an older version may take for something else.
+        // Check the level before reading records that an older version might misinterpret.
         let level = upgrade::level_of(shard)?;
         let Some(stored) = shard.get(&key::own(records::CLUSTER))? else {
             return Ok(None);

@@ -1,4 +1,4 @@
-//! Changes of who may do what.
+//! Changes to users, permissions and the cluster's CAs.
 
 use breccia_types::limits::USERS_MAX;
 use breccia_types::{AccessMode, Authorities, User, UserChange};
@@ -73,7 +73,8 @@ pub(super) fn set_ca(
     Ok(None)
 }
 
-/// Whether users would have to sign in, and no admin could, if this user was changed so, or gone.
+/// Whether sign-in would be required with no admin left, after this user is changed or, if
+/// `changed` is `None`, removed.
 fn leaves_no_admin(
     records: &Records<'_, '_>,
     mode: AccessMode,

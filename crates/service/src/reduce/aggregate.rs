@@ -1,4 +1,4 @@
-//! The reductions that every node has, as clients ask for them.
+//! Maps clients' aggregates to the built-in reductions.
 
 use breccia_monoid::Monoid;
 use breccia_types::reduce::{Aggregate, Input};
@@ -9,10 +9,10 @@ use bytes::Bytes;
 use super::registry::encode_request;
 use super::{Count, MergeStates, Operands, Reduce};
 
-/// The reduction of a table that a client asks for, as nodes name it to each other.
+/// Converts a client's aggregate over a table into a reduction id and an encoded request.
 ///
 /// # Errors
-/// [`RequestError::WrongKind`] if the table's rows have nothing to reduce so.
+/// [`RequestError::WrongKind`] if the table's kind does not support the aggregate.
 pub fn encode_aggregate(
     table: &Table,
     aggregate: &Aggregate,
@@ -31,7 +31,7 @@ pub fn encode_aggregate(
                 return Err(wrong_kind(table, "reducing values", "plain or versioned"));
             }
             if *monoid == Monoid::Last && kind != RowKind::Versioned {
-                return Err(wrong_kind(table, "the last of all values", "versioned"));
+                return Err(wrong_kind(table, "finding the last value", "versioned"));
             }
             let operands = Operands { monoid: *monoid, input: input.clone() };
             Ok((Operands::ID, encode_request(&operands)))

@@ -1,4 +1,4 @@
-//! How many rows there are.
+//! The reduction that counts rows.
 
 use breccia_types::ReductionId;
 use breccia_types::wire::{DecodeError, Reader, Writer};
@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{Reduce, ReduceError, Rows};
 
-/// How many rows there are. Its partial is a varint.
+/// Counts rows. The partial is encoded as a varint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Count;
 

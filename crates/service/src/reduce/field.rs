@@ -1,12 +1,12 @@
-//! What is at a path of a JSON document.
+//! Finds the value at a path in a JSON document.
 
 use crate::json::{Malformed, Scanner, Value};
 
-/// Looks for what is at the path: names of members and positions in arrays. Of members with the
-/// same name the last one counts. None if nothing is there.
+/// Finds the value at a path of member names and array indexes. If several members have the same
+/// name, the last one wins. Returns `None` if there is no such value.
 ///
 /// # Errors
-/// [`Malformed`]: it is no JSON, wherever that is.
+/// [`Malformed`] if any part of the document is not valid JSON.
 pub fn find<'j>(json: &'j [u8], path: &[String]) -> Result<Option<Value<'j>>, Malformed> {
     let mut json = Scanner::new(json)?;
     let found = walk(&mut json, path)?;

@@ -1,4 +1,4 @@
-//! What the states of a monoid table come to together.
+//! The reduction that merges the states of a monoid table.
 
 use breccia_monoid::{MergeError, Monoid};
 use breccia_types::ReductionId;
@@ -30,7 +30,7 @@ impl Reduce for MergeStates {
     fn partial(&self, rows: &mut Rows<'_>) -> Result<Vec<u8>, ReduceError> {
         let mut whole = self.monoid.accumulator();
         rows.visit(|row| {
-            // Half a state must not get in.
+            // Validate first, so that an invalid state is not partly merged.
             let checked = self.monoid.check(row.value);
             checked.map_err(|error| Misfit(error.to_string().into()))?;
             whole.merge(row.value).map_err(|error| Misfit(error.to_string().into()))
@@ -77,7 +77,7 @@ fn unfit(error: MergeError) -> ReduceError {
     ReduceError::Partial { reason: error.to_string() }
 }
 
-/// Reads a text with its length.
+/// Decodes a length-prefixed string.
 pub(super) fn take_text(from: &mut Reader) -> Result<String, DecodeError> {
     let at = from.position();
     let bytes = from.take_bytes()?;

@@ -1,4 +1,4 @@
-//! What the operands found in the rows come to.
+//! The reduction that merges one operand from each row.
 
 use std::borrow::Cow;
 use std::io::Write;
@@ -20,15 +20,15 @@ const KEY: u8 = 1;
 const VALUE: u8 = 2;
 const FIELD: u8 = 3;
 
-/// Takes an operand from each row and merges them by a monoid. A partial is a state.
+/// Takes an operand from each row and merges the operands with a monoid. A partial is a state.
 ///
-/// Of `top` the input is the score, a number, and the item is the row's key; of `last` the
-/// input is the value, and its instant the row's version; of `count` it only has to be there.
+/// For `top`, the input is the numeric score, and the item is the row's key. For `last`, the input
+/// is the value, and its timestamp is the row's version. For `count`, the input only has to exist.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operands {
-    /// How they merge.
+    /// The monoid that merges the operands.
     pub monoid: Monoid,
-    /// Where in a row its operand is.
+    /// The location of the operand in each row.
     pub input: Input,
 }
 
@@ -81,7 +81,7 @@ impl Reduce for Operands {
             };
             match whole.add(self.operand(row, text, &mut operand)?) {
                 Ok(()) => Ok(ControlFlow::Continue(())),
-                // It counts, and has no room: without it the answer would be wrong.
+                // The operand is valid but too long. Skipping it would make the result wrong.
                 Err(error @ OperandError::TooLong { .. }) => {
                     let key = String::from_utf8_lossy(row.key.get(..64).unwrap_or(row.key));
                     too_long = Some(format!("the row whose key begins with {key:?}: {error}"));
@@ -130,7 +130,7 @@ impl Operands {
                 out.extend_from_slice(row.key);
             }
             Monoid::Last => {
-                let no_version = || Misfit("it has no version to say when it was".into());
+                let no_version = || Misfit("the row has no version timestamp".into());
                 let version = row.version.ok_or_else(no_version)?;
                 // Writing to memory cannot fail.
                 let _ = write!(out, "{} ", version.as_micros());
@@ -150,13 +150,15 @@ impl Operands {
     ) -> Result<&'s [u8], Misfit> {
         let malformed = |_| {
             let why = explain::<serde_json::Value>(json);
-            Misfit(format!("the value is no JSON: {why}").into())
+            Misfit(format!("the value is not valid JSON: {why}").into())
         };
         let scalars = Scalars::of(self.monoid);
         let text = match find(json, path.steps()).map_err(malformed)? {
             Some(Value::Number(number)) => match scalars {
                 Scalars::Floats if number.is_surely_finite() => number.text().into(),
-                _ => number.canonical().ok_or(Misfit("the field is beyond all floats".into()))?,
+                _ => {
+                    number.canonical().ok_or(Misfit("the field overflows a 64-bit float".into()))?
+                }
             },
             Some(Value::Text(text)) if scalars == Scalars::Texts => {
                 text.unescaped().map_err(malformed)?
@@ -169,12 +171,12 @@ impl Operands {
                 }
             }
             Some(Value::Text(_)) => return misfit("the field is text, not a number"),
-            Some(Value::Boolean(_)) => return misfit("the field is true or false, not a number"),
+            Some(Value::Boolean(_)) => return misfit("the field is a boolean, not a number"),
             Some(Value::Null) => return misfit("the field is null"),
             Some(Value::Array | Value::Object) => {
                 return misfit("the field is an array or an object");
             }
-            None => return misfit("there is no such field"),
+            None => return misfit("the field is missing"),
         };
         Ok(match text {
             Cow::Borrowed(text) => text.as_bytes(),
@@ -186,14 +188,14 @@ impl Operands {
     }
 }
 
-/// Which scalars a monoid takes for operands.
+/// The JSON scalars that a monoid accepts as operands.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Scalars {
     /// Integers.
     Integers,
-    /// Numbers, of which the nearest float counts.
+    /// Any number, rounded to the nearest float.
     Floats,
-    /// All, of which the text counts.
+    /// Any scalar, as text.
     Texts,
 }
 

@@ -1,4 +1,4 @@
-//! Reductions as nodes see them: by id, over bytes.
+//! The registry of reductions, which nodes look up by id and run on encoded data.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,30 +10,30 @@ use bytes::Bytes;
 
 use super::{Count, MergeStates, Operands, Reduce, ReduceError, Rows};
 
-/// A reduction over bytes: each begins with the version of its encoding.
+/// A reduction whose inputs and outputs are bytes prefixed with the version of their encoding.
 pub trait AnyReduce: Send + Sync {
-    /// As [`Reduce::NAME`].
+    /// See [`Reduce::NAME`].
     fn name(&self) -> &'static str;
 
-    /// As [`Reduce::combines_at_once`].
+    /// See [`Reduce::combines_at_once`].
     fn combines_at_once(&self) -> bool;
 
-    /// As [`Reduce::partial`].
+    /// Runs [`Reduce::partial`] and encodes the result.
     ///
     /// # Errors
-    /// Those, and [`ReduceError::TooLarge`].
+    /// The errors of [`Reduce::partial`], and [`ReduceError::TooLarge`].
     fn partial_bytes(&self, rows: &mut Rows<'_>) -> Result<Bytes, ReduceError>;
 
-    /// As [`Reduce::combine`].
+    /// Runs [`Reduce::combine`] on encoded partials.
     ///
     /// # Errors
-    /// Those, [`ReduceError::Malformed`] and [`ReduceError::TooLarge`].
+    /// The errors of [`Reduce::combine`], [`ReduceError::Malformed`] and [`ReduceError::TooLarge`].
     fn combine_bytes(&self, left: Bytes, right: Bytes) -> Result<Bytes, ReduceError>;
 
-    /// As [`Reduce::present`].
+    /// Runs [`Reduce::present`] on an encoded partial.
     ///
     /// # Errors
-    /// Those, and [`ReduceError::Malformed`].
+    /// The errors of [`Reduce::present`], and [`ReduceError::Malformed`].
     fn present_bytes(&self, whole: Bytes) -> Result<String, ReduceError>;
 }
 
@@ -62,12 +62,12 @@ impl<R: Reduce> AnyReduce for R {
     }
 }
 
-/// Writes what is asked, as [`Reductions::decode`] reads it.
+/// Encodes a request for [`Reductions::decode`].
 pub fn encode_request<R: Reduce>(request: &R) -> Bytes {
     versioned(R::VERSION, &request.encode())
 }
 
-/// Reads a partial that nodes have given.
+/// Decodes a partial that nodes have returned.
 ///
 /// # Errors
 /// [`ReduceError::Malformed`] or [`ReduceError::Partial`].
@@ -77,19 +77,19 @@ pub fn decode_partial<R: Reduce>(reduction: &R, bytes: Bytes) -> Result<R::Parti
 
 type Decode = Arc<dyn Fn(Bytes) -> Result<Box<dyn AnyReduce>, ReduceError> + Send + Sync>;
 
-/// The reductions of a node, by id. All nodes of a cluster had better have the same.
+/// The reductions of a node, by id. All nodes of a cluster should have the same reductions.
 #[derive(Clone)]
 pub struct Reductions(Arc<BTreeMap<ReductionId, Decode>>);
 
 impl Default for Reductions {
-    /// Those that every node has: [`Count`], [`Operands`], [`MergeStates`].
+    /// The built-in reductions: [`Count`], [`Operands`] and [`MergeStates`].
     fn default() -> Self {
         Self(Arc::default()).with::<Count>().with::<Operands>().with::<MergeStates>()
     }
 }
 
 impl Reductions {
-    /// These and one more. Of two with the same id the later one counts.
+    /// Adds a reduction. If two have the same id, the later one wins.
     #[must_use]
     pub fn with<R: Reduce>(self) -> Self {
         self.with_decoder(R::ID, |bytes| {
@@ -98,8 +98,8 @@ impl Reductions {
         })
     }
 
-    /// These and one that needs more than its request to be decoded, such as what it shares
-    /// with others of this node.
+    /// Adds a reduction whose decoder needs more than the request, such as state that is shared
+    /// within this node.
     #[must_use]
     pub fn with_decoder(
         self,
@@ -111,7 +111,7 @@ impl Reductions {
         Self(Arc::new(reductions))
     }
 
-    /// The reduction that a request asks for.
+    /// Decodes a request into its reduction.
     ///
     /// # Errors
     /// [`ReduceError::Unknown`] or [`ReduceError::Malformed`].
@@ -132,7 +132,7 @@ fn versioned(version: u8, bytes: &[u8]) -> Bytes {
     out.into()
 }
 
-/// What follows the version of an encoding, which must be the one that is known.
+/// Strips the version byte from an encoding, and checks that it equals `known`.
 ///
 /// # Errors
 /// [`DecodeError`].

@@ -15,41 +15,41 @@ use bytes::Bytes;
 use super::ReduceError;
 use crate::row_format::{RowFormat, shown};
 
-/// Rows between two looks at the clock. Whether anybody still waits is seen at every row.
+/// The number of rows between checks of the deadline. Cancellation is checked at every row.
 const ROWS_PER_CHECK: u64 = 256;
-/// Bytes of keys and values after which there is one, too.
+/// The bytes of keys and values after which the deadline is also checked.
 const BYTES_PER_CHECK: u64 = 1 << 20;
 
-/// The name under which every segment that was read is kept, for the number of its rows.
+/// The cache name under which every segment that was read is kept, for its row count.
 static COUNTED: LazyLock<Arc<str>> = LazyLock::new(|| "count".into());
 
-/// When a scan is to end before its last row.
+/// The conditions that stop a scan before its last row.
 #[derive(Debug, Clone)]
 pub struct Stop {
-    /// When its time is up.
+    /// The deadline of the scan.
     pub deadline: Instant,
-    /// Set when nobody waits for it any more.
+    /// Set when the caller stops waiting.
     pub is_given_up: Arc<AtomicBool>,
 }
 
-/// A row has no operand for the reduction, for this reason.
+/// The reason why a row has no operand for the reduction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Misfit(pub Cow<'static, str>);
 
-/// Which rows of a versioned table are seen.
+/// Selects the rows of a versioned table that a reduction sees.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Sight {
-    /// The present ones.
+    /// The current rows.
     #[default]
     Present,
-    /// Those of an instant.
+    /// The rows as of a timestamp.
     AsOf(Timestamp),
-    /// All versions, those of a key newest first.
+    /// All versions, newest first within each key.
     Versions,
 }
 
-/// The rows of one shard within the bounds of a reduction. Counts what is read, and ends the
-/// scan when nobody waits for it any more.
+/// The rows of one shard within the bounds of a reduction. Counts the rows that are read, and stops
+/// the scan when the caller stops waiting.
 pub struct Rows<'a> {
     table: TableReader<'a>,
     range: ScanRange,
@@ -58,13 +58,14 @@ pub struct Rows<'a> {
     stop: Stop,
     meter: &'a Meter,
     read: Read,
-    /// What the meter has been told.
+    /// The progress that has been reported to the meter.
     told: Progress,
     form: Option<Arc<dyn RowFormat>>,
 }
 
 impl<'a> Rows<'a> {
-    /// The rows of `keys`; the meter is told from time to time how far it has come.
+    /// Creates a scan over the rows in `keys`, which periodically reports its progress to the
+    /// meter.
     #[must_use]
     pub fn new(
         table: TableReader<'a>,
@@ -80,33 +81,33 @@ impl<'a> Rows<'a> {
         Self { table, range, sight, misfits, stop, meter, read, told, form: None }
     }
 
-    /// The same of a table whose rows have a form.
+    /// Sets the human-readable format of the table's rows.
     #[must_use]
     pub fn with_form(self, form: Option<Arc<dyn RowFormat>>) -> Self {
         Self { form, ..self }
     }
 
-    /// How people read the rows, if their bytes do not say.
+    /// The human-readable format of the rows, if the table has one.
     #[must_use]
     pub const fn form(&self) -> Option<&Arc<dyn RowFormat>> {
         self.form.as_ref()
     }
 
-    /// The keys that are shown.
+    /// The range of keys that the scan covers.
     #[must_use]
     pub fn keys(&self) -> KeyRange {
         let ScanRange { prefix, from, to, .. } = self.range.clone();
         KeyRange { prefix, from, to }
     }
 
-    /// Shows the rows of these keys from now on. They must lie within the original
-    /// [`keys`](Self::keys), for which the caller's permissions were checked.
+    /// Restricts later scans to these keys. They must lie within the original [`keys`](Self::keys),
+    /// for which the caller's permissions were checked.
     pub fn set_keys(&mut self, keys: &KeyRange) {
         KeyRange { prefix: self.range.prefix, from: self.range.from, to: self.range.to } =
             keys.clone();
     }
 
-    /// Shows other rows of a versioned table from now on.
+    /// Selects the rows of a versioned table that later scans visit.
     pub fn see(&mut self, sight: Sight) {
         self.sight = sight;
         self.range.as_of = match sight {
@@ -115,8 +116,8 @@ impl<'a> Rows<'a> {
         };
     }
 
-    /// Shows each row once, in key order. A row that `on_row` says does not fit is left out
-    /// and counted, or in a strict reduction ends it.
+    /// Calls `on_row` once for each row, in key order. A row for which `on_row` returns [`Misfit`]
+    /// is skipped and counted, or fails the reduction if it is strict.
     ///
     /// # Errors
     /// [`ReduceError::Unfit`], [`ReduceError::Stopped`], [`ReduceError::Late`] or
@@ -128,18 +129,18 @@ impl<'a> Rows<'a> {
         self.visit_while(|row| on_row(row).map(ControlFlow::Continue))
     }
 
-    /// The same, until `on_row` has seen enough.
+    /// Like [`Rows::visit`], but stops when `on_row` returns `Break`.
     ///
     /// # Errors
-    /// As [`Rows::visit`].
+    /// See [`Rows::visit`].
     pub fn visit_while(
         &mut self,
         mut on_row: impl FnMut(RowRef<'_>) -> Result<ControlFlow<()>, Misfit>,
     ) -> Result<(), ReduceError> {
-        let mut pulse = Pulse { stop: &self.stop, meter: self.meter, told: &mut self.told };
+        let mut monitor = ScanMonitor { stop: &self.stop, meter: self.meter, told: &mut self.told };
         let (read, misfits) = (&mut self.read, self.misfits);
-        pulse.check(*read)?;
-        let on_row = |row: RowRef<'_>| match pulse.after_row(read, row, on_row(row), misfits) {
+        monitor.check(*read)?;
+        let on_row = |row: RowRef<'_>| match monitor.after_row(read, row, on_row(row), misfits) {
             Ok(flow) => flow.map_break(Ok),
             Err(error) => ControlFlow::Break(Err(error)),
         };
@@ -147,17 +148,18 @@ impl<'a> Rows<'a> {
             Sight::Versions => self.table.visit_versions(&self.range, on_row),
             Sight::Present | Sight::AsOf(_) => self.table.visit(&self.range, on_row),
         };
-        pulse.tell(*read);
+        monitor.tell(*read);
         ended?.unwrap_or(Ok(()))
     }
 
-    /// The rows in segments, of which the shard keeps what a reduction has made. Not for [`Sight::Versions`].
+    /// Starts a scan by segments, for which the shard caches the results of reductions. Does not
+    /// support [`Sight::Versions`].
     #[must_use]
     pub fn segments(&self) -> SegmentScan<'a> {
         self.table.segments(&self.range)
     }
 
-    /// As [`SegmentScan::find`]. The rows count as read.
+    /// Calls [`SegmentScan::find`], and counts the segment's rows as read.
     ///
     /// # Errors
     /// [`ReduceError::Stopped`] or [`ReduceError::Late`].
@@ -171,7 +173,7 @@ impl<'a> Rows<'a> {
         Ok(Some((segment, values)))
     }
 
-    /// As [`SegmentScan::patch`]. All rows of the segment count as read.
+    /// Calls [`SegmentScan::patch`], and counts all of the segment's rows as read.
     ///
     /// # Errors
     /// [`ReduceError::Stopped`], [`ReduceError::Late`] or [`ReduceError::Store`].
@@ -187,11 +189,11 @@ impl<'a> Rows<'a> {
         Ok(Some(patch))
     }
 
-    /// Passes over the next segment, for the number of its rows. Reads only what has changed since any scan by
-    /// segments did.
+    /// Counts the rows of the next segment. Reads only the rows that have changed since the last
+    /// scan by segments.
     ///
     /// # Errors
-    /// As [`Rows::patch_segment`].
+    /// See [`Rows::patch_segment`].
     pub fn count_segment(&mut self, scan: &mut SegmentScan<'_>) -> Result<Segment, ReduceError> {
         let names = std::slice::from_ref(&*COUNTED);
         if let Some((segment, _)) = self.find_segment::<()>(scan, names)? {
@@ -206,28 +208,28 @@ impl<'a> Rows<'a> {
     fn pass(&mut self, segment: &Segment) -> Result<(), ReduceError> {
         self.read.rows += segment.rows;
         self.read.bytes += segment.bytes;
-        let mut pulse = Pulse { stop: &self.stop, meter: self.meter, told: &mut self.told };
-        pulse.check(self.read).and_then(|()| pulse.beat(self.read))
+        let mut monitor = ScanMonitor { stop: &self.stop, meter: self.meter, told: &mut self.told };
+        monitor.check(self.read).and_then(|()| monitor.beat(self.read))
     }
 
-    /// Shows the rows of the next segment, as [`Rows::visit`] shows all.
+    /// Like [`Rows::visit`], for the rows of the next segment only.
     ///
     /// # Errors
-    /// As [`Rows::visit`].
+    /// See [`Rows::visit`].
     pub fn read_segment(
         &mut self,
         scan: &mut SegmentScan<'_>,
         mut on_row: impl FnMut(RowRef<'_>) -> Result<(), Misfit>,
     ) -> Result<Segment, ReduceError> {
-        let mut pulse = Pulse { stop: &self.stop, meter: self.meter, told: &mut self.told };
+        let mut monitor = ScanMonitor { stop: &self.stop, meter: self.meter, told: &mut self.told };
         let (read, misfits) = (&mut self.read, self.misfits);
-        pulse.check(*read)?;
+        monitor.check(*read)?;
         let ended = scan.read(|row| {
             let counted =
-                pulse.after_row(read, row, on_row(row).map(ControlFlow::Continue), misfits);
+                monitor.after_row(read, row, on_row(row).map(ControlFlow::Continue), misfits);
             counted.map_or_else(ControlFlow::Break, |_| ControlFlow::Continue(()))
         });
-        pulse.tell(*read);
+        monitor.tell(*read);
         match ended? {
             ControlFlow::Continue(segment) => {
                 scan.keep(&segment, &COUNTED, (), 0);
@@ -237,10 +239,10 @@ impl<'a> Rows<'a> {
         }
     }
 
-    /// The same, with rows as people read them.
+    /// Like [`Rows::visit_while`], with the rows in their human-readable form.
     ///
     /// # Errors
-    /// As [`Rows::visit`].
+    /// See [`Rows::visit`].
     pub fn visit_shown_while(
         &mut self,
         mut on_row: impl FnMut(RowRef<'_>) -> Result<ControlFlow<()>, Misfit>,
@@ -251,43 +253,43 @@ impl<'a> Rows<'a> {
         }
     }
 
-    /// The whole shard and the instant at which it is seen, for reductions that know their tables.
+    /// The whole shard and the timestamp of the read, for reductions that access tables themselves.
     #[must_use]
     pub fn shard(&self) -> (&'a dyn Reader, Timestamp) {
         self.table.state()
     }
 
-    /// When to end early.
+    /// The conditions that stop the scan early.
     #[must_use]
     pub const fn stop(&self) -> &Stop {
         &self.stop
     }
 
-    /// What has been read so far.
+    /// The amount that has been read so far.
     #[must_use]
     pub const fn read(&self) -> Read {
         self.read
     }
 
-    /// What the meter has been told so far.
+    /// The progress that has been reported to the meter so far.
     #[must_use]
     pub const fn told(&self) -> Progress {
         self.told
     }
 }
 
-/// A segment, and what is kept of it.
+/// A segment and its cached values.
 type Found<T> = (Segment, Vec<Arc<T>>);
 
-/// Looks up from the rows from time to time.
-struct Pulse<'p> {
+/// Periodically reports a scan's progress, and checks its deadline and cancellation.
+struct ScanMonitor<'p> {
     stop: &'p Stop,
     meter: &'p Meter,
     told: &'p mut Progress,
 }
 
-impl Pulse<'_> {
-    /// Counts a row, and says by what the reduction made of it whether the scan goes on.
+impl ScanMonitor<'_> {
+    /// Counts a row, and decides from the reduction's result for it whether the scan continues.
     #[inline(always)]
     fn after_row(
         &mut self,

@@ -1,4 +1,4 @@
-//! The byte format of the key-value service's reads and their replies, between nodes.
+//! The wire format of the key-value service's reads and their replies.
 
 use breccia_types::kv::{Cursor, Direction, History, Page, Row, RowVersion, Scan, Version};
 use breccia_types::read::{KvRead, KvReadReply, ReadOperation};
@@ -41,7 +41,7 @@ pub fn encode_read(read: &KvRead) -> Bytes {
 /// Decodes a read.
 ///
 /// # Errors
-/// [`DecodeError`]; the bytes are no read of a version that this build reads.
+/// [`DecodeError`] if the bytes are not a read in a version that this build supports.
 pub fn decode_read(bytes: Bytes) -> Result<KvRead, DecodeError> {
     let mut from = Reader::versioned(bytes, VERSION)?;
     let operation = from.take_u8()?;
@@ -102,7 +102,7 @@ pub fn encode_read_reply(reply: &KvReadReply) -> Bytes {
 /// Decodes the reply to a read.
 ///
 /// # Errors
-/// [`DecodeError`]; the bytes are no reply of a version that this build reads.
+/// [`DecodeError`] if the bytes are not a reply in a version that this build supports.
 pub fn decode_read_reply(bytes: Bytes) -> Result<KvReadReply, DecodeError> {
     let mut from = Reader::versioned(bytes, VERSION)?;
     let reply = match from.take_u8()? {
@@ -231,7 +231,7 @@ fn take_cursor(from: &mut Reader) -> Result<Option<Cursor>, DecodeError> {
     Ok(from.take_option(Reader::take_bytes)?.map(Cursor::behind))
 }
 
-/// A cursor with its version.
+/// Encodes a cursor together with its version.
 fn put_place(to: &mut Writer<'_>, cursor: Option<&Cursor>) {
     to.put_option(cursor, |to, cursor| {
         to.put_bytes(&cursor.after);
