@@ -1,4 +1,4 @@
-//! Who may do what: the users of a cluster, and their rights.
+//! Users and their permissions.
 
 mod denial;
 
@@ -14,70 +14,71 @@ use crate::limits::{GRANTS_MAX, TOKENS_MAX, USER_NAME_BYTES_MAX};
 use crate::reduce::KeyRange;
 use crate::time::Timestamp;
 
-/// What a user may be allowed to do.
+/// A permission that can be granted to a user.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Right {
-    /// To read rows, and to call methods of services that only read.
+    /// Read rows, and call the read-only methods of services.
     Read,
-    /// To write rows, and to call any method of a service.
+    /// Write rows, and call any method of a service.
     Write,
-    /// To create, describe and drop tables, and to deploy functions.
+    /// Create, describe and drop tables, and deploy functions.
     Manage,
-    /// To see how the cluster stands.
+    /// View the status of the cluster.
     Observe,
-    /// To change how it runs: to drain nodes, to finish an upgrade.
+    /// Operate the cluster, for example to drain nodes or finish an upgrade. Implies `Observe`.
     Operate,
-    /// To change who may do what, and all of the above.
+    /// Manage users and their permissions. Implies all other permissions.
     Admin,
 }
 
-/// Whether a cluster asks who its clients are.
+/// Whether a cluster authenticates its clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AccessMode {
-    /// It does not: everybody may do everything.
+    /// Clients are not authenticated, and every client has all permissions.
     #[default]
     Open,
-    /// Only users who sign in are bound by their rights: a passage from open to required.
+    /// Permissions apply only to signed-in users. This mode is for the transition from `Open` to
+    /// `Required`.
     Mixed,
-    /// Nobody does anything without signing in.
+    /// Every client must sign in.
     Required,
 }
 
-/// A right, and where it counts.
+/// A permission and its scope.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
-    /// The right.
+    /// The permission.
     pub right: Right,
-    /// The table or service that it is for; all if `None`.
+    /// The table or service that the permission applies to, or `None` for all of them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on: Option<String>,
-    /// Only for keys that begin so.
+    /// Restricts the permission to keys with this prefix.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prefix: Option<String>,
 }
 
-/// Names a token. It is no secret.
+/// The public identifier of a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct TokenId(u64);
 
-/// What a program signs in with, as the cluster keeps it.
+/// The stored form of a token, which an application signs in with.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
-    /// Its name.
+    /// The token's id.
     pub id: TokenId,
-    /// Of its secret.
+    /// The digest of the token's secret.
     pub digest: SecretDigest,
-    /// When it was made.
+    /// When the token was created.
     pub created_at: Timestamp,
-    /// When it ends; never if `None`.
+    /// When the token expires, or `None` if it never does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<Timestamp>,
 }
 
-/// A password as the cluster keeps it: a slow hash, with its salt and costs.
+/// The stored form of a password: a slow hash with its salt and cost parameters.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct PasswordHash(pub String);
@@ -88,81 +89,81 @@ impl fmt::Debug for PasswordHash {
     }
 }
 
-/// Who may sign in, and what they may do then.
+/// A user, with their credentials and permissions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
     /// The user's name.
     pub name: String,
-    /// What the user may do.
+    /// The user's permissions.
     pub grants: Vec<Grant>,
-    /// What programs sign in with.
+    /// The tokens that applications can sign in with.
     pub tokens: Vec<Token>,
-    /// What people sign in with.
+    /// The password hash, or `None` if password login is disabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<PasswordHash>,
-    /// Whether the user cannot sign in for now, and is signed out.
+    /// Whether the user is disabled. A disabled user is signed out and cannot sign in.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_disabled: bool,
 }
 
-/// A change of a user. Made twice it is made once.
+/// An idempotent change to a user.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "change", rename_all = "snake_case")]
 pub enum UserChange {
-    /// Gives a right.
+    /// Grants a permission.
     Grant {
-        /// The right.
+        /// The permission to grant.
         grant: Grant,
     },
-    /// Takes a right away.
+    /// Revokes a permission.
     Revoke {
-        /// The right, as it was given.
+        /// The permission to revoke, exactly as it was granted.
         grant: Grant,
     },
-    /// Lets the user sign in with a token.
+    /// Adds a token that the user can sign in with.
     AddToken {
         /// The token.
         token: Token,
     },
-    /// Ends a token.
+    /// Revokes a token.
     RemoveToken {
-        /// Its name.
+        /// The token's id.
         id: TokenId,
     },
-    /// Lets the user sign in with a password, and with no other from then on.
+    /// Replaces or removes the user's password.
     SetPassword {
-        /// The password; none if `None`.
+        /// The new password hash, or `None` to disable password login.
         password: Option<PasswordHash>,
     },
-    /// Keeps the user from signing in, or lets them again.
+    /// Disables or enables the user.
     SetDisabled {
-        /// Whether they cannot.
+        /// Whether to disable the user.
         is_disabled: bool,
     },
 }
 
-/// The keys that a request is about.
+/// The keys that a request accesses.
 #[derive(Debug, Clone, Copy)]
 pub enum Keys<'k> {
-    /// One.
+    /// A single key.
     One(&'k [u8]),
-    /// A range.
+    /// A range of keys.
     Range {
-        /// Only keys that start so.
+        /// Restricts the range to keys with this prefix.
         prefix: &'k [u8],
-        /// The smallest, included.
+        /// The inclusive lower bound.
         from: Option<&'k [u8]>,
-        /// The end, excluded.
+        /// The exclusive upper bound.
         to: Option<&'k [u8]>,
     },
 }
 
 impl Right {
-    /// All of them, the least first.
+    /// All permissions, from least to most privileged.
     pub const ALL: [Self; 6] =
         [Self::Read, Self::Write, Self::Manage, Self::Observe, Self::Operate, Self::Admin];
 
-    /// Its name.
+    /// Returns the name of the permission, such as `read`.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -175,13 +176,13 @@ impl Right {
         }
     }
 
-    /// Whether it may be given for one table.
+    /// Whether the permission can be granted on a single table.
     #[must_use]
     pub const fn is_of_tables(self) -> bool {
         matches!(self, Self::Read | Self::Write | Self::Manage)
     }
 
-    /// Whether whoever has it has another one, too.
+    /// Whether this permission includes `other`.
     const fn implies(self, other: Self) -> bool {
         match self {
             Self::Admin => true,
@@ -203,13 +204,13 @@ impl FromStr for Right {
     fn from_str(text: &str) -> Result<Self, RequestError> {
         Self::ALL.into_iter().find(|right| right.name() == text).ok_or_else(|| {
             let names = Self::ALL.map(Self::name).join(", ");
-            invalid("right", format!("{text:?} is none of {names}"))
+            invalid("right", format!("{text:?} is not one of {names}"))
         })
     }
 }
 
 impl AccessMode {
-    /// Its name.
+    /// Returns the name of the mode, such as `open`.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -232,18 +233,19 @@ impl FromStr for AccessMode {
     fn from_str(text: &str) -> Result<Self, RequestError> {
         let modes = [Self::Open, Self::Mixed, Self::Required];
         let found = modes.into_iter().find(|mode| mode.name() == text);
-        found.ok_or_else(|| invalid("mode", format!("{text:?} is none of open, mixed, required")))
+        found
+            .ok_or_else(|| invalid("mode", format!("{text:?} is not one of open, mixed, required")))
     }
 }
 
 impl TokenId {
-    /// Wraps a number.
+    /// Creates a token id from its number.
     #[must_use]
     pub const fn new(raw: u64) -> Self {
         Self(raw)
     }
 
-    /// Reads 16 hexadecimal digits.
+    /// Parses 16 hexadecimal digits.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let is_hex = text.len() == 16 && text.bytes().all(|digit| digit.is_ascii_hexdigit());
@@ -258,23 +260,25 @@ impl fmt::Display for TokenId {
 }
 
 impl Grant {
-    /// A right everywhere.
+    /// Creates a grant that is not restricted to a table or prefix.
     #[must_use]
     pub const fn everywhere(right: Right) -> Self {
         Self { right, on: None, prefix: None }
     }
 
-    /// Checks what the types cannot say.
+    /// Checks that the permission can be restricted to the grant's table and prefix.
     ///
     /// # Errors
     /// [`RequestError::InvalidArgument`].
     pub fn check(&self) -> Result<(), RequestError> {
         let right = self.right;
         if self.on.is_some() && !right.is_of_tables() {
-            return Err(invalid("right", format!("{right} is for the whole cluster, not a table")));
+            let reason = format!("{right} applies to the whole cluster, not to a single table");
+            return Err(invalid("right", reason));
         }
         if self.prefix.is_some() && (self.on.is_none() || right == Right::Manage) {
-            let reason = "read and write alone have one, with the name of a table".to_owned();
+            let reason =
+                "only read and write permissions on a named table can have a prefix".to_owned();
             return Err(invalid("prefix", reason));
         }
         Ok(())
@@ -300,25 +304,25 @@ impl fmt::Display for Grant {
 }
 
 impl User {
-    /// A user who may do nothing yet.
+    /// Creates a user without permissions or credentials.
     #[must_use]
     pub const fn new(name: String) -> Self {
         Self { name, grants: Vec::new(), tokens: Vec::new(), password: None, is_disabled: false }
     }
 
-    /// Whether the user may do this with these rows of a table.
+    /// Whether the user has the permission for these keys of the table.
     #[must_use]
     pub fn may(&self, right: Right, table: &str, keys: Keys<'_>) -> bool {
         self.grants.iter().any(|grant| grant.covers(right, table, keys))
     }
 
-    /// Whether the user has a right anywhere.
+    /// Whether the user has the permission in any scope.
     #[must_use]
     pub fn has(&self, right: Right) -> bool {
         self.grants.iter().any(|grant| grant.right.implies(right))
     }
 
-    /// Whether the user has a right of any kind on a table.
+    /// Whether the user has any permission on the table.
     #[must_use]
     pub fn sees(&self, table: &str) -> bool {
         let is_it = |grant: &Grant| {
@@ -328,7 +332,7 @@ impl User {
         self.grants.iter().any(is_it)
     }
 
-    /// Whether the user can change who may do what, and always sign in to do it.
+    /// Whether the user is an enabled administrator with a credential that never expires.
     #[must_use]
     pub fn is_admin(&self) -> bool {
         let lasts = |token: &Token| token.expires_at.is_none();
@@ -337,7 +341,7 @@ impl User {
             && (self.password.is_some() || self.tokens.iter().any(lasts))
     }
 
-    /// Makes a change; `false` if there would be too much of something.
+    /// Applies a change. Returns `false` if the user then has too many grants or tokens.
     #[must_use]
     pub fn change(&mut self, change: UserChange) -> bool {
         match change {
@@ -361,7 +365,7 @@ impl<'k> Keys<'k> {
     /// All keys.
     pub const ALL: Keys<'static> = Keys::Range { prefix: b"", from: None, to: None };
 
-    /// Whether all of them begin so.
+    /// Whether all of the keys have this prefix.
     fn begin_with(self, start: &[u8]) -> bool {
         match self {
             Self::One(key) => key.starts_with(start),
@@ -383,7 +387,7 @@ impl<'k> From<&'k KeyRange> for Keys<'k> {
     }
 }
 
-/// The first key behind all that begin so; `None` if there is none.
+/// Returns the smallest key that sorts after all keys with this prefix, if there is one.
 fn end_of(start: &[u8]) -> Option<Vec<u8>> {
     let last = start.iter().rposition(|byte| *byte != u8::MAX)?;
     let mut end = start.get(..=last)?.to_vec();
@@ -391,13 +395,15 @@ fn end_of(start: &[u8]) -> Option<Vec<u8>> {
     Some(end)
 }
 
-/// Checks the name of a user: letters, digits, and `_`, `-`, `.` and `@` behind the first.
+/// Checks a user name: a letter or digit, followed by letters, digits, `_`, `-`, `.` and `@`.
 ///
 /// # Errors
 /// [`RequestError::InvalidArgument`].
 pub fn check_user_name(name: &str) -> Result<(), RequestError> {
     if name == "default" {
-        let reason = "Redis calls clients so that do not sign in: use another name".to_owned();
+        let reason =
+            "\"default\" is reserved for Redis clients that do not sign in; use another name"
+                .to_owned();
         return Err(invalid("user", reason));
     }
     let goes_on = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.' | '@');
@@ -408,8 +414,8 @@ pub fn check_user_name(name: &str) -> Result<(), RequestError> {
         return Ok(());
     }
     let reason = format!(
-        "{name:?} is no user's name: a letter or digit, then letters, digits, _, -, . and @, at \
-         most {USER_NAME_BYTES_MAX} in all"
+        "the name {name:?} must consist of 1 to {USER_NAME_BYTES_MAX} letters, digits, '_', '-', \
+         '.' or '@', and start with a letter or digit"
     );
     Err(invalid("user", reason))
 }

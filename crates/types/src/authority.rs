@@ -1,45 +1,45 @@
-//! Which keys the nodes of a cluster prove who they are by.
+//! The certificate authorities (CAs) with which nodes authenticate each other.
 
 use serde::{Deserialize, Serialize};
 
 use crate::digest::AuthorityId;
 
-/// The certificate authorities that a cluster has agreed on. Each node has their private keys.
+/// The CAs that a cluster has agreed on. Every node has their private keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Authorities {
-    /// Those whose certificates count, the newest last; never empty.
+    /// The trusted CAs, oldest first. The list is never empty.
     pub trusted: Vec<AuthorityId>,
-    /// The one whose certificates are shown; is among them.
+    /// The CA that signs the certificates that nodes present. It is one of the trusted CAs.
     pub signing: AuthorityId,
-    /// Whether nodes are refused that show no certificate.
+    /// Whether nodes without a certificate are rejected.
     pub is_required: bool,
 }
 
-/// What a node says of its keys.
+/// A node's report of its CA keys.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct KeysHeld {
-    /// The authorities whose private keys it has.
+    /// The CAs whose private keys the node has.
     #[serde(default)]
     pub held: Vec<AuthorityId>,
-    /// The one whose certificates it shows.
+    /// The CA that signed the certificate that the node presents.
     #[serde(default)]
     pub shown: Option<AuthorityId>,
 }
 
 impl Authorities {
-    /// Those of a cluster that begins with one.
+    /// Creates the state of a cluster that has its first CA.
     #[must_use]
     pub fn new(first: AuthorityId, is_required: bool) -> Self {
         Self { trusted: vec![first], signing: first, is_required }
     }
 
-    /// Whether no step is left to take.
+    /// Whether certificates are required and no rotation is in progress.
     #[must_use]
     pub const fn is_settled(&self) -> bool {
         self.is_required && self.trusted.len() == 1
     }
 
-    /// The same with one more, which takes the place of the others once all nodes have it.
+    /// Returns a copy with a new CA, which replaces the others once all nodes have its key.
     #[must_use]
     pub fn with_successor(&self, next: AuthorityId) -> Self {
         let mut trusted = self.trusted.clone();
@@ -47,8 +47,8 @@ impl Authorities {
         Self { trusted, ..self.clone() }
     }
 
-    /// The same without the newest one, if no node has that any more: whoever made it is gone. The inner
-    /// `None`: there was no other.
+    /// Returns a copy without the newest CA if no node has its key, because the node that created
+    /// it is gone. Returns `Some(None)` if that was the only CA, and `None` if the key is not lost.
     #[must_use]
     pub fn without_lost<'n>(
         &self,
@@ -62,8 +62,8 @@ impl Authorities {
         Some(signing.map(|signing| Self { trusted: others.to_vec(), signing, ..self.clone() }))
     }
 
-    /// The next step, if all nodes are as far as this one asks: certificates are asked for; the
-    /// newest authority signs; those before it do not count any more.
+    /// Returns the next step, if all nodes have completed the current one. The steps are to require
+    /// certificates, to sign with the newest CA, and to stop trusting the older CAs.
     #[must_use]
     pub fn next<'n>(&self, nodes: impl Iterator<Item = &'n KeysHeld> + Clone) -> Option<Self> {
         let newest = *self.trusted.last()?;

@@ -1,4 +1,4 @@
-//! The nodes of a cluster, as all of them know each other.
+//! The members of a cluster, as every node knows them.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,30 +7,30 @@ use crate::id::NodeId;
 /// A node of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Member {
-    /// Its identity.
+    /// The node's id.
     pub node: NodeId,
-    /// Which run of it: grows at every start of its process.
+    /// A number that increases every time the node's process starts.
     pub incarnation: u64,
-    /// Where other nodes reach it, as `host:port`.
+    /// The address for other nodes, as `host:port`.
     pub peer: String,
-    /// Where it serves gRPC and REST, as `host:port`.
+    /// The address for gRPC and REST, as `host:port`.
     pub http: String,
-    /// Where it serves the Redis protocol, as `host:port`.
+    /// The address for the Redis protocol, as `host:port`.
     pub resp: String,
-    /// Which failures it shares with others; replicas of a shard are kept in distinct zones
-    /// while there are enough. Empty if nothing was said.
+    /// The node's failure domain, or empty if none is configured. The replicas of a shard are
+    /// placed in different zones if there are enough zones.
     pub zone: String,
-    /// What is to become of it.
+    /// Whether the node is active or draining.
     pub status: MemberStatus,
 }
 
-/// What is to become of a node.
+/// The lifecycle status of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberStatus {
-    /// It holds replicas.
+    /// The node holds replicas.
     #[default]
     Active,
-    /// It is being emptied, to be removed.
+    /// The node's replicas are being moved away so that the node can be removed.
     Draining,
 }

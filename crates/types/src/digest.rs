@@ -11,13 +11,13 @@ macro_rules! sha256 {
         pub struct $name([u8; 32]);
 
         impl $name {
-            /// A digest.
+            /// Creates a digest from its bytes.
             #[must_use]
             pub const fn new(bytes: [u8; 32]) -> Self {
                 Self(bytes)
             }
 
-            /// Its bytes.
+            /// Returns the bytes of the digest.
             #[must_use]
             pub const fn as_bytes(&self) -> &[u8; 32] {
                 &self.0
@@ -61,11 +61,11 @@ sha256!(
     SecretDigest
 );
 sha256!(
-    /// Names a certificate authority: the SHA-256 of its certificate.
+    /// The id of a certificate authority: the SHA-256 of its certificate.
     AuthorityId
 );
 
-/// Reads 64 hexadecimal digits.
+/// Parses 64 hexadecimal digits.
 #[must_use]
 pub fn thirty_two_bytes(text: &str) -> Option<[u8; 32]> {
     let mut bytes = [0; 32];

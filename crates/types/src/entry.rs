@@ -8,19 +8,19 @@ use crate::id::{LogIndex, RequestId, ServiceId};
 use crate::time::Timestamp;
 use crate::wire::{DecodeError, Reader, Writer};
 
-/// One client's write command on its way through a shard's log.
+/// A client's write command, as it is stored in a shard's log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Command {
-    /// Which service applies it.
+    /// The service that applies the command.
     pub service: ServiceId,
-    /// Names the request, if the client wants a retry of it to be applied once.
+    /// The request id, if the client wants the command to be applied only once despite retries.
     pub request_id: Option<RequestId>,
-    /// The command as its service encodes it.
+    /// The command, in its service's encoding.
     pub payload: Bytes,
 }
 
 impl Command {
-    /// The fewest bytes that a command takes: service, flag, length.
+    /// The minimum size of an encoded command: one byte each for the service, flag and length.
     pub const BYTES_MIN: usize = 3;
 
     /// Writes the command: service varint, optional request id of 16 bytes, payload.
@@ -46,52 +46,52 @@ impl Command {
 /// A batch of commands at one position of a shard's log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// The position.
+    /// The index of the entry in the log.
     pub index: LogIndex,
-    /// When the leader took it in: the instant of its first command. Each further command's
-    /// instant is one microsecond later, and the next entry's timestamp later than all of them.
+    /// The timestamp that the leader assigned to the first command. Each further command is one
+    /// microsecond later, and the next entry's timestamp is later than all of them.
     pub stamp: Timestamp,
     /// The commands.
     pub commands: Vec<Command>,
 }
 
-/// What became of a command: its reply as its service encodes it.
+/// The result of a command: either its reply, in its service's encoding, or a rejection.
 pub type Outcome = Result<Bytes, Rejected>;
 
-/// Why a command that reached the log was not applied. Every replica agrees on it.
+/// The reason why a logged command was not applied. Every replica reaches the same decision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Error)]
 #[non_exhaustive]
 pub enum Rejected {
-    /// No such service runs here.
-    #[error("no {service} runs here")]
+    /// The node does not run the command's service.
+    #[error("{service} does not run on this node")]
     UnknownService {
-        /// The service asked for.
+        /// The command's service.
         service: ServiceId,
     },
-    /// The service cannot read the command.
-    #[error("{service} cannot read the command")]
+    /// The service cannot decode the command.
+    #[error("{service} cannot decode the command")]
     Malformed {
-        /// The service asked.
+        /// The command's service.
         service: ServiceId,
     },
-    /// The shard lacks something that must be put into its log before the command. Nothing
-    /// of it was done, and a request id that came with it is still unused.
-    #[error("{service} needs something in the shard first; nothing was done")]
+    /// The shard is missing a prerequisite that must be logged before the command. The command had
+    /// no effect, and its request id is still unused.
+    #[error("the shard is missing a prerequisite of {service}; the command was not applied")]
     Missing {
-        /// The service asked.
+        /// The command's service.
         service: ServiceId,
     },
-    /// The commands before it in its entry write or return so much that it was left out.
-    /// Nothing of it was done.
-    #[error("too much at once; nothing was done by this one, send it again")]
+    /// The command was skipped, because the earlier commands in its entry wrote or returned too
+    /// much data. The command had no effect.
+    #[error("the log entry reached its limits before this command was applied; retry it")]
     TooMuch {
-        /// The service asked.
+        /// The command's service.
         service: ServiceId,
     },
-    /// The shard knows its request id from another request. Nothing of it was done.
-    #[error("its request id was used for another request; nothing was done by this one")]
+    /// The request id was already used for a different request. The command had no effect.
+    #[error("the request id was already used for a different request; the command was not applied")]
     RequestIdReused {
-        /// The service asked.
+        /// The command's service.
         service: ServiceId,
     },
 }
@@ -103,7 +103,7 @@ const MISSING: u8 = 4;
 const REQUEST_ID_REUSED: u8 = 5;
 
 impl Rejected {
-    /// Writes the rejection: its number, then the service's.
+    /// Writes the rejection: its tag, followed by the service id.
     pub fn put(&self, to: &mut Writer<'_>) {
         let (tag, service) = match self {
             Self::UnknownService { service } => (UNKNOWN_SERVICE, service),

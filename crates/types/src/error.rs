@@ -1,8 +1,7 @@
-//! What can become of a request other than its answer, and who must act on it.
+//! The errors that a request can fail with, and who must act on each.
 //!
-//! This is part of the request vocabulary: every front end maps it to its own codes in
-//! one table of its own. The families of errors below it (store, consensus, catalog) are
-//! translated into it in the node.
+//! Every front end maps these errors to its own codes in a single table. The node translates the
+//! errors of the lower layers (store, consensus, catalog) into them.
 
 mod codec;
 mod words;
@@ -17,49 +16,50 @@ use crate::limits::{
 };
 use crate::table::TableError;
 
-/// Who must act so that a refused request can succeed.
+/// The party that must act so that a failed request can succeed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Actor {
-    /// The client, by sending the same request again a little later.
+    /// The client must retry the same request after a short wait.
     Retry,
-    /// The client, by sending another request.
+    /// The client must correct the request.
     Fix,
-    /// Whoever operates the cluster.
+    /// An operator must attend to the cluster.
     Operator,
 }
 
-/// Why a request was not answered.
+/// The reason why a request failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum RequestError {
-    /// No table has this name.
+    /// The table does not exist.
     #[error(
-        "there is no table {name:?}; create it with `breccia table create {name}`, or list what there is with `breccia table list`"
+        "table {name:?} does not exist; create it with `breccia table create {name}`, or list the \
+         tables with `breccia table list`"
     )]
     UnknownTable {
-        /// The name asked for.
+        /// The name of the table.
         name: String,
     },
-    /// A table of this name exists already.
-    #[error("table {name:?} exists already")]
+    /// A table with this name already exists.
+    #[error("table {name:?} already exists")]
     TableExists {
-        /// The name.
+        /// The name of the table.
         name: String,
     },
-    /// The table may not be dropped.
-    #[error("table {name:?} belongs to the system and cannot be dropped")]
+    /// The table is a system table, which cannot be dropped.
+    #[error("table {name:?} is a system table and cannot be dropped")]
     TableProtected {
-        /// The name.
+        /// The name of the table.
         name: String,
     },
-    /// The table was dropped while the request was on its way.
+    /// The table was dropped while the request was in progress.
     #[error("table {id} was dropped")]
     TableDropped {
-        /// Which.
+        /// The id of the dropped table.
         id: TableId,
     },
-    /// There are as many tables as there may be.
-    #[error("there are {max} tables already, the most a cluster holds")]
+    /// The cluster already has the maximum number of tables.
+    #[error("the cluster already has the maximum of {max} tables")]
     TooManyTables {
         /// The limit.
         max: usize,
@@ -67,198 +67,200 @@ pub enum RequestError {
     /// The table's name or options are not valid.
     #[error(transparent)]
     InvalidTable(#[from] TableError),
-    /// The table's kind does not have this operation.
-    #[error("{operation} needs a {needed} table, and {table:?} is {kind}")]
+    /// The table's kind does not support the operation.
+    #[error("{operation} requires a {needed} table, but {table:?} is a {kind} table")]
     WrongKind {
-        /// The table.
+        /// The name of the table.
         table: String,
-        /// Its kind.
+        /// The kind of the table.
         kind: &'static str,
-        /// What was asked.
+        /// The requested operation.
         operation: &'static str,
-        /// The kind that has it.
+        /// The kind of table that the operation requires.
         needed: &'static str,
     },
-    /// The key is longer than a key may be.
+    /// The key exceeds [`KEY_BYTES_MAX`].
     #[error("the key has {bytes} bytes; at most {KEY_BYTES_MAX} are allowed")]
     KeyTooLong {
-        /// Its length.
+        /// The length of the key.
         bytes: usize,
     },
-    /// The value is longer than a value may be.
+    /// The value exceeds [`VALUE_BYTES_MAX`].
     #[error("the value has {bytes} bytes; at most {VALUE_BYTES_MAX} are allowed")]
     ValueTooLong {
-        /// Its length.
+        /// The length of the value.
         bytes: usize,
     },
-    /// The batch is larger than one atomic batch may be.
+    /// The atomic batch exceeds [`BATCH_COMMANDS_MAX`] or [`BATCH_BYTES_MAX`].
     #[error(
-        "the batch has {commands} commands and {bytes} bytes; at most {BATCH_COMMANDS_MAX} commands and {BATCH_BYTES_MAX} bytes are allowed"
+        "the batch has {commands} commands and {bytes} bytes; at most {BATCH_COMMANDS_MAX} \
+         commands and {BATCH_BYTES_MAX} bytes are allowed"
     )]
     BatchTooLarge {
-        /// Its commands.
+        /// The number of commands in the batch.
         commands: usize,
-        /// Its bytes of keys and values.
+        /// The total size of the batch's keys and values.
         bytes: usize,
     },
-    /// More keys were asked for at once than may be.
-    #[error("{keys} keys were asked for at once; at most {MULTI_GET_KEYS_MAX} are allowed")]
+    /// The request has more than [`MULTI_GET_KEYS_MAX`] keys.
+    #[error("the request has {keys} keys; at most {MULTI_GET_KEYS_MAX} are allowed")]
     TooManyKeys {
-        /// How many.
+        /// The number of keys in the request.
         keys: usize,
     },
-    /// The keys of one atomic request lie in more than one shard.
+    /// The keys of an atomic request are not all in the same slot.
     #[error(
-        "the keys of one atomic batch must have the same partition key, and so lie in one slot"
+        "all keys of an atomic batch must have the same partition key, so that they are in the \
+         same slot"
     )]
     CrossSlot,
-    /// The operand is not one of the table's monoid.
-    #[error("the operand does not fit the table's monoid: {reason}")]
+    /// The operand is not valid for the table's monoid.
+    #[error("the operand is not valid for the table's monoid: {reason}")]
     InvalidOperand {
-        /// What is wrong with it.
+        /// The problem with the operand.
         reason: String,
     },
-    /// The cursor was not made by this scan.
-    #[error("the cursor is not one that this scan gave out; start again without a cursor")]
+    /// The cursor was not returned by this scan.
+    #[error("the cursor is not valid for this scan; restart the scan without a cursor")]
     InvalidCursor,
-    /// Some other argument is not valid.
+    /// An argument is not valid, and no more specific error applies.
     #[error("{argument} is not valid: {reason}")]
     InvalidArgument {
-        /// Which argument.
+        /// The name of the argument.
         argument: &'static str,
-        /// What is wrong with it.
+        /// The problem with the argument.
         reason: String,
     },
-    /// A row has nothing that a strict reduction can use.
-    #[error("the row {key:?} has no operand for the reduction: {reason}")]
+    /// A strict reduction found a row without a valid operand.
+    #[error("row {key:?} has no valid operand for the reduction: {reason}")]
     UnfitRow {
-        /// Its key; bytes that are no text are replaced.
+        /// The row's key. Bytes that are not valid UTF-8 are replaced.
         key: String,
-        /// What is wrong with it.
+        /// The problem with the row.
         reason: String,
     },
-    /// A query cannot be planned, or fails on some row.
+    /// The query cannot be planned, or failed on a row.
     #[error("{reason}")]
     InvalidQuery {
-        /// What is wrong, and where.
+        /// The problem and its location.
         reason: String,
     },
-    /// No function has this name.
-    #[error("there is no function {name:?}; list what there is with `breccia fn list`")]
+    /// The function does not exist.
+    #[error("function {name:?} does not exist; list the functions with `breccia fn list`")]
     UnknownFunction {
-        /// The name asked for.
+        /// The name of the function.
         name: String,
     },
-    /// A function is not of the kind that it is asked as.
-    #[error("{name:?} is a {kind} function, and this needs a {needed} function")]
+    /// The request requires a different kind of function.
+    #[error("{name:?} is a {kind} function, but this request requires a {needed} function")]
     WrongFunctionKind {
-        /// The function.
+        /// The name of the function.
         name: String,
-        /// What it is.
+        /// The kind of the function.
         kind: FunctionKind,
-        /// What it would have to be.
+        /// The kind of function that the request requires.
         needed: FunctionKind,
     },
-    /// There are as many functions as there may be.
-    #[error("there are {max} functions already, the most a cluster holds")]
+    /// The cluster already has the maximum number of functions.
+    #[error("the cluster already has the maximum of {max} functions")]
     TooManyFunctions {
         /// The limit.
         max: usize,
     },
-    /// A module is not one that can be deployed.
+    /// The WebAssembly module cannot be deployed.
     #[error("the module cannot be deployed: {reason}")]
     InvalidModule {
-        /// What is wrong with it.
+        /// The problem with the module.
         reason: String,
     },
-    /// A function refused, broke a limit or broke down. Nothing of what it wrote was kept.
+    /// A function returned an error, exceeded a limit or trapped. Its writes were discarded.
     #[error("function {name:?}: {reason}")]
     FunctionFailed {
-        /// The function.
+        /// The name of the function.
         name: String,
-        /// What happened.
+        /// The cause of the failure.
         reason: String,
     },
-    /// The request id was used for another request before. Nothing was done.
+    /// The request id was already used for a different request. This request had no effect.
     #[error(
-        "the request id was used for another request within the last minutes; nothing was done: give each request an id of its own"
+        "the request id was recently used for a different request, so this request was not \
+         applied; give each request its own id"
     )]
     RequestIdReused,
-    /// A guard of an atomic batch did not hold, so nothing of it was written.
-    #[error(
-        "command {index} of the batch found another value than it expected; nothing was written"
-    )]
+    /// A compare-and-set in an atomic batch failed, so nothing was written.
+    #[error("command {index} of the batch did not find the expected value; nothing was written")]
     GuardFailed {
         /// The position of the compare-and-set in the batch, from 0.
         index: usize,
     },
-    /// It is not known who asks.
+    /// The client is not authenticated.
     #[error("{reason}")]
     Unauthenticated {
-        /// What is missing or wrong.
+        /// The problem with the client's credentials.
         reason: String,
     },
     /// The user does not have a permission. See also [`RequestError::KeysNotPermitted`].
     #[error("{}", not_permitted(user, *right, table.as_deref()))]
     NotPermitted {
-        /// Who.
+        /// The name of the user.
         user: String,
-        /// The right that is missing.
+        /// The missing permission.
         right: Right,
-        /// The table or service that it is missing for; `None` if it is missing altogether.
+        /// The table or service for which the permission is missing, or `None` if the user does not
+        /// have the permission in any scope.
         table: Option<String>,
     },
     /// The user has permissions on the table, but not for these keys. Its code is that of
     /// [`RequestError::NotPermitted`].
     #[error("{0}")]
     KeysNotPermitted(Box<Denial>),
-    /// More is waiting than may wait.
-    #[error("too much is waiting for {shard}; try again a little later")]
+    /// A limit on waiting requests was reached.
+    #[error("too many requests are waiting for shard {shard}; retry after a short wait")]
     Busy {
         /// The shard.
         shard: ShardId,
     },
-    /// The node takes no writes for now.
+    /// The node is not accepting writes.
     #[error("the node is read-only: {reason}")]
     ReadOnly {
-        /// Why, and what to do.
+        /// The cause and its remedy.
         reason: String,
     },
-    /// The shard is out of service.
-    #[error("{shard} is out of service: {reason}")]
+    /// The shard cannot serve requests.
+    #[error("shard {shard} is unavailable: {reason}")]
     ShardUnavailable {
         /// The shard.
         shard: ShardId,
-        /// Why, and what to do.
+        /// The cause and its remedy.
         reason: String,
     },
-    /// The request's time is up. A write may or may not have been applied.
-    #[error(
-        "the time for the request was up; if it was a write, it may or may not have been applied"
-    )]
+    /// The request's deadline has passed. A write may or may not have been applied.
+    #[error("the request timed out; if it was a write, it may or may not have been applied")]
     DeadlineExceeded,
-    /// The write was on its way when the connection to its shard's leader was lost, or the
-    /// leader lost its place. It may have been applied, and may still be, but at most once.
+    /// The connection to the shard's leader was lost, or the leader was replaced, while the write
+    /// was in flight. The write may have been applied or may be applied later, but at most once.
     #[error(
-        "the contact to the leader of {shard} was lost; the write may or may not have been applied: read what it wrote before sending it again, or give writes a request id, which makes sending them again safe"
+        "lost contact with the leader of shard {shard}, so the write may or may not have been \
+         applied; read the affected rows before you retry, or send writes with a request id, \
+         which makes retries safe"
     )]
     OutcomeUnknown {
         /// The shard.
         shard: ShardId,
     },
-    /// The node shuts down. A write in flight may or may not have been applied.
+    /// The node is shutting down. A write in flight may or may not have been applied.
     #[error("the node is shutting down")]
     ShuttingDown,
-    /// The storage failed. Never used for data that is merely not there.
-    #[error("the storage failed: {reason}")]
+    /// A storage operation failed. This error is never used for data that simply does not exist.
+    #[error("storage error: {reason}")]
     Storage {
-        /// What it said.
+        /// The underlying error.
         reason: String,
     },
-    /// A bug.
+    /// An unexpected error, which indicates a bug.
     #[error("internal error, please report it: {reason}")]
     Internal {
-        /// What happened.
+        /// A description of the error.
         reason: String,
     },
 }
@@ -269,11 +271,13 @@ fn not_permitted(user: &str, right: Right, table: Option<&str>) -> String {
     let (what, on) = match table {
         Some(table) => (format!("{right} {table:?}"), format!(" {table}")),
         None if right.is_of_tables() => (format!("{right} any table"), " TABLE".to_owned()),
+        None if right == Right::Admin => ("administer the cluster".to_owned(), String::new()),
         None => (format!("{right} the cluster"), String::new()),
     };
     let hint = match (right, table) {
         (Right::Read, Some(_)) => {
-            " (to write, grant write instead; --prefix PREFIX limits a grant to some keys of a table)"
+            " (to write, grant write instead; --prefix PREFIX limits a grant to some keys of a \
+             table)"
         }
         (Right::Read | Right::Write, _) => " (--prefix PREFIX limits it to some keys of a table)",
         _ => "",
@@ -281,13 +285,14 @@ fn not_permitted(user: &str, right: Right, table: Option<&str>) -> String {
     format!("{user} may not {what}; an admin can allow it: breccia grant {user} {right}{on}{hint}")
 }
 
-/// What the answers of several shards to one write come to. Those of two shards are merged by
-/// `merge`. `None` if there are no answers.
+/// Combines the results of a write that was sent to several shards, using `merge` for successful
+/// results. Returns `None` if there are no results.
 ///
 /// # Errors
-/// That nothing was done is said only if that is so of every shard: when some have done their
-/// part and one has refused, the outcome is unknown. [`RequestError::TableDropped`] says more
-/// than all others, since then no part matters.
+/// An error that implies that the write had no effect is returned only if that is true of every
+/// shard. If some shards applied their part and another rejected its part, the outcome is unknown.
+/// [`RequestError::TableDropped`] takes precedence over all other errors, because none of the parts
+/// matters then.
 pub fn join_parts<T>(
     parts: impl IntoIterator<Item = (ShardId, Result<T, RequestError>)>,
     merge: impl Fn(T, T) -> T,
@@ -324,19 +329,19 @@ pub fn join_parts<T>(
 }
 
 impl RequestError {
-    /// [`RequestError::Internal`] for a reason.
+    /// Creates a [`RequestError::Internal`].
     pub fn internal(reason: impl std::fmt::Display) -> Self {
         Self::Internal { reason: reason.to_string() }
     }
 
-    /// Who must act.
+    /// Returns the party that must act on the error.
     #[must_use]
     pub const fn actor(&self) -> Actor {
         match self {
             Self::Busy { .. }
             | Self::DeadlineExceeded
             | Self::OutcomeUnknown { .. }
-            // A shard without a leader has one again in a few seconds, if it can have one.
+            // A shard without a leader elects one within seconds, if it has a majority.
             | Self::ShardUnavailable { .. }
             | Self::ShuttingDown => Actor::Retry,
             Self::ReadOnly { .. } | Self::Storage { .. }
@@ -345,7 +350,7 @@ impl RequestError {
         }
     }
 
-    /// A short stable name for programs, in kebab case.
+    /// Returns the stable, machine-readable error code, in kebab case.
     #[must_use]
     pub const fn code(&self) -> &'static str {
         match self {

@@ -1,4 +1,4 @@
-//! Functions that users have deployed, as the whole cluster knows them.
+//! The cluster-wide descriptions of deployed functions.
 
 use std::fmt;
 use std::str::FromStr;
@@ -17,20 +17,20 @@ use crate::time::Timestamp;
 
 pub use crate::digest::ModuleDigest;
 
-/// What a function does, and so where and how it runs.
+/// The kind of a function, which determines where and how it runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FunctionKind {
-    /// Looks at the rows around a key and answers.
+    /// Reads rows near a key and returns a result.
     Read,
-    /// Changes the rows around a key and answers: the same on every replica.
+    /// Changes rows near a key and returns a result, identically on every replica.
     Write,
-    /// Comes to one result over many rows.
+    /// Computes one result from many rows.
     Reduce,
 }
 
 impl FunctionKind {
-    /// Its name.
+    /// Returns the name of the kind, such as `read`.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -54,25 +54,25 @@ impl FromStr for FunctionKind {
         [Self::Read, Self::Write, Self::Reduce].into_iter().find(|kind| kind.name() == name).ok_or(
             RequestError::InvalidArgument {
                 argument: "kind",
-                reason: format!("{name:?} is none of read, write, reduce"),
+                reason: format!("{name:?} is not one of read, write, reduce"),
             },
         )
     }
 }
 
-/// What one call of a function may use.
+/// The resource limits for one call of a function.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct FunctionLimits {
-    /// Units of computing, about one per instruction; of write functions alone.
+    /// The fuel limit, at about one unit per instruction. Applies only to write functions.
     pub fuel: u64,
-    /// How long it may run; of read and reduce functions alone.
+    /// The time limit. Applies only to read and reduce functions.
     #[serde(rename = "time_ms", with = "millis")]
     pub time: Duration,
-    /// Bytes of memory.
+    /// The memory limit, in bytes.
     pub memory_bytes: u64,
-    /// Bytes of what it returns: a reply, a state, what is presented.
+    /// The maximum size of a reply, state or presented result, in bytes.
     pub output_bytes: u64,
-    /// How many rows it may read and write.
+    /// The maximum number of rows that the call may read and write.
     pub rows: u64,
 }
 
@@ -89,10 +89,10 @@ impl Default for FunctionLimits {
 }
 
 impl FunctionLimits {
-    /// Checks the limits against what may be granted at most.
+    /// Checks that each limit is within its allowed range.
     ///
     /// # Errors
-    /// [`RequestError::InvalidArgument`] names the limit that is none or too large.
+    /// [`RequestError::InvalidArgument`], which names the limit that is too small or too large.
     pub fn check(&self) -> Result<(), RequestError> {
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let bounds = [
@@ -118,27 +118,27 @@ impl FunctionLimits {
     }
 }
 
-/// A function that was deployed.
+/// A deployed function.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Function {
-    /// Its name.
+    /// The function's name.
     pub name: String,
-    /// What it does.
+    /// The function's kind.
     pub kind: FunctionKind,
-    /// Counts what was deployed under the name, from 1 on.
+    /// The number of deployments under this name, starting at 1.
     pub version: u64,
-    /// Names the module.
+    /// The digest that identifies the module.
     pub digest: ModuleDigest,
-    /// How long the module is, in bytes.
+    /// The size of the module, in bytes.
     pub module_bytes: u64,
-    /// What a call may use.
+    /// The limits for each call.
     pub limits: FunctionLimits,
-    /// When it was deployed.
+    /// When the function was deployed.
     pub deployed_at: Timestamp,
 }
 
-/// Checks the name of a function: a letter or `_`, then letters, digits and `_`, so that it
-/// stands in SQL and in addresses as it is.
+/// Checks a function name: a lowercase letter or `_`, followed by lowercase letters, digits and
+/// `_`. Such a name needs no quoting in SQL or in URLs.
 ///
 /// # Errors
 /// [`RequestError::InvalidArgument`].
@@ -152,8 +152,8 @@ pub fn check_function_name(name: &str) -> Result<(), RequestError> {
     Err(RequestError::InvalidArgument {
         argument: "function",
         reason: format!(
-            "{name:?} is no function's name: a lower-case letter or _, then lower-case letters, \
-             digits and _, at most {FUNCTION_NAME_BYTES_MAX} in all"
+            "the name {name:?} must consist of 1 to {FUNCTION_NAME_BYTES_MAX} lowercase letters, \
+             digits or '_', and must not start with a digit"
         ),
     })
 }

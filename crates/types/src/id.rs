@@ -1,4 +1,4 @@
-//! Identifiers: one type per thing that could be confused with another.
+//! Identifiers, each with its own type so that they cannot be confused.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::wire::{DecodeError, Reader};
 
-/// How many hash slots there are, exactly as in Redis Cluster.
+/// The number of hash slots, which is the same as in Redis Cluster.
 pub const SLOT_COUNT: u16 = 16_384;
 
 macro_rules! numeric_id {
@@ -28,13 +28,13 @@ macro_rules! numeric_id {
         pub struct $name($inner);
 
         impl $name {
-            /// Wraps a raw number.
+            /// Creates the id from its number.
             #[must_use]
             pub const fn new(raw: $inner) -> Self {
                 Self(raw)
             }
 
-            /// The raw number.
+            /// Returns the id's number.
             #[must_use]
             pub const fn get(self) -> $inner {
                 self.0
@@ -44,8 +44,8 @@ macro_rules! numeric_id {
 }
 
 numeric_id!(
-    /// A shard: a range of hash slots with its own log. Shown as `s3`; the meta shard as
-    /// `meta`.
+    /// The id of a shard, which is a range of hash slots with its own log. Displayed as `s3`, or as
+    /// `meta` for the meta shard.
     ShardId(u32)
 );
 
@@ -56,18 +56,19 @@ impl fmt::Display for ShardId {
 }
 
 numeric_id!(
-    /// A table. Never reused: a table that is dropped and created again is another table.
-    /// Zero is no table; it marks the shard's own records. Shown as `t12`.
+    /// The id of a table. Ids are never reused: a table that is dropped and created again gets a
+    /// new one. Zero is reserved for a shard's own records. Displayed as `t12`.
     TableId(u32), "t"
 );
 numeric_id!(
-    /// A node's identity, drawn at random when its data directory is initialised and kept there.
-    /// Shown as `n` and its last twelve hexadecimal digits, which people can tell apart.
+    /// The id of a node, chosen at random when its data directory is initialized and stored there.
+    /// Displayed as `n` followed by the last twelve hexadecimal digits, for readability.
     NodeId(u64)
 );
 numeric_id!(
-    /// A shard's copy on a node. Never reused: a copy that is removed and made again, on the
-    /// same node even, is another replica. Shown as `r7`.
+    /// The id of a replica, which is the copy of a shard on one node. Ids are never reused: a
+    /// replica that is removed and created again gets a new one, even on the same node. Displayed
+    /// as `r7`.
     ReplicaId(u64), "r"
 );
 numeric_id!(
@@ -75,20 +76,20 @@ numeric_id!(
     LogIndex(u64), ""
 );
 numeric_id!(
-    /// A version of the placement; grows at every change.
+    /// The version number of the placement, which increases with every change.
     Epoch(u64), "e"
 );
 numeric_id!(
-    /// A service whose write commands a log entry carries.
+    /// The id of the service that applies a command in a log entry.
     ServiceId(u16), "service "
 );
 numeric_id!(
-    /// A reduction that nodes ask each other for.
+    /// The id of a reduction, used in requests between nodes.
     ReductionId(u16), "reduction "
 );
 
 impl ShardId {
-    /// The meta shard: it holds no slots, but what every node must agree on.
+    /// The meta shard, which has no slots and stores the state that all nodes must agree on.
     pub const META: Self = Self(u32::MAX);
 }
 
@@ -123,7 +124,7 @@ impl ShardId {
 }
 
 impl LogIndex {
-    /// The index after this one.
+    /// Returns the index after this one.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0.saturating_add(1))
@@ -137,33 +138,33 @@ impl fmt::Display for NodeId {
 }
 
 impl NodeId {
-    /// Forty hexadecimal digits, the form in which Redis Cluster names nodes.
+    /// Formats the id as a Redis Cluster node name: forty hexadecimal digits.
     #[must_use]
     pub fn to_cluster_name(self) -> String {
         format!("{:040x}", self.0)
     }
 }
 
-/// A cluster's identity, drawn at random when its first node founds it. Shown as 32
+/// The id of a cluster, chosen at random when the first node bootstraps it. Displayed as 32
 /// hexadecimal digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ClusterId([u8; 16]);
 
 impl ClusterId {
-    /// Wraps sixteen bytes.
+    /// Creates the id from sixteen bytes.
     #[must_use]
     pub const fn new(bytes: [u8; 16]) -> Self {
         Self(bytes)
     }
 
-    /// The sixteen bytes.
+    /// Returns the sixteen bytes of the id.
     #[must_use]
     pub const fn as_bytes(&self) -> &[u8; 16] {
         &self.0
     }
 
-    /// Reads 32 hexadecimal digits.
+    /// Parses 32 hexadecimal digits.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         sixteen_bytes(text).map(Self)
@@ -181,19 +182,19 @@ impl fmt::Display for ClusterId {
 pub struct Slot(u16);
 
 impl Slot {
-    /// The slot of this number, or `None` if it is not below [`SLOT_COUNT`].
+    /// Creates a slot from its number. Returns `None` unless the number is below [`SLOT_COUNT`].
     #[must_use]
     pub const fn new(raw: u16) -> Option<Self> {
         if raw < SLOT_COUNT { Some(Self(raw)) } else { None }
     }
 
-    /// The slot of a CRC16: the checksum modulo [`SLOT_COUNT`].
+    /// Returns the slot for a CRC16: the checksum modulo [`SLOT_COUNT`].
     #[must_use]
     pub const fn from_crc(crc: u16) -> Self {
         Self(crc % SLOT_COUNT)
     }
 
-    /// The raw number.
+    /// Returns the slot's number.
     #[must_use]
     pub const fn get(self) -> u16 {
         self.0
@@ -206,44 +207,46 @@ impl fmt::Display for Slot {
     }
 }
 
-/// Names a client's request, so that a retry of it is applied once.
+/// Identifies a client's request, so that the request is applied only once despite retries.
 ///
-/// Sixteen bytes that the client chose (a random UUID, say), or made of a name that it chose. An id
-/// names one request: another one that comes with it is refused.
+/// The id consists of sixteen bytes that the client either chooses, such as a random UUID, or
+/// derives from a name. A different request with the same id is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId([u8; 16]);
 
 impl RequestId {
-    /// Wraps the client's sixteen bytes.
+    /// Creates the id from sixteen bytes.
     #[must_use]
     pub const fn new(bytes: [u8; 16]) -> Self {
         Self(bytes)
     }
 
-    /// The sixteen bytes.
+    /// Returns the sixteen bytes of the id.
     #[must_use]
     pub const fn as_bytes(&self) -> &[u8; 16] {
         &self.0
     }
 
-    /// The id of the same request made to another table: a shard remembers that the request
-    /// was refused because its table is dropped, which says nothing of the table that has
-    /// the name now. Made twice for the same table it is the same id.
+    /// Derives the id for retrying the same request on another table. The result is deterministic.
+    ///
+    /// A shard remembers that it rejected a request because the table was dropped. That reply must
+    /// not be returned for a new table with the same name.
     #[must_use]
     pub const fn for_table(self, table: TableId) -> Self {
-        // Odd, so that no two tables have the same; large, so that ids which count up do not meet.
+        // The factor is odd so that no two tables collide, and large so that sequential ids do not.
         const SPREAD: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
         let table = SPREAD.wrapping_mul(table.get() as u128 + 1);
         Self((u128::from_be_bytes(self.0) ^ table).to_be_bytes())
     }
 
-    /// Reads 32 hexadecimal digits, with or without the dashes of a UUID.
+    /// Parses 32 hexadecimal digits, with or without the dashes of a UUID.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         sixteen_bytes(text).map(Self)
     }
 
-    /// The id of any name: what [`RequestId::parse`] reads, or else a digest of it.
+    /// Derives an id from any name. A name that [`RequestId::parse`] accepts is parsed, and any
+    /// other name is hashed.
     #[must_use]
     pub fn named(name: &[u8]) -> Self {
         let written = str::from_utf8(name).ok().and_then(Self::parse);
@@ -251,7 +254,7 @@ impl RequestId {
     }
 }
 
-/// A digest of any bytes, the same in every version: FNV-1a of 128 bits.
+/// Computes the 128-bit FNV-1a hash, which must stay the same in every version.
 #[must_use]
 pub fn digest(bytes: &[u8]) -> [u8; 16] {
     const BASIS: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;

@@ -1,4 +1,4 @@
-//! Instants as people write them.
+//! Parsing and formatting of human-readable timestamps.
 
 use jiff::SignedDuration;
 use jiff::civil::{DateTime, Time};
@@ -8,17 +8,17 @@ use crate::Timestamp;
 
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
-/// An instant that was read.
+/// A parsed timestamp.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Written {
-    /// Which.
+    /// The timestamp.
     pub instant: Timestamp,
-    /// Whether the text said how far its clock was from UTC. Else it is taken for UTC.
+    /// Whether the text included a UTC offset. Without one, UTC is assumed.
     pub has_offset: bool,
 }
 
-/// Reads an instant by RFC 3339, or a date with or without a time; from the year -9999 to the last
-/// moment of 9999, which stands for "without end" in many tables.
+/// Parses an RFC 3339 timestamp, or a date with or without a time. The range is from the year -9999
+/// to the last moment of 9999, which many data sets use to mean "no end".
 #[must_use]
 pub fn parse(text: &str) -> Option<Written> {
     let pieces = Pieces::parse(text).ok()?;
@@ -33,7 +33,8 @@ pub fn parse(text: &str) -> Option<Written> {
     Some(Written { instant: Timestamp::from_micros(micros), has_offset: offset.is_some() })
 }
 
-/// Shows an instant by RFC 3339 in UTC, or in microseconds since 1970 where no calendar reaches.
+/// Formats a timestamp as RFC 3339 in UTC, or as microseconds since 1970 if it is outside the range
+/// of the calendar.
 #[must_use]
 pub fn show(instant: Timestamp) -> String {
     match EPOCH.checked_add(SignedDuration::from_micros(instant.as_micros())) {

@@ -1,4 +1,4 @@
-//! The vocabulary of the key-value service: what any front end can ask of a table.
+//! The requests and responses of the key-value service, which all front ends share.
 
 use std::cmp::Ordering;
 use std::time::Duration;
@@ -11,19 +11,19 @@ use crate::limits::{PAGE_ROWS_DEFAULT, PAGE_ROWS_MAX};
 use crate::table::{Table, TableRef};
 use crate::time::Timestamp;
 
-/// When a written row expires.
+/// The expiry of a written row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Expiry {
-    /// Never.
+    /// The row never expires.
     #[default]
     Never,
-    /// So long after the instant that the log entry is stamped with.
+    /// The row expires this long after the timestamp of the write's log entry.
     After(Duration),
-    /// At this instant.
+    /// The row expires at this time.
     At(Timestamp),
 }
 
-/// One write command. It touches rows of one slot only, and is applied whole or not at all.
+/// A write command. A command accesses rows of only one slot, and is applied atomically.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KvWrite {
     /// Writes a row, or a version of it.
@@ -32,46 +32,46 @@ pub enum KvWrite {
         table: TableRef,
         /// The row's key.
         key: Bytes,
-        /// Its value; in a monoid table an encoded state that replaces the present one.
+        /// The row's value. In a monoid table, this is an encoded state that replaces the current
+        /// one.
         value: Bytes,
-        /// When it expires.
+        /// When the row expires.
         expiry: Expiry,
-        /// The version's instant in a versioned table; the entry's timestamp if `None`. A second
-        /// write at the same instant replaces the first.
+        /// The version's timestamp in a versioned table, or `None` to use the entry's timestamp. A
+        /// second write with the same timestamp replaces the first.
         version: Option<Timestamp>,
     },
-    /// Removes a row. In a versioned table this writes a version that says "absent"; the
-    /// history before it stays readable.
+    /// Deletes a row. In a versioned table, this writes a deletion marker as a new version, and
+    /// earlier versions remain readable.
     Delete {
         /// The table.
         table: TableRef,
         /// The row's key.
         key: Bytes,
-        /// When the version that says "absent" expires.
+        /// When the deletion marker expires.
         expiry: Expiry,
-        /// As in `Put`.
+        /// The timestamp of the deletion marker, or `None` to use the entry's timestamp.
         version: Option<Timestamp>,
     },
-    /// Removes every row of this shard with `from <= key < to`. Not for versioned tables.
-    /// The one command that is not bound to a slot: the node sends it to each shard.
+    /// Deletes every row of the shard with `from <= key < to`. Versioned tables do not support this
+    /// command. It is not limited to one slot: the node sends it to every shard.
     DeleteRange {
         /// The table.
         table: TableRef,
-        /// The first key.
+        /// The inclusive lower bound.
         from: Bytes,
-        /// The first key that stays; `None` for no end.
+        /// The exclusive upper bound, or `None` for no bound.
         to: Option<Bytes>,
     },
-    /// Writes `new` (absent: removes the row) if the row's value is `expected` (absent: if
-    /// there is no row).
+    /// Writes `new` if the row's current value is `expected`.
     CompareAndSet {
         /// The table.
         table: TableRef,
         /// The row's key.
         key: Bytes,
-        /// What must be there.
+        /// The expected value, or `None` if the row must not exist.
         expected: Option<Bytes>,
-        /// What shall be there.
+        /// The new value, or `None` to delete the row.
         new: Option<Bytes>,
         /// When the new row expires.
         expiry: Expiry,
@@ -82,15 +82,16 @@ pub enum KvWrite {
         table: TableRef,
         /// The row's key.
         key: Bytes,
-        /// The operand, encoded and checked.
+        /// The encoded and validated operand.
         operand: Bytes,
         /// When the row expires.
         expiry: Expiry,
     },
-    /// Several commands, applied together or not at all: a compare-and-set among them that
-    /// does not hold lets the whole batch fail. Batches do not nest.
+    /// Applies several commands atomically. If a compare-and-set among them fails, the whole batch
+    /// fails. Batches cannot be nested.
     Batch(Vec<KvWrite>),
-    /// Removes all rows of a dropped table from the shard, and refuses later commands to it.
+    /// Deletes all rows of a dropped table from the shard, which then rejects commands for the
+    /// table.
     DropTable {
         /// The table.
         table: TableRef,
@@ -98,7 +99,8 @@ pub enum KvWrite {
 }
 
 impl KvWrite {
-    /// The table that it writes to; `None` for a batch, whose commands name theirs.
+    /// Returns the table that the command writes to, or `None` for a batch, in which each command
+    /// has its own table.
     #[must_use]
     pub const fn table(&self) -> Option<TableRef> {
         match self {
@@ -112,7 +114,7 @@ impl KvWrite {
         }
     }
 
-    /// This command at another version; no change to commands that write no version.
+    /// Sets the version of a put or delete. Other commands are returned unchanged.
     #[must_use]
     pub fn at_version(mut self, at: Timestamp) -> Self {
         if let Self::Put { version, .. } | Self::Delete { version, .. } = &mut self {
@@ -121,7 +123,7 @@ impl KvWrite {
         self
     }
 
-    /// This command with another expiry; no change to commands that write no row.
+    /// Sets the expiry of a command that writes a row. Other commands are returned unchanged.
     #[must_use]
     pub fn expiring(mut self, when: Expiry) -> Self {
         if let Self::Put { expiry, .. }
@@ -133,7 +135,7 @@ impl KvWrite {
         self
     }
 
-    /// Bytes of keys and values, for limits and windows.
+    /// Returns the total size of the command's keys and values, for limits and flow control.
     #[must_use]
     pub fn bytes(&self) -> usize {
         match self {
@@ -152,15 +154,15 @@ impl KvWrite {
     }
 }
 
-/// Commands on a table's rows, with the table's own time to live.
+/// Constructors for commands that use the table's default time to live.
 impl Table {
-    /// When a row that is written now expires, unless the write says otherwise.
+    /// Returns the expiry of rows whose writes do not specify one.
     #[must_use]
     pub fn default_expiry(&self) -> Expiry {
         self.options.ttl.map_or(Expiry::Never, Expiry::After)
     }
 
-    /// A [`KvWrite::Put`] at the entry's timestamp.
+    /// Creates a [`KvWrite::Put`] that uses the entry's timestamp as its version.
     #[must_use]
     pub fn put(&self, key: Bytes, value: Bytes) -> KvWrite {
         KvWrite::Put {
@@ -172,13 +174,13 @@ impl Table {
         }
     }
 
-    /// A [`KvWrite::Delete`] at the entry's timestamp.
+    /// Creates a [`KvWrite::Delete`] that uses the entry's timestamp as its version.
     #[must_use]
     pub fn delete(&self, key: Bytes) -> KvWrite {
         KvWrite::Delete { table: self.to_ref(), key, expiry: self.default_expiry(), version: None }
     }
 
-    /// A [`KvWrite::CompareAndSet`].
+    /// Creates a [`KvWrite::CompareAndSet`].
     #[must_use]
     pub fn compare_and_set(
         &self,
@@ -190,7 +192,7 @@ impl Table {
         KvWrite::CompareAndSet { table: self.to_ref(), key, expected, new, expiry }
     }
 
-    /// A [`KvWrite::Merge`] of an encoded operand.
+    /// Creates a [`KvWrite::Merge`] for an encoded operand.
     #[must_use]
     pub fn merge(&self, key: Bytes, operand: Bytes) -> KvWrite {
         KvWrite::Merge { table: self.to_ref(), key, operand, expiry: self.default_expiry() }
@@ -200,68 +202,68 @@ impl Table {
 /// The reply to a write command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KvReply {
-    /// Applied.
+    /// The command was applied.
     Done {
-        /// The instant of the version written; the entry's timestamp in tables without versions.
+        /// The timestamp of the written version, or of the entry if the table is not versioned.
         version: Timestamp,
     },
-    /// The row was removed, or was not there.
+    /// The row was deleted, or did not exist.
     Deleted {
-        /// Whether there was a row.
+        /// Whether the row existed.
         existed: bool,
     },
     /// The outcome of a compare-and-set.
     Swapped {
-        /// Whether the row was as expected, and so was written.
+        /// Whether the row had the expected value and was therefore written.
         swapped: bool,
-        /// What was found instead, if not.
+        /// The row's actual value, if it was not the expected one.
         actual: Option<Bytes>,
     },
-    /// The replies of a batch, in its order.
+    /// The replies to the commands of a batch, in order.
     Batch(Vec<KvReply>),
-    /// The guard at this position did not hold; nothing was written.
+    /// A compare-and-set in a batch failed, so nothing was written.
     GuardFailed {
-        /// Position in the batch, from 0.
+        /// The zero-based position of the failed command in the batch.
         index: u32,
     },
-    /// The table is dropped.
+    /// The table has been dropped.
     TableDropped,
 }
 
-/// A row as reads return it.
+/// A row returned by a read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Row {
     /// The key.
     pub key: Bytes,
-    /// The value; of a monoid table its encoded state.
+    /// The value. In a monoid table, this is the encoded state.
     pub value: Bytes,
-    /// When it expires, if it does.
+    /// When the row expires, or `None` if it never does.
     pub expires_at: Option<Timestamp>,
-    /// The instant of this version, in versioned tables.
+    /// The timestamp of this version, if the table is versioned.
     pub version: Option<Timestamp>,
 }
 
-/// A version of a row, as history reads return it.
+/// A version of a row, as returned by a history read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Version {
-    /// The version's instant.
+    /// The version's timestamp.
     pub version: Timestamp,
-    /// The value, or `None` where the row was deleted.
+    /// The value, or `None` if this version is a deletion.
     pub value: Option<Bytes>,
 }
 
-/// A version of a row, as scans of versions return it.
+/// A version of a row, as returned by a scan of versions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RowVersion {
     /// The row's key.
     pub key: Bytes,
-    /// The version's instant.
+    /// The version's timestamp.
     pub version: Timestamp,
-    /// The value, or `None` where the row was deleted.
+    /// The value, or `None` if this version is a deletion.
     pub value: Option<Bytes>,
 }
 
-/// In which order a scan returns keys.
+/// The order in which a scan returns keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Direction {
     /// Smallest key first.
@@ -271,28 +273,29 @@ pub enum Direction {
     Reverse,
 }
 
-/// Which rows a scan returns.
+/// The parameters of a scan.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Scan {
-    /// Only keys that start so.
+    /// Restricts the scan to keys with this prefix.
     pub prefix: Bytes,
-    /// The smallest key, included; `None` for no bound.
+    /// The inclusive lower bound, or `None` for no bound.
     pub from: Option<Bytes>,
-    /// The end, excluded; `None` for no bound.
+    /// The exclusive upper bound, or `None` for no bound.
     pub to: Option<Bytes>,
-    /// The order.
+    /// The order of the keys.
     pub direction: Direction,
-    /// In versioned tables: the rows as they were at this instant; `None` for the latest.
+    /// The time as of which a versioned table is read, or `None` for the latest versions.
     pub as_of: Option<Timestamp>,
-    /// The most rows; `PAGE_ROWS_DEFAULT` if 0, never more than `PAGE_ROWS_MAX`.
+    /// The maximum number of rows, capped at `PAGE_ROWS_MAX`. Zero means `PAGE_ROWS_DEFAULT`.
     pub limit: usize,
-    /// Where the page before ended.
+    /// The cursor from the previous page.
     pub cursor: Option<Cursor>,
-    /// The table whose page that was, if it is known: of another one there is no next page.
+    /// The table that the previous page came from, if known. A scan cannot continue in a different
+    /// table.
     pub goes_on_in: Option<TableId>,
 }
 
-/// How many rows a page may have if the client asks for `limit`; 0 is "did not say".
+/// Returns the row limit of a page for a requested `limit`, where 0 selects the default.
 #[must_use]
 pub fn page_rows(limit: usize) -> usize {
     if limit == 0 { PAGE_ROWS_DEFAULT } else { limit.min(PAGE_ROWS_MAX) }
@@ -303,7 +306,7 @@ pub fn page_rows(limit: usize) -> usize {
 pub struct Page<R = Row> {
     /// The rows.
     pub rows: Vec<R>,
-    /// Where the next page starts; `None` when the scan is at its end.
+    /// The cursor for the next page, or `None` if this is the last page.
     pub cursor: Option<Cursor>,
 }
 
@@ -313,12 +316,12 @@ impl<R> Default for Page<R> {
     }
 }
 
-/// What scans return: each has a place of its own in their order.
+/// An item returned by a scan. Each item has a unique position in the scan's order.
 pub trait Scanned {
-    /// Where a scan goes on that ended with this.
+    /// Returns the cursor that continues a scan after this item.
     fn place(&self) -> Cursor;
 
-    /// Bytes of key and value.
+    /// Returns the total size of the item's key and value.
     fn bytes(&self) -> usize;
 }
 
@@ -342,23 +345,23 @@ impl Scanned for RowVersion {
     }
 }
 
-/// Where a scan goes on: after this key, in the scan's direction.
+/// The position at which a scan continues: after this key, in the scan's direction.
 ///
-/// Cursors hold no state in the server: a scan can be resumed after a restart, on another
-/// node, or days later. Rows written in between appear if they lie ahead. They sort as scans
-/// go forward.
+/// The server keeps no state for a cursor, so a scan can be resumed after a restart, on another
+/// node, or days later. Rows written in the meantime are returned if they come after the cursor.
+/// Cursors sort in the order of a forward scan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cursor {
     /// The last key returned.
     pub after: Bytes,
-    /// In a scan of versions: the last one returned of this key, behind which older ones may
-    /// lie; `None` behind all of them.
+    /// In a scan of versions, the last version returned for this key, which older versions may
+    /// follow. `None` positions the cursor after all versions of the key.
     pub version: Option<Timestamp>,
 }
 
 impl Ord for Cursor {
     fn cmp(&self, other: &Self) -> Ordering {
-        // The newest version comes first, and what lies behind all of them last.
+        // The newest version sorts first, and `None` (after all versions) sorts last.
         self.after.cmp(&other.after).then_with(|| other.version.cmp(&self.version))
     }
 }
@@ -373,14 +376,14 @@ const CURSOR_FORMAT: u8 = 3;
 const VERSION_CURSOR_FORMAT: u8 = 4;
 
 impl Cursor {
-    /// Where a scan goes on behind a row.
+    /// Creates a cursor that continues a scan after this key.
     #[must_use]
     pub const fn behind(key: Bytes) -> Self {
         Self { after: key, version: None }
     }
 
-    /// The cursor as bytes that clients pass back unread: format, the table, the version if there
-    /// is one, then the key.
+    /// Encodes the cursor as bytes that are opaque to clients: the format, the table, the version
+    /// if there is one, and the key.
     #[must_use]
     pub fn encode(&self, table: TableId) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.after.len() + 1 + size_of::<(u32, i64)>());
@@ -414,17 +417,17 @@ impl Cursor {
     }
 }
 
-/// Which versions of one row a history read returns, newest first.
+/// The parameters of a history read, which returns the versions of one row, newest first.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct History {
     /// The row's key.
     pub key: Bytes,
-    /// The oldest instant, included.
+    /// The oldest timestamp to return, inclusive.
     pub from: Timestamp,
-    /// The newest instant, included. The next page's `to` is one microsecond before the
-    /// last version returned.
+    /// The newest timestamp to return, inclusive. To read the next page, set this to one
+    /// microsecond before the last version returned.
     pub to: Timestamp,
-    /// The most versions; `PAGE_ROWS_DEFAULT` if 0, never more than `PAGE_ROWS_MAX`.
+    /// The maximum number of versions, capped at `PAGE_ROWS_MAX`. Zero means `PAGE_ROWS_DEFAULT`.
     pub limit: usize,
 }
 

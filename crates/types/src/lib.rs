@@ -1,7 +1,7 @@
-//! Ids, keys, limits, time and the request vocabulary of Breccia; no I/O.
+//! Breccia's ids, limits, time, requests and responses. This crate performs no I/O.
 //!
-//! Every front end decodes its protocol into these types and encodes its answers from
-//! them; every layer below speaks nothing else.
+//! Every front end decodes its protocol into these types and encodes its responses from them. The
+//! layers below the front ends use only these types.
 
 pub mod digest;
 pub mod id;

@@ -1,5 +1,5 @@
-//! Every limit that a client can meet, with its unit. docs/limits.md says what the
-//! client sees at each.
+//! The limits that a client can reach, with their units. `docs/limits.md` describes what happens
+//! when each is exceeded.
 
 use std::time::Duration;
 
@@ -7,157 +7,158 @@ use std::time::Duration;
 pub const KEY_BYTES_MAX: usize = 65_535;
 /// The longest value of a row, in bytes.
 pub const VALUE_BYTES_MAX: usize = 64 << 20;
-/// The latest version of a row, in microseconds since the Unix epoch: some 146,000 years from
-/// now. Later versions must have room.
+/// The largest timestamp of a version, in microseconds since the Unix epoch: about 146,000 years
+/// from now. The rest of the range is left for versions that must be dated after it.
 pub const VERSION_MICROS_MAX: i64 = i64::MAX / 2;
-/// The most commands in one atomic batch.
+/// The maximum number of commands in an atomic batch.
 pub const BATCH_COMMANDS_MAX: usize = 100_000;
-/// The most bytes of keys and values in one atomic batch.
+/// The maximum total size of the keys and values in an atomic batch, in bytes.
 pub const BATCH_BYTES_MAX: usize = 64 << 20;
 /// The longest name of a table, in bytes.
 pub const TABLE_NAME_BYTES_MAX: usize = 128;
-/// The most tables of a cluster.
+/// The maximum number of tables in a cluster.
 pub const TABLES_MAX: usize = 10_000;
 
-/// Rows of a scan page or history page if the client does not say.
+/// The default number of rows in a page of a scan or history.
 pub const PAGE_ROWS_DEFAULT: usize = 1_000;
-/// The most rows of one page.
+/// The maximum number of rows in a page.
 pub const PAGE_ROWS_MAX: usize = 100_000;
-/// The bytes of keys and values after which a page ends, even below its row limit.
+/// The size of keys and values at which a page ends even if it is below its row limit, in bytes.
 pub const PAGE_BYTES_MAX: usize = 4 << 20;
-/// The most keys of one multi-get.
+/// The maximum number of keys in a multi-get.
 pub const MULTI_GET_KEYS_MAX: usize = 100_000;
 
-/// Bytes of the commands that are proposed together, which are never split: what the largest
-/// batch takes, keys and all. Nodes send each other messages that are a little longer.
+/// The maximum size of the commands that are proposed together, in bytes. A proposal is never
+/// split, so this must fit the largest encoded batch. Messages between nodes are slightly larger.
 pub const PROPOSAL_BYTES_MAX: usize = 72 << 20;
-/// Commands that may wait for one shard's log before clients hear `Busy`.
+/// The number of commands that may wait for one shard's log before clients get `Busy`.
 pub const PROPOSALS_WAITING_MAX: usize = 65_536;
-/// Bytes of rows that the commands of an entry may write together; the command that passes
-/// this is carried out, those after it are not.
+/// The total size of the rows that one entry may write, in bytes. The command that exceeds the
+/// limit is applied, but later commands are not.
 pub const ENTRY_WRITTEN_BYTES_MAX: usize = 64 << 20;
-/// Bytes of replies that the commands of an entry may give together; the command that passes
-/// this is carried out, those after it are not.
+/// The total size of the replies that one entry may produce, in bytes. The command that exceeds the
+/// limit is applied, but later commands are not.
 pub const ENTRY_REPLY_BYTES_MAX: usize = 8 << 20;
-/// Bytes of commands that may wait on a node before clients hear `Busy`.
+/// The total size of the commands that may wait on a node before clients get `Busy`, in bytes.
 pub const PROPOSAL_BYTES_WAITING_MAX: usize = 256 << 20;
-/// Commands that one entry carries at most.
+/// The maximum number of commands in an entry.
 pub const ENTRY_COMMANDS_MAX: usize = 4_096;
-/// Bytes after which an entry is closed.
+/// The size at which an entry takes no more commands, in bytes.
 pub const ENTRY_BYTES_MAX: usize = 4 << 20;
 
-/// Nodes that a request passes at most after the one that took it in.
+/// The maximum number of nodes that a request passes after the node that received it.
 pub const FORWARD_HOPS_MAX: u8 = 4;
-/// Bytes of requests that may wait on a node for the replies of others before clients hear
-/// `Busy`.
+/// The total size of the forwarded requests that may await a response before clients get `Busy`, in
+/// bytes.
 pub const FORWARD_BYTES_WAITING_MAX: usize = 256 << 20;
-/// The longest request of a route method, and the longest answer, in bytes: a value and what is
-/// said of it.
+/// The maximum size of a route method's request or response, in bytes: a value and its metadata.
 pub const ROUTE_BYTES_MAX: usize = 72 << 20;
 
-/// Nodes that one node asks at once for its part of a reduction; the others are asked by these.
+/// The number of nodes that one node queries at a time for a reduction. Those nodes query the rest.
 pub const REDUCE_FAN_IN: usize = 8;
-/// The most bytes of what a reduction has come to so far.
+/// The maximum size of a reduction's partial result, in bytes.
 pub const REDUCE_STATE_BYTES_MAX: usize = 16 << 20;
 /// The longest path to a field of a JSON value, in bytes.
 pub const FIELD_PATH_BYTES_MAX: usize = 1_024;
-/// How often the progress of a reduction is told.
+/// The interval between progress reports of a reduction.
 pub const REDUCE_PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
-/// How long a shard remembers the reply to a request id.
+/// The time for which a shard remembers the reply to a request id.
 pub const REQUEST_ID_REMEMBERED: Duration = Duration::from_secs(15 * 60);
-/// The most request ids that one shard remembers; the oldest go first.
+/// The maximum number of request ids that a shard remembers. The oldest are evicted first.
 pub const REQUEST_IDS_PER_SHARD_MAX: usize = 1_000_000;
-/// The most bytes of replies to request ids that one shard remembers; the oldest go first.
+/// The maximum total size of the replies that a shard remembers for request ids, in bytes. The
+/// oldest are evicted first.
 pub const REQUEST_REPLY_BYTES_PER_SHARD_MAX: u64 = 1 << 30;
 
-/// The most shards of a node's first start.
+/// The maximum number of shards that a cluster can be bootstrapped with.
 pub const SHARDS_MAX: u32 = 1_024;
-/// The shards of a cluster if `--shards` does not say.
+/// The default for `--shards`.
 pub const SHARDS_DEFAULT: u32 = 8;
-/// The replicas that each shard of a new cluster is to have, unless its founder says otherwise.
+/// The default number of replicas per shard in a new cluster.
 pub const REPLICAS_DEFAULT: u8 = 3;
-/// The most replicas that a shard can have.
+/// The maximum number of replicas of a shard.
 pub const REPLICAS_MAX: u8 = 9;
 
-/// Connections per front end.
+/// The maximum number of connections to each front end.
 pub const CONNECTIONS_MAX: usize = 10_000;
-/// How long a client may say nothing before it has signed in, where it must.
+/// The time that a client may stay silent before it has signed in, if signing in is required.
 pub const STRANGER_SILENCE_MAX: Duration = Duration::from_secs(10);
-/// Arguments of one RESP command.
+/// The maximum number of arguments of a RESP command.
 pub const RESP_ARGUMENTS_MAX: usize = 1_048_576;
 /// The longest argument of a RESP command, in bytes (Redis's `proto-max-bulk-len`).
 pub const RESP_BULK_BYTES_MAX: usize = 512 << 20;
 /// The longest inline command or protocol line, in bytes.
 pub const RESP_INLINE_BYTES_MAX: usize = 64 << 10;
-/// Pipelined commands of one connection that are in flight together.
+/// The maximum number of pipelined commands in flight on one connection.
 pub const RESP_PIPELINE_COMMANDS_MAX: usize = 1_024;
-/// SCAN cursors that a node remembers; the least recently used go first.
+/// The number of SCAN cursors that a node remembers. The least recently used are evicted first.
 pub const RESP_CURSORS_MAX: usize = 65_536;
 /// The longest body of a gRPC message or a REST request, in bytes.
 pub const HTTP_BODY_BYTES_MAX: usize = 72 << 20;
-/// How long a request may take if its client does not say.
+/// The timeout of a request whose client sets no deadline.
 pub const REQUEST_DEADLINE_DEFAULT: Duration = Duration::from_secs(30);
-/// How long a node waits for requests in flight when it shuts down.
+/// The time that a node waits for requests in flight when it shuts down.
 pub const SHUTDOWN_GRACE: Duration = Duration::from_secs(10);
 
-/// The longest module of a function, in bytes.
+/// The maximum size of a function's module, in bytes.
 pub const FUNCTION_MODULE_BYTES_MAX: usize = 2 << 20;
 /// The longest name of a function, in bytes.
 pub const FUNCTION_NAME_BYTES_MAX: usize = 64;
-/// Bytes of the name of a user.
+/// The longest name of a user, in bytes.
 pub const USER_NAME_BYTES_MAX: usize = 64;
-/// The most users of a cluster.
+/// The maximum number of users in a cluster.
 pub const USERS_MAX: usize = 10_000;
-/// The most rights that a user is given.
+/// The maximum number of grants per user.
 pub const GRANTS_MAX: usize = 1_000;
-/// The most tokens of a user.
+/// The maximum number of tokens per user.
 pub const TOKENS_MAX: usize = 100;
-/// How many functions a cluster holds.
+/// The maximum number of functions in a cluster.
 pub const FUNCTIONS_MAX: usize = 1_000;
-/// Bytes of modules that a shard keeps for its write functions; the ones installed first go.
+/// The total size of the modules that a shard keeps for write functions, in bytes. The modules that
+/// were installed first are evicted first.
 pub const FUNCTION_MODULES_BYTES_PER_SHARD: usize = 16 << 20;
-/// Fuel of one call of a write function, if its deployment does not say; about one unit per
-/// instruction.
+/// The default fuel limit for one call of a write function, at about one unit per instruction.
 pub const FUNCTION_FUEL_DEFAULT: u64 = 100_000_000;
-/// The most fuel that a deployment may grant to one call.
+/// The highest fuel limit that a deployment may set for one call.
 pub const FUNCTION_FUEL_MAX: u64 = 1_000_000_000;
-/// Fuel that the calls of one log entry may use before the rest of them is left out.
+/// The fuel that the calls in one log entry may use before the remaining calls are skipped.
 pub const ENTRY_FUEL_MAX: u64 = 2_000_000_000;
-/// How long one call of a read or reduce function may run, if its deployment does not say.
+/// The default time limit for one call of a read or reduce function.
 pub const FUNCTION_TIME_DEFAULT: Duration = Duration::from_secs(10);
-/// The longest time that a deployment may grant to one call.
+/// The highest time limit that a deployment may set for one call.
 pub const FUNCTION_TIME_MAX: Duration = Duration::from_secs(60);
-/// Memory of one call, in bytes, if its deployment does not say.
+/// The default memory limit for one call, in bytes.
 pub const FUNCTION_MEMORY_BYTES_DEFAULT: u64 = 64 << 20;
-/// The least memory that a deployment may grant to one call, in bytes: a page.
+/// The lowest memory limit that a deployment may set, in bytes: one WebAssembly page.
 pub const FUNCTION_MEMORY_BYTES_MIN: u64 = 64 << 10;
-/// The most memory that a deployment may grant to one call, in bytes.
+/// The highest memory limit that a deployment may set, in bytes.
 pub const FUNCTION_MEMORY_BYTES_MAX: u64 = 256 << 20;
-/// Keys and arguments of one call together, in bytes.
+/// The maximum total size of the keys and arguments of one call, in bytes.
 pub const FUNCTION_INPUT_BYTES_MAX: usize = 8 << 20;
-/// What one call may return, in bytes, if its deployment does not say.
+/// The default output limit for one call, in bytes.
 pub const FUNCTION_OUTPUT_BYTES_DEFAULT: u64 = 1 << 20;
-/// The most that a deployment may allow one call to return, in bytes.
+/// The highest output limit that a deployment may set, in bytes.
 pub const FUNCTION_OUTPUT_BYTES_MAX: u64 = 8 << 20;
-/// Rows that one call may read and write, if its deployment does not say.
+/// The default number of rows that one call may read and write.
 pub const FUNCTION_ROWS_DEFAULT: u64 = 100_000;
-/// The most rows that a deployment may allow one call to read and write.
+/// The highest row limit that a deployment may set for one call.
 pub const FUNCTION_ROWS_MAX: u64 = 10_000_000;
 
-/// Free disk space below which a node refuses writes, if it is not told: this part of the disk,
-/// within these bounds in bytes. Compactions need as much to give back the space of deleted rows.
+/// The default disk reserve is the size of the disk divided by this number, within the bounds
+/// below. A node rejects writes when its free space is below the reserve, because compactions need
+/// that space to reclaim the space of deleted rows.
 pub const DISK_RESERVE_DIVISOR: u64 = 50;
-/// The least that a node reserves by itself, in bytes.
+/// The lower bound of the default disk reserve, in bytes.
 pub const DISK_RESERVE_BYTES_MIN: u64 = 128 << 20;
-/// The most that a node reserves by itself, in bytes: what one step of a compaction writes.
+/// The upper bound of the default disk reserve, in bytes: the output of one compaction step.
 pub const DISK_RESERVE_BYTES_MAX: u64 = 2 << 30;
-/// The memory budget if `--memory` does not say, in bytes.
+/// The default for `--memory`, in bytes.
 pub const MEMORY_BYTES_DEFAULT: usize = 1 << 30;
 /// The smallest memory budget, in bytes.
 pub const MEMORY_BYTES_MIN: usize = 64 << 20;
 
-/// The most threads of a kind that a node can be told to have.
+/// The maximum number of threads of one kind that can be configured.
 pub const THREADS_MAX: usize = 1_024;
 
 const _: () = assert!(VALUE_BYTES_MAX <= BATCH_BYTES_MAX);

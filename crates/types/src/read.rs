@@ -1,4 +1,4 @@
-//! What can be read of one table in one shard, as it travels to the node that holds it.
+//! Reads of one table in one shard, as they are sent to the node that holds the shard.
 
 use bytes::Bytes;
 
@@ -10,62 +10,62 @@ use crate::time::Timestamp;
 /// A read of one shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KvRead {
-    /// Of which table.
+    /// The table to read.
     pub table: TableView,
-    /// What is asked.
+    /// The operation to perform.
     pub operation: ReadOperation,
 }
 
-/// What a read asks of a shard.
+/// The operation that a read performs on a shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ReadOperation {
-    /// One row. Answered by [`KvReadReply::Row`].
+    /// Reads one row. The reply is [`KvReadReply::Row`].
     Get {
-        /// Its key.
+        /// The row's key.
         key: Bytes,
-        /// In versioned tables: the row as it was then; `None` for the newest version.
+        /// The time as of which a versioned table is read, or `None` for the newest version.
         as_of: Option<Timestamp>,
     },
-    /// Many rows. Answered by [`KvReadReply::Rows`], in the order of the keys.
+    /// Reads several rows. The reply is [`KvReadReply::Rows`], in the order of the keys.
     MultiGet {
-        /// Their keys.
+        /// The keys of the rows.
         keys: Vec<Bytes>,
     },
-    /// The versions of one row. Answered by [`KvReadReply::Versions`].
+    /// Reads the versions of one row. The reply is [`KvReadReply::Versions`].
     History(History),
-    /// The next rows in key order. Answered by [`KvReadReply::Page`].
+    /// Reads the next rows in key order. The reply is [`KvReadReply::Page`].
     Scan {
-        /// Which rows.
+        /// The rows to read.
         scan: Scan,
-        /// Bytes of keys and values after which the page ends; it has at least one row if
-        /// there is any. At most `PAGE_BYTES_MAX` counts.
+        /// The size of keys and values at which the page ends, capped at `PAGE_BYTES_MAX`. The page
+        /// has at least one row if any row matches.
         bytes_max: u32,
     },
-    /// The next versions of the rows of a versioned table: in key order, those of a key newest
-    /// first. Answered by [`KvReadReply::VersionPage`].
+    /// Reads the next versions of a versioned table, in key order and newest first within a key.
+    /// The reply is [`KvReadReply::VersionPage`].
     ScanVersions {
-        /// Of which rows. Always forward.
+        /// The rows whose versions are read. The direction is always forward.
         scan: Scan,
-        /// As in `Scan`.
+        /// The size of keys and values at which the page ends, as in [`ReadOperation::Scan`].
         bytes_max: u32,
     },
-    /// How many rows there are. Answered by [`KvReadReply::Count`].
+    /// Counts the rows. The reply is [`KvReadReply::Count`].
     Count,
-    /// How many rows lie in a slot. Answered by [`KvReadReply::Count`].
+    /// Counts the rows in one slot. The reply is [`KvReadReply::Count`].
     CountSlot {
-        /// Which part of a key decides its slot.
+        /// The rule that maps the table's keys to slots.
         partition: Partition,
         /// The slot.
         slot: Slot,
     },
-    /// Some key. Answered by [`KvReadReply::Key`].
+    /// Picks an arbitrary key. The reply is [`KvReadReply::Key`].
     RandomKey {
-        /// Decides which.
+        /// The seed that selects the key.
         seed: u64,
     },
 }
 
-/// The answer to a read.
+/// The reply to a read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KvReadReply {
     /// The row, if there is one.

@@ -1,4 +1,4 @@
-//! Reductions: what is asked of all rows of a table at once, and what an answer covers.
+//! Reductions, which compute one result from many rows of a table, and the coverage of a result.
 
 use std::fmt;
 use std::str::FromStr;
@@ -17,53 +17,53 @@ mod meter;
 
 pub use meter::{Meter, Progress};
 
-/// A reduction that every node has.
+/// A built-in reduction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Aggregate {
-    /// How many rows there are.
+    /// Counts the rows.
     Count,
-    /// What the operands found in the rows come to.
+    /// Takes an operand from each row and merges the operands.
     Operands {
-        /// How they merge.
+        /// The monoid that merges the operands.
         monoid: Monoid,
-        /// Where in a row its operand is.
+        /// The part of each row that contains the operand.
         input: Input,
     },
-    /// What the states of a monoid table come to together.
+    /// Merges the states of the rows of a monoid table.
     Merge,
 }
 
 /// The part of a row that is reduced.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input {
-    /// Its key.
+    /// The row's key.
     Key,
-    /// Its value, as text.
+    /// The row's value, as text.
     Value,
-    /// A scalar within its value, which is JSON.
+    /// A scalar field of the row's JSON value.
     Field(FieldPath),
 }
 
-/// Where in a JSON document a value is: the members, or positions in arrays, that lead there.
+/// The path to a value in a JSON document: a sequence of member names and array indexes.
 ///
-/// Its text is the steps with dots between them, `address.city`; or, for names with dots, a
-/// JSON pointer (RFC 6901), `/a.b/0`.
+/// A path is written with dots between the steps, such as `address.city`, or as a JSON pointer (RFC
+/// 6901), such as `/a.b/0`, which allows names that contain dots.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FieldPath {
     text: String,
     steps: Vec<String>,
 }
 
-/// The text is no path.
+/// The text is not a valid [`FieldPath`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error(
-    "a path is names with dots between them, such as address.city, or a JSON pointer, such as \
-     /a.b/0, of at most {FIELD_PATH_BYTES_MAX} bytes"
+    "a path must be a dot-separated list of names, such as address.city, or a JSON pointer, such \
+     as /a.b/0, and have at most {FIELD_PATH_BYTES_MAX} bytes"
 )]
 pub struct FieldPathError;
 
 impl FieldPath {
-    /// The names that lead to the value, outermost first; at least one.
+    /// Returns the steps of the path, outermost first. There is always at least one.
     #[must_use]
     pub fn steps(&self) -> &[String] {
         &self.steps
@@ -97,26 +97,26 @@ impl fmt::Display for FieldPath {
     }
 }
 
-/// The rows that are reduced, by key.
+/// The range of keys that a reduction covers.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct KeyRange {
-    /// Only keys that start so.
+    /// Restricts the range to keys with this prefix.
     pub prefix: Bytes,
-    /// The smallest key, included.
+    /// The inclusive lower bound.
     pub from: Option<Bytes>,
-    /// The end, excluded.
+    /// The exclusive upper bound.
     pub to: Option<Bytes>,
 }
 
 impl KeyRange {
-    /// One key.
+    /// Creates a range that contains only this key.
     #[must_use]
     pub fn only(key: Bytes) -> Self {
         let to = [&key[..], &[0]].concat().into();
         Self { from: Some(key), to: Some(to), ..Self::default() }
     }
 
-    /// The only key in it, if it is so narrow.
+    /// Returns the key if the range contains exactly one.
     #[must_use]
     pub fn only_key(&self) -> Option<&Bytes> {
         let (from, to) = (self.from.as_ref()?, self.to.as_ref()?);
@@ -125,38 +125,38 @@ impl KeyRange {
     }
 }
 
-/// What becomes of rows that have no operand for a reduction.
+/// The policy for rows that have no valid operand for a reduction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Misfits {
-    /// They are left out, and counted.
+    /// Such rows are skipped and counted.
     #[default]
     Count,
-    /// The first that is found is an error which names it.
+    /// The reduction fails with an error that names the first such row found.
     Refuse,
 }
 
-/// What becomes of a reduction if a shard cannot be read in time.
+/// The policy for shards that a reduction cannot read in time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Gaps {
-    /// It is an error which names the shard.
+    /// The reduction fails with an error that names the shard.
     #[default]
     Refuse,
-    /// The answer is that of the other shards, and its coverage names the shard.
+    /// The result covers the other shards, and its [`Coverage`] names the missing shard.
     Allow,
 }
 
-/// Which rows a reduction covers, and how.
+/// The rows that a reduction covers, and its options.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Scope {
-    /// Which rows.
+    /// The range of keys.
     pub keys: KeyRange,
-    /// The only shard whose rows count, if not all.
+    /// Restricts the reduction to one shard.
     pub shard: Option<ShardId>,
-    /// What becomes of rows without an operand.
+    /// The policy for rows without a valid operand.
     pub misfits: Misfits,
-    /// What becomes of shards that do not answer.
+    /// The policy for shards that do not respond.
     pub gaps: Gaps,
-    /// How long it may take.
+    /// The timeout of the reduction.
     pub within: Duration,
 }
 
@@ -172,43 +172,43 @@ impl Default for Scope {
     }
 }
 
-/// A reduction as it travels to the nodes that lead the shards.
+/// A request for a reduction, as it is sent to the leaders of the shards.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Order {
-    /// Which reduction.
+    /// The reduction to run.
     pub reduction: ReductionId,
-    /// What is asked of it, in its own encoding.
+    /// The reduction's arguments, in its own encoding.
     pub request: Bytes,
-    /// Of which table.
+    /// The table to read.
     pub table: TableView,
-    /// Which rows.
+    /// The range of keys.
     pub keys: KeyRange,
-    /// What becomes of rows without an operand.
+    /// The policy for rows without a valid operand.
     pub misfits: Misfits,
 }
 
-/// What some shards come to together.
+/// The combined result of a reduction for a subset of the shards.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Part {
-    /// The reduction's own encoding of it; `None` if no shard was reduced.
+    /// The partial result in the reduction's own encoding, or `None` if no shard was reduced.
     pub partial: Option<Bytes>,
-    /// What was read for it.
+    /// The amount of data that was read.
     pub read: Read,
 }
 
-/// What was read for an answer.
+/// The amount of data that a reduction has read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Read {
-    /// Rows, those without an operand included.
+    /// The number of rows read, including skipped rows.
     pub rows: u64,
-    /// Bytes of their keys and values.
+    /// The total size of the keys and values read.
     pub bytes: u64,
-    /// Rows without an operand, which the answer leaves out.
+    /// The number of rows that were skipped because they have no valid operand.
     pub skipped: u64,
 }
 
 impl Read {
-    /// Both together.
+    /// Returns the sum of both amounts.
     #[must_use]
     pub const fn and(self, other: Self) -> Self {
         Self {
@@ -219,31 +219,32 @@ impl Read {
     }
 }
 
-/// What an answer covers: each shard that was asked and is not missing, wholly and once.
+/// The coverage of a result. Each requested shard is either missing, or included in full and
+/// exactly once.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Coverage {
-    /// How many shards the table's rows lie in.
+    /// The number of shards that were requested.
     pub shards_asked: usize,
-    /// Those of them that the answer lacks, by id.
+    /// The shards that are missing from the result, sorted by id.
     pub missing: Vec<MissingShard>,
-    /// What was read in the others.
+    /// The amount of data that was read from the other shards.
     pub read: Read,
 }
 
 impl Coverage {
-    /// How many shards the answer covers.
+    /// Returns the number of shards that the result covers.
     #[must_use]
     pub const fn shards_answered(&self) -> usize {
         self.shards_asked.saturating_sub(self.missing.len())
     }
 }
 
-/// A shard that an answer lacks.
+/// A shard that is missing from a result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MissingShard {
-    /// Which.
+    /// The shard's id.
     pub shard: ShardId,
-    /// What kept it.
+    /// The reason why the shard could not be read.
     pub reason: String,
 }
 

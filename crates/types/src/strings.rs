@@ -1,5 +1,5 @@
-//! The vocabulary of the string service: Redis's strings and keys. A Redis key is a row of
-//! the table `redis`; its value is the row's value.
+//! The commands and replies of the string service, which implements Redis's strings and keys. A
+//! Redis key and its value are a row of the table `redis`.
 
 use std::time::Duration;
 
@@ -8,12 +8,12 @@ use bytes::Bytes;
 use crate::kv::Expiry;
 use crate::time::Timestamp;
 
-/// What becomes of a row's expiry when its value is written.
+/// The effect of a write on a row's expiry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExpiryChange {
-    /// It keeps what it has.
+    /// The row keeps its current expiry.
     Keep,
-    /// It has this one, or none. An instant that is past removes the row.
+    /// The row gets this expiry. A time in the past deletes the row.
     To(Expiry),
 }
 
@@ -23,7 +23,7 @@ impl Default for ExpiryChange {
     }
 }
 
-/// When a SET writes.
+/// The condition under which SET writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum SetCondition {
     /// Always.
@@ -35,125 +35,125 @@ pub enum SetCondition {
     IfPresent,
 }
 
-/// When an EXPIRE takes effect; the flags NX, XX, GT and LT.
+/// The condition under which EXPIRE takes effect: the flags NX, XX, GT and LT.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ExpireCondition {
     /// NX: only if the row has no expiry.
     pub if_none: bool,
     /// XX: only if the row has an expiry.
     pub if_some: bool,
-    /// GT: only if later than the present expiry (no expiry counts as infinitely late).
+    /// GT: only if later than the current expiry (no expiry counts as infinitely late).
     pub if_later: bool,
-    /// LT: only if earlier than the present expiry.
+    /// LT: only if earlier than the current expiry.
     pub if_earlier: bool,
 }
 
-/// What BITOP makes of the bits at one place of its sources.
+/// The operator with which BITOP combines the corresponding bits of its sources.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BitOperator {
-    /// Set if all are.
+    /// The bit is set if it is set in all sources.
     And,
-    /// Set if any is.
+    /// The bit is set if it is set in any source.
     Or,
-    /// Set if an odd number of them is.
+    /// The bit is set if it is set in an odd number of sources.
     Xor,
-    /// Set if the one source's is not.
+    /// The bit is set if it is clear in the single source.
     Not,
 }
 
-/// A whole number that BITFIELD sees in the bits of a value.
+/// An integer field within the bits of a value, as addressed by BITFIELD.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BitField {
-    /// Whether its first bit is a sign.
+    /// Whether the integer is signed.
     pub is_signed: bool,
-    /// How many bits it has: 1 to 64.
+    /// The width in bits, from 1 to 64.
     pub width: u8,
-    /// Where it begins, in bits.
+    /// The offset of the field, in bits.
     pub offset: u64,
 }
 
 impl BitField {
-    /// The position of the first bit behind it.
+    /// Returns the offset of the first bit after the field.
     #[must_use]
     pub const fn end(&self) -> u64 {
         self.offset.saturating_add(self.width as u64)
     }
 }
 
-/// What BITFIELD does with one number.
+/// One subcommand of BITFIELD.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BitFieldStep {
-    /// The number.
+    /// The field to access.
     pub field: BitField,
-    /// What is done.
+    /// The action to perform on the field.
     pub action: BitFieldAction,
 }
 
-/// What BITFIELD does with a number, and replies.
+/// The action that BITFIELD performs on a field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BitFieldAction {
-    /// Nothing; replies it.
+    /// Returns the field's value.
     Get,
-    /// Sets it; replies what it was.
+    /// Sets the field and returns its previous value.
     Set(i64, BitOverflow),
-    /// Adds to it; replies the sum.
+    /// Adds to the field and returns its new value.
     Increment(i64, BitOverflow),
 }
 
-/// What becomes of a number that does not fit its bits.
+/// The handling of a value that overflows its field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum BitOverflow {
-    /// It loses the bits that are too many.
+    /// The value wraps around.
     #[default]
     Wrap,
-    /// It becomes the nearest that fits.
+    /// The value is clamped to the field's range.
     Saturate,
-    /// It is not written, and the reply is nothing.
+    /// The value is not written, and the reply is nil.
     Fail,
 }
 
-/// One write command on strings, all of whose keys lie in one slot.
+/// A write command on strings. All keys of a command are in the same slot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StringWrite {
-    /// SET and its kin. Replies `Ok`, or `Nil` if the condition did not hold; with
-    /// `return_previous` the value before (or `Nil`) in any case.
+    /// SET and its variants. Replies `Ok`, or `Nil` if the condition was not met. With
+    /// `return_previous`, always replies with the previous value or `Nil`.
     Set {
         /// The key.
         key: Bytes,
         /// The value.
         value: Bytes,
-        /// When to write.
+        /// The condition for the write.
         condition: SetCondition,
-        /// The expiry from now on.
+        /// The new expiry.
         expiry: ExpiryChange,
-        /// Whether to reply the value before.
+        /// Whether to reply with the previous value.
         return_previous: bool,
     },
-    /// MSET and MSETNX. Replies `Integer(1)`, or `Integer(0)` if `only_if_none_exists` and
-    /// one did.
+    /// MSET and MSETNX. Replies `Integer(1)`, or `Integer(0)` if `only_if_none_exists` is set and
+    /// one of the keys exists.
     SetMany {
-        /// Keys and values; later ones win.
+        /// The keys and values. If a key occurs twice, the later value is used.
         pairs: Vec<(Bytes, Bytes)>,
         /// Write nothing if any of the keys exists.
         only_if_none_exists: bool,
     },
-    /// APPEND. Replies the new length.
+    /// APPEND. Replies with the new length.
     Append {
         /// The key.
         key: Bytes,
-        /// What to append.
+        /// The bytes to append.
         value: Bytes,
     },
-    /// SETRANGE. Replies the new length.
+    /// SETRANGE. Replies with the new length.
     SetRange {
         /// The key.
         key: Bytes,
         /// Offset in bytes; the gap is filled with zeros.
         offset: u64,
-        /// What to write there.
+        /// The bytes to write at the offset.
         value: Bytes,
     },
-    /// SETBIT. Replies the bit before.
+    /// SETBIT. Replies with the previous bit.
     SetBit {
         /// The key.
         key: Bytes,
@@ -162,54 +162,54 @@ pub enum StringWrite {
         /// The bit.
         bit: bool,
     },
-    /// INCRBY and its kin. Replies the new value.
+    /// INCRBY and its variants. Replies with the new value.
     Increment {
         /// The key.
         key: Bytes,
-        /// By how much.
+        /// The increment.
         by: i64,
     },
-    /// INCRBYFLOAT. Replies the new value as text.
+    /// INCRBYFLOAT. Replies with the new value as text.
     IncrementFloat {
         /// The key.
         key: Bytes,
-        /// By how much: the argument's text, as Redis reads it. Text that is no number is
-        /// refused with `NotAFloat`, infinity with `NotFinite`.
+        /// The increment as text, which is parsed as Redis parses it. Text that is not a number is
+        /// rejected with `NotAFloat`, and infinity with `NotFinite`.
         by: Bytes,
     },
-    /// GETDEL. Replies the value, or `Nil`.
+    /// GETDEL. Replies with the value, or `Nil`.
     GetDelete {
         /// The key.
         key: Bytes,
     },
-    /// GETEX. Replies the value, or `Nil`.
+    /// GETEX. Replies with the value, or `Nil`.
     GetExpire {
         /// The key.
         key: Bytes,
-        /// The expiry from now on.
+        /// The new expiry.
         expiry: ExpiryChange,
     },
-    /// DEL and UNLINK of the keys in one slot. Replies how many there were.
+    /// DEL and UNLINK of keys in one slot. Replies with the number of keys that existed.
     Delete {
         /// The keys.
         keys: Vec<Bytes>,
     },
-    /// EXPIRE and PEXPIRE. Replies as `ExpireAt`.
+    /// EXPIRE and PEXPIRE. The reply is the same as for `ExpireAt`.
     ExpireAfter {
         /// The key.
         key: Bytes,
-        /// How long after the command is applied, however long it was on its way.
+        /// The time to live, measured from when the command is applied rather than received.
         after: Duration,
-        /// When to take effect.
+        /// The condition for the change.
         condition: ExpireCondition,
     },
-    /// EXPIREAT and PEXPIREAT. Replies 1, or 0 if there is no row or a condition does not hold.
+    /// EXPIREAT and PEXPIREAT. Replies 1, or 0 if the row does not exist or a condition is not met.
     ExpireAt {
         /// The key.
         key: Bytes,
-        /// When; an instant that is past removes the row.
+        /// The expiry time. A time in the past deletes the row.
         at: Timestamp,
-        /// When to take effect.
+        /// The condition for the change.
         condition: ExpireCondition,
     },
     /// PERSIST. Replies 1 if there was an expiry.
@@ -217,14 +217,14 @@ pub enum StringWrite {
         /// The key.
         key: Bytes,
     },
-    /// RENAME and RENAMENX; the expiry travels along. Replies `Ok`/1, or 0 if
-    /// `only_if_absent` and the target exists, or refuses if there is no source.
+    /// RENAME and RENAMENX, which preserve the expiry. Replies `Ok` or 1, or 0 if `only_if_absent`
+    /// is set and the target exists. The command is rejected if the source does not exist.
     Rename {
         /// The row's key.
         from: Bytes,
-        /// Its new key.
+        /// The row's new key.
         to: Bytes,
-        /// RENAMENX.
+        /// Whether the target must not exist (RENAMENX).
         only_if_absent: bool,
     },
     /// COPY; the expiry is copied too. Replies 1, or 0 if there is no source or, without
@@ -241,21 +241,21 @@ pub enum StringWrite {
     SketchAdd {
         /// The key.
         key: Bytes,
-        /// What to count.
+        /// The elements to add.
         elements: Vec<Bytes>,
     },
     /// PFMERGE. Replies `Ok`.
     SketchMerge {
-        /// The key that receives the union, and is part of it.
+        /// The key that stores the union, which includes the key's current value.
         destination: Bytes,
-        /// The keys merged into it.
+        /// The keys to merge into the destination.
         sources: Vec<Bytes>,
     },
     /// FLUSHDB and FLUSHALL, of one shard. Replies `Ok`.
     Flush,
-    /// BITOP. Replies the length of the result; an empty one removes the destination.
+    /// BITOP. Replies with the length of the result. An empty result deletes the destination.
     CombineBits {
-        /// What is done.
+        /// The operator.
         operator: BitOperator,
         /// The key that receives the result.
         destination: Bytes,
@@ -266,22 +266,22 @@ pub enum StringWrite {
     BitFields {
         /// The key.
         key: Bytes,
-        /// What is done, in this order.
+        /// The subcommands, in execution order.
         steps: Vec<BitFieldStep>,
     },
-    /// A command that is read where it is applied. It replies what it will.
+    /// A command that is parsed only when it is applied. The reply depends on the command.
     Run {
-        /// Its name in lower case.
+        /// The command's name in lower case.
         command: Bytes,
-        /// The keys among its words.
+        /// The arguments that are keys.
         keys: Vec<Bytes>,
-        /// Its other words.
+        /// The other arguments.
         others: Vec<Bytes>,
     },
 }
 
 impl StringWrite {
-    /// The keys that the command names; none for a flush.
+    /// Returns the command's keys. A flush has none.
     pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
         let (one, many, pairs): (_, &[Bytes], &[(Bytes, Bytes)]) = match self {
             Self::Set { key, .. }
@@ -311,13 +311,14 @@ impl StringWrite {
         one.into_iter().flatten().chain(many).chain(pairs.iter().map(|(key, _)| key))
     }
 
-    /// The key whose slot is the command's; `None` if it is for every slot.
+    /// Returns the key that determines the command's slot, or `None` if the command applies to all
+    /// slots.
     #[must_use]
     pub fn first_key(&self) -> Option<&Bytes> {
         self.keys().next()
     }
 
-    /// Whether its reply, or another key afterwards, tells something of what a value was.
+    /// Whether the command reveals anything about a stored value, in its reply or in another key.
     #[must_use]
     pub const fn tells_values(&self) -> bool {
         match self {
@@ -345,13 +346,13 @@ impl StringWrite {
         }
     }
 
-    /// Bytes of the keys and values that the command brings.
+    /// Returns the total size of the command's keys and values.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.keys().map(Bytes::len).sum::<usize>() + self.value_bytes()
     }
 
-    /// Bytes of the values that the command brings.
+    /// Returns the total size of the command's values.
     #[must_use]
     pub fn value_bytes(&self) -> usize {
         match self {
@@ -373,19 +374,19 @@ impl StringWrite {
 pub enum StringReply {
     /// `OK`.
     Ok,
-    /// Nothing there, or not written.
+    /// There is no value, or nothing was written.
     Nil,
     /// A number.
     Integer(i64),
     /// A value.
     Bulk(Bytes),
-    /// Numbers, some of which may be nothing.
+    /// A list of numbers, some of which may be nil.
     Numbers(Vec<Option<i64>>),
-    /// Refused; nothing was written.
+    /// The command was rejected, and nothing was written.
     Refused(StringRefusal),
 }
 
-/// Why a command on strings was refused when it was applied.
+/// The reason why a string command was rejected when it was applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum StringRefusal {
     /// `ERR value is not an integer or out of range`

@@ -17,57 +17,57 @@ use crate::wire::{DecodeError, Reader, Writer};
 pub const REDIS_TABLE: &str = "redis";
 /// The id of [`REDIS_TABLE`].
 pub const REDIS_TABLE_ID: TableId = TableId::new(1);
-/// Where each shard remembers the calls of services that it has seen: the table that has no name.
+/// The id of the unnamed table in which each shard remembers the service calls that it has seen.
 pub const CALLS_TABLE_ID: TableId = TableId::new(2);
-/// The first id of people's own tables.
+/// The lowest id of a user-created table.
 pub const FIRST_USER_TABLE_ID: TableId = TableId::new(16);
 
 /// A table as the catalog describes it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Table {
-    /// Its id, never reused.
+    /// The table's id, which is never reused.
     pub id: TableId,
-    /// Its name, unique among the tables that exist.
+    /// The table's name, which is unique among existing tables.
     pub name: String,
-    /// What was chosen when it was created.
+    /// The options that the table was created with.
     pub options: TableOptions,
 }
 
-/// What is chosen when a table is created.
+/// The options of a table, which are chosen when it is created.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct TableOptions {
-    /// What a row is.
+    /// The kind of the table.
     #[serde(with = "as_text")]
     pub kind: TableKind,
-    /// Which part of a key decides its shard.
+    /// The rule that selects the partition key, which determines a row's shard.
     #[serde(with = "as_text")]
     pub partition: Partition,
-    /// How long a row lives after its last write, unless the write itself says.
+    /// The time for which a row lives after its last write, unless the write sets its own expiry.
     pub ttl: Option<Duration>,
-    /// Which versions are kept; only for versioned tables.
+    /// The retention of old versions. Applies only to versioned tables.
     pub retention: Retention,
     /// The columns of the JSON values, if known: declared, or inferred by an import.
     #[serde(default)]
     pub columns: Vec<Column>,
-    /// How an import made keys from columns, such as `{carrier}/{flight}`.
+    /// The template with which an import built keys from columns, such as `{carrier}/{flight}`.
     #[serde(default)]
     pub key_template: Option<String>,
 }
 
-/// What a row of a table is.
+/// The kind of a table, which determines what a row stores.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub enum TableKind {
     /// One value per key.
     #[default]
     Plain,
-    /// A history per key: one value per instant, newest first.
+    /// A history per key: one value per timestamp, newest first.
     Versioned,
     /// One mergeable value per key.
     Monoid(Monoid),
 }
 
 impl TableKind {
-    /// The kind without its parameters, as log entries carry it.
+    /// Returns the kind without its parameters, as it is stored in log entries.
     #[must_use]
     pub const fn row_kind(&self) -> RowKind {
         match self {
@@ -77,7 +77,7 @@ impl TableKind {
         }
     }
 
-    /// `plain`, `versioned` or `monoid`, without parameters.
+    /// Returns `plain`, `versioned` or `monoid`, without parameters.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         match self {
@@ -87,15 +87,15 @@ impl TableKind {
         }
     }
 
-    /// What the encoded state says that a monoid table has for a row's value. None in the other
-    /// tables, whose values are for their owners to read.
+    /// Converts the encoded state of a monoid table's row to JSON. Returns `None` for other kinds
+    /// of tables, whose values are opaque.
     ///
     /// # Errors
-    /// [`RequestError::Storage`]: it cannot be read.
+    /// [`RequestError::Storage`] if the state cannot be decoded.
     pub fn presented(&self, value: &[u8]) -> Result<Option<serde_json::Value>, RequestError> {
         let Self::Monoid(monoid) = self else { return Ok(None) };
         let presented = monoid.present(value).map_err(|error| RequestError::Storage {
-            reason: format!("the state of a row cannot be read: {error}"),
+            reason: format!("cannot decode the state of a row: {error}"),
         })?;
         Ok(Some(presented.to_json()))
     }
@@ -112,29 +112,29 @@ pub enum RowKind {
     Monoid,
 }
 
-/// A table as commands name it: enough to apply them without a catalog, so that replicas
-/// agree whatever each of them knows of the catalog.
+/// A reference to a table in a command. It is enough to apply the command without a catalog, so
+/// replicas agree even if their views of the catalog differ.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct TableRef {
     /// The table.
     pub id: TableId,
-    /// How its rows are laid out.
+    /// The layout of the table's rows.
     pub kind: RowKind,
 }
 
-/// A table as reads name it: enough to read it without a catalog.
+/// A reference to a table in a read. It is enough to read the table without a catalog.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TableView {
     /// The table.
     pub id: TableId,
-    /// How its rows are laid out.
+    /// The layout of the table's rows.
     pub kind: RowKind,
-    /// Which versions are hidden.
+    /// The retention, which determines the versions that are hidden.
     pub retention: Retention,
 }
 
 impl TableRef {
-    /// Writes it.
+    /// Writes the table's id and kind.
     #[inline]
     pub fn put(self, to: &mut Writer<'_>) {
         to.put_varint(u64::from(self.id.get()));
@@ -156,14 +156,14 @@ impl TableRef {
             0 => RowKind::Plain,
             1 => RowKind::Versioned,
             2 => RowKind::Monoid,
-            tag => return Err(from.unknown("kind of table", tag)),
+            tag => return Err(from.unknown("table kind", tag)),
         };
         Ok(Self { id, kind })
     }
 }
 
 impl TableView {
-    /// Writes it.
+    /// Writes the table's id, kind and retention.
     pub fn put(self, to: &mut Writer<'_>) {
         TableRef { id: self.id, kind: self.kind }.put(to);
         to.put_option(self.retention.keep_versions, |to, keep| to.put_varint(u64::from(keep)));
@@ -183,41 +183,43 @@ impl TableView {
 }
 
 impl Table {
-    /// This table as reads name it.
+    /// Returns the reference to this table that reads use.
     #[must_use]
     pub const fn view(&self) -> TableView {
         let TableRef { id, kind } = self.to_ref();
         TableView { id, kind, retention: self.options.retention }
     }
 
-    /// This table as commands name it.
+    /// Returns the reference to this table that commands use.
     #[must_use]
     pub const fn to_ref(&self) -> TableRef {
         TableRef { id: self.id, kind: self.options.kind.row_kind() }
     }
 }
 
-/// Which part of a key decides its slot, and so its shard.
+/// The rule that selects the partition key: the part of a key that determines its slot and shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Partition {
     /// The whole key.
     #[default]
     WholeKey,
-    /// What stands before the first such byte; the whole key if there is none.
+    /// The part before the first occurrence of this byte, or the whole key if the byte does not
+    /// occur.
     Before(u8),
-    /// The first so many bytes; the whole key if it is shorter. At least 1.
+    /// The first N bytes, where N is at least 1, or the whole key if it is shorter.
     FirstBytes(u16),
-    /// Redis's rule: what stands between the first `{` and the next `}`, if not empty.
+    /// Redis's rule: the part between the first `{` and the next `}` if it is not empty, and the
+    /// whole key otherwise.
     HashTag,
 }
 
-/// Which versions of a row are kept. A version that is kept by neither rule is hidden from
-/// reads at once and its space comes back by compaction. The newest version always stays.
+/// The retention of a row's versions. A version that exceeds either limit is hidden from reads
+/// immediately, and compaction reclaims its space. The newest version is always kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Retention {
-    /// The most versions kept of one key; `None` keeps all.
+    /// The maximum number of versions per key, or `None` for no limit.
     pub keep_versions: Option<u32>,
-    /// How long a version is kept after a newer one took its place; `None` keeps it for ever.
+    /// The time for which a version is kept after a newer one replaces it, or `None` for no limit.
     pub keep_for: Option<Duration>,
 }
 
@@ -236,7 +238,7 @@ pub struct Column {
     pub name: String,
     /// The type that all present values share.
     pub column_type: ColumnType,
-    /// Whether some rows lack it.
+    /// Whether the column is missing from some rows.
     pub nullable: bool,
 }
 
@@ -246,11 +248,11 @@ pub struct Column {
 pub enum ColumnType {
     /// `true` or `false`.
     Boolean,
-    /// A whole number of 64 bits.
+    /// A 64-bit integer.
     Integer,
-    /// A floating-point number of 64 bits.
+    /// A 64-bit floating-point number.
     Float,
-    /// An RFC 3339 instant or date with time.
+    /// An RFC 3339 timestamp, or a date with a time.
     Timestamp,
     /// Text.
     Text,
@@ -258,27 +260,29 @@ pub enum ColumnType {
     Json,
 }
 
-/// Why a table's name or options were refused.
+/// The reason why a table's name or options were rejected.
 #[derive(Debug, Clone, Error, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TableError {
-    /// The name is empty, too long, or holds other than letters, digits, `_`, `-` and `.`.
+    /// The name is empty, is too long, does not start with a letter, or contains characters other
+    /// than letters, digits, `_`, `-` and `.`.
     #[error(
-        "table name {name:?} is not valid: use 1 to {TABLE_NAME_BYTES_MAX} letters, digits, '_', '-' or '.', starting with a letter"
+        "table name {name:?} is not valid: use 1 to {TABLE_NAME_BYTES_MAX} letters, digits, '_', \
+         '-' or '.', starting with a letter"
     )]
     Name {
         /// The name given.
         name: String,
     },
-    /// The kind is none of the known ones.
-    #[error("unknown kind {text:?}: use plain, versioned, or monoid:<name>; {reason}")]
+    /// The table kind is not valid.
+    #[error("{text:?} is not a valid table kind (plain, versioned or monoid:<name>): {reason}")]
     Kind {
         /// The text given.
         text: String,
-        /// What is wrong with it.
+        /// The problem with the text.
         reason: String,
     },
-    /// The partition rule is none of the known ones.
+    /// The partition rule is not valid.
     #[error(
         "unknown partition rule {text:?}: use key, before:<byte>, first:<1..{KEY_BYTES_MAX}> or tag"
     )]
@@ -286,16 +290,16 @@ pub enum TableError {
         /// The text given.
         text: String,
     },
-    /// Retention was asked of a table that keeps no versions.
-    #[error("only versioned tables keep versions, not a {kind} one: leave out which to keep")]
+    /// Retention was configured for a table that is not versioned.
+    #[error("retention applies only to versioned tables; omit it for a {kind} table")]
     RetentionWithoutVersions {
         /// The table's kind.
         kind: &'static str,
     },
-    /// A limit of zero would keep or let live nothing.
+    /// An option that must be positive is zero.
     #[error("{option} must be greater than zero")]
     Zero {
-        /// Which option.
+        /// A description of the option.
         option: &'static str,
     },
 }
@@ -312,7 +316,7 @@ pub fn check_name(name: &str) -> Result<(), TableError> {
 }
 
 impl TableOptions {
-    /// Checks what the types cannot say.
+    /// Checks that the options are consistent and that no limit is zero.
     ///
     /// # Errors
     /// [`TableError::RetentionWithoutVersions`] or [`TableError::Zero`].
@@ -321,7 +325,7 @@ impl TableOptions {
             return Err(TableError::RetentionWithoutVersions { kind: self.kind.name() });
         }
         let zero = |option| Err(TableError::Zero { option });
-        // Instants are microseconds: less than one is none.
+        // Timestamps have microsecond resolution, so a shorter duration counts as zero.
         let is_zero = |duration: Option<Duration>| duration.is_some_and(|d| d.as_micros() == 0);
         if is_zero(self.ttl) {
             return zero("the time to live");
@@ -357,12 +361,12 @@ impl FromStr for TableKind {
         match text {
             "plain" => Ok(Self::Plain),
             "versioned" => Ok(Self::Versioned),
-            "monoid" => Err(refuse("a monoid table needs the name of its monoid".into())),
+            "monoid" => Err(refuse("the name of the monoid is missing".into())),
             _ => match text.strip_prefix("monoid:") {
                 Some(name) => {
                     name.parse().map(Self::Monoid).map_err(|error| refuse(error.to_string()))
                 }
-                None => Err(refuse("there is no such kind".into())),
+                None => Err(refuse("no such kind exists".into())),
             },
         }
     }

@@ -1,4 +1,4 @@
-//! Instants, and the node's clock that never runs backwards.
+//! Timestamps, and the node's clock, which never runs backward.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
-/// An instant: microseconds since 1970-01-01T00:00:00Z, negative before it.
+/// A point in time, in microseconds since 1970-01-01T00:00:00Z. Earlier times are negative.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
@@ -14,18 +14,18 @@ use serde::{Deserialize, Serialize};
 pub struct Timestamp(i64);
 
 impl Timestamp {
-    /// The earliest instant there is.
+    /// The earliest representable timestamp.
     pub const MIN: Self = Self(i64::MIN);
-    /// The latest instant there is.
+    /// The latest representable timestamp.
     pub const MAX: Self = Self(i64::MAX);
 
-    /// From microseconds since the Unix epoch.
+    /// Creates a timestamp from microseconds since the Unix epoch.
     #[must_use]
     pub const fn from_micros(micros: i64) -> Self {
         Self(micros)
     }
 
-    /// From milliseconds since the Unix epoch; `None` if that is out of range.
+    /// Creates a timestamp from milliseconds since the Unix epoch, or returns `None` on overflow.
     #[must_use]
     pub const fn from_millis(millis: i64) -> Option<Self> {
         match millis.checked_mul(1_000) {
@@ -34,33 +34,33 @@ impl Timestamp {
         }
     }
 
-    /// Microseconds since the Unix epoch.
+    /// Returns the microseconds since the Unix epoch.
     #[must_use]
     pub const fn as_micros(self) -> i64 {
         self.0
     }
 
-    /// Milliseconds since the Unix epoch, rounded down.
+    /// Returns the milliseconds since the Unix epoch, rounded down.
     #[must_use]
     pub const fn as_millis(self) -> i64 {
         self.0.div_euclid(1_000)
     }
 
-    /// This instant plus a duration, the latest instant if that is out of range.
+    /// Adds a duration, saturating at [`Timestamp::MAX`].
     #[must_use]
     pub fn saturating_add(self, duration: Duration) -> Self {
         let micros = i64::try_from(duration.as_micros()).unwrap_or(i64::MAX);
         Self(self.0.saturating_add(micros))
     }
 
-    /// This instant minus a duration, the earliest instant if that is out of range.
+    /// Subtracts a duration, saturating at [`Timestamp::MIN`].
     #[must_use]
     pub fn saturating_sub(self, duration: Duration) -> Self {
         let micros = i64::try_from(duration.as_micros()).unwrap_or(i64::MAX);
         Self(self.0.saturating_sub(micros))
     }
 
-    /// The instant one microsecond later.
+    /// Returns the timestamp one microsecond later.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0.saturating_add(1))
@@ -73,12 +73,13 @@ impl fmt::Display for Timestamp {
     }
 }
 
-/// Where time comes from. Injected, so that tests decide what time it is.
+/// A source of wall-clock time. Clocks are injected so that tests can control the time.
 pub trait Clock: Send + Sync + 'static {
-    /// What the time is now. May jump in either direction.
+    /// Returns the current time, which may jump in either direction.
     fn wall(&self) -> Timestamp;
 
-    /// By how many microseconds the clock has jumped without being followed; 0 if it has not.
+    /// Returns the size of the clock jump that is being ignored, in microseconds, or 0 if there is
+    /// none.
     fn refused_jump_micros(&self) -> i64 {
         0
     }
@@ -100,29 +101,29 @@ impl Clock for SystemClock {
     }
 }
 
-/// How far a wall clock may jump, either way, and still be followed.
+/// The largest jump of the wall clock, in either direction, that is still followed.
 pub const CLOCK_JUMP_MAX: Duration = Duration::from_secs(60);
 
-/// Steps of the wall clock below this are forgotten until they add up.
+/// Steps of the wall clock below this size are not recorded until they add up to it.
 const STEP_NOTED_MICROS: u64 = 100_000;
 
 /// Follows a wall clock, unless that jumps by more than [`CLOCK_JUMP_MAX`].
 ///
-/// A wall clock that is set years ahead for a moment would make everything with a time to
-/// live expire, for good, and every later instant lie in that future. So a jump is told from
-/// the passing of time by a second clock that cannot be set; after a jump this clock goes on
-/// by that one, until the wall clock is back or the process is started again.
+/// A wall clock that is briefly set years ahead would permanently expire every row with a time to
+/// live, and push all later timestamps into that future. The guard therefore detects jumps by
+/// comparison with a monotonic clock. After a jump, it advances with the monotonic clock until the
+/// wall clock is corrected or the process restarts.
 pub struct JumpGuard<W, E> {
     wall: W,
     elapsed: E,
-    /// The wall clock's lead over the other one, in microseconds, as last followed.
+    /// The last accepted offset of the wall clock from the monotonic clock, in microseconds.
     lead: AtomicI64,
     refused: AtomicI64,
 }
 
 impl<W: Clock, E: Fn() -> Duration> JumpGuard<W, E> {
-    /// Follows `wall`. `elapsed` is the time since any fixed moment, by a clock that runs
-    /// evenly and cannot be set.
+    /// Creates a guard for `wall`. `elapsed` returns the time since any fixed moment, according to
+    /// a monotonic clock.
     pub fn new(wall: W, elapsed: E) -> Self {
         let lead = wall.wall().as_micros().saturating_sub(micros(elapsed()));
         Self { wall, elapsed, lead: AtomicI64::new(lead), refused: AtomicI64::new(0) }
@@ -139,7 +140,7 @@ impl<W: Clock, E: Fn() -> Duration + Send + Sync + 'static> Clock for JumpGuard<
             self.refused.store(jump, Ordering::Relaxed);
             return Timestamp(followed.saturating_add(elapsed));
         }
-        // Written rarely: every request on every thread reads it.
+        // Write the offset only rarely, because every request on every thread reads it.
         if jump.unsigned_abs() > STEP_NOTED_MICROS {
             self.lead.store(lead, Ordering::Relaxed);
         }
@@ -163,18 +164,18 @@ fn micros(duration: Duration) -> i64 {
 pub struct ManualClock(AtomicI64);
 
 impl ManualClock {
-    /// A clock that stands at `now`.
+    /// Creates a clock that is stopped at `now`.
     #[must_use]
     pub const fn new(now: Timestamp) -> Self {
         Self(AtomicI64::new(now.as_micros()))
     }
 
-    /// Sets the time, forwards or backwards.
+    /// Sets the time, forward or backward.
     pub fn set(&self, now: Timestamp) {
         self.0.store(now.as_micros(), Ordering::SeqCst);
     }
 
-    /// Moves the time forwards.
+    /// Moves the time forward.
     pub fn advance(&self, by: Duration) {
         self.set(self.wall().saturating_add(by));
     }
@@ -186,15 +187,15 @@ impl Clock for ManualClock {
     }
 }
 
-/// The node's clock: follows the wall clock but never runs backwards.
+/// The node's clock, which follows the wall clock but never runs backward.
 ///
-/// Entries are stamped and reads judge expiry by this one clock. A read that saw a row
-/// expired at `t` is therefore followed only by entries stamped later than `t`: no write
-/// can bring back what a reader saw gone.
+/// Entries get their timestamps from this clock, and reads evaluate expiry against it. A read that
+/// saw a row as expired at `t` is therefore followed only by entries with timestamps later than
+/// `t`, so no write can revive a row that a reader saw as expired.
 ///
-/// A node of a cluster goes by the time of the others if its own is wrong: what is added to its wall
-/// clock is its correction. Until it has heard them the clock is unsettled: reads go by it, but nothing
-/// that they see binds it.
+/// If a node's wall clock is wrong, the node uses the time of the other nodes by adding a
+/// correction. Until it has compared clocks with them, the clock is unsettled: reads use it, but
+/// the times that they see do not become a lower bound for later ones.
 pub struct NodeClock {
     source: Box<dyn Clock>,
     latest: AtomicI64,
@@ -203,8 +204,8 @@ pub struct NodeClock {
 }
 
 impl NodeClock {
-    /// A clock over `source` that starts no earlier than `floor`, the latest instant that
-    /// this node's shards have seen before.
+    /// Creates a clock over `source` that starts no earlier than `floor`, the latest timestamp that
+    /// this node's shards have seen.
     #[must_use]
     pub fn new(source: Box<dyn Clock>, floor: Timestamp) -> Self {
         Self {
@@ -215,36 +216,37 @@ impl NodeClock {
         }
     }
 
-    /// Waits for a comparison with other clocks: for [`NodeClock::settle`].
+    /// Marks the clock as unsettled until it has been compared with other clocks and
+    /// [`NodeClock::settle`] is called.
     pub fn unsettle(&self) {
         self.is_settled.store(false, Ordering::SeqCst);
     }
 
-    /// Whether instants that it gives out may be kept.
+    /// Whether the clock's timestamps may be stored.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         self.is_settled.load(Ordering::Relaxed)
     }
 
-    /// Goes by the wall clock plus a correction, in microseconds, from now on.
+    /// Settles the clock, and sets the correction that is added to the wall clock, in microseconds.
     pub fn settle(&self, correction: i64) {
         self.correction.store(correction, Ordering::SeqCst);
         self.is_settled.store(true, Ordering::SeqCst);
     }
 
-    /// What is added to the wall clock, in microseconds.
+    /// Returns the correction that is added to the wall clock, in microseconds.
     #[must_use]
     pub fn correction_micros(&self) -> i64 {
         self.correction.load(Ordering::Relaxed)
     }
 
-    /// The wall clock as it is.
+    /// Returns the wall-clock time without the correction.
     #[must_use]
     pub fn uncorrected(&self) -> Timestamp {
         self.source.wall()
     }
 
-    /// The latest instant that was given out or seen.
+    /// Returns the latest timestamp that the clock has issued or seen.
     #[must_use]
     pub fn latest(&self) -> Timestamp {
         Timestamp(self.latest.load(Ordering::SeqCst))
@@ -254,10 +256,10 @@ impl NodeClock {
         self.source.wall().as_micros().saturating_add(self.correction_micros())
     }
 
-    /// The present instant; never earlier than one that was returned before.
+    /// Returns the current time, which is never earlier than a time returned before.
     #[must_use]
     pub fn now(&self) -> Timestamp {
-        // In this order: a settled clock has its correction.
+        // Load the flag first: once the clock is settled, its correction is visible too.
         let is_settled = self.is_settled.load(Ordering::Acquire);
         let wall = self.wall();
         let before = match is_settled {
@@ -267,28 +269,29 @@ impl NodeClock {
         Timestamp(before.max(wall))
     }
 
-    /// By how many microseconds the wall clock has jumped without being followed; 0 if it
-    /// has not.
+    /// Returns the size of the wall-clock jump that is being ignored, in microseconds, or 0 if
+    /// there is none.
     #[must_use]
     pub fn refused_jump_micros(&self) -> i64 {
         self.source.refused_jump_micros()
     }
 
-    /// How far this clock is ahead of the wall clock: by what it had seen before, at most.
+    /// Returns how far this clock is ahead of the corrected wall clock because of timestamps that
+    /// it has seen.
     #[must_use]
     pub fn lead(&self) -> Duration {
         let ahead = self.now().as_micros().saturating_sub(self.wall());
         Duration::from_micros(u64::try_from(ahead).unwrap_or(0))
     }
 
-    /// Makes every later instant lie after `seen`, which another node's clock gave out. Jumps
-    /// forwards if this clock is behind.
+    /// Ensures that all later timestamps are after `seen`, which another node's clock issued. This
+    /// clock jumps forward if it is behind.
     pub fn advance_past(&self, seen: Timestamp) {
         self.latest.fetch_max(seen.as_micros(), Ordering::SeqCst);
     }
 
-    /// An instant later than every one returned before, followed by `reserved` more that
-    /// no later call returns: one for each command of an entry.
+    /// Issues a timestamp that is later than all earlier ones, and reserves the `reserved`
+    /// timestamps that follow it: one for each command of an entry.
     #[must_use]
     pub fn timestamp(&self, reserved: u32) -> Timestamp {
         let wall = self.wall();

@@ -1,4 +1,4 @@
-//! How far in the future the timestamp of a version may be.
+//! Limits how far in the future the timestamp of a version may be.
 //!
 //! A write without a timestamp is dated after the newest version of its key, or that version would
 //! hide it. So a single mistyped timestamp would date all later writes of the key in the future,
@@ -10,11 +10,11 @@ use crate::{Timestamp, instant};
 
 const AHEAD_DAYS_MAX: u64 = 366;
 
-/// How far a version may be ahead of the current time, unless its writer allows more.
+/// The limit on how far a version may be ahead of the current time, unless its writer allows more.
 pub const VERSION_AHEAD_MAX: Duration = Duration::from_secs(AHEAD_DAYS_MAX * 24 * 60 * 60);
 
-/// What is wrong with a version that is more than [`VERSION_AHEAD_MAX`] after `now`, and the likely
-/// cause; `None` for any other version.
+/// Returns a message with the likely cause if a version is more than [`VERSION_AHEAD_MAX`] after
+/// `now`, and `None` otherwise.
 #[must_use]
 pub fn too_far_ahead(version: Timestamp, now: Timestamp) -> Option<String> {
     let latest = now.saturating_add(VERSION_AHEAD_MAX);

@@ -1,9 +1,9 @@
-//! The primitives of our own byte formats: bytes, varints, lengths and options.
+//! The primitives of Breccia's binary formats: bytes, varints, lengths and options.
 //!
-//! Commands and replies are written into replicated logs, so what is built from these is a
-//! persisted format. Every value has exactly one encoding: a varint is as short as can be,
-//! a flag is 0 or 1, and nothing may follow the last field. Hostile bytes are an error,
-//! never a panic, and make no allocation larger than the input warrants.
+//! Commands and replies are written to replicated logs, so the formats built from these primitives
+//! are persistent. Every value has exactly one encoding: a varint is as short as possible, a flag
+//! is 0 or 1, and nothing may follow the last field. Malformed input results in an error, never in
+//! a panic, and cannot cause an allocation that is out of proportion to its size.
 
 use std::time::Duration;
 
@@ -13,48 +13,48 @@ use thiserror::Error;
 /// The longest varint, in bytes: 64 bits, seven to a byte.
 const VARINT_BYTES_MAX: u32 = 10;
 
-/// Why bytes are not what they should be.
+/// The reason why bytes cannot be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum DecodeError {
-    /// The bytes end within a field.
-    #[error("the bytes end at {at}, within a field that needs {needed} more")]
+    /// The input ends within a field.
+    #[error("the data is truncated in the field at offset {at} (bytes missing: {needed})")]
     Truncated {
-        /// Where the field, or what is left of it, starts.
+        /// The offset of the field, or of its unread part.
         at: usize,
-        /// How many bytes are missing.
+        /// The number of missing bytes.
         needed: usize,
     },
     /// Bytes follow the last field.
-    #[error("{bytes} bytes follow the last field")]
+    #[error("{bytes} unexpected bytes follow the last field")]
     Trailing {
-        /// How many.
+        /// The number of extra bytes.
         bytes: usize,
     },
-    /// A varint is longer than 64 bits, or longer than its number needs.
-    #[error("the number at {at} is not a shortest varint of 64 bits")]
+    /// A varint exceeds 64 bits, or is not in its shortest form.
+    #[error("the varint at offset {at} exceeds 64 bits or is not in its shortest form")]
     Varint {
-        /// Where it starts.
+        /// The offset of the varint.
         at: usize,
     },
     /// A number is larger than its field allows.
-    #[error("the number at {at} is out of its field's range")]
+    #[error("the number at offset {at} is out of range for its field")]
     OutOfRange {
-        /// Where it starts.
+        /// The offset of the number.
         at: usize,
     },
-    /// A byte that names an operation, a variant or a flag names none.
-    #[error("{tag} at {at} is not a known {field}")]
+    /// The tag of an operation, variant or flag has an unknown value.
+    #[error("unknown {field} {tag} at offset {at}")]
     UnknownTag {
-        /// Where it is.
+        /// The offset of the tag.
         at: usize,
-        /// What it should name.
+        /// A description of the field.
         field: &'static str,
-        /// The byte.
+        /// The value of the tag.
         tag: u8,
     },
-    /// The format's version is not one that this build reads.
-    #[error("format version {version} is not known")]
+    /// This build does not support the version of the format.
+    #[error("unknown format version {version}")]
     UnknownVersion {
         /// The version.
         version: u8,
@@ -68,26 +68,26 @@ pub struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    /// A writer at the end of `out`.
+    /// Creates a writer that appends to `out`.
     #[inline]
     #[must_use]
     pub const fn new(out: &'a mut Vec<u8>) -> Self {
         Self { out }
     }
 
-    /// One byte.
+    /// Writes one byte.
     #[inline]
     pub fn put_u8(&mut self, value: u8) {
         self.out.push(value);
     }
 
-    /// A flag, as one byte 0 or 1.
+    /// Writes a flag as one byte, 0 or 1.
     #[inline]
     pub fn put_bool(&mut self, value: bool) {
         self.out.push(u8::from(value));
     }
 
-    /// A number in LEB128: seven bits to a byte, lowest first, 1 to 10 bytes.
+    /// Writes a number in LEB128: seven bits per byte, lowest first, in 1 to 10 bytes.
     #[inline]
     pub fn put_varint(&mut self, value: u64) {
         let mut left = value;
@@ -100,39 +100,39 @@ impl<'a> Writer<'a> {
         self.out.push(low);
     }
 
-    /// A signed number as a varint, small magnitudes first: 0, -1, 1, -2, 2 ...
+    /// Writes a signed number as a varint, small magnitudes first: 0, -1, 1, -2, 2 ...
     #[inline]
     pub fn put_zigzag(&mut self, value: i64) {
         self.put_varint(((value << 1) ^ (value >> 63)).cast_unsigned());
     }
 
-    /// A duration in microseconds, as a varint; the longest that fits if it is longer.
+    /// Writes a duration as a varint of microseconds, saturating at `u64::MAX`.
     #[inline]
     pub fn put_duration(&mut self, duration: Duration) {
         self.put_varint(u64::try_from(duration.as_micros()).unwrap_or(u64::MAX));
     }
 
-    /// How many items follow, or the length of what follows.
+    /// Writes the number of items or bytes that follow.
     #[inline]
     pub fn put_count(&mut self, count: usize) {
         // usize has at most 64 bits on every target that Rust has.
         self.put_varint(u64::try_from(count).unwrap_or(u64::MAX));
     }
 
-    /// Bytes: their count, then they themselves.
+    /// Writes a byte string, prefixed with its length.
     #[inline]
     pub fn put_bytes(&mut self, bytes: &[u8]) {
         self.put_count(bytes.len());
         self.out.extend_from_slice(bytes);
     }
 
-    /// Bytes of a length that the reader knows.
+    /// Writes bytes without a length, which the reader must know.
     #[inline]
     pub fn put_array(&mut self, bytes: &[u8]) {
         self.out.extend_from_slice(bytes);
     }
 
-    /// A flag, and if it is set the value as `put` writes it.
+    /// Writes a flag that indicates whether there is a value, and then the value, using `put`.
     #[inline]
     pub fn put_option<T>(&mut self, value: Option<T>, put: impl FnOnce(&mut Self, T)) {
         self.put_bool(value.is_some());
@@ -141,7 +141,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// A count, and every item as `put` writes it.
+    /// Writes the number of items, and then each item, using `put`.
     #[inline]
     pub fn put_many<T>(&mut self, items: &[T], mut put: impl FnMut(&mut Self, &T)) {
         self.put_count(items.len());
@@ -159,14 +159,14 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// A reader at the start of `bytes`.
+    /// Creates a reader at the start of `bytes`.
     #[inline]
     #[must_use]
     pub const fn new(bytes: Bytes) -> Self {
         Self { bytes, at: 0 }
     }
 
-    /// A reader behind the first byte, which is the version of the format.
+    /// Checks that the first byte is the `known` format version, and creates a reader after it.
     ///
     /// # Errors
     /// [`DecodeError::Truncated`] or [`DecodeError::UnknownVersion`].
@@ -177,21 +177,21 @@ impl Reader {
         if version == known { Ok(from) } else { Err(DecodeError::UnknownVersion { version }) }
     }
 
-    /// How many bytes are left.
+    /// Returns the number of unread bytes.
     #[inline]
     #[must_use]
     pub const fn remaining(&self) -> usize {
         self.bytes.len().saturating_sub(self.at)
     }
 
-    /// Where the next field starts, counted from the first byte.
+    /// Returns the offset of the next field.
     #[inline]
     #[must_use]
     pub const fn position(&self) -> usize {
         self.at
     }
 
-    /// What [`Writer::put_u8`] wrote.
+    /// Reads a byte written by [`Writer::put_u8`].
     ///
     /// # Errors
     /// [`DecodeError::Truncated`].
@@ -206,7 +206,7 @@ impl Reader {
         }
     }
 
-    /// What [`Writer::put_bool`] wrote.
+    /// Reads a flag written by [`Writer::put_bool`].
     ///
     /// # Errors
     /// [`DecodeError::Truncated`] or [`DecodeError::UnknownTag`].
@@ -219,7 +219,7 @@ impl Reader {
         }
     }
 
-    /// What [`Writer::put_varint`] wrote.
+    /// Reads a number written by [`Writer::put_varint`].
     ///
     /// # Errors
     /// [`DecodeError::Truncated`] or [`DecodeError::Varint`].
@@ -248,7 +248,7 @@ impl Reader {
         Err(DecodeError::Varint { at: start })
     }
 
-    /// A varint that must fit a narrower type.
+    /// Reads a varint that must fit a narrower type.
     ///
     /// # Errors
     /// Those of [`Reader::take_varint`], or [`DecodeError::OutOfRange`].
@@ -258,7 +258,7 @@ impl Reader {
         T::try_from(self.take_varint()?).map_err(|_| DecodeError::OutOfRange { at })
     }
 
-    /// What [`Writer::put_duration`] wrote.
+    /// Reads a duration written by [`Writer::put_duration`].
     ///
     /// # Errors
     /// Those of [`Reader::take_varint`].
@@ -267,7 +267,7 @@ impl Reader {
         self.take_varint().map(Duration::from_micros)
     }
 
-    /// What [`Writer::put_zigzag`] wrote.
+    /// Reads a signed number written by [`Writer::put_zigzag`].
     ///
     /// # Errors
     /// [`DecodeError::Truncated`] or [`DecodeError::Varint`].
@@ -277,8 +277,9 @@ impl Reader {
         Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())
     }
 
-    /// A count of items that take at least `item_bytes_min` bytes each. A count that the
-    /// bytes left cannot hold is an error, so a `Vec` may be reserved for it.
+    /// Reads the number of items that follow, each of which takes at least `item_bytes_min` bytes.
+    /// A count that cannot fit in the remaining input is an error, so the caller can safely reserve
+    /// a `Vec` for it.
     ///
     /// # Errors
     /// [`DecodeError::Truncated`] or [`DecodeError::Varint`].
@@ -291,7 +292,7 @@ impl Reader {
         Ok(count)
     }
 
-    /// What [`Writer::put_bytes`] wrote, as a slice of the input.
+    /// Reads a byte string written by [`Writer::put_bytes`], as a slice of the input.
     ///
     /// # Errors
     /// [`DecodeError::Truncated`] or [`DecodeError::Varint`].
@@ -303,7 +304,8 @@ impl Reader {
         Ok(self.bytes.slice(start..self.at))
     }
 
-    /// Bytes as text. What is not UTF-8 is replaced, not refused: an error must get through.
+    /// Reads a byte string as text. Invalid UTF-8 is replaced rather than rejected, so that an
+    /// error message always gets through.
     ///
     /// # Errors
     /// Those of [`Reader::take_bytes`].
@@ -311,7 +313,7 @@ impl Reader {
         Ok(String::from_utf8_lossy(&self.take_bytes()?).into_owned())
     }
 
-    /// What [`Writer::put_array`] wrote.
+    /// Reads bytes written by [`Writer::put_array`].
     ///
     /// # Errors
     /// [`DecodeError::Truncated`].
@@ -329,7 +331,7 @@ impl Reader {
         }
     }
 
-    /// What [`Writer::put_option`] wrote, the value as `take` reads it.
+    /// Reads an option written by [`Writer::put_option`], using `take` for the value.
     ///
     /// # Errors
     /// Those of [`Reader::take_bool`] and of `take`.
@@ -341,8 +343,8 @@ impl Reader {
         if self.take_bool()? { take(self).map(Some) } else { Ok(None) }
     }
 
-    /// What [`Writer::put_many`] wrote, each item as `take` reads it; `item_bytes_min` as in
-    /// [`Reader::take_count`].
+    /// Reads a list written by [`Writer::put_many`], using `take` for each item. See
+    /// [`Reader::take_count`] for `item_bytes_min`.
     ///
     /// # Errors
     /// Those of [`Reader::take_count`] and of `take`.
@@ -353,7 +355,7 @@ impl Reader {
         mut take: impl FnMut(&mut Self) -> Result<T, DecodeError>,
     ) -> Result<Vec<T>, DecodeError> {
         let count = self.take_count(item_bytes_min)?;
-        // Items may be larger in memory than on the wire: let hostile counts pay as they go.
+        // Items may be larger in memory than on the wire, so do not trust a large count up front.
         let mut items = Vec::with_capacity(count.min(1_024));
         for _ in 0..count {
             items.push(take(self)?);
@@ -361,7 +363,7 @@ impl Reader {
         Ok(items)
     }
 
-    /// Ends the reading: nothing may be left.
+    /// Finishes reading, and checks that no bytes remain.
     ///
     /// # Errors
     /// [`DecodeError::Trailing`].
@@ -373,7 +375,7 @@ impl Reader {
         }
     }
 
-    /// The error that the byte just taken, `tag`, is not a known `field`.
+    /// Creates the error for a `tag` that was just read and is not a known value of `field`.
     #[must_use]
     pub const fn unknown(&self, field: &'static str, tag: u8) -> DecodeError {
         DecodeError::UnknownTag { at: self.at.saturating_sub(1), field, tag }

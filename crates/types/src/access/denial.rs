@@ -7,7 +7,7 @@ use super::{Grant, Keys, Right, User};
 
 /// The longest prefix that a message suggests, in bytes. A shorter prefix permits the request too.
 const PREFIX_BYTES_MAX: usize = 100;
-/// How many of the user's grants a message lists.
+/// The maximum number of the user's grants that a message lists.
 const GRANTS_SHOWN_MAX: usize = 4;
 
 /// A request for keys of a table that the user's grants do not cover.
@@ -25,7 +25,7 @@ pub struct Denial {
     pub prefix: String,
     /// The first few grants that the user has on the table.
     pub held: Vec<Grant>,
-    /// How many more grants the user has on the table.
+    /// The number of further grants that the user has on the table.
     pub held_more: usize,
 }
 

@@ -1,12 +1,12 @@
-//! The bytes of an error that travels between nodes.
+//! The encoding of an error that is sent between nodes.
 //!
 //! ```text
 //! code | text | length of the fields | fields
 //! ```
 //!
-//! The code is [`RequestError::code`], the text what people read. Whoever does not know the
-//! code, because the error comes from a newer build, still has the text. Text is bytes with
-//! their count, a number a varint; see [`crate::wire`].
+//! The code is [`RequestError::code`], and the text is the human-readable message. A node that does
+//! not know the code, because the error comes from a newer build, can still show the text. Strings
+//! are length-prefixed and numbers are varints; see [`crate::wire`].
 
 use super::{RequestError, words};
 use crate::id::{ShardId, TableId};
@@ -29,11 +29,11 @@ impl RequestError {
         to.put_bytes(&fields);
     }
 
-    /// Reads what [`RequestError::put`] wrote. An error that this build does not know
-    /// becomes [`RequestError::Internal`] with its text.
+    /// Reads what [`RequestError::put`] wrote. An error that this build does not know becomes
+    /// [`RequestError::Internal`] with the original message.
     ///
     /// # Errors
-    /// [`DecodeError`]; the bytes are no error.
+    /// [`DecodeError`] if the bytes are not a valid encoded error.
     pub fn take(from: &mut Reader) -> Result<Self, DecodeError> {
         let code = from.take_text()?;
         let text = from.take_text()?;
@@ -107,7 +107,7 @@ impl RequestError {
         }
     }
 
-    /// `None`: there is no such error in this build.
+    /// Returns `None` if this build does not know the error.
     fn take_fields(code: &str, from: &mut Reader) -> Result<Option<Self>, DecodeError> {
         Ok(Some(match code {
             "unknown-table" => Self::UnknownTable { name: from.take_text()? },

@@ -1,23 +1,22 @@
-//! Words of errors that came from another node.
+//! Interns the names in errors that were received from other nodes.
 //!
-//! Errors hold names of operations and arguments as `&'static str`, because nearly all are
-//! made where they are shown. A word that is read from bytes is kept for good, once, which
-//! is why there is a bound on them: the words that builds of this project use are some
-//! dozens.
+//! Errors store the names of operations and arguments as `&'static str`, because nearly all errors
+//! are created on the node that reports them. A decoded name is leaked, once per distinct name, so
+//! the number of names is bounded. Breccia itself uses a few dozen.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
-/// The most words that are kept.
+/// The maximum number of interned names.
 const WORDS_MAX: usize = 256;
-/// The longest word that is kept, in bytes.
+/// The maximum length of an interned name, in bytes.
 const WORD_BYTES_MAX: usize = 64;
-/// What stands for a word that is not kept.
+/// The placeholder for a name that exceeds these limits.
 const UNKNOWN: &str = "(unknown)";
 
 static WORDS: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
 
-/// The same word for as long as the process lives.
+/// Returns a copy of `word` that lives as long as the process, or [`UNKNOWN`].
 pub(super) fn kept(word: &str) -> &'static str {
     let mut words = WORDS.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(known) = words.get(word) {

@@ -1,4 +1,4 @@
-//! The bytes of orders and parts, within the messages between nodes.
+//! The encoding of [`Order`] and [`Part`] in messages between nodes.
 //!
 //! ```text
 //! order   reduction varint | request bytes | table varint | kind u8: 0 plain, 1 versioned,
@@ -43,7 +43,7 @@ impl Order {
         let misfits = match from.take_u8()? {
             0 => Misfits::Count,
             1 => Misfits::Refuse,
-            tag => return Err(from.unknown("treatment of misfits", tag)),
+            tag => return Err(from.unknown("policy for invalid rows", tag)),
         };
         Ok(Self { reduction, request, table, keys, misfits })
     }

@@ -1,20 +1,20 @@
-//! How far a reduction has come, counted by all who work on it.
+//! The progress of a reduction, counted across all tasks that work on it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// How far a reduction has come. Told while it runs; what an answer covers is in its coverage.
+/// The progress of a running reduction. The final result reports its coverage separately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Progress {
-    /// Shards that are reduced.
+    /// The number of shards completed.
     pub shards: u64,
-    /// Rows that were read.
+    /// The number of rows read.
     pub rows: u64,
-    /// Bytes of their keys and values.
+    /// The total size of the keys and values read.
     pub bytes: u64,
 }
 
 impl Progress {
-    /// What came after `earlier`.
+    /// Returns the progress made since `earlier`.
     #[must_use]
     pub const fn since(self, earlier: Self) -> Self {
         Self {
@@ -25,7 +25,7 @@ impl Progress {
     }
 }
 
-/// Counts how far a reduction has come. What turns out to have been in vain is taken back.
+/// Counts the progress of a reduction. Work that has to be repeated is subtracted again.
 #[derive(Debug, Default)]
 pub struct Meter {
     shards: AtomicU64,
@@ -34,21 +34,21 @@ pub struct Meter {
 }
 
 impl Meter {
-    /// Adds what was done.
+    /// Adds completed work.
     pub fn add(&self, done: Progress) {
         self.shards.fetch_add(done.shards, Ordering::Relaxed);
         self.rows.fetch_add(done.rows, Ordering::Relaxed);
         self.bytes.fetch_add(done.bytes, Ordering::Relaxed);
     }
 
-    /// Takes back what had been added and is to be done again.
+    /// Subtracts work that was added earlier but has to be repeated.
     pub fn take_back(&self, done: Progress) {
         self.shards.fetch_sub(done.shards, Ordering::Relaxed);
         self.rows.fetch_sub(done.rows, Ordering::Relaxed);
         self.bytes.fetch_sub(done.bytes, Ordering::Relaxed);
     }
 
-    /// How far it has come.
+    /// Returns the progress so far.
     #[must_use]
     pub fn progress(&self) -> Progress {
         let of = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
