@@ -1,4 +1,4 @@
-//! Many operands or states of one monoid, added to one state that stays decoded.
+//! Accumulates many operands or states of one monoid in a single decoded state.
 
 use crate::monoid::Monoid;
 use crate::operand::OperandError;
@@ -16,10 +16,10 @@ impl Accumulator {
         Self { monoid, state }
     }
 
-    /// Adds an operand, as [`Monoid::parse_operand`] reads it.
+    /// Adds an operand in the text form that [`Monoid::parse_operand`] accepts.
     ///
     /// # Errors
-    /// [`OperandError`]; the state is as it was.
+    /// [`OperandError`], in which case the state is unchanged.
     pub fn add(&mut self, text: &[u8]) -> Result<(), OperandError> {
         self.state.add(text)
     }
@@ -27,8 +27,8 @@ impl Accumulator {
     /// Merges a state of the same monoid.
     ///
     /// # Errors
-    /// [`MergeError::Mismatch`] or [`MergeError::State`], neither if it passed
-    /// [`Monoid::check`]. After the latter the accumulator is to be dropped.
+    /// [`MergeError::Mismatch`] or [`MergeError::State`], unless the state has passed
+    /// [`Monoid::check`]. After [`MergeError::State`], the accumulator must be discarded.
     pub fn merge(&mut self, encoded: &[u8]) -> Result<(), MergeError> {
         let (found, body) = tag::decode(encoded)?;
         if found != self.monoid {
@@ -37,7 +37,7 @@ impl Accumulator {
         Ok(self.state.absorb(body)?)
     }
 
-    /// The encoded state.
+    /// Returns the encoded state.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         self.monoid.encode(self.state.as_ref())

@@ -1,9 +1,9 @@
 //! `bitmap`: a set of `u32`. Body: nothing, or a Roaring bitmap in its portable format.
 //!
 //! The format (<https://github.com/RoaringBitmap/RoaringFormatSpec>) is written without run
-//! containers: array or bitset then follows from a container's cardinality alone, so a set
-//! has one encoding, and no few bytes of a crafted run become half a gigabyte in memory.
-//! Other Roaring libraries read it as it is.
+//! containers. The choice between an array and a bitset then depends only on a container's
+//! cardinality, so a set has exactly one encoding, and a few bytes of crafted runs cannot expand to
+//! half a gigabyte in memory. Other Roaring libraries can read the body unchanged.
 
 use roaring::RoaringBitmap;
 
@@ -24,7 +24,7 @@ impl State for Bitmap {
     fn add(&mut self, text: &[u8]) -> Result<(), OperandError> {
         let text = text.trim_ascii();
         if text.is_empty() {
-            // An operand without integers is a slip, not a set.
+            // An operand without integers is a mistake rather than an empty set.
             return parse_u32(text).map(drop);
         }
         let words = || text.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
@@ -42,7 +42,7 @@ impl State for Bitmap {
             return Ok(());
         }
         if !body.starts_with(&COOKIE_WITHOUT_RUNS) {
-            return Err(StateError::Invalid { part: "kind of bitmap" });
+            return Err(StateError::Invalid { part: "bitmap format" });
         }
         let mut rest = body;
         let other = RoaringBitmap::deserialize_from(&mut rest)
@@ -61,7 +61,7 @@ impl State for Bitmap {
         out.reserve(self.set.serialized_size());
         // Writing to memory cannot fail.
         let written = self.set.serialize_into(&mut *out);
-        debug_assert!(written.is_ok(), "memory took the bitmap");
+        debug_assert!(written.is_ok(), "writing to memory cannot fail");
     }
 
     fn present(&self) -> Presented {

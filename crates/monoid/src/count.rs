@@ -1,12 +1,11 @@
-//! `count`: how many. Body: the count, u64 LE.
+//! `count`: a counter. Body: the count, u64 LE.
 
 use crate::cursor::Cursor;
 use crate::operand::{OperandError, parse_u64};
 use crate::presented::Presented;
 use crate::state::{State, StateError};
 
-/// A count. It stops at 2^64 - 1 instead of wrapping; addition that stops there is still
-/// associative.
+/// A count that saturates at 2^64 - 1. Saturating addition is still associative.
 #[derive(Debug, Default)]
 pub(crate) struct Count {
     count: u64,

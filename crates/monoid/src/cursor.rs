@@ -81,7 +81,7 @@ impl<'a> Cursor<'a> {
         self.rest.is_empty()
     }
 
-    /// Ends the reading: nothing may be left.
+    /// Finishes reading, and checks that no bytes remain.
     pub(crate) const fn finish(self) -> Result<(), StateError> {
         match self.rest.len() {
             0 => Ok(()),

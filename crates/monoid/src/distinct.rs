@@ -1,8 +1,8 @@
-//! `hll`: HyperLogLog, how many distinct items.
+//! `hll`: a HyperLogLog estimate of the number of distinct items.
 //!
-//! Items are hashed, and counts estimated, by the Apache DataSketches library; its own bytes
-//! depend on the order of updates, so states are kept in this form instead, which converts
-//! to and from the library's without loss:
+//! The Apache DataSketches library hashes the items and computes the estimates. Its own encoding
+//! depends on the order of updates, so states use the following format instead, which converts to
+//! and from the library's without loss:
 //!
 //! ```text
 //! body      0 u8 | coupons u32 LE, ascending          few items: each hash, shortened
@@ -10,8 +10,8 @@
 //! coupon    6 bits register value (1 to 63) | 26 bits slot
 //! ```
 //!
-//! A state has coupons up to [`LgK::coupons_max`] of them, and registers above. Both merges
-//! (union, maximum) are exact, and which form a union has follows from the items alone.
+//! A state stores coupons until it has more than [`LgK::coupons_max`], and registers after that.
+//! Both merges (union, maximum) are exact, and the form of a union depends only on its items.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -35,7 +35,7 @@ const REGISTER_MAX: u8 = 63;
 /// Bytes of the library's format before a list's only coupon.
 const LIST_PREAMBLE_BYTES: usize = 8;
 
-/// One standard error of an estimate from coupons: they tell 2^26 slots apart.
+/// The standard error of an estimate from coupons, which distinguish 2^26 slots.
 const COUPON_RELATIVE_ERROR: f64 = 0.409 / 8192.0;
 
 /// The base-2 logarithm of an `hll`'s registers: [`LG_K_MIN`] to [`LG_K_MAX`], 12 by
@@ -65,10 +65,10 @@ impl LgK {
         1 << self.0
     }
 
-    /// How many items are counted almost exactly, before registers are used.
+    /// Returns the number of items that are counted almost exactly, before registers are used.
     #[must_use]
     pub const fn coupons_max(self) -> usize {
-        // Where the library itself goes over from its list or hash set to registers.
+        // The library switches from its list or hash set to registers at the same point.
         if self.0 < 8 { 7 } else { 3 * self.registers() / 32 }
     }
 
@@ -106,7 +106,7 @@ pub(crate) struct DistinctItems {
 
 /// The coupon of an item.
 fn coupon(item: &[u8]) -> u32 {
-    // The library shows a coupon only in the bytes of a sketch that holds nothing else.
+    // The library exposes a coupon only in the serialized form of a sketch with that one item.
     let Ok(mut sketch) = HllSketch::new(LgK::default().get(), HllType::Hll8) else {
         return 0;
     };
@@ -147,7 +147,7 @@ impl DistinctItems {
         }
     }
 
-    /// Goes over to registers, if not there yet.
+    /// Converts the state to registers if necessary, and returns them.
     fn registers(&mut self) -> &mut [u8] {
         if let Seen::Coupons(coupons) = &self.seen {
             let mut registers = vec![0; self.lg_k.registers()];
@@ -194,7 +194,7 @@ impl DistinctItems {
             Seen::Coupons(coupons) => library::coupons(self.lg_k, coupons),
             Seen::Registers(registers) => library::registers(self.lg_k, registers),
         };
-        // These bytes are ours, so the library reads them; the tests do it for every form.
+        // This module produced the bytes, so the library accepts them. Tests cover every form.
         HllSketch::deserialize(&bytes).map_or(0.0, |sketch| sketch.estimate())
     }
 }
@@ -210,7 +210,7 @@ impl State for DistinctItems {
         match cursor.u8()? {
             COUPONS => self.absorb_coupons(cursor.rest()),
             REGISTERS => self.absorb_registers(cursor.rest()),
-            _ => Err(StateError::Invalid { part: "form of hll" }),
+            _ => Err(StateError::Invalid { part: "hll format" }),
         }
     }
 

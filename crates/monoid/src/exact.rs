@@ -1,19 +1,19 @@
 //! Exact sums of floating-point numbers, as wide integers.
 //!
-//! Every finite `f64` is an integer multiple of 2^-1074, below 2^2098 of them in size. A
+//! Every finite `f64` is an integer multiple of 2^-1074, with a factor below 2^2098 in magnitude. A
 //! fixed-point integer in that unit, wide enough for 2^64 operands, adds `f64`s without ever
-//! rounding, and integer addition is associative and commutative where that of `f64` is
-//! not (Kulisch's long accumulator). Products of two `f64` are multiples of 2^-2148 and get
-//! a wider one. Overflow, which only crafted states reach, wraps, and so stays associative.
+//! rounding (Kulisch's long accumulator). Unlike floating-point addition, integer addition is
+//! associative and commutative. Products of two `f64`s are multiples of 2^-2148 and use a wider
+//! integer. Only crafted states can overflow; the sum then wraps, which is also associative.
 //!
-//! Numbers of like size share most of their bits, so the encoding leaves out the zero bytes
-//! below and the sign bytes above:
+//! Numbers of similar magnitude occupy only a few of the bytes, so the encoding omits the low zero
+//! bytes and the high sign bytes:
 //!
 //! ```text
 //! low zero bytes varint | length varint | two's complement bytes LE
 //! ```
 //!
-//! Small integers take some five bytes; prices and latencies some ten.
+//! Small integers take about five bytes, and prices and latencies about ten.
 
 use std::iter;
 

@@ -21,7 +21,7 @@ pub(crate) trait Comparable: PartialOrd + Clone {
 /// The least or greatest value so far.
 #[derive(Debug)]
 pub(crate) struct Extreme<T> {
-    /// How a better value compares with the best so far.
+    /// The ordering of a better value relative to the current best.
     better: Ordering,
     best: Option<T>,
 }
@@ -54,7 +54,7 @@ impl<T: Comparable> State for Extreme<T> {
             return Ok(());
         }
         if cursor.u8()? != PRESENT {
-            return Err(StateError::Invalid { part: "presence of a value" });
+            return Err(StateError::Invalid { part: "presence flag" });
         }
         self.offer(T::decode(cursor)?);
         Ok(())
@@ -123,7 +123,7 @@ impl Comparable for Vec<u8> {
     fn decode(cursor: Cursor<'_>) -> Result<Self, StateError> {
         let value = cursor.rest();
         if value.len() > VALUE_BYTES_MAX {
-            return Err(StateError::Invalid { part: "length of a value" });
+            return Err(StateError::Invalid { part: "value length" });
         }
         Ok(value.to_vec())
     }

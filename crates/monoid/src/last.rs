@@ -6,8 +6,8 @@ use crate::operand::{OperandError, parse_i64, split};
 use crate::presented::{LastValue, Presented};
 use crate::state::{State, StateError};
 
-/// The value with the greatest timestamp; of equal timestamps the greater value, so that
-/// the order of merging does not matter.
+/// The value with the greatest timestamp. Ties go to the greater value, so that the order of
+/// merging does not matter.
 #[derive(Debug, Default)]
 pub(crate) struct Last {
     last: Option<LastValue>,
@@ -42,7 +42,7 @@ impl State for Last {
         let timestamp_micros = cursor.i64()?;
         let value = cursor.rest();
         if value.len() > VALUE_BYTES_MAX {
-            return Err(StateError::Invalid { part: "length of a value" });
+            return Err(StateError::Invalid { part: "value length" });
         }
         self.offer(timestamp_micros, value);
         Ok(())

@@ -1,9 +1,8 @@
 //! Mergeable values: counts, sums, extremes, moments, top-K, distinct counts, quantiles
 //! and bitmaps, as bytes that merge.
 //!
-//! A [`Monoid`] is the kind of a table's values with its parameters. It turns operands that
-//! people write into encoded states, states merge into states, and a state is presented as
-//! a value that people can read:
+//! A [`Monoid`] is the kind of a table's values, with its parameters. It converts text operands to
+//! encoded states, merges states, and presents a state as a human-readable value:
 //!
 //! ```
 //! use breccia_monoid::{Monoid, merge_all};
@@ -18,16 +17,16 @@
 //!
 //! # One state, one byte string
 //!
-//! Every monoid here is exactly associative and commutative, and every state has exactly
-//! one encoding. RocksDB groups the operands of a row as its compactions happen to fall, so
-//! replicas merge the same operands in different trees; they end with the same bytes all
-//! the same and can be compared by checksum. That is why floating-point sums are kept as
-//! wide integers ([`Monoid::Sum`]), why quantile bins never collapse, and why the sketches
-//! are stored in an order of their own instead of their library's.
+//! Every monoid here is exactly associative and commutative, and every state has exactly one
+//! encoding. RocksDB groups the operands of a row according to its compactions, so replicas merge
+//! the same operands in different groupings. They still end up with the same bytes, and can be
+//! compared by checksum. For this reason, floating-point sums are kept as wide integers
+//! ([`Monoid::Sum`]), quantile bins never collapse, and sketches are stored in a canonical order
+//! rather than in their library's format.
 //!
-//! Operands are checked once, before they enter the log ([`Monoid::check`]); what passed
-//! merges for ever. Nothing in this crate panics on bytes it does not understand, reads a
-//! clock, or draws a random number.
+//! Operands are validated once, before they enter the log ([`Monoid::check`]), and a validated
+//! operand can always be merged. This crate never panics on malformed bytes, reads a clock, or uses
+//! random numbers.
 
 mod accumulator;
 mod limits;

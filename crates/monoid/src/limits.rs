@@ -1,8 +1,8 @@
-//! Every limit of a monoid's operands and parameters, with its unit.
+//! The limits on a monoid's operands and parameters, with their units.
 
-/// The longest encoded state that [`Monoid::check`](crate::Monoid::check) accepts, in
-/// bytes. Merging never refuses by size; only a bitmap of many scattered integers can grow
-/// past this (at most 2^32 bits, 512 MiB).
+/// The longest encoded state that [`Monoid::check`](crate::Monoid::check) accepts, in bytes.
+/// Merging never fails because of size. Only a bitmap of many scattered integers can grow past this
+/// limit (to at most 2^32 bits, or 512 MiB).
 pub const STATE_BYTES_MAX: usize = 64 << 20;
 /// The longest value of `last`, `min:bytes` and `max:bytes`, in bytes.
 pub const VALUE_BYTES_MAX: usize = 16 << 20;

@@ -1,4 +1,4 @@
-//! A table's monoid: its kind and parameters, and what can be done with its states.
+//! A table's monoid: its kind, its parameters, and the operations on its states.
 
 use crate::accumulator::Accumulator;
 use crate::bitmap::Bitmap;
@@ -17,17 +17,18 @@ use crate::sum::{FloatSum, IntegerSum};
 use crate::tag;
 use crate::top::{Top, TopLength};
 
-/// How the values of a table merge: a kind with its parameters.
+/// The rule by which the values of a table merge: a kind with its parameters.
 ///
-/// Its text is what people write ([`FromStr`](std::str::FromStr), `Display`); an operand's
-/// text is what [`Monoid::parse_operand`] reads.
+/// [`FromStr`](std::str::FromStr) and `Display` convert a monoid from and to its name.
+/// [`Monoid::parse_operand`] parses the text of an operand.
 ///
-/// Numbers: integers are `i64`. Floating-point operands are `f64` with `-0` taken as `0`;
-/// NaN is refused everywhere. Infinities are accepted by sums, means, moments and extremes:
-/// a sum with infinities of one sign is that infinity, with both it is NaN.
+/// Integer operands are `i64`. Floating-point operands are `f64`, with `-0` treated as `0`, and NaN
+/// is always rejected. Sums, means, moments and extremes accept infinities: a sum with infinities
+/// of one sign is that infinity, and a sum with both is NaN.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Monoid {
-    /// `count`: how many. Operand: an integer from 0, or nothing for 1. Stops at 2^64 - 1.
+    /// `count`: a counter that saturates at 2^64 - 1. Operand: a non-negative integer, or nothing
+    /// for 1.
     Count,
     /// `sum:i64`, `sum:f64`. Operand: a number.
     ///
@@ -44,16 +45,16 @@ pub enum Monoid {
     Min(ScalarType),
     /// `max:i64`, `max:f64`, `max:bytes`. Operand: a value. Bytes compare as bytes.
     Max(ScalarType),
-    /// `last`: the value with the greatest timestamp; of equal timestamps the greater
-    /// value, as bytes. Operand: `timestamp_micros value`.
+    /// `last`: the value with the greatest timestamp. Ties go to the bytewise greater value.
+    /// Operand: `timestamp_micros value`.
     Last,
     /// `moments`: count, mean and variance. Operand: a number. The sum and the sum of
     /// squares are exact, as in [`Monoid::Sum`], so nothing cancels.
     Moments,
-    /// `top:K`: the K items of highest score; an item counts with its highest score, and of
-    /// equal scores the smaller item, as bytes, comes first. Operand: `score item`.
+    /// `top:K`: the K items with the highest scores. Each item counts with its highest score, and
+    /// ties go to the bytewise smaller item. Operand: `score item`.
     Top(TopLength),
-    /// `hll`, `hll:LGK`: how many distinct items, estimated. Operand: any bytes, one item.
+    /// `hll`, `hll:LGK`: the estimated number of distinct items. Operand: one item, as any bytes.
     Distinct(LgK),
     /// `quantiles`, `quantiles:ERROR`: quantiles within a relative error. Operand: a finite
     /// number.
@@ -83,31 +84,31 @@ pub enum ScalarType {
 }
 
 impl Monoid {
-    /// The state of no operands; merging it changes nothing.
+    /// Returns the state without operands. Merging it has no effect.
     #[must_use]
     pub fn identity(&self) -> Vec<u8> {
         self.encode(self.state().as_ref())
     }
 
-    /// A state to which operands are added one after the other; the identity at first.
+    /// Returns an accumulator that starts with the identity state.
     #[must_use]
     pub fn accumulator(&self) -> Accumulator {
         Accumulator::new(*self, self.state())
     }
 
-    /// The encoded state of one operand that a person wrote.
+    /// Parses the text of one operand, and returns its encoded state.
     ///
     /// # Errors
-    /// [`OperandError`]: what is wrong with the text, for the person to fix.
+    /// [`OperandError`], which describes the problem with the text.
     pub fn parse_operand(&self, text: &[u8]) -> Result<Vec<u8>, OperandError> {
         let mut state = self.state();
         state.add(text)?;
         Ok(self.encode(state.as_ref()))
     }
 
-    /// Checks bytes of unknown origin: whether they are a state of this monoid, at most
-    /// [`STATE_BYTES_MAX`] long, in the one encoding that this state has. States that pass
-    /// merge with each other without error.
+    /// Checks that untrusted bytes are the canonical encoding of a state of this monoid, and at
+    /// most [`STATE_BYTES_MAX`] long. States that pass this check merge with each other without
+    /// error.
     ///
     /// # Errors
     /// [`OperandError::TooLong`], [`OperandError::OtherMonoid`], [`OperandError::State`] or
@@ -129,7 +130,7 @@ impl Monoid {
         }
     }
 
-    /// Merges states of this monoid; none at all are the identity.
+    /// Merges states of this monoid. Returns the identity if there are none.
     ///
     /// # Errors
     /// [`MergeError::Mismatch`] or [`MergeError::State`]; neither if every state passed
@@ -149,7 +150,7 @@ impl Monoid {
         Ok(self.encode(accumulator.as_ref()))
     }
 
-    /// What a state of this monoid says.
+    /// Decodes a state of this monoid into a human-readable value.
     ///
     /// # Errors
     /// [`MergeError::Mismatch`] or [`MergeError::State`].
@@ -163,10 +164,10 @@ impl Monoid {
         Ok(state.present())
     }
 
-    /// The monoid that an encoded state belongs to, read from its tag.
+    /// Returns the monoid that an encoded state belongs to, according to its tag.
     ///
     /// # Errors
-    /// [`StateError`]; the state behind the tag is not looked at.
+    /// [`StateError`] if the tag is not valid. The rest of the state is not examined.
     pub fn of(encoded: &[u8]) -> Result<Self, StateError> {
         tag::decode(encoded).map(|(monoid, _)| monoid)
     }
@@ -210,8 +211,8 @@ pub fn merge(a: &[u8], b: &[u8]) -> Result<Vec<u8>, MergeError> {
     merge_all([a, b])
 }
 
-/// Merges states of one monoid, which the first of them names. The accumulator is decoded
-/// once, whatever their number.
+/// Merges states of one monoid, which is taken from the first state. The accumulated state stays
+/// decoded, regardless of the number of states.
 ///
 /// # Errors
 /// [`MergeError::Nothing`] without states; [`MergeError::Mismatch`] or
@@ -223,7 +224,7 @@ pub fn merge_all<'a>(states: impl IntoIterator<Item = &'a [u8]>) -> Result<Vec<u
     monoid.merge_all(std::iter::once(first).chain(states))
 }
 
-/// What a state says, of whichever monoid it names.
+/// Decodes a state of any monoid into a human-readable value.
 ///
 /// # Errors
 /// [`StateError`].

@@ -1,4 +1,4 @@
-//! The text of a monoid: `count`, `sum:i64`, `top:10`, `hll`.
+//! The names of monoids, such as `count`, `sum:i64`, `top:10` and `hll`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,11 +11,11 @@ use crate::monoid::{Monoid, NumberType, ScalarType};
 use crate::quantiles::RelativeError;
 use crate::top::TopLength;
 
-/// Every form of a monoid's text.
+/// The syntax of all monoid names.
 const FORMS: &str = "count, sum:i64|f64, mean:i64|f64, min:i64|f64|bytes, max:i64|f64|bytes, \
      last, moments, top:K, hll[:LGK], quantiles[:ERROR] or bitmap";
 
-/// Why a text names no monoid.
+/// The reason why a text is not a valid monoid name.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ParseMonoidError {
@@ -25,14 +25,14 @@ pub enum ParseMonoidError {
         /// The text given.
         text: String,
     },
-    /// The monoid needs a parameter, or another one, or none.
-    #[error("{text:?} is no monoid: {name} takes {takes}; the monoids are {FORMS}")]
+    /// The monoid's parameter is missing, invalid or unexpected.
+    #[error("{text:?} is not a valid monoid: {name} takes {takes}; the monoids are {FORMS}")]
     Parameter {
         /// The text given.
         text: String,
         /// The monoid's name.
         name: &'static str,
-        /// What may follow the name.
+        /// A description of the parameter that the monoid accepts.
         takes: String,
     },
 }

@@ -1,14 +1,14 @@
-//! Operands as people write them, and why one is refused.
+//! Parsing of text operands, and the errors that reject an operand.
 
 use thiserror::Error;
 
 use crate::monoid::Monoid;
 use crate::state::StateError;
 
-/// How much of a refused text an error repeats, in characters.
+/// The maximum length of the text that an error quotes, in characters.
 const QUOTED_CHARS_MAX: usize = 64;
 
-/// Why an operand was refused. All of them are for whoever sent it to fix.
+/// The reason why an operand was rejected. In every case, the client must correct the operand.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum OperandError {
@@ -43,30 +43,30 @@ pub enum OperandError {
         form: &'static str,
     },
     /// A part of the operand, or the state, is too long.
-    #[error("{bytes} bytes are too long: at most {bytes_max}")]
+    #[error("the length of {bytes} bytes exceeds the limit of {bytes_max} bytes")]
     TooLong {
-        /// Its length, in bytes.
+        /// The actual length, in bytes.
         bytes: usize,
-        /// The longest accepted, in bytes.
+        /// The maximum length, in bytes.
         bytes_max: usize,
     },
-    /// The state is of another monoid, or has other parameters.
-    #[error("the state is of the monoid {found}, not {expected}")]
+    /// The state belongs to another monoid, or has different parameters.
+    #[error("the state belongs to the monoid {found}, not {expected}")]
     OtherMonoid {
         /// The table's monoid.
         expected: Monoid,
         /// The state's monoid.
         found: Monoid,
     },
-    /// The bytes are no state.
+    /// The bytes are not a valid state.
     #[error(transparent)]
     State {
-        /// What is wrong with them.
+        /// The problem with the bytes.
         #[from]
         source: StateError,
     },
-    /// The bytes can be read, but are not how this state is written.
-    #[error("not the one encoding that this state of {monoid} has")]
+    /// The bytes can be decoded, but are not the canonical encoding of the state.
+    #[error("the {monoid} state is not in its canonical encoding")]
     NotCanonical {
         /// The state's monoid.
         monoid: Monoid,
@@ -92,7 +92,7 @@ pub(crate) fn parse_i64(text: &[u8]) -> Result<i64, OperandError> {
     })
 }
 
-/// An integer from 0.
+/// A non-negative integer.
 pub(crate) fn parse_u64(text: &[u8]) -> Result<u64, OperandError> {
     let refuse = || OperandError::NotAnInteger { text: quote(text), min: 0, max: u64::MAX };
     parse(text).ok_or_else(refuse)

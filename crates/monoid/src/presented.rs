@@ -1,18 +1,18 @@
-//! What a state says: values that people can read, and their JSON.
+//! The human-readable values of states, and their JSON form.
 //!
-//! JSON has no NaN, no infinities and no safe integers beyond 64 bits: the former are the
-//! strings `"NaN"`, `"Infinity"` and `"-Infinity"`, and an integer outside `i64` is a string
-//! of its digits. Bytes that are UTF-8 are a string; others are `{"hex": "00ff"}`.
+//! JSON has no NaN, no infinities and no safe integers beyond 64 bits. NaN and the infinities
+//! become the strings `"NaN"`, `"Infinity"` and `"-Infinity"`, and an integer outside `i64` becomes
+//! a string of digits. Valid UTF-8 becomes a string, and other bytes become `{"hex": "00ff"}`.
 
 use std::fmt;
 
 use serde_json::{Map, Value, json};
 
-/// What a state says.
+/// The human-readable value of a state.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub enum Presented {
-    /// How many.
+    /// A count.
     Count(u64),
     /// A sum.
     Sum(Number),
@@ -54,21 +54,21 @@ pub enum Scalar {
     Bytes(Vec<u8>),
 }
 
-/// A mean and what it was made of.
+/// A mean, with its sum and count.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct MeanValue {
-    /// How many operands.
+    /// The number of operands.
     pub count: u64,
-    /// Their sum.
+    /// The sum of the operands.
     pub sum: Number,
-    /// Sum by count; `None` without operands.
+    /// The sum divided by the count; `None` without operands.
     pub mean: Option<f64>,
 }
 
-/// A value and when it was.
+/// A value with its timestamp.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LastValue {
-    /// Its timestamp, in microseconds.
+    /// The timestamp, in microseconds.
     pub timestamp_micros: i64,
     /// The value.
     pub value: Vec<u8>,
@@ -77,17 +77,16 @@ pub struct LastValue {
 /// Count, mean and variance.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct MomentsValue {
-    /// How many operands.
+    /// The number of operands.
     pub count: u64,
-    /// Their sum.
+    /// The sum of the operands.
     pub sum: f64,
-    /// Their mean; `None` without operands.
+    /// The mean of the operands; `None` without operands.
     pub mean: Option<f64>,
     /// The variance of these operands (divided by the count); `None` without operands, NaN
     /// if one is infinite.
     pub variance: Option<f64>,
-    /// The estimate of the variance of what they are a sample of (divided by the count less
-    /// one); `None` below two operands.
+    /// The sample variance (divided by the count minus one); `None` with fewer than two operands.
     pub sample_variance: Option<f64>,
 }
 
@@ -112,7 +111,7 @@ pub struct Distinct {
 /// Quantiles within a relative error.
 #[derive(Debug, Clone, PartialEq)]
 pub struct QuantilesValue {
-    /// How many operands.
+    /// The number of operands.
     pub count: u64,
     /// The least operand, exactly; `None` without operands.
     pub min: Option<f64>,
@@ -120,14 +119,14 @@ pub struct QuantilesValue {
     pub max: Option<f64>,
     /// Name (`p50`) and value; empty without operands.
     pub quantiles: Vec<(&'static str, f64)>,
-    /// How far a quantile may be off, relative to it.
+    /// The maximum relative error of a quantile.
     pub relative_error: f64,
 }
 
 /// A set of integers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Integers {
-    /// How many.
+    /// The number of integers in the set.
     pub cardinality: u64,
     /// The least; `None` if there are none.
     pub min: Option<u32>,
@@ -136,7 +135,7 @@ pub struct Integers {
 }
 
 impl Presented {
-    /// This value as JSON; `null` for what no operands do not say.
+    /// Converts the value to JSON. A value that is undefined without operands becomes `null`.
     #[must_use]
     pub fn to_json(&self) -> Value {
         match self {

@@ -1,20 +1,20 @@
 //! `quantiles`: DDSketch, quantiles within a relative error.
 //!
-//! A value falls into the bin of its logarithm to the base `(1 + a) / (1 - a)`; answering
-//! with the middle of a bin is off by at most `a`, relative to the value (Masson, Rim and
-//! Lee, "DDSketch", VLDB 2019). A t-digest is often closer but has no bound, and its bytes
-//! depend on the order of merging. The paper's variant collapses bins to bound its size,
-//! which makes merging depend on grouping; here all of `f64` is at most 1.5 million bins at
-//! an error of 0.1 % and 150 000 at 1 %, of which real data fill some hundreds, so bins
-//! never collapse and merging is integer addition.
+//! A value is counted in the bin of its logarithm to the base `(1 + a) / (1 - a)`. The middle of a
+//! bin then has a relative error of at most `a` (Masson, Rim and Lee, "DDSketch", VLDB 2019). A
+//! t-digest is often more accurate, but has no error bound, and its bytes depend on the order of
+//! merging. The paper's variant collapses bins to bound its size, which makes merging depend on
+//! grouping. Here, the whole range of `f64` needs at most 1.5 million bins at an error of 0.1% and
+//! 150,000 at 1%, and real data fills a few hundred of them. Bins therefore never collapse, and
+//! merging is integer addition.
 //!
 //! ```text
 //! body    nothing, or: min f64 LE | max f64 LE | zeros varint | negative bins | positive bins
 //! bins    how many varint | (key distance varint | count varint) per bin, keys ascending
 //! ```
 //!
-//! A write function may count into one on every replica, so logarithms are `libm`'s, the same on
-//! every machine.
+//! A write function may add to a sketch on every replica, so logarithms come from `libm`, which
+//! gives the same results on every machine.
 //!
 //! The first key's distance is from `-KEY_MAX`, every other's from the key before it.
 
@@ -30,7 +30,7 @@ use crate::state::{State, StateError};
 /// No bin's key is larger: ln(5e-324) is -744.4, and the finest base is e^0.002.
 const KEY_MAX: i32 = 400_000;
 
-/// What a state presents, each with its share of operands below it.
+/// The quantiles that a state presents, each with its fraction of the operands.
 const PRESENTED: [(&str, f64); 7] = [
     ("p25", 0.25),
     ("p50", 0.5),
@@ -41,11 +41,11 @@ const PRESENTED: [(&str, f64); 7] = [
     ("p999", 0.999),
 ];
 
-/// How far a quantile may be off, relative to it: 0.1 % to 10 %, 1 % by default.
+/// The maximum relative error of a quantile: 0.1% to 10%, and 1% by default.
 ///
-/// The `q`-quantile of `n` operands is the one at position `floor(q (n - 1))` in their
-/// order; what is presented differs from it by at most this part of it (for magnitudes
-/// below 2.3e-308, where `f64` itself gets coarse, by a little more).
+/// The `q`-quantile of `n` operands is the operand at position `floor(q (n - 1))` in sorted order.
+/// The presented value differs from it by at most this fraction, or by slightly more for magnitudes
+/// below 2.3e-308, where `f64` itself loses precision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct RelativeError {
     parts_per_million: u32,
@@ -71,13 +71,13 @@ impl RelativeError {
         Self::new(format!("{digits:0<6}").parse().ok()?)
     }
 
-    /// In parts per million.
+    /// Returns the error in parts per million.
     #[must_use]
     pub const fn parts_per_million(self) -> u32 {
         self.parts_per_million
     }
 
-    /// As a number: 0.01 for one per cent.
+    /// Returns the error as a fraction, such as 0.01 for 1%.
     #[must_use]
     pub fn as_f64(self) -> f64 {
         f64::from(self.parts_per_million) / 1e6
@@ -96,7 +96,7 @@ impl fmt::Display for RelativeError {
     }
 }
 
-/// Counts by key. Counts stop at 2^64 - 1.
+/// Counts by key, which saturate at 2^64 - 1.
 #[derive(Debug, Default)]
 struct Bins {
     counts: BTreeMap<i32, u64>,
@@ -142,7 +142,7 @@ impl Bins {
 #[derive(Debug)]
 pub(crate) struct Quantiles {
     error: RelativeError,
-    /// The logarithm of the ratio between neighbouring bins.
+    /// The logarithm of the ratio between neighboring bins.
     ln_base: f64,
     range: Option<(f64, f64)>,
     zeros: u64,

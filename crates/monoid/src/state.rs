@@ -1,4 +1,4 @@
-//! What every kind of state can do, and why bytes are not one or do not merge.
+//! The interface of decoded states, and the errors of decoding and merging.
 
 use std::io;
 
@@ -10,37 +10,37 @@ use crate::presented::Presented;
 
 /// A decoded state, without its tag; it starts as the identity.
 ///
-/// `encode` is a function of the operands alone: not of their order, nor of how they were
-/// grouped. A body is what `encode` writes.
+/// The output of `encode`, called the body, depends only on the operands, and not on their order or
+/// grouping.
 pub(crate) trait State {
-    /// Adds an operand that a person wrote. After an error this state is as it was.
+    /// Adds a text operand. After an error, the state is unchanged.
     fn add(&mut self, text: &[u8]) -> Result<(), OperandError>;
 
-    /// Merges an encoded body. After an error this state is to be dropped.
+    /// Merges an encoded body. After an error, the state must be discarded.
     fn absorb(&mut self, body: &[u8]) -> Result<(), StateError>;
 
     /// Appends the body.
     fn encode(&self, out: &mut Vec<u8>);
 
-    /// What the state says.
+    /// Returns the human-readable value of the state.
     fn present(&self) -> Presented;
 }
 
-/// Why bytes are not an encoded state.
+/// The reason why bytes are not a valid encoded state.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum StateError {
     /// The bytes end too early.
-    #[error("the state ends too early")]
+    #[error("the state is truncated")]
     Truncated,
     /// Bytes follow the end of the state.
-    #[error("{bytes} bytes follow the end of the state")]
+    #[error("{bytes} unexpected bytes follow the end of the state")]
     Trailing {
-        /// How many.
+        /// The number of extra bytes.
         bytes: usize,
     },
-    /// A format of another build.
-    #[error("unknown format version {version} of a state")]
+    /// This build does not support the version of the format.
+    #[error("the state has unknown format version {version}")]
     UnknownVersion {
         /// The version found.
         version: u8,
@@ -51,39 +51,39 @@ pub enum StateError {
         /// The id found.
         id: u8,
     },
-    /// A part of the state has a value that it cannot have.
+    /// A part of the state has an impossible value.
     #[error("invalid {part} in the state")]
     Invalid {
-        /// Which part.
+        /// A description of the part.
         part: &'static str,
     },
-    /// The containers of a bitmap are broken.
+    /// The containers of a bitmap are malformed.
     #[error("invalid bitmap in the state")]
     Bitmap {
-        /// What the bitmap's decoder says.
+        /// The error from the bitmap decoder.
         source: io::Error,
     },
 }
 
-/// Why states do not merge, or do not present.
+/// The reason why states cannot be merged or presented.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum MergeError {
-    /// There was no state, so no monoid whose identity could be the answer.
+    /// There are no states, so the monoid and its identity are unknown.
     #[error("no states to merge")]
     Nothing,
-    /// The states are of different monoids, or of different parameters.
-    #[error("a state of the monoid {found} does not merge with one of {expected}")]
+    /// The states belong to different monoids, or have different parameters.
+    #[error("cannot merge a state of the monoid {found} with a state of {expected}")]
     Mismatch {
         /// The monoid expected.
         expected: Monoid,
         /// The monoid that a state names.
         found: Monoid,
     },
-    /// Bytes that are no state.
+    /// The bytes are not a valid state.
     #[error(transparent)]
     State {
-        /// What is wrong with them.
+        /// The problem with the bytes.
         #[from]
         source: StateError,
     },

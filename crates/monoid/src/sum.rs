@@ -55,7 +55,7 @@ impl Infinities {
     const POSITIVE: u8 = 1;
     const NEGATIVE: u8 = 2;
 
-    /// Notes the number if it is infinite, and says whether it was.
+    /// Records the number if it is infinite, and returns whether it is.
     pub(crate) fn note(&mut self, number: f64) -> bool {
         if number.is_infinite() {
             self.bits |= if number > 0.0 { Self::POSITIVE } else { Self::NEGATIVE };

@@ -1,4 +1,4 @@
-//! `top`: the items of highest score.
+//! `top`: the items with the highest scores.
 //!
 //! ```text
 //! body    (score f64 LE | item length varint | item) per item, best first
@@ -14,7 +14,7 @@ use crate::operand::{OperandError, parse_f64, split};
 use crate::presented::{Presented, Scored};
 use crate::state::{State, StateError};
 
-/// How many items `top` keeps: 1 to [`TOP_LENGTH_MAX`].
+/// The number of items that `top` keeps: 1 to [`TOP_LENGTH_MAX`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct TopLength(u16);
 
@@ -40,8 +40,8 @@ impl fmt::Display for TopLength {
 
 /// The best items so far, each with its highest score.
 ///
-/// Dropping an item that K others beat is safe at any time: their scores only grow, so it
-/// comes back only by a higher score of its own, which then arrives by itself.
+/// An item that ranks below K others can be dropped at any time. Their scores only increase, so the
+/// item can return only with a higher score, and the operand with that score adds it again.
 #[derive(Debug)]
 pub(crate) struct Top {
     length: usize,
@@ -98,7 +98,7 @@ impl State for Top {
             let score = cursor.f64()?;
             let length = cursor.length()?;
             if length > TOP_ITEM_BYTES_MAX {
-                return Err(StateError::Invalid { part: "length of an item" });
+                return Err(StateError::Invalid { part: "item length" });
             }
             self.offer(score, cursor.take(length)?);
         }

@@ -145,7 +145,7 @@ fn a_second_encoding_of_the_same_state_is_refused() {
     padded[length_at] += 1;
     padded.push(0);
     assert_eq!(sum.present(&padded).unwrap(), sum.present(&one).unwrap());
-    assert!(sum.check(&padded).unwrap_err().to_string().contains("one encoding"));
+    assert!(sum.check(&padded).unwrap_err().to_string().contains("canonical encoding"));
 }
 
 #[test]
