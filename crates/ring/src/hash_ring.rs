@@ -1,24 +1,24 @@
-//! The ring that chooses which nodes should hold each shard.
+//! The consistent-hash ring that chooses the nodes for each shard.
 //!
-//! Nodes and shards are hashed onto one circle; a shard belongs to the nodes that follow it
-//! clockwise. A node that comes or goes changes only what lies next to its points (Karger et
-//! al., "Consistent Hashing and Random Trees", STOC 1997). Each node has many points, in
-//! proportion to its weight, so that shares are even and what a node leaves behind goes to
-//! all the others.
+//! Nodes and shards are hashed onto one circle, and a shard belongs to the nodes that follow it
+//! clockwise. Adding or removing a node affects only the shards next to its points (Karger et al.,
+//! "Consistent Hashing and Random Trees", STOC 1997). Each node has many points, in proportion to
+//! its weight, so that shares are even and the shards of a removed node are spread over all the
+//! others.
 //!
-//! Even so some nodes would get twice the average. So no node gets more than
-//! [`LOAD_PERCENT_MAX`] of its fair share, and a shard that meets a full node goes on to the
-//! next (Mirrokni, Thorup and Zadimoghaddam, "Consistent Hashing with Bounded Loads", SODA
-//! 2018). In the end nodes with less than [`LOAD_PERCENT_MIN`] are given some of the others',
-//! so that a new node is never left idle by bad luck.
+//! Some nodes would still get twice the average. A node therefore gets at most [`LOAD_PERCENT_MAX`]
+//! of its fair share, and a shard that reaches a full node continues to the next one (Mirrokni,
+//! Thorup and Zadimoghaddam, "Consistent Hashing with Bounded Loads", SODA 2018). Finally, nodes
+//! below [`LOAD_PERCENT_MIN`] take replicas from the others, so that a new node is never left idle
+//! by chance.
 //!
-//! Zones come before the bound: the replicas of a shard are spread over as many zones as
-//! there are, evenly. The fair share of a node is therefore what the zones leave it: with
-//! three replicas and three zones, the one node of the third zone holds every shard, and the
-//! others share the rest.
+//! Zones take precedence over these bounds: the replicas of a shard are spread evenly over all
+//! zones. A node's fair share is therefore computed within the constraints of the zones. With three
+//! replicas and three zones, a node that is alone in its zone holds every shard, and the other
+//! nodes share the rest.
 //!
-//! The outcome depends on nothing but the nodes and the hash: not on the order in which the
-//! nodes are given, nor on any earlier outcome. It is what the plan of moves aims at.
+//! The result depends only on the nodes and the hash function, and not on the order of the nodes or
+//! on any earlier result. It is the goal of the plan that moves replicas.
 
 mod draft;
 mod share;
@@ -32,7 +32,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use draft::Draft;
 pub use share::{LOAD_PERCENT_MAX, LOAD_PERCENT_MIN};
 
-/// Places bytes on the circle.
+/// A hash function that maps bytes to a position on the circle.
 pub type RingHash = fn(&[u8]) -> u64;
 
 /// Points of a node on the circle per unit of its weight: 200 at the default weight.
@@ -40,7 +40,7 @@ const POINTS_PER_WEIGHT: u32 = 2;
 /// The seed of the default hash. All nodes of a cluster must agree on it.
 const HASH_SEED: u64 = 0x6272_6563_6369_6121;
 
-/// How much a node holds, in proportion to the others: 1 to 1,000, 100 by default.
+/// The relative capacity of a node: 1 to 1,000, and 100 by default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Weight(u32);
 
@@ -70,34 +70,34 @@ impl Default for Weight {
 /// Whether a node may hold replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Intake {
-    /// It may.
+    /// The node may hold replicas.
     Open,
-    /// It is being emptied.
+    /// The node is being drained.
     Draining,
 }
 
 /// A node as the ring sees it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RingNode {
-    /// Its identity.
+    /// The node's id.
     pub id: NodeId,
-    /// How much it holds, in proportion to the others.
+    /// The node's relative capacity.
     pub weight: Weight,
-    /// What fails together has one zone name: a rack, a data centre. Nodes without a zone
-    /// share the empty name.
+    /// The node's failure domain, such as a rack or a data center. Nodes without a zone share the
+    /// empty name.
     pub zone: String,
-    /// Whether it may hold replicas.
+    /// Whether the node may hold replicas.
     pub intake: Intake,
 }
 
-/// Why there is no such ring.
+/// The reason why a ring cannot be built.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum RingError {
-    /// Two of the nodes have one identity.
-    #[error("node {node} is given twice")]
+    /// Two nodes have the same id.
+    #[error("node {node} is listed more than once")]
     DuplicateNode {
-        /// The identity.
+        /// The duplicate id.
         node: NodeId,
     },
 }
@@ -105,11 +105,11 @@ pub enum RingError {
 /// Nodes on a circle. Only nodes that may hold replicas are on it.
 #[derive(Debug, Clone)]
 pub struct HashRing {
-    /// By identity; a seat's number is its position here.
+    /// The nodes on the ring, sorted by id. A seat's number is its index here.
     seats: Vec<Seat>,
-    /// How many zones there are.
+    /// The number of zones.
     zones: usize,
-    /// Where the seats lie on the circle, ascending.
+    /// The points of all seats on the circle, in ascending order.
     points: Vec<(u64, usize)>,
     hash: RingHash,
 }
@@ -184,8 +184,8 @@ impl HashRing {
     }
 }
 
-/// Every point of every seat, ascending. Points that coincide keep the order of identities,
-/// so that even a poor hash gives one outcome.
+/// Returns all points of all seats in ascending order. Equal points are ordered by node id, so that
+/// even a poor hash function gives a deterministic result.
 fn points(seats: &[Seat], hash: RingHash) -> Vec<(u64, usize)> {
     let mut points = Vec::new();
     for (number, seat) in seats.iter().enumerate() {
@@ -210,8 +210,8 @@ pub struct Assignment {
 }
 
 impl Assignment {
-    /// An assignment made by hand: `replicas` is how many replicas each shard should have,
-    /// `shards` the nodes of shard 0, 1, and so on.
+    /// Creates an explicit assignment. `replicas` is the desired number of replicas per shard, and
+    /// `shards` lists the nodes of shard 0, 1, and so on.
     #[must_use]
     pub const fn new(replicas: usize, shards: Vec<BTreeSet<NodeId>>) -> Self {
         Self { replicas, shards }
@@ -234,7 +234,7 @@ impl Assignment {
         (0..).map(ShardId::new).zip(&self.shards)
     }
 
-    /// How many replicas each node should hold. A node that should hold none is not in it.
+    /// Returns the number of replicas assigned to each node. Nodes without replicas are omitted.
     #[must_use]
     pub fn load(&self) -> BTreeMap<NodeId, usize> {
         let mut load = BTreeMap::new();

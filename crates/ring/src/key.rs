@@ -1,4 +1,4 @@
-//! The keys of services' rows as bytes, which sort as their values do.
+//! The order-preserving encoding of the keys of services' rows.
 //!
 //! ```text
 //! key         component 00 | component 00 | ...
@@ -9,8 +9,8 @@
 //! first       several parts of a partition key have 01 01 between them
 //! ```
 //!
-//! So the first component, which decides the shard, ends at the first 00: the partition rule
-//! `before:0x00`.
+//! The first component, which determines the shard, therefore ends at the first 00. This is the
+//! partition rule `before:0x00`.
 
 mod parts;
 mod tuples;
@@ -21,87 +21,89 @@ const JOINT: u8 = 1;
 const ZERO: u8 = 2;
 const ONE: u8 = 3;
 
-/// A number whose order is turned round: the largest comes first.
+/// A number that sorts in descending order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Down<T>(pub T);
 
-/// What a component of a key can be: text, bytes, whole numbers and `bool`.
+/// A type that can be a component of a key: text, bytes, an integer or `bool`.
 pub trait Part: Sized + AsPart<Self> {
-    /// Reads the bytes of a component.
+    /// Decodes the unescaped bytes of a component.
     #[doc(hidden)]
     fn take(raw: &[u8]) -> Option<Self>;
 
-    /// As people read it.
+    /// Formats the value for display.
     #[doc(hidden)]
     fn show(&self) -> String;
 
-    /// Reads what people write.
+    /// Parses the display form.
     #[doc(hidden)]
     fn parse(text: &str) -> Option<Self>;
 }
 
-/// What the first component of a key can be: a [`Part`], or a tuple of them.
+/// A type that can be the first component of a key: a [`Part`], or a tuple of parts.
 pub trait First: Sized {
-    /// Reads a component as it stands in the key.
+    /// Decodes a component from its escaped form in the key.
     #[doc(hidden)]
     fn take_first(component: &[u8]) -> Option<Self>;
 
-    /// A component as people read it: its parts with commas between them.
+    /// Formats a component for display, with commas between its parts.
     #[doc(hidden)]
     fn show_first(component: &[u8]) -> Option<String>;
 
-    /// The component that a text names.
+    /// Parses the display form into an encoded component.
     #[doc(hidden)]
     fn parse_first(text: &str) -> Option<Vec<u8>>;
 }
 
 /// The key of a table's rows: a [`Part`], or a tuple whose first component is a [`First`].
 ///
-/// Rows with the same first component lie in the same shard, and a function can read and write them
-/// together. They sort by their components.
+/// Rows with the same first component are in the same shard, so a function can read and write them
+/// together. Rows sort by their components.
 pub trait Key: Sized {
-    /// Reads a key; `None` if the bytes are none of this type.
+    /// Decodes a key. Returns `None` if the bytes are not a key of this type.
     #[doc(hidden)]
     fn decode(key: &[u8]) -> Option<Self>;
 
-    /// A key as people read it: its components with slashes between them.
+    /// Formats a key for display, with slashes between its components.
     #[doc(hidden)]
     fn show_key(key: &[u8]) -> Option<String>;
 
-    /// The key that a text names. What is behind the last slash that is needed belongs to the last component.
+    /// Parses the display form into an encoded key. Any extra slashes belong to the last component.
     #[doc(hidden)]
     fn parse_key(text: &str) -> Option<Vec<u8>>;
 }
 
-/// What can be given for a part of a key: the value itself, or borrowed.
+/// A value that can be passed as a part of a key, either owned or borrowed.
 pub trait AsPart<P> {
-    /// Writes the component without its end.
+    /// Writes the component without its terminator.
     #[doc(hidden)]
     fn put(self, to: &mut Vec<u8>);
 }
 
-/// What can be given for the first component of a key.
+/// A value that can be passed as the first component of a key.
 pub trait AsFirst<F> {
-    /// Writes the component without its end.
+    /// Writes the component without its terminator.
     #[doc(hidden)]
     fn put_first(self, to: &mut Vec<u8>);
 }
 
-/// What can be given for a key.
+/// A value that can be passed as a key.
 pub trait AsKey<K> {
-    /// The bytes of the key.
+    /// Encodes the key.
     #[doc(hidden)]
     fn encode(self) -> Vec<u8>;
 }
 
-/// The first components of a key, or all, as a tuple: `()` for all rows, `(host,)`, `(host, day)`.
+/// A key prefix: a tuple of some or all of a key's leading components, such as `(host,)` or
+/// `(host, day)`. The empty tuple `()` matches all rows.
 pub trait AsPrefix<K> {
-    /// What the keys start with.
+    /// Encodes the prefix.
     #[doc(hidden)]
     fn encode_prefix(self) -> Vec<u8>;
 }
 
-/// Rows whose keys begin with a text, in place of the first components of a key: `StartsWith("sho")` finds `shoe`.
+/// A key prefix that matches the beginning of a key's first component, which must be text. For
+/// example, `StartsWith("sho")` matches `shoe`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StartsWith<'t>(pub &'t str);
 
@@ -115,7 +117,7 @@ fn escape(raw: &[u8], to: &mut Vec<u8>) {
     }
 }
 
-/// The bytes of a component as they were given; `None` if it is none.
+/// Returns the original bytes of a component, or `None` if it has an invalid escape sequence.
 #[must_use]
 pub fn unescape(component: &[u8]) -> Option<Vec<u8>> {
     let mut raw = Vec::with_capacity(component.len());
@@ -133,18 +135,18 @@ pub fn unescape(component: &[u8]) -> Option<Vec<u8>> {
     Some(raw)
 }
 
-/// The components of a key, as they stand in it.
+/// Returns the components of a key, still escaped.
 pub(crate) fn components(key: &[u8]) -> Option<impl Iterator<Item = &[u8]>> {
     Some(key.strip_suffix(&[END])?.split(|byte| *byte == END))
 }
 
-/// The first component of a key, as it stands there.
+/// Returns the first component of a key, still escaped.
 #[must_use]
 pub fn first_component(key: &[u8]) -> &[u8] {
     key.split(|byte| *byte == END).next().unwrap_or_default()
 }
 
-/// The first component of a key, and what is behind it.
+/// Splits a key into its first component and the rest.
 #[must_use]
 pub fn split_first(key: &[u8]) -> Option<(&[u8], &[u8])> {
     let at = key.iter().position(|byte| *byte == END)?;
@@ -168,7 +170,7 @@ fn parts(component: &[u8]) -> Vec<&[u8]> {
     parts
 }
 
-/// A key as people read it in an error: its components with slashes between them.
+/// Formats a key for an error message, with slashes between its components.
 #[must_use]
 pub fn shown(key: &[u8]) -> String {
     const SHOWN_MAX: usize = 100;

@@ -1,10 +1,11 @@
-//! Which node should lead each shard: leaders spread evenly, with the fewest transfers.
+//! Chooses a leader for each shard so that leaders are spread evenly with the fewest transfers.
 //!
-//! A flow of least cost. Each further leader on a node costs more than the one before, in
-//! inverse proportion to the node's weight, so that the cheapest spread is the even one; and
-//! each transfer costs something too, but less than any improvement of the spread. Starting
-//! from today's leaders, leadership is passed along cycles of negative cost until there is
-//! none, which is the optimum (Klein, "A primal method for minimal cost flows", 1967).
+//! This is a minimum-cost flow problem. Each additional leader on a node costs more than the
+//! previous one, in inverse proportion to the node's weight, so the cheapest distribution is the
+//! even one. Each transfer also has a cost, which is lower than any improvement of the
+//! distribution. Starting from the current leaders, leadership is passed along cycles of negative
+//! cost until none is left, which gives the optimum (Klein, "A primal method for minimal cost
+//! flows", 1967).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,19 +13,20 @@ use breccia_types::{NodeId, ShardId};
 
 use crate::hash_ring::Weight;
 
-/// What is to be decided about one shard.
+/// The candidates for the leadership of one shard.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LeaderChoice {
-    /// The nodes that may lead it: its voters that are alive.
+    /// The nodes that may lead the shard: its live voters.
     pub voters: BTreeSet<NodeId>,
-    /// The node that leads it now, if any.
+    /// The current leader, if any.
     pub leader: Option<NodeId>,
 }
 
-/// The node that should lead each shard. Nodes lead in proportion to their weights as far as
-/// they have replicas; a node without a weight leads only what nobody else can. A shard that
-/// nobody can lead is not in the answer. Where the answer is today's leader, nothing is to be
-/// done; no other answer that spreads as well has fewer transfers.
+/// Returns the node that should lead each shard.
+///
+/// Nodes lead in proportion to their weights, as far as their replicas allow. A node without a
+/// weight leads only shards that no other node can lead. Shards without a candidate are omitted. No
+/// equally even distribution needs fewer transfers from the current leaders.
 #[must_use]
 pub fn spread_leaders(
     shards: &BTreeMap<ShardId, LeaderChoice>,
@@ -41,7 +43,7 @@ pub fn spread_leaders(
 
 /// What a leader costs on a node of weight 1, in the smallest unit of spread.
 const LEADER_COST: i128 = 1 << 32;
-/// What a leader costs on top where there is no weight: more than any spread.
+/// The extra cost of a leader on a node without a weight, which outweighs any imbalance.
 const WEIGHTLESS_COST: i128 = 1 << 80;
 /// The smallest unit of spread, in transfers: more than there are shards.
 const SPREAD_UNIT: i128 = 1 << 20;
@@ -53,20 +55,20 @@ struct Spread<'a> {
     load: BTreeMap<NodeId, i128>,
 }
 
-/// Where leadership passes: through nodes, and the hub that closes the cycle.
+/// A vertex of the flow graph: a node, or the hub that closes a cycle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Vertex {
     Hub,
     Node(NodeId),
 }
 
-/// One leadership passes on.
+/// The transfer of one leadership.
 #[derive(Debug, Clone, Copy)]
 struct Arc {
     from: Vertex,
     to: Vertex,
     cost: i128,
-    /// Which shard's, between nodes.
+    /// The shard whose leadership is transferred, if the arc is between two nodes.
     shard: Option<ShardId>,
 }
 
@@ -107,7 +109,7 @@ impl Spread<'_> {
         self.cost(node, self.load.get(&node).copied().unwrap_or(0) + 1)
     }
 
-    /// Every way for a leadership to pass, the cheapest one between any two vertices.
+    /// Returns the cheapest possible transfer between each pair of vertices.
     fn arcs(&self) -> Vec<Arc> {
         let mut cheapest: BTreeMap<(NodeId, NodeId), (i128, ShardId)> = BTreeMap::new();
         let mut nodes: BTreeSet<NodeId> = BTreeSet::new();
@@ -144,8 +146,8 @@ impl Spread<'_> {
         arcs
     }
 
-    /// A cycle along which passing leadership costs less than nothing, if there is one: the
-    /// method of Bellman and Ford, from everywhere at once.
+    /// Finds a cycle of negative cost, if there is one, by running Bellman-Ford from all vertices
+    /// at once.
     fn improvement(&self) -> Option<Vec<Arc>> {
         let arcs = self.arcs();
         let mut costs: BTreeMap<Vertex, i128> = BTreeMap::new();

@@ -1,5 +1,6 @@
-//! Pure placement: keys to slots to shards to replicas, the ring that chooses nodes, and the plan of
-//! moves between two placements. No I/O, no clock, no randomness.
+//! Placement logic: the mapping from keys to slots, shards and replicas, the ring that chooses
+//! nodes, and the plan of moves between two placements. This crate uses no I/O, clock or
+//! randomness.
 //!
 //! ```
 //! use std::collections::BTreeSet;
@@ -13,7 +14,7 @@
 //!     zone: zone.to_owned(),
 //!     intake: Intake::Open,
 //! };
-//! // One node holds everything; two more have come.
+//! // One node holds everything; two more have joined.
 //! let placement = Placement::founded_by(NodeId::new(1), Epoch::new(1), 1)?;
 //! let ring = HashRing::new(&[node(1, "a"), node(2, "b"), node(3, "c")])?;
 //! let wanted = ring.assign(1, 3);

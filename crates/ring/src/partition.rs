@@ -1,4 +1,4 @@
-//! The partition key of a call: it decides the shard, and which rows the call may touch.
+//! The partition key of a call, which determines its shard and the rows that it may access.
 
 use breccia_types::id::SLOT_COUNT;
 use breccia_types::{Partition as Rule, Slot};
@@ -8,38 +8,38 @@ use thiserror::Error;
 use crate::key::AsFirst;
 use crate::slot::slot_of;
 
-/// How the tables of services divide their keys: at the end of the first component.
+/// The partition rule of services' tables: the partition key is the first component of the key.
 pub const RULE: Rule = Rule::Before(0);
 
-/// Far more than the numbers among which there is one for each bucket.
+/// The number of candidates tried for a bucket's name, which is far more than any bucket needs.
 const NUMBERS_TRIED: usize = 1 << 20;
 
-/// The partition key of a call, which is the first component of all keys that it touches.
+/// The partition key of a call, which is the first component of all keys that the call accesses.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Partition(Bytes);
 
-/// Why a request has no partition key.
+/// The reason why a request has no partition key.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum PartitionError {
     /// A field of the key is empty.
-    #[error("{field} is empty, and it decides where the call runs")]
+    #[error("{field} must not be empty, because it is part of the partition key")]
     Empty {
-        /// The field.
+        /// The name of the field.
         field: String,
     },
-    /// There are more buckets than slots could tell apart.
-    #[error("{buckets} buckets are too many")]
+    /// There are more buckets than slots can distinguish.
+    #[error("too many buckets: {buckets}")]
     TooManyBuckets {
-        /// How many there are to be.
+        /// The requested number of buckets.
         buckets: u16,
     },
 }
 
 impl Partition {
-    /// The partition key that a field of the request gives.
+    /// Creates a partition key from the value of a request's field.
     ///
     /// # Errors
-    /// [`PartitionError::Empty`] if the field is.
+    /// [`PartitionError::Empty`] if the value is empty.
     pub fn of<F>(field: &str, value: impl AsFirst<F>) -> Result<Self, PartitionError> {
         let mut component = Vec::new();
         value.put_first(&mut component);
@@ -49,8 +49,8 @@ impl Partition {
         Ok(Self(component.into()))
     }
 
-    /// The bucket in which a field of the request lies: buckets of many keys are partitions, and take equal parts
-    /// of all slots.
+    /// Returns the partition key of the bucket that the value of a request's field hashes to. Each
+    /// bucket is one partition with many keys, and the buckets cover equal shares of the slots.
     ///
     /// # Errors
     /// As [`Partition::of`], or [`PartitionError::TooManyBuckets`].
@@ -62,7 +62,7 @@ impl Partition {
         let part =
             |of: &Self| u32::from(of.slot().get()) * u32::from(buckets) / u32::from(SLOT_COUNT);
         let wanted = part(&Self::of(field, value)?);
-        // A bucket is named by the smallest number that lies there.
+        // A bucket is named after the smallest number that hashes into it.
         let numbers = (0_u64..).map(|number| {
             let mut component = Vec::new();
             AsFirst::<u64>::put_first(number, &mut component);
@@ -72,19 +72,19 @@ impl Partition {
         found.ok_or(PartitionError::TooManyBuckets { buckets })
     }
 
-    /// The refusal of a request that lacks a field of its key.
+    /// Returns the error for a request in which a field of the partition key is missing.
     #[must_use]
     pub fn missing(field: &str) -> PartitionError {
         PartitionError::Empty { field: field.to_owned() }
     }
 
-    /// The component as it stands in keys.
+    /// Returns the partition key as it is encoded in keys.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// The slot, and with it the shard.
+    /// Returns the slot of the partition key, which determines the shard.
     #[must_use]
     pub fn slot(&self) -> Slot {
         slot_of(RULE, &self.0)

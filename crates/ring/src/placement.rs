@@ -1,5 +1,4 @@
-//! Slots to shards to replicas: each shard is one contiguous range of slots, held by its
-//! replicas.
+//! The mapping from slots to shards to replicas. Each shard is a contiguous range of slots.
 
 mod change;
 mod codec;
@@ -14,58 +13,58 @@ use thiserror::Error;
 
 pub use change::StepError;
 
-/// Which shard holds which slots, and which nodes hold which shard, at one epoch.
+/// The assignment of slots to shards and of shards to nodes, at one epoch.
 ///
-/// Every slot belongs to exactly one shard. A shard has at most one replica on a node, and
-/// no two replicas, of whatever shards, ever had the same id. Who leads a shard is not part
-/// of it: that changes without anyone's leave.
+/// Every slot belongs to exactly one shard. A shard has at most one replica per node, and a replica
+/// id is never reused, even across shards. Leaders are not part of the placement, because they
+/// change independently of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Placement {
     epoch: Epoch,
-    /// The highest replica id ever given out.
+    /// The highest replica id ever assigned.
     last_replica: ReplicaId,
     /// By shard, ascending by their slots; the first starts at slot 0.
     shards: Vec<ShardPlace>,
 }
 
-/// Where one shard is.
+/// The slots and replicas of one shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct ShardPlace {
-    /// Its first slot; its last is before the next shard's first.
+    /// The shard's first slot. The shard ends before the next shard's first slot.
     start: u16,
-    /// The membership of the shard's log that its replicas were last taken over from.
+    /// The log entry from whose membership the replicas were last copied.
     as_of: LogPoint,
     /// Ascending by replica id.
     replicas: Vec<ReplicaPlace>,
 }
 
-/// A committed entry of a shard's log. Of two, the greater is later in the log.
+/// The position of a committed entry in a shard's log. Later entries compare as greater.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct LogPoint {
-    /// The term of the leader that wrote it.
+    /// The term of the leader that wrote the entry.
     pub term: u64,
-    /// Its place in the log.
+    /// The index of the entry.
     pub index: u64,
 }
 
-/// Where a replica is, and what it is there for.
+/// The location and role of a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplicaPlace {
     /// The replica.
     pub replica: ReplicaId,
-    /// The node that holds it.
+    /// The node that holds the replica.
     pub node: NodeId,
-    /// Whether it votes.
+    /// Whether the replica votes.
     pub role: Role,
 }
 
 /// Whether a replica votes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
-    /// It counts towards the majority, and may lead.
+    /// The replica counts toward the majority, and may become the leader.
     Voter,
-    /// It receives the log and does not vote: a copy in the making, or a second copy in a
-    /// cluster of two.
+    /// The replica receives the log but does not vote. It is either still being built, or the
+    /// second replica in a two-node cluster.
     Learner,
 }
 
@@ -78,14 +77,14 @@ impl fmt::Display for Role {
     }
 }
 
-/// Why there is no such placement.
+/// The reason why a placement cannot be created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum PlacementError {
     /// The number of shards is out of range.
-    #[error("{count} shards are not possible; choose 1 to {SHARDS_MAX}")]
+    #[error("{count} is not a valid number of shards; choose 1 to {SHARDS_MAX}")]
     ShardCount {
-        /// The number asked for.
+        /// The requested number of shards.
         count: u32,
     },
 }
@@ -107,8 +106,9 @@ impl Placement {
         Ok(Self { epoch, last_replica: ReplicaId::new(0), shards })
     }
 
-    /// The placement of a cluster of one node: as [`Placement::even`], and the node is the
-    /// only voter of every shard. Shard `n` has replica `n + 1`.
+    /// Creates the placement of a single-node cluster. The slots are split as by
+    /// [`Placement::even`], and the node is the only voter of every shard. Shard `n` has replica
+    /// `n + 1`.
     ///
     /// # Errors
     /// [`PlacementError::ShardCount`] if `shards` is 0 or above [`SHARDS_MAX`].
@@ -122,19 +122,20 @@ impl Placement {
         Ok(placement)
     }
 
-    /// The epoch of this placement; every change makes it grow by one.
+    /// Returns the epoch of the placement, which increases by one with every change.
     #[must_use]
     pub const fn epoch(&self) -> Epoch {
         self.epoch
     }
 
-    /// The highest replica id ever given out, 0 if none was. It may be gone by now.
+    /// Returns the highest replica id ever assigned, or 0 if there is none. That replica may no
+    /// longer exist.
     #[must_use]
     pub const fn last_replica(&self) -> ReplicaId {
         self.last_replica
     }
 
-    /// How many shards there are.
+    /// Returns the number of shards.
     #[must_use]
     pub const fn shard_count(&self) -> usize {
         self.shards.len()
@@ -186,7 +187,7 @@ impl Placement {
             .map(|place| place.node)
     }
 
-    /// What a node holds, in the order of shards.
+    /// Returns the replicas on a node, in the order of shards.
     pub fn held_by(&self, node: NodeId) -> impl Iterator<Item = (ShardId, ReplicaPlace)> {
         (0..self.shards.len())
             .map(shard_at)

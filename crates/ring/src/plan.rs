@@ -1,29 +1,31 @@
-//! The steps from today's placement to the wanted one, with the fewest copies.
+//! Plans the steps from the current placement to the desired one, with the fewest copies.
 //!
-//! Each shard is looked at alone, and gets at most one step; when it is done, plan again. So
-//! there is nothing to resume after a crash but the placement itself, and a goal that changes
-//! on the way (a node dies, another comes) just leads elsewhere from where things stand.
+//! Each shard is planned on its own and gets at most one step. When the step is done, the caller
+//! plans again. The placement is therefore the only state that must survive a crash. If the goal
+//! changes along the way, because a node dies or joins, the next plan simply starts from the
+//! current state.
 //!
 //! # Rules
 //!
-//! - A shard rests with an odd number of voters. With two nodes the second copy stays a
-//!   learner: two voters are worse than one, since either's death stops both. The third node
-//!   makes voters of both at once.
-//! - A replica is replaced, never just dropped, be its node lost or merely unwanted: while no
-//!   live node is free for it, it stays, voter as it is, and the shard keeps its majority.
-//! - Two lost voters are worth less than none: where as many as make an odd number live, the
-//!   lost do not vote, so that five of which two are lost become three that bear another loss.
-//! - A draining node is emptied, even if that leaves fewer replicas than wanted: the operator
-//!   has asked for it. A lost node that is draining is given up.
-//! - A retiring node may keep a copy, and has no vote, so that its end is missed by nobody.
-//! - Voters are added before voters are removed, and a voter is replaced in one joint change,
-//!   so that a shard never tolerates fewer failures on the way than at both ends.
-//! - While a voter is away and not given up, no other leaves: its successor might be lost next,
-//!   and the majority with it.
-//! - A replica whose data is damaged is removed first and made anew after: it still votes, but
-//!   answers nobody.
-//! - What exists is kept: voters that may stay stay voters, and one extra copy is made at a
-//!   time.
+//! - A shard ends up with an odd number of voters. With two nodes, the second replica stays a
+//!   learner: two voters are worse than one, because the failure of either stops both. When a third
+//!   node joins, the second and third replicas become voters together.
+//! - A replica on a lost or unwanted node is replaced, never just dropped. While no live node is
+//!   available for it, it stays with its vote, and the shard keeps its majority.
+//! - Two lost voters are worse than none. If an odd number of voters is alive, the lost ones lose
+//!   their votes, so that five voters of which two are lost become three, which tolerate another
+//!   loss.
+//! - A draining node is emptied even if that leaves fewer replicas than configured, because the
+//!   operator requested it. A lost node that is draining is given up.
+//! - A retiring node may keep a replica but does not vote, so that its shutdown has no effect.
+//! - Voters are added before voters are removed, and a voter is replaced in one joint change, so
+//!   that a shard never tolerates fewer failures during a move than before and after it.
+//! - While a voter is absent and has not been given up, no other voter leaves: its successor might
+//!   be lost next, and the majority with it.
+//! - A damaged replica is removed first and rebuilt afterward, because it still has a vote but does
+//!   not respond.
+//! - Existing replicas are preferred: voters that may stay remain voters, and only one extra
+//!   replica is built at a time.
 
 mod target;
 
@@ -37,31 +39,31 @@ use crate::placement::{Placement, ReplicaPlace, Role};
 use crate::step::Step;
 use target::Target;
 
-/// What a plan aims at, and what stands in its way.
+/// The desired assignment, and the state of the nodes that constrains the plan.
 #[derive(Debug, Clone, Copy)]
 pub struct Goal<'a> {
-    /// The nodes that should hold each shard: what the ring says of all nodes that are
-    /// neither lost nor draining. If it names others they are passed over.
+    /// The nodes that should hold each shard: the ring's assignment for all nodes that are neither
+    /// lost nor draining. Any other nodes in it are ignored.
     pub wanted: &'a Assignment,
     /// The nodes that have been dead for so long that they are given up.
     pub lost: &'a BTreeSet<NodeId>,
-    /// The nodes that do not answer at the moment: their copies are not given a vote, and no
-    /// voter leaves but theirs.
+    /// The nodes that are currently not responding. Their replicas are not promoted, and only their
+    /// voters may leave.
     pub absent: &'a BTreeSet<NodeId>,
-    /// The nodes that are to be emptied.
+    /// The nodes that are being drained.
     pub draining: &'a BTreeSet<NodeId>,
-    /// The nodes that will end soon and need a copy until then: they do not vote, unless there
-    /// are no others.
+    /// The nodes that will shut down soon and need a replica until then. They do not vote, unless
+    /// there are no other nodes.
     pub retiring: &'a BTreeSet<NodeId>,
-    /// The replicas whose data cannot be read any more, on nodes that are there.
+    /// The replicas on live nodes whose data can no longer be read.
     pub damaged: &'a BTreeSet<ReplicaId>,
 }
 
-/// What to do next.
+/// The next steps toward a goal.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Plan {
-    /// At most one step per shard, the most urgent first: repairs, then the emptying of
-    /// nodes, then what merely evens out. In any order they lead to the goal.
+    /// At most one step per shard, the most urgent first: repairs, then draining, then rebalancing.
+    /// The steps lead to the goal in any order.
     pub steps: Vec<Step>,
     /// The shards that no step can help, and why.
     pub stuck: Vec<(ShardId, Stuck)>,
@@ -70,13 +72,13 @@ pub struct Plan {
 /// Why no step can help a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Stuck {
-    /// It has no voter: it was never founded.
+    /// The shard has no voter, because it was never bootstrapped.
     NoVoter,
-    /// At least half of its voters are lost. Its log cannot change who they are.
+    /// At least half of the shard's voters are lost, so its log cannot change the membership.
     MajorityLost,
-    /// All of its replicas are to go, and no node may take them.
+    /// All replicas of the shard must move, and no node can take them.
     NowhereToGo,
-    /// A replica's data is damaged, and too few of the others are there to do without it.
+    /// A replica is damaged, and too few other replicas are available to remove it.
     Damaged,
 }
 
@@ -85,16 +87,16 @@ impl fmt::Display for Stuck {
         f.write_str(match self {
             Self::NoVoter => "it has no voter",
             Self::MajorityLost => "a majority of its voters is lost",
-            Self::NowhereToGo => "no node may take its replicas",
-            Self::Damaged => "a replica is damaged, and too few others are whole to replace it",
+            Self::NowhereToGo => "no node is available to take its replicas",
+            Self::Damaged => "a replica is damaged, and too few others are intact to replace it",
         })
     }
 }
 
-/// More rounds than any shard needs: one for each replica that comes, votes, or goes.
+/// More rounds than any shard needs: one for each replica that is added, promoted or removed.
 const ROUNDS_MAX: usize = 100;
 
-/// Why a step is to be taken; the most urgent first.
+/// The reason for a step, the most urgent first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Urgency {
     Repair,
@@ -124,8 +126,7 @@ impl Plan {
         plan
     }
 
-    /// Every step to the goal, in an order in which they may be taken. To show, before
-    /// anything is done, what will be done.
+    /// Returns all steps to the goal in a valid order, so that they can be previewed.
     #[must_use]
     pub fn whole(placement: &Placement, goal: Goal<'_>) -> Self {
         let mut whole = Self::default();
@@ -154,7 +155,7 @@ impl Plan {
     }
 }
 
-/// One shard today.
+/// The current state of one shard.
 struct ShardState<'a> {
     shard: ShardId,
     replicas: &'a [ReplicaPlace],
@@ -170,7 +171,7 @@ impl ShardState<'_> {
         } else if alive * 2 <= voters {
             Some(Stuck::MajorityLost)
         } else if target.voters.difference(self.goal.lost).count() * 2 <= target.voters.len() {
-            // Nobody is left, or too many of them are lost for the others to rest on.
+            // No target voter is left, or too many of them are lost to form a majority.
             Some(Stuck::NowhereToGo)
         } else if self.damaged().next().is_some() && self.surplus(target).is_none() {
             Some(Stuck::Damaged)
@@ -187,9 +188,9 @@ impl ShardState<'_> {
             .or_else(|| self.missing_copy(target).map(|node| Step::AddLearner { shard, node }))
     }
 
-    /// What is to go without anything in its place: a learner that nobody wants, or a damaged
-    /// replica, if the voters that are left can do without it. A new one is then made like any
-    /// that is missing, on the same node perhaps.
+    /// Returns a replica to remove without a replacement: an unwanted learner, or a damaged replica
+    /// if the remaining voters have a majority without it. A damaged replica is then rebuilt like
+    /// any missing one, possibly on the same node.
     fn surplus(&self, target: &Target) -> Option<ReplicaId> {
         let is_damaged = |place: &ReplicaPlace| self.goal.damaged.contains(&place.replica);
         let unwanted = self.learners().find(|place| is_damaged(place) || !target.holds(place.node));
@@ -205,7 +206,7 @@ impl ShardState<'_> {
         self.replicas.iter().filter(|place| self.goal.damaged.contains(&place.replica))
     }
 
-    /// The next change of who votes, with the learners that there are.
+    /// Returns the next change of voters that is possible with the existing learners.
     fn change_of_voters(&self, target: &Target) -> Option<Step> {
         let shard = self.shard;
         let incoming: Vec<ReplicaId> = self
@@ -216,7 +217,7 @@ impl ShardState<'_> {
             .collect();
         let outgoing = self.outgoing(target);
         let voters = self.voters().count();
-        // One makes an even number odd, two keep an odd one odd.
+        // One change makes an even number of voters odd, and two keep an odd number odd.
         let together = if voters.is_multiple_of(2) { 1 } else { 2 };
         if voters < target.voters.len() {
             let replicas = incoming.get(..together)?.to_vec();
@@ -232,7 +233,7 @@ impl ShardState<'_> {
         }
     }
 
-    /// Whether all that should vote do.
+    /// Whether all target voters already vote.
     fn has_voters_of(&self, target: &Target) -> bool {
         target.voters.iter().all(|node| self.voters().any(|place| place.node == *node))
     }

@@ -1,14 +1,14 @@
-//! Keys to slots, exactly as Redis Cluster does it.
+//! Maps keys to slots, exactly as Redis Cluster does.
 
 use breccia_types::{Partition, Slot};
 
-/// The slot of a key under a table's partition rule.
+/// Returns the slot of a key under a table's partition rule.
 #[must_use]
 pub fn slot_of(partition: Partition, key: &[u8]) -> Slot {
     Slot::from_crc(crc16(partition_key(partition, key)))
 }
 
-/// The slot of all keys that start so, if the rule gives them one.
+/// Returns the slot of all keys with this prefix, if the prefix determines it.
 #[must_use]
 pub fn slot_of_prefix(partition: Partition, prefix: &[u8]) -> Option<Slot> {
     let is_decided = match partition {
@@ -20,7 +20,7 @@ pub fn slot_of_prefix(partition: Partition, prefix: &[u8]) -> Option<Slot> {
     is_decided.then(|| slot_of(partition, prefix))
 }
 
-/// The part of a key that decides its slot.
+/// Returns the part of a key that determines its slot.
 #[must_use]
 pub fn partition_key(partition: Partition, key: &[u8]) -> &[u8] {
     match partition {
@@ -31,7 +31,7 @@ pub fn partition_key(partition: Partition, key: &[u8]) -> &[u8] {
     }
 }
 
-/// What stands between the first `{` and the next `}`, if anything does. See "Hash tags" in
+/// Returns the part between the first `{` and the next `}`, unless it is empty. See "Hash tags" in
 /// the Redis Cluster specification.
 fn hash_tag(key: &[u8]) -> Option<&[u8]> {
     let open = key.iter().position(|byte| *byte == b'{')?;

@@ -1,7 +1,7 @@
-//! One change of one shard's replicas: the unit of moving data about.
+//! A step: one change to the replicas of one shard, and the unit in which data is moved.
 //!
-//! Each step is one configuration change of the shard's log (a joint one where several
-//! replicas change), and one change of the placement. Between steps the shard rests.
+//! Each step is one configuration change in the shard's log (a joint change if several replicas are
+//! affected) and one change of the placement. Between steps, the shard's membership is stable.
 
 use std::fmt;
 
@@ -10,22 +10,22 @@ use breccia_types::{NodeId, ReplicaId, ShardId};
 /// One change of one shard's replicas.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Step {
-    /// Start a copy: a new replica on a node that has none of this shard. It does not vote.
+    /// Adds a non-voting replica on a node that has no replica of this shard.
     AddLearner {
         /// The shard.
         shard: ShardId,
-        /// Where the copy shall be.
+        /// The node for the new replica.
         node: NodeId,
     },
-    /// Let learners vote, all at once. They must have caught up with the log before.
+    /// Promotes learners to voters, all at once. The learners must have caught up with the log.
     Promote {
         /// The shard.
         shard: ShardId,
         /// The learners.
         replicas: Vec<ReplicaId>,
     },
-    /// Let a learner vote in the place of a voter, which is removed. The learner must have
-    /// caught up with the log before, and the voter must not lead.
+    /// Promotes a learner in place of a voter, which is removed. The learner must have caught up
+    /// with the log, and the voter must not be the leader.
     Replace {
         /// The shard.
         shard: ShardId,
@@ -34,18 +34,18 @@ pub enum Step {
         /// The voter.
         remove: ReplicaId,
     },
-    /// Make learners of voters, all at once. None of them may lead.
+    /// Demotes voters to learners, all at once. None of them may be the leader.
     Demote {
         /// The shard.
         shard: ShardId,
         /// The voters.
         replicas: Vec<ReplicaId>,
     },
-    /// Remove a learner, or a voter whose data is damaged. It must not lead.
+    /// Removes a learner or a damaged voter, which must not be the leader.
     Remove {
         /// The shard.
         shard: ShardId,
-        /// Which.
+        /// The replica to remove.
         replica: ReplicaId,
     },
 }
@@ -69,14 +69,16 @@ impl fmt::Display for Step {
         match self {
             Self::AddLearner { shard, node } => write!(f, "{shard}: copy to {node}"),
             Self::Promote { shard, replicas } => write!(f, "{shard}: promote {}", List(replicas)),
-            Self::Replace { shard, add, remove } => write!(f, "{shard}: replace {remove} by {add}"),
+            Self::Replace { shard, add, remove } => {
+                write!(f, "{shard}: replace {remove} with {add}")
+            }
             Self::Demote { shard, replicas } => write!(f, "{shard}: demote {}", List(replicas)),
             Self::Remove { shard, replica } => write!(f, "{shard}: remove {replica}"),
         }
     }
 }
 
-/// Replicas with spaces between.
+/// Displays replica ids separated by spaces.
 struct List<'a>(&'a [ReplicaId]);
 
 impl fmt::Display for List<'_> {

@@ -1,17 +1,17 @@
-//! An assignment in the making: every shard's walk, and room made for a shard that found none.
+//! Builds an assignment: each shard walks the ring, and other shards move if it finds no free node.
 //!
-//! Shards come in the order of their places on the circle, and each takes the first nodes of
-//! its walk that its zones allow and that have room. Towards the end that may leave a shard
-//! short although there is room elsewhere: on a node that it already has, or in a zone that it
-//! already uses. Then others make room, as few as possible: it takes a full node, from which
-//! another shard moves to its own next node, and so on until there is room.
+//! Shards are assigned in the order of their positions on the circle. Each takes the first nodes on
+//! its walk that the zone rule allows and that have capacity left. Toward the end, a shard may be
+//! left short although there is capacity elsewhere: on a node that it already has, or in a zone
+//! that it already uses. As few other shards as possible then move: the shard takes a full node,
+//! from which another shard moves to its own next node, and so on until a node has capacity.
 //!
-//! This is the augmenting path of matroid intersection (Schrijver, "Combinatorial
-//! Optimization", chapter 41): what the zones allow a shard is one matroid, what the bounds
-//! allow the nodes is another. Since everyone getting exactly the fair share is a solution in
-//! fractions, there is one in whole replicas, and a shortest path to it always exists. So
-//! every shard gets all its replicas, no node exceeds its bound, and no rule is ever relaxed.
-//! Nodes below their lower bound are then filled up along the same kind of path.
+//! This is the augmenting path of matroid intersection (Schrijver, "Combinatorial Optimization",
+//! chapter 41): the zone rule of a shard is one matroid, and the bounds of the nodes are another.
+//! Giving every node exactly its fair share is a fractional solution, so there is also one in whole
+//! replicas, and a shortest path to it always exists. Every shard therefore gets all its replicas,
+//! no node exceeds its bound, and no rule is ever relaxed. Nodes below their lower bound are then
+//! filled along the same kind of path.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -33,11 +33,11 @@ pub(super) struct Draft<'a> {
 /// A shard takes a seat.
 type Take = (u32, usize);
 
-/// A shard that looks for one seat more, after it left one.
+/// A shard that is looking for one more seat, possibly after leaving one.
 #[derive(Clone, Copy)]
 struct Search {
     shard: u32,
-    /// The take by which another shard drove this one out, if that is why it looks.
+    /// The take by which another shard displaced this one, if that started the search.
     cause: Option<Take>,
 }
 
@@ -76,8 +76,8 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Gives the shard one seat more, by the fewest other shards changing seats; `false` if
-    /// there is no way.
+    /// Gives the shard one more seat by moving as few other shards as possible. Returns `false` if
+    /// that is impossible.
     fn make_room(&mut self, shard: u32) -> bool {
         let mut reached_by: BTreeMap<Take, Option<Take>> = BTreeMap::new();
         let mut searches = VecDeque::from([Search { shard, cause: None }]);
@@ -115,8 +115,8 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Gives the seat one replica more, by the fewest seats handing one on; `false` if there
-    /// is no way.
+    /// Gives the seat one more replica by moving as few replicas as possible. Returns `false` if
+    /// that is impossible.
     fn fill_up(&mut self, poor: usize) -> bool {
         let mut taken_for: BTreeMap<usize, Take> = BTreeMap::new();
         let mut seats = VecDeque::from([poor]);
@@ -140,7 +140,7 @@ impl<'a> Draft<'a> {
         false
     }
 
-    /// Moves a replica from `rich` along the path to the seat that was too poor.
+    /// Moves a replica from `rich` along the path to the seat that is below its lower bound.
     fn hand_on(&mut self, taken_for: &BTreeMap<usize, Take>, rich: usize) {
         let mut left = rich;
         while let Some((shard, seat)) = taken_for.get(&left).copied() {
@@ -150,7 +150,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// All shards, those first that meet the seat first.
+    /// Returns all shards, ordered by how early their walk reaches the seat.
     fn nearest(&self, seat: usize) -> Vec<u32> {
         let mut shards: Vec<u32> = (0..).take(self.rows.len()).collect();
         shards.sort_by_cached_key(|shard| self.ring.walk(*shard).position(|met| met == seat));

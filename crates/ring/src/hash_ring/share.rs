@@ -1,11 +1,11 @@
 //! The fair share of each node, and the bounds that follow from it.
 //!
-//! Shares are proportional to weights within two limits: a node holds a shard once, so at
-//! most all shards; and zones get the counts that [`ZoneRule`] says. Both are the same
-//! sum: find the level at which `clamp(level * weight, low, high)` of all add up to what is
-//! to be shared ("water filling"), first over the zones, then over the nodes of each.
+//! Shares are proportional to weights, within two limits: a node holds at most one replica of each
+//! shard, and zones get the counts that [`ZoneRule`] prescribes. Both are solved by water filling:
+//! find the level at which the values `clamp(level * weight, low, high)` add up to the total, first
+//! across the zones and then across the nodes of each zone.
 //!
-//! Arithmetic is in integers, parts of a replica, so that every machine finds the same.
+//! The arithmetic uses integer fractions of a replica, so that every machine gets the same result.
 
 use super::Seat;
 
@@ -19,7 +19,7 @@ const _: () = assert!(LOAD_PERCENT_MIN < 100 && 100 < LOAD_PERCENT_MAX);
 
 /// Parts of one replica.
 const PARTS: u128 = 1 << 32;
-/// More than what shares lose to rounding, less than what matters, in parts.
+/// A margin, in parts, that exceeds the rounding error of a share but is otherwise negligible.
 const TOLERANCE: u128 = PARTS >> 10;
 
 /// How many replicas a node may hold.

@@ -1,4 +1,4 @@
-//! Parts of keys: text, bytes, whole numbers and `bool`. Each can be a key by itself.
+//! The parts of keys: text, bytes, integers and `bool`. Each can also be a key by itself.
 
 use bytes::Bytes;
 
@@ -7,7 +7,7 @@ use super::{
     take_number, unescape,
 };
 
-/// Makes a type a part, a first component and a key, each given in some forms.
+/// Makes a type usable as a part, a first component and a key, passed in any of the listed forms.
 macro_rules! part {
     ($type:ty, $take:expr, $put:expr, $show:expr, $parse:expr, $($form:ty),+) => {
         impl Part for $type {
@@ -93,7 +93,7 @@ fn put_bytes(bytes: &(impl AsRef<[u8]> + ?Sized), to: &mut Vec<u8>) {
     to.extend(bytes.as_ref());
 }
 
-/// Bytes as text if they are some, and else in hexadecimal.
+/// Formats bytes as text if they are printable, and in hexadecimal otherwise.
 fn show_bytes(bytes: &(impl AsRef<[u8]> + ?Sized)) -> String {
     match std::str::from_utf8(bytes.as_ref()) {
         Ok(text) if !text.contains(char::is_control) => text.to_owned(),
@@ -134,7 +134,7 @@ part!(
     &[u8]
 );
 
-/// A whole number, owned or borrowed.
+/// An integer, owned or borrowed.
 trait Whole {
     fn wide(&self) -> i128;
 }

@@ -1,4 +1,4 @@
-//! Keys of several components, and first components of several parts.
+//! Keys with several components, and first components with several parts.
 
 use super::{
     AsFirst, AsKey, AsPart, AsPrefix, END, ESCAPE, First, JOINT, Key, Part, StartsWith, components,

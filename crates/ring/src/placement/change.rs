@@ -1,4 +1,4 @@
-//! A placement and a step give the next placement.
+//! Computes the placement that results from a step or from a change in a shard's log.
 
 use breccia_types::{Epoch, NodeId, ReplicaId, ShardId};
 use thiserror::Error;
@@ -6,39 +6,39 @@ use thiserror::Error;
 use super::{LogPoint, Placement, ReplicaPlace, Role};
 use crate::step::Step;
 
-/// Why a step cannot follow a placement. The placement has changed since the step was
-/// planned: plan again.
+/// The reason why a step cannot be applied. The placement has changed since the step was planned,
+/// so the caller must plan again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum StepError {
     /// There is no such shard.
-    #[error("there is no shard {shard}")]
+    #[error("shard {shard} does not exist")]
     NoSuchShard {
         /// The shard of the step.
         shard: ShardId,
     },
-    /// The shard has a replica on that node.
-    #[error("{node} already holds {replica} of {shard}")]
+    /// The shard already has a replica on that node.
+    #[error("node {node} already holds replica {replica} of shard {shard}")]
     AlreadyHeld {
         /// The shard of the step.
         shard: ShardId,
         /// The node of the step.
         node: NodeId,
-        /// What it holds.
+        /// The replica that the node holds.
         replica: ReplicaId,
     },
     /// The shard has no such replica in that role.
-    #[error("{shard} has no {role} {replica}")]
+    #[error("shard {shard} has no {role} {replica}")]
     NoSuchReplica {
         /// The shard of the step.
         shard: ShardId,
         /// The replica of the step.
         replica: ReplicaId,
-        /// The role which it should have.
+        /// The role that the step expects.
         role: Role,
     },
     /// No voter would be left.
-    #[error("no voter of {shard} would be left")]
+    #[error("shard {shard} would be left without a voter")]
     NoVoterLeft {
         /// The shard of the step.
         shard: ShardId,
@@ -46,8 +46,8 @@ pub enum StepError {
 }
 
 impl Placement {
-    /// The placement after a step, at the next epoch. A new replica gets an id that no
-    /// replica had before.
+    /// Returns the placement after a step, at the next epoch. A new replica gets an id that has
+    /// never been used.
     ///
     /// # Errors
     /// [`StepError`], any of them.
@@ -58,14 +58,15 @@ impl Placement {
         Ok(next)
     }
 
-    /// The placement that says of a shard what its log says: which of its replicas are
-    /// members, and which of those vote. `members` are those that the entry at `as_of`, which
-    /// is committed, made. `None` if it says so already, or has followed a later entry: then
-    /// who says this no longer leads the shard.
+    /// Returns the placement in which a shard's replicas and their roles match the shard's log.
+    /// `members` is the membership set by the committed entry at `as_of`.
     ///
-    /// A learner that is no member yet stays: it is still to be added. A member that is not
-    /// placed is not taken in: its node may have let it go, and what was let go must never
-    /// come back under its old id.
+    /// Returns `None` if the placement already matches, or already reflects a later entry. In the
+    /// latter case, the node that reported the membership no longer leads the shard.
+    ///
+    /// A learner that is not yet a member is kept, because it has yet to be added. A member that is
+    /// not in the placement is not added: its node may have removed it, and a removed replica must
+    /// never return under its old id.
     #[must_use]
     pub fn after_log(
         &self,

@@ -1,4 +1,4 @@
-//! The bytes of a placement.
+//! The encoding of a placement.
 //!
 //! ```text
 //! 02 | epoch varint | highest replica id varint | shards: count, and each
@@ -6,8 +6,8 @@
 //!     replica id varint | node u64, big-endian | role: 1 voter, 2 learner
 //! ```
 //!
-//! Shards ascend by slot, the first from slot 0; replicas ascend by id. So a placement has
-//! one encoding, and placements may be compared as bytes.
+//! Shards are sorted by slot, starting at slot 0, and replicas are sorted by id. A placement
+//! therefore has exactly one encoding, and placements can be compared as bytes.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +30,7 @@ const SHARD_BYTES_MIN: usize = 2;
 const REPLICA_BYTES_MIN: usize = 10;
 
 impl Placement {
-    /// The bytes of this placement; see `docs/internals/formats.md`.
+    /// Encodes the placement; see `docs/internals/formats.md`.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
@@ -47,11 +47,11 @@ impl Placement {
         out
     }
 
-    /// The placement that [`Placement::encode`] gave these bytes.
+    /// Decodes a placement written by [`Placement::encode`].
     ///
     /// # Errors
-    /// [`DecodeError`], any of them. Slots, nodes and replica ids that no placement can have
-    /// together are [`DecodeError::OutOfRange`].
+    /// Any [`DecodeError`]. An impossible combination of slots, nodes and replica ids results in
+    /// [`DecodeError::OutOfRange`].
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut from = Reader::versioned(bytes, VERSION)?;
         let epoch = Epoch::new(from.take_varint()?);
@@ -71,7 +71,7 @@ impl Placement {
         Ok(placement)
     }
 
-    /// The shard after those that the placement has by now; `ids` are the replicas of those.
+    /// Decodes the next shard. `ids` contains the replica ids of the shards decoded so far.
     fn take_shard(
         &self,
         from: &mut Reader,

@@ -1,4 +1,4 @@
-//! Where one shard is going: the nodes that shall vote, and those that shall learn.
+//! The target of one shard: the nodes that should be its voters and its learners.
 
 use std::collections::BTreeSet;
 
@@ -45,8 +45,8 @@ impl Target {
             .filter(|node| role_on(node) == Some(Role::Voter))
             .partition(|node| goal.lost.contains(node));
         candidates.extend(awaited);
-        // Even a lost voter counts, if it makes their number odd: with two voters of three alive
-        // the shard is worse off than before, with one of one it would be worse off still.
+        // A lost voter is kept if that makes the number of voters odd. A shard with two live voters
+        // out of three is degraded, but it would be worse off with a single voter.
         if candidates.len().is_multiple_of(2) {
             candidates.extend(lost.first());
         }
@@ -57,7 +57,7 @@ impl Target {
         Self { voters, learners }
     }
 
-    /// Whether the node shall hold the shard.
+    /// Whether the node should hold the shard.
     pub(super) fn holds(&self, node: NodeId) -> bool {
         self.voters.contains(&node) || self.learners.contains(&node)
     }

@@ -117,7 +117,7 @@ fn a_lost_voter_stays_until_a_live_node_is_free_for_it() {
     world.lost = set([2]);
     assert_eq!(world.plan(), Plan::default());
     world.join();
-    assert_eq!(world.settle(), ["s0: copy to n4", "s0: replace r2 by r4"]);
+    assert_eq!(world.settle(), ["s0: copy to n4", "s0: replace r2 with r4"]);
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn a_drained_node_is_emptied_even_if_two_are_left_and_never_before_others_have_i
     assert_eq!(world.settle(), ["s0: copy to n4", "s0: promote r3 r4"]);
     world.draining = set([1, 2]);
     world.join();
-    assert_eq!(world.settle(), ["s0: copy to n5", "s0: replace r2 by r5"]);
+    assert_eq!(world.settle(), ["s0: copy to n5", "s0: replace r2 with r5"]);
 }
 
 #[test]
@@ -164,7 +164,7 @@ fn a_retiring_node_keeps_its_copy_without_a_vote_unless_it_is_the_only_one() {
     world.retiring = set([1]);
     assert_eq!(world.settle(), [""; 0]);
     world.join();
-    assert_eq!(world.settle(), ["s0: copy to n2", "s0: replace r1 by r2", "s0: copy to n1"]);
+    assert_eq!(world.settle(), ["s0: copy to n2", "s0: replace r1 with r2", "s0: copy to n1"]);
     world.retiring = set([]);
     world.join();
     world.settle();
@@ -279,10 +279,10 @@ fn no_other_voter_leaves_while_one_is_away_and_not_given_up() {
         let steps = Plan::next(&placement, goal).steps;
         steps.iter().map(ToString::to_string).collect::<Vec<_>>()
     };
-    assert_eq!(steps(&[2, 3, 4], vec![], vec![], vec![]), ["s0: replace r1 by r4"]);
+    assert_eq!(steps(&[2, 3, 4], vec![], vec![], vec![]), ["s0: replace r1 with r4"]);
     assert_eq!(steps(&[2, 3, 4], vec![3], vec![], vec![]), [""; 0], "the third is awaited");
-    assert_eq!(steps(&[1, 2, 4], vec![3], vec![], vec![]), ["s0: replace r3 by r4"]);
-    assert_eq!(steps(&[1, 2, 4], vec![3], vec![3], vec![]), ["s0: replace r3 by r4"]);
+    assert_eq!(steps(&[1, 2, 4], vec![3], vec![], vec![]), ["s0: replace r3 with r4"]);
+    assert_eq!(steps(&[1, 2, 4], vec![3], vec![3], vec![]), ["s0: replace r3 with r4"]);
     assert_eq!(steps(&[1, 2], vec![3], vec![], vec![3]), ["s0: demote r3 r2"], "told to leave");
 }
 
