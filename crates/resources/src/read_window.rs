@@ -10,7 +10,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-/// The most reads that run at a time.
+/// The maximum number of concurrent reads.
 const WIDTH_MAX: usize = 128;
 /// A result of at least this many bytes returns the window to its minimum width.
 const LARGE_RESULT_BYTES: usize = 256 << 10;

@@ -18,7 +18,7 @@ const QUANTUM_BYTES: usize = 16 << 10;
 
 /// No memory became available within [`WAIT_MAX`]. The client should retry later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[error("the node's memory for requests is used up; retry later, or raise --memory")]
+#[error("the node's memory for requests is exhausted; retry later, or raise --memory")]
 pub struct MemoryExhausted;
 
 /// The memory of one request or connection. Clones share one account.
@@ -42,7 +42,7 @@ struct AccountState {
 struct Usage {
     /// The sum of the account's reservations.
     reserved: usize,
-    /// What the pool has granted for them.
+    /// The bytes that the pool has granted for those reservations.
     granted: usize,
     /// The account's place in the queue. It keeps that place while it accumulates memory, and loses
     /// it when it releases most of it, so that a long stream takes turns with other requests.
@@ -52,7 +52,7 @@ struct Usage {
     pace: Pace,
 }
 
-/// How long the node has waited for the client since the client last made progress.
+/// The time that the node has waited for the client since the client last made progress.
 #[derive(Debug, Default)]
 struct Pace {
     waits: usize,
@@ -212,7 +212,7 @@ impl Reservation {
         &self.account
     }
 
-    /// How many bytes are reserved.
+    /// The number of reserved bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
@@ -253,8 +253,9 @@ impl Reservation {
         self.grow(bytes.saturating_sub(self.bytes())).await
     }
 
-    /// Changes the reservation to `bytes` even if the pool is full. Use it to release memory, or for
-    /// memory that is already allocated: other requests then wait until it is released.
+    /// Changes the reservation to `bytes` even if the pool is full. Use this method to release
+    /// memory, or to account for memory that is already allocated: other requests then wait until
+    /// it is released.
     pub fn set(&self, bytes: usize) {
         if bytes != self.bytes() {
             self.change(|_| bytes, true);

@@ -36,12 +36,12 @@ pub(super) struct AccountId(pub(super) usize);
 /// A position in the queue: the account's ticket, then the number of this wait.
 pub(super) type QueuePosition = (u64, u64);
 
-/// What becomes of a stalled account.
+/// The decision about a stalled account.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Verdict {
-    /// It must give up its memory.
+    /// The account must give up its memory.
     Evict,
-    /// It may stay, and now counts as stalled with this many bytes.
+    /// The account keeps its memory, and now counts as stalled with this many bytes.
     Keep { stalled_bytes: usize },
 }
 
@@ -59,7 +59,8 @@ struct Waiter {
     wake: Arc<Notify>,
 }
 
-/// What is reserved, and who waits. Callers pass the total of an account before and after a change.
+/// The reserved bytes and the queue of waiting accounts. Callers pass the total of an account
+/// before and after a change.
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
     capacity: usize,
@@ -211,7 +212,7 @@ impl Ledger {
         self.stalled_accounts = self.stalled_accounts - usize::from(from > 0) + usize::from(to > 0);
     }
 
-    /// Decides what becomes of a stalled account that holds `bytes` and does not count as stalled
+    /// Decides whether to evict a stalled account that holds `bytes` and does not count as stalled
     /// yet. An account that holds far less than the other stalled ones is spared.
     pub(super) fn judge_stalled(&mut self, id: AccountId, bytes: usize) -> Verdict {
         if self.is_oversize(id) {

@@ -32,7 +32,7 @@ pub fn retain_reads(bytes: usize) {
     let _uncharged = CURRENT.try_with(|current| current.set(bytes * RESULT_COPIES));
 }
 
-/// [`read_within`] the reservation of the current request.
+/// Calls [`read_within`] with the reservation of the current request.
 ///
 /// # Errors
 /// As [`read_within`].
