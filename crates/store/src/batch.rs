@@ -1,28 +1,28 @@
-//! What is to be written to one shard: the last word on each raw key.
+//! The pending writes to one shard: the final change to each raw key.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use crate::engine::Bounds;
 
-/// Rows with fewer bytes are not long, whatever the others of their shard have.
+/// The minimum size of a row that counts as long, regardless of the other rows in its shard.
 pub(crate) const LONG_ROW_BYTES_MIN: u64 = 1 << 10;
 
-/// What becomes of one raw key.
+/// The pending change to one raw key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Pending {
-    /// It gets this value.
+    /// The key is set to this value.
     Put(Vec<u8>),
-    /// It goes.
+    /// The key is deleted.
     Delete,
-    /// These operands are merged into what the shard holds, in order.
+    /// These operands are merged into the stored value, in order.
     Merge(Vec<Vec<u8>>),
 }
 
 /// The writes of one atomic batch to one shard.
 ///
-/// Ranges are deleted first, then rows are written; a range that is deleted later takes
-/// the rows pending in it away. So the order of commands needs no further record.
+/// Range deletions are applied before rows are written, and a range deletion discards the rows that
+/// are already pending in its range. The order of the commands therefore need not be recorded.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ShardBatch {
     deleted: Vec<Bounds>,
@@ -31,7 +31,7 @@ pub struct ShardBatch {
 }
 
 impl ShardBatch {
-    /// Whether nothing is to be written.
+    /// Whether the batch has no writes.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.deleted.is_empty() && self.rows.is_empty()
@@ -47,7 +47,7 @@ impl ShardBatch {
         self.rows.insert(key, Pending::Delete);
     }
 
-    /// Notes that a row of so many bytes is deleted: the engine does not know them.
+    /// Records the size of a deleted row, which the engine does not know.
     pub(crate) fn note_deleted(&mut self, bytes: usize) {
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
         if bytes >= LONG_ROW_BYTES_MIN {
@@ -55,12 +55,12 @@ impl ShardBatch {
         }
     }
 
-    /// The bytes of each long row that is deleted, as far as they were noted.
+    /// Returns the recorded size of each long row that the batch deletes.
     pub(crate) fn long_rows_deleted(&self) -> &[u64] {
         &self.long_rows_deleted
     }
 
-    /// Sets what becomes of a raw key.
+    /// Sets the pending change to a raw key.
     pub fn set(&mut self, key: Vec<u8>, pending: Pending) {
         self.rows.insert(key, pending);
     }
@@ -78,7 +78,7 @@ impl ShardBatch {
         }
     }
 
-    /// What becomes of a raw key: `None` if this batch does not touch it.
+    /// Returns the pending change to a raw key, or `None` if the batch does not affect it.
     #[must_use]
     pub fn pending(&self, key: &[u8]) -> Option<&Pending> {
         match self.rows.get(key) {
@@ -107,14 +107,14 @@ impl ShardBatch {
         self.rows.iter().map(|(key, pending)| (key.as_slice(), pending))
     }
 
-    /// The rows to write from `lower` on, in key order.
+    /// The rows to write, in key order, starting at `lower`.
     pub fn rows_from(&self, lower: &[u8]) -> impl Iterator<Item = (&[u8], &Pending)> {
         self.rows
             .range::<[u8], _>((Bound::Included(lower), Bound::Unbounded))
             .map(|(key, pending)| (key.as_slice(), pending))
     }
 
-    /// How many rows are to be written.
+    /// Returns the number of rows to write.
     #[must_use]
     pub fn len(&self) -> usize {
         self.rows.len()

@@ -1,7 +1,8 @@
-//! Which process has a database's folder.
+//! An exclusive lock on a database's directory.
 //!
-//! RocksDB has a lock of its own, but renames and removes the log files of whoever holds it
-//! before it finds that out, and so does what looks after a folder before RocksDB does.
+//! RocksDB has its own lock, but it renames and removes the current owner's log files before it
+//! checks that lock. The store's own recovery steps also change the directory before RocksDB opens
+//! it.
 
 use std::fs::{self, File, TryLockError};
 use std::io::ErrorKind;
@@ -11,17 +12,18 @@ use std::sync::Arc;
 use crate::error::StoreError;
 
 const FILE: &str = "CLAIM";
-const OPERATION: &str = "claim the folder";
+const OPERATION: &str = "locking the database directory";
 
-/// A folder that no other process may open. Given up with the last clone, or the process.
+/// A directory that no other process may open. The claim is released when the last clone is dropped
+/// or the process exits.
 #[derive(Clone)]
 pub(crate) struct Claim {
-    /// `None` if the disk has no room even for an empty file: then RocksDB's lock must do.
+    /// `None` if the disk is too full even for an empty file. Only RocksDB's lock applies then.
     _locked: Option<Arc<File>>,
 }
 
 impl Claim {
-    /// Claims a folder, and makes it if it is not there.
+    /// Claims a directory, and creates it if necessary.
     ///
     /// # Errors
     /// [`StoreError::InUse`] if it is claimed, by this process or another; [`StoreError::Io`].

@@ -1,4 +1,4 @@
-//! The lower floor: ordered bytes per shard, written in atomic batches.
+//! The engine interface: ordered byte keys and values per shard, written in atomic batches.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,69 +10,70 @@ use crate::batch::ShardBatch;
 use crate::error::StoreError;
 use crate::segments::Segments;
 
-/// When a write counts as done.
+/// The point at which a write counts as complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Durability {
-    /// When it would survive a loss of power.
+    /// The write survives a power failure.
     Synced,
-    /// When it would survive the end of the process, but not a loss of power.
+    /// The write survives a process crash, but not a power failure.
     Buffered,
-    /// At once, in memory only: the write skips the engine's own log, because another log
-    /// holds it and repeats it after a crash.
+    /// The write is only in memory. It bypasses the engine's write-ahead log, because another log
+    /// stores it and replays it after a crash.
     ///
-    /// After a crash each shard is a prefix of what was written to it, as far as its last
-    /// flush at least; how far differs between the shards of one batch. A later write with
-    /// another durability takes what is volatile in its shards along.
+    /// After a crash, each shard contains a prefix of its writes that extends at least to its last
+    /// flush. The length of that prefix can differ between the shards of one batch. A later write
+    /// with another durability also persists the earlier volatile writes to its shards.
     Volatile,
 }
 
 /// A half-open range of raw keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bounds {
-    /// The smallest raw key, included.
+    /// The inclusive lower bound.
     pub lower: Vec<u8>,
-    /// The end, excluded.
+    /// The exclusive upper bound.
     pub upper: Vec<u8>,
 }
 
 impl Bounds {
-    /// All raw keys: they begin with the id of a table, which is never the last one.
+    /// Returns the range of all raw keys. Raw keys start with a table id, and the highest id is
+    /// never used.
     #[must_use]
     pub fn all() -> Self {
         Self { lower: Vec::new(), upper: vec![u8::MAX; size_of::<TableId>()] }
     }
 }
 
-/// What a read that must not wait for the disk found.
+/// The result of a read that must not wait for the disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Lookup {
     /// The value.
     Found(Bytes),
-    /// There is none.
+    /// The key does not exist.
     Absent,
-    /// Only the disk can tell.
+    /// The result is unknown without reading from the disk.
     NotCached,
 }
 
-/// A state of a shard: the present one, or a snapshot.
+/// A view of a shard: either its current state or a snapshot.
 pub trait Reader {
-    /// The value of a raw key.
+    /// Returns the value of a raw key.
     ///
     /// # Errors
     /// [`StoreError::Corrupt`] or [`StoreError::Io`].
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError>;
 
-    /// The values of many raw keys, all at one moment.
+    /// Returns the values of several raw keys, all as of the same moment.
     ///
     /// # Errors
     /// [`StoreError::Corrupt`] or [`StoreError::Io`].
     fn multi_get(&self, keys: &[Vec<u8>]) -> Result<Vec<Option<Bytes>>, StoreError>;
 
-    /// A cursor over a range, standing nowhere until it is sought. It sees the state at the
-    /// moment of this call, whatever is written later.
+    /// Creates a cursor over a range. The cursor has no position until the first seek. It sees the
+    /// state at the time of this call, regardless of later writes.
     fn cursor(&self, bounds: Bounds) -> Box<dyn Cursor + '_>;
 
-    /// Where readers keep what they make of this state's rows, if it has such a place.
+    /// Returns the cache for data derived from this state's rows, if there is one.
     fn segments(&self) -> Option<Segments<'_>> {
         None
     }
@@ -80,28 +81,29 @@ pub trait Reader {
 
 /// A position in a range of raw keys.
 pub trait Cursor {
-    /// Goes to the first key that is not smaller than `key`.
+    /// Moves to the first key that is not smaller than `key`.
     fn seek(&mut self, key: &[u8]);
-    /// Goes to the last key that is not greater than `key`.
+    /// Moves to the last key that is not greater than `key`.
     fn seek_for_prev(&mut self, key: &[u8]);
-    /// Goes to the first key of the range.
+    /// Moves to the first key of the range.
     fn seek_to_first(&mut self);
-    /// Goes to the last key of the range.
+    /// Moves to the last key of the range.
     fn seek_to_last(&mut self);
-    /// Goes one key on. Only when at an item.
+    /// Moves to the next key. The cursor must be at an item.
     fn next(&mut self);
-    /// Goes one key back. Only when at an item.
+    /// Moves to the previous key. The cursor must be at an item.
     fn prev(&mut self);
-    /// The key and value where the cursor stands, or `None` beyond either end.
+    /// Returns the key and value at the cursor, or `None` beyond either end.
     fn item(&self) -> Option<(&[u8], &[u8])>;
-    /// Why the cursor ended early, if it did. To be asked whenever `item` is `None`.
+    /// Returns the error that ended the cursor early, if any. Call this whenever `item` returns
+    /// `None`.
     ///
     /// # Errors
     /// [`StoreError::Corrupt`] or [`StoreError::Io`].
     fn status(&self) -> Result<(), StoreError>;
 }
 
-/// How far a shard's log is applied.
+/// The position up to which a shard's log has been applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Applied {
     /// The last entry whose effects the shard holds.
@@ -110,10 +112,10 @@ pub struct Applied {
     pub stamp: Timestamp,
 }
 
-/// What a shard takes, as estimated by the engine.
+/// The size of a shard, as estimated by the engine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Usage {
-    /// Raw keys, roughly.
+    /// The approximate number of raw keys.
     pub keys_estimate: u64,
     /// Bytes in files.
     pub disk_bytes: u64,
@@ -121,53 +123,54 @@ pub struct Usage {
     pub memory_bytes: u64,
 }
 
-/// One shard.
+/// The storage of one shard.
 pub trait ShardEngine: Reader + Send + Sync {
-    /// Which shard this is.
+    /// Returns the shard's id.
     fn shard(&self) -> ShardId;
 
-    /// The value of a raw key, if that can be told without waiting for the disk.
+    /// Returns the value of a raw key, if it is available without waiting for the disk.
     ///
     /// # Errors
     /// [`StoreError::Corrupt`] or [`StoreError::Io`].
     fn get_cached(&self, key: &[u8]) -> Result<Lookup, StoreError>;
 
-    /// The value of a raw key in a state that a crash cannot take away any more: at least as
-    /// new as the last [`flush`](Self::flush), and never newer than what a crash leaves. For
-    /// keys written as [`Durability::Volatile`]; of others it may be older than that.
+    /// Returns the value of a raw key in a state that survives a crash. The state is at least as
+    /// new as the last [`flush`](Self::flush), and never newer than what a crash would leave. This
+    /// holds for keys written as [`Durability::Volatile`]; for other keys, the value may be older.
     ///
     /// # Errors
     /// [`StoreError::Corrupt`] or [`StoreError::Io`].
     fn get_durable(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError>;
 
-    /// Makes everything written to this shard so far survive a loss of power. Writes its
-    /// write buffers to files and waits for that, never for compactions.
+    /// Makes all earlier writes to this shard survive a power failure. Waits for the shard's write
+    /// buffers to be written to files, but never for compactions.
     ///
     /// # Errors
-    /// [`StoreError::DiskFull`] or [`StoreError::Io`]: what was volatile still is.
+    /// [`StoreError::DiskFull`] or [`StoreError::Io`]. Volatile writes then remain volatile.
     fn flush(&self) -> Result<(), StoreError>;
 
-    /// Writes the shard's present state to the directory `into`, which must not exist, for
-    /// [`Engine::import_shard`]. What was volatile is flushed. The files share their bytes
-    /// with the shard's where the file system allows it, and nothing changes them any more.
+    /// Writes the shard's current state to the directory `into`, which must not exist, for
+    /// [`Engine::import_shard`]. Volatile writes are flushed first. The files are immutable, and
+    /// are hard links to the shard's files if the file system allows it.
     ///
-    /// Takes as long as reading them does. Which state it is, is settled long before: then
-    /// `on_settled` is called, once, and what is written from there on is not in it.
+    /// An export takes as long as reading the files, but its state is fixed much earlier.
+    /// `on_settled` is called once at that point, and later writes are not part of the export.
     ///
     /// # Errors
-    /// [`StoreError::DiskFull`] or [`StoreError::Io`]: `into` is not there, or is no export.
+    /// [`StoreError::DiskFull`] or [`StoreError::Io`]. `into` then either does not exist or is not
+    /// a valid export.
     fn export(&self, into: &Path, on_settled: &mut dyn FnMut()) -> Result<(), StoreError>;
 
-    /// The shard's present state, held fixed for as long as the snapshot lives.
+    /// Takes a snapshot of the shard's current state.
     fn snapshot(&self) -> Box<dyn Reader + Send + '_>;
 
-    /// What the shard takes.
+    /// Returns the estimated size of the shard.
     fn usage(&self) -> Usage;
 
-    /// Tells the shard up to which timestamp its log is durably applied. Rows that expired
-    /// before it may be dropped from then on, so that entries which a crash makes the log
-    /// repeat would no longer see them: with volatile writes, the timestamp to give is that of
-    /// the applied position as [`get_durable`](Self::get_durable) has it.
+    /// Sets the timestamp up to which the shard's log is durably applied. Compaction may then drop
+    /// rows that expired before it, so entries that are replayed after a crash would no longer see
+    /// those rows. With volatile writes, pass the timestamp of the applied position that
+    /// [`get_durable`](Self::get_durable) returns.
     fn advance_horizon(&self, to: Timestamp);
 
     /// Whether rows expire, or retention hides versions, after `from` and up to `to`. An estimate,
@@ -176,15 +179,16 @@ pub trait ShardEngine: Reader + Send + Sync {
         false
     }
 
-    /// What is worth a compaction: everything if much of the shard has expired by `now`, else the
-    /// tables with many versions that retention hides and the ranges that were deleted.
+    /// Returns the ranges that are worth compacting: the whole shard if much of it has expired by
+    /// `now`, and otherwise the deleted ranges and the tables with many versions that retention
+    /// hides.
     fn reclaimable(&self, now: Timestamp) -> Vec<Bounds>;
 
-    /// Whether anything was deleted since the last compaction that was asked for.
+    /// Whether anything was deleted since the last manual compaction.
     fn has_deletions(&self) -> bool;
 
-    /// Gives back the space of rows that are gone, in a range of raw keys: rewrites the files
-    /// there. May be long; reads and writes go on meanwhile.
+    /// Reclaims the space of deleted and expired rows in a range of raw keys by rewriting its
+    /// files. This can take a long time, during which reads and writes continue.
     fn compact(&self, range: &Bounds);
 }
 
@@ -197,7 +201,7 @@ pub struct MemoryUsage {
     pub write_buffers: u64,
 }
 
-/// How a database holds writes back while its flushes or compactions lag.
+/// The throttling that a database applies to writes while its flushes or compactions lag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct WriteStall {
@@ -207,7 +211,7 @@ pub struct WriteStall {
     pub delayed_bytes_per_second: u64,
 }
 
-/// The shards of a node.
+/// The storage of all shards of a node.
 pub trait Engine: Send + Sync + 'static {
     /// Opens a shard, creating it if it is not there.
     ///
@@ -215,50 +219,51 @@ pub trait Engine: Send + Sync + 'static {
     /// [`StoreError::Io`] or [`StoreError::DiskFull`].
     fn open_shard(&self, shard: ShardId) -> Result<Arc<dyn ShardEngine>, StoreError>;
 
-    /// Reads every byte of an exported shard, and checks that it is what was exported.
+    /// Reads every byte of an exported shard, and verifies its checksums.
     ///
     /// # Errors
     /// [`StoreError::BadExport`], [`StoreError::UnknownFormat`] or [`StoreError::Io`].
     fn check_export(&self, shard: ShardId, from: &Path) -> Result<(), StoreError>;
 
-    /// Puts an exported shard in the place of the one that is here, if any, durably and all
-    /// or nothing. Leaves the export as it is. Whoever holds the shard's old handle goes on
-    /// reading its old state; its space comes back when the last one lets go. The new one
-    /// has seen no [`advance_horizon`](ShardEngine::advance_horizon) yet.
+    /// Durably and atomically replaces the local shard, if any, with an exported one. The export is
+    /// left unchanged. Holders of the old shard's handle continue to read the old state, whose
+    /// space is reclaimed when the last handle is dropped. The new shard has not seen any
+    /// [`advance_horizon`](ShardEngine::advance_horizon) yet.
     ///
-    /// Nobody may write to the shard meanwhile: it would be lost. So that it does not take long,
-    /// the bytes of the files are not read: [`check_export`](Self::check_export) does that.
+    /// The shard must not be written during the import, because such writes would be lost. To keep
+    /// the import fast, the contents of the files are not verified;
+    /// [`check_export`](Self::check_export) does that.
     ///
     /// # Errors
     /// [`StoreError::BadExport`], [`StoreError::UnknownFormat`], [`StoreError::DiskFull`] or
-    /// [`StoreError::Io`]: the shard is what it was. After the latter two it may turn out to
-    /// be the imported one when the engine is opened again.
+    /// [`StoreError::Io`]. The shard is then unchanged, but after the last two errors, the import
+    /// may turn out to have taken effect when the engine is reopened.
     fn import_shard(&self, shard: ShardId, from: &Path)
     -> Result<Arc<dyn ShardEngine>, StoreError>;
 
-    /// Removes a shard durably. Readers are treated as by [`import_shard`](Self::import_shard).
-    /// Nothing happens if it is not there. It may be created or imported again.
+    /// Durably removes a shard, if it exists. Readers are treated as by
+    /// [`import_shard`](Self::import_shard). The shard can be created or imported again later.
     ///
     /// # Errors
     /// [`StoreError::DiskFull`] or [`StoreError::Io`]: the shard is still there, but may be
     /// gone when the engine is opened again.
     fn remove_shard(&self, shard: ShardId) -> Result<(), StoreError>;
 
-    /// The shards that are there, in order.
+    /// Returns the ids of the existing shards, in order.
     fn shards(&self) -> Vec<ShardId>;
 
-    /// Writes the batches of several shards, all or nothing.
+    /// Writes the batches of several shards atomically.
     ///
     /// # Errors
-    /// [`StoreError::DiskFull`]: nothing was written that is visible now; whether it
-    /// appears after a restart is unknown. [`StoreError::Io`], [`StoreError::NoSuchShard`].
+    /// After [`StoreError::DiskFull`], none of the batches is visible, but they may appear after a
+    /// restart. Other errors are [`StoreError::Io`] and [`StoreError::NoSuchShard`].
     fn write(
         &self,
         batches: &[(ShardId, ShardBatch)],
         durability: Durability,
     ) -> Result<(), StoreError>;
 
-    /// Makes everything written so far survive a loss of power.
+    /// Makes all earlier writes survive a power failure.
     ///
     /// # Errors
     /// [`StoreError::DiskFull`] or [`StoreError::Io`].
@@ -281,7 +286,7 @@ pub trait Engine: Send + Sync + 'static {
         WriteStall::default()
     }
 
-    /// Gives up compactions that were asked for, and refuses more: the node is about to end.
+    /// Cancels running manual compactions and rejects new ones, in preparation for shutdown.
     fn cancel_compactions(&self);
 
     /// Writes everything that is in memory to files.
@@ -290,7 +295,7 @@ pub trait Engine: Send + Sync + 'static {
     /// [`StoreError::DiskFull`] or [`StoreError::Io`].
     fn flush(&self) -> Result<(), StoreError>;
 
-    /// Memory held.
+    /// Returns the engine's memory usage.
     fn memory(&self) -> MemoryUsage;
 
     /// Reads a record of the node itself, which belongs to no shard.

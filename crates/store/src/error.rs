@@ -1,4 +1,4 @@
-//! What can go wrong in the store.
+//! The errors of the store.
 
 use breccia_types::ShardId;
 use thiserror::Error;
@@ -6,85 +6,86 @@ use thiserror::Error;
 use crate::export::ExportFault;
 use crate::transient::{FREE_QUOTA, FREE_SPACE, WAIT, transient_remedy};
 
-/// A failure of the store. Data that is not there is never an error.
+/// A failure of the store. Data that does not exist is never an error.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum StoreError {
-    /// Bytes on disk are not what was written: this shard must not be trusted any more.
-    #[error("{shard} is corrupt: {detail}")]
+    /// The shard's data on disk is damaged, and must no longer be trusted.
+    #[error("shard {shard} is corrupt: {detail}")]
     Corrupt {
         /// The shard.
         shard: ShardId,
-        /// What the engine found.
+        /// The damage that the engine found.
         detail: String,
     },
-    /// Bytes of the log are not what was written: no shard of this node can be trusted.
+    /// The log is damaged, so no shard of this node can be trusted.
     #[error("the log is corrupt: {detail}")]
     CorruptLog {
-        /// What the database found.
+        /// The damage that the database found.
         detail: String,
     },
-    /// A database that was there is gone, or parts of it are.
+    /// All or part of an existing database is missing.
     #[error(
-        "the database is missing: {detail}; mount the disk it is on or restore it from a backup, or choose another data directory"
+        "the database is missing: {detail}; mount its disk, restore it from a backup, or choose \
+         another data directory"
     )]
     Missing {
-        /// What was looked for.
+        /// A description of the missing files.
         detail: String,
     },
     /// The disk is full.
     #[error("the disk is full: {detail}")]
     DiskFull {
-        /// What the engine said.
+        /// The engine's error message.
         detail: String,
     },
     /// The quota of the node's user is used up.
     #[error("the disk quota is used up: {detail}")]
     QuotaUsedUp {
-        /// What the engine said.
+        /// The engine's error message.
         detail: String,
     },
-    /// Reading or writing failed otherwise.
+    /// Another I/O error occurred.
     #[error("{operation} failed: {detail}")]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
-        /// What the engine said.
+        /// The engine's error message.
         detail: String,
     },
     /// The shard is not on this node.
-    #[error("{shard} is not on this node")]
+    #[error("shard {shard} is not on this node")]
     NoSuchShard {
         /// The shard.
         shard: ShardId,
     },
-    /// The data was written by a version that this one does not read.
+    /// The data has a format that this version cannot read.
     #[error("{what} has format {found}; this version reads format {known}")]
     UnknownFormat {
-        /// Which record.
+        /// A description of the record.
         what: &'static str,
         /// The format byte found.
         found: u8,
-        /// The format byte known.
+        /// The format byte that this version supports.
         known: u8,
     },
-    /// A shard holds, or its log brings, what only a newer version of this program knows.
-    #[error("this node's version is too old for the shard: {detail}; update this node")]
+    /// A shard or its log contains data that only a newer version of Breccia supports.
+    #[error("this node's version is too old for the shard: {detail}; upgrade this node")]
     TooOld {
-        /// What it does not know.
+        /// A description of the unsupported data.
         detail: String,
     },
-    /// An export cannot be imported: one of its files is not what it should be. Nothing has
-    /// changed; the export is to be fetched again.
-    #[error("{file} of an export cannot be used: {fault}")]
+    /// An export cannot be imported because one of its files is invalid. Nothing has changed, and
+    /// the export must be fetched again.
+    #[error("cannot import file {file} of the exported shard: {fault}")]
     BadExport {
         /// The file's name.
         file: String,
-        /// What is wrong with it.
+        /// The problem with the file.
         fault: ExportFault,
     },
-    /// The shard was written to while it was read: what was read never was there together.
-    #[error("{shard} was written to while it was read")]
+    /// The shard changed between two reads, so their results do not form a consistent snapshot.
+    #[error("shard {shard} changed while it was being read")]
     Overtaken {
         /// The shard.
         shard: ShardId,
@@ -98,9 +99,9 @@ pub enum StoreError {
     /// The system is short of file descriptors, memory or another resource. Nothing is damaged.
     #[error("{operation} failed temporarily: {detail}")]
     Transient {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
-        /// What the engine said.
+        /// The engine's error message.
         detail: String,
     },
 }
@@ -113,7 +114,8 @@ impl StoreError {
         matches!(self, Self::DiskFull { .. } | Self::QuotaUsedUp { .. } | Self::Transient { .. })
     }
 
-    /// If the error is transient: its message, followed by what an operator can do.
+    /// Returns the message of a transient error, followed by its remedy, or `None` for other
+    /// errors.
     #[must_use]
     pub fn transient_reason(&self) -> Option<String> {
         let remedy = match self {

@@ -1,4 +1,4 @@
-//! An exported shard: a directory of files, and a manifest that says what they must be.
+//! An exported shard: a directory of files, and a manifest that describes them.
 //!
 //! ```text
 //! version u8 = 1 | engine u8 | shard u32 | comparator | count u32 | files | crc32c u32
@@ -6,9 +6,9 @@
 //!     | smallest sequence u64 | largest sequence u64 | entries u64 | deletions u64
 //! ```
 //!
-//! Integers are big-endian; texts and keys are a `u32` length and so many bytes. The last
-//! checksum is that of every byte before it. The manifest is written after all files are
-//! durable, so a directory without one is not an export.
+//! Integers are big-endian. Strings and keys are a `u32` length followed by that many bytes. The
+//! final checksum covers all bytes before it. The manifest is written after all files are durable,
+//! so a directory without one is not an export.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -21,62 +21,62 @@ use crate::error::StoreError;
 
 mod codec;
 
-/// The file that says what the other files of an export must be.
+/// The name of the file that describes the other files of an export.
 const MANIFEST: &str = "export.manifest";
-/// A manifest that is longer is refused, in bytes: about 200 000 files.
+/// The maximum size of a manifest, in bytes, which is enough for about 200,000 files.
 const MANIFEST_BYTES_MAX: u64 = 16 << 20;
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// What is wrong with an export, or with one of its files.
+/// A problem with an export, or with one of its files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ExportFault {
     /// The file is not there.
     #[error("it is missing")]
     Missing,
-    /// The file is shorter or longer than it was, in bytes.
+    /// The file has the wrong size.
     #[error("it has {found} bytes, not {expected}")]
     Size {
-        /// As the manifest says.
+        /// The size in the manifest, in bytes.
         expected: u64,
-        /// As it is.
+        /// The actual size, in bytes.
         found: u64,
     },
-    /// The file's bytes are not what they were.
-    #[error("its checksum is wrong")]
+    /// The file's contents do not match its checksum.
+    #[error("its checksum does not match")]
     Checksum,
-    /// The manifest's bytes make no sense.
+    /// The manifest cannot be decoded.
     #[error("it is malformed")]
     Malformed,
-    /// The export is of another shard.
-    #[error("it is an export of {shard}")]
+    /// The export belongs to another shard.
+    #[error("it belongs to shard {shard}")]
     OtherShard {
-        /// That shard.
+        /// The shard that was exported.
         shard: ShardId,
     },
     /// Another kind of engine wrote the export.
-    #[error("another kind of engine wrote it")]
+    #[error("it was written by a different storage engine")]
     OtherEngine,
 }
 
-/// Which engine wrote an export, and so what its files hold.
+/// The engine that wrote an export, which determines the format of its files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ExportKind {
     Rocks,
     Memory,
 }
 
-/// What an exported shard consists of.
+/// The description of an exported shard and its files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Manifest {
     pub(crate) kind: ExportKind,
     pub(crate) shard: ShardId,
-    /// The name of the order of keys.
+    /// The name of the key comparator.
     pub(crate) comparator: String,
     pub(crate) files: Vec<ExportedFile>,
 }
 
-/// One file of an export, as the engine describes it and as its bytes are.
+/// One file of an export, with the engine's metadata, its size and its checksum.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ExportedFile {
     pub(crate) placement: FilePlacement,
@@ -98,7 +98,7 @@ pub(crate) struct FilePlacement {
 }
 
 impl Manifest {
-    /// Makes `directory`, which holds these files, an export that survives a loss of power.
+    /// Turns `directory`, which contains these files, into an export that survives a power failure.
     pub(crate) fn seal(
         directory: &Path,
         (kind, shard): (ExportKind, ShardId),
@@ -120,15 +120,15 @@ impl Manifest {
             sync_directory(directory)?;
             directory.parent().map_or(Ok(()), sync_directory)
         };
-        sealed().map_err(|error| StoreError::from_io(&error, "export a shard"))
+        sealed().map_err(|error| StoreError::from_io(&error, "exporting a shard"))
     }
 
-    /// Reads the manifest of an export, and checks it and the lengths of the files that it
-    /// names. What the engine asks of a manifest beyond that is `fits`.
+    /// Reads and validates the manifest of an export, and checks the sizes of its files. `fits`
+    /// checks any further requirements of the engine.
     ///
     /// # Errors
-    /// [`StoreError::BadExport`] names the first file that is not what it should be;
-    /// [`StoreError::UnknownFormat`], [`StoreError::Io`].
+    /// [`StoreError::BadExport`], which names the first invalid file; [`StoreError::UnknownFormat`]
+    /// or [`StoreError::Io`].
     pub(crate) fn open(
         directory: &Path,
         (kind, shard): (ExportKind, ShardId),
@@ -153,10 +153,10 @@ impl Manifest {
         Ok(manifest)
     }
 
-    /// Reads every byte of the files, and checks that they are what they were.
+    /// Reads every byte of the files, and verifies their checksums.
     ///
     /// # Errors
-    /// [`StoreError::BadExport`] names the first file that is not; [`StoreError::Io`].
+    /// [`StoreError::BadExport`], which names the first damaged file, or [`StoreError::Io`].
     pub(crate) fn check_bytes(&self, directory: &Path) -> Result<(), StoreError> {
         for ExportedFile { placement: FilePlacement { name, .. }, crc32c, .. } in &self.files {
             let (_, found) = measure(&directory.join(name)).map_err(|error| io_error(&error))?;
@@ -195,7 +195,7 @@ pub(crate) fn sync_file(path: &Path) -> io::Result<()> {
 }
 
 pub(crate) fn io_error(error: &io::Error) -> StoreError {
-    StoreError::from_io(error, "import a shard")
+    StoreError::from_io(error, "importing a shard")
 }
 
 fn bad(file: &str, fault: ExportFault) -> StoreError {

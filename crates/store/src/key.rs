@@ -2,13 +2,13 @@
 //!
 //! ```text
 //! row of a plain or monoid table    table u32 BE | key
-//! version in a versioned table      table u32 BE | key, escaped | 00 00 | instant, inverted u64 BE
+//! version in a versioned table      table u32 BE | key, escaped | 00 00 | inverted timestamp u64 BE
 //! the shard's own records           00 00 00 00  | name
 //! ```
 //!
-//! In versioned tables a zero byte of the key is written as `00 ff`, so that `00 00` ends it
-//! and a key sorts before every longer key that starts with it. The instant is inverted so
-//! that the newest version comes first. All three layouts sort rows of one table by key.
+//! In versioned tables, a zero byte of the key is written as `00 ff`, so that `00 00` terminates
+//! the key and a key sorts before every longer key that starts with it. The timestamp is inverted
+//! so that the newest version comes first. All three layouts sort the rows of a table by key.
 
 use breccia_types::table::RowKind;
 use breccia_types::{TableId, Timestamp};
@@ -45,7 +45,7 @@ pub fn version(table: TableId, key: &[u8], instant: Timestamp) -> Vec<u8> {
     raw
 }
 
-/// What the raw keys of all versions of a row start with.
+/// The common prefix of the raw keys of all versions of a row.
 #[must_use]
 pub fn versions_of(table: TableId, key: &[u8]) -> Vec<u8> {
     let mut raw = Vec::with_capacity(TABLE_BYTES + key.len() + TERMINATOR.len() + INSTANT_BYTES);
@@ -63,7 +63,7 @@ pub fn bounds_of_versions(table: TableId, key: &[u8]) -> Bounds {
     Bounds { lower, upper }
 }
 
-/// Where a key stands in the raw order of its table: the smallest raw key of the row.
+/// The smallest raw key of a row, which marks the row's position in its table.
 #[must_use]
 pub fn position(table: TableId, kind: RowKind, key: &[u8]) -> Vec<u8> {
     match kind {
@@ -112,14 +112,15 @@ pub fn key_of_row(raw: &[u8]) -> Option<&[u8]> {
     raw.get(TABLE_BYTES..)
 }
 
-/// Splits the raw key of a version into what all versions of the row share, and the instant.
+/// Splits the raw key of a version into the prefix that all versions of the row share, and the
+/// timestamp.
 #[must_use]
 pub fn split_version(raw: &[u8]) -> Option<(&[u8], Timestamp)> {
     let (shared, instant) = raw.split_last_chunk::<INSTANT_BYTES>()?;
     Some((shared, restored(u64::from_be_bytes(*instant))))
 }
 
-/// The key of a row from what the raw keys of its versions share; `None` if it is malformed.
+/// Decodes a row's key from the common prefix of its versions. Returns `None` if it is malformed.
 #[must_use]
 pub fn key_of_versions(shared: &[u8]) -> Option<Vec<u8>> {
     let escaped = shared.get(TABLE_BYTES..)?.strip_suffix(&TERMINATOR)?;
@@ -143,7 +144,7 @@ pub(crate) fn after_prefix(prefix: &[u8]) -> Vec<u8> {
             return end;
         }
     }
-    // Only a prefix of nothing but 0xff comes here: table ids never do.
+    // Only a prefix that consists entirely of 0xff gets here, which no table id does.
     vec![0xff; prefix.len() + 1]
 }
 
@@ -157,7 +158,7 @@ fn escape_into(key: &[u8], raw: &mut Vec<u8>) {
     }
 }
 
-/// Maps instants to numbers that sort newest first.
+/// Maps timestamps to numbers that sort newest first.
 const fn inverted(instant: Timestamp) -> u64 {
     !(instant.as_micros().cast_unsigned() ^ (1 << 63))
 }

@@ -7,11 +7,12 @@ use bytes::Bytes;
 use crate::engine::{Bounds, Cursor, Lookup, Reader, ShardEngine};
 use crate::error::StoreError;
 
-/// A shard at one moment, for who reads a single row most of the time. That row is looked up where those are that are
-/// read often; a snapshot is taken for whatever is read after it.
+/// A consistent view of a shard, for callers that usually read a single row. The first row is
+/// looked up in the caches, and a snapshot is taken only for further reads.
 ///
-/// If the first row has changed by then, the shard was never as the reader saw it. All else that is read fails with
-/// [`StoreError::Overtaken`], and the reader begins anew with a [snapshot](ShardEngine::snapshot).
+/// If the first row has changed by then, the reads would be inconsistent. All further reads fail
+/// with [`StoreError::Overtaken`], and the caller must start over with a
+/// [snapshot](ShardEngine::snapshot).
 pub struct LazySnapshot<'s> {
     shard: &'s dyn ShardEngine,
     first: OnceCell<(Vec<u8>, Option<Bytes>)>,
@@ -19,13 +20,13 @@ pub struct LazySnapshot<'s> {
 }
 
 impl<'s> LazySnapshot<'s> {
-    /// For a shard as it is at the first read.
+    /// Creates a view of the shard as of the first read.
     #[must_use]
     pub const fn new(shard: &'s dyn ShardEngine) -> Self {
         Self { shard, first: OnceCell::new(), rest: OnceCell::new() }
     }
 
-    /// Whether what was read never was there together.
+    /// Whether the first row changed before the snapshot was taken.
     pub fn is_overtaken(&self) -> bool {
         matches!(self.rest.get(), Some(Err(StoreError::Overtaken { .. })))
     }
@@ -46,7 +47,7 @@ impl<'s> LazySnapshot<'s> {
         }
     }
 
-    /// The row, if it need not be looked up in a snapshot.
+    /// Returns the row, if it can be read without a snapshot.
     fn first(&self, key: &[u8]) -> Result<Option<Option<Bytes>>, StoreError> {
         if let Some((first, value)) = self.first.get() {
             return Ok((first == key).then(|| value.clone()));
@@ -78,15 +79,15 @@ impl Reader for LazySnapshot<'_> {
     fn cursor(&self, bounds: Bounds) -> Box<dyn Cursor + '_> {
         match self.rest() {
             Ok(snapshot) => snapshot.cursor(bounds),
-            Err(error) => Box::new(Failed(error)),
+            Err(error) => Box::new(FailedCursor(error)),
         }
     }
 }
 
-/// A cursor over what could not be read.
-struct Failed(StoreError);
+/// A cursor that only reports the error that prevented the read.
+struct FailedCursor(StoreError);
 
-impl Cursor for Failed {
+impl Cursor for FailedCursor {
     fn seek(&mut self, _: &[u8]) {}
     fn seek_for_prev(&mut self, _: &[u8]) {}
     fn seek_to_first(&mut self) {}

@@ -1,10 +1,10 @@
-//! A node's shards on RocksDB behind small traits, with an in-memory twin and one
-//! conformance suite for both. The only crate that names RocksDB.
+//! Stores a node's shards in RocksDB, behind small traits. An in-memory implementation passes the
+//! same conformance suite. No other crate uses RocksDB directly.
 //!
-//! Two floors. The lower one is the [`Engine`]: ordered bytes per shard, written in atomic
-//! batches. The upper one gives bytes a meaning: [`key`] and [`row`] are the layouts,
-//! [`TableReader`] reads rows, versions and scans from any state of a shard, and
-//! [`Transaction`] is what a write command sees while it is applied.
+//! The crate has two layers. The lower layer is the [`Engine`], which stores ordered bytes per
+//! shard and writes them in atomic batches. The upper layer interprets the bytes: [`key`] and
+//! [`row`] define the layouts, [`TableReader`] reads rows, versions and scans from any state of a
+//! shard, and [`Transaction`] is a write command's view of the shard while it is applied.
 //!
 //! The replicated log has a database of its own: [`LogStore`].
 

@@ -1,4 +1,4 @@
-//! What compaction may drop, as the catalog and the logs allow it.
+//! The retention rules and the horizon, which determine what compaction may drop.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -9,14 +9,14 @@ use breccia_types::{Retention, TableId, Timestamp};
 
 /// The retention of every versioned table, shared by all shards of a node.
 ///
-/// A table that is not named here is no versioned table, or keeps everything.
+/// A table without a rule either is not versioned or keeps all versions.
 #[derive(Debug, Default)]
 pub struct RetentionRules(ArcSwap<HashMap<TableId, Rule>>);
 
-/// How compaction treats one table's versions.
+/// The rule by which compaction treats one table's versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rule {
-    /// What is kept.
+    /// The versions to keep.
     pub retention: Retention,
 }
 
@@ -38,8 +38,8 @@ impl RetentionRules {
     }
 }
 
-/// The latest timestamp that a shard has durably applied: whatever expired before it is
-/// expired for every entry to come, on every replica.
+/// The latest timestamp that a shard has durably applied. A row that expired before it is expired
+/// for all future entries, on every replica.
 #[derive(Debug)]
 pub struct Horizon(AtomicI64);
 
@@ -50,12 +50,12 @@ impl Default for Horizon {
 }
 
 impl Horizon {
-    /// Moves the horizon on; never back.
+    /// Advances the horizon, which never moves back.
     pub fn advance(&self, to: Timestamp) {
         self.0.fetch_max(to.as_micros(), Ordering::Relaxed);
     }
 
-    /// Where it stands.
+    /// Returns the current horizon.
     #[must_use]
     pub fn get(&self) -> Timestamp {
         Timestamp::from_micros(self.0.load(Ordering::Relaxed))

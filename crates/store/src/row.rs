@@ -4,9 +4,10 @@
 //! head u8 [| expiry i64 BE, microseconds since 1970] | value
 //! ```
 //!
-//! The head's upper four bits are the format, 1; bit 0 says that an expiry follows; bit 1,
-//! only in versioned tables, that this version says "deleted". So an empty value is one byte
-//! and differs from no row. A monoid's value is its encoded state, which names its own format.
+//! The upper four bits of the head are the format, which is 1. Bit 0 is set if an expiry follows.
+//! Bit 1 is set if this version is a deletion (versioned tables only). An empty value therefore
+//! takes one byte, and differs from a missing row. In a monoid table, the value is an encoded
+//! state, which has its own format version.
 
 use breccia_types::Timestamp;
 use bytes::{Buf, Bytes};
@@ -19,41 +20,41 @@ const HAS_EXPIRY: u8 = 0x01;
 const DELETED: u8 = 0x02;
 const EXPIRY_BYTES: usize = 8;
 
-/// A row's value and when it expires.
+/// A row's value and expiry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredRow {
-    /// The value; empty for a version that says "deleted".
+    /// The value, which is empty for a deletion.
     pub value: Bytes,
-    /// When it expires.
+    /// When the row expires.
     pub expires_at: Option<Timestamp>,
 }
 
-/// What the head of a value says.
+/// The decoded head of a stored value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Head {
     /// When the row expires.
     pub expires_at: Option<Timestamp>,
-    /// Whether this version says "deleted".
+    /// Whether this version is a deletion.
     pub deleted: bool,
-    /// Where the value starts.
+    /// The length of the head, which is the offset of the value.
     pub bytes: usize,
 }
 
 impl Head {
-    /// Whether the row is gone at this instant.
+    /// Whether the row has expired at `now`.
     #[must_use]
     pub fn is_expired(&self, now: Timestamp) -> bool {
         self.expires_at.is_some_and(|at| at <= now)
     }
 }
 
-/// Lays out a value.
+/// Encodes a value for storage.
 #[must_use]
 pub fn encode(value: &[u8], expires_at: Option<Timestamp>) -> Vec<u8> {
     encode_head(value, expires_at, 0)
 }
 
-/// Lays out a version that says "deleted".
+/// Encodes a deletion marker for storage.
 #[must_use]
 pub fn encode_deleted(expires_at: Option<Timestamp>) -> Vec<u8> {
     encode_head(&[], expires_at, DELETED)
@@ -94,7 +95,7 @@ pub fn decode_head(stored: &[u8]) -> Result<Head, StoreError> {
     })
 }
 
-/// Reads a stored value; `None` if it says "deleted" or has expired by `now`.
+/// Decodes a stored value. Returns `None` if it is a deletion or has expired by `now`.
 ///
 /// # Errors
 /// [`StoreError::UnknownFormat`].

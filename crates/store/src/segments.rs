@@ -1,12 +1,13 @@
-//! What readers have made of ranges of rows, such as columns, kept in memory until one of the rows is written.
+//! Caches data derived from ranges of rows, such as columns, until one of the rows is written.
 //!
-//! Readers cut the keys of a shard into *segments*. The shard's writes are numbered, and each leaves its number
-//! in the segments that it touches before the database shows anything of it. A snapshot knows up to which number
-//! all writes had ended before it was taken. If a segment's number is no higher, the snapshot has exactly the
-//! rows that every other such snapshot has there; only then is anything kept or found.
+//! Readers divide the keys of a shard into *segments*. The shard's writes are numbered, and each
+//! write records its number in the segments that it touches before it becomes visible in the
+//! database. A snapshot knows the number up to which all writes had finished when it was taken. If
+//! a segment's number is no higher, the snapshot has exactly the same rows in that segment as every
+//! other such snapshot. Only then does the snapshot use the cache for that segment.
 //!
-//! A segment is divided into *blocks*, which have such numbers, too. So what was kept before some writes
-//! still holds for the blocks that they have not touched.
+//! A segment is divided into *blocks*, which also record write numbers. Data that was cached before
+//! some writes is therefore still valid for the blocks that those writes did not touch.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -27,17 +28,17 @@ use budget::Budget;
 mod blocks;
 mod budget;
 
-pub(crate) use blocks::Starts;
+pub(crate) use blocks::BlockStarts;
 
-/// What a cut, or something that is kept, takes beside its own bytes, roughly.
+/// The approximate fixed overhead of a segment boundary or a cached value, in bytes.
 const OVERHEAD_BYTES: usize = 256;
-/// One part of so many of the memory is for the cuts, and one for their blocks.
+/// Segment boundaries and blocks each get the cache's memory divided by this.
 const CUTS_DIVISOR: usize = 8;
 
-/// What is kept for all shards of a node, within one bound.
+/// The cached values of all shards of a node, within one size limit.
 pub(crate) struct SegmentCache {
-    /// By the id of a segment, and a name.
-    kept: Cache<(u64, Arc<str>), Kept, Weight>,
+    /// The values, by segment id and name.
+    kept: Cache<(u64, Arc<str>), CachedValue, ValueWeighter>,
     ids: AtomicU64,
     for_cuts: Budget,
     for_blocks: Budget,
@@ -46,91 +47,93 @@ pub(crate) struct SegmentCache {
 /// The segments of one shard.
 pub(crate) struct ShardSegments {
     cache: Arc<SegmentCache>,
-    state: Mutex<State>,
+    state: Mutex<SegmentMap>,
 }
 
-/// The segments of a shard, as one snapshot of it may use them.
+/// The segments of a shard, as seen by one snapshot.
 #[derive(Clone, Copy)]
 pub struct Segments<'a> {
     shard: &'a ShardSegments,
-    /// The snapshot has all writes up to this one.
+    /// The snapshot includes all writes up to this number.
     ended: u64,
 }
 
 #[derive(Default)]
-struct State {
-    /// By their first raw key; each ends where the next begins. What lies before the first is none.
-    cuts: BTreeMap<Vec<u8>, Cut>,
+struct SegmentMap {
+    /// The segments by first raw key. Each ends where the next begins. Keys before the first
+    /// boundary are in no segment.
+    cuts: BTreeMap<Vec<u8>, SegmentBoundary>,
     begun: u64,
     ended: u64,
     under_way: u32,
 }
 
-struct Cut {
+struct SegmentBoundary {
     blocks: Option<Blocks>,
-    version: Version,
-    /// Whether it had no more rows than a segment should when it was cut.
+    version: SegmentVersion,
+    /// Whether the segment was within its target size when it was created.
     is_sized: bool,
 }
 
-/// The rows of a segment between two writes.
+/// Identifies the contents of a segment between two writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Version {
-    /// No other range of keys on this node ever has it.
+pub(crate) struct SegmentVersion {
+    /// The segment's id, which is never used for another key range on this node.
     id: u64,
     written: u64,
 }
 
-/// What lies ahead of a reader.
+/// The next segment, or partial segment, that a reader will reach.
 #[derive(Default)]
-pub(crate) struct Ahead {
-    /// The next cut, or the end of what is read.
+pub(crate) struct NextSegment {
+    /// The next boundary, or the end of the range that is being read.
     pub(crate) upper: Vec<u8>,
     pub(crate) is_sized: bool,
-    /// If that is a whole segment, and the snapshot has its last write.
-    pub(crate) version: Option<Version>,
-    /// If that is a whole segment.
+    /// The version, if this is a whole segment and the snapshot includes its last write.
+    pub(crate) version: Option<SegmentVersion>,
+    /// The id, if this is a whole segment.
     pub(crate) id: Option<u64>,
-    /// If that is a whole segment with blocks.
-    pub(crate) starts: Option<Starts>,
+    /// The block boundaries, if this is a whole segment with blocks.
+    pub(crate) starts: Option<BlockStarts>,
 }
 
-/// Something that was made of the rows of a segment.
+/// A value derived from the rows of a segment.
 #[derive(Clone)]
-pub(crate) struct Kept {
+pub(crate) struct CachedValue {
     pub(crate) segment: Segment,
     pub(crate) value: Arc<dyn Any + Send + Sync>,
     pub(crate) bytes: usize,
 }
 
-/// A write that is under way, until this is dropped.
+/// A write in progress, which ends when this guard is dropped.
 #[must_use]
-pub(crate) struct Write<'a>(&'a ShardSegments);
+pub(crate) struct SegmentWrite<'a>(&'a ShardSegments);
 
 #[derive(Clone)]
-struct Weight;
+struct ValueWeighter;
 
 impl SegmentCache {
-    /// For so many bytes at most.
+    /// Creates a cache with a capacity of `bytes`.
     #[expect(clippy::expect_used, reason = "options that have a capacity are complete")]
     pub(crate) fn new(bytes: usize) -> Self {
         let room = bytes / CUTS_DIVISOR;
         let options =
             OptionsBuilder::new().shards(1).weight_capacity((bytes - 2 * room) as u64).build();
         let (hasher, lifecycle) = (DefaultHashBuilder::default(), DefaultLifecycle::default());
-        let kept = Cache::with_options(options.expect("a capacity"), Weight, hasher, lifecycle);
+        let kept =
+            Cache::with_options(options.expect("a capacity"), ValueWeighter, hasher, lifecycle);
         let (for_cuts, for_blocks) = (Budget::new(room), Budget::new(room));
         Self { kept, ids: AtomicU64::default(), for_cuts, for_blocks }
     }
 
-    /// What is kept, in bytes.
+    /// Returns the size of the cached values, in bytes.
     pub(crate) fn bytes(&self) -> u64 {
         self.kept.weight()
     }
 
-    fn new_cut(&self, written: u64) -> Cut {
+    fn new_cut(&self, written: u64) -> SegmentBoundary {
         let id = self.ids.fetch_add(1, Ordering::Relaxed);
-        Cut { version: Version { id, written }, is_sized: false, blocks: None }
+        SegmentBoundary { version: SegmentVersion { id, written }, is_sized: false, blocks: None }
     }
 
     fn take_room(&self, key: &[u8]) -> bool {
@@ -147,8 +150,8 @@ impl ShardSegments {
         Self { cache: Arc::clone(cache), state: Mutex::default() }
     }
 
-    /// Begins a write: before the database may show anything of it.
-    pub(crate) fn begin(&self, batch: &ShardBatch) -> Write<'_> {
+    /// Starts a write. Must be called before any part of the write is visible in the database.
+    pub(crate) fn begin(&self, batch: &ShardBatch) -> SegmentWrite<'_> {
         let mut state = self.state.lock();
         state.begun += 1;
         state.under_way += 1;
@@ -161,10 +164,10 @@ impl ShardSegments {
             }
             batch.deleted_ranges().iter().for_each(|range| state.join(range, &self.cache));
         }
-        Write(self)
+        SegmentWrite(self)
     }
 
-    /// For a snapshot that is taken afterwards.
+    /// Returns the view for a snapshot that is taken after this call.
     pub(crate) fn before_snapshot(&self) -> Segments<'_> {
         Segments { shard: self, ended: self.state.lock().ended }
     }
@@ -176,7 +179,7 @@ impl Drop for ShardSegments {
     }
 }
 
-impl Drop for Write<'_> {
+impl Drop for SegmentWrite<'_> {
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
         state.under_way -= 1;
@@ -186,8 +189,8 @@ impl Drop for Write<'_> {
     }
 }
 
-impl State {
-    fn around(&mut self, key: &[u8]) -> Option<&mut Cut> {
+impl SegmentMap {
+    fn around(&mut self, key: &[u8]) -> Option<&mut SegmentBoundary> {
         let mut before = self.cuts.range_mut::<[u8], _>((Unbounded, Included(key)));
         before.next_back().map(|(_, cut)| cut)
     }
@@ -204,7 +207,7 @@ impl State {
         self.cuts.insert(key.to_vec(), cache.new_cut(written));
     }
 
-    /// Makes one segment of all that have keys of a range, as if the last write had touched it.
+    /// Merges all segments that overlap a range into one, as if the last write had touched it.
     fn join(&mut self, range: &Bounds, cache: &SegmentCache) {
         if range.lower >= range.upper {
             return;
@@ -217,13 +220,13 @@ impl State {
 }
 
 impl Segments<'_> {
-    /// The first part of a range that no cut divides.
-    pub(crate) fn ahead(self, range: &Bounds) -> Ahead {
+    /// Returns the first part of a range that no boundary divides.
+    pub(crate) fn ahead(self, range: &Bounds) -> NextSegment {
         let state = self.shard.state.lock();
         let mut later = state.cuts.range::<[u8], _>((Excluded(range.lower.as_slice()), Unbounded));
         let next = later.next().map(|(key, _)| key).filter(|key| **key <= range.upper);
         let own = state.cuts.get(&range.lower).filter(|_| next.is_some());
-        Ahead {
+        NextSegment {
             upper: next.unwrap_or(&range.upper).clone(),
             is_sized: own.is_some_and(|own| own.is_sized),
             version: own.map(|own| own.version).filter(|version| version.written <= self.ended),
@@ -232,7 +235,8 @@ impl Segments<'_> {
         }
     }
 
-    /// Makes a segment of a range, unless there is no room for that, or somebody has cut it meanwhile.
+    /// Makes a range a segment, unless there is no memory for its boundaries or another reader has
+    /// divided it in the meantime.
     pub(crate) fn cut(self, range: &Bounds, is_sized: bool) {
         let mut state = self.shard.state.lock();
         state.cut(&range.lower, &self.shard.cache);
@@ -240,8 +244,8 @@ impl Segments<'_> {
         state.cuts.get_mut(&range.lower).into_iter().for_each(|cut| cut.is_sized = is_sized);
     }
 
-    /// Divides a range into blocks, if it is a segment without any, and there is room.
-    pub(crate) fn divide(self, range: &Bounds, starts: &Starts) {
+    /// Divides a range into blocks, if it is a segment without blocks and there is enough memory.
+    pub(crate) fn divide(self, range: &Bounds, starts: &BlockStarts) {
         let mut state = self.shard.state.lock();
         let mut cuts =
             state.cuts.range_mut::<[u8], _>((Included(range.lower.as_slice()), Unbounded));
@@ -253,14 +257,14 @@ impl Segments<'_> {
         }
     }
 
-    /// What is kept of a segment under each name, and of each block whether it was written to after
-    /// the oldest of that, or after the snapshot.
+    /// Returns a segment's cached value for each name, and for each block whether it was written
+    /// after the oldest of those values or after the snapshot.
     pub(crate) fn written_since(
         self,
         lower: &[u8],
         id: u64,
         names: &[Arc<str>],
-    ) -> Option<(Vec<Kept>, Vec<bool>)> {
+    ) -> Option<(Vec<CachedValue>, Vec<bool>)> {
         let kept = names.iter().map(|name| self.shard.cache.kept.get(&(id, Arc::clone(name))));
         let kept: Vec<_> = kept.collect::<Option<_>>()?;
         let versions = kept.iter().filter_map(|kept| kept.segment.version);
@@ -270,25 +274,25 @@ impl Segments<'_> {
         Some((kept, blocks.written.iter().map(|written| *written > since).collect()))
     }
 
-    /// Forgets how a range was cut.
+    /// Removes the boundaries within a range.
     pub(crate) fn join(self, range: &Bounds) {
         self.shard.state.lock().join(range, &self.shard.cache);
     }
 
-    pub(crate) fn find(self, version: Version, name: &Arc<str>) -> Option<Kept> {
+    pub(crate) fn find(self, version: SegmentVersion, name: &Arc<str>) -> Option<CachedValue> {
         let kept = self.shard.cache.kept.get(&(version.id, Arc::clone(name)));
         kept.filter(|kept| kept.segment.version == Some(version))
     }
 
-    pub(crate) fn keep(self, name: &Arc<str>, kept: Kept) {
+    pub(crate) fn keep(self, name: &Arc<str>, kept: CachedValue) {
         if let Some(version) = kept.segment.version {
             self.shard.cache.kept.insert((version.id, Arc::clone(name)), kept);
         }
     }
 }
 
-impl Weighter<(u64, Arc<str>), Kept> for Weight {
-    fn weight(&self, (_, name): &(u64, Arc<str>), kept: &Kept) -> u64 {
+impl Weighter<(u64, Arc<str>), CachedValue> for ValueWeighter {
+    fn weight(&self, (_, name): &(u64, Arc<str>), kept: &CachedValue) -> u64 {
         let Segment { last_key, blocks, .. } = &kept.segment;
         (kept.bytes + last_key.len() + size_of_val(&**blocks) + name.len() + OVERHEAD_BYTES) as u64
     }

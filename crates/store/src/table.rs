@@ -1,4 +1,4 @@
-//! Reads of one table in one state of one shard: rows, versions, scans.
+//! Reads rows, versions and scans of one table from one state of a shard.
 
 mod all_versions;
 mod iter;
@@ -21,20 +21,20 @@ use crate::row::{self, StoredRow};
 pub use all_versions::VersionRef;
 pub use iter::RowIter;
 pub use segments::{Patch, Piece, Segment, SegmentScan};
-pub(crate) use versions::{Step, Versions};
+pub(crate) use versions::{VersionFilter, VersionVisibility};
 
-/// How many rows of unknown size are read at once.
+/// The number of rows in the first batch of a multi-get, when their size is still unknown.
 const READ_TOGETHER_FIRST: usize = 4;
-/// How many times as many are read at once when those before were small.
+/// The factor by which the next batch may grow if the earlier rows were small.
 const READ_TOGETHER_GROWTH: usize = 8;
-/// The most rows that are read at once, since small rows may be followed by large ones. RocksDB
+/// The maximum number of rows in a batch, since small rows may be followed by large ones. RocksDB
 /// works in batches of this size anyway.
 const READ_TOGETHER_MAX: usize = 32;
 
-/// Reads one table in one state of a shard, as of one instant of the node's clock.
+/// Reads one table in one state of a shard, as of one time on the node's clock.
 ///
-/// The instant decides what has expired and which versions retention hides, so that what
-/// is read never depends on how far compaction has come.
+/// That time determines which rows have expired and which versions retention hides, so that results
+/// never depend on the progress of compaction.
 pub struct TableReader<'a> {
     reader: &'a dyn Reader,
     table: TableId,
@@ -43,49 +43,49 @@ pub struct TableReader<'a> {
     now: Timestamp,
 }
 
-/// The keys that a scan visits, and how.
+/// The keys that a scan visits, and their order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ScanRange {
-    /// Only keys that start so.
+    /// Restricts the scan to keys with this prefix.
     pub prefix: Bytes,
-    /// The smallest key, included.
+    /// The inclusive lower bound.
     pub from: Option<Bytes>,
-    /// The end, excluded.
+    /// The exclusive upper bound.
     pub to: Option<Bytes>,
-    /// Only keys beyond this one in the scan's direction.
+    /// Restricts the scan to keys after this one in the scan's direction.
     pub after: Option<Bytes>,
-    /// The order.
+    /// The order of the keys.
     pub direction: Direction,
-    /// The rows as they were at this instant; versioned tables only.
+    /// The time as of which a versioned table is read.
     pub as_of: Option<Timestamp>,
 }
 
-/// A row as [`TableReader::visit`] shows it.
+/// A borrowed row, as [`TableReader::visit`] passes it to its callback.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RowRef<'r> {
-    /// Its key.
+    /// The row's key.
     pub key: &'r [u8],
-    /// Its value; in a monoid table the encoded state.
+    /// The row's value. In a monoid table, this is the encoded state.
     pub value: &'r [u8],
-    /// The instant of its version; versioned tables only.
+    /// The timestamp of the row's version, if the table is versioned.
     pub version: Option<Timestamp>,
 }
 
 impl<'a> TableReader<'a> {
-    /// A reader of `table` in `reader`'s state at the instant `now`.
+    /// Creates a reader for `table` in the state of `reader`, at the time `now`.
     #[must_use]
     pub fn new(reader: &'a dyn Reader, table: TableView, now: Timestamp) -> Self {
         let TableView { id, kind, retention } = table;
         Self { reader, table: id, kind, retention, now }
     }
 
-    /// The state of the shard, and the instant at which it is seen.
+    /// Returns the state of the shard, and the time at which it is read.
     #[must_use]
     pub fn state(&self) -> (&'a dyn Reader, Timestamp) {
         (self.reader, self.now)
     }
 
-    /// The row with this key, in a versioned table its newest version.
+    /// Returns the row with this key. In a versioned table, returns its newest version.
     ///
     /// # Errors
     /// See [`Reader::get`].
@@ -99,9 +99,9 @@ impl<'a> TableReader<'a> {
         }
     }
 
-    /// The rows with the first of these keys, in their order; `None` where there is no row.
-    /// Ends early when they have `bytes_max` bytes, but not before the first. Of a snapshot
-    /// all are seen at one moment.
+    /// Returns the rows for a prefix of `keys`, in order, with `None` for each missing row. Stops
+    /// early once the rows reach `bytes_max` bytes, but not before the first row. If the reader is
+    /// a snapshot, all rows are read as of the same moment.
     ///
     /// # Errors
     /// See [`Reader::get`].
@@ -112,7 +112,7 @@ impl<'a> TableReader<'a> {
     ) -> Result<Vec<Option<Row>>, StoreError> {
         let mut rows = Vec::with_capacity(keys.len());
         let mut bytes = 0;
-        // Those before tell how many may be read at once.
+        // The size of the earlier rows determines how many are read at once.
         let mut together = READ_TOGETHER_FIRST;
         while bytes < bytes_max
             && let Some(rest) = keys.get(rows.len()..)
@@ -140,14 +140,14 @@ impl<'a> TableReader<'a> {
         rows.map(|(key, stored)| decode_row(key.clone(), stored, self.now)).collect()
     }
 
-    /// The row as it was at an instant: its newest version that is not later.
+    /// Returns the newest version of a row that is not later than `as_of`.
     ///
     /// # Errors
     /// See [`Reader::get`].
     pub fn get_as_of(&self, key: &[u8], as_of: Timestamp) -> Result<Option<Row>, StoreError> {
         let bounds = key::bounds_of_versions(self.table, key);
         let mut cursor = self.reader.cursor(bounds.clone());
-        let mut versions = Versions::new(self.retention, self.now);
+        let mut versions = VersionFilter::new(self.retention, self.now);
         if self.retention.keeps_all() {
             cursor.seek(&key::version(self.table, key, as_of));
         } else {
@@ -155,22 +155,22 @@ impl<'a> TableReader<'a> {
         }
         while let Some((raw, stored)) = cursor.item() {
             match versions.next(raw, stored)? {
-                Step::Hidden => return Ok(None),
-                Step::Shown(instant) if instant <= as_of => {
+                VersionVisibility::Hidden => return Ok(None),
+                VersionVisibility::Shown(instant) if instant <= as_of => {
                     let key = Bytes::copy_from_slice(key);
                     let stored = Some(Bytes::copy_from_slice(stored));
                     return Ok(decode_row(key, stored, self.now)?
                         .map(|row| Row { version: Some(instant), ..row }));
                 }
-                Step::Shown(_) | Step::Malformed => cursor.next(),
+                VersionVisibility::Shown(_) | VersionVisibility::Malformed => cursor.next(),
             }
         }
         cursor.status()?;
         Ok(None)
     }
 
-    /// The versions of a row with `from <= instant <= to`, newest first: at most `limit`, and
-    /// none after those that reach [`PAGE_BYTES_MAX`].
+    /// Returns the versions of a row with `from <= timestamp <= to`, newest first. Stops at `limit`
+    /// versions, or once they reach [`PAGE_BYTES_MAX`].
     ///
     /// # Errors
     /// See [`Reader::get`].
@@ -183,7 +183,7 @@ impl<'a> TableReader<'a> {
     ) -> Result<Vec<Version>, StoreError> {
         let bounds = key::bounds_of_versions(self.table, key);
         let mut cursor = self.reader.cursor(bounds.clone());
-        let mut versions = Versions::new(self.retention, self.now);
+        let mut versions = VersionFilter::new(self.retention, self.now);
         if self.retention.keeps_all() {
             cursor.seek(&key::version(self.table, key, to));
         } else {
@@ -196,16 +196,16 @@ impl<'a> TableReader<'a> {
                 return Ok(found);
             }
             match versions.next(raw, stored)? {
-                Step::Hidden => return Ok(found),
-                Step::Shown(instant) if instant < from => return Ok(found),
-                Step::Shown(instant) if instant <= to => {
+                VersionVisibility::Hidden => return Ok(found),
+                VersionVisibility::Shown(instant) if instant < from => return Ok(found),
+                VersionVisibility::Shown(instant) if instant <= to => {
                     let head = row::decode_head(stored)?;
                     let value = stored.get(head.bytes..).unwrap_or_default();
                     bytes += value.len();
                     let value = (!head.deleted).then(|| Bytes::copy_from_slice(value));
                     found.push(Version { version: instant, value });
                 }
-                Step::Shown(_) | Step::Malformed => {}
+                VersionVisibility::Shown(_) | VersionVisibility::Malformed => {}
             }
             cursor.next();
         }
@@ -213,7 +213,7 @@ impl<'a> TableReader<'a> {
         Ok(found)
     }
 
-    /// The rows of a range in key order, found one by one as they are asked for.
+    /// Returns a lazy iterator over the rows of a range, in key order.
     #[must_use]
     pub fn rows(&self, range: &ScanRange) -> RowIter<'a> {
         let mut rows = self.rows_within(self.scan_bounds(range), range.direction, range.as_of);
@@ -224,7 +224,7 @@ impl<'a> TableReader<'a> {
         rows
     }
 
-    /// Its cursor stands nowhere yet.
+    /// Creates an iterator whose cursor has no position yet.
     fn rows_within(
         &self,
         bounds: Bounds,
@@ -242,8 +242,8 @@ impl<'a> TableReader<'a> {
         }
     }
 
-    /// Shows the rows of a range one after the other, in key order, without copying those of
-    /// plain and monoid tables, until `on_row` breaks off with something. Always forward.
+    /// Calls `on_row` for each row of a range, always in ascending key order, until it breaks with
+    /// a value. Rows of plain and monoid tables are not copied.
     ///
     /// # Errors
     /// See [`Reader::get`].
@@ -257,7 +257,7 @@ impl<'a> TableReader<'a> {
         rows.visit_before(None, |row, _| on_row(row))
     }
 
-    /// How many rows the table has in this shard. Visits each.
+    /// Counts the table's rows in this shard by visiting each of them.
     ///
     /// # Errors
     /// See [`Reader::get`].

@@ -1,4 +1,4 @@
-//! What a write command sees of its shard while it is applied.
+//! A write command's view of its shard while the command is applied.
 
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -14,9 +14,8 @@ use crate::error::StoreError;
 use crate::key;
 use crate::row::{self, StoredRow};
 
-/// One shard as the commands of an entry see it, one after the other: the present state
-/// with everything that earlier commands wrote. What commands write becomes visible to
-/// readers only when the whole batch is written.
+/// A shard as the commands of an entry see it: its current state, plus the writes of earlier
+/// commands. The writes become visible to readers only when the whole batch is written.
 pub struct Transaction<'a> {
     shard: &'a dyn Reader,
     batch: ShardBatch,
@@ -24,43 +23,44 @@ pub struct Transaction<'a> {
     bytes_written: usize,
 }
 
-/// One version of a row, to be written.
+/// A version of a row that is about to be written.
 #[derive(Debug, Clone, Copy)]
 pub struct NewVersion<'v> {
-    /// Its instant. A version at the same instant is replaced.
+    /// The version's timestamp. An existing version with the same timestamp is replaced.
     pub instant: Timestamp,
-    /// Its value; `None` says "deleted".
+    /// The value, or `None` for a deletion.
     pub value: Option<&'v [u8]>,
-    /// How long after its own instant it expires, if it does.
+    /// The time to live, measured from the version's own timestamp.
     pub ttl: Option<Duration>,
 }
 
 impl<'a> Transaction<'a> {
-    /// A transaction on a shard's present state.
+    /// Starts a transaction on a shard's current state.
     #[must_use]
     pub fn new(shard: &'a dyn Reader) -> Self {
         Self { shard, batch: ShardBatch::default(), timestamp: Timestamp::MIN, bytes_written: 0 }
     }
 
-    /// Starts the next command, at its time.
+    /// Starts the next command, which takes effect at `timestamp`.
     pub const fn begin(&mut self, timestamp: Timestamp) {
         self.timestamp = timestamp;
     }
 
-    /// The time of the present command: the only clock that a command may ask.
+    /// Returns the timestamp of the current command, which is the only clock that a command may
+    /// use.
     #[must_use]
     pub const fn timestamp(&self) -> Timestamp {
         self.timestamp
     }
 
-    /// The former name of [`Transaction::timestamp`], by which services of programs may call it.
+    /// The former name of [`Transaction::timestamp`], which applications' services may still use.
     #[doc(hidden)]
     #[must_use]
     pub const fn stamp(&self) -> Timestamp {
         self.timestamp
     }
 
-    /// The instant at which a row written now expires.
+    /// Returns the time at which a row written by the current command expires.
     #[must_use]
     pub fn resolve(&self, expiry: Expiry) -> Option<Timestamp> {
         match expiry {
@@ -70,21 +70,22 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    /// Bytes of the keys and values of all that commands have written so far, of what was
-    /// written over again too. How much one command adds depends on the rows that it sees
-    /// alone, not on what else lies in this transaction.
+    /// Returns the total size of the keys and values written so far, including overwritten ones.
+    /// The amount that a command adds depends only on the rows that it sees, and not on the other
+    /// contents of the transaction.
     #[must_use]
     pub const fn bytes_written(&self) -> usize {
         self.bytes_written
     }
 
-    /// What is to be written.
+    /// Returns the pending writes.
     #[must_use]
     pub fn into_batch(self) -> ShardBatch {
         self.batch
     }
 
-    /// The instant of a row's newest version, whatever that says; `None` if it has none.
+    /// Returns the timestamp of a row's newest version, even if it is a deletion or has expired, or
+    /// `None` if the row has no versions.
     ///
     /// # Errors
     /// See [`Reader::get`].
@@ -97,7 +98,7 @@ impl<'a> Transaction<'a> {
         Ok(newest.and_then(|(raw, _)| key::split_version(&raw).map(|(_, instant)| instant)))
     }
 
-    /// The row with this key, in a versioned table its newest version.
+    /// Returns the row with this key. In a versioned table, returns its newest version.
     ///
     /// # Errors
     /// See [`Reader::get`].
@@ -114,11 +115,11 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    /// Writes a row of a table without versions. An expiry that is not in the future
-    /// removes the row.
+    /// Writes a row of a table that is not versioned. An expiry that is not in the future deletes
+    /// the row.
     ///
     /// # Errors
-    /// None today; a store may refuse later.
+    /// None at present, but a future store may reject a write.
     pub fn put(
         &mut self,
         table: TableRef,
@@ -149,14 +150,14 @@ impl<'a> Transaction<'a> {
         self.batch.put(key::version(table, key, instant), stored);
     }
 
-    /// Removes a row of a table without versions; whether there was one.
+    /// Deletes a row of a table that is not versioned, and returns whether the row existed.
     ///
     /// # Errors
     /// See [`Reader::get`].
     pub fn delete(&mut self, table: TableRef, key: &[u8]) -> Result<bool, StoreError> {
         let Some(row) = self.get(table, key)? else { return Ok(false) };
         let raw = key::row(table.id, key);
-        // What is pending is in no file yet.
+        // A pending row is not in any file yet, so there is no space to reclaim.
         if self.batch.pending(&raw).is_none() {
             self.batch.note_deleted(row.value.len());
         }
@@ -165,14 +166,14 @@ impl<'a> Transaction<'a> {
         Ok(true)
     }
 
-    /// Removes all rows with `from <= key < to`, all versions included.
+    /// Deletes all rows with `from <= key < to`, including all their versions.
     ///
-    /// In a versioned table only to remove all of a table that is gone for good: compaction
-    /// counts versions that a range deletion covers but has not reached yet, and would drop
-    /// too much of what is written to the range later.
+    /// In a versioned table, use this only to delete the whole table permanently. Compaction counts
+    /// versions that a range deletion covers but has not yet removed, and would drop too many of
+    /// the versions that are later written to the range.
     ///
     /// # Errors
-    /// None today; a store may refuse later.
+    /// None at present, but a future store may reject a write.
     pub fn delete_range(
         &mut self,
         table: TableRef,
@@ -190,13 +191,14 @@ impl<'a> Transaction<'a> {
 
     /// Merges an encoded operand into a row of a monoid table.
     ///
-    /// A row that never expires takes the operand as it is, unread: the engine merges when
-    /// the row is read or compacted. A row that expires is read and written, because an
-    /// operand that comes after the expiry must start anew, not join what is gone.
+    /// For a row that never expires, the operand is written without reading the row, and the engine
+    /// merges it when the row is read or compacted. A row that expires is read and rewritten,
+    /// because an operand that arrives after the expiry must start a new state rather than merge
+    /// with the expired one.
     ///
     /// # Errors
-    /// See [`Reader::get`]; [`StoreError::Io`] if a state and the operand do not fit, which
-    /// the checks before the log rule out.
+    /// See [`Reader::get`]. [`StoreError::Io`] if the operand does not match the stored state,
+    /// which the validation before the log rules out.
     pub fn merge(
         &mut self,
         table: TableRef,
@@ -236,13 +238,13 @@ impl<'a> Transaction<'a> {
             return self.put(table, key, operand, expires_at);
         };
         let states = [present.value.as_ref(), operand];
-        let state = breccia_monoid::merge_all(states).map_err(|e| misfit(&e))?;
+        let state = breccia_monoid::merge_all(states).map_err(|e| merge_error(&e))?;
         self.put(table, key, &state, expires_at)
     }
 
-    /// Shows the rows whose key starts with `prefix` and is greater than `after`, in key
-    /// order, pending writes included, until `on_row` breaks off. Of a versioned table it
-    /// shows the newest versions.
+    /// Calls `on_row` for each row whose key starts with `prefix` and is greater than `after`, in
+    /// key order and including pending writes, until it breaks. In a versioned table, visits the
+    /// newest version of each row.
     ///
     /// # Errors
     /// See [`Reader::get`].
@@ -278,7 +280,7 @@ impl<'a> Transaction<'a> {
         })
     }
 
-    /// Shows what is under the raw keys of a range, pending writes included.
+    /// Calls `on_raw` for each raw key and value in a range, including pending writes.
     fn visit_raw(
         &self,
         bounds: &Bounds,
@@ -291,7 +293,8 @@ impl<'a> Transaction<'a> {
         loop {
             let stored = cursor.item();
             if stored.is_none() {
-                // Pending rows must not be shown in the place of stored ones that cannot be read.
+                // Check for errors, so that pending rows are not returned in place of unreadable
+                // ones.
                 cursor.status()?;
             }
             let flow = match (pending.peek(), stored) {
@@ -343,8 +346,8 @@ impl<'a> Transaction<'a> {
         self.batch.delete(key::own(name));
     }
 
-    /// The shard's own records whose name starts with `prefix`, in order, pending writes
-    /// included; at most `limit`.
+    /// Returns at most `limit` of the shard's own records whose name starts with `prefix`, in order
+    /// and including pending writes.
     ///
     /// # Errors
     /// See [`Reader::get`].
@@ -356,8 +359,9 @@ impl<'a> Transaction<'a> {
         self.own_from(prefix, prefix, limit)
     }
 
-    /// As [`Transaction::own_first`], beginning with the name `from`. Who deletes the first ones
-    /// again and again says so how far they are gone: otherwise each deletion is visited.
+    /// Reads records like [`Transaction::own_first`], starting at the name `from`. A caller that
+    /// repeatedly deletes the first records should pass how far it has deleted them. Otherwise, the
+    /// read visits every tombstone.
     ///
     /// # Errors
     /// See [`Reader::get`].
@@ -396,7 +400,7 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    /// The first raw key in a range, pending writes included, and its value.
+    /// Returns the first raw key in a range and its value, including pending writes.
     fn first_raw(&self, bounds: &Bounds) -> Result<Option<(Vec<u8>, Bytes)>, StoreError> {
         let mut first = None;
         self.visit_raw(bounds, |raw, stored| {
@@ -407,7 +411,7 @@ impl<'a> Transaction<'a> {
     }
 }
 
-/// The shard's own records whose name starts with `prefix`, in order; at most `limit`.
+/// Returns at most `limit` of the shard's own records whose name starts with `prefix`, in order.
 ///
 /// # Errors
 /// See [`Reader::get`].
@@ -420,10 +424,11 @@ pub fn own_records(
 }
 
 fn merged<'s>(states: impl Iterator<Item = &'s [u8]>) -> Result<Vec<u8>, StoreError> {
-    row::merge_states(states).ok_or_else(|| misfit(&"a state and an operand do not fit"))
+    row::merge_states(states)
+        .ok_or_else(|| merge_error(&"the operand does not match the stored state"))
 }
 
-fn misfit(reason: &dyn std::fmt::Display) -> StoreError {
+fn merge_error(reason: &dyn std::fmt::Display) -> StoreError {
     StoreError::Io { operation: "merge", detail: reason.to_string() }
 }
 
@@ -462,7 +467,7 @@ mod tests {
         }
 
         fn status(&self) -> Result<(), StoreError> {
-            Err(misfit(&"a bad block"))
+            Err(merge_error(&"a bad block"))
         }
     }
 

@@ -1,4 +1,4 @@
-//! The errors of the operating system that go away without any repair of the data.
+//! Operating system errors that go away without any repair of the data.
 //!
 //! They are recognized by their text, because that is all that RocksDB reports of them, and all
 //! that one node reports to another.
@@ -37,7 +37,7 @@ static REMEDIES: LazyLock<Vec<(String, &str)>> = LazyLock::new(|| {
     ]
 });
 
-/// What an operator can do, if an error message names a transient cause.
+/// Returns the remedy for an operator, if an error message names a transient cause.
 #[must_use]
 pub fn transient_remedy(message: &str) -> Option<&'static str> {
     REMEDIES.iter().find(|(text, _)| message.contains(text)).map(|(_, remedy)| *remedy)

@@ -1,4 +1,4 @@
-//! The bytes of an export's manifest.
+//! The encoding of an export's manifest.
 
 use breccia_types::ShardId;
 use bytes::Buf;
@@ -35,11 +35,12 @@ impl Manifest {
         out
     }
 
-    /// Reads a manifest. Its version comes first, so that later ones may be laid out anew.
+    /// Decodes a manifest. The version comes first, so that later versions can change the layout.
     pub(super) fn decode(encoded: &[u8]) -> Result<Self, StoreError> {
         let found = encoded.first().copied().unwrap_or(0);
         if found != VERSION && found != 0 {
-            return Err(StoreError::UnknownFormat { what: "an export", found, known: VERSION });
+            let what = "the exported shard";
+            return Err(StoreError::UnknownFormat { what, found, known: VERSION });
         }
         let (body, checksum) = encoded
             .split_last_chunk::<CHECKSUM_BYTES>()
@@ -70,7 +71,7 @@ impl ExportKind {
     }
 }
 
-/// What is left to read. Every method is `None` if the bytes do not fit.
+/// The unread part of a manifest. Every method returns `None` if the bytes are malformed.
 struct Fields<'a>(&'a [u8]);
 
 impl Fields<'_> {
@@ -79,7 +80,7 @@ impl Fields<'_> {
         let shard = ShardId::new(self.0.try_get_u32().ok()?);
         let comparator = self.name()?;
         let count = self.0.try_get_u32().ok()?;
-        // Not allocated ahead: the count has not proven itself yet.
+        // Do not preallocate, because the count has not been validated.
         let files = (0..count).map(|_| self.file()).collect::<Option<_>>()?;
         self.0.is_empty().then_some(Manifest { kind, shard, comparator, files })
     }

@@ -1,4 +1,4 @@
-//! The in-memory twin of the log's database, which can lose power, fail and stand still.
+//! An in-memory log database, which can simulate power failures, errors and stalls.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -14,29 +14,30 @@ type Rows = BTreeMap<Vec<u8>, Bytes>;
 
 /// A log in memory, for tests and simulations.
 ///
-/// It knows which writes were synced: [`MemoryLog::crash`] is a loss of power.
+/// The log tracks which writes were synced, so that [`MemoryLog::crash`] can simulate a power
+/// failure.
 #[derive(Debug, Default)]
 pub struct MemoryLog {
-    state: Mutex<State>,
+    state: Mutex<MemoryLogState>,
     changed: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct MemoryLogState {
     rows: Rows,
     synced: Rows,
     unsynced: Vec<Vec<LogOp>>,
     fault: Option<StoreError>,
     is_held: bool,
-    /// Whether it was opened on a full disk and has found no room since.
+    /// Whether the log was opened on a full disk and has not recovered since.
     is_disk_full: bool,
     waiting: usize,
 }
 
 impl MemoryLog {
-    /// The power fails: what a restart finds. Of the writes that were not synced the first
-    /// `kept` survive, because the operating system may have written some by itself. This
-    /// instance fails every write from now on.
+    /// Simulates a power failure, and returns the log that a restart would find. The first `kept`
+    /// unsynced writes survive, because the operating system may have written some on its own. This
+    /// instance fails all later writes.
     #[must_use]
     pub fn crash(&self, kept: usize) -> Self {
         let mut state = self.state.lock();
@@ -47,53 +48,52 @@ impl MemoryLog {
         state.fault = Some(StoreError::Io { operation: "write", detail: "no power".to_owned() });
         state.is_held = false;
         self.changed.notify_all();
-        let state = State { synced: rows.clone(), rows, ..State::default() };
+        let state = MemoryLogState { synced: rows.clone(), rows, ..MemoryLogState::default() };
         Self { state: Mutex::new(state), changed: Condvar::new() }
     }
 
-    /// How many writes a loss of power may lose.
+    /// Returns the number of writes that a power failure may lose.
     #[must_use]
     pub fn unsynced(&self) -> usize {
         self.state.lock().unsynced.len()
     }
 
-    /// As a log that was opened on a full disk: it writes, from its reserve, and
-    /// [lacks room](LogStore::is_disk_full) until it recovers.
+    /// Simulates a log that was opened on a full disk. The log accepts writes, using its reserve,
+    /// and [reports a full disk](LogStore::is_disk_full) until it recovers.
     #[must_use]
     pub fn without_room() -> Self {
-        let state = State { is_disk_full: true, ..State::default() };
+        let state = MemoryLogState { is_disk_full: true, ..MemoryLogState::default() };
         Self { state: Mutex::new(state), changed: Condvar::new() }
     }
 
-    /// Every write and sync fails from now on. What a failing write holds is not visible and
-    /// not synced.
+    /// Makes all later writes and syncs fail. A failed write is neither visible nor synced.
     pub fn fail(&self, error: StoreError) {
         self.state.lock().fault = Some(error);
     }
 
-    /// Writes and syncs succeed again.
+    /// Makes writes and syncs succeed again.
     pub fn mend(&self) {
         self.state.lock().fault = None;
     }
 
-    /// Writes and syncs stand still from now on.
+    /// Blocks all later writes and syncs.
     pub fn hold(&self) {
         self.state.lock().is_held = true;
     }
 
-    /// Writes and syncs go on.
+    /// Unblocks writes and syncs.
     pub fn release(&self) {
         self.state.lock().is_held = false;
         self.changed.notify_all();
     }
 
-    /// How many writes and syncs stand still.
+    /// Returns the number of blocked writes and syncs.
     #[must_use]
     pub fn held(&self) -> usize {
         self.state.lock().waiting
     }
 
-    fn change(&self, change: impl FnOnce(&mut State)) -> Result<(), StoreError> {
+    fn change(&self, change: impl FnOnce(&mut MemoryLogState)) -> Result<(), StoreError> {
         let mut state = self.state.lock();
         state.waiting += 1;
         self.changed.wait_while(&mut state, |state| state.is_held);
@@ -106,7 +106,7 @@ impl MemoryLog {
     }
 }
 
-impl State {
+impl MemoryLogState {
     fn sync(&mut self) {
         for ops in std::mem::take(&mut self.unsynced) {
             apply(&mut self.synced, &ops);
@@ -130,7 +130,7 @@ impl LogStore for MemoryLog {
     }
 
     fn sync(&self) -> Result<(), StoreError> {
-        self.change(State::sync)
+        self.change(MemoryLogState::sync)
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {

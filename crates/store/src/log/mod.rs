@@ -1,8 +1,7 @@
-//! A database for a log, apart from the data: ordered bytes, written in ordered batches.
+//! The log's database, which is separate from the data: ordered bytes, written in ordered batches.
 //!
-//! The data's engine and the log share nothing. They would wait for each other's fsyncs and
-//! write stalls, and what a slow replica reads from the log would push the data out of the
-//! cache.
+//! The data engine and the log share nothing. Otherwise they would wait for each other's fsyncs and
+//! write stalls, and a slow replica's log reads would evict data from the cache.
 
 use bytes::Bytes;
 
@@ -36,7 +35,7 @@ pub enum LogOp {
 }
 
 impl LogOp {
-    /// How many bytes of keys and values the change carries.
+    /// Returns the total size of the change's keys and values.
     #[must_use]
     pub fn bytes(&self) -> usize {
         match self {
@@ -47,12 +46,12 @@ impl LogOp {
     }
 }
 
-/// How much one scan returns at most.
+/// The limits on the result of one scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ScanLimits {
-    /// Rows.
+    /// The maximum number of rows.
     pub rows_max: usize,
-    /// Bytes of keys and values. The first row is returned even if it alone is larger.
+    /// The maximum total size of keys and values. The first row is returned even if it is larger.
     pub bytes_max: usize,
 }
 
@@ -67,61 +66,62 @@ pub struct LogRow {
 
 /// A log's database.
 pub trait LogStore: Send + Sync + 'static {
-    /// Carries out changes in this order, all or nothing. What is synced includes every
-    /// earlier write. A loss of power keeps a prefix of the writes, never a later one
-    /// without an earlier one.
+    /// Applies the changes atomically and in order. Syncing a write also syncs all earlier writes.
+    /// A power failure preserves a prefix of the writes, never a later write without an earlier
+    /// one.
     ///
     /// # Errors
-    /// After a [transient](StoreError::is_transient) error the same write may be retried once
-    /// [`LogStore::recover`] succeeds, and nothing else before it.
-    /// [`StoreError::Io`]: whether the changes survive a restart
-    /// is unknown, and must not be tried to find out by writing or syncing again.
+    /// After a [transient](StoreError::is_transient) error, the same write may be retried once
+    /// [`LogStore::recover`] succeeds, and no other write may come before it. After
+    /// [`StoreError::Io`], it is unknown whether the changes survive a restart, and the caller must
+    /// not try to find out by writing or syncing again.
     fn write(&self, ops: &[LogOp], durability: Durability) -> Result<(), StoreError>;
 
-    /// Makes everything written so far survive a loss of power.
+    /// Makes all earlier writes survive a power failure.
     ///
     /// # Errors
-    /// As those of [`LogStore::write`].
+    /// See [`LogStore::write`].
     fn sync(&self) -> Result<(), StoreError>;
 
-    /// The value of a key.
+    /// Returns the value of a key.
     ///
     /// # Errors
     /// [`StoreError::CorruptLog`] or [`StoreError::Io`].
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError>;
 
-    /// The first rows of a range, in order: the rows of one moment.
+    /// Returns the first rows of a range, in order, all as of the same moment.
     ///
     /// # Errors
     /// [`StoreError::CorruptLog`] or [`StoreError::Io`].
     fn scan(&self, bounds: &Bounds, limits: ScanLimits) -> Result<Vec<LogRow>, StoreError>;
 
-    /// The last key of a range.
+    /// Returns the last key of a range.
     ///
     /// # Errors
     /// [`StoreError::CorruptLog`] or [`StoreError::Io`].
     fn last_key(&self, bounds: &Bounds) -> Result<Option<Vec<u8>>, StoreError>;
 
-    /// Bytes of keys and values in a range, as estimated by the database.
+    /// Returns the estimated total size of the keys and values in a range.
     ///
     /// # Errors
     /// [`StoreError::CorruptLog`] or [`StoreError::Io`].
     fn range_bytes(&self, bounds: &Bounds) -> Result<u64, StoreError>;
 
-    /// Resumes writes after a transient error. What was written before the
-    /// write that failed is durable then, whatever became of the files it was in.
+    /// Resumes writes after a transient error. All writes before the failed one are then durable,
+    /// regardless of the state of the files that contained them.
     ///
     /// # Errors
     /// A transient error while the cause persists, or [`StoreError::Io`].
     fn recover(&self) -> Result<(), StoreError>;
 
-    /// Whether there is so little room that only what keeps the log in service should be
-    /// written, until [`LogStore::recover`] succeeds.
+    /// Whether disk space is so low that only writes that keep the log in service should be made,
+    /// until [`LogStore::recover`] succeeds.
     fn is_disk_full(&self) -> bool {
         self.lacks_room()
     }
 
-    /// [`LogStore::is_disk_full`], by the name under which version 0.1.0 has it implemented.
+    /// The name of [`LogStore::is_disk_full`] in version 0.1.0, which implementations still
+    /// provide.
     fn lacks_room(&self) -> bool;
 
     /// Whether a background job has failed, which may have stopped writes until
@@ -135,14 +135,14 @@ pub trait LogStore: Send + Sync + 'static {
         WriteStall::default()
     }
 
-    /// What the whole log takes.
+    /// Returns the estimated size of the whole log.
     fn usage(&self) -> Usage;
 
-    /// Gives back the room of what was removed, where it pays, given how many bytes were not. To be
-    /// called every few seconds, by a thread that may wait.
+    /// Reclaims the space of removed entries if that is worthwhile, given the size of the live
+    /// entries. Call this every few seconds, from a thread that may block.
     ///
     /// # Errors
-    /// As those of [`LogStore::write`].
+    /// See [`LogStore::write`].
     fn tidy(&self, _live_bytes: u64) -> Result<(), StoreError> {
         Ok(())
     }
@@ -150,6 +150,6 @@ pub trait LogStore: Send + Sync + 'static {
     /// Writes everything that is in memory to files.
     ///
     /// # Errors
-    /// As those of [`LogStore::write`].
+    /// See [`LogStore::write`].
     fn flush(&self) -> Result<(), StoreError>;
 }

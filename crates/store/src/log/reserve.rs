@@ -1,8 +1,8 @@
-//! Room that the log keeps for itself on the disk.
+//! Disk space that the log reserves for itself.
 //!
-//! A node that starts on a full disk must write a little before it can be read: its vote, and
-//! an entry with which it begins to lead. So the log holds a file of nothing, which goes when
-//! there is no other room, and comes back when there is.
+//! A node that starts on a full disk must write a little before it can serve reads: its vote, and
+//! the entry that begins its leadership. The log therefore keeps a file of zeros, which it removes
+//! when there is no other space and recreates when there is.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -12,19 +12,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::error::StoreError;
 
 const FILE: &str = "RESERVE";
-/// What the file takes. Enough for many starts with a thousand shards.
+/// The size of the file, which is enough for many starts with a thousand shards.
 pub(super) const RESERVE_BYTES: u64 = 4 << 20;
 static CHUNK: [u8; 64 << 10] = [0; 64 << 10];
 
-/// The file, and whether it is there and whole.
+/// The reserve file, and whether it exists at its full size.
 pub(super) struct Reserve {
     path: PathBuf,
     is_held: AtomicBool,
 }
 
 impl Reserve {
-    /// The reserve of the log in this folder, which is there. Gives it up if that is the only
-    /// room there is, and says so.
+    /// Opens the reserve in an existing log directory. If the disk has too little other space,
+    /// releases the reserve and returns `true` along with it.
     pub(super) fn open(folder: &Path) -> io::Result<(Self, bool)> {
         let path = folder.join(FILE);
         let is_whole = fs::metadata(&path).is_ok_and(|file| file.len() == RESERVE_BYTES);
@@ -49,22 +49,22 @@ impl Reserve {
         }
     }
 
-    /// Makes the file, unless it is there.
+    /// Creates the file, unless it exists.
     pub(super) fn take(&self) -> Result<(), StoreError> {
         if self.is_held() {
             return Ok(());
         }
         let taken = self.fill();
-        taken.map_err(|error| StoreError::from_io(&error, "reserve room for the log"))?;
+        taken.map_err(|error| StoreError::from_io(&error, "reserving disk space for the log"))?;
         self.is_held.store(true, Ordering::Release);
         Ok(())
     }
 
     fn fill(&self) -> io::Result<()> {
-        // As much again must be left, or what was given up would be taken back at once.
+        // Require twice the size, or a released reserve would be taken back immediately.
         let free = free_bytes(self.path.parent().unwrap_or(&self.path))?;
         if free < 2 * RESERVE_BYTES {
-            let detail = format!("{free} bytes are left");
+            let detail = format!("only {free} bytes are free");
             return Err(io::Error::new(io::ErrorKind::StorageFull, detail));
         }
         let mut file = File::create(&self.path)?;

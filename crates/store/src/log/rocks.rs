@@ -19,39 +19,42 @@ use crate::claim::Claim;
 use crate::engine::{Bounds, Durability, Usage, WriteStall};
 use crate::error::StoreError;
 use crate::rocks::{
-    Database, FileShare, IfMissing, MANIFEST_ROOM_BYTES, Mark, Opened, Resumption, Role,
-    check_logs, count_nothing, full_compaction, in_use, refuse_remains, replay_buffer_bytes,
-    resumable_options, settle_logs, write_stall,
+    Database, DatabaseRole, FileShare, IfMissing, MANIFEST_ROOM_BYTES, OpenDatabase, Resumption,
+    SyncMarker, check_logs, disable_perf_counters, full_compaction, in_use, refuse_remains,
+    replay_buffer_bytes, resumable_options, settle_logs, write_stall,
 };
 
 const MEBIBYTE: usize = 1 << 20;
 const FAMILY: &str = "log";
-const OPEN: &str = "open the log";
+const OPEN: &str = "opening the log";
 /// Write buffers, the active one included. Writes stall when all are full.
 const WRITE_BUFFERS: i32 = 4;
-/// Buffers that are flushed together: what a later one deletes never reaches a file.
+/// The number of buffers that are flushed together, so that entries deleted by a later buffer never
+/// reach a file.
 const WRITE_BUFFERS_MERGED: i32 = 2;
-/// What a write takes for each change beside its bytes, generously.
+/// A generous estimate of the overhead of each change in a write, in bytes.
 const FRAMING_BYTES: usize = 64;
 const BLOCK_BYTES: usize = 32 << 10;
-/// Write-ahead files with more than this are got rid of after [`TIDY_AFTER`], though buffers have room.
+/// Once this many bytes are unflushed and [`TIDY_AFTER`] has passed, the write buffers are flushed
+/// even if they are not full, so that the write-ahead files can be removed.
 const UNFLUSHED_BYTES_MAX: u64 = 16 * MEBIBYTE as u64;
 const TIDY_AFTER: Duration = Duration::from_secs(60);
-/// Files that hold more than this beyond twice what is alive are compacted once next to nothing is
-/// written to the log.
+/// The files are compacted when they exceed twice the live bytes by this much and the log is nearly
+/// idle.
 const FILE_BYTES_MAX: u64 = 16 * MEBIBYTE as u64;
 
-/// What an operator chooses.
+/// The configuration of the log's database.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RocksLogOptions {
-    /// One of four write buffers, in bytes. The larger, the more of the log is purged before
-    /// it would be written to a file.
+    /// The size of each of the four write buffers, in bytes. With larger buffers, more of the log
+    /// is purged before it is written to a file.
     pub write_buffer_bytes: usize,
-    /// The block cache, in bytes. Small: replicas read the log's end, which is in memory.
+    /// The size of the block cache, in bytes. It can be small, because replicas read the end of the
+    /// log, which is in memory.
     pub cache_bytes: usize,
-    /// The write-ahead files together, in bytes, before buffers are flushed to shorten them.
+    /// The total size of the write-ahead files at which buffers are flushed, in bytes.
     pub wal_bytes_max: u64,
-    /// What to do if there is no log.
+    /// The behavior if the log does not exist.
     pub new: IfMissing,
 }
 
@@ -67,53 +70,54 @@ impl Default for RocksLogOptions {
 }
 
 impl RocksLogOptions {
-    /// Write buffers so large that replaying the write-ahead files in `path` fills none of them.
+    /// Returns options whose write buffers are too large to be filled by replaying the write-ahead
+    /// files in `path`.
     fn without_flushes(&self, path: &Path) -> Self {
         let write_buffer_bytes = replay_buffer_bytes(path).max(self.write_buffer_bytes);
         Self { write_buffer_bytes, ..self.clone() }
     }
 }
 
-/// What is known of the log's end.
-struct End {
-    /// The mark of the next write.
-    next: Mark,
-    /// RocksDB's number of the set of write buffers and files. It changes when another
-    /// write-ahead file is begun, and at other times.
+/// The state of the end of the log.
+struct LogTail {
+    /// The marker for the next write.
+    next: SyncMarker,
+    /// RocksDB's version number for the current set of write buffers and files. It changes when a
+    /// new write-ahead file is started, among other occasions.
     version: u64,
 }
 
-/// How the log was when it was last tidied.
-struct Tidied {
-    /// Bytes that had been written when it was last looked at.
+/// The state of the log when it was last tidied.
+struct TidyState {
+    /// The total bytes written at the last check.
     seen: u64,
-    /// Bytes that had been written at the last flush, and when that was.
+    /// The total bytes written at the last flush, and the time of that flush.
     flushed: (u64, Instant),
 }
 
 /// A log in a RocksDB database of its own.
 pub struct RocksLog {
-    database: Arc<Opened>,
+    database: Arc<OpenDatabase>,
     resumption: Resumption,
-    /// Held while something is written or synced.
-    end: Mutex<End>,
+    /// Locked during every write and sync.
+    end: Mutex<LogTail>,
     reserve: Reserve,
-    /// Bytes written since the start.
+    /// The bytes written since the log was opened.
     written: AtomicU64,
-    tidied: Mutex<Tidied>,
+    tidied: Mutex<TidyState>,
     _files: FileShare,
 }
 
 impl RocksLog {
-    /// Opens the log in `path`. A write that a crash cut short at the very end is dropped: it
-    /// was never acknowledged. On a full disk the log opens as long as its reserve lasts, and
-    /// says that it [lacks room](LogStore::is_disk_full).
+    /// Opens the log in `path`. A final write that a crash cut short is dropped, because it was
+    /// never acknowledged. On a full disk, the log opens as long as its reserve lasts, and [reports
+    /// a full disk](LogStore::is_disk_full).
     ///
     /// # Errors
-    /// [`StoreError::InUse`] if another process has it open; [`StoreError::CorruptLog`] if
-    /// something that was acknowledged cannot be read, with the file and the byte if it is
-    /// known; [`StoreError::Missing`] if there is no log, or only parts of one, and there
-    /// must be; [`StoreError::DiskFull`]; [`StoreError::Io`].
+    /// [`StoreError::InUse`] if another process has the log open; [`StoreError::CorruptLog`] if an
+    /// acknowledged write cannot be read, with the file and offset if they are known;
+    /// [`StoreError::Missing`] if the log must exist but is missing or incomplete;
+    /// [`StoreError::DiskFull`]; [`StoreError::Io`].
     pub fn open(path: &Path, options: &RocksLogOptions) -> Result<Self, StoreError> {
         if options.new == IfMissing::Refuse {
             refuse_remains(path, options.new)?;
@@ -122,7 +126,7 @@ impl RocksLog {
         let claim = Claim::of(path)?;
         let (reserve, lives_on_it) = Reserve::open(path).map_err(failed)?;
         settle_logs(path)?;
-        // What is replayed would be flushed into the little room there is.
+        // Replayed entries must not be flushed into the little space that is left.
         let opened = match lives_on_it {
             true => open_database(path, &options.without_flushes(path)),
             false => open_database(path, options),
@@ -131,17 +135,17 @@ impl RocksLog {
             Err(StoreError::DiskFull { detail } | StoreError::QuotaUsedUp { detail })
                 if !lives_on_it =>
             {
-                tracing::error!(%detail, "the disk is full: the log lives on its reserve");
+                tracing::error!(%detail, "the disk is full; the log is using its reserved space");
                 reserve.give_up().map_err(failed)?;
                 open_database(path, &options.without_flushes(path))?
             }
             opened => opened?,
         };
-        let database = Arc::new(Opened::new(database, claim));
-        let end = Mutex::new(End { next: Mark { number: 1, synced: 0 }, version: 0 });
-        let tidied = Tidied { seen: 0, flushed: (0, Instant::now()) };
+        let database = Arc::new(OpenDatabase::new(database, claim));
+        let end = Mutex::new(LogTail { next: SyncMarker { number: 1, synced: 0 }, version: 0 });
+        let tidied = TidyState { seen: 0, flushed: (0, Instant::now()) };
         let log = Self {
-            _files: FileShare::new(Role::Log, Arc::clone(&database)),
+            _files: FileShare::new(DatabaseRole::Log, Arc::clone(&database)),
             database,
             resumption: Resumption::default(),
             end,
@@ -150,7 +154,7 @@ impl RocksLog {
             tidied: Mutex::new(tidied),
         };
         log.end.lock().version = log.version();
-        // What the write-ahead files held counts as written now.
+        // Count the entries replayed from the write-ahead files as newly written.
         log.written.store(log.usage().memory_bytes, Ordering::Relaxed);
         match log.reserve.take() {
             Ok(()) | Err(StoreError::DiskFull { .. }) => Ok(log),
@@ -160,7 +164,7 @@ impl RocksLog {
 
     fn family(&self) -> Result<Arc<BoundColumnFamily<'_>>, StoreError> {
         self.database.cf_handle(FAMILY).ok_or_else(|| StoreError::Io {
-            operation: "open the log",
+            operation: OPEN,
             detail: format!("column family {FAMILY} is missing"),
         })
     }
@@ -180,8 +184,8 @@ impl RocksLog {
         self.property("rocksdb.current-super-version-number")
     }
 
-    fn sync_end(&self, end: &mut End) -> Result<(), StoreError> {
-        self.database.flush_wal(true).map_err(|error| log_error(&error, "sync the log"))?;
+    fn sync_end(&self, end: &mut LogTail) -> Result<(), StoreError> {
+        self.database.flush_wal(true).map_err(|error| log_error(&error, "syncing the log"))?;
         end.next.synced = end.next.number - 1;
         Ok(())
     }
@@ -197,7 +201,7 @@ impl RocksLog {
 
 impl LogStore for RocksLog {
     fn write(&self, ops: &[LogOp], durability: Durability) -> Result<(), StoreError> {
-        count_nothing();
+        disable_perf_counters();
         let family = self.family()?;
         let mut end = self.end.lock();
         let bytes: usize = ops.iter().map(|op| op.bytes() + FRAMING_BYTES).sum();
@@ -217,14 +221,15 @@ impl LogStore for RocksLog {
         options.set_sync(durability == Durability::Synced);
         self.database
             .write_opt(&batch, &options)
-            .map_err(|error| log_error(&error, "write the log"))?;
+            .map_err(|error| log_error(&error, "writing the log"))?;
         end.next.number += 1;
         self.written.fetch_add(batch.size_in_bytes() as u64, Ordering::Relaxed);
         if durability == Durability::Synced {
             end.next.synced = end.next.number - 1;
             return Ok(());
         }
-        // The disk may get round to a new write-ahead file before the one that precedes it.
+        // Sync when a new write-ahead file starts, or the disk might persist it before the previous
+        // one.
         let version = self.version();
         if version != end.version {
             self.sync_end(&mut end)?;
@@ -241,7 +246,7 @@ impl LogStore for RocksLog {
         self.database
             .get_cf(&self.family()?, key)
             .map(|found| found.map(Bytes::from))
-            .map_err(|error| log_error(&error, "read the log"))
+            .map_err(|error| log_error(&error, "reading the log"))
     }
 
     fn scan(&self, bounds: &Bounds, limits: ScanLimits) -> Result<Vec<LogRow>, StoreError> {
@@ -262,7 +267,7 @@ impl LogStore for RocksLog {
             rows.push(LogRow { key: key.to_vec(), value: Bytes::copy_from_slice(value) });
             iterator.next();
         }
-        iterator.status().map_err(|error| log_error(&error, "read the log"))?;
+        iterator.status().map_err(|error| log_error(&error, "reading the log"))?;
         Ok(rows)
     }
 
@@ -272,7 +277,7 @@ impl LogStore for RocksLog {
         }
         let mut iterator = self.iterator(bounds)?;
         iterator.seek_to_last();
-        iterator.status().map_err(|error| log_error(&error, "read the log"))?;
+        iterator.status().map_err(|error| log_error(&error, "reading the log"))?;
         Ok(iterator.key().map(<[u8]>::to_vec))
     }
 
@@ -283,12 +288,12 @@ impl LogStore for RocksLog {
         self.database
             .get_approximate_sizes_cf_with_flags(&self.family()?, counted, &ranges)
             .map(|sizes| sizes.into_iter().sum())
-            .map_err(|error| log_error(&error, "measure the log"))
+            .map_err(|error| log_error(&error, "estimating the size of the log"))
     }
 
     fn recover(&self) -> Result<(), StoreError> {
-        // Flushes every write buffer and begins another write-ahead file, so that nothing is
-        // appended behind a record that is torn, and nothing depends on a sync that failed.
+        // Resuming flushes every write buffer and starts a new write-ahead file, so that nothing is
+        // appended after a torn record, and nothing depends on a failed sync.
         self.resumption.resume(&self.database)?;
         self.reserve.take()
     }
@@ -337,7 +342,7 @@ impl LogStore for RocksLog {
         options.set_wait(true);
         self.database
             .flush_cf_opt(&self.family()?, &options)
-            .map_err(|error| log_error(&error, "flush the log"))
+            .map_err(|error| log_error(&error, "flushing the log"))
     }
 }
 
@@ -348,17 +353,17 @@ impl Drop for RocksLog {
 }
 
 fn database_options(chosen: &RocksLogOptions, mut options: Options) -> Options {
-    Role::Log.limit_open_files(&mut options);
+    DatabaseRole::Log.limit_open_files(&mut options);
     options.create_if_missing(true);
     options.create_missing_column_families(true);
-    // A torn tail is what a crash leaves. Damage before the tail is the loss of something
-    // acknowledged: the default mode would drop all that follows it without a word.
+    // A crash can leave a torn tail. Damage before the tail means that acknowledged writes are
+    // lost, and the default mode would silently drop everything after it.
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
     options.set_track_and_verify_wals_in_manifest(true);
-    // Or a file that is full and synced is noted in the manifest again by every synced write,
-    // which then waits for two fsyncs, until the file is removed.
+    // Without this, every synced write records a full, synced file in the manifest again, and so
+    // waits for two fsyncs, until that file is removed.
     options.set_background_close_inactive_wals(true);
-    // A node whose disk is full must open, to be read.
+    // A node with a full disk must still open, so that it can serve reads.
     options.set_avoid_flush_during_recovery(true);
     options.set_wal_compression_type(DBCompressionType::None);
     options.set_max_total_wal_size(chosen.wal_bytes_max);
@@ -384,14 +389,16 @@ fn family_options(chosen: &RocksLogOptions) -> Options {
     options.set_min_write_buffer_number_to_merge(WRITE_BUFFERS_MERGED);
     options.set_target_file_size_base(chosen.write_buffer_bytes as u64);
     options.set_level_compaction_dynamic_level_bytes(true);
-    // What reaches a file is purged soon; and its size is what the log says it takes.
+    // Entries that reach a file are purged soon, and without compression the size of the files
+    // matches the size that the log reports.
     options.set_compression_type(DBCompressionType::None);
     options
 }
 
 fn open_database(path: &Path, options: &RocksLogOptions) -> Result<Database, StoreError> {
-    // The default family holds nothing, but the largest write buffer of all families is what
-    // RocksDB reserves for a write-ahead file, and wants to be free after a full disk.
+    // The default family is empty, but needs the same options: RocksDB uses the largest write
+    // buffer of all families to preallocate write-ahead files, and as the free space that it
+    // requires after a full disk.
     let families = [rocksdb::DEFAULT_COLUMN_FAMILY_NAME, FAMILY]
         .map(|name| ColumnFamilyDescriptor::new(name, family_options(options)));
     let options = database_options(options, resumable_options()?);
@@ -399,7 +406,7 @@ fn open_database(path: &Path, options: &RocksLogOptions) -> Result<Database, Sto
     opened.map_err(|error| open_error(&error, path))
 }
 
-/// Says where the write-ahead files are damaged, if they are what RocksDB refuses.
+/// Converts an error from opening the log, and locates the damage if it is in a write-ahead file.
 fn open_error(error: &rocksdb::Error, path: &Path) -> StoreError {
     if let Some(in_use) = in_use(error, path) {
         return in_use;

@@ -17,12 +17,13 @@ pub(super) struct MemoryCursor {
 }
 
 impl MemoryCursor {
-    /// A cursor over `rows`, which it keeps as they are.
+    /// Creates a cursor over an immutable state of the rows.
     pub(super) const fn new(rows: Arc<Rows>, bounds: Bounds) -> Self {
         Self { rows, bounds, at: None }
     }
 
-    /// The first row behind a bound, or the last before it, if that is within the cursor's bounds.
+    /// Returns the first row after a bound, or the last row before it, if that row is within the
+    /// cursor's range.
     fn find(&self, bound: Bound<&[u8]>, is_forward: bool) -> Option<(Vec<u8>, Bytes)> {
         let found = match is_forward {
             true => self.rows.range::<[u8], _>((bound, Bound::Unbounded)).next(),

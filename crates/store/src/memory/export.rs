@@ -16,7 +16,7 @@ const ROWS: &str = "rows";
 const COMPARATOR: &str = "bytes";
 
 pub(super) fn write(shard: ShardId, rows: &Rows, into: &Path) -> Result<(), StoreError> {
-    let failed = |error: io::Error| StoreError::from_io(&error, "export a shard");
+    let failed = |error: io::Error| StoreError::from_io(&error, "exporting a shard");
     fs::create_dir(into).map_err(failed)?;
     write_rows(rows, &into.join(ROWS)).map_err(failed)?;
     let placement = FilePlacement {

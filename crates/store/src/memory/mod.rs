@@ -1,4 +1,4 @@
-//! The in-memory twin of the RocksDB engine, for tests and simulations.
+//! An in-memory implementation of the engine, for tests and simulations.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -116,7 +116,7 @@ impl Engine for MemoryEngine {
 }
 
 impl MemoryEngine {
-    /// Loses what a loss of power would take away: what is volatile. For tests of whoever
+    /// Simulates a power failure by discarding all volatile writes. This is for testing code that
     /// keeps a log next to the store.
     pub fn crash(&self) {
         for shard in self.shards.read().values() {

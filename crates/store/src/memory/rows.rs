@@ -1,4 +1,4 @@
-//! The rows of a shard in memory, and what a crash would take away of them.
+//! The rows of an in-memory shard, and the writes that a crash would undo.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ pub(super) type Rows = BTreeMap<Vec<u8>, Bytes>;
 #[derive(Debug, Default)]
 pub(super) struct States {
     present: Arc<Rows>,
-    /// What each key held before the first volatile write to it since the last flush.
+    /// The value of each key before the first volatile write to it since the last flush.
     undo: BTreeMap<Vec<u8>, Option<Bytes>>,
 }
 
@@ -25,7 +25,7 @@ impl States {
         Self { present: Arc::new(rows), undo: BTreeMap::new() }
     }
 
-    /// The present state, which later writes leave alone.
+    /// Returns the current state, which later writes do not affect.
     pub(super) fn present(&self) -> Arc<Rows> {
         Arc::clone(&self.present)
     }
@@ -42,7 +42,7 @@ impl States {
         self.undo.clear();
     }
 
-    /// Goes back to what is durable.
+    /// Reverts to the durable state.
     pub(super) fn crash(&mut self) {
         let rows = Arc::make_mut(&mut self.present);
         for (key, value) in std::mem::take(&mut self.undo) {
@@ -50,7 +50,7 @@ impl States {
         }
     }
 
-    /// Writes a batch. Unless it is volatile it takes all that is volatile along.
+    /// Writes a batch. A batch that is not volatile also makes all earlier writes durable.
     pub(super) fn write(
         &mut self,
         batch: &ShardBatch,
@@ -87,12 +87,12 @@ impl States {
             .map(Bytes::from)
             .ok_or_else(|| StoreError::Io {
                 operation: "merge",
-                detail: "a state and an operand do not fit".to_owned(),
+                detail: "the operand does not match the stored state".to_owned(),
             })
     }
 }
 
-/// Sets or removes a key; what it held before.
+/// Sets or removes a key, and returns its previous value.
 fn put(rows: &mut Rows, key: Vec<u8>, value: Option<Bytes>) -> Option<Bytes> {
     match value {
         Some(value) => rows.insert(key, value),

@@ -8,7 +8,7 @@ use rocksdb::{BoundColumnFamily, DBRawIteratorWithThreadMode, ReadOptions};
 use crate::engine::{Bounds, Cursor};
 use crate::error::StoreError;
 
-use super::{Database, count_nothing};
+use super::{Database, disable_perf_counters};
 
 pub(super) struct RocksCursor<'a> {
     shard: ShardId,
@@ -16,7 +16,7 @@ pub(super) struct RocksCursor<'a> {
 }
 
 impl<'a> RocksCursor<'a> {
-    /// A cursor that reads through `options`, which may name a snapshot.
+    /// Creates a cursor that reads with `options`, which may specify a snapshot.
     pub(super) fn new(
         shard: ShardId,
         database: &'a Database,
@@ -24,7 +24,7 @@ impl<'a> RocksCursor<'a> {
         mut options: ReadOptions,
         bounds: Bounds,
     ) -> Self {
-        count_nothing();
+        disable_perf_counters();
         options.set_iterate_lower_bound(bounds.lower);
         options.set_iterate_upper_bound(bounds.upper);
         let iterator = database.raw_iterator_cf_opt(family, options);

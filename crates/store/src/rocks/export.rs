@@ -1,14 +1,17 @@
-//! Exports a shard's files, so that they read the same wherever they are imported.
+//! Exports a shard's files so that they contain the same rows wherever they are imported.
 //!
-//! RocksDB's C interface forgets two things that an import wants to know of a file. Its
-//! *epoch*, which orders the files of level 0: the import then orders them by sequence
-//! number, which is the same here, because no file is ever ingested into a shard. And its
-//! *bounds*, which cut range deletions off at the file's edges: the import then takes the
-//! widest bounds that the file's contents allow. On level 0, where each file holds its range
-//! deletions whole, these are the right ones. On deeper levels a range deletion that spans
-//! several files is written to each of them whole, so their bounds would overlap, and it
-//! could hide rows of its neighbours. So files are linked only if no file below level 0 holds
-//! a range deletion; else the shard's rows are written to new files, which hold nothing else.
+//! RocksDB's C API omits two properties of a file that an import needs:
+//!
+//! - The *epoch* orders the files of level 0. Without it, the import orders them by sequence
+//!   number, which is equivalent here, because files are never ingested into a shard.
+//! - The *bounds* truncate range deletions at the edges of the file. Without them, the import uses
+//!   the widest bounds that the file's contents allow. These are correct on level 0, where each
+//!   file contains its range deletions in full. On deeper levels, a range deletion that spans
+//!   several files is written to each of them in full, so their bounds would overlap and the
+//!   deletion could hide rows in neighboring files.
+//!
+//! Files are therefore linked only if no file below level 0 contains a range deletion. Otherwise,
+//! the shard's rows are written to new files that contain only rows.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -24,22 +27,22 @@ use crate::export::{ExportKind, FilePlacement, Manifest};
 
 use super::shard::RocksShard;
 
-/// The order of keys in every family, as RocksDB names it.
+/// RocksDB's name for the key order of every family.
 pub(super) const COMPARATOR: &str = "leveldb.BytewiseComparator";
-/// Levels of every family; a file on a deeper one is refused.
+/// The number of levels in every family. A file on a deeper level is rejected.
 pub(super) const LEVELS: u8 = 7;
 /// Size at which a file of rewritten rows ends, in bytes.
 const FILE_BYTES_MAX: u64 = 64 << 20;
-/// How often files are linked before they are rewritten, when compactions get in between.
+/// The number of attempts to link the files, if compactions interfere, before they are rewritten.
 const LINK_ATTEMPTS: usize = 3;
 
 /// Whether the files that were linked may be imported as they are.
 enum Linked {
-    /// They may.
+    /// The files can be imported.
     Whole,
-    /// Range deletions lie below level 0.
+    /// There are range deletions below level 0.
     Ranged,
-    /// A compaction got in between: nobody knows.
+    /// A compaction interfered, so the answer is unknown.
     Moved,
 }
 
@@ -68,14 +71,14 @@ impl RocksShard {
         if sealed.is_err()
             && let Err(error) = self.remove(into)
         {
-            tracing::warn!(%error, "an export that failed is left behind");
+            tracing::warn!(%error, "cannot remove the files of a failed shard export");
         }
         sealed
     }
 
     /// Links the shard's files; `None` if they must not be imported as they are.
     fn link_files(&self, into: &Path) -> Result<Option<Vec<FilePlacement>>, StoreError> {
-        let failed = |error: &rocksdb::Error| self.error(error, "export a shard");
+        let failed = |error: &rocksdb::Error| self.error(error, "exporting a shard");
         for _ in 0..LINK_ATTEMPTS {
             let checkpoint = Checkpoint::new(self.database()).map_err(|error| failed(&error))?;
             let exported = checkpoint
@@ -94,8 +97,9 @@ impl RocksShard {
         Ok(None)
     }
 
-    /// Properties are those of the present files. They are those of the linked files too if
-    /// the present files are the same afterwards: a file that goes never comes back.
+    /// Decides whether the linked files can be imported. RocksDB reports properties only for the
+    /// current files. These also describe the linked files if the set of files is still the same
+    /// afterward, because a removed file never comes back.
     fn judge(&self, linked: &[LiveFile]) -> Result<Linked, rocksdb::Error> {
         let deeper = |files: &[LiveFile]| -> BTreeSet<String> {
             files.iter().filter(|file| file.level > 0).map(|file| file.name.clone()).collect()
@@ -105,7 +109,7 @@ impl RocksShard {
             let name = format!("rocksdb.aggregated-table-properties-at-level{level}");
             let properties = database.property_value_cf(self.family(), name.as_str())?;
             let counted = count_of(properties.as_deref().unwrap_or_default(), "range deletions");
-            // What is not told counts as there.
+            // If the count is not reported, assume that there are range deletions.
             range_deletions += counted.unwrap_or(1);
         }
         let mut present = database.live_files()?;
@@ -129,14 +133,14 @@ impl RocksShard {
         into: &Path,
         on_settled: &mut dyn FnMut(),
     ) -> Result<Vec<FilePlacement>, StoreError> {
-        let failed = |error: rocksdb::Error| self.error(&error, "export a shard");
+        let failed = |error: rocksdb::Error| self.error(&error, "exporting a shard");
         fs::create_dir(into).map_err(|error| self.export_error(&error))?;
         let options = self.tuning().plain_family();
         let mut files = RowFiles::new(into, &options, FILE_BYTES_MAX);
         let mut reading = ReadOptions::default();
         reading.fill_cache(false);
         let mut rows = self.database().raw_iterator_cf_opt(self.family(), reading);
-        // An iterator sees what was there when it was made.
+        // An iterator sees the state at the time of its creation.
         on_settled();
         rows.seek_to_first();
         while let Some((key, value)) = rows.item() {
@@ -155,11 +159,11 @@ impl RocksShard {
     }
 
     fn export_error(&self, error: &io::Error) -> StoreError {
-        StoreError::from_io(error, "export a shard")
+        StoreError::from_io(error, "exporting a shard")
     }
 }
 
-/// Where RocksDB gathers the files of an export; a crash may leave it.
+/// The directory in which RocksDB assembles an export. A crash may leave it behind.
 fn unfinished(into: &Path) -> PathBuf {
     let mut path = into.as_os_str().to_owned();
     path.push(".tmp");
@@ -184,7 +188,7 @@ pub(super) fn count_of(properties: &str, what: &str) -> Option<u64> {
     number_after(properties, &format!("# {what}="))
 }
 
-/// The number behind some words in RocksDB's table properties.
+/// The number that follows a label in RocksDB's table properties.
 pub(super) fn number_after(properties: &str, words: &str) -> Option<u64> {
     let (_, rest) = properties.split_once(words)?;
     rest.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()

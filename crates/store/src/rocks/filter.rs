@@ -11,7 +11,7 @@ use rocksdb::compaction_filter_factory::{CompactionFilterContext, CompactionFilt
 use crate::key;
 use crate::retention::{Horizon, RetentionRules};
 use crate::row;
-use crate::table::{Step, Versions};
+use crate::table::{VersionFilter, VersionVisibility};
 
 /// Makes a filter for each compaction of one shard.
 pub(crate) struct ExpiryFilterFactory {
@@ -19,11 +19,12 @@ pub(crate) struct ExpiryFilterFactory {
     horizon: Arc<Horizon>,
 }
 
-/// Judges the rows of one compaction, which come in key order.
+/// Filters the rows of one compaction, which arrive in key order.
 ///
-/// Time is the shard's horizon, the latest timestamp it has applied: what has expired by then is
-/// expired for every entry to come. Versions are counted among those that this compaction
-/// happens to see; it may see too few of them and keep what it could drop, never the reverse.
+/// The filter's time is the shard's horizon, the latest timestamp that the shard has applied: a row
+/// that has expired by then is expired for all future entries. Only the versions that this
+/// compaction sees are counted. The filter may therefore keep a version that it could drop, but
+/// never the reverse.
 pub(crate) struct ExpiryFilter {
     rules: Arc<RetentionRules>,
     now: Timestamp,
@@ -33,7 +34,7 @@ pub(crate) struct ExpiryFilter {
 struct CurrentRow {
     shared: Vec<u8>,
     last: Vec<u8>,
-    versions: Versions,
+    versions: VersionFilter,
     hidden: bool,
 }
 
@@ -57,7 +58,7 @@ impl CompactionFilterFactory for ExpiryFilterFactory {
 
 impl CompactionFilter for ExpiryFilter {
     fn filter(&mut self, _level: u32, raw: &[u8], stored: &[u8]) -> CompactionDecision {
-        // What cannot be read is kept: reads will report it.
+        // Keep rows that cannot be decoded, so that reads report them.
         let Some(table) = key::table_of(raw) else {
             return CompactionDecision::Keep;
         };
@@ -91,18 +92,19 @@ impl ExpiryFilter {
             self.row = Some(CurrentRow {
                 shared: shared.to_vec(),
                 last: Vec::new(),
-                versions: Versions::new(rule.retention, self.now),
+                versions: VersionFilter::new(rule.retention, self.now),
                 hidden: false,
             });
         }
         let Some(row) = &mut self.row else {
             return false;
         };
-        // Under a snapshot an overwritten version comes twice; it counts once.
+        // Under a snapshot, an overwritten version appears twice but must count only once.
         if row.last != raw {
             row.last.clear();
             row.last.extend_from_slice(raw);
-            row.hidden = row.hidden || matches!(row.versions.next(raw, stored), Ok(Step::Hidden));
+            row.hidden = row.hidden
+                || matches!(row.versions.next(raw, stored), Ok(VersionVisibility::Hidden));
         }
         row.hidden
     }

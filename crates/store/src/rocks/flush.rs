@@ -1,8 +1,8 @@
-//! Flushes of one column family that end, whatever happens.
+//! Flushes a column family without ever waiting indefinitely.
 //!
-//! With strict checks a flush that fails stops the database, and RocksDB says so to whoever
-//! waits for it. With lenient checks RocksDB forgets a flush that failed, and would wait for
-//! it for ever.
+//! With strict checks, a failed flush stops the database, and RocksDB reports the error to the
+//! caller that is waiting. With lenient checks, RocksDB forgets a failed flush and would wait for
+//! it forever.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,11 +12,11 @@ use rocksdb::{BoundColumnFamily, FlushOptions};
 use crate::error::StoreError;
 
 use super::Database;
-use super::wal::Checks;
+use super::wal::CheckMode;
 
 const FLUSH: &str = "flush";
-/// How often a flush is tried with lenient checks. Failures of other background jobs cannot be
-/// told from its own, so one is not enough to give up.
+/// The number of attempts to flush with lenient checks. Failures of other background jobs cannot be
+/// distinguished from those of the flush, so one failure is not enough to give up.
 const ATTEMPTS_MAX: usize = 4;
 const POLL: Duration = Duration::from_millis(2);
 
@@ -24,16 +24,16 @@ const POLL: Duration = Duration::from_millis(2);
 pub(super) fn flush(
     database: &Database,
     family: &Arc<BoundColumnFamily<'_>>,
-    checks: Checks,
+    checks: CheckMode,
 ) -> Result<(), StoreError> {
     let mut options = FlushOptions::default();
     options.set_allow_write_stall(true);
-    options.set_wait(checks == Checks::Strict);
+    options.set_wait(checks == CheckMode::Strict);
     for _ in 0..ATTEMPTS_MAX {
         let failures = background_failures(database);
         let asked = database.flush_cf_opt(family, &options);
         asked.map_err(|error| StoreError::from_rocks_log(&error, FLUSH))?;
-        if checks == Checks::Strict {
+        if checks == CheckMode::Strict {
             return Ok(());
         }
         while is_pending(database, family)? {
@@ -46,7 +46,7 @@ pub(super) fn flush(
             return Ok(());
         }
     }
-    let detail = "it failed again and again; RocksDB's LOG file says why".to_owned();
+    let detail = "all attempts failed; see RocksDB's LOG file for the cause".to_owned();
     Err(StoreError::Io { operation: FLUSH, detail })
 }
 
@@ -60,7 +60,7 @@ pub(super) fn is_pending(
     Ok(buffers.is_some_and(|buffers| buffers > 0))
 }
 
-/// How often a flush or compaction of the database has failed.
+/// Returns the number of failed flushes and compactions of the database.
 pub(super) fn background_failures(database: &Database) -> u64 {
     database.property_int_value("rocksdb.background-errors").ok().flatten().unwrap_or(0)
 }

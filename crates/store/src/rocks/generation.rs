@@ -1,10 +1,10 @@
-//! Which column family holds a shard: one for each generation of its replica on this node.
+//! Maps shards to column families: one family for each generation of a shard on this node.
 //!
-//! A shard that began here empty has generation 1 and no record. An import makes the next
-//! generation, which becomes current when a record of the node says so; a removed shard keeps
-//! a record, so that what is left of it after a crash is not taken for a shard again. So a
-//! family without a record is a shard only if its generation is 1, and an import never makes
-//! generation 1.
+//! A shard that started out empty on this node has generation 1 and no record. An import creates
+//! the next generation, which becomes current when the node's record of the shard is written. A
+//! removed shard keeps its record, so that files left by a crash are not mistaken for the shard. A
+//! family without a record is therefore a shard only if its generation is 1, and an import never
+//! creates generation 1.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -17,7 +17,7 @@ const VERSION: u8 = 1;
 const PRESENT: u8 = 1;
 const REMOVED: u8 = 2;
 
-/// How many replicas of a shard this node has had, this one included.
+/// The number of replicas of a shard that this node has had, including this one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Generation(u32);
 
@@ -28,7 +28,7 @@ pub(super) struct Family {
     pub(super) generation: Generation,
 }
 
-/// What the node's record of a shard says.
+/// The contents of the node's record of a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Replica {
     /// This generation is current.
@@ -37,12 +37,12 @@ pub(super) enum Replica {
     Removed(Generation),
 }
 
-/// What becomes of the column families that a database holds when it is opened.
+/// The column families to adopt and to drop when a database is opened.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Plan {
     /// The current generations.
     pub(super) adopt: Vec<Family>,
-    /// What a crash left of imports and removals.
+    /// The families that a crash left behind during an import or removal.
     pub(super) drop: Vec<Family>,
     /// The last generation that each shard has had.
     pub(super) last: BTreeMap<ShardId, Generation>,
@@ -81,7 +81,7 @@ impl Replica {
         format!("{}{}", Self::RECORD_PREFIX, shard.get())
     }
 
-    /// What the names of shards' records start with.
+    /// The prefix of the names of shard records.
     pub(super) const RECORD_PREFIX: &str = "shard.";
 
     /// The shard of a record.
@@ -99,11 +99,8 @@ impl Replica {
     }
 
     pub(super) fn decode(encoded: &[u8]) -> Result<Self, StoreError> {
-        let unknown = |found| StoreError::UnknownFormat {
-            what: "a record of a shard",
-            found,
-            known: VERSION,
-        };
+        let unknown =
+            |found| StoreError::UnknownFormat { what: "a shard record", found, known: VERSION };
         match *encoded {
             [VERSION, state, a, b, c, d] => {
                 let generation = Generation(u32::from_be_bytes([a, b, c, d]));
@@ -126,11 +123,11 @@ impl Replica {
 }
 
 impl Plan {
-    /// Decides by the families that are there and the records of the node.
+    /// Computes the plan from the existing families and the node's records.
     ///
     /// # Errors
-    /// [`StoreError::Corrupt`] if the current generation of a shard is not there: its family
-    /// is durable before its record is written.
+    /// [`StoreError::Corrupt`] if the current generation of a shard is missing, although a family
+    /// is always durable before its record is written.
     pub(super) fn new(
         families: &BTreeSet<Family>,
         records: &BTreeMap<ShardId, Replica>,

@@ -1,9 +1,9 @@
-//! How many bytes long rows take in a shard's files though something newer hides them.
+//! Estimates the space that deleted and overwritten long rows still take in a shard's files.
 //!
-//! RocksDB counts entries and deletions, which tells enough where rows are of like length. A few
-//! long rows among many short ones hardly count, so their bytes are noted when they go. Who deletes
-//! a row has mostly read it. Who writes over one has not, so a sample is kept of the long rows that
-//! were written since the shard was opened.
+//! RocksDB counts entries and deletions, which is enough if rows have similar sizes. A few long
+//! rows among many short ones hardly affect those counts, so their sizes are recorded when they
+//! become obsolete. A deletion has usually read the row and knows its size. An overwrite has not,
+//! so the shard keeps a sample of the long rows written since it was opened.
 
 use std::collections::HashMap;
 use std::collections::hash_map::RandomState;
@@ -15,58 +15,58 @@ use crate::batch::{LONG_ROW_BYTES_MIN, Pending, ShardBatch};
 
 use super::generation::Family;
 
-/// A row is long if it has so many times the bytes that rows have on average.
+/// A row is long if it is at least this many times the average size.
 const LONG_FACTOR: u64 = 2;
-/// Rows in the sample at most.
+/// The maximum number of rows in the sample.
 const SAMPLE_ROWS_MAX: usize = 512;
-/// A change that the next start is to know, in bytes.
+/// The change in the estimate, in bytes, from which it is saved for the next start.
 const RECORDED_FROM: u64 = 1 << 20;
 /// The version of the record.
 const VERSION: u8 = 1;
 
-/// An estimate of the bytes that are hidden in a shard, since it was last compacted as a whole.
+/// An estimate of the bytes that became obsolete since the shard's last full compaction.
 #[derive(Debug)]
-pub(super) struct Hidden {
+pub(super) struct HiddenBytes {
     bytes: u64,
-    /// Of these, what the last compaction was to give back. They count until the next look: if the
-    /// node ends meanwhile, so does the compaction.
+    /// The part of `bytes` that the last compaction should reclaim. It still counts until the next
+    /// check, because a shutdown in the meantime would abort the compaction.
     given_back: u64,
-    /// What the record for the next start says.
+    /// The estimate that was last saved for the next start.
     recorded: u64,
-    /// Rows with as many bytes are long.
+    /// The size from which a row is long.
     long_from: u64,
-    /// How often the shard was looked at.
+    /// The number of checks of the shard so far.
     looks: u64,
     sample: Sample,
 }
 
-/// Some of the long rows: the longer one is, the likelier.
+/// A sample of the long rows, in which longer rows are more likely to be included.
 #[derive(Debug)]
 struct Sample {
-    /// By hashes of the raw keys.
-    rows: HashMap<u64, Row>,
-    /// A row is taken if the remainder of its hash by this is less than its bytes. So each row in
-    /// the sample stands for as many bytes as this, or for its own if these are more.
+    /// The rows, by the hash of their raw key.
+    rows: HashMap<u64, SampledRow>,
+    /// A row is sampled if its hash modulo `step` is less than its size. Each sampled row therefore
+    /// represents `step` bytes, or its own size if that is larger.
     step: u64,
     hasher: RandomState,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Row {
-    /// None if it is not long.
+struct SampledRow {
+    /// The size of the row, or 0 if it is not long.
     bytes: u64,
-    /// The number of the last look before it was written.
+    /// The number of the last check before the row was written.
     look: u64,
 }
 
-impl Hidden {
+impl HiddenBytes {
     pub(super) fn new() -> Self {
         let sample = Sample { rows: HashMap::new(), step: 1, hasher: RandomState::new() };
         let (bytes, given_back, recorded, looks) = (0, 0, 0, 0);
         Self { bytes, given_back, recorded, long_from: LONG_ROW_BYTES_MIN, looks, sample }
     }
 
-    /// Notes what a batch that is about to be written deletes or writes over.
+    /// Records the rows that a batch is about to delete or overwrite.
     pub(super) fn note(&mut self, batch: &ShardBatch) {
         let (long_from, look) = (self.long_from, self.looks);
         let mut found = 0_u64;
@@ -76,15 +76,15 @@ impl Hidden {
                 Pending::Delete => 0,
                 Pending::Merge(_) => continue,
             };
-            let row = Row { bytes: if bytes < long_from { 0 } else { bytes }, look };
+            let row = SampledRow { bytes: if bytes < long_from { 0 } else { bytes }, look };
             found = found.saturating_add(self.sample.replace(key, row));
         }
         let known = batch.long_rows_deleted().iter().filter(|bytes| **bytes >= long_from);
-        // Both count the same deletions.
+        // Both sums count the same deletions, so take the larger one.
         self.bytes = self.bytes.saturating_add(found.max(known.sum()));
     }
 
-    /// How much is hidden in a shard whose rows have so many bytes on average.
+    /// Performs a check, given the average size of the shard's rows, and returns the estimate.
     pub(super) fn look(&mut self, average_bytes: u64) -> u64 {
         self.bytes = self.bytes.saturating_sub(std::mem::take(&mut self.given_back));
         self.looks += 1;
@@ -94,12 +94,12 @@ impl Hidden {
         self.bytes
     }
 
-    /// A compaction of the whole shard begins.
+    /// Records that a compaction of the whole shard is starting.
     pub(super) const fn on_compaction(&mut self) {
         self.given_back = self.bytes;
     }
 
-    /// What the node is to remember over a restart, if that has changed much.
+    /// Returns the record to save for the next start, if the estimate has changed significantly.
     pub(super) fn take_record(&mut self, family: Family) -> Option<Vec<u8>> {
         if self.bytes.abs_diff(self.recorded) < RECORDED_FROM {
             return None;
@@ -108,7 +108,7 @@ impl Hidden {
         Some(encode(family, self.bytes))
     }
 
-    /// Takes over what the node remembers. What cannot be read counts as nothing.
+    /// Restores the estimate from a saved record. A record that cannot be decoded counts as 0.
     pub(super) fn recall(&mut self, family: Family, record: &[u8]) {
         self.recorded = decode(family, record).unwrap_or(0);
         self.bytes = self.recorded;
@@ -116,14 +116,14 @@ impl Hidden {
 }
 
 impl Sample {
-    /// Puts a row in the place of the one that has its key. Returns for how many bytes that stood,
-    /// if it was in the sample.
-    fn replace(&mut self, key: &[u8], row: Row) -> u64 {
+    /// Replaces the row with this key. Returns the bytes that the old row represented, if it was in
+    /// the sample.
+    fn replace(&mut self, key: &[u8], row: SampledRow) -> u64 {
         if self.rows.is_empty() && row.bytes == 0 {
             return 0;
         }
         let hash = self.hasher.hash_one(key);
-        // One that was written a moment ago is mostly gone before it comes to a file.
+        // A row that was written very recently is usually gone before it reaches a file.
         let old = self.rows.remove(&hash).filter(|old| old.look < row.look);
         let hidden = old.map_or(0, |old| old.bytes.max(self.step));
         if hash % self.step < row.bytes {
@@ -160,7 +160,7 @@ fn decode(family: Family, record: &[u8]) -> Option<u64> {
 mod tests {
     use super::*;
 
-    fn noted(hidden: &mut Hidden, edit: impl FnOnce(&mut ShardBatch)) {
+    fn noted(hidden: &mut HiddenBytes, edit: impl FnOnce(&mut ShardBatch)) {
         let mut batch = ShardBatch::default();
         edit(&mut batch);
         hidden.note(&batch);
@@ -173,7 +173,7 @@ mod tests {
 
     #[test]
     fn a_sample_tells_how_many_bytes_are_written_over_or_deleted() {
-        let mut hidden = Hidden::new();
+        let mut hidden = HiddenBytes::new();
         for (key, bytes) in rows() {
             noted(&mut hidden, |batch| batch.put(key, vec![0; bytes]));
         }
@@ -193,7 +193,7 @@ mod tests {
 
     #[test]
     fn what_replaces_itself_again_and_again_and_what_is_short_hides_nothing() {
-        let mut hidden = Hidden::new();
+        let mut hidden = HiddenBytes::new();
         for bytes in [5_000, 6_000, 100, 200, 7_000] {
             noted(&mut hidden, |batch| batch.put(b"key".to_vec(), vec![0; bytes]));
         }
@@ -204,7 +204,7 @@ mod tests {
 
     #[test]
     fn a_compaction_counts_when_the_node_has_lived_on_and_a_restart_forgets_nothing() {
-        let mut hidden = Hidden::new();
+        let mut hidden = HiddenBytes::new();
         noted(&mut hidden, |batch| batch.note_deleted(5 << 20));
         hidden.on_compaction();
         noted(&mut hidden, |batch| batch.note_deleted(3 << 20));
@@ -214,7 +214,7 @@ mod tests {
         assert_eq!(hidden.take_record(family), None, "nothing has changed");
         assert_eq!(hidden.look(100), 3 << 20);
 
-        let mut next = Hidden::new();
+        let mut next = HiddenBytes::new();
         next.recall(family, &record);
         assert_eq!(next.look(100), 8 << 20);
         for (name, record) in [("s1.g2", &record[..]), ("s1.g258", &[2]), ("s1.g258", &[])] {

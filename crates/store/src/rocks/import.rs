@@ -1,8 +1,8 @@
-//! Generations of shards come and go: imports, removals, and what a crash leaves of them.
+//! Creates, imports and removes generations of shards, and cleans up after crashes.
 //!
-//! An import makes its family durable, then flips the record of the node, then drops the old
-//! family. So a crash leaves the old generation current or the new one, and what is not
-//! current is dropped when the database is opened.
+//! An import makes its family durable, then updates the node's record, and then drops the old
+//! family. After a crash, either the old or the new generation is therefore current, and the other
+//! is dropped when the database is opened.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -25,7 +25,7 @@ use super::generation::{Family, Generation, Plan, Replica};
 use super::hidden;
 use super::shard::RocksShard;
 
-/// What the names of directories start with in which the files of an import are gathered.
+/// The name prefix of the directories in which the files of an import are staged.
 const STAGING_PREFIX: &str = "import.";
 
 impl RocksEngine {
@@ -45,14 +45,14 @@ impl RocksEngine {
             self.shards.write().insert(family.shard, Arc::new(opened));
         }
         for family in plan.drop {
-            tracing::info!(%family, "dropping what is left of an import or a removal");
+            tracing::info!(%family, "dropping a column family left over from an import or removal");
             self.drop_family(family);
         }
         *self.generations.lock() = plan.last;
         self.remove_staging().map_err(|error| io_error(&error))
     }
 
-    /// What the records of the node say of shards.
+    /// Reads the node's records of its shards.
     fn replicas(&self) -> Result<BTreeMap<ShardId, Replica>, StoreError> {
         let from = IteratorMode::From(Replica::RECORD_PREFIX.as_bytes(), Direction::Forward);
         let mut replicas = BTreeMap::new();
@@ -97,10 +97,10 @@ impl RocksEngine {
         let mut generations = self.generations.lock();
         let last = generations.get(&shard).copied().unwrap_or(Generation::FIRST);
         let family = Family { shard, generation: last.next() };
-        // Whatever happens, no family of this name is made again.
+        // Never reuse this family name, even if the import fails.
         generations.insert(shard, family.generation);
         let imported = Arc::new(self.import_family(family, &manifest, from)?);
-        // If this fails the record may be there after a restart, so the family stays.
+        // If this fails, the record may still exist after a restart, so keep the family.
         self.put_replica(shard, Replica::Present(family.generation))?;
         let old = self.shards.write().insert(shard, Arc::clone(&imported));
         if let Some(old) = old {
@@ -126,8 +126,8 @@ impl RocksEngine {
         self.put_node_record(&Replica::record(shard), &replica.encode())
     }
 
-    /// Drops a family. RocksDB keeps its files for as long as anyone holds its handle. What
-    /// cannot be dropped now is dropped when the database is opened.
+    /// Drops a family. RocksDB keeps its files while any handle to it exists. A family that cannot
+    /// be dropped now is dropped when the database is next opened.
     fn drop_family(&self, family: Family) {
         if let Err(error) = self.database.drop_cf(&family.to_string()) {
             tracing::warn!(%family, %error, "cannot drop a column family");
@@ -145,7 +145,7 @@ impl RocksEngine {
         let staged = stage(manifest, from, &staging).map_err(|error| io_error(&error));
         let imported = staged.and_then(|()| {
             self.create_family(family, |name, options| {
-                // RocksDB refuses to import nothing.
+                // RocksDB rejects an import without files.
                 if manifest.files.is_empty() {
                     return self.database.create_cf(name, options);
                 }
@@ -156,7 +156,7 @@ impl RocksEngine {
             })
         });
         if let Err(error) = fs::remove_dir_all(&staging) {
-            tracing::warn!(%error, "the files of an import are left behind");
+            tracing::warn!(%error, "cannot remove the staging directory of a shard import");
         }
         let imported = imported?;
         // RocksDB does not sync the directory into which it has linked the files.
@@ -176,7 +176,7 @@ impl RocksEngine {
         let horizon = Arc::new(Horizon::default());
         let options = self.tuning.shard_family(Arc::clone(&self.rules), Arc::clone(&horizon));
         create(&family.to_string(), &options)
-            .map_err(|error| StoreError::from_rocks(&error, "create a shard", family.shard))?;
+            .map_err(|error| StoreError::from_rocks(&error, "creating a shard", family.shard))?;
         self.shard_of(family, horizon)
     }
 
@@ -196,7 +196,7 @@ impl RocksEngine {
     }
 }
 
-/// What an export of a shard consists of, if it could be imported.
+/// Opens the manifest of an exported shard, and checks that the shard can be imported.
 pub(super) fn open_export(shard: ShardId, from: &Path) -> Result<Manifest, StoreError> {
     Manifest::open(from, (ExportKind::Rocks, shard), |manifest| {
         manifest.comparator == COMPARATOR
@@ -209,7 +209,7 @@ fn stage(manifest: &Manifest, from: &Path, staging: &Path) -> io::Result<()> {
     fs::create_dir(staging)?;
     let staged = manifest.paths(staging);
     for (path, staged) in manifest.paths(from).zip(staged) {
-        // Over the border of a file system there are only copies.
+        // Hard links cannot cross file systems, so fall back to copying.
         if fs::hard_link(&path, &staged).is_err() {
             fs::copy(&path, &staged)?;
         }
@@ -218,7 +218,7 @@ fn stage(manifest: &Manifest, from: &Path, staging: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// What RocksDB is told of the files of an import.
+/// Builds RocksDB's metadata for the files of an import.
 fn metadata(
     manifest: &Manifest,
     directory: &Path,

@@ -1,18 +1,19 @@
-//! What the levels of a shard's files hold, to tell whether much of it is hidden by something newer.
+//! Statistics on the levels of a shard's files, used to estimate how much of the shard is obsolete.
 //!
-//! RocksDB compacts by itself to keep reads fast and levels in proportion. A shard that is written to
-//! no more gets nothing of that, and a few bytes that delete or overwrite large rows hardly count.
+//! RocksDB compacts automatically to keep reads fast and levels in proportion. It does not do so
+//! for a shard that no longer receives writes, and small writes that delete or overwrite large rows
+//! hardly count toward its thresholds.
 
 use super::export::{LEVELS, count_of, number_after};
 use super::shard::RocksShard;
 
-/// Worth a compaction: one deleted row for so many entries.
+/// A compaction is worthwhile if there is more than one deletion per this many entries.
 const ENTRIES_PER_DELETION: u64 = 6;
-/// Worth a compaction of a shard at rest: levels above the last that hold one part in so many of
-/// what the last does, in rows or in bytes. All of them may be new, so it is not done while more are
-/// written: it would be the compactions that RocksDB is about to do, too.
+/// An idle shard is worth compacting if the upper levels exceed the last level divided by this, in
+/// rows or in bytes. All of those rows may be new, so the rule does not apply while the shard is
+/// being written: it would duplicate the compactions that RocksDB is about to run.
 const ABOVE_DIVISOR: u64 = 4;
-/// Worth a compaction: long rows that are hidden and have one part in so many of all bytes.
+/// A compaction is worthwhile if obsolete long rows exceed the total size divided by this.
 const HIDDEN_DIVISOR: u64 = 5;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -20,13 +21,13 @@ struct Level {
     entries: u64,
     deletions: u64,
     range_deletions: u64,
-    /// As they lie in the files.
+    /// The size in the files.
     bytes: u64,
-    /// Of keys and values before they are compressed.
+    /// The size of the keys and values before compression.
     raw_bytes: u64,
 }
 
-/// The last level, which hides nothing, and what may hide it.
+/// Statistics for the last level, and for the levels above it, which can make its rows obsolete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Levels {
     above: Level,
@@ -66,13 +67,14 @@ impl Levels {
         Self { above, last: at(LEVELS - 1) }
     }
 
-    /// The bytes of a row on average.
+    /// Returns the average size of a row.
     pub(super) fn average_bytes(&self) -> u64 {
         let Self { above, last } = self;
         (above.raw_bytes + last.raw_bytes) / (above.entries + last.entries).max(1)
     }
 
-    /// Whether so much may be hidden that a compaction pays. Of long rows so many bytes are.
+    /// Whether enough data may be obsolete to justify a compaction. `long_bytes` is the size of the
+    /// obsolete long rows.
     pub(super) const fn may_hide_much(&self, is_at_rest: bool, long_bytes: u64) -> bool {
         let Self { above, last } = self;
         let entries = above.entries + last.entries;

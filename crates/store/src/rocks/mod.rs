@@ -48,20 +48,20 @@ pub use shard::RocksShard;
 
 use generation::{Family, Generation};
 use options::Tuning;
-use wal::{Checks, WriteAheadLog};
+use wal::{CheckMode, WriteAheadLog};
 
-pub(crate) use open_files::{FileShare, Role};
+pub(crate) use open_files::{DatabaseRole, FileShare};
 pub(crate) use options::{MANIFEST_ROOM_BYTES, full_compaction};
 pub(crate) use resumable::{Resumption, resumable_options};
-pub(crate) use torn::{Mark, settle_logs};
+pub(crate) use torn::{SyncMarker, settle_logs};
 pub(crate) use wal::replay_buffer_bytes;
 pub(crate) use wal_check::check_logs;
 
 pub(crate) type Database = DBWithThreadMode<MultiThreaded>;
 
-/// Keeps RocksDB from counting every step and comparison that this thread makes from now on:
-/// nobody asks for the counts, and they are a part of what a short step costs.
-pub(crate) fn count_nothing() {
+/// Disables RocksDB's performance counters for this thread. The counters are never read, and they
+/// are a noticeable part of the cost of a short operation.
+pub(crate) fn disable_perf_counters() {
     set_perf_stats(PerfStatsLevel::Disable);
 }
 
@@ -74,19 +74,19 @@ pub(crate) fn write_stall(database: &Database) -> WriteStall {
     }
 }
 
-/// A database, and the claim on its folder, which is given up when it is closed.
-pub(crate) struct Opened {
+/// An open database and the claim on its directory, which is released when the database is closed.
+pub(crate) struct OpenDatabase {
     database: Database,
     _claim: Claim,
 }
 
-impl Opened {
+impl OpenDatabase {
     pub(crate) const fn new(database: Database, claim: Claim) -> Self {
         Self { database, _claim: claim }
     }
 }
 
-impl Deref for Opened {
+impl Deref for OpenDatabase {
     type Target = Database;
 
     fn deref(&self) -> &Database {
@@ -98,21 +98,21 @@ const NODE_FAMILY: &str = "node";
 
 /// The shards of a node, in one RocksDB database.
 ///
-/// Each shard is a column family named `s<shard>.g<generation>`. The node's own records lie
-/// in the family `node`; the default family holds nothing, because it cannot be imported.
+/// Each shard is a column family named `s<shard>.g<generation>`. The node's own records are in the
+/// family `node`. The default family is empty, because it cannot be imported.
 pub struct RocksEngine {
     // Declared before the database, so that no handle outlives it.
     shards: RwLock<BTreeMap<ShardId, Arc<RocksShard>>>,
-    database: Arc<Opened>,
+    database: Arc<OpenDatabase>,
     tuning: Arc<Tuning>,
     rules: Arc<RetentionRules>,
     path: PathBuf,
-    /// Every write to the database goes through it, with or without RocksDB's write-ahead log.
+    /// The writer for all writes to the database, with or without RocksDB's write-ahead log.
     writer: Arc<WriteAheadLog>,
-    /// The last generation of each shard. Held while shards come and go.
+    /// The last generation of each shard. Locked while a shard is created, imported or removed.
     generations: Mutex<BTreeMap<ShardId, Generation>>,
     resumption: Resumption,
-    /// How many writes are waiting for a flush to free write buffers.
+    /// The number of writes that are waiting for a flush to free write buffers.
     waiting_writes: AtomicUsize,
     _files: FileShare,
 }
@@ -121,7 +121,7 @@ impl RocksEngine {
     /// Opens the database in `path`, creating it if there is none.
     ///
     /// # Errors
-    /// [`StoreError::InUse`] if another process has it open; [`StoreError::Io`] or
+    /// [`StoreError::InUse`] if another process has the database open; [`StoreError::Io`] or
     /// [`StoreError::Corrupt`] if its log or manifest cannot be read.
     pub fn open(
         path: &Path,
@@ -136,11 +136,11 @@ impl RocksEngine {
             None
         } else {
             let tuning = Tuning::new(options);
-            match Self::open_with(&claim, path, tuning, Arc::clone(&rules), Checks::Strict) {
+            match Self::open_with(&claim, path, tuning, Arc::clone(&rules), CheckMode::Strict) {
                 Err(StoreError::DiskFull { detail } | StoreError::QuotaUsedUp { detail }) => {
-                    tracing::error!(%detail, "the disk is full: opening without writing files");
+                    tracing::error!(%detail, "the disk is full; opening without flushing");
                     let tuning = Tuning::without_flushes(options, path);
-                    return Self::open_with(&claim, path, tuning, rules, Checks::Strict);
+                    return Self::open_with(&claim, path, tuning, rules, CheckMode::Strict);
                 }
                 Err(StoreError::Corrupt { shard, detail }) => Some((shard, detail)),
                 opened => return opened,
@@ -148,9 +148,9 @@ impl RocksEngine {
         };
         wal_check::check_logs(path)?;
         if let Some((_, detail)) = strict {
-            tracing::error!(%detail, "a file is damaged: only its shard is to suffer");
+            tracing::error!(%detail, "a data file is damaged; only its shard is affected");
         }
-        Self::open_with(&claim, path, Tuning::new(options), rules, Checks::Lenient)
+        Self::open_with(&claim, path, Tuning::new(options), rules, CheckMode::Lenient)
     }
 
     fn open_with(
@@ -158,11 +158,11 @@ impl RocksEngine {
         path: &Path,
         tuning: Tuning,
         rules: Arc<RetentionRules>,
-        checks: Checks,
+        checks: CheckMode,
     ) -> Result<Self, StoreError> {
         let tuning = Arc::new(tuning);
         let mut database_options = tuning.database(resumable_options()?);
-        database_options.set_paranoid_checks(checks == Checks::Strict);
+        database_options.set_paranoid_checks(checks == CheckMode::Strict);
         let mut horizons = BTreeMap::new();
         let mut families = Vec::new();
         for name in existing_families(&database_options, path)? {
@@ -178,14 +178,14 @@ impl RocksEngine {
         }
         let database = Database::open_cf_descriptors(&database_options, path, families)
             .map_err(|error| open_error(&error, path))?;
-        let database = Arc::new(Opened::new(database, claim.clone()));
+        let database = Arc::new(OpenDatabase::new(database, claim.clone()));
         let engine = Self {
             shards: RwLock::default(),
             tuning,
             rules,
             path: path.to_owned(),
             writer: Arc::new(WriteAheadLog::new(Arc::clone(&database), path, checks)),
-            _files: FileShare::new(Role::Data, Arc::clone(&database)),
+            _files: FileShare::new(DatabaseRole::Data, Arc::clone(&database)),
             database,
             generations: Mutex::default(),
             resumption: Resumption::default(),
@@ -195,7 +195,7 @@ impl RocksEngine {
         Ok(engine)
     }
 
-    /// Whether a data directory holds a database already.
+    /// Whether a directory already contains a database.
     #[must_use]
     pub fn exists(path: &Path) -> bool {
         path.join("CURRENT").exists()
@@ -203,7 +203,7 @@ impl RocksEngine {
 
     fn node_family(&self) -> Result<Arc<BoundColumnFamily<'_>>, StoreError> {
         self.database.cf_handle(NODE_FAMILY).ok_or_else(|| StoreError::Io {
-            operation: "open",
+            operation: "opening the database",
             detail: format!("column family {NODE_FAMILY} is missing"),
         })
     }
@@ -241,7 +241,7 @@ impl RocksEngine {
         Ok(filled)
     }
 
-    /// Lets the next start know how much is hidden in each shard.
+    /// Saves each shard's estimate of obsolete bytes for the next start.
     fn record_hidden(&self) -> Result<(), StoreError> {
         let (family, mut records) = (self.node_family()?, WriteBatch::default());
         for (shard, opened) in self.shards.read().iter() {
@@ -289,14 +289,14 @@ impl Engine for RocksEngine {
         batches: &[(ShardId, ShardBatch)],
         durability: Durability,
     ) -> Result<(), StoreError> {
-        count_nothing();
+        disable_perf_counters();
         self.wait_for_write_buffers();
         let shards = self.shards.read();
         let filled = self.fill(batches, &shards)?;
         let opened = || batches.iter().filter_map(|(id, batch)| Some((shards.get(id)?, batch)));
         if durability != Durability::Volatile {
-            // The log repeats this batch after a crash, but nothing that was volatile before it:
-            // the shard would not be a prefix of what was written to it.
+            // After a crash, the write-ahead log replays this batch but not the volatile writes
+            // before it. Flush those first, or the shard would not be a prefix of its writes.
             let mut volatile = opened().filter(|(shard, _)| shard.is_volatile());
             volatile.try_for_each(|(shard, _)| shard.flush())?;
         }
@@ -339,7 +339,7 @@ impl Engine for RocksEngine {
     }
 
     fn flush(&self) -> Result<(), StoreError> {
-        // One that cannot be flushed does not keep the others from it.
+        // Flush all shards, even if one of them fails.
         self.shards.read().values().map(|shard| shard.flush()).fold(Ok(()), Result::and)
     }
 
@@ -370,32 +370,36 @@ impl Drop for RocksEngine {
         let shards = self.shards.read();
         let volatile = shards.values().filter(|shard| shard.is_volatile());
         if let Err(error) = volatile.map(|shard| shard.flush()).fold(Ok(()), Result::and) {
-            tracing::warn!(%error, "not flushed: what was volatile is left to the other log");
+            tracing::warn!(
+                %error,
+                "cannot flush the database; unflushed writes will be replayed from the Raft log"
+            );
         }
         drop(shards);
         if let Err(error) = self.record_hidden() {
-            tracing::debug!(%error, "the next start will not know how much is hidden");
+            tracing::debug!(%error, "cannot save the estimates of reclaimable space");
         }
         self.database.cancel_all_background_work(true);
     }
 }
 
-/// Refuses a folder that should hold a database and does not, or holds parts of one. RocksDB
-/// would make a new database there, and remove the files of the old one.
+/// Rejects a directory whose database is required but missing, or is incomplete. RocksDB would
+/// create a new database there and remove the files of the old one.
 pub(crate) fn refuse_remains(path: &Path, new: IfMissing) -> Result<(), StoreError> {
     if RocksEngine::exists(path) {
         return Ok(());
     }
     let detail = match (new, first_remains(path)) {
-        (_, Some(file)) => format!("{} is there, and CURRENT is not", file.display()),
+        (_, Some(file)) => format!("{} exists, but the file CURRENT does not", file.display()),
         (IfMissing::Refuse, None) => format!("there is no database in {}", path.display()),
         (IfMissing::Create, None) => return Ok(()),
     };
     Err(StoreError::Missing { detail })
 }
 
-/// Some file that can hold rows, if there is any. A manifest alone is what is left of a database
-/// that was never made whole: `CURRENT` is written after the first manifest, and before any row.
+/// Returns a file that can contain rows, if there is one. A manifest alone is left over from a
+/// database whose creation never finished: `CURRENT` is written after the first manifest and before
+/// any row.
 fn first_remains(path: &Path) -> Option<PathBuf> {
     let mut files = std::fs::read_dir(path).ok()?.filter_map(Result::ok).map(|file| file.path());
     files.find(|file| file.extension().is_some_and(|end| end == "sst" || end == "log"))
@@ -414,11 +418,12 @@ fn existing_families(options: &Options, path: &Path) -> Result<Vec<String>, Stor
 }
 
 fn open_error(error: &rocksdb::Error, path: &Path) -> StoreError {
-    in_use(error, path)
-        .unwrap_or_else(|| StoreError::from_rocks(error, "open the database", ShardId::default()))
+    in_use(error, path).unwrap_or_else(|| {
+        StoreError::from_rocks(error, "opening the database", ShardId::default())
+    })
 }
 
-/// The error that another process has the directory open, if that is what RocksDB says.
+/// Returns [`StoreError::InUse`] if RocksDB reports that another process has the directory open.
 pub(crate) fn in_use(error: &rocksdb::Error, path: &Path) -> Option<StoreError> {
     let detail: &str = error.as_ref();
     let is_locked = detail.contains("lock") && detail.contains("LOCK");

@@ -24,19 +24,19 @@ mod sample;
 
 /// Sampling skips one check for each such span that it took, which bounds its share of a core.
 const SAMPLING_TIME_PER_CHECK: Duration = Duration::from_millis(500);
-/// A table is compacted only if at least one part in so many of it is hidden.
+/// A table is compacted only if its hidden bytes exceed its size divided by this.
 const TABLE_DIVISOR: u64 = 16;
 
-/// What is known about the old versions in one shard.
+/// The estimates of the old versions in one shard.
 pub(super) struct OldVersions {
     rules: Arc<RetentionRules>,
     /// Tables written since they were sampled. Separate, so that writes never wait for sampling.
     written: Mutex<BTreeSet<TableId>>,
-    state: Mutex<State>,
+    state: Mutex<SamplingState>,
 }
 
 #[derive(Default)]
-struct State {
+struct SamplingState {
     tables: BTreeMap<TableId, Estimate>,
     checks_to_skip: u128,
     backoff: Backoff,

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use rocksdb::Options;
 use rustix::process::{Resource, getrlimit};
 
-use super::Opened;
+use super::OpenDatabase;
 
 /// The most files that one database keeps open, however high the limit is.
 const FILES_MAX: u64 = 32_768;
@@ -22,21 +22,21 @@ static OPEN: Mutex<Vec<Entry>> = Mutex::new(Vec::new());
 
 /// Which of a node's two databases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Role {
+pub(crate) enum DatabaseRole {
     Data,
     Log,
 }
 
 struct Entry {
-    role: Role,
-    database: Arc<Opened>,
+    role: DatabaseRole,
+    database: Arc<OpenDatabase>,
     files: u64,
 }
 
 /// An open database's share of the descriptors, given back when this is dropped.
-pub(crate) struct FileShare(Arc<Opened>);
+pub(crate) struct FileShare(Arc<OpenDatabase>);
 
-impl Role {
+impl DatabaseRole {
     /// Limits the open files of a database that is about to be opened.
     pub(crate) fn limit_open_files(self, options: &mut Options) {
         let files = self.files(descriptor_limit(), self.count(&OPEN.lock()) + 1);
@@ -62,7 +62,7 @@ impl Role {
 
 impl FileShare {
     /// Registers a database that was just opened, and reduces the shares of the others.
-    pub(crate) fn new(role: Role, database: Arc<Opened>) -> Self {
+    pub(crate) fn new(role: DatabaseRole, database: Arc<OpenDatabase>) -> Self {
         let mut open = OPEN.lock();
         let files = role.files(descriptor_limit(), role.count(&open) + 1);
         for other in open.iter_mut().filter(|other| other.role == role && other.files > files) {
@@ -94,7 +94,8 @@ mod tests {
     #[test]
     fn all_databases_together_stay_within_three_eighths_of_the_limit() {
         for (limit, nodes) in [(256, 1), (1_024, 1), (1_024, 3), (65_536, 5), (1 << 20, 1)] {
-            let files = nodes * (Role::Data.files(limit, nodes) + Role::Log.files(limit, nodes));
+            let files = nodes
+                * (DatabaseRole::Data.files(limit, nodes) + DatabaseRole::Log.files(limit, nodes));
             assert!(files <= limit / 8 * 3, "{files} of {limit} for {nodes} nodes");
         }
     }

@@ -1,4 +1,4 @@
-//! How RocksDB is tuned, and how one memory budget becomes its many sizes.
+//! RocksDB's tuning, and the division of one memory budget into its individual sizes.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,65 +15,67 @@ use crate::row;
 use crate::segments::SegmentCache;
 
 use super::filter::ExpiryFilterFactory;
-use super::open_files::Role;
+use super::open_files::DatabaseRole;
 use super::row_cache::RowCache;
 use super::wal::replay_buffer_bytes;
 
-/// What a manifest takes of the disk at once, for its first bytes. RocksDB's 4 MiB would be all that a log gives up on a
-/// full disk.
+/// The disk space that is preallocated for a manifest. RocksDB's default of 4 MiB would use up the
+/// log's entire reserve on a full disk.
 pub(crate) const MANIFEST_ROOM_BYTES: usize = 64 << 10;
 
 const MEBIBYTE: usize = 1 << 20;
-/// Of the budget, what block cache and write buffers take together.
+/// The share of the budget for the block cache and write buffers together.
 const CACHE_PERCENT: usize = 45;
-/// Of the budget, what the columns take that queries have decoded.
+/// The share of the budget for columns that queries have decoded.
 const SEGMENT_CACHE_PERCENT: usize = 10;
-/// Of the budget, what cached rows take. The rest is left for requests in flight, table metadata
-/// and the allocator.
+/// The share of the budget for cached rows. The rest of the budget is left for requests in flight,
+/// table metadata and the allocator.
 const ROW_CACHE_PERCENT: usize = 20;
-/// Of the budget, what write buffers may take of the cache's share.
+/// The share of the budget for write buffers, which is part of the cache's share.
 const WRITE_BUFFER_PERCENT: usize = 25;
-/// The write-ahead log's files together, before write buffers are flushed to shorten them.
+/// The total size of the write-ahead files at which write buffers are flushed.
 const WAL_BYTES_MAX: usize = 512 * MEBIBYTE;
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
 const BLOCK_BYTES: usize = 8 << 10;
-/// How long what has expired may stay in a file that no compaction reaches otherwise.
+/// The longest time that expired rows stay in a file that no other compaction reaches.
 const PERIODIC_COMPACTION_SECONDS: u64 = 30 * 24 * 3_600;
-/// A write buffer takes memory in steps of this, so that shards with few writes take little.
+/// The increment in which write buffers allocate memory, so that quiet shards use little.
 const ARENA_BLOCK_BYTES: usize = 64 << 10;
-/// One part of so many of a write buffer tells which rows are not in it: five bits for a row of 150
-/// bytes when it is full.
+/// A write buffer's Bloom filter takes at most the buffer's size divided by this. That gives five
+/// bits per 150-byte row in a full buffer.
 const FILTER_DIVISOR: usize = 256;
-/// And one part of so many of all write buffers, shared by the shards. A shard without writes takes its
-/// share, too, and when such shares fill the buffers, every write flushes a shard.
+/// The size of all write buffers divided by this is the basis for the shards' filters. Even a shard
+/// without writes allocates its filter, and if the filters fill the buffers, every write flushes a
+/// shard.
 const FILTERS_DIVISOR: usize = 32;
-/// A node with fewer shards shares as if it had this many.
+/// The minimum number of shards that is assumed when the filter memory is divided.
 const FILTERS_MIN: usize = 8;
-/// After so many operands for one row, a merge is done when it is written.
+/// The number of pending operands for one row after which a merge is performed on write.
 const SUCCESSIVE_MERGES_MAX: usize = 64;
-/// A file in which this many of so many consecutive entries are deletions is compacted.
+/// A file is compacted if a window of this many entries contains [`DELETION_TRIGGER`] deletions.
 const DELETION_WINDOW: usize = 8_192;
 const DELETION_TRIGGER: usize = 4_096;
 const DELETION_RATIO: f64 = 0.5;
 
-/// What an operator chooses.
+/// The configuration of the data engine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RocksOptions {
-    /// Block cache, write buffers, and cached rows and columns together take about 75 % of this, in bytes.
+    /// The memory budget, in bytes. The block cache, write buffers, and cached rows and columns
+    /// together take about 75% of it.
     pub memory_bytes: usize,
     /// Threads for flushes and compactions.
     pub background_jobs: i32,
-    /// What to do if there is no database.
+    /// The behavior if the database does not exist.
     pub new: IfMissing,
 }
 
-/// What to do if there is no database where one is to be opened.
+/// The behavior when a database that is being opened does not exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum IfMissing {
-    /// Make one.
+    /// Create the database.
     #[default]
     Create,
-    /// Refuse: there was one before.
+    /// Fail, because the database existed before.
     Refuse,
 }
 
@@ -84,7 +86,7 @@ pub(crate) struct Tuning {
     pub(super) segments: Arc<SegmentCache>,
     write_buffers: WriteBufferManager,
     write_buffer_bytes: usize,
-    /// What one more shard's filter may take, times the number of shards.
+    /// The size of the next shard's filter, multiplied by the number of shards.
     filters_bytes: usize,
     shards: AtomicUsize,
     background_jobs: i32,
@@ -115,9 +117,9 @@ impl Tuning {
         }
     }
 
-    /// Write buffers so large that replaying the log of the database in `path` fills none of them,
-    /// and so writes no file: for a disk without room. Beyond the memory budget, by the length of
-    /// the log.
+    /// Creates a tuning for a full disk. The write buffers are too large to be filled by replaying
+    /// the log of the database in `path`, so no file is written. They can exceed the memory budget,
+    /// depending on the length of the log.
     pub(crate) fn without_flushes(options: &RocksOptions, path: &Path) -> Self {
         let mut tuning = Self::new(options);
         tuning.write_buffer_bytes = replay_buffer_bytes(path).max(tuning.write_buffer_bytes);
@@ -149,14 +151,14 @@ impl Tuning {
         options.create_missing_column_families(true);
         options.set_write_buffer_manager(&self.write_buffers);
         options.set_max_background_jobs(self.background_jobs);
-        Role::Data.limit_open_files(&mut options);
+        DatabaseRole::Data.limit_open_files(&mut options);
         options.set_bytes_per_sync(MEBIBYTE as u64);
         options.set_max_total_wal_size(WAL_BYTES_MAX as u64);
-        // A torn tail is what a crash leaves; damage before the tail is loss, and refused.
+        // A crash can leave a torn tail. Damage before the tail is data loss, and is rejected.
         options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
-        // A node whose disk is full must open, to be read and to have rows deleted.
+        // A node with a full disk must still open, so that it can serve reads and deletions.
         options.set_avoid_flush_during_recovery(true);
-        // RocksDB's own flush at the end waits for ever if it fails and checks are lenient.
+        // With lenient checks, RocksDB's own flush at shutdown waits forever if it fails.
         options.set_avoid_flush_during_shutdown(true);
         options.set_manifest_preallocation_size(MANIFEST_ROOM_BYTES);
         options.set_keep_log_file_num(4);
@@ -187,8 +189,9 @@ impl Tuning {
         options
     }
 
-    /// The part of its write buffer that the next shard's filter takes. Each takes less than the one
-    /// before, so that a thousand shards take a fifth of all buffers, however many there will be.
+    /// Returns the fraction of its write buffer that the next shard's filter takes. The final
+    /// number of shards is unknown, so each filter is smaller than the previous one, and a thousand
+    /// shards take a fifth of all buffers.
     fn next_filter_ratio(&self) -> f64 {
         let shards = self.shards.fetch_add(1, Ordering::Relaxed).saturating_add(1);
         let share = self.filters_bytes / shards.max(FILTERS_MIN);
@@ -218,11 +221,11 @@ impl Tuning {
     }
 }
 
-/// A compaction that rewrites every file, the last level included, so that whatever the
-/// filter lets go gives its space back.
+/// Returns the options for a compaction that rewrites every file, including the last level, so that
+/// the space of all rows that the filter drops is reclaimed.
 pub(crate) fn full_compaction() -> CompactOptions {
     let mut options = CompactOptions::default();
-    // And none twice.
+    // Do not rewrite files that this compaction has just created.
     options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
     options.set_exclusive_manual_compaction(false);
     options

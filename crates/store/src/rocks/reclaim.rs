@@ -1,5 +1,5 @@
-//! Knows how much of a shard has expired and what was deleted, so that compaction is asked for
-//! when and where it pays.
+//! Tracks expired bytes and deleted ranges in a shard, so that compactions are requested only when
+//! and where they are worthwhile.
 
 use std::collections::BTreeMap;
 
@@ -7,9 +7,9 @@ use breccia_types::Timestamp;
 
 use crate::engine::Bounds;
 
-/// How long a bucket of expiries is, in microseconds: one minute.
+/// The width of an expiry bucket, in microseconds: one minute.
 const BUCKET_MICROS: i64 = 60_000_000;
-/// Buckets kept; once there are as many, rows count as expiring with a later bucket.
+/// The maximum number of buckets. At this limit, rows are counted in a later existing bucket.
 const BUCKETS_MAX: usize = 4_096;
 
 /// Bytes that were written with an expiry, by when they expire. In memory only.
@@ -30,7 +30,7 @@ impl Expiries {
         *self.bytes_by_bucket.entry(bucket).or_default() += bytes;
     }
 
-    /// Counts what another one has counted.
+    /// Adds the counts of `other`.
     pub(super) fn absorb(&mut self, other: Self) {
         for (bucket, bytes) in other.bytes_by_bucket {
             self.note(Timestamp::from_micros(bucket.saturating_mul(BUCKET_MICROS)), bytes);
@@ -50,11 +50,11 @@ impl Expiries {
     }
 }
 
-/// Ranges kept; with more, neighbours count as one with what is between them.
+/// The maximum number of ranges. Beyond it, neighboring ranges are merged across their gap.
 const RANGES_MAX: usize = 64;
 
-/// The ranges that were deleted since they were last compacted, upper ends by lower ends. None
-/// touches another.
+/// The ranges that were deleted since they were last compacted, as a map from lower to upper bound.
+/// The ranges neither overlap nor touch.
 #[derive(Debug, Default)]
 pub(super) struct DeletedRanges {
     ends: BTreeMap<Vec<u8>, Vec<u8>>,

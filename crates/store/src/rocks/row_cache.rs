@@ -1,10 +1,11 @@
-//! Rows that are read often, beside RocksDB: one look into a table finds them, where a write buffer
-//! takes twenty steps, each of which misses the processor's caches. That a row is absent is kept, too.
+//! A cache of frequently read rows, in front of RocksDB. A hit takes one hash lookup, whereas a
+//! search in a write buffer takes twenty steps that each miss the CPU caches. The absence of a row
+//! is cached too.
 //!
-//! A read never finds a row older than one that was seen before. While a shard is written to,
-//! nobody looks here: the new row may be seen in the database already. And who found nothing here
-//! keeps a place for what the database has; a write takes the places of its rows away, because who
-//! holds them may have read the database before it.
+//! A read never returns an older row than an earlier read did. While a shard is being written,
+//! reads bypass the cache, because the new row may already be visible in the database. A read that
+//! misses inserts a placeholder for the value that it then reads from the database. A write removes
+//! the placeholders of its rows, because their readers may have read the database before the write.
 
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
@@ -22,60 +23,62 @@ use crate::error::StoreError;
 #[cfg(test)]
 mod tests;
 
-/// What a row takes beside its bytes, roughly.
+/// The approximate fixed overhead of a cached row, in bytes.
 const OVERHEAD_BYTES: usize = 96;
-/// And one part of so many of its bytes, because memory is given out in sizes that differ by that.
+/// A row's size divided by this is added to its weight, to account for the allocator's size
+/// classes.
 const OVERHEAD_DIVISOR: usize = 8;
-/// What is under one lock. It is tidied up as a whole, while readers wait.
+/// The capacity that shares one lock. Such a partition is cleaned up as a whole while readers wait.
 const LOCKED_BYTES: usize = 1 << 20;
-/// Larger values are not kept: finding them is little of what reading them costs.
+/// The largest cached value. For larger values, the lookup is a small part of the cost of a read.
 const VALUE_BYTES_MAX: usize = 16 << 10;
 
-/// The rows of all shards of a node, within one bound.
+/// The cached rows of all shards of a node, within one size limit.
 pub(super) struct RowCache {
-    /// By a hash. Two rows of one hash take turns.
-    rows: Cache<u64, CachedRow, Weight>,
+    /// The rows by hash. Two rows with the same hash cannot be cached at the same time.
+    rows: Cache<u64, CachedRow, RowWeighter>,
     hasher: RandomState,
     eras: AtomicU64,
 }
 
-/// The rows of one shard.
-pub(super) struct ShardRows {
+/// One shard's view of the row cache.
+pub(super) struct ShardRowCache {
     cache: Arc<RowCache>,
-    /// Of this node's shards only this one has it. Rows of an earlier era are gone.
+    /// A number that is unique among this node's shards. Changing it invalidates all of the shard's
+    /// cached rows.
     era: AtomicU64,
-    /// How many writes have begun, times [`BEGUN`], and how many of them are under way.
+    /// The number of writes that have started, times [`BEGUN`], plus the number in progress.
     writes: AtomicU64,
 }
 
-/// One write in the count of those that have begun.
+/// The increment that counts one started write.
 const BEGUN: u64 = 1 << 16;
 
-/// What a look found.
-pub(super) enum Found<'a> {
+/// The result of a lookup in the row cache.
+pub(super) enum RowLookup<'a> {
     /// The value.
     Value(Bytes),
-    /// That the database has no such row.
+    /// The database has no such row.
     Absent,
-    /// Nothing. What the database has may be put here.
-    Place(Place<'a>),
-    /// Nothing, and nothing may be put here now.
+    /// A miss. The caller may fill the placeholder with the value from the database.
+    Placeholder(Placeholder<'a>),
+    /// A miss, and the row cannot be cached at the moment.
     Nothing,
 }
 
-/// A place for a row, until that is written to.
-pub(super) struct Place<'a> {
-    guard: PlaceholderGuard<'a, u64, CachedRow, Weight, DefaultHashBuilder, Lifecycle>,
+/// A placeholder for a row, which is valid until the row is written.
+pub(super) struct Placeholder<'a> {
+    guard: PlaceholderGuard<'a, u64, CachedRow, RowWeighter, DefaultHashBuilder, Lifecycle>,
     era: u64,
 }
 
-/// A write that is under way. If this is dropped before its end, the shard's rows are no longer
-/// looked up here.
+/// A write in progress. If it is dropped without a call to `end`, the shard's reads bypass the
+/// cache from then on.
 #[must_use]
-pub(super) struct Write<'a> {
-    rows: &'a ShardRows,
+pub(super) struct RowCacheWrite<'a> {
+    rows: &'a ShardRowCache,
     batch: &'a ShardBatch,
-    /// The shard's writes when it had begun.
+    /// The shard's write counter just after this write started.
     writes: u64,
 }
 
@@ -89,12 +92,12 @@ struct CachedRow {
 }
 
 #[derive(Clone)]
-struct Weight;
+struct RowWeighter;
 
 type Lifecycle = DefaultLifecycle<u64, CachedRow>;
 
 impl RowCache {
-    /// For so many bytes of rows at most.
+    /// Creates a cache with a capacity of `bytes`.
     #[expect(clippy::expect_used, reason = "options that have a capacity are complete")]
     pub(super) fn new(bytes: usize) -> Self {
         let options = OptionsBuilder::new()
@@ -104,13 +107,13 @@ impl RowCache {
             .expect("a capacity");
         let (hasher, lifecycle) = (DefaultHashBuilder::default(), Lifecycle::default());
         Self {
-            rows: Cache::with_options(options, Weight, hasher, lifecycle),
+            rows: Cache::with_options(options, RowWeighter, hasher, lifecycle),
             hasher: RandomState::new(),
             eras: AtomicU64::default(),
         }
     }
 
-    /// What the rows take, in bytes.
+    /// Returns the size of the cached rows, in bytes.
     pub(super) fn bytes(&self) -> u64 {
         self.rows.weight()
     }
@@ -124,7 +127,7 @@ impl RowCache {
     }
 }
 
-impl ShardRows {
+impl ShardRowCache {
     pub(super) fn new(cache: &Arc<RowCache>) -> Self {
         Self {
             cache: Arc::clone(cache),
@@ -133,27 +136,27 @@ impl ShardRows {
         }
     }
 
-    /// Looks a row up by its raw key. Waits for nobody who reads or writes the database.
-    pub(super) fn find(&self, key: &[u8]) -> Found<'_> {
+    /// Looks up a row by its raw key. Never waits for another reader or writer of the database.
+    pub(super) fn find(&self, key: &[u8]) -> RowLookup<'_> {
         if under_way(self.writes.load(Ordering::Acquire)) > 0 {
-            return Found::Nothing;
+            return RowLookup::Nothing;
         }
         let era = self.era.load(Ordering::Acquire);
         let hash = self.cache.hash(era, key);
         match self.cache.rows.get_value_or_guard(&hash, Some(Duration::ZERO)) {
             GuardResult::Value(row) => row.into_found(era, key),
-            GuardResult::Guard(guard) => Found::Place(Place { guard, era }),
-            GuardResult::Timeout => Found::Nothing,
+            GuardResult::Guard(guard) => RowLookup::Placeholder(Placeholder { guard, era }),
+            GuardResult::Timeout => RowLookup::Nothing,
         }
     }
 
-    /// Begins a write: before the database may show anything of it.
-    pub(super) fn begin<'a>(&'a self, batch: &'a ShardBatch) -> Write<'a> {
+    /// Starts a write. Must be called before any part of the write is visible in the database.
+    pub(super) fn begin<'a>(&'a self, batch: &'a ShardBatch) -> RowCacheWrite<'a> {
         let writes = self.writes.fetch_add(BEGUN + 1, Ordering::AcqRel) + BEGUN + 1;
-        Write { rows: self, batch, writes }
+        RowCacheWrite { rows: self, batch, writes }
     }
 
-    /// Gives those rows of a batch that are here their new values, and removes what has none.
+    /// Updates the cached rows of a batch, and removes those whose new value cannot be cached.
     fn replace(&self, batch: &ShardBatch) {
         let RowCache { rows, .. } = self.cache.as_ref();
         let era = self.era.load(Ordering::Acquire);
@@ -179,8 +182,9 @@ impl ShardRows {
     }
 }
 
-impl Write<'_> {
-    /// Ends it: after the database shows it, and before anybody is told.
+impl RowCacheWrite<'_> {
+    /// Ends the write. Must be called after the write is visible in the database, and before it is
+    /// acknowledged.
     pub(super) fn end(self, written: &Result<(), StoreError>) {
         let Self { rows, batch, writes } = self;
         if !batch.deleted_ranges().is_empty() {
@@ -190,7 +194,7 @@ impl Write<'_> {
         if replaces {
             rows.replace(batch);
         }
-        // Of two writes at once, nobody here knows which one the database took last.
+        // With concurrent writes, the cache cannot know which one the database applied last.
         if !replaces || rows.writes.load(Ordering::Acquire) != writes {
             rows.remove(batch);
         }
@@ -202,8 +206,8 @@ const fn under_way(writes: u64) -> u64 {
     writes % BEGUN
 }
 
-impl Place<'_> {
-    /// Puts what the database has here, if the place is still there.
+impl Placeholder<'_> {
+    /// Caches the value read from the database, unless a write has removed the placeholder.
     pub(super) fn fill(self, key: &[u8], value: Option<&[u8]>) {
         if let Some(row) = CachedRow::new(self.era, key, value) {
             let _ = self.guard.insert(row);
@@ -219,23 +223,24 @@ impl CachedRow {
         is_kept.then(|| Self { era, key_bytes, is_absent, bytes: [key, value].concat().into() })
     }
 
-    /// What it says, if it is about this row and not another one with the same hash.
-    fn into_found(self, era: u64, key: &[u8]) -> Found<'static> {
+    /// Converts the entry to a lookup result, which is a miss if it belongs to another row with the
+    /// same hash.
+    fn into_found(self, era: u64, key: &[u8]) -> RowLookup<'static> {
         let start = self.key_bytes as usize;
         let is_it = self.era == era && self.bytes.get(..start) == Some(key);
         match (is_it, self.is_absent) {
-            (false, _) => Found::Nothing,
-            (true, true) => Found::Absent,
+            (false, _) => RowLookup::Nothing,
+            (true, true) => RowLookup::Absent,
             (true, false) => {
                 let mut value = Bytes::from_owner(self.bytes);
                 value.advance(start);
-                Found::Value(value)
+                RowLookup::Value(value)
             }
         }
     }
 }
 
-impl Weighter<u64, CachedRow> for Weight {
+impl Weighter<u64, CachedRow> for RowWeighter {
     fn weight(&self, _hash: &u64, row: &CachedRow) -> u64 {
         let bytes = row.bytes.len();
         u64::try_from(bytes + bytes / OVERHEAD_DIVISOR + OVERHEAD_BYTES).unwrap_or(u64::MAX)

@@ -19,53 +19,54 @@ use crate::segments::{Segments, ShardSegments};
 use super::cursor::RocksCursor;
 use super::export::{LEVELS, count_of};
 use super::generation::Family;
-use super::hidden::Hidden;
+use super::hidden::HiddenBytes;
 use super::levels::Levels;
 use super::old_versions::OldVersions;
 use super::options::Tuning;
 use super::reclaim::{DeletedRanges, Expiries};
-use super::row_cache::{Found, ShardRows};
+use super::row_cache::{RowLookup, ShardRowCache};
 use super::steps::{LastFile, steps};
 use super::survey::survey;
 use super::wal::WriteAheadLog;
-use super::{Database, Opened, count_nothing, flush, options};
+use super::{Database, OpenDatabase, disable_perf_counters, flush, options};
 
-/// Bytes in files, or of expired rows, below which no compaction is asked for.
+/// The minimum size of a shard's files, or of its expired rows, for requesting a compaction.
 const RECLAIM_BYTES_MIN: u64 = 1 << 20;
-/// A compaction is asked for when expired bytes are this share of the shard's files.
+/// A compaction is requested when expired bytes reach the size of the files divided by this.
 const RECLAIM_DIVISOR: u64 = 4;
-/// And when versions that retention hides are this share of them.
+/// A compaction is requested when hidden versions reach the size of the files divided by this.
 const OLD_VERSIONS_DIVISOR: u64 = 5;
-/// A shard is at rest when less than this share of it was written between two looks at it.
+/// A shard is idle if the bytes written between two checks are below its size divided by this.
 const REST_DIVISOR: u64 = 64;
-/// And busy when more than this share was: then RocksDB compacts it by itself before long.
+/// A shard is busy if the bytes written between two checks exceed its size divided by this. RocksDB
+/// then soon compacts the shard on its own.
 const BUSY_DIVISOR: u64 = 16;
 
-/// A shard's column family, and what is known of it in memory.
+/// A shard's column family and its in-memory state.
 pub struct RocksShard {
     name: Family,
     // Declared before the database that it points into: fields drop in this order.
     family: Arc<BoundColumnFamily<'static>>,
-    database: Arc<Opened>,
+    database: Arc<OpenDatabase>,
     log: Arc<WriteAheadLog>,
     tuning: Arc<Tuning>,
     cached_only: ReadOptions,
     durable_only: ReadOptions,
     full: ReadOptions,
-    rows: ShardRows,
+    rows: ShardRowCache,
     pub(super) segments: ShardSegments,
-    /// Whether a write since the last flush skipped the log.
+    /// Whether a write since the last flush bypassed the write-ahead log.
     volatile: AtomicBool,
     expiries: Mutex<Expiries>,
-    /// Whether the expiries of what was in files when the shard was opened are noted.
+    /// Whether the expiries of the rows that were in files when the shard was opened are recorded.
     is_surveyed: AtomicBool,
-    /// Bytes written since it was last asked what is reclaimable.
+    /// The bytes written since the last call of `reclaimable`.
     written: AtomicU64,
-    /// Whether nothing was, and nothing was written since.
+    /// Whether the last check found the shard idle and nothing to reclaim.
     is_tidy: AtomicBool,
     has_deletions: AtomicBool,
     deleted: Mutex<DeletedRanges>,
-    hidden: Mutex<Hidden>,
+    hidden: Mutex<HiddenBytes>,
     old_versions: OldVersions,
     horizon: Arc<Horizon>,
 }
@@ -100,7 +101,7 @@ impl RocksShard {
             cached_only,
             durable_only,
             full: ReadOptions::default(),
-            rows: ShardRows::new(tuning.rows()),
+            rows: ShardRowCache::new(tuning.rows()),
             segments: ShardSegments::new(&tuning.segments),
             volatile: AtomicBool::default(),
             expiries: Mutex::default(),
@@ -109,7 +110,7 @@ impl RocksShard {
             is_tidy: AtomicBool::default(),
             has_deletions: AtomicBool::default(),
             deleted: Mutex::default(),
-            hidden: Mutex::new(Hidden::new()),
+            hidden: Mutex::new(HiddenBytes::new()),
             old_versions: OldVersions::new(rules),
             horizon,
         })
@@ -123,7 +124,7 @@ impl RocksShard {
         self.name
     }
 
-    pub(super) const fn database(&self) -> &Arc<Opened> {
+    pub(super) const fn database(&self) -> &Arc<OpenDatabase> {
         &self.database
     }
 
@@ -131,21 +132,21 @@ impl RocksShard {
         &self.tuning
     }
 
-    pub(super) const fn rows(&self) -> &ShardRows {
+    pub(super) const fn rows(&self) -> &ShardRowCache {
         &self.rows
     }
 
-    /// Remembers that a batch was written that skipped the log.
+    /// Records that a batch bypassed the write-ahead log.
     pub(super) fn note_volatile(&self) {
         self.volatile.store(true, Ordering::Release);
     }
 
-    /// Whether something was written since the last flush that skipped the log.
+    /// Whether a write since the last flush bypassed the write-ahead log.
     pub(super) fn is_volatile(&self) -> bool {
         self.volatile.load(Ordering::Acquire)
     }
 
-    /// Remembers when a row that is about to be written expires.
+    /// Records the expiry of a row that is about to be written.
     pub(super) fn note_expiry(&self, key: &[u8], stored: &[u8]) {
         if let Ok(head) = row::decode_head(stored)
             && let Some(expires_at) = head.expires_at
@@ -155,12 +156,12 @@ impl RocksShard {
         }
     }
 
-    /// Remembers how much is about to be written.
+    /// Records the size of a write that is about to be made.
     pub(super) fn note_written(&self, bytes: usize) {
         self.written.fetch_add(u64::try_from(bytes).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
-    /// Remembers what a batch that is about to be written deletes or writes over.
+    /// Records the rows that a batch is about to delete or overwrite.
     pub(super) fn note_hidden(&self, batch: &ShardBatch) {
         self.hidden.lock().note(batch);
         self.old_versions.note(batch);
@@ -174,17 +175,18 @@ impl RocksShard {
         }
     }
 
-    /// What the node is to remember of hidden bytes over a restart, if that has changed much.
+    /// Returns the estimate of obsolete bytes to save for the next start, if it has changed
+    /// significantly.
     pub(super) fn hidden_record(&self) -> Option<Vec<u8>> {
         self.hidden.lock().take_record(self.name)
     }
 
-    /// Takes over what the node remembers of hidden bytes.
+    /// Restores the saved estimate of obsolete bytes.
     pub(super) fn recall_hidden(&self, record: &[u8]) {
         self.hidden.lock().recall(self.name, record);
     }
 
-    /// Finds out whether the files that the shard was imported from hold deletions.
+    /// Records whether the files that the shard was imported from contain deletions.
     pub(super) fn note_imported(&self) {
         let name = "rocksdb.aggregated-table-properties";
         let properties = self.database.property_value_cf(&self.family, name).ok().flatten();
@@ -197,7 +199,7 @@ impl RocksShard {
     }
 
     fn get_with(&self, key: &[u8], options: &ReadOptions) -> Result<Option<Bytes>, StoreError> {
-        count_nothing();
+        disable_perf_counters();
         self.database
             .get_pinned_cf_opt(&self.family, key, options)
             .map(|found| found.map(|value| Bytes::copy_from_slice(&value)))
@@ -256,12 +258,12 @@ impl ShardEngine for RocksShard {
 
     fn get_cached(&self, key: &[u8]) -> Result<Lookup, StoreError> {
         let place = match self.rows.find(key) {
-            Found::Value(value) => return Ok(Lookup::Found(value)),
-            Found::Absent => return Ok(Lookup::Absent),
-            Found::Place(place) => Some(place),
-            Found::Nothing => None,
+            RowLookup::Value(value) => return Ok(Lookup::Found(value)),
+            RowLookup::Absent => return Ok(Lookup::Absent),
+            RowLookup::Placeholder(place) => Some(place),
+            RowLookup::Nothing => None,
         };
-        count_nothing();
+        disable_perf_counters();
         match self.database.get_pinned_cf_opt(&self.family, key, &self.cached_only) {
             Ok(value) => {
                 if let Some(place) = place {
@@ -279,9 +281,9 @@ impl ShardEngine for RocksShard {
     }
 
     fn flush(&self) -> Result<(), StoreError> {
-        // A flush begins another log file, and must not do so after a torn record.
+        // A flush starts a new write-ahead file, which must not happen after a torn record.
         self.log.check()?;
-        // Before the flush: what is written while it runs waits for the next one.
+        // Clear the flag first, so that writes made during the flush count toward the next one.
         self.volatile.store(false, Ordering::Release);
         let flushed = flush::flush(&self.database, &self.family, self.log.checks());
         flushed.map_err(|error| {
@@ -355,7 +357,7 @@ impl ShardEngine for RocksShard {
     }
 
     fn compact(&self, range: &Bounds) {
-        // Before the compaction: what is deleted while it runs waits for the next one.
+        // Reset first, so that deletions made during the compaction count toward the next one.
         self.deleted.lock().forget(range);
         if *range == Bounds::all() {
             self.has_deletions.store(false, Ordering::Relaxed);
@@ -367,8 +369,8 @@ impl ShardEngine for RocksShard {
             let (range, options) = ((Some(lower), Some(upper)), options::full_compaction());
             self.database.compact_range_cf_opt(&self.family, range.0, range.1, &options);
         }
-        // RocksDB does not say whether this compaction failed, only that some job did. What was
-        // forgotten above is then found again in the files.
+        // RocksDB reports only that some job failed, not whether it was this compaction. In that
+        // case, recover the estimates that were reset above from the files.
         if flush::background_failures(&self.database) != failures {
             *self.expiries.lock() = Expiries::default();
             self.is_surveyed.store(false, Ordering::Relaxed);
@@ -389,7 +391,7 @@ impl RocksShard {
         self.old_versions.refresh(self)
     }
 
-    /// The files of the last level; none if that cannot be told.
+    /// Returns the files of the last level, or none if RocksDB cannot list them.
     fn last_files(&self) -> Vec<LastFile> {
         let family = self.name.to_string();
         let files = self.database.live_files().unwrap_or_default().into_iter();

@@ -1,14 +1,14 @@
-//! The parts in which a shard is compacted.
+//! Splits the compaction of a shard into steps.
 //!
-//! What a compaction replaces is there until it ends. That of a whole shard would take as much room again,
-//! and none is left when it is needed most.
+//! A compaction's input files exist until it finishes. Compacting a whole shard at once would
+//! therefore double its disk space, and no space is left when compaction is needed most.
 
 use crate::engine::Bounds;
 
-/// Bytes of files in the last level that are rewritten together, or one file if it has more.
+/// The size of the last-level files that are rewritten together. A larger file is its own step.
 const STEP_BYTES: usize = 128 << 20;
 
-/// A file of the last level: its first key, and its bytes.
+/// The first key and the size of a file of the last level.
 pub(super) type LastFile = (Vec<u8>, usize);
 
 /// The parts of a range, given the files that may lie in it.
@@ -27,7 +27,7 @@ pub(super) fn steps(range: &Bounds, mut files: Vec<LastFile>) -> Vec<Bounds> {
     steps
 }
 
-/// RocksDB includes the upper end of what it compacts.
+/// Returns a key just before `key`, because RocksDB's compaction ranges include their upper bound.
 fn just_before(key: &[u8]) -> Vec<u8> {
     let mut before = key.to_vec();
     if let Some(last @ 1..) = before.pop() {

@@ -76,7 +76,10 @@ pub(super) fn disk_bytes(shard: &RocksShard, bounds: &Bounds) -> Result<u64, Sto
     let in_files = SizeApproximationFlags::INCLUDE_FILES;
     let sizes =
         shard.database().get_approximate_sizes_cf_with_flags(shard.family(), in_files, &ranges);
-    Ok(sizes.map_err(|error| shard.error(&error, "measure a range"))?.into_iter().sum())
+    Ok(sizes
+        .map_err(|error| shard.error(&error, "estimating the size of a key range"))?
+        .into_iter()
+        .sum())
 }
 
 /// The same share of `whole` as `part` is of `sample`.

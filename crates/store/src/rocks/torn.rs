@@ -1,14 +1,15 @@
-//! What a crash leaves of a database's logs is settled before RocksDB reads them.
+//! Repairs a database's log files after a crash, before RocksDB reads them.
 //!
-//! If only the process has died, what it wrote and did not sync is still there. Whoever reads it
-//! relies on it, and a later loss of power would take it away. So it is synced first.
+//! If only the process died, its unsynced writes are still there. A reader would rely on them, but
+//! a later power failure could lose them, so they are synced first.
 //!
-//! If the power was lost, sectors of what was not synced may be missing; they are zeros then.
-//! RocksDB refuses a log with such a hole, or goes on behind it. So the log is cut off there.
+//! If the power failed, sectors that were not synced may be missing, and then read as zeros.
+//! RocksDB either rejects a log with such a hole or continues after it, so the log is truncated at
+//! the hole.
 //!
-//! A hole in what was synced is damage, and left to be refused. What follows a hole tells which it
-//! is: each write to the Raft log has a [`Mark`]; to the other logs nothing is written before all
-//! that precedes it is synced.
+//! A hole in synced data is damage, and is left for RocksDB to reject. The data after a hole
+//! distinguishes the two cases: each write to the Raft log has a [`SyncMarker`], and the other logs
+//! are written only after all earlier writes are synced.
 
 use std::fs::{self, File};
 use std::io;
@@ -20,24 +21,24 @@ use crate::export::{sync_directory, sync_file};
 
 use super::wal_check::{BLOCK_BYTES, Part, first_damage, part_at};
 
-/// What a disk writes whole or not at all.
+/// The unit that a disk writes atomically.
 const SECTOR_BYTES: usize = 512;
-/// What RocksDB puts before the changes of a write.
+/// The size of the header that RocksDB puts before the changes of a write.
 const WRITE_HEADER_BYTES: usize = 12;
-/// What a mark begins with: RocksDB's kind for data that only the log gets, the length, a word.
+/// The start of a marker: RocksDB's tag for log-only data, the length, and a fixed word.
 const MARK: &[u8; 8] = b"\x03\x16synced";
 
-/// What a write to the Raft log says of those before it. It comes first in the write.
+/// The marker at the start of each write to the Raft log, which records how far the log was synced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Mark {
+pub(crate) struct SyncMarker {
     /// The number of the write; the first one after the log was opened is 1.
     pub(crate) number: u64,
-    /// The last write that was synced before this one; 0 if that is none.
+    /// The number of the last write that was synced before this one, or 0 if there is none.
     pub(crate) synced: u64,
 }
 
-impl Mark {
-    /// What to put into the write, as data for the log alone.
+impl SyncMarker {
+    /// Encodes the marker, which is added to the write as log-only data.
     pub(crate) fn encode(self) -> Vec<u8> {
         let [_, _, word @ ..] = MARK;
         [&word[..], &self.number.to_be_bytes(), &self.synced.to_be_bytes()].concat()
@@ -51,7 +52,7 @@ impl Mark {
     }
 }
 
-/// Syncs the logs and manifests in a folder, and cuts off what a loss of power has torn.
+/// Syncs the logs and manifests in a directory, and truncates those that a power failure has torn.
 ///
 /// # Errors
 /// [`StoreError::Io`] or [`StoreError::DiskFull`].
@@ -66,25 +67,26 @@ pub(crate) fn settle_logs(path: &Path) -> Result<(), StoreError> {
         }
         sync_directory(path)
     };
-    settle().map_err(|error: io::Error| StoreError::from_io(&error, "settle the logs"))
+    settle()
+        .map_err(|error: io::Error| StoreError::from_io(&error, "recovering the write-ahead logs"))
 }
 
 fn settle_log(path: &Path) -> io::Result<()> {
     if let Some(at) = torn_at(&fs::read(path)?) {
-        tracing::warn!(log = %path.display(), at, "cutting off what was never synced");
+        tracing::warn!(log = %path.display(), at, "truncating the unsynced end of a log file");
         let log = File::options().write(true).open(path)?;
         log.set_len(u64::try_from(at).unwrap_or(u64::MAX))?;
     }
     sync_file(path)
 }
 
-/// Where a log is torn, if it is.
+/// Returns the offset at which a log is torn, if it is.
 fn torn_at(bytes: &[u8]) -> Option<usize> {
     // The number of the write that is damaged.
     let mut missing = None;
     let damage = first_damage(bytes, |kind, content| {
         if begins_write(kind) {
-            missing = Mark::of(content).map(|mark| mark.number);
+            missing = SyncMarker::of(content).map(|mark| mark.number);
         }
         if ends_write(kind) {
             missing = missing.map(|number| number + 1);
@@ -94,7 +96,7 @@ fn torn_at(bytes: &[u8]) -> Option<usize> {
     is_torn.then_some(damage.start)
 }
 
-/// Whether some sector of a part is missing, as far as it belongs to the part or follows it.
+/// Whether a sector that overlaps the part is missing, ignoring any bytes before the part.
 fn has_hole(bytes: &[u8], part: &Range<usize>) -> bool {
     (part.start / SECTOR_BYTES..part.end.div_ceil(SECTOR_BYTES)).any(|sector| {
         let (start, end) = (sector * SECTOR_BYTES, (sector + 1) * SECTOR_BYTES);
@@ -103,20 +105,20 @@ fn has_hole(bytes: &[u8], part: &Range<usize>) -> bool {
     })
 }
 
-/// Whether any write from `at` on was written when the missing one was synced.
+/// Whether any write from `at` onward was made after the missing write had been synced.
 fn was_synced(bytes: &[u8], mut missing: Option<u64>, at: usize) -> bool {
-    // Each block begins with a part. In this one nobody knows where the next part is.
+    // Each block starts with a part. In the damaged block, the next part can be at any offset.
     let block_after = |at: usize| (at / BLOCK_BYTES + 1) * BLOCK_BYTES;
     let blocks = (block_after(at)..bytes.len()).step_by(BLOCK_BYTES);
     let mut writes = (at..block_after(at)).chain(blocks).flat_map(|start| writes_of(bytes, start));
     writes.any(|write| {
-        // Without a mark it would not have been written before all else was synced.
-        let Some(mark) = Mark::of(write) else { return true };
+        // A write without a marker is made only after all earlier writes are synced.
+        let Some(mark) = SyncMarker::of(write) else { return true };
         mark.synced >= *missing.get_or_insert(mark.number.saturating_sub(1))
     })
 }
 
-/// The beginnings of the writes that begin in a block, from a place on.
+/// Returns the first part of each write that starts in one block, from `start` onward.
 fn writes_of(bytes: &[u8], start: usize) -> impl Iterator<Item = &[u8]> {
     let mut at = start;
     let parts = std::iter::from_fn(move || match part_at(bytes, at) {
@@ -178,12 +180,12 @@ mod tests {
 
     #[test]
     fn the_bytes_of_a_mark_stay_what_they_are() {
-        let mark = Mark { number: 0x0102, synced: 3 };
+        let mark = SyncMarker { number: 0x0102, synced: 3 };
         assert_eq!(mark.encode(), b"synced\0\0\0\0\0\0\x01\x02\0\0\0\0\0\0\0\x03");
         let mut write = rocksdb::WriteBatch::default();
         write.put_log_data(mark.encode());
         write.put(b"key", b"value");
-        assert_eq!(Mark::of(write.data()), Some(mark));
+        assert_eq!(SyncMarker::of(write.data()), Some(mark));
     }
 
     fn without_sector(log: &[u8], sector: usize, from: usize) -> Vec<u8> {

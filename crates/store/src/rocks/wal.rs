@@ -1,4 +1,4 @@
-//! The database's write-ahead log: who appends to it, and whether that is still safe.
+//! Writes to the database, and tracks whether its write-ahead log can still be appended to safely.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,40 +10,40 @@ use rocksdb::{WriteBatch, WriteOptions};
 use crate::engine::Durability;
 use crate::error::StoreError;
 
-use super::Opened;
+use super::OpenDatabase;
 
-/// The file that marks a database of which a background job has found a file damaged. An
-/// operator removes it when the file is restored.
+/// The file that marks a database in which a background job has found a damaged file. An operator
+/// removes it after restoring the damaged file.
 const DAMAGED: &str = "DAMAGED";
 
-/// What RocksDB does when a background job meets a damaged file or a full disk.
+/// RocksDB's behavior when a background job encounters a damaged file or a full disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Checks {
-    /// It stops all writes, and goes on when told to if the cause is gone.
+pub(super) enum CheckMode {
+    /// RocksDB stops all writes, and can be resumed once the cause is gone.
     Strict,
-    /// It goes on: a file is damaged, and its shard alone is to suffer. Chosen when a
-    /// database does not open otherwise, or bears the mark [`DAMAGED`].
+    /// RocksDB continues, so that a damaged file affects only its own shard. This mode is used if
+    /// the database does not open otherwise, or is marked as [`DAMAGED`].
     Lenient,
 }
 
 /// Whether the write-ahead log may be appended to.
 ///
-/// A write that failed may have left part of a record in the log, and what is appended after
-/// it is lost when the log is replayed. With strict checks RocksDB itself refuses to append
-/// until it has begun another log file; with lenient checks it would append, so nothing more
-/// is written until the database is opened again.
+/// A failed write may have left part of a record in the log, and anything appended after it would
+/// be lost on replay. With strict checks, RocksDB itself rejects appends until it has started a new
+/// log file. With lenient checks it would append, so nothing more is written until the database is
+/// reopened.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum LogState {
     Whole,
     Torn { error: StoreError },
 }
 
-/// The way of every write into the database.
+/// The writer through which every write enters the database.
 pub(super) struct WriteAheadLog {
-    database: Arc<Opened>,
+    database: Arc<OpenDatabase>,
     path: PathBuf,
-    checks: Checks,
-    /// Held over every write to the log.
+    checks: CheckMode,
+    /// Locked during every write to the log.
     state: Mutex<LogState>,
 }
 
@@ -52,9 +52,9 @@ pub(super) fn is_marked_damaged(path: &Path) -> bool {
     path.join(DAMAGED).exists()
 }
 
-/// A write buffer that replaying the write-ahead files in a folder does not fill: a row takes less
-/// than three times as much there as in a file. No larger than that, because once a disk has been
-/// full, RocksDB waits until as much as a write buffer is free.
+/// Returns a write buffer size that replaying the write-ahead files in a directory cannot fill: a
+/// row takes less than three times as much space in a buffer as in a file. The size is no larger
+/// than necessary, because after a full disk, RocksDB waits until that much space is free.
 pub(crate) fn replay_buffer_bytes(path: &Path) -> usize {
     let files = std::fs::read_dir(path).into_iter().flatten().filter_map(Result::ok);
     let logs = files.filter(|file| file.path().extension().is_some_and(|end| end == "log"));
@@ -63,15 +63,15 @@ pub(crate) fn replay_buffer_bytes(path: &Path) -> usize {
 }
 
 impl WriteAheadLog {
-    pub(super) fn new(database: Arc<Opened>, path: &Path, checks: Checks) -> Self {
+    pub(super) fn new(database: Arc<OpenDatabase>, path: &Path, checks: CheckMode) -> Self {
         Self { database, path: path.to_owned(), checks, state: Mutex::new(LogState::Whole) }
     }
 
-    pub(super) const fn checks(&self) -> Checks {
+    pub(super) const fn checks(&self) -> CheckMode {
         self.checks
     }
 
-    pub(super) const fn database(&self) -> &Arc<Opened> {
+    pub(super) const fn database(&self) -> &Arc<OpenDatabase> {
         &self.database
     }
 
@@ -104,9 +104,9 @@ impl WriteAheadLog {
         }
         let written = self.put(batch, &options);
         if let Err(error) = &written
-            && self.checks == Checks::Lenient
+            && self.checks == CheckMode::Lenient
         {
-            // It is no longer transient, since only reopening the database clears it.
+            // The error is no longer transient, since only reopening the database clears it.
             let error = match error.clone() {
                 StoreError::Transient { operation, detail } => StoreError::Io { operation, detail },
                 quota @ StoreError::QuotaUsedUp { .. } => {
@@ -128,7 +128,8 @@ impl WriteAheadLog {
         })
     }
 
-    /// A compaction has met a damaged file. It would again, so the next open is lenient.
+    /// Marks the database as damaged if the error is a corruption. Compaction would encounter the
+    /// same file again, so the next open is lenient.
     pub(super) fn mark_damaged(&self, error: &StoreError) {
         if let StoreError::Corrupt { detail, .. } = error
             && let Err(error) = std::fs::write(self.path.join(DAMAGED), detail)

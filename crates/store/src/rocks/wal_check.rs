@@ -1,8 +1,8 @@
-//! Whether RocksDB's write-ahead log is whole, but for what a crash may cut off its end.
+//! Checks that RocksDB's write-ahead log is intact, apart from a tail that a crash cut off.
 //!
-//! RocksDB checks that by itself when it is strict. When it is lenient it skips what is
-//! damaged and replays the rest, which would lose acknowledged writes without a word. So a
-//! database is opened leniently only after this check.
+//! With strict checks, RocksDB does this itself. With lenient checks, it skips damaged records and
+//! replays the rest, which would silently lose acknowledged writes. A database is therefore opened
+//! leniently only after this check.
 //!
 //! The format is RocksDB's log format: blocks of 32 KiB, each a sequence of records with a
 //! checksum, a length and a type; a record never crosses a block, and a block's last bytes
@@ -25,7 +25,7 @@ const MASK: u32 = 0xa282_ead8;
 /// [`StoreError::Io`].
 pub(crate) fn check_logs(path: &Path) -> Result<(), StoreError> {
     let failed = |error: std::io::Error| StoreError::Io {
-        operation: "check the write-ahead log",
+        operation: "checking the write-ahead log",
         detail: error.to_string(),
     };
     for entry in std::fs::read_dir(path).map_err(failed)? {
@@ -41,17 +41,17 @@ pub(crate) fn check_logs(path: &Path) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// What lies where a part of a record should begin.
+/// The contents of a log at an offset where a part of a record should start.
 pub(super) enum Part<'a> {
-    /// A part, as it was written.
+    /// An intact part.
     Whole { kind: u8, content: &'a [u8], end: usize },
     /// The end of a block, too short for a part.
     Filler { end: usize },
     /// Zeros: nothing was ever written.
     Zeros,
-    /// A part that a crash has cut short, or no more than the end.
+    /// A part that a crash has cut short, or the end of the file.
     Cut,
-    /// What was never written; as far as can be told, up to `end`.
+    /// Damaged bytes, which appear to extend to `end`.
     Damaged { end: usize },
 }
 
@@ -100,7 +100,7 @@ pub(super) fn first_damage(bytes: &[u8], mut each: impl FnMut(u8, &[u8])) -> Opt
             Part::Cut => return None,
             Part::Damaged { end } => return Some(at..end),
             Part::Zeros => {
-                // Space that was reserved, which only the end can be.
+                // Preallocated space, which is valid only at the end of the file.
                 let is_end = bytes.iter().skip(at).all(|byte| *byte == 0);
                 return (!is_end).then_some(at..at + HEADER_BYTES);
             }

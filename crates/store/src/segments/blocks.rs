@@ -1,26 +1,27 @@
-//! Where in a segment rows were written.
+//! Tracks which blocks of a segment were written.
 
 use std::sync::Arc;
 
 use super::budget::Budget;
 
-/// What a block takes beside its first key, roughly.
+/// The approximate overhead of a block in addition to its first key, in bytes.
 const OVERHEAD_BYTES: usize = 48;
 
-/// The first raw key of each block of a segment, but that of the first one.
-pub(crate) type Starts = Arc<[Vec<u8>]>;
+/// The first raw key of each block of a segment, except for the first block.
+pub(crate) type BlockStarts = Arc<[Vec<u8>]>;
 
-/// The blocks of a segment. They stay as they are for as long as the segment does.
+/// The blocks of a segment. Their boundaries do not change while the segment exists.
 pub(super) struct Blocks {
-    pub(super) starts: Starts,
-    /// Of each block the last write that touched it, or a later one.
+    pub(super) starts: BlockStarts,
+    /// For each block, the number of the last write that touched it, or of a later write.
     pub(super) written: Vec<u64>,
     budget: Budget,
 }
 
 impl Blocks {
-    /// Takes their bytes from `budget` until they are dropped; `None` if it has too few.
-    pub(super) fn new(starts: &Starts, written: u64, budget: &Budget) -> Option<Self> {
+    /// Creates blocks that hold their memory from `budget` until they are dropped. Returns `None`
+    /// if the budget is too small.
+    pub(super) fn new(starts: &BlockStarts, written: u64, budget: &Budget) -> Option<Self> {
         let written = vec![written; starts.len() + 1];
         budget.take(bytes_of(starts)).then(|| Self {
             starts: Arc::clone(starts),
@@ -41,6 +42,6 @@ impl Drop for Blocks {
     }
 }
 
-fn bytes_of(starts: &Starts) -> usize {
+fn bytes_of(starts: &BlockStarts) -> usize {
     starts.iter().map(|start| start.len() + OVERHEAD_BYTES).sum()
 }

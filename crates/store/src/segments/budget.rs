@@ -1,4 +1,4 @@
-//! Memory that is taken and given back.
+//! A memory budget from which bytes are taken and to which they are returned.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,7 +12,7 @@ impl Budget {
         Self(Arc::new(bytes.into()))
     }
 
-    /// Takes nothing if too few are left.
+    /// Takes `bytes`, or returns `false` and takes nothing if too few are left.
     pub(super) fn take(&self, bytes: usize) -> bool {
         let less = |left: usize| left.checked_sub(bytes);
         self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less).is_ok()

@@ -1,31 +1,30 @@
-//! The versions of the rows of a range, one by one.
+//! Visits all versions of the rows in a range.
 
 use std::ops::ControlFlow;
 
 use breccia_types::Timestamp;
-use breccia_types::kv::Cursor as Place;
+use breccia_types::kv::Cursor as ScanCursor;
 use breccia_types::table::RowKind;
 
-use super::versions::{Step, Versions};
+use super::versions::{VersionFilter, VersionVisibility};
 use super::{RowRef, ScanRange, TableReader};
 use crate::error::StoreError;
 use crate::{key, row};
 
-/// A version as [`TableReader::visit_all_versions`] shows it.
+/// A borrowed version, as [`TableReader::visit_all_versions`] passes it to its callback.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct VersionRef<'r> {
     /// The row's key.
     pub key: &'r [u8],
-    /// The version's instant.
+    /// The version's timestamp.
     pub version: Timestamp,
-    /// Its value, or `None` where the row was deleted.
+    /// The value, or `None` if this version is a deletion.
     pub value: Option<&'r [u8]>,
 }
 
 impl TableReader<'_> {
-    /// Shows the versions of the rows of a range, in key order and those of a key newest
-    /// first, until `on_row` breaks off with something. Deletions are not shown. The table must
-    /// be versioned.
+    /// Calls `on_row` for each version of the rows in a range, in key order and newest first within
+    /// a key, until it breaks with a value. Deletions are skipped. The table must be versioned.
     ///
     /// # Errors
     /// See [`Reader::get`](crate::Reader::get).
@@ -40,14 +39,15 @@ impl TableReader<'_> {
         })
     }
 
-    /// The same with deletions, and only what lies behind a place.
+    /// Visits versions like [`TableReader::visit_versions`], but includes deletions, and starts
+    /// after the cursor `behind` if there is one.
     ///
     /// # Errors
     /// See [`Reader::get`](crate::Reader::get).
     pub fn visit_all_versions<B>(
         &self,
         range: &ScanRange,
-        behind: Option<&Place>,
+        behind: Option<&ScanCursor>,
         mut on_version: impl FnMut(VersionRef<'_>) -> ControlFlow<B>,
     ) -> Result<Option<B>, StoreError> {
         let bounds = self.scan_bounds(range);
@@ -55,19 +55,21 @@ impl TableReader<'_> {
         let mut cursor = self.reader.cursor(bounds.clone());
         cursor.seek(&start.max(bounds.lower));
         let (mut shared_by, mut row_key) = (Vec::new(), None);
-        let mut versions = Versions::new(self.retention, self.now);
+        let mut versions = VersionFilter::new(self.retention, self.now);
         let mut is_hidden = false;
         while let Some((raw, stored)) = cursor.item() {
             if let Some((shared, _)) = key::split_version(raw).filter(|(s, _)| *s != shared_by) {
                 row_key = key::key_of_versions(shared);
                 shared_by = shared.to_vec();
-                versions = Versions::new(self.retention, self.now);
+                versions = VersionFilter::new(self.retention, self.now);
                 is_hidden = false;
             }
             if let (false, Some(key)) = (is_hidden, &row_key) {
                 match versions.next(raw, stored)? {
-                    Step::Hidden => is_hidden = true,
-                    Step::Shown(version) if !behind.is_some_and(|p| is_up_to(p, key, version)) => {
+                    VersionVisibility::Hidden => is_hidden = true,
+                    VersionVisibility::Shown(version)
+                        if !behind.is_some_and(|p| is_up_to(p, key, version)) =>
+                    {
                         let head = row::decode_head(stored)?;
                         let value = stored.get(head.bytes..).unwrap_or_default();
                         let value = (!head.deleted).then_some(value);
@@ -77,7 +79,7 @@ impl TableReader<'_> {
                             return Ok(Some(end));
                         }
                     }
-                    Step::Shown(_) | Step::Malformed => {}
+                    VersionVisibility::Shown(_) | VersionVisibility::Malformed => {}
                 }
             }
             cursor.next();
@@ -86,9 +88,10 @@ impl TableReader<'_> {
         Ok(None)
     }
 
-    /// Where to start for what lies behind a place. Retention counts the versions of a row from
-    /// the newest on, so those before the place are walked again if there is any.
-    fn raw_place(&self, place: &Place) -> Vec<u8> {
+    /// Returns the raw key at which a scan resumes after a cursor. Retention counts the versions of
+    /// a row from the newest, so in a table with retention, the versions before the cursor are read
+    /// again.
+    fn raw_place(&self, place: &ScanCursor) -> Vec<u8> {
         match place.version {
             None => key::after(self.table, RowKind::Versioned, &place.after),
             Some(version) if self.retention.keeps_all() => {
@@ -99,7 +102,7 @@ impl TableReader<'_> {
     }
 }
 
-/// Whether a version of the place's row was returned when the scan came to the place.
-fn is_up_to(place: &Place, key: &[u8], version: Timestamp) -> bool {
+/// Whether the scan had already returned this version of the cursor's row.
+fn is_up_to(place: &ScanCursor, key: &[u8], version: Timestamp) -> bool {
     place.version.is_some_and(|last| version >= last) && place.after == key
 }

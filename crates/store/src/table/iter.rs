@@ -1,4 +1,4 @@
-//! The rows of a range, one by one.
+//! An iterator over the rows of a range.
 
 use std::ops::ControlFlow;
 
@@ -7,7 +7,7 @@ use breccia_types::table::RowKind;
 use breccia_types::{Retention, TableId, Timestamp};
 use bytes::Bytes;
 
-use super::versions::{Step, Versions};
+use super::versions::{VersionFilter, VersionVisibility};
 use super::{RowRef, decode_row};
 use crate::engine::Cursor;
 use crate::error::StoreError;
@@ -37,7 +37,8 @@ impl Iterator for RowIter<'_> {
 }
 
 impl RowIter<'_> {
-    /// Goes forward up to a raw key, and shows each row with when it expires, until `on_row` breaks off.
+    /// Calls `on_row` with each row before the raw key `upper` and its expiry, in ascending order,
+    /// until it breaks.
     pub(super) fn visit_before<B>(
         &mut self,
         upper: Option<&[u8]>,
@@ -116,19 +117,20 @@ impl RowIter<'_> {
         Ok(None)
     }
 
-    /// Finds the version of one row that this scan shows. The cursor stands on one of them.
+    /// Finds the version of a row that this scan returns. The cursor must be at one of the row's
+    /// versions.
     fn visible_version(&mut self, shared: &[u8]) -> Result<Option<Row>, StoreError> {
         if self.direction == Direction::Reverse {
             self.cursor.seek(shared);
         }
-        let mut versions = Versions::new(self.retention, self.now);
+        let mut versions = VersionFilter::new(self.retention, self.now);
         while let Some((raw, stored)) = self.cursor.item() {
             if !raw.starts_with(shared) {
                 return Ok(None);
             }
             match versions.next(raw, stored)? {
-                Step::Hidden => return Ok(None),
-                Step::Shown(instant) if instant <= self.as_of => {
+                VersionVisibility::Hidden => return Ok(None),
+                VersionVisibility::Shown(instant) if instant <= self.as_of => {
                     let Some(key) = key::key_of_versions(shared) else {
                         return Ok(None);
                     };
@@ -136,7 +138,7 @@ impl RowIter<'_> {
                     return Ok(decode_row(key.into(), stored, self.now)?
                         .map(|row| Row { version: Some(instant), ..row }));
                 }
-                Step::Shown(_) | Step::Malformed => self.cursor.next(),
+                VersionVisibility::Shown(_) | VersionVisibility::Malformed => self.cursor.next(),
             }
         }
         self.cursor.status()?;
@@ -147,7 +149,7 @@ impl RowIter<'_> {
     fn leave(&mut self, shared: &[u8]) {
         const STEPS_BEFORE_SEEK: usize = 8;
         if self.direction == Direction::Reverse {
-            // Raw keys end in an instant, so no raw key equals the shared part.
+            // Raw keys end in a timestamp, so no raw key equals the shared prefix.
             self.cursor.seek_for_prev(shared);
             return;
         }

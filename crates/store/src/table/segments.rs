@@ -1,4 +1,4 @@
-//! A scan that goes from segment to segment, and need not read those of which it finds what it wants.
+//! A scan that proceeds segment by segment, and skips segments whose derived data is cached.
 
 use std::any::Any;
 use std::ops::{ControlFlow, Range};
@@ -13,9 +13,9 @@ use super::{RowRef, ScanRange, TableReader};
 use crate::engine::Bounds;
 use crate::error::StoreError;
 use crate::key;
-use crate::segments::{Ahead, Kept, Segments, Version};
-use tally::{Block, Tally};
-use walk::Walk;
+use crate::segments::{CachedValue, NextSegment, SegmentVersion, Segments};
+use tally::{Block, SegmentTally};
+use walk::SegmentCursor;
 
 mod patch;
 mod tally;
@@ -23,26 +23,26 @@ mod walk;
 
 pub use patch::{Patch, Piece};
 
-/// Where a segment is cut. It is cut again when it has grown to twice as much.
+/// The target size of a segment. A segment is split when it has grown to twice this size.
 const SEGMENT_ROWS: u64 = 8_192;
 const SEGMENT_BYTES: u64 = 2 << 20;
-/// A table is cut anew that has more than so many times the segments that its rows need.
+/// A table is divided again if it has more than this many times the segments that its rows need.
 const SCATTERED_MAX: u64 = 4;
 
-/// Rows that follow each other.
+/// A range of consecutive rows.
 #[derive(Debug, Clone)]
 pub struct Segment {
-    /// How many; there may be none.
+    /// The number of rows, which may be zero.
     pub rows: u64,
-    /// The bytes of their keys and values.
+    /// The total size of the rows' keys and values.
     pub bytes: u64,
-    /// A key that none of them follows, and all rows of later segments do.
+    /// An upper bound for the keys of these rows, which is below all keys of later segments.
     pub last_key: Bytes,
-    /// When these are the rows: from when they were read until the first expires.
+    /// The period in which these rows are current: from when they were read until the first expiry.
     valid: Range<Timestamp>,
-    /// `None`: nothing can be kept of it.
-    pub(crate) version: Option<Version>,
-    /// Empty if the shard does not note its writes by blocks.
+    /// The segment's version, or `None` if nothing can be cached for it.
+    pub(crate) version: Option<SegmentVersion>,
+    /// The blocks, or empty if the shard does not track this segment's writes by block.
     pub(crate) blocks: Arc<[Block]>,
 }
 
@@ -51,7 +51,7 @@ impl Segment {
         blocks: Vec<Block>,
         last_key: Vec<u8>,
         now: Timestamp,
-        version: Option<Version>,
+        version: Option<SegmentVersion>,
     ) -> Self {
         Self {
             rows: blocks.iter().map(|block| u64::from(block.rows)).sum(),
@@ -64,31 +64,31 @@ impl Segment {
     }
 }
 
-/// Goes forward through the rows of a range, by [`find`](Self::find), [`patch`](Self::patch) or else
-/// [`read`](Self::read).
+/// A forward scan over the segments of a range. For each segment, try [`find`](Self::find), then
+/// [`patch`](Self::patch), and then [`read`](Self::read).
 pub struct SegmentScan<'a> {
     table: TableReader<'a>,
-    walk: Walk<'a>,
-    /// `None` where nothing is kept.
+    walk: SegmentCursor<'a>,
+    /// The cache, or `None` if this scan cannot use one.
     segments: Option<Segments<'a>>,
     left: Bounds,
-    /// All keys of the table, if that is what is read.
+    /// The range of the whole table, if the scan covers all of it.
     whole: Option<Bounds>,
     rows_wanted: u64,
-    /// How many segments, rows and bytes lie behind.
+    /// The number of segments, rows and bytes passed so far.
     passed: (u64, u64, u64),
 }
 
 impl<'a> TableReader<'a> {
-    /// The rows of a range in segments.
+    /// Starts a scan over the segments of a range.
     #[must_use]
     pub fn segments(&self, range: &ScanRange) -> SegmentScan<'a> {
         let left = self.scan_bounds(range);
-        // Versions that are kept for a time go without a write, and do not say when.
+        // Versions with a time-based retention disappear without a write and carry no expiry.
         let ages = self.kind == RowKind::Versioned && self.retention.keep_for.is_some();
         SegmentScan {
             table: TableReader { ..*self },
-            walk: Walk::new(
+            walk: SegmentCursor::new(
                 self.rows_within(left.clone(), Direction::Forward, range.as_of),
                 left.upper.clone(),
             ),
@@ -102,7 +102,7 @@ impl<'a> TableReader<'a> {
 }
 
 impl SegmentScan<'_> {
-    /// The same with segments of so many rows, as tests want them.
+    /// Sets the target number of rows per segment, for tests.
     #[must_use]
     pub fn of_rows(self, rows: u64) -> Self {
         Self { rows_wanted: rows.max(1), ..self }
@@ -114,16 +114,17 @@ impl SegmentScan<'_> {
         self.left.lower >= self.left.upper
     }
 
-    /// Passes over the next segment, if something is kept of its present rows under each of these names.
+    /// Skips the next segment if a value for its current rows is cached under each of these names,
+    /// and returns the values.
     pub fn find<T: Any + Send + Sync>(
         &mut self,
         names: &[Arc<str>],
     ) -> Option<(Segment, Vec<Arc<T>>)> {
-        let Ahead { upper, version, .. } = self.ahead();
+        let NextSegment { upper, version, .. } = self.ahead();
         let (mut segment, mut values) = (None::<Segment>, Vec::with_capacity(names.len()));
         for name in names {
             let kept = self.segments?.find(version?, name)?;
-            // To a clock that lags, compaction may have taken rows between two reads.
+            // If the clock lags, compaction may have dropped rows between two reads.
             if segment.is_some_and(|other| other.rows != kept.segment.rows) {
                 return None;
             }
@@ -135,7 +136,8 @@ impl SegmentScan<'_> {
         Some((segment, values))
     }
 
-    /// Shows the rows of the next segment. If `on_row` breaks off, the scan stays where it was.
+    /// Calls `on_row` for each row of the next segment. If `on_row` breaks, the scan does not
+    /// advance.
     ///
     /// # Errors
     /// See [`Reader::get`](crate::Reader::get).
@@ -143,9 +145,9 @@ impl SegmentScan<'_> {
         &mut self,
         mut on_row: impl FnMut(RowRef<'_>) -> ControlFlow<B>,
     ) -> Result<ControlFlow<B, Segment>, StoreError> {
-        let Ahead { upper, is_sized, starts, .. } = self.ahead();
+        let NextSegment { upper, is_sized, starts, .. } = self.ahead();
         let was_divided = starts.is_some();
-        let mut tally = Tally::new(
+        let mut tally = SegmentTally::new(
             (self.table.table, self.table.kind),
             (!was_divided).then_some(self.rows_wanted),
         );
@@ -169,13 +171,13 @@ impl SegmentScan<'_> {
                 None => {}
             }
         }
-        let Tally { blocks, last_key, .. } = tally;
+        let SegmentTally { blocks, last_key, .. } = tally;
         let starts = starts.unwrap_or_else(|| tally.starts.into());
         if is_full {
             range.upper = key::after(self.table.table, self.table.kind, &last_key);
         }
         let now = self.segments.and_then(|segments| {
-            // Reads of a few keys leave no cuts behind.
+            // Reads of only a few keys do not create boundaries.
             if is_full || self.whole.is_some() {
                 segments.cut(&range, !(is_full && is_sized));
             }
@@ -193,7 +195,7 @@ impl SegmentScan<'_> {
         Ok(ControlFlow::Continue(segment))
     }
 
-    /// Keeps something of so many bytes that follows from all rows of a segment and from its name alone.
+    /// Caches a value of size `bytes`, which must depend only on the segment's rows and on `name`.
     pub fn keep<T: Any + Send + Sync>(
         &self,
         segment: &Segment,
@@ -202,12 +204,15 @@ impl SegmentScan<'_> {
         bytes: usize,
     ) {
         if let Some(segments) = self.segments {
-            segments.keep(name, Kept { segment: segment.clone(), value: Arc::new(value), bytes });
+            segments.keep(
+                name,
+                CachedValue { segment: segment.clone(), value: Arc::new(value), bytes },
+            );
         }
     }
 
-    fn ahead(&self) -> Ahead {
-        let all = || Ahead { upper: self.left.upper.clone(), ..Ahead::default() };
+    fn ahead(&self) -> NextSegment {
+        let all = || NextSegment { upper: self.left.upper.clone(), ..NextSegment::default() };
         self.segments.map_or_else(all, |segments| segments.ahead(&self.left))
     }
 

@@ -1,4 +1,4 @@
-//! Which versions of a row are kept.
+//! Applies expiry and retention to the versions of a row.
 
 use std::time::Duration;
 
@@ -7,37 +7,41 @@ use breccia_types::{Retention, Timestamp};
 use crate::error::StoreError;
 use crate::{key, row};
 
-/// Walks the versions of one row, newest first, and tells which of them are kept.
+/// Walks the versions of one row, newest first, and decides which of them are visible.
 ///
-/// In versioned tables a version expires a fixed time after its instant, so once one
-/// version has expired all older ones have, too; and retention hides a version only if it
-/// hides all older ones. Both make the first hidden version the end of the row.
-pub(crate) struct Versions {
+/// In a versioned table, a version expires a fixed time after its timestamp, so once one version
+/// has expired, all older ones have too. Likewise, retention hides a version only if it hides all
+/// older ones. The first hidden version is therefore the end of the row.
+pub(crate) struct VersionFilter {
     retention: Retention,
     now: Timestamp,
     seen: u32,
     newer: Option<Timestamp>,
 }
 
-/// What becomes of one version.
+/// The visibility of one version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Step {
-    /// It is there.
+pub(crate) enum VersionVisibility {
+    /// The version with this timestamp is visible.
     Shown(Timestamp),
-    /// It and all older versions are gone.
+    /// The version and all older versions are hidden.
     Hidden,
-    /// The raw key is not one of a version.
+    /// The raw key is not the key of a version.
     Malformed,
 }
 
-impl Versions {
+impl VersionFilter {
     pub(crate) const fn new(retention: Retention, now: Timestamp) -> Self {
         Self { retention, now, seen: 0, newer: None }
     }
 
-    pub(crate) fn next(&mut self, raw: &[u8], stored: &[u8]) -> Result<Step, StoreError> {
+    pub(crate) fn next(
+        &mut self,
+        raw: &[u8],
+        stored: &[u8],
+    ) -> Result<VersionVisibility, StoreError> {
         let Some((_, instant)) = key::split_version(raw) else {
-            return Ok(Step::Malformed);
+            return Ok(VersionVisibility::Malformed);
         };
         let expired = row::decode_head(stored)?.is_expired(self.now);
         let crowded_out = self.retention.keep_versions.is_some_and(|keep| self.seen >= keep);
@@ -47,7 +51,11 @@ impl Versions {
         };
         self.seen = self.seen.saturating_add(1);
         self.newer = Some(instant);
-        Ok(if expired || crowded_out || outlived { Step::Hidden } else { Step::Shown(instant) })
+        Ok(if expired || crowded_out || outlived {
+            VersionVisibility::Hidden
+        } else {
+            VersionVisibility::Shown(instant)
+        })
     }
 }
 

@@ -2,8 +2,8 @@
 
 use super::*;
 
-fn rows() -> ShardRows {
-    ShardRows::new(&Arc::new(RowCache::new(1 << 20)))
+fn rows() -> ShardRowCache {
+    ShardRowCache::new(&Arc::new(RowCache::new(1 << 20)))
 }
 
 fn batch(value: &[u8]) -> ShardBatch {
@@ -12,21 +12,21 @@ fn batch(value: &[u8]) -> ShardBatch {
     batch
 }
 
-fn write(rows: &ShardRows, value: &[u8]) {
+fn write(rows: &ShardRowCache, value: &[u8]) {
     rows.begin(&batch(value)).end(&Ok(()));
 }
 
-fn place<'a>(rows: &'a ShardRows, key: &[u8]) -> Place<'a> {
+fn place<'a>(rows: &'a ShardRowCache, key: &[u8]) -> Placeholder<'a> {
     match rows.find(key) {
-        Found::Place(place) => place,
-        Found::Value(value) => panic!("{value:?} is there"),
-        Found::Absent | Found::Nothing => panic!("no place"),
+        RowLookup::Placeholder(place) => place,
+        RowLookup::Value(value) => panic!("{value:?} is there"),
+        RowLookup::Absent | RowLookup::Nothing => panic!("no place"),
     }
 }
 
-fn value(rows: &ShardRows, key: &[u8]) -> Option<Bytes> {
+fn value(rows: &ShardRowCache, key: &[u8]) -> Option<Bytes> {
     match rows.find(key) {
-        Found::Value(value) => Some(value),
+        RowLookup::Value(value) => Some(value),
         _ => None,
     }
 }
@@ -34,7 +34,7 @@ fn value(rows: &ShardRows, key: &[u8]) -> Option<Bytes> {
 #[test]
 fn a_row_is_found_where_it_was_put_and_in_no_other_shard() {
     let cache = Arc::new(RowCache::new(1 << 20));
-    let (rows, others) = (ShardRows::new(&cache), ShardRows::new(&cache));
+    let (rows, others) = (ShardRowCache::new(&cache), ShardRowCache::new(&cache));
     place(&rows, b"k").fill(b"k", Some(b"v"));
     assert_eq!(value(&rows, b"k").as_deref(), Some(&b"v"[..]));
     assert_eq!(value(&rows, b"kv"), None);
@@ -57,13 +57,13 @@ fn a_row_is_absent_until_it_is_written_in_any_way() {
     {
         let (rows, mut batch) = (rows(), ShardBatch::default());
         place(&rows, b"k").fill(b"k", None);
-        assert!(matches!(rows.find(b"k"), Found::Absent));
+        assert!(matches!(rows.find(b"k"), RowLookup::Absent));
         let late = place(&rows, b"l");
         batch.set(b"k".to_vec(), pending.clone());
         batch.set(b"l".to_vec(), pending);
         rows.begin(&batch).end(&Ok(()));
         late.fill(b"l", None);
-        assert!(![b"k", b"l"].iter().any(|key| matches!(rows.find(*key), Found::Absent)));
+        assert!(![b"k", b"l"].iter().any(|key| matches!(rows.find(*key), RowLookup::Absent)));
     }
 }
 
@@ -73,7 +73,7 @@ fn nobody_finds_a_row_while_its_shard_is_written_to() {
     place(&rows, b"k").fill(b"k", Some(b"old"));
     let batch = batch(b"new");
     let write = rows.begin(&batch);
-    assert!(matches!(rows.find(b"k"), Found::Nothing));
+    assert!(matches!(rows.find(b"k"), RowLookup::Nothing));
     write.end(&Ok(()));
     assert_eq!(value(&rows, b"k").as_deref(), Some(&b"new"[..]));
 }

@@ -1,4 +1,4 @@
-//! Brings what is kept of a segment up to date, by reading the blocks that have changed.
+//! Updates the cached values of a segment by reading only the blocks that have changed.
 
 use std::any::Any;
 use std::ops::{ControlFlow, Range};
@@ -7,32 +7,32 @@ use std::sync::Arc;
 use super::tally::Block;
 use super::{SEGMENT_BYTES, Segment, SegmentScan, blocks_of};
 use crate::error::StoreError;
-use crate::segments::{Ahead, Kept};
+use crate::segments::{CachedValue, NextSegment};
 use crate::table::RowRef;
 
-/// How to make something of a segment's present rows from what was made of earlier ones.
+/// The instructions for building values for a segment's current rows from older cached values.
 pub struct Patch<T> {
     /// The segment as it is now.
     pub segment: Segment,
-    /// For each name what is kept, and the pieces that give the present rows, in their order.
+    /// For each name, the cached value and the ordered pieces that make up the current rows.
     pub kept: Vec<(Arc<T>, Vec<Piece>)>,
 }
 
-/// Rows that follow each other.
+/// A range of consecutive rows in a [`Patch`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Piece {
-    /// These of the rows that something was kept of.
+    /// A range of the rows from which the cached value was derived.
     Kept(Range<usize>),
-    /// These of the rows that were just shown.
+    /// A range of the rows that were just passed to the callback.
     Shown(Range<usize>),
 }
 
 impl SegmentScan<'_> {
-    /// Passes over the next segment, if something is kept under each of these names and at most half of its
-    /// blocks have changed since. Shows the rows of those.
+    /// Skips the next segment if a value is cached under each of these names and at most half of
+    /// the blocks have changed since. Calls `takes` for each row of the changed blocks.
     ///
-    /// `None` also if `takes` refuses a row, or the segment has grown too long. Then the scan stays where it
-    /// was, and what was shown does not count.
+    /// Also returns `None` if `takes` rejects a row or the segment has grown too large. The scan
+    /// then does not advance, and the caller must discard the rows that it was given.
     ///
     /// # Errors
     /// See [`Reader::get`](crate::Reader::get).
@@ -47,7 +47,7 @@ impl SegmentScan<'_> {
         let Some(segment) = self.read_changed(&ahead, &first.segment, &changed, takes)? else {
             return Ok(None);
         };
-        let with_pieces = |kept: Kept| {
+        let with_pieces = |kept: CachedValue| {
             let pieces = pieces(&kept.segment.blocks, &segment.blocks, &changed);
             Some((kept.value.downcast().ok()?, pieces))
         };
@@ -56,11 +56,16 @@ impl SegmentScan<'_> {
         Ok(Some(Patch { segment, kept }))
     }
 
-    /// What is kept, and of each block whether any of that has other rows there than this scan.
-    fn changes(&self, ahead: &Ahead, names: &[Arc<str>]) -> Option<(Vec<Kept>, Vec<bool>)> {
+    /// Returns the cached values, and for each block whether its rows differ between this scan and
+    /// any of the values.
+    fn changes(
+        &self,
+        ahead: &NextSegment,
+        names: &[Arc<str>],
+    ) -> Option<(Vec<CachedValue>, Vec<bool>)> {
         let (kept, mut changed) =
             self.segments?.written_since(&self.left.lower, ahead.id?, names)?;
-        for Kept { segment, .. } in &kept {
+        for CachedValue { segment, .. } in &kept {
             if segment.blocks.len() != changed.len() || self.table.now < segment.valid.start {
                 return None;
             }
@@ -75,7 +80,7 @@ impl SegmentScan<'_> {
 
     fn read_changed(
         &mut self,
-        ahead: &Ahead,
+        ahead: &NextSegment,
         before: &Segment,
         changed: &[bool],
         mut takes: impl FnMut(RowRef<'_>) -> bool,

@@ -6,24 +6,24 @@ use breccia_types::{TableId, Timestamp};
 use crate::key;
 use crate::table::RowRef;
 
-/// How many blocks a full segment is divided into.
+/// The number of blocks in a full segment.
 const BLOCKS: u64 = 128;
 
-/// The rows of a block.
+/// Statistics for the rows of a block.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Block {
     pub(super) rows: u32,
     pub(super) bytes: u32,
-    /// When the first expires.
+    /// The earliest expiry of the rows.
     pub(super) until: Timestamp,
 }
 
-/// A segment that is being read.
-pub(super) struct Tally {
+/// The counts for a segment that is being read.
+pub(super) struct SegmentTally {
     table: (TableId, RowKind),
-    /// A block begins after so many rows.
+    /// The number of rows after which a new block starts.
     block_rows: u64,
-    /// Where those began.
+    /// The first raw keys of those new blocks.
     pub(super) starts: Vec<Vec<u8>>,
     pub(super) blocks: Vec<Block>,
     open: Block,
@@ -35,7 +35,7 @@ pub(super) struct Tally {
 impl Block {
     pub(super) const EMPTY: Self = Self { rows: 0, bytes: 0, until: Timestamp::MAX };
 
-    /// Counts a row, and returns its bytes.
+    /// Counts a row, and returns its size.
     #[inline]
     pub(super) fn add(&mut self, row: RowRef<'_>, expires_at: Option<Timestamp>) -> u64 {
         let bytes = u32::try_from(row.key.len() + row.value.len()).unwrap_or(u32::MAX);
@@ -46,8 +46,9 @@ impl Block {
     }
 }
 
-impl Tally {
-    /// Divides a segment of so many rows into blocks; with `None` the caller ends each block.
+impl SegmentTally {
+    /// Creates a tally that divides a segment of `segment_rows` rows into blocks. With `None`, the
+    /// caller ends each block.
     pub(super) fn new(table: (TableId, RowKind), segment_rows: Option<u64>) -> Self {
         let block_rows = segment_rows.map_or(u64::MAX, |rows| (rows / BLOCKS).max(2));
         let (starts, blocks, last_key) = Default::default();

@@ -1,7 +1,7 @@
 //! One cursor for all segments of a scan.
 //!
-//! Compaction drops expired rows and old versions without regard to snapshots. A cursor holds on to the
-//! files that there were when it was made; one that was made later would miss rows.
+//! Compaction drops expired rows and old versions regardless of snapshots. A cursor pins the files
+//! that existed when it was created, so a cursor created later could miss rows.
 
 use std::ops::{ControlFlow, Range};
 
@@ -10,27 +10,27 @@ use breccia_types::Timestamp;
 use crate::error::StoreError;
 use crate::table::{RowIter, RowRef};
 
-/// Reads parts of a range.
-pub(super) struct Walk<'a> {
+/// Reads parts of a range with a single cursor.
+pub(super) struct SegmentCursor<'a> {
     rows: RowIter<'a>,
-    /// Where the cursor ends by itself.
+    /// The upper bound of the cursor itself.
     upper: Vec<u8>,
-    /// The cursor stands at the first raw key from this one on.
+    /// The cursor is at the first raw key that is not smaller than this one.
     reached: Option<Vec<u8>>,
 }
 
-impl<'a> Walk<'a> {
+impl<'a> SegmentCursor<'a> {
     pub(super) const fn new(rows: RowIter<'a>, upper: Vec<u8>) -> Self {
         Self { rows, upper, reached: None }
     }
 
-    /// Shows the rows of a part, each with when it expires, until `on_row` breaks off.
+    /// Calls `on_row` with each row of a part and its expiry, until it breaks.
     pub(super) fn visit<B>(
         &mut self,
         part: Range<&[u8]>,
         on_row: impl FnMut(RowRef<'_>, Option<Timestamp>) -> ControlFlow<B>,
     ) -> Result<Option<B>, StoreError> {
-        // A seek would step over all deletions ahead once more, for each part that lies among them.
+        // Avoid a seek, which would step over the same tombstones again for each part among them.
         let is_there = self.reached.take().is_some_and(|reached| *reached <= *part.start)
             && self.rows.cursor.item().is_none_or(|(raw, _)| raw >= part.start);
         if !is_there {
