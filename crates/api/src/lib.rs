@@ -1,5 +1,8 @@
 //! The gRPC interface of Breccia: the messages, clients and servers of the package `breccia.v1`.
 //! The `.proto` files document each of them.
+//!
+//! This crate is part of Breccia's supported API, together with the items that it re-exports. See
+//! "API stability" in `docs/rust.md`.
 
 mod convert;
 mod json;

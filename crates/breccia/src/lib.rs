@@ -1,6 +1,9 @@
 //! The `breccia` command, which runs nodes and is their command-line client, and the toolkit for
 //! your own services. A [`Program`] is the same command with your services added, whose functions
 //! run on the nodes that store their rows.
+//!
+//! This crate is part of Breccia's supported API, together with the items that it re-exports. See
+//! "API stability" in `docs/rust.md`.
 
 mod args;
 mod exit;
@@ -23,14 +26,20 @@ mod table_view;
 
 pub mod testing;
 
+pub mod key {
+    //! The traits of table keys, for code that is generic over the type of a key.
+
+    pub use breccia_toolkit::{AsFirst, AsKey, AsPart, AsPrefix, First, Key, Part};
+}
+
 use std::process::ExitCode;
 
 /// The Rust client, for programs that call services.
 pub use breccia_client;
 pub use breccia_toolkit::{
-    Alone, CalledBy, Cluster, Combine, Down, Index, Later, Merged, Partition, PartitionError,
-    Plain, Replies, Result, Rows, Service, Snapshot, StartsWith, Status, Tables, Transaction,
-    Version, Versioned, View, caller, instant, monoids,
+    Alone, AnyService, CalledBy, Cluster, Combine, Down, Index, Later, Merged, Partition,
+    PartitionError, Plain, Replies, Result, Rows, Service, Snapshot, StartsWith, Status, Tables,
+    Transaction, Version, Versioned, View, caller, instant, monoids,
 };
 pub use program::Program;
 pub use serve::sample::Sample;

@@ -21,6 +21,9 @@
 //!
 //! The output is one file per package. It contains the package's messages and, for each service, a
 //! trait with its functions, a server that runs them on a cluster, and a client.
+//!
+//! This crate is part of Breccia's supported API, together with the items that it re-exports. See
+//! "API stability" in `docs/rust.md`.
 
 mod client;
 mod generate;

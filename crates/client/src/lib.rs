@@ -30,6 +30,9 @@
 //! # }
 //! ```
 //!
+//! This crate is part of Breccia's supported API, together with the items that it re-exports. See
+//! "API stability" in `docs/rust.md`.
+//!
 //! # Queries
 //!
 //! [`Client::sql`] runs SQL queries over any tables, and [`Table::reduce`] reduces the rows of one
@@ -122,9 +125,11 @@ mod tls;
 mod topology;
 
 pub use breccia_types::kv::Expiry;
+pub use breccia_types::table::TableError;
 pub use breccia_types::{
     AccessMode, Actor, Column, ColumnType, Function, FunctionKind, FunctionLimits, Grant,
-    Partition, RequestId, Retention, Right, TableId, TableKind, TableOptions, Timestamp,
+    ModuleDigest, Partition, RequestError, RequestId, Retention, Right, TableId, TableKind,
+    TableOptions, Timestamp, monoid,
 };
 
 pub use batch::{Batch, Command, Reply};

@@ -2,7 +2,6 @@
 
 use std::marker::PhantomData;
 
-use breccia_types::Slot;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use prost::Message;
 use tonic::codegen::http::uri::PathAndQuery;
@@ -16,6 +15,7 @@ use crate::request::{Caller, Operation, ReadOperation, Request, WriteOperation};
 use crate::retry::{Repetition, broken_off};
 
 pub use breccia_ring::partition::{Partition, PartitionError};
+pub use breccia_types::Slot;
 
 /// Calls a method with a request `Q`, or with a sequence of requests, and returns a reply `A`. `K`
 /// is the kind of method, such as [`Reads`] or [`Writes`].

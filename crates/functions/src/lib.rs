@@ -11,6 +11,9 @@
 //! [`FunctionService`] and [`with_functions`]. Its front ends deploy and call functions through
 //! [`Functions`]. A module is identified by the digest of its bytes, and a call uses the same
 //! version of a function on all nodes.
+//!
+//! This crate is internal to Breccia. Items that were added after version 0.1.0 can change in any
+//! release, unless a supported crate re-exports them. See "API stability" in `docs/rust.md`.
 
 mod aggregate;
 mod error;

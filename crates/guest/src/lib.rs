@@ -40,6 +40,9 @@
 //! A write function runs on every replica of a shard, so it must be deterministic: its result may
 //! depend only on the rows, the call and [`now`]. In particular, the iteration order of a `HashMap`
 //! can differ between replicas unless its hasher is deterministic.
+//!
+//! This crate is part of Breccia's supported API, together with the items that it re-exports. See
+//! "API stability" in `docs/rust.md`.
 
 mod host;
 mod reduce;

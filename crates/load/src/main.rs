@@ -3,6 +3,9 @@
 //!
 //! The same tool can drive a real Redis, so both are measured in the same way. With two targets,
 //! their rounds alternate on the same machine.
+//!
+//! This crate is only for the development of Breccia. Items that were added after version 0.1.0 can
+//! change in any release. See "API stability" in `docs/rust.md`.
 
 // The command line's own: `breccia bench` has the same arguments, exit codes and tables.
 #[path = "../../breccia/src/commands/bench/args.rs"]

@@ -3,6 +3,9 @@
 //! Both implement the [`Membership`] trait, which publishes a changing [`View`]. The view is local
 //! to one node: it may be out of date, and two nodes may disagree. Facts that need agreement, such
 //! as the placement and which nodes are members, are in the meta shard.
+//!
+//! This crate is internal to Breccia. Items that were added after version 0.1.0 can change in any
+//! release, unless a supported crate re-exports them. See "API stability" in `docs/rust.md`.
 
 pub mod membership;
 pub mod view;

@@ -6,10 +6,9 @@ use std::collections::HashMap;
 use std::error::Error;
 use std::time::{Duration, Instant};
 
+use breccia_node::route::{Route, slot_of};
+use breccia_node::types::{Partition, RequestError};
 use breccia_node::{MembershipKind, Node, NodeConfig, Peering, Routes};
-use breccia_ring::slot_of;
-use breccia_service::Route;
-use breccia_types::{Partition, RequestError};
 use bytes::Bytes;
 use parking_lot::Mutex;
 

@@ -1,5 +1,18 @@
-//! An embeddable Breccia node. A [`Node`] opens its shards and serves the requests that
-//! `breccia-types` defines.
+//! An embeddable Breccia node. A [`Node`] opens its shards and serves requests for their rows.
+//!
+//! A program that embeds a node needs no other Breccia crate:
+//!
+//! - [`types`] has the tables, rows, requests, ids and errors in the methods of [`Node`].
+//! - [`reduce`] has the types for running reductions and for implementing your own.
+//! - [`route`] has the types for serving requests from the memory of a shard's leader.
+//! - [`service`] has the types for adding commands to the replicated log.
+//!
+//! The crate's `examples` folder has two complete programs.
+//!
+//! This crate is part of Breccia's supported API, together with the items that it re-exports. See
+//! "API stability" in `docs/rust.md`.
+//!
+//! # Source layout
 //!
 //! Apart from the node handle, its configuration and its opening, the source has five folders:
 //!
@@ -29,6 +42,7 @@ pub mod open;
 mod access;
 mod cluster;
 mod health;
+mod reexports;
 mod report;
 mod requests;
 mod shared;
@@ -40,6 +54,7 @@ pub use breccia_ring::Placement;
 pub use breccia_router::{Consistency, RouterMetrics};
 pub use cluster::upgrade;
 pub use config::{MembershipKind, NodeConfig, Peering, ReduceConfig, Storage, cores};
+pub use reexports::{reduce, route, service, types};
 pub use report::doctor::{Finding, Severity};
 pub use report::{doctor, overview, status};
 pub use storage::directory::DirectoryError;

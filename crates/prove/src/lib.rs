@@ -4,6 +4,9 @@
 //! requests and responses form a [`history`]. The [`checker`] searches for an order of each key's
 //! operations that explains all responses. If there is none, the cluster has violated its
 //! guarantees.
+//!
+//! This crate is only for the development of Breccia. Items that were added after version 0.1.0 can
+//! change in any release. See "API stability" in `docs/rust.md`.
 
 pub mod history;
 

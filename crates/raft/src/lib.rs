@@ -28,6 +28,9 @@
 //! - A leader steps down when a majority stops responding.
 //! - Entries are applied only once they are on the replica's own disk, so a shard is never ahead of
 //!   its log.
+//!
+//! This crate is internal to Breccia. Items that were added after version 0.1.0 can change in any
+//! release, unless a supported crate re-exports them. See "API stability" in `docs/rust.md`.
 
 mod ballot;
 mod log_ids;

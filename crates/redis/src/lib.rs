@@ -10,6 +10,9 @@
 //! depends on this crate to apply commands. Reads and deletes may span slots; a write that must be
 //! atomic may not.
 //!
+//! This crate is internal to Breccia. Items that were added after version 0.1.0 can change in any
+//! release, unless a supported crate re-exports them. See "API stability" in `docs/rust.md`.
+//!
 //! # A new command
 //!
 //! Add a line to the table of the command's family (with the version `""` if Redis does not have

@@ -3,6 +3,9 @@
 //! The code that proposes a command does not depend on the number of replicas. The only
 //! implementation is [`raft`]: each shard is a separate Raft group, and all groups on a node share
 //! one log, so that one fsync covers all pending writes.
+//!
+//! This crate is internal to Breccia. Items that were added after version 0.1.0 can change in any
+//! release, unless a supported crate re-exports them. See "API stability" in `docs/rust.md`.
 
 pub mod consensus;
 pub mod fsync;

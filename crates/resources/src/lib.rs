@@ -1,7 +1,8 @@
 //! Shares the memory and the file descriptors of a process among its clients, so that no client can
 //! take what the others, or the storage engine, need.
 //!
-//! This crate is internal to Breccia: its API can change in any release.
+//! This crate is internal to Breccia. Items that were added after version 0.1.0 can change in any
+//! release, unless a supported crate re-exports them. See "API stability" in `docs/rust.md`.
 
 pub mod budget;
 pub mod descriptors;

@@ -32,6 +32,9 @@
 //! assert_eq!(steps, ["s0: copy to n2", "s0: copy to n3", "s0: promote r2 r3"]);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
+//!
+//! This crate is internal to Breccia. Items that were added after version 0.1.0 can change in any
+//! release, unless a supported crate re-exports them. See "API stability" in `docs/rust.md`.
 
 pub mod slot;
 

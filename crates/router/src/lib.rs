@@ -7,6 +7,9 @@
 //! decides again. `attempt` decides whether a failed attempt may be retried. Requests for many
 //! shards go through [`scatter`](mod@scatter), pages of rows through [`merge`](mod@merge), and
 //! reductions through [`reduce`](mod@reduce).
+//!
+//! This crate is internal to Breccia. Items that were added after version 0.1.0 can change in any
+//! release, unless a supported crate re-exports them. See "API stability" in `docs/rust.md`.
 
 pub mod route;
 

@@ -1,5 +1,8 @@
 //! The front ends of a node. Each decodes its protocol into the request types of `breccia-types`,
 //! calls the node, and encodes the response.
+//!
+//! This crate is internal to Breccia. Items that were added after version 0.1.0 can change in any
+//! release, unless a supported crate re-exports them. See "API stability" in `docs/rust.md`.
 
 pub mod http;
 pub mod resp;

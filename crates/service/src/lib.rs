@@ -9,6 +9,9 @@
 //!
 //! The key-value service ([`kv`]) and the string service ([`strings`]) are built on this model. A
 //! [`ShardMachine`] uses the services to apply the entries of one shard's log.
+//!
+//! This crate is internal to Breccia. Items that were added after version 0.1.0 can change in any
+//! release, unless a supported crate re-exports them. See "API stability" in `docs/rust.md`.
 
 pub mod applied;
 pub mod json;

@@ -11,6 +11,9 @@
 //!
 //! All queries and stages on a node share one amount of `memory`. A `guard` around each operator
 //! accounts for its batches, and `sizes` for the results of functions.
+//!
+//! This crate is internal to Breccia. Items that were added after version 0.1.0 can change in any
+//! release, unless a supported crate re-exports them. See "API stability" in `docs/rust.md`.
 
 mod admission;
 mod arithmetic;

@@ -7,6 +7,9 @@
 //! shard, and [`Transaction`] is a write command's view of the shard while it is applied.
 //!
 //! The replicated log has a database of its own: [`LogStore`].
+//!
+//! This crate is internal to Breccia. Items that were added after version 0.1.0 can change in any
+//! release, unless a supported crate re-exports them. See "API stability" in `docs/rust.md`.
 
 pub mod engine;
 pub mod error;

@@ -1,5 +1,8 @@
 //! Shared support for tests, `prove` and benchmarks. The product's crates depend on it only for
 //! their tests.
+//!
+//! This crate is only for the development of Breccia. Items that were added after version 0.1.0 can
+//! change in any release. See "API stability" in `docs/rust.md`.
 
 #![allow(clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 

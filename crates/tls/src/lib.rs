@@ -3,6 +3,9 @@
 //! Every node has the private key of the cluster's certificate authority (CA), and issues its own
 //! certificates whenever it needs them. Certificates therefore never need to be stored or renewed,
 //! and any process that has the key can act as a node of the cluster.
+//!
+//! This crate is internal to Breccia. Items that were added after version 0.1.0 can change in any
+//! release, unless a supported crate re-exports them. See "API stability" in `docs/rust.md`.
 
 pub mod keyring;
 

@@ -41,6 +41,9 @@
 //! assert_eq!(counters.write(|counters, tx| counters.add(tx, "visits".to_owned()))?, 2);
 //! # Ok::<(), breccia_toolkit::Status>(())
 //! ```
+//!
+//! This crate is internal to Breccia. Items that were added after version 0.1.0 can change in any
+//! release, unless a supported crate re-exports them. See "API stability" in `docs/rust.md`.
 
 mod service;
 

@@ -4,6 +4,9 @@
 //! votes of the shards' logs, snapshots and forwarded requests. There are two implementations:
 //! [`tcp`] connects processes, and [`memory`] connects nodes within one process and lets tests
 //! inject faults.
+//!
+//! This crate is internal to Breccia. Items that were added after version 0.1.0 can change in any
+//! release, unless a supported crate re-exports them. See "API stability" in `docs/rust.md`.
 
 pub mod transport;
 

@@ -2,6 +2,9 @@
 //!
 //! Every front end decodes its protocol into these types and encodes its responses from them. The
 //! layers below the front ends use only these types.
+//!
+//! This crate is internal to Breccia. Items that were added after version 0.1.0 can change in any
+//! release, unless a supported crate re-exports them. See "API stability" in `docs/rust.md`.
 
 pub mod digest;
 pub mod id;
@@ -24,6 +27,19 @@ pub mod read;
 pub mod reduce;
 pub mod strings;
 pub mod wire;
+
+pub mod monoid {
+    //! The kinds of mergeable values, their parameters, and their values in readable form.
+    //!
+    //! A [`Monoid`] is parsed from a name such as `sum:i64`. [`Monoid::parse_operand`] encodes an
+    //! operand for a merge, and [`Monoid::present`] decodes the value of a row.
+
+    pub use breccia_monoid::{
+        Accumulator, Distinct, Integers, LastValue, LgK, MeanValue, MergeError, MomentsValue,
+        Monoid, Number, NumberType, OperandError, ParseMonoidError, Presented, QuantilesValue,
+        RelativeError, Scalar, ScalarType, Scored, StateError, TopLength,
+    };
+}
 
 pub use access::{AccessMode, Grant, Right, User, UserChange};
 pub use authority::{Authorities, KeysHeld};
