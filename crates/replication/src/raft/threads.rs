@@ -101,7 +101,7 @@ impl ThreadsShared {
                     self.run(&mut queue, at);
                 }
                 Some((_, since)) => {
-                    drop(self.for_standby.wait_until(&mut queue, since + STANDBY_DELAY))
+                    self.for_standby.wait_until(&mut queue, since + STANDBY_DELAY);
                 }
                 None if queue.is_closed => return,
                 // Under load, polling is cheaper than a wakeup for each job.
