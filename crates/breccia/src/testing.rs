@@ -243,7 +243,7 @@ mod tests {
         let breccia_client::Error::Status(status) = &refused else { panic!("{refused:?}") };
         assert_eq!((status.code(), status.message()), (tonic::Code::NotFound, "nobody was there"));
         let without = count(String::new()).await.expect_err("no page");
-        assert!(without.to_string().contains("page is empty"), "{without}");
+        assert!(without.to_string().contains("page must not be empty"), "{without}");
         cluster.shut_down().await;
         Ok(())
     }

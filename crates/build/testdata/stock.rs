@@ -1,7 +1,7 @@
 
 /// The stock of a shop.
 pub trait Stock: Send + Sync + 'static {
-    /// What a shard keeps in memory while one node leads it.
+    /// The in-memory state of a shard, which lasts while the same node leads it.
     type Memory: Default + Send + Sync + 'static;
     /// Sets pieces aside.
     fn reserve(&self, tx: &mut ::breccia::Transaction<'_>, request: Reservation) -> ::breccia::Result<Level>;
@@ -15,11 +15,11 @@ pub trait Stock: Send + Sync + 'static {
     fn tagged(&self, view: &::breccia::Snapshot<'_>, request: Reservation) -> ::breccia::Result<Level>;
 }
 
-/// Runs the functions of `shop.v1.Stock` at their data.
+/// Runs the functions of `shop.v1.Stock` on the nodes that store their rows.
 pub struct StockServer;
 
 impl StockServer {
-    /// The service. `open` runs on each node when it starts, and declares the tables.
+    /// Creates the service. `open` runs on each node at startup, and declares the tables.
     #[allow(clippy::new_ret_no_self)]
     pub fn new<S: Stock>(
         open: impl Fn(&mut ::breccia::Tables) -> S + Send + Sync + 'static,
@@ -40,14 +40,14 @@ impl StockServer {
     }
 }
 
-/// Calls of `shop.v1.Stock` for later: `tx.after(time)` and `tx.at(instant)` have these methods.
+/// Scheduled calls to `shop.v1.Stock`, available on `tx.after(time)` and `tx.at(instant)`.
 #[allow(dead_code)]
 pub trait StockLater {
-    /// Calls `Reserve`.
+    /// Schedules a call to `Reserve`.
     fn reserve(self, request: Reservation);
-    /// Calls `Load`.
+    /// Schedules a call to `Load`.
     fn load(self, request: Reservation);
-    /// Calls `Note`.
+    /// Schedules a call to `Note`.
     fn note(self, request: Batch);
 }
 
@@ -63,7 +63,7 @@ impl StockLater for ::breccia::Later<'_, '_> {
     }
 }
 
-/// Calls of `shop.v1.Stock` by functions that run on the node that was asked.
+/// Calls to `shop.v1.Stock` from `here` methods, available on `Cluster`.
 #[allow(dead_code)]
 pub trait StockCalls {
     /// Calls `Reserve`.
@@ -106,8 +106,8 @@ impl StockCalls for ::breccia::Cluster {
     }
 }
 
-/// Calls `shop.v1.Stock` from any program. Each call goes straight to the leader of its key, and is sent again
-/// while that does no harm.
+/// A client for `shop.v1.Stock`. It sends each call directly to the leader of its key, and retries
+/// requests that are safe to retry.
 #[derive(Debug, Clone)]
 pub struct StockClient(pub ::breccia::breccia_client::Client);
 

@@ -90,7 +90,7 @@ async fn a_node_whose_log_is_gone_or_incomplete_is_refused_and_its_files_are_lef
     let current = std::fs::read(log.join("CURRENT")).expect("reads");
     std::fs::remove_file(log.join("CURRENT")).expect("removes");
     let error = refusal().await;
-    assert!(error.contains("CURRENT is not"), "{error}");
+    assert!(error.contains("exists, but the file CURRENT does not"), "{error}");
     std::fs::write(log.join("CURRENT"), current).expect("restores");
 
     let node = Node::open(single(killed.path())).await.expect("opens with its log");

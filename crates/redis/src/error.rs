@@ -292,10 +292,10 @@ mod tests {
             (RequestError::CrossSlot, "CROSSSLOT Keys in request don't hash to the same slot"),
             (
                 RequestError::Busy { shard: ShardId::new(1) },
-                "BUSY too much is waiting for s1; try again a little later",
+                "BUSY too many requests are waiting for shard s1; retry after a short wait",
             ),
             (RequestError::ReadOnly { reason: reason() }, "MISCONF the node is read-only: r"),
-            (RequestError::Storage { reason: reason() }, "IOERR the storage failed: r"),
+            (RequestError::Storage { reason: reason() }, "IOERR storage error: r"),
             (RequestError::ShuttingDown, "CLUSTERDOWN the node is shutting down"),
             (
                 RequestError::ValueTooLong { bytes: 1 },

@@ -361,7 +361,7 @@ async fn a_scan_visits_every_key_once() -> Result<()> {
     keys.sort();
     keys.dedup();
     ensure!(keys.len() == 250, "{} different keys", keys.len());
-    let unknown = "-ERR this cursor is not known any more; start the scan again from 0\r\n";
+    let unknown = "-ERR this cursor is no longer valid; restart the scan from 0\r\n";
     client.expect("SCAN 12345\r\n", unknown).await?;
     client.expect("KEYS key:49?\r\n", "*10\r\n").await?;
     server.end().await
@@ -516,12 +516,13 @@ async fn functions_are_called_in_their_place_among_other_commands() -> Result<()
     let refusals = [
         (
             "FCALL_RO visits 1 k\r\n",
-            "-ERR \"visits\" is a write function, and this needs a read function\r\n",
+            "-ERR \"visits\" is a write function, but this request requires a read function\r\n",
         ),
         ("FCALL lookup 1 none\r\n", "-ERR function \"lookup\": there is no such row\r\n"),
         (
             "FCALL nothing 1 k\r\n",
-            "-ERR there is no function \"nothing\"; list what there is with `breccia fn list`\r\n",
+            "-ERR function \"nothing\" does not exist; list the functions with \
+             `breccia fn list`\r\n",
         ),
         ("FCALL visits 2 k\r\n", "-ERR Number of keys can't be greater than number of args\r\n"),
         ("FCALL visits -1 k\r\n", "-ERR Number of keys can't be negative\r\n"),
@@ -545,7 +546,8 @@ async fn functions_are_called_in_their_place_among_other_commands() -> Result<()
         ("FUNCTION LIST LIBRARYNAME\r\n", "-ERR syntax error\r\n"),
         (
             "FUNCTION FLUSH\r\n",
-            "-ERR functions are removed one by one, as by `breccia fn remove lookup`\r\n",
+            "-ERR functions must be removed individually, for example with \
+             `breccia fn remove lookup`\r\n",
         ),
     ] {
         client.expect(request, answer).await?;
@@ -559,7 +561,8 @@ async fn functions_are_called_in_their_place_among_other_commands() -> Result<()
 }
 
 const NO_MULTI: &str = "-ERR unknown command 'MULTI', with args beginning with: \r\n";
-const NOT_DONE: &str = "-ERR not done: it follows MULTI, and there are no transactions here\r\n";
+const NOT_DONE: &str =
+    "-ERR command not executed: it follows MULTI, and transactions are not supported\r\n";
 const ABORTED: &str = "-EXECABORT Transaction discarded because of previous errors.\r\n";
 
 /// What libraries send for a transaction, all at once.
@@ -620,9 +623,9 @@ async fn operands_are_merged_into_monoid_tables_once_per_request_id() -> Result<
     }
     client.expect("BRECCIA.GET longest page\r\n", "$1\r\n9\r\n").await?;
     let refusals = [
-        ("BRECCIA.MERGE t k 1\r\n", "-ERR merge needs a monoid table"),
+        ("BRECCIA.MERGE t k 1\r\n", "-ERR merge requires a monoid table"),
         ("BRECCIA.MERGE views k many\r\n", "-ERR "),
-        ("BRECCIA.MERGE nothing k 1\r\n", "-ERR there is no table"),
+        ("BRECCIA.MERGE nothing k 1\r\n", "-ERR table \"nothing\" does not exist"),
         ("BRECCIA.MERGE views k 1 2\r\n", "-ERR syntax error"),
     ];
     for (request, answer) in refusals {

@@ -71,7 +71,7 @@ fn a_node_killed_under_load_loses_nothing_and_the_others_serve_within_seconds() 
     assert!(longest < Duration::from_secs(10), "a write took {longest:?}");
     let findings = cluster.nodes[1].run(&["doctor"]);
     assert_eq!(findings.code, 6, "{findings:?}");
-    assert!(findings.out.contains("does not answer"), "{}", findings.out);
+    assert!(findings.out.contains("does not respond"), "{}", findings.out);
     for node in &cluster.nodes {
         let mut client = Connection::open(&node.resp);
         for row in &acknowledged {

@@ -121,7 +121,11 @@ fn reductions_give_the_figures(node: &Node) {
 fn queries_give_the_figures(node: &Node) {
     let rows = |sql: &str| -> Vec<Value> {
         let said = node.run(&["sql", "--format", "ndjson", sql]);
-        assert!(said.err.contains("came from the shards"), "{}", said.err);
+        assert!(
+            said.err.contains("; received ") && said.err.contains(" from the shards"),
+            "{}",
+            said.err
+        );
         said.ok().lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
     };
     let one = |sql: &str, expected: Value| assert_eq!(rows(sql), [expected], "{sql}");

@@ -32,7 +32,7 @@ fn good_lines_are_kept_and_bad_ones_are_reported_with_their_numbers() {
     for line in ["line 3:", "line 5:", "line 7:"] {
         assert!(said.err.contains(line), "{}", said.err);
     }
-    assert!(said.out.contains("4 rows") && said.out.contains("3 bad lines"), "{}", said.out);
+    assert!(said.out.contains("4 rows") && said.out.contains("3 invalid lines"), "{}", said.out);
 
     let row = node.run(&["get", "flights", "AA/1141"]).ok();
     let want = json!({
@@ -99,7 +99,8 @@ fn the_rows_before_a_file_breaks_off_are_written_and_counted() {
     let all = ["scan", "t", "--json", "--limit", "5000"];
     let count = node.run(&all).ok().lines().count();
     assert!(count >= 2_499, "{count} rows");
-    assert!(said.err.contains(&format!("{count} rows before that are written")), "{said:?}");
+    let stopped = format!("the import stopped after writing {count} rows");
+    assert!(said.err.contains(&stopped), "{said:?}");
 }
 
 #[test]
@@ -248,7 +249,7 @@ fn rows_that_the_node_refuses_are_reported_with_their_lines() {
     for line in ["line 3: ", "line 4: key bad: ", "line 7: key bad: "] {
         assert!(said.err.contains(line), "{line}: {}", said.err);
     }
-    assert!(said.out.contains("2 rows into") && said.out.contains("2 rows refused"), "{said:?}");
+    assert!(said.out.contains("2 rows into") && said.out.contains("2 rows rejected"), "{said:?}");
     assert_eq!(node.run(&["get", "sums", "better"]).ok(), "5\n");
     let said = node.run_with(&["import", "sums", "-", "--json"], file.as_bytes());
     let said: Value = serde_json::from_str(&said.out).expect("JSON");
@@ -400,8 +401,8 @@ impl Sample {
         vec![
             Saved::csv("UTF-16", utf16(&format!("\u{feff}{clean}"))),
             Saved {
-                message: "it has zero bytes, so it is no text in UTF-8: if it is UTF-16, say \
-                          --encoding utf-16le",
+                message: "the file contains zero bytes, so it is not UTF-8 text: if it is UTF-16, \
+                          use --encoding utf-16le",
                 ..Saved::csv("UTF-16 without a mark", utf16(&clean))
             },
             Saved {
@@ -409,8 +410,8 @@ impl Sample {
                 ..Saved::csv("UTF-16 by name", utf16(&clean))
             },
             Saved {
-                message: "it is not UTF-8; if the file comes from Windows, say --encoding \
-                          windows-1252",
+                message: "the line is not valid UTF-8; if the file comes from Windows, use \
+                          --encoding windows-1252",
                 ..Saved::csv("Windows-1252", windows.clone())
             },
             Saved {
@@ -482,7 +483,7 @@ fn types_do_not_depend_on_blank_columns_or_on_lines_that_are_left_out() {
 
     let text = "id,n,at\na,1,2026-01-01\nb,x,never\n,y,2026-01-02\n";
     let said = import(&node, "prices", text, &["--key", "{id}", "--version", "at"]);
-    assert!(said.code == 4 && said.out.contains("2 bad lines"), "{said:?}");
+    assert!(said.code == 4 && said.out.contains("2 invalid lines"), "{said:?}");
     assert_eq!(types_of(&node, "prices"), ["text", "integer", "text"]);
 }
 
@@ -502,7 +503,7 @@ fn an_import_without_rows_fails_and_leaves_nothing_behind() {
     let key = ["--key", "{id}"];
     for (text, more) in [("id,n\n", &key[..]), ("id,n\n,1\n", &key), ("_key,n\n", &[])] {
         let said = import(&node, "new", text, more);
-        assert!(said.code == 4 && said.out.contains("the file has no valid row"), "{said:?}");
+        assert!(said.code == 4 && said.out.contains("the file has no valid rows"), "{said:?}");
         assert_eq!(node.run(&["table", "describe", "new"]).code, 4, "{text}");
     }
     import(&node, "old", "id,n\n1,1\n", &key).ok();
@@ -513,8 +514,8 @@ fn an_import_without_rows_fails_and_leaves_nothing_behind() {
 
     write(dir.path(), "book.xlsx", b"PK\x03\x04\x14\0\x06\0[Content_Types].xml");
     let said = node.run(&["import", "new", "book.xlsx", "--key", "{id}"]);
-    let cause = "it is an Excel workbook or a ZIP archive: save the workbook as CSV, or unpack the \
-                 archive";
+    let cause = "the file is an Excel workbook or a ZIP archive: save the workbook as CSV, or \
+                 unpack the archive";
     assert!(said.code == 4 && said.err.contains(cause), "{said:?}");
 }
 
@@ -522,7 +523,7 @@ fn an_import_without_rows_fails_and_leaves_nothing_behind() {
 fn rows_that_replace_others_of_the_file_are_counted() {
     let (_dir, node) = Node::alone();
     let said = import(&node, "t", "id,n\n1,1\n2,2\n1,3\n", &["--key", "{id}"]).ok();
-    assert!(said.contains("; 1 replaced a row of the same key"), "{said}");
+    assert!(said.contains("; 1 replaced an earlier row with the same key"), "{said}");
     assert_eq!(node.run(&["get", "t", "1"]).ok(), "{\"id\":1,\"n\":3}\n");
 }
 
@@ -540,7 +541,8 @@ fn what_the_table_declares_wins_over_what_a_file_looks_like() {
 
     import(&node, "shirts", "id,size\n1,38\n2,40\n", &key).ok();
     let said = import(&node, "shirts", "id,size\n3,42.0\n4,XL\n", &key);
-    let told = "the column size is json from now on: it has values that are not integer";
+    let told =
+        "changed the type of column size to json, because it has values that are not integer";
     assert!(said.code == 0 && said.err.contains(told), "{said:?}");
     assert_eq!(node.run(&["get", "shirts", "4"]).ok(), "{\"id\":4,\"size\":\"XL\"}\n");
     assert_eq!(types_of(&node, "shirts"), ["integer", "json"]);
@@ -550,7 +552,8 @@ fn what_the_table_declares_wins_over_what_a_file_looks_like() {
 
     import(&node, "prices", "id,price\n1,2\n", &key).ok();
     let said = import(&node, "prices", "id,price\n2,2.5\n", &key);
-    assert!(said.code == 0 && said.err.contains("the column price is float from"), "{said:?}");
+    let told = "changed the type of column price to float";
+    assert!(said.code == 0 && said.err.contains(told), "{said:?}");
     assert_eq!(types_of(&node, "prices"), ["integer", "float"]);
 }
 
@@ -561,7 +564,8 @@ fn a_total_without_a_gap_is_left_out_if_it_is_one_and_lines_can_be_skipped_by_nu
     let said = import(&node, "t", "name,price\nTea,2.5\nMilk,1\nTotal,3.5\n", &key);
     assert!(said.out.contains("2 rows") && said.err.contains("line 4: a total"), "{said:?}");
     let said = import(&node, "oil", "name,price\nShell,2.5\nBP,1\nTotal,3\n", &key);
-    assert!(said.out.contains("3 rows") && said.err.contains("line 4 is taken for"), "{said:?}");
+    let told = "line 4 is imported as a row";
+    assert!(said.out.contains("3 rows") && said.err.contains(told), "{said:?}");
     let text = "code,n\nSW1A,\n10001,\n10002,\n";
     let said = import(&node, "zips", text, &["--key", "{code}"]).ok();
     assert!(said.contains("3 rows"), "text among numbers is no unit if it is a key: {said}");
@@ -572,7 +576,7 @@ fn a_total_without_a_gap_is_left_out_if_it_is_one_and_lines_can_be_skipped_by_nu
     let said = import(&node, "u", text, &["--key", "{name}", "--skip-lines", "1"]).ok();
     assert!(said.contains("1 rows"), "{said}");
     let said = import(&node, "u", "Report, 2026\nno,name,price\n1,Tea,2\n", &["--key", "{id}"]);
-    assert!(said.code == 4 && said.err.contains("say --skip-lines N"), "{said:?}");
+    assert!(said.code == 4 && said.err.contains("use --skip-lines N"), "{said:?}");
 }
 
 #[test]

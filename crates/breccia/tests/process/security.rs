@@ -38,15 +38,21 @@ const ANSWERED: &str = "all was answered";
 
 /// What is asked, and the lines that come.
 const ASKED: [(&str, &str); 13] = [
-    ("breccia doctor", "everybody who reaches a node may do everything"),
+    ("breccia doctor", "any client that can reach a node has full access"),
     ("redis-cli -h 10.1.1.1 -p 7379 set plain text", "OK"),
-    ("export BRECCIA_CA=$PWD/ca.pem; breccia user create anna", "anna may do nothing yet"),
-    ("breccia grant anna admin && export T=$(breccia token anna 2> /dev/null)", "anna may admin"),
-    ("breccia secure required", "required: nobody does anything without signing in"),
+    (
+        "export BRECCIA_CA=$PWD/ca.pem; breccia user create anna",
+        "created user anna; grant permissions",
+    ),
+    (
+        "breccia grant anna admin && export T=$(breccia token anna 2> /dev/null)",
+        "granted to anna: admin",
+    ),
+    ("breccia secure required", "required: clients must sign in"),
     ("echo $T | breccia login", "signed in as anna"),
     // The login keeps the operator's CA, which the cluster's must not replace.
     ("BRECCIA_CA= breccia cert status > /dev/null; BRECCIA_CA= breccia get redis plain", "text"),
-    ("breccia logout; breccia get redis plain", "this cluster asks who its clients are"),
+    ("breccia logout; breccia get redis plain", "this cluster requires authentication"),
     (
         "redis-cli --tls --cacert ca.pem --no-auth-warning --pass $T -h 10.1.1.1 -p 7379 get plain",
         "text",
@@ -55,8 +61,8 @@ const ASKED: [(&str, &str); 13] = [
         "curl -s --cacert ca.pem -H \"authorization: Bearer $T\" https://10.1.1.1:7400/v1/tables/redis/rows/plain",
         "\"text\"",
     ),
-    ("redis-cli -h 10.1.1.1 -p 7379 get plain", "this port asks for TLS"),
-    ("curl -s http://10.1.1.1:7400/v1/tables/redis/rows/plain", "this port asks for https://"),
+    ("redis-cli -h 10.1.1.1 -p 7379 get plain", "this port requires TLS"),
+    ("curl -s http://10.1.1.1:7400/v1/tables/redis/rows/plain", "this port requires https://"),
     ("BRECCIA_CA= BRECCIA_TOKEN=$T breccia get redis plain", "BRECCIA_CA"),
 ];
 
@@ -81,7 +87,7 @@ fn requiring_tls_closes_the_plain_text_connections_of_other_machines() {
         &[
             (
                 "export BRECCIA_CA=$PWD/ca.pem; breccia user create anna; breccia grant anna admin",
-                "anna may admin",
+                "granted to anna: admin",
             ),
             ("T=$(breccia token anna); breccia secure mixed", "mixed"),
             (
@@ -89,7 +95,10 @@ fn requiring_tls_closes_the_plain_text_connections_of_other_machines() {
                 "+OK\r\n+OK",
             ),
             (&format!("{get}; timeout 3 cat <&4"), "200 OK"),
-            ("BRECCIA_CA= BRECCIA_TOKEN=$T breccia secure required", "required: nobody"),
+            (
+                "BRECCIA_CA= BRECCIA_TOKEN=$T breccia secure required",
+                "required: clients must sign in",
+            ),
             (&format!("(echo SET k v >&3); {}", received(3)), "0\nclosed"),
             (&format!("({get}); {}", received(4)), "0\nclosed"),
             (&received(5), "0\nclosed"),
@@ -108,9 +117,9 @@ fn a_node_that_other_machines_can_reach_refuses_strangers_from_its_first_start()
         &[
             (everywhere, "started"),
             ("breccia get redis key", "set BRECCIA_CA"),
-            ("redis-cli -h 10.1.1.1 -p 7379 get key", "this port asks for TLS"),
+            ("redis-cli -h 10.1.1.1 -p 7379 get key", "this port requires TLS"),
             (&format!("stop 1; {everywhere}; export BRECCIA_CA=n1/ca.pem"), "started"),
-            ("breccia get redis key", "this cluster asks who its clients are"),
+            ("breccia get redis key", "this cluster requires authentication"),
             ("redis-cli --tls --cacert n1/ca.pem -h 10.1.1.1 -p 7379 get key", "NOAUTH"),
             ("redis-cli -p 7379 get key", "NOAUTH"),
             (&curl("https://10.1.1.3"), "unauthenticated"),
@@ -123,7 +132,7 @@ fn a_node_that_other_machines_can_reach_refuses_strangers_from_its_first_start()
             ),
             ("BRECCIA_TOKEN=$(cat n1/admin.token) breccia whoami", "admin"),
             ("timeout 30 bash -c 'cat <&3; cat <&4; cat <&5' && echo closed", "closed"),
-            ("BRECCIA_TOKEN=$(cat n1/admin.token) breccia secure open", "open: everybody"),
+            ("BRECCIA_TOKEN=$(cat n1/admin.token) breccia secure open", "open: every client"),
             ("breccia get redis key", "no such row"),
             // One that was on loopback alone before.
             (
@@ -132,16 +141,16 @@ fn a_node_that_other_machines_can_reach_refuses_strangers_from_its_first_start()
             ),
             (
                 "for c in 'user create' token; do T=$(breccia $c admin --server n1/admin.sock); done",
-                "keep it",
+                "save this token",
             ),
-            ("BRECCIA_CA=other/ca.pem breccia whoami --server 127.0.0.1:7400", "speaks plain text"),
+            ("BRECCIA_CA=other/ca.pem breccia whoami --server 127.0.0.1:7400", "does not use TLS"),
             (
                 &format!("stop 1; {everywhere}; BRECCIA_CA=n1/ca.pem; breccia get redis k"),
-                "asks who its clients are",
+                "requires authentication",
             ),
             ("BRECCIA_TOKEN=$(cat n1/admin.token) breccia get redis k", "kept"),
             ("BRECCIA_TOKEN=$T breccia whoami", "is wrong"),
-            ("BRECCIA_CA=other/ca.pem breccia whoami", "the present CA of this cluster"),
+            ("BRECCIA_CA=other/ca.pem breccia whoami", "the current CA of this cluster"),
         ],
     );
 }
@@ -159,10 +168,10 @@ fn nodes_join_by_a_token_and_libraries_follow_them_through_a_new_ca() {
             ("breccia login --ca ca.pem < n1/admin.token", "signed in as admin"),
             ("(serve 2 --join 10.1.1.1:7401)", "breccia join-token"),
             ("(serve 2 --join 10.1.1.1:7401 --allow-remote)", "breccia join-token"),
-            ("breccia join-token > join", "keep it secret"),
+            ("breccia join-token > join", "keep this token secret"),
             ("start 2 --join @join; BRECCIA_JOIN=$(cat join) start 3; whole", "started\nstarted"),
             ("python users", ANSWERED),
-            ("breccia cert rotate-ca", "nodes speak TLS\n"),
+            ("breccia cert rotate-ca", "nodes use TLS\n"),
             ("cmp <(breccia cert ca) ca.pem", "differ"),
             // These still trust the CA from before.
             ("timeout 60 node $CLIENTS/secure.js", ANSWERED),
@@ -174,7 +183,7 @@ fn nodes_join_by_a_token_and_libraries_follow_them_through_a_new_ca() {
             ("stop 2; start 2 --join @deleted --join brj_half --shards 3; whole", "started"),
             ("grep 'ignoring --join' node.log", "cannot read deleted"),
             ("breccia cert rotate-ca; breccia cert ca > ca.pem; python users", ANSWERED),
-            ("stop 3; rm -r n3; (serve 3 --join @join)", "its keys were replaced"),
+            ("stop 3; rm -r n3; (serve 3 --join @join)", "was revoked by a CA rotation"),
             ("breccia table create t; BRECCIA_TOKEN=x$T breccia whoami", "wrong"),
             (
                 "cat n1/audit/changes.ndjson",
@@ -203,18 +212,18 @@ fn a_cluster_goes_from_open_to_required_under_load_without_a_failed_request() {
         MACHINES,
         &[
             (&format!("start 1 --allow-remote; {join}; whole"), "started\nstarted\nstarted"),
-            ("stop 3; (serve 3); start 3 --allow-remote; whole", "its cluster lets everybody in"),
-            ("load plain; breccia secure mixed; breccia cert status", "nodes speak TLS\n"),
+            ("stop 3; (serve 3); start 3 --allow-remote; whole", "its cluster is open to everyone"),
+            ("load plain; breccia secure mixed; breccia cert status", "nodes use TLS\n"),
             (
                 "breccia cert ca > ca.pem; breccia user create a; breccia grant a admin",
-                "a may admin",
+                "granted to a: admin",
             ),
             ("export T=$(breccia token a); unload plain", ANSWERED),
             (
                 "export BRECCIA_TOKEN=$T BRECCIA_CA=ca.pem; load tls; breccia secure required",
-                "required: nobody",
+                "required: clients must sign in",
             ),
-            ("breccia cert rotate-ca", "nodes speak TLS\n"),
+            ("breccia cert rotate-ca", "nodes use TLS\n"),
             // For longer than connections from before are kept.
             (
                 "end=$((SECONDS + 22)); while ((SECONDS < end)) && breccia put redis k v; do :; done; ((SECONDS >= end)) && echo fine",
@@ -222,7 +231,7 @@ fn a_cluster_goes_from_open_to_required_under_load_without_a_failed_request() {
             ),
             ("unload tls", ANSWERED),
             ("stop 3; start 3 --join 10.1.1.1:7401; whole", "started"),
-            ("redis-cli -h 10.1.1.3 -p 7379 get k", "this port asks for TLS"),
+            ("redis-cli -h 10.1.1.3 -p 7379 get k", "this port requires TLS"),
         ],
     );
 }
@@ -232,7 +241,7 @@ fn a_node_that_is_down_or_has_a_full_disk_is_no_way_in() {
     let private = r#"[ -n "${PRIVATE:-}" ] || PRIVATE=1 exec unshare --mount bash script"#;
     let join = "for n in 2 3; do start $n --allow-remote --join 10.1.1.1:7401; done";
     let ask = "BRECCIA_TOKEN=$T breccia put redis k v --server 10.1.1.3:7400 && echo written";
-    let is_full = "breccia doctor 2>&1 | grep 'meta.*waits for room'";
+    let is_full = "breccia doctor 2>&1 | grep 'meta.*waiting for disk space'";
     check(
         &format!(
             "{private}\n{MACHINES}\nmkdir n3; mount -t tmpfs -o size=400m none n3; set +o pipefail"
@@ -241,11 +250,14 @@ fn a_node_that_is_down_or_has_a_full_disk_is_no_way_in() {
             (&format!("start 1 --allow-remote; {join}; whole"), "started\nstarted\nstarted"),
             (
                 "for u in a b; do breccia user create $u; breccia grant $u admin; done",
-                "b may admin",
+                "granted to b: admin",
             ),
-            ("export BRECCIA_TOKEN=$(breccia token a) T=$(breccia token b)", "keep it"),
-            ("stop 2; breccia secure required", "`mixed` and keeps nobody out"),
-            ("start 2 --allow-remote; whole; breccia secure required", "required: nobody"),
+            ("export BRECCIA_TOKEN=$(breccia token a) T=$(breccia token b)", "save this token"),
+            ("stop 2; breccia secure required", "`mixed` mode and does not restrict access"),
+            (
+                "start 2 --allow-remote; whole; breccia secure required",
+                "required: clients must sign in",
+            ),
             (&format!("export BRECCIA_CA=n1/ca.pem; {ask}"), "written"),
             ("cat /dev/zero > n3/fill; head -c 4000000 /dev/urandom > long", "No space left"),
             (
@@ -253,9 +265,12 @@ fn a_node_that_is_down_or_has_a_full_disk_is_no_way_in() {
                     "until {is_full}; do cat /dev/zero >> n3/fill; REDISCLI_AUTH=$T redis-cli --tls \
                      --cacert n1/ca.pem -h 10.1.1.1 -p 7379 -x set $RANDOM < long; done"
                 ),
-                "waits for room",
+                "waiting for disk space",
             ),
-            (&format!("breccia user remove b; sleep 2; {ask}"), "cannot follow who may do what"),
+            (
+                &format!("breccia user remove b; sleep 2; {ask}"),
+                "cannot keep its permissions up to date",
+            ),
             (
                 "rm n3/fill; until breccia get redis k --server 10.1.1.3:7400; do sleep 0.5; done",
                 "v",

@@ -81,7 +81,7 @@ fn settings_that_cannot_be_are_refused_with_what_to_say_instead() {
         (&["--join", "somewhere"][..], "--peer address of a node"),
         (&["--peer", "0.0.0.0:0", "--allow-remote"], "--advertise"),
         (&["--replicas", "0"], "--replicas 0: use 1 to 9"),
-        (&["--join", "brj_half"], "no whole join token"),
+        (&["--join", "brj_half"], "the join token is incomplete or malformed"),
         (&["--memory", "1k"], "--memory"),
         (&["--fsync", "sometimes"], "--fsync"),
     ] {
@@ -121,7 +121,7 @@ fn without_a_node_the_error_says_how_to_start_one() {
     let dir = tempfile::tempdir().expect("dir");
     let said = run_with(dir.path(), &["status", "--server", "127.0.0.1:1"], b"");
     assert_eq!(said.code, 3, "{said:?}");
-    assert!(said.err.contains("no node answers at 127.0.0.1:1"), "{}", said.err);
+    assert!(said.err.contains("cannot connect to a node at 127.0.0.1:1"), "{}", said.err);
     assert!(said.err.contains("breccia serve --data"), "{}", said.err);
 }
 

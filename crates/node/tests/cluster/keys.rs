@@ -67,7 +67,7 @@ async fn a_node_joins_by_one_token_and_strangers_are_told_so_at_once() {
     assert!(half.contains("copy all"), "{half}");
     let ended = founder.create_join_token(Duration::ZERO).await.expect("a token").token;
     let ended = refused(joining(directory.path(), &ended)).await.to_string();
-    assert!(ended.contains("has ended"), "{ended}");
+    assert!(ended.contains("has expired"), "{ended}");
     let mut elsewhere = Cluster::start_with(1, secured).await;
     let foreign = self::token(&elsewhere.nodes[0]).await;
 
@@ -254,7 +254,7 @@ async fn a_node_whose_keys_are_replaced_while_it_joins_fetches_new_ones_or_is_to
     have_only(&[&founder], |signing| signing != before).await;
 
     let error = refused(joining(early.path(), &revoked)).await.to_string();
-    assert!(error.contains("its keys were replaced"), "{error}");
+    assert!(error.contains("was revoked by a CA rotation"), "{error}");
     assert_eq!(founder.members().len(), 1);
     cluster.nodes.push(Node::open(joining(late.path(), &valid)).await.expect("joins"));
 

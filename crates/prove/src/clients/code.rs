@@ -53,16 +53,20 @@ mod tests {
             Outcome::Unexpected(_) | Outcome::Answered(_) => None,
         };
         for (error, refused) in [
-            ("BUSY too much is waiting for s1; try again a little later", Some(true)),
+            (
+                "BUSY too many requests are waiting for shard s1; retry after a short wait",
+                Some(true),
+            ),
             ("ERR max number of clients reached", Some(true)),
             ("MISCONF the node is read-only: full", Some(true)),
-            ("CLUSTERDOWN s1 is out of service: no leader", Some(true)),
+            ("CLUSTERDOWN shard s1 is unavailable: no leader", Some(true)),
             ("CLUSTERDOWN the node is shutting down", Some(false)),
             (
-                "TIMEOUT the time for the request was up; if it was a write, it may or may not have been applied",
+                "TIMEOUT the request timed out; if it was a write, it may or may not have been \
+                 applied",
                 Some(false),
             ),
-            ("IOERR the storage failed: EIO", Some(false)),
+            ("IOERR storage error: EIO", Some(false)),
             ("ERR value is not an integer or out of range", None),
             ("ERR internal error, please report it: x", None),
         ] {

@@ -160,8 +160,8 @@ async fn a_message_that_cannot_be_read_is_refused_by_name() {
     let world = World::led_by(1);
     let from = Peer { node: n(2), incarnation: 1 };
     for (method, body, text) in [
-        (METHOD, &b"\x63"[..], "format version 99 is not known"),
-        (METHOD, b"\x01", "the bytes end at 1, within a field that needs 1 more"),
+        (METHOD, &b"\x63"[..], "unknown format version 99"),
+        (METHOD, b"\x01", "the data is truncated in the field at offset 1 (bytes missing: 1)"),
         (Method(1), b"", "the router does not serve method 1"),
     ] {
         let refused = world.router(1).on_call(from, method, Bytes::from_static(body)).await;

@@ -484,7 +484,7 @@ async fn what_is_taken_away_was_there_and_is_gone_at_once() {
     node.remove_token("shop", id(&secured.shop)).await.expect("ended");
     assert_eq!(ask().await.1, "unauthenticated");
     let last = node.remove_token("root", id(&secured.admin)).await.expect_err("no other admin");
-    assert!(last.to_string().contains("nobody could change it any more"), "{last}");
+    assert!(last.to_string().contains("no admin would be able to sign in"), "{last}");
     let short = node.create_token("root", Some(Duration::from_secs(60))).await.expect("a token");
     node.remove_token("root", id(&secured.admin)).await.expect_err("the other one ends");
     node.remove_token("root", short.id).await.expect("ended");

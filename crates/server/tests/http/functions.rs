@@ -63,7 +63,7 @@ async fn a_module_that_cannot_run_is_refused_and_says_why() {
     let wasi = r#"(module (import "wasi_snapshot_preview1" "fd_write" (func (param i32 i32 i32 i32)
         (result i32))))"#;
     for (module, why) in
-        [("(module)", "exports none"), ("what", "no WebAssembly"), (wasi, "exports")]
+        [("(module)", "exports none"), ("what", "not a valid WebAssembly"), (wasi, "exports")]
     {
         let refused = deploy(&server, "f", module).await.problem(422, "invalid-module");
         assert!(refused.contains(why), "{refused}");

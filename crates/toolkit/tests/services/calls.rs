@@ -82,7 +82,7 @@ async fn a_function_that_misbehaves_fails_its_call_and_no_other() {
     let unknown = ask::<u64>(&member.calls, "Vanish", "a", None).await;
     assert!(matches!(unknown, Err(CallError::Unknown { .. })));
     let empty = ask::<u64>(&member.calls, "Add", "", None).await.expect_err("no key").to_string();
-    assert_eq!(empty, "name is empty, and it decides where the call runs");
+    assert_eq!(empty, "name must not be empty, because it is part of the partition key");
     member.node.shutdown().await;
 }
 
@@ -99,10 +99,14 @@ async fn only_its_functions_write_the_tables_of_a_service_and_names_are_not_shar
         (
             "test.Other",
             "counts",
-            "belongs to test.Counters, and test.Other has one of the same name",
+            "belongs to test.Counters, but test.Other declares a table of the same name",
         ),
         ("test.Other", "mine", "belongs to no service"),
-        (NAME, "counts", r#""counts" is plain by before:0x00, and test.Counters has one that is"#),
+        (
+            NAME,
+            "counts",
+            r#""counts" is plain, partitioned by before:0x00, but test.Counters declares it as"#,
+        ),
     ] {
         let refused = node.service_table(service, name, &TableOptions::default()).await;
         let refused = refused.expect_err("refused").to_string();
@@ -153,6 +157,7 @@ async fn functions_answer_from_memory_and_call_each_other() {
     assert_eq!(ask::<u64>(calls, "Visit", "a", None).await.expect("counts"), 4);
     assert_eq!(ask::<u64>(calls, "AddTwice", "a", None).await.expect("adds"), 3);
     let refused = ask::<u64>(calls, "AddTwice", "", None).await.expect_err("no key");
-    assert!(matches!(&refused, CallError::Refused(s) if s.message().starts_with("name is empty")));
+    let empty = "name must not be empty";
+    assert!(matches!(&refused, CallError::Refused(s) if s.message().starts_with(empty)));
     member.node.shutdown().await;
 }

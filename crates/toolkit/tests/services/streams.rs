@@ -31,7 +31,7 @@ async fn a_stream_counts_once_however_often_it_is_sent_and_its_replies_are_combi
     assert_eq!(ask::<u64>(&member.calls, "Get", "counter-7", None).await.expect("reads"), 26);
     assert_eq!(send(Vec::new(), None).await.expect("nothing"), 0);
     let refused = send(vec!["a".to_owned(), String::new()], None).await.expect_err("no key");
-    assert!(refused.to_string().starts_with("name is empty"), "{refused}");
+    assert!(refused.to_string().starts_with("name must not be empty"), "{refused}");
     member.node.shutdown().await;
 }
 

@@ -131,11 +131,13 @@ fn no_command_stops_halfway_for_lack_of_a_permission() {
     for token in [writer, cluster.user("manager", &["manage"])] {
         let denied = import(&token, "new");
         assert!(denied.code == 4 && denied.err.contains("an admin can allow it"), "{denied:?}");
-        assert!(cluster.as_admin("table describe new").err.contains("there is no table"));
+        assert!(
+            cluster.as_admin("table describe new").err.contains(r#"table "new" does not exist"#)
+        );
     }
     let loader = cluster.user("loader", &["manage", "write new --prefix shop/"]);
     let denied = import(&loader, "new");
-    assert!(denied.code == 4 && denied.out.contains("1 rows refused"), "{denied:?}");
+    assert!(denied.code == 4 && denied.out.contains("1 rows rejected"), "{denied:?}");
     assert_eq!(cluster.follow(&denied.err), "table drop new");
 
     let leaving = cluster.user("leaving", &["admin,read"]);
