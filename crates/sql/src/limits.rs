@@ -104,9 +104,9 @@ mod tests {
         let queries_at_once = Limits::default().queries_at_once;
         assert_eq!(QUERIES_WAITING_MAX, 1_024);
         for row in [
-            format!("| text of a query | {} KiB |", QUERY_BYTES_MAX >> 10),
-            format!("| queries that compute their first rows at a time | {queries_at_once}, "),
-            format!("| queries that wait for a turn | 1,024, and {LARGE_QUERIES_WAITING_MAX} "),
+            format!("| query length | {} KiB |", QUERY_BYTES_MAX >> 10),
+            format!("| concurrent queries computing their first rows | {queries_at_once}, "),
+            format!("| queued queries | 1,024, and {LARGE_QUERIES_WAITING_MAX} "),
             format!("30% of `--memory`, at least {} MiB |", SHARED_BYTES_MIN >> 20),
             format!("waits for up to {} s", MEMORY_WAIT_MAX.as_secs()),
             format!(
@@ -114,7 +114,7 @@ mod tests {
                 UNREAD_GRACE.as_secs(),
                 UNREAD_GRACE_IN_TOTAL.as_secs()
             ),
-            format!("| memory of a query on each shard | {} MiB |", STAGE_MEMORY_BYTES >> 20),
+            format!("| memory per query and shard | {} MiB |", STAGE_MEMORY_BYTES >> 20),
             format!("and similar functions | {} MiB |", FUNCTION_BYTES_MAX >> 20),
         ] {
             assert!(page.contains(&row), "docs/limits.md lacks {row:?}");
