@@ -329,7 +329,7 @@ fn leaving_node(overview: &ClusterOverview, node: &NodeOverview) -> Finding {
             "no action needed: the cluster will remove it shortly",
         ),
         (shards, _) => (
-            format!("is being drained: it still holds {shards} shards"),
+            format!("is being drained: it still holds {shards} of the shards"),
             "wait; if the number does not decrease, see the findings for the shards",
         ),
     };

@@ -23,6 +23,9 @@ use super::deadline::Deadline;
 
 /// Bytes of keys and values after which a chunk ends.
 const CHUNK_BYTES: usize = 64 << 10;
+/// The number of rows to which pages grow if the client has not chosen a size. Reading a page has
+/// a fixed cost for each shard, which dominates when rows are small.
+const PAGE_ROWS_GROWN: usize = 8_000;
 /// How long a page is kept for a slow client while other requests wait for memory.
 const PAGE_KEPT_MIN: Duration = Duration::from_millis(50);
 /// How long a page is kept otherwise.
@@ -68,6 +71,8 @@ struct UnsentRows<R> {
     rows: VecDeque<R>,
     /// Where the next page starts.
     cursor: Option<Cursor>,
+    /// The maximum number of rows in a chunk.
+    chunk_rows_max: usize,
     _memory: Arc<Reservation>,
 }
 
@@ -109,7 +114,7 @@ impl<R: Scanned + Send + 'static> Scanner<R> {
         let Some(scan) = self.next.take() else {
             return Ok(None);
         };
-        let chunk = match self.chunk_of_current_page(page_rows(scan.limit)) {
+        let chunk = match self.chunk_of_current_page(scan.limit) {
             Some(chunk) => chunk,
             None => self.chunk_of_new_page(&scan).await?,
         };
@@ -127,7 +132,8 @@ impl<R: Scanned + Send + 'static> Scanner<R> {
     }
 
     /// Returns `None` if the page is used up or has been discarded, and sizes the next one.
-    fn chunk_of_current_page(&mut self, page_rows_max: usize) -> Option<Page<R>> {
+    fn chunk_of_current_page(&mut self, limit: usize) -> Option<Page<R>> {
+        let page_rows_max = if limit == 0 { PAGE_ROWS_GROWN } else { page_rows(limit) };
         let page = self.page.as_mut()?;
         let mut rest = page.rest.lock();
         self.page_rows = match rest.as_mut() {
@@ -147,6 +153,7 @@ impl<R: Scanned + Send + 'static> Scanner<R> {
     /// The page is read in a task of its own. hyper stops polling a response whose client is not
     /// reading, and a read that was suspended halfway would keep its turn at storage.
     async fn chunk_of_new_page(&mut self, scan: &Scan) -> Result<Page<R>, RequestError> {
+        let chunk_rows_max = page_rows(scan.limit);
         let left = self.bounds.rows_max.and_then(|left| usize::try_from(left).ok());
         let scan = Scan { limit: self.page_rows.min(left.unwrap_or(usize::MAX)), ..scan.clone() };
         let (node, pager, table) = (self.node.clone(), self.pager, Arc::clone(&self.table));
@@ -156,7 +163,7 @@ impl<R: Scanned + Send + 'static> Scanner<R> {
             let reading = read_page(&node, pager, table, scan, has_begun);
             let (table, page) =
                 deadline.limit(charge_reads_to(Arc::clone(&memory), reading)).await??;
-            Ok::<_, RequestError>((table, CurrentPage::start(page, memory)))
+            Ok::<_, RequestError>((table, CurrentPage::start(page, chunk_rows_max, memory)))
         });
         let read = AbortOnDropHandle::new(reading).await.map_err(RequestError::internal)?;
         let (table, (page, chunk, _chunk_memory)) = read?;
@@ -187,14 +194,22 @@ async fn read_page<R>(
 impl<R: Scanned + Send + 'static> CurrentPage<R> {
     /// Starts the page's expiry. Its first chunk does not expire, so a scan always advances; that
     /// chunk comes with a reservation of its own.
-    fn start(page: Page<R>, memory: Arc<Reservation>) -> (Self, Page<R>, Reservation) {
+    fn start(
+        page: Page<R>,
+        chunk_rows_max: usize,
+        memory: Arc<Reservation>,
+    ) -> (Self, Page<R>, Reservation) {
         let bytes_of =
             |rows: &[R]| rows.iter().map(|row| row.bytes() + size_of::<R>()).sum::<usize>();
         // The shards may have sent more rows than the page kept.
         memory.set(memory.bytes().min(bytes_of(&page.rows) * RESULT_COPIES));
         let account = memory.account().clone();
-        let mut unsent =
-            UnsentRows { rows: page.rows.into(), cursor: page.cursor, _memory: memory };
+        let mut unsent = UnsentRows {
+            rows: page.rows.into(),
+            cursor: page.cursor,
+            chunk_rows_max,
+            _memory: memory,
+        };
         let (chunk, chunk_memory) = (unsent.take_chunk(), account.reservation());
         chunk_memory.set(bytes_of(&chunk.rows));
         let rest = Arc::new(Mutex::new(Some(unsent)));
@@ -213,7 +228,7 @@ impl<R: Scanned> UnsentRows<R> {
             bytes >= CHUNK_BYTES
         };
         let count = self.rows.iter().position(is_last).map_or(self.rows.len(), |last| last + 1);
-        let rows: Vec<R> = self.rows.drain(..count).collect();
+        let rows: Vec<R> = self.rows.drain(..count.min(self.chunk_rows_max)).collect();
         let cursor =
             if self.rows.is_empty() { self.cursor.take() } else { rows.last().map(Scanned::place) };
         Page { rows, cursor }

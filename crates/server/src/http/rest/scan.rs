@@ -156,7 +156,9 @@ async fn next_lines(scanner: &mut Scanner) -> Result<Option<Bytes>, RequestError
 fn page_lines(on: (&RowFormats, &Table), page: Page) -> Result<Bytes, RequestError> {
     let mut lines = Vec::new();
     for row in page.rows {
-        lines.extend_from_slice(&line(&RowBody::new(on, row)?)?);
+        serde_json::to_writer(&mut lines, &RowBody::new(on, row)?)
+            .map_err(RequestError::internal)?;
+        lines.push(b'\n');
     }
     Ok(lines.into())
 }
