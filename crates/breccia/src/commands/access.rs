@@ -185,7 +185,7 @@ async fn list(server: &Server, json: bool) -> Result<Exit> {
         write_line(&serde_json::to_string(&document)?)?;
         return Ok(Exit::Done);
     }
-    let mut view = TableView::new(&["user", "may", "password", "tokens"]);
+    let mut view = TableView::new(&["user", "permissions", "password", "tokens"]);
     for user in answer.users {
         let grants = user.grants.into_iter().map(|grant| Ok(Grant::try_from(grant)?.to_string()));
         let grants = grants.collect::<Result<Vec<_>, RequestError>>()?;
@@ -316,7 +316,7 @@ pub(crate) async fn whoami(args: ServerArgs) -> Result<Exit> {
     };
     let mut view = TableView::new(&["user", &user.name]);
     for grant in user.grants {
-        view.row(["may".to_owned(), Grant::try_from(grant)?.to_string()]);
+        view.row(["grant".to_owned(), Grant::try_from(grant)?.to_string()]);
     }
     write_line(&view.to_string())?;
     Ok(Exit::Done)

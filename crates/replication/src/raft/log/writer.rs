@@ -89,7 +89,7 @@ pub(super) fn start(
         // A panic must not leave callers waiting for a thread that has exited.
         if catch_unwind(AssertUnwindSafe(|| writer.run())).is_err() {
             let detail = "the writer panicked".to_owned();
-            writer.fail(Vec::new(), StoreError::Io { operation: "write the log", detail });
+            writer.fail(Vec::new(), StoreError::Io { operation: "writing the log", detail });
         }
     })
 }
