@@ -15,5 +15,5 @@ fn the_page_shows_what_the_service_answers() {
         .env("NODE_PATH", modules)
         .status()
         .unwrap_or_else(|error| panic!("node: {error}; `make test` installs it"));
-    assert!(visited.success(), "what went wrong is said above");
+    assert!(visited.success(), "the page test failed; see the output above");
 }

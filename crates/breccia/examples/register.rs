@@ -21,7 +21,7 @@ impl Register {
 
     fn ask(&self, tx: &mut Transaction, asked: Asked) -> Result<Told> {
         let state = self.state(tx, &asked.key)?;
-        let refused = || Status::failed_precondition("the value is none for this");
+        let refused = || Status::failed_precondition("the operation does not apply to this value");
         let (after, answer) = apply(&state, &asked.call()).ok_or_else(refused)?;
         match after {
             after if after == state => {}

@@ -62,7 +62,7 @@ impl ServerArgs {
 /// The maximum staleness of a read.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub(crate) struct StalenessArgs {
-    /// Accept a result that is up to this old, such as 5s, so that any replica can serve it
+    /// The maximum staleness of the result, such as 5s; this lets any replica serve the read
     #[arg(long, value_name = "D", value_parser = parse_duration)]
     stale: Option<Duration>,
 }

@@ -8,7 +8,7 @@ use crate::client::set;
 /// The request id of a write.
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct OnceArgs {
-    /// An id for this write, which can be any text. A write that is retried with the same id is
+    /// An ID for this write; any text is valid. A write that is retried with the same ID is
     /// applied only once [default: a new UUID]
     #[arg(long, value_name = "NAME", value_parser = parse_request_id)]
     request_id: Option<RequestId>,

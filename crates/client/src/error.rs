@@ -96,7 +96,7 @@ pub enum Error {
     },
     /// A node sent a response that this client cannot decode. If the request was a write, it was
     /// applied.
-    #[error("cannot decode a node's response ({what}): the node may run another version")]
+    #[error("cannot decode a node's response ({what}): the node may be running another version")]
     Unreadable {
         /// The part of the response that is missing or unknown.
         what: &'static str,
@@ -113,8 +113,8 @@ pub enum Error {
 
 fn advice(request_id: Option<RequestId>) -> String {
     match request_id {
-        Some(id) => format!("check whether it was, or retry with the request id {id}"),
-        None => "check whether it was before you retry".to_owned(),
+        Some(id) => format!("check whether it took effect, or retry with the request id {id}"),
+        None => "check whether it took effect before you retry".to_owned(),
     }
 }
 

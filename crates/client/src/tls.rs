@@ -130,7 +130,7 @@ pub(crate) fn certificate_advice(status: &Status) -> Option<&'static str> {
     let error: &Error =
         causes.find_map(|cause| cause.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref())?;
     if is_ca(error) {
-        Some(reissue!("the node's certificate is marked as a CA, and is not itself trusted"))
+        Some(reissue!("the node's certificate is marked as a CA, but is not a trusted certificate"))
     } else if has_no_names(error) {
         Some(reissue!("the node's certificate has no subjectAltName"))
     } else if is_fault(error, "UnsupportedCertVersion") {

@@ -109,7 +109,7 @@ fn as_float(number: u64) -> f64 {
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "the cast saturates, and that is what is wanted"
+    reason = "the cast is meant to saturate"
 )]
 fn floor(number: f64) -> u64 {
     number as u64

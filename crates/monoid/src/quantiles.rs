@@ -204,7 +204,7 @@ impl Quantiles {
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
-        reason = "a share of a count, which is neither negative nor larger"
+        reason = "a fraction of a count is between zero and that count"
     )]
     fn quantile(&self, q: f64, (min, max): (f64, f64)) -> f64 {
         let last = self.count().saturating_sub(1);

@@ -120,7 +120,7 @@ impl RetryState {
             AttemptResult::Answered { by, answer: ShardResponse::Outcomes(outcomes) }
                 if self.is_uncertain && outcomes.iter().any(is_put_off) =>
             {
-                let reason = "too much work in one log entry".to_owned();
+                let reason = "the log entry reached its limits before the command ran".to_owned();
                 self.obstacle = Obstacle::NotNow { node: by, reason };
                 None
             }

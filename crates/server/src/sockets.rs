@@ -66,7 +66,8 @@ impl Port {
                 address = ?listener.local_addr().ok(),
                 connections_max = counts.max(),
                 open_files_max = descriptors::limit(),
-                "the limit on open files lowers the connection limit; raise it with ulimit -n"
+                "the limit on open files restricts the number of connections; raise it with \
+                 ulimit -n"
             );
         }
         Self { listener, counts, rejection, last_warning: None }

@@ -161,7 +161,7 @@ impl Stage {
     /// The plan of a stage that [`Stage::cut`] has made.
     pub(crate) fn plan(&self) -> Result<&StagePlan> {
         let prepared = self.prepared.get().map(|prepared| &prepared.stage);
-        prepared.ok_or_else(|| internal_datafusion_err!("the stage is not planned"))
+        prepared.ok_or_else(|| internal_datafusion_err!("the stage has not been planned yet"))
     }
 
     fn prepared(&self, account: &Arc<Account>) -> Result<&Arc<Prepared>> {

@@ -114,7 +114,7 @@ struct ValueWeighter;
 
 impl SegmentCache {
     /// Creates a cache with a capacity of `bytes`.
-    #[expect(clippy::expect_used, reason = "options that have a capacity are complete")]
+    #[expect(clippy::expect_used, reason = "building cannot fail once the capacity is set")]
     pub(crate) fn new(bytes: usize) -> Self {
         let room = bytes / CUTS_DIVISOR;
         let options =

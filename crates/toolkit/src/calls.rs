@@ -224,7 +224,7 @@ impl Calls {
             Some(Method::Here { run }) => {
                 memory::caught(call.by.run_async(run(cluster, call.request))).await.encode()
             }
-            _ => Answer::Failed("the method is not a here method".to_owned()).encode(),
+            _ => Answer::Failed("the method is not a `here` method".to_owned()).encode(),
         })
     }
 

@@ -129,7 +129,7 @@ async fn two_processes_on_copies_of_one_data_directory_are_named_with_both_addre
     assert!(soon(first.transport.call(B, call(ECHO, ""))).await.is_ok());
     let reason = reason(&second.transport, B).await;
     let told = format!(
-        "n1 is running twice as incarnation 3, at {} and at {}: its data directory was copied",
+        "n1 (incarnation 3) is running at both {} and {}: its data directory was copied",
         first.address, second.address
     );
     assert!(reason.contains(&told), "{reason}");

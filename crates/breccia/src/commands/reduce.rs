@@ -34,17 +34,17 @@ the number of rows and bytes read are printed on standard error.")]
 pub(crate) struct ReduceArgs {
     /// The table
     table: String,
-    /// count, merge, or a monoid such as sum:f64, mean:i64, min:bytes, moments, top:10, hll or
-    /// quantiles; or fn: and the name of a reduce function
+    /// The reduction: count, merge, fn:NAME (your own reduce function), or a monoid such as
+    /// sum:f64, mean:i64, min:bytes, moments, top:10, hll or quantiles
     #[arg(value_name = "count|merge|MONOID|fn:NAME")]
     reduction: String,
-    /// Reduce a field of the JSON value: names separated by dots, or a JSON pointer
+    /// Use a field of each JSON value as the input: names separated by dots, or a JSON pointer
     #[arg(long, value_name = "PATH", conflicts_with_all = ["key", "value"])]
     field: Option<String>,
-    /// Reduce the key
+    /// Use each row's key as the input
     #[arg(long, conflicts_with = "value")]
     key: bool,
-    /// Reduce the whole value, as text
+    /// Use each row's whole value as the input, as text
     #[arg(long)]
     value: bool,
     /// An argument for the function

@@ -12,8 +12,8 @@ use crate::table_view::TableView;
 /// Arguments of `upgrade`.
 #[derive(Debug, Args)]
 pub(crate) struct UpgradeArgs {
-    /// finish: enable the new features once all nodes run the new version. After that, older
-    /// versions cannot join, and you cannot roll back
+    /// Pass `finish` to enable the new features once all nodes run the new version. After that,
+    /// older versions cannot join, and you cannot roll back
     step: Option<Step>,
     #[command(flatten)]
     server: ServerArgs,

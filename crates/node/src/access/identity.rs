@@ -223,7 +223,7 @@ impl Node {
         };
         let Some(user) = user else {
             let reason = match self.identity.user() {
-                Some(name) => format!("{name} is signed out; sign in again"),
+                Some(name) => format!("{name} has been signed out; sign in again"),
                 None => "this cluster requires authentication: send a token, or sign in with a \
                          user name and password; `breccia token USER` creates a token"
                     .to_owned(),

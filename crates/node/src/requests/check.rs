@@ -126,8 +126,9 @@ fn check_version(version: Timestamp, clock: &NodeClock) -> Result<(), RequestErr
         && let Some(problem) = too_far_ahead(version, clock.now())
     {
         format!(
-            "{problem}, and all later writes of the key would be dated after it. If that is \
-             intended, use --allow-future-versions, or send `breccia-future-versions: allow`"
+            "{problem}, and all later writes of the key would get an even later timestamp. If \
+             that is intended, use --allow-future-versions, or send \
+             `breccia-future-versions: allow`"
         )
     } else {
         return Ok(());

@@ -188,7 +188,7 @@ impl Node {
                     let owner = owner.unwrap_or_else(|| "no service".to_owned());
                     return Err(invalid(format!(
                         "{name:?} already exists and belongs to {owner}, but {service} declares a \
-                         table of the same name; give that table another name"
+                         table of the same name; give the service's table another name"
                     )));
                 }
             }

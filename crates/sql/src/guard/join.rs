@@ -55,7 +55,7 @@ pub(super) struct JoinInputs(Mutex<[Option<SendableRecordBatchStream>; 2]>);
 impl JoinInputs {
     pub(super) fn take(&self, position: usize) -> Result<SendableRecordBatchStream> {
         let input = self.0.lock().get_mut(position).and_then(Option::take);
-        input.ok_or_else(|| internal_datafusion_err!("a join reads its input twice"))
+        input.ok_or_else(|| internal_datafusion_err!("a join tried to read its input twice"))
     }
 }
 
@@ -89,7 +89,7 @@ impl Join {
         let (Some(built), Some(probed)) =
             (children.get(self.build_side), children.get(1 - self.build_side))
         else {
-            return internal_err!("a join does not have two inputs");
+            return internal_err!("a join must have two inputs");
         };
         let reading = async || self.read(built, context).await.map(Arc::new).map_err(Arc::new);
         let build =

@@ -98,7 +98,7 @@ type Lifecycle = DefaultLifecycle<u64, CachedRow>;
 
 impl RowCache {
     /// Creates a cache with a capacity of `bytes`.
-    #[expect(clippy::expect_used, reason = "options that have a capacity are complete")]
+    #[expect(clippy::expect_used, reason = "building cannot fail once the capacity is set")]
     pub(super) fn new(bytes: usize) -> Self {
         let options = OptionsBuilder::new()
             .shards(bytes / LOCKED_BYTES)

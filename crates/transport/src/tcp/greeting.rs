@@ -151,7 +151,7 @@ pub enum Rejection {
     /// Two processes claim to be the same incarnation of the same node, so the node's data
     /// directory was copied. Stop one of them and remove its directory.
     #[error(
-        "{node} is running twice as incarnation {incarnation}, at {seen_at} and at {found_at}: its \
+        "{node} (incarnation {incarnation}) is running at both {seen_at} and {found_at}: its \
          data directory was copied"
     )]
     Twin {

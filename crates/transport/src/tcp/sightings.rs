@@ -264,7 +264,7 @@ mod tests {
                     running on a copy of the node's data directory";
         assert_eq!(stale.to_string(), told);
         let twin = known.admit(&seen(5, 51)).unwrap_err();
-        let told = "n1 is running twice as incarnation 5, at host:50 and at host:51: its data \
+        let told = "n1 (incarnation 5) is running at both host:50 and host:51: its data \
                     directory was copied";
         assert_eq!(twin.to_string(), told);
     }

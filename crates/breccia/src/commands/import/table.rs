@@ -86,8 +86,8 @@ pub(super) async fn drop_if_empty(server: &Server, name: &str) -> Result<(), Fai
         Ok(_) => {}
         // Another client may have written rows in the meantime.
         Err(error) if error.code() == Some(Code::NotPermitted) => eprintln!(
-            "the new table {name} was not removed, because you may not read it to check that it is \
-             empty; to remove it, run: breccia table drop {name}"
+            "the new table {name} was not removed, because checking that it is empty requires the \
+             permission read; to remove it, run: breccia table drop {name}"
         ),
         Err(error) => return Err(server.failed(error)),
     }

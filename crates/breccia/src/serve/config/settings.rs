@@ -137,8 +137,8 @@ settings! {
     #[arg(value_name = "SIZE")]
     memory: Option<String>, default_note = "1GiB, or less in a small container";
 
-    /// The number of threads of each kind: for serving requests, applying writes, compacting, and
-    /// reading for queries. Use fewer if several nodes share a machine
+    /// The number of threads for each kind of work: serving requests, applying writes, compacting,
+    /// and reading for queries. Use fewer if several nodes share a machine
     #[arg(value_name = "N")]
     threads: Option<usize>, default_note = "one per core";
 

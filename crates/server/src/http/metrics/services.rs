@@ -23,7 +23,7 @@ impl Collector for ServicesCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let metrics = self.0.metrics();
         for (name, help, value) in [
-            ("service_functions", "Runs of service functions that write", metrics.functions),
+            ("service_functions", "Executions of service write functions", metrics.functions),
             (
                 "service_functions_busy_microseconds",
                 "Deprecated: use breccia_service_functions_busy_seconds_total",
@@ -38,14 +38,14 @@ impl Collector for ServicesCollector {
             ("service_later", "Scheduled calls that have completed", metrics.later),
             (
                 "service_later_failed",
-                "Attempts at scheduled calls that failed and will be retried",
+                "Failed attempts to run a scheduled call; each is retried",
                 metrics.later_failed,
             ),
         ] {
             let counter = ConstCounter::new(value);
             counter.encode(encoder.encode_descriptor(name, help, None, MetricType::Counter)?)?;
         }
-        let help = "Time spent in service functions that write";
+        let help = "Time spent in service write functions";
         encode_seconds(&mut encoder, "service_functions_busy", help, metrics.function_micros)
     }
 }

@@ -54,14 +54,20 @@ impl<'de> Visitor<'de> for OctetsVisitor {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Octets, A::Error> {
         let entry = map.next_entry::<String, String>()?;
         let Some((name, encoded)) = entry.filter(|(name, _)| name == MEMBER) else {
-            return Err(de::Error::custom("an object for bytes must have the field base64"));
+            return Err(de::Error::custom(
+                "an object that encodes bytes must have the field base64",
+            ));
         };
         if map.next_key::<String>()?.is_some() {
-            return Err(de::Error::custom("an object for bytes may have only the field base64"));
+            return Err(de::Error::custom(
+                "an object that encodes bytes may have only the field base64",
+            ));
         }
         let decoded = STANDARD.decode(encoded);
         decoded.map(|bytes| Octets(bytes.into())).map_err(|error| {
-            de::Error::custom(format!("{name} is not valid ({error}); pad it with ="))
+            de::Error::custom(format!(
+                "{name} is not valid ({error}); use standard base64 with = padding"
+            ))
         })
     }
 }

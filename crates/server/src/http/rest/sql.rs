@@ -247,8 +247,8 @@ fn complete(end: End) -> Result<End, RequestError> {
         Some(missing) => Err(RequestError::ShardUnavailable {
             shard: missing.shard,
             reason: format!(
-                "{}; the result is too large to report missing shards in a header, so send the \
-                 header TE: trailers to receive all rows of the other shards",
+                "{}; the result is so large that missing shards can only be reported in a trailer; \
+                 to receive all rows of the other shards, send the header TE: trailers",
                 missing.reason
             ),
         }),
