@@ -3,19 +3,20 @@
 use std::error::Error;
 use std::path::PathBuf;
 
-const FILES: [&str; 8] = [
+const FILES: [&str; 9] = [
     "breccia/v1/key_value.proto",
     "breccia/v1/tables.proto",
     "breccia/v1/import.proto",
     "breccia/v1/admin.proto",
     "breccia/v1/operations.proto",
+    "breccia/v1/maintenance.proto",
     "breccia/v1/sql.proto",
     "breccia/v1/functions.proto",
     "breccia/v1/access.proto",
 ];
 
 /// The messages that REST and `--json` serialize as JSON, under their protobuf field names.
-const AS_JSON: [&str; 13] = [
+const AS_JSON: [&str; 20] = [
     "NodeStatus",
     "MemoryStatus",
     "ShardStatus",
@@ -29,6 +30,13 @@ const AS_JSON: [&str; 13] = [
     "Finding",
     "UpgradeResponse",
     "NodeVersion",
+    "NodeName",
+    "PlanResponse",
+    "PlannedMove",
+    "StuckShard",
+    "SafeToStopResponse",
+    "RecoverResponse",
+    "RecoveredShard",
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {

@@ -14,6 +14,8 @@ use crate::commands::login::LoginArgs;
 use crate::commands::manual::ManArgs;
 use crate::commands::new::NewArgs;
 use crate::commands::operate::{DrainArgs, ReplicasArgs};
+use crate::commands::plan::{PlanArgs, SafeToStopArgs};
+use crate::commands::recover::RecoverArgs;
 use crate::commands::reduce::ReduceArgs;
 use crate::commands::rows::{CasArgs, DelArgs, GetArgs, MergeArgs, PutArgs};
 use crate::commands::scan::{HistoryArgs, ScanArgs};
@@ -52,6 +54,12 @@ pub(crate) enum Command {
     Drain(DrainArgs),
     /// Show or change how many replicas each shard has
     Replicas(ReplicasArgs),
+    /// Show which replicas would move after a change, without changing anything
+    Plan(PlanArgs),
+    /// Check whether every shard keeps its majority if a node is stopped now
+    SafeToStop(SafeToStopArgs),
+    /// Continue from the surviving nodes after a majority is lost for good
+    Recover(RecoverArgs),
     /// Show the progress of a rolling upgrade, or finish it
     Upgrade(UpgradeArgs),
     /// Show or set the security mode: whether TLS and authentication are required

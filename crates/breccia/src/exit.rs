@@ -10,7 +10,7 @@ use thiserror::Error;
 pub(crate) enum Exit {
     /// 0: success.
     Done,
-    /// 1: a negative result: the row does not exist, or a compare-and-set found a different value.
+    /// 1: a negative result, such as a missing row or a compare-and-set that found another value.
     Negative,
     /// 2: the command line or configuration is not valid.
     Usage,
@@ -30,7 +30,7 @@ pub(crate) enum Exit {
 pub(crate) const EXIT_HELP: &str = "\
 Exit codes:
   0  success
-  1  the row does not exist, or cas found a different value
+  1  the row does not exist, cas found a different value, or the node is not safe to stop
   2  invalid command line or configuration
   3  no node is reachable
   4  rejected: correct the request (import: some lines were invalid)

@@ -10,7 +10,7 @@ use clap::Parser;
 use crate::args::{Cli, Command};
 use crate::commands::{
     access, bench, cert, cluster, completions, export, function, import, login, manual, new,
-    operate, reduce, rows, scan, sql, table, upgrade,
+    operate, plan, recover, reduce, rows, scan, sql, table, upgrade,
 };
 use crate::exit::{Exit, exit_of};
 use crate::serve::sample::{Sample, Samples};
@@ -98,6 +98,9 @@ impl Program {
             Command::Doctor(args) => wait(cluster::doctor(args)),
             Command::Drain(args) => wait(operate::drain(args)),
             Command::Replicas(args) => wait(operate::replicas(args)),
+            Command::Plan(args) => wait(plan::plan(args)),
+            Command::SafeToStop(args) => wait(plan::safe_to_stop(args)),
+            Command::Recover(args) => wait(recover::run(args)),
             Command::Upgrade(args) => wait(upgrade::run(args)),
             Command::Secure(args) => wait(access::secure(args)),
             Command::JoinToken(args) => wait(cert::join_token(args)),

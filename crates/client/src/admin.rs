@@ -1,5 +1,5 @@
-//! Inspecting and operating a cluster. The responses are the messages of the gRPC services `Admin`
-//! and `Operations`.
+//! Inspecting and operating a cluster. The responses are the messages of the gRPC services `Admin`,
+//! `Operations` and `Maintenance`.
 
 use breccia_api::v1;
 
@@ -8,9 +8,10 @@ use crate::request::Request;
 use crate::service::{Call, Repeats, Sets};
 
 pub use breccia_api::v1::{
-    ConfigureResponse, DoctorResponse, DrainResponse, Finding, MemoryStatus, NodeMetrics,
-    NodeStatus, NodeSummary, NodeVersion, NodesResponse, Replica, Severity, Shard, ShardStatus,
-    ShardsResponse, UpgradeResponse,
+    ConfigureResponse, DoctorResponse, DrainResponse, Finding, MemoryStatus, NodeMetrics, NodeName,
+    NodeStatus, NodeSummary, NodeVersion, NodesResponse, PlanRequest, PlanResponse, PlannedMove,
+    RecoverRequest, RecoverResponse, RecoveredShard, Replica, SafeToStopResponse, Severity, Shard,
+    ShardStatus, ShardsResponse, StuckShard, UpgradeResponse,
 };
 
 /// A request `Q` with the response `A` that is always safe to retry.
@@ -92,5 +93,24 @@ impl Client {
     pub fn finish_upgrade(&self) -> Order<v1::UpgradeRequest, UpgradeResponse> {
         let message = v1::UpgradeRequest { finish: true };
         Call::new(self, "/breccia.v1.Operations/Upgrade", None, message)
+    }
+
+    /// Returns the moves that a change of the cluster would cause, and changes nothing.
+    pub fn plan(&self, change: PlanRequest) -> Question<PlanRequest, PlanResponse> {
+        Call::new(self, "/breccia.v1.Maintenance/Plan", None, change)
+    }
+
+    /// Reports whether every shard would keep its majority if a node were stopped now. `node` is
+    /// the node's id or one of its addresses.
+    pub fn safe_to_stop(&self, node: &str) -> Question<v1::SafeToStopRequest, SafeToStopResponse> {
+        let message = v1::SafeToStopRequest { node: node.to_owned() };
+        Call::new(self, "/breccia.v1.Maintenance/SafeToStop", None, message)
+    }
+
+    /// Continues from the surviving replicas after a majority was lost for good, and bans the lost
+    /// nodes. Acknowledged writes that only they had are lost. Unless the request confirms the
+    /// recovery, the response is a plan and nothing changes.
+    pub fn recover(&self, request: RecoverRequest) -> Question<RecoverRequest, RecoverResponse> {
+        Call::new(self, "/breccia.v1.Maintenance/Recover", None, request)
     }
 }

@@ -14,6 +14,7 @@ pub(crate) const RESTART: &str = "fix the cause, then restart the node";
 pub(crate) struct NodeHealth {
     read_only: ArcSwapOption<String>,
     failed: ArcSwapOption<String>,
+    is_banned: AtomicBool,
     closing: AtomicBool,
 }
 
@@ -43,6 +44,17 @@ impl NodeHealth {
     pub(crate) fn fail(&self, reason: String) {
         tracing::error!(%reason, "storage failed: the node rejects writes until it is restarted");
         self.failed.store(Some(Arc::new(reason)));
+    }
+
+    /// Rejects all writes for good, because a recovery has declared this node lost.
+    pub(crate) fn ban(&self, reason: String) {
+        tracing::error!(%reason, "this node is banned, and has stopped serving");
+        self.is_banned.store(true, Ordering::SeqCst);
+        self.failed.store(Some(Arc::new(reason)));
+    }
+
+    pub(crate) fn is_banned(&self) -> bool {
+        self.is_banned.load(Ordering::SeqCst)
     }
 
     pub(crate) fn close(&self) {

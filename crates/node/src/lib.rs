@@ -14,13 +14,14 @@
 //!
 //! # Source layout
 //!
-//! Apart from the node handle, its configuration and its opening, the source has five folders:
+//! Apart from the node handle, its configuration and its opening, the source has these folders:
 //!
 //! - `storage`: the data directory, the databases and this node's replicas.
 //! - `requests`: reads, writes, scans, reductions, route methods, functions and tables.
 //! - `cluster`: bootstrapping, joining, membership, the placement driver and upgrades.
 //! - `access`: users, permission checks, the keys of the cluster CA and the audit log.
 //! - `report`: status, the cluster overview and `doctor`. It reads the state of the others.
+//! - `recovery`: continuing from the surviving replicas after a majority is lost.
 //!
 //! The first three are components. The `start.rs` of each defines its options, its startup and its
 //! handle, and [`Node::open`] starts them in the order above, after a first step of `cluster` that
@@ -42,6 +43,7 @@ pub mod open;
 mod access;
 mod cluster;
 mod health;
+mod recovery;
 mod reexports;
 mod report;
 mod requests;
@@ -63,12 +65,14 @@ pub use access::authorities::{ClusterKeys, JoinToken};
 pub use access::identity::{Identity, SignedIn};
 pub use access::keys::KeysError;
 pub use access::users::{Credentials, NewToken};
+pub use cluster::driver::preview::{MoveAction, MovePlan, PlanOptions, PlannedMove};
 pub use cluster::founding::FoundingError;
 pub use cluster::join::JoinError;
 pub use cluster::membership::{Heard, Watched};
-pub use cluster::upgrade::{NodeVersion, UpgradeStatus};
+pub use cluster::upgrade::{NodeVersion, StopCheck, UpgradeStatus};
 pub use node::Node;
 pub use open::OpenError;
+pub use recovery::{RecoverOptions, RecoveredShard, Recovery};
 pub use report::overview::{ClusterOverview, NodeOverview, ReplicaOverview, ShardOverview};
 pub use report::status::{NodeMetrics, NodeStatus, ShardRole, ShardStatus};
 pub use requests::context::RequestContext;

@@ -20,9 +20,11 @@ use breccia_types::table::REDIS_TABLE;
 use breccia_types::{Epoch, NodeClock};
 use futures::future::BoxFuture;
 
+use crate::cluster::join::JoinError;
 use crate::cluster::view::ClusterView;
 use crate::config::NodeConfig;
 use crate::node::{LocalShard, Node, NodeInner, WeakNode};
+use crate::recovery::bans;
 use crate::shared::NodeShared;
 use crate::storage::databases::{latest_timestamp, open_databases};
 use crate::{cluster, requests, storage};
@@ -103,6 +105,10 @@ async fn start(config: NodeConfig) -> Result<NodeInner, OpenError> {
     let open = move || open_databases(&config.storage, memory_bytes, threads, &rules);
     let opened = tokio::task::spawn_blocking(open).await;
     let mut databases = opened.map_err(|error| OpenError::Thread(error.into()))??;
+    view.add_bans(bans::read(databases.engine.as_ref())?);
+    if view.is_banned(databases.id) {
+        return Err(JoinError::Banned { node: databases.id }.into());
+    }
     let data_dir = databases.directory.as_ref().map(|directory| directory.path.clone());
 
     let options =

@@ -96,6 +96,11 @@ fn three_nodes_with_greedy_clients_keep_serving_within_their_memory_bound() {
 }
 
 #[test]
+fn three_nodes_of_which_two_are_lost_recover_everything_in_the_log_of_the_third() {
+    assert_kept(&["--nodes", "3", "--seconds", "15", "--faults", "lose"]);
+}
+
+#[test]
 fn the_calls_of_a_service_are_linearizable_while_leaders_are_killed_stopped_and_cut_off() {
     let register = program("examples/register");
     let arguments = ["--service", "--nodes", "3", "--seconds", "20"];

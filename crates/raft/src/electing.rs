@@ -135,7 +135,7 @@ impl Raft {
     }
 
     /// Whether a leader, possibly this replica, may rely on this replica not to vote.
-    fn counts_on_a_leader(&self) -> bool {
+    pub(crate) fn counts_on_a_leader(&self) -> bool {
         let heard = match &self.role_state {
             RoleState::Leading(_) => self.quorum_acked(),
             RoleState::Following(_) | RoleState::Campaigning(_) => self.heard,

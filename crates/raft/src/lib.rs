@@ -47,6 +47,7 @@ mod leading;
 mod memberships;
 mod progress;
 mod reading;
+mod recovering;
 mod replicating;
 mod writes;
 
@@ -61,6 +62,7 @@ pub use moment::{Moment, Pace};
 pub use progress::{LONG_MESSAGE_BYTES, PeerProgress};
 pub use raft::{Entries, Output, Raft, Restored, Role};
 pub use reading::ReadMode;
+pub use recovering::ForcedMembership;
 pub use writes::{Change, Write, WriteNumber};
 
 mod former;

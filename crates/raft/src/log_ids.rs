@@ -78,6 +78,13 @@ impl LogIds {
         self.ballot_at(id.index) == Some(id.ballot)
     }
 
+    /// Returns the last entry of each leadership after the base, oldest first. Together with the
+    /// base, these determine the id of every entry.
+    pub fn run_ends(&self) -> impl Iterator<Item = LogId> {
+        let ends = self.runs.iter().skip(1).map(|next| previous(next.first)).chain([self.last]);
+        self.runs.iter().zip(ends).map(|(run, end)| LogId::new(run.ballot, end))
+    }
+
     /// The last entry whose index and ballot do not exceed those of `bound`. Two logs that differ
     /// at `bound` match at most up to this entry.
     #[must_use]
@@ -154,6 +161,7 @@ mod tests {
         let [none, one, two, four, five] = [None, Some(1), Some(2), Some(4), Some(5)];
         assert_eq!(terms, [none, one, two, two, two, four, four, five, none]);
         assert_eq!(log.last(), id(5, 16));
+        assert_eq!(log.run_ends().collect::<Vec<_>>(), [id(2, 13), id(4, 15), id(5, 16)]);
         assert!(log.has(id(2, 12)) && !log.has(id(4, 12)) && !log.has(id(5, 17)));
     }
 

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use breccia_raft::{
-    Appended, Ballot, Change, Content, Entries, Envelope, LONG_MESSAGE_BYTES, LogEntry, LogId,
-    LogIds, Membership, Message, Moment, Pace, Raft, ReadMode, Restored, Role, StoredMembership,
-    VoteReason, VoteRequest, Write,
+    Appended, Ballot, Change, ChangeRefused, Content, Entries, Envelope, ForcedMembership,
+    LONG_MESSAGE_BYTES, LogEntry, LogId, LogIds, Membership, Message, Moment, Pace, Raft, ReadMode,
+    Restored, Role, StoredMembership, VoteReason, VoteRequest, Write,
 };
 use breccia_types::{LogIndex, NodeId, ReplicaId};
 use bytes::Bytes;
@@ -465,4 +465,49 @@ fn entries_of_an_earlier_leader_are_not_committed_because_a_majority_has_them() 
     assert_eq!(leader.committed(), position().index);
     leader.step(now, id(2), own);
     assert_eq!(leader.committed(), LogIndex::new(7));
+}
+
+/// The leader acknowledged the entry, and was lost before any follower learned of the commit.
+#[test]
+fn a_forced_voter_commits_its_whole_log_and_a_crash_before_its_sync_changes_nothing() {
+    let mut group = group_led_by_1();
+    let now = group.now();
+    let leader = group.replicas.get_mut(&1).expect("a replica");
+    let entry = leader.raft.propose(now, Bytes::from_static(b"acknowledged")).expect("it leads");
+    group.settle(1);
+    group.step(&[], |_, envelope| envelope.to == id(2));
+    group.step(&[], |_, envelope| envelope.to == id(1));
+    assert_eq!(group.replicas[&1].raft.committed(), entry.index);
+    group.replicas.remove(&1);
+    group.replicas.remove(&3);
+    group.on_the_way.clear();
+    assert!(group.replicas[&2].raft.committed() < entry.index);
+
+    let survivors = BTreeMap::from([(id(2), NodeId::new(2))]);
+    let forced = ForcedMembership { last: entry, term_seen: 40, survivors };
+    let force = |group: &mut Group, forced: &ForcedMembership| {
+        let now = group.now();
+        group.replicas.get_mut(&2).expect("a replica").raft.force_sole_voter(now, forced.clone())
+    };
+    let wait = |group: &mut Group| (0..3_000).for_each(|_| group.step(&[2], |_, _| true));
+    assert_eq!(force(&mut group, &forced), Err(ChangeRefused::InProgress), "a recent leader");
+    wait(&mut group);
+    let outdated = ForcedMembership { last: position(), ..forced.clone() };
+    assert_eq!(force(&mut group, &outdated), Err(ChangeRefused::InProgress), "another log");
+
+    group.replicas.get_mut(&2).expect("a replica").syncs = false;
+    assert_eq!(force(&mut group, &forced), Ok(()));
+    wait(&mut group);
+    assert_eq!(group.leader(), None, "the change is not durable");
+    let (durable, voters) = (group.replicas[&2].durable.clone(), membership(&[&[1, 2, 3]], 3));
+    group.replicas.insert(2, Replica::start(2, &voters, durable, group.now()));
+    wait(&mut group);
+    assert_eq!(group.leader(), None, "the change was lost in the crash");
+
+    assert_eq!(force(&mut group, &forced), Ok(()));
+    wait(&mut group);
+    let raft = &group.replicas[&2].raft;
+    assert!(raft.takes_proposals() && raft.ballot().term > 40);
+    assert!(raft.log().has(entry) && raft.committed() > entry.index);
+    assert!(raft.membership().membership.is_alone(id(2)));
 }

@@ -13,6 +13,8 @@ pub(crate) mod login;
 pub(crate) mod manual;
 pub(crate) mod new;
 pub(crate) mod operate;
+pub(crate) mod plan;
+pub(crate) mod recover;
 pub(crate) mod reduce;
 pub(crate) mod rows;
 pub(crate) mod scan;

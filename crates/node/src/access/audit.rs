@@ -189,6 +189,7 @@ fn action(write: &MetaWrite) -> String {
         MetaWrite::Mark { node, status: MemberStatus::Draining } => format!("drain node {node}"),
         MetaWrite::Mark { node, .. } => format!("keep node {node}"),
         MetaWrite::Configure { settings } => format!("set replicas to {}", settings.replicas),
+        MetaWrite::Ban { .. } => "ban lost nodes".to_owned(),
         MetaWrite::Place { .. } => "move replicas".to_owned(),
         MetaWrite::CreateTable { name, .. } | MetaWrite::CreateServiceTable { name, .. } => {
             format!("create table {name}")

@@ -70,7 +70,7 @@ impl Admission {
         // falls between the two.
         let _registering = Registering::begin(&self.registering);
         if self.cluster.member(node).is_none() && keys.is_some_and(|keys| self.outdates(&keys)) {
-            return Err("the CA of the cluster has changed while the node was joining".to_owned());
+            return Err("the CA of the cluster changed while the node was joining".to_owned());
         }
         let register = MetaWrite::Register { member };
         match self.meta.change(&register).await.map_err(|error| error.to_string())? {
@@ -145,7 +145,7 @@ mod tests {
         for keys in [before, KeysHeld::default()] {
             let question = Ask::Join { member: member.clone(), keys: Some(keys) };
             let answer = cluster.control.answer(question).await;
-            let is_rejected = |reason: &str| reason.contains("CA of the cluster has changed");
+            let is_rejected = |reason: &str| reason.contains("CA of the cluster changed");
             assert!(
                 matches!(&answer, Answer::NotDone { reason } if is_rejected(reason)),
                 "{answer:?}"

@@ -86,7 +86,9 @@ impl Clocks {
 
     async fn ask_all(&self) -> Heard {
         let state = self.cluster.state();
-        let members: Vec<_> = state.iter().flat_map(|state| state.members.keys()).collect();
+        let members = state.iter().flat_map(|state| state.members.keys());
+        // Otherwise the only survivor of a lost majority would never accept writes.
+        let members: Vec<_> = members.filter(|node| !self.cluster.is_banned(**node)).collect();
         let others = members.iter().filter(|member| ***member != self.node);
         let answers = join_all(others.map(|other| self.ask_one(**other))).await;
         let answered = answers.iter().flatten().count() + 1;

@@ -18,7 +18,9 @@ use thiserror::Error;
 
 use crate::access::key_exchange::KeyIssuer;
 use crate::cluster::admission::Admission;
+use crate::cluster::driver::preview::{LatestLook, MovePlan, PlannedChange};
 use crate::health::NodeHealth;
+use crate::recovery::protocol::{RecoveryRequest, RecoveryResponse};
 use crate::report::status::{NodeStatus, Reporter};
 use crate::storage::replicas::ShardMap;
 
@@ -72,6 +74,16 @@ pub(crate) enum Ask {
         /// The new leader.
         to: ReplicaId,
     },
+    /// Take part in a recovery.
+    Recover {
+        /// The step of the recovery.
+        request: RecoveryRequest,
+    },
+    /// Report the moves that the placement driver on this node would make.
+    Plan {
+        /// The hypothetical change.
+        change: PlannedChange,
+    },
 }
 
 /// A control response.
@@ -86,6 +98,9 @@ pub(crate) enum Answer {
         meta_replica: ReplicaId,
         /// The nodes of the cluster.
         members: Vec<Member>,
+        /// The nodes that recoveries have banned.
+        #[serde(default)]
+        bans: Vec<NodeId>,
     },
     /// The node's report on its leadership and health.
     Led {
@@ -132,6 +147,16 @@ pub(crate) enum Answer {
     },
     /// The request succeeded.
     Done,
+    /// The response to [`Ask::Recover`].
+    Recover {
+        /// The result of the step.
+        response: RecoveryResponse,
+    },
+    /// The response to [`Ask::Plan`].
+    Plan {
+        /// The planned moves.
+        plan: MovePlan,
+    },
     /// The request failed, and may be retried when conditions have changed.
     NotDone {
         /// The reason for the failure.
@@ -233,6 +258,7 @@ pub(crate) struct Control {
     pub(crate) reporter: Arc<Reporter>,
     pub(crate) clock: Arc<NodeClock>,
     pub(crate) key_issuer: Arc<KeyIssuer>,
+    pub(crate) latest_look: LatestLook,
 }
 
 impl Handler for Control {
@@ -275,7 +301,8 @@ impl Control {
         match question {
             Ask::Join { member, keys } => match self.admission.admit(member, keys).await {
                 Ok((cluster, meta_replica, members)) => {
-                    Answer::Joined { cluster, meta_replica, members }
+                    let bans = self.admission.cluster.bans().into_iter().collect();
+                    Answer::Joined { cluster, meta_replica, members, bans }
                 }
                 Err(reason) => Answer::NotDone { reason },
             },
@@ -306,10 +333,27 @@ impl Control {
                 Some(group) => done(change_replicas(&group, &seen, change).await),
                 None => Answer::NotDone { reason: format!("this node has no replica of {shard}") },
             },
+            Ask::Recover { request } => self.recover(request).await,
+            Ask::Plan { change } => {
+                match self.latest_look.preview(&self.admission.cluster, &change) {
+                    Ok(plan) => Answer::Plan { plan },
+                    Err(reason) => Answer::NotDone { reason },
+                }
+            }
             Ask::Transfer { shard, to } => match self.group(shard) {
                 Some(group) => done(group.transfer_leader(to).await),
                 None => Answer::NotDone { reason: format!("this node has no replica of {shard}") },
             },
+        }
+    }
+
+    async fn recover(&self, request: RecoveryRequest) -> Answer {
+        let Some(node) = self.reporter.node() else {
+            return Answer::NotDone { reason: "the node is still starting".to_owned() };
+        };
+        match node.serve_recovery(request).await {
+            Ok(response) => Answer::Recover { response },
+            Err(reason) => Answer::NotDone { reason },
         }
     }
 

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_replication::raft::Leadership;
-use breccia_ring::{Goal, Plan, Step, Stuck};
+use breccia_ring::{Plan, Step, Stuck};
 use breccia_service::meta::{MetaWrite, PlacementOf};
 use breccia_transport::Transport;
 use breccia_types::{NodeId, RequestError, ShardId};
@@ -39,6 +39,7 @@ use crate::storage::replicas::ShardMap;
 mod key_rotation;
 mod leaders;
 mod look;
+pub(crate) mod preview;
 mod steps;
 
 use look::{Look, Watch, real};
@@ -104,6 +105,7 @@ impl Driver {
                 watch = None;
                 pause = INTERVAL;
                 self.stuck_shards.lock().clear();
+                self.control.latest_look.set(None);
                 continue;
             }
             let watch = watch.get_or_insert_with(Watch::default);
@@ -128,8 +130,13 @@ impl Driver {
     /// Runs one round. Returns whether any step was taken.
     async fn look_and_act(&self, watch: &mut Watch) -> Result<bool, RequestError> {
         self.meta.refresh().await?;
+        // A recovery must first skip the replica ids that the lost nodes may have assigned.
+        if self.cluster.is_recovering() {
+            return Ok(false);
+        }
         let Some(state) = self.cluster.state() else { return Ok(false) };
-        let look = self.look(state, watch).await;
+        let look = Arc::new(self.look(state, watch).await);
+        self.control.latest_look.set(Some(Arc::clone(&look)));
         if self.follow_the_logs(&look).await? {
             return Ok(true);
         }
@@ -153,23 +160,7 @@ impl Driver {
         let mut plans = Vec::new();
         let mut stuck_shards = BTreeMap::new();
         for of in [PlacementOf::Meta, PlacementOf::Shards] {
-            let wanted = match of {
-                PlacementOf::Meta => look.wanted_meta(),
-                PlacementOf::Shards => look.wanted().map_err(RequestError::internal)?,
-            };
-            let damaged = look.damaged.iter();
-            let damaged =
-                damaged.filter(|(shard, _)| (*shard == ShardId::META) == (of == PlacementOf::Meta));
-            let damaged = damaged.map(|(_, replica)| *replica).collect();
-            let goal = Goal {
-                wanted: &wanted,
-                lost: &look.lost,
-                absent: &look.absent,
-                draining: &look.emptied(of),
-                retiring: &look.retiring(of),
-                damaged: &damaged,
-            };
-            let plan = Plan::next(look.placement(of), goal);
+            let plan = look.plan(of, Plan::next).map_err(RequestError::internal)?;
             stuck_shards.extend(plan.stuck.iter().map(|(shard, stuck)| (real(of, *shard), *stuck)));
             plans.push(Planned { of, steps: plan.steps });
         }

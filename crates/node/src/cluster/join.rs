@@ -83,9 +83,9 @@ pub enum JoinError {
     /// An existing cluster expects one of its members at the address of this new node.
     #[error(
         "cluster {cluster} expects its node {expected} at this address, but this data directory is \
-         new; if the old directory is lost, start with --join {address} and an empty data \
-         directory; if its disk is not mounted, mount it; to bootstrap another cluster, choose \
-         another --peer address"
+         new. If the node's disk is not mounted, mount it. If its data is lost, start with --join \
+         {address} and an empty data directory. To bootstrap another cluster, choose another \
+         --peer address"
     )]
     Missed {
         /// The existing cluster.
@@ -156,6 +156,12 @@ pub enum JoinError {
     Unfinished {
         /// The cluster.
         cluster: ClusterId,
+    },
+    /// A recovery has declared this node lost.
+    #[error("{}", Rejection::Banned { node: *node })]
+    Banned {
+        /// This node.
+        node: NodeId,
     },
 }
 
@@ -312,7 +318,7 @@ async fn ask_one(
     transport.peers().set(peer.node, address);
     let question = Ask::Join { member: member.clone(), keys: Some(keys) };
     match ask(transport as &dyn Transport, peer.node, &question, ANSWER_WITHIN).await {
-        Ok(Answer::Joined { cluster, meta_replica, members }) => {
+        Ok(Answer::Joined { cluster, meta_replica, members, .. }) => {
             Ok(Joined { cluster, meta_replica, members })
         }
         Ok(_) => Err(Setback::ForNow(format!("unexpected response from {address}"))),
@@ -387,8 +393,8 @@ impl Rejoin {
         let question = Ask::Join { member: member.clone(), keys: None };
         for other in state.members.keys().filter(|other| **other != member.node) {
             match ask(self.transport.as_ref(), *other, &question, ANSWER_WITHIN).await {
-                Ok(Answer::Joined { meta_replica, .. }) => {
-                    if let Err(error) = self.replicas.renew_meta(meta_replica).await {
+                Ok(Answer::Joined { meta_replica, bans, .. }) => {
+                    if let Err(error) = self.replicas.renew_meta(meta_replica, &bans).await {
                         tracing::error!(%error, "cannot replace the replica of the meta shard");
                     }
                     return;

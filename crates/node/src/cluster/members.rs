@@ -34,6 +34,7 @@ pub(crate) async fn follow_addresses(
         if let Some(state) = cluster.state() {
             let view = views.as_ref().map(|views| Arc::clone(&views.borrow()));
             set_addresses(node, &state, view.as_deref(), &peers);
+            state.banned.keys().for_each(|banned| peers.ban(*banned));
             let present: BTreeSet<_> = state.members.keys().copied().collect();
             // Remove only former members: an unknown peer may be a member that has just joined.
             members.difference(&present).for_each(|gone| peers.remove(*gone));

@@ -27,22 +27,12 @@ impl Node {
         Box::pin(async move {
             self.check_right(Right::Operate)?;
             self.refresh().await?;
-            let refused = |reason: &str| {
-                let reason = format!("{name:?} {reason}");
-                RequestError::InvalidArgument { argument: "node", reason }
-            };
-            let unknown =
-                || refused("is not a node of this cluster; `breccia nodes` lists the nodes");
-            let mut member = self.members().into_iter().find(|member| is_called(member, name));
-            let member = member.as_mut().ok_or_else(unknown)?;
+            let member = self.member_called(name)?;
             match self.change_audited(&MetaWrite::Mark { node: member.node, status }).await? {
-                MetaReply::Done => {
-                    member.status = status;
-                    Ok(member.clone())
-                }
-                MetaReply::Refused { refusal: MetaRefusal::UnknownNode } => Err(unknown()),
+                MetaReply::Done => Ok(Member { status, ..member }),
+                MetaReply::Refused { refusal: MetaRefusal::UnknownNode } => Err(unknown_node(name)),
                 MetaReply::Refused { refusal: MetaRefusal::LastNode } => {
-                    Err(refused("is the last active node; add another node first"))
+                    Err(invalid_node(name, "is the last active node; add another node first"))
                 }
                 other => Err(unexpected(&other)),
             }
@@ -57,10 +47,7 @@ impl Node {
     pub fn set_replicas(&self, replicas: u8) -> BoxFuture<'_, Result<(), RequestError>> {
         Box::pin(async move {
             self.check_right(Right::Operate)?;
-            if !(1..=REPLICAS_MAX).contains(&replicas) {
-                let reason = format!("{replicas} is out of range; choose 1 to {REPLICAS_MAX}");
-                return Err(RequestError::InvalidArgument { argument: "replicas", reason });
-            }
+            check_replica_count(replicas)?;
             let settings = Settings { replicas };
             match self.change_audited(&MetaWrite::Configure { settings }).await? {
                 MetaReply::Done => Ok(()),
@@ -75,9 +62,31 @@ impl Node {
     pub fn replicas_wanted(&self) -> Option<u8> {
         Some(self.inner.shared.view.state()?.settings.replicas)
     }
+
+    /// Finds a member by its id or one of its addresses.
+    pub(crate) fn member_called(&self, name: &str) -> Result<Member, RequestError> {
+        let found = self.members().into_iter().find(|member| is_called(member, name));
+        found.ok_or_else(|| unknown_node(name))
+    }
 }
 
-fn is_called(member: &Member, name: &str) -> bool {
+pub(crate) fn check_replica_count(replicas: u8) -> Result<(), RequestError> {
+    if (1..=REPLICAS_MAX).contains(&replicas) {
+        return Ok(());
+    }
+    let reason = format!("{replicas} is out of range; choose 1 to {REPLICAS_MAX}");
+    Err(RequestError::InvalidArgument { argument: "replicas", reason })
+}
+
+fn unknown_node(name: &str) -> RequestError {
+    invalid_node(name, "is not a node of this cluster; `breccia nodes` lists the nodes")
+}
+
+fn invalid_node(name: &str, reason: &str) -> RequestError {
+    RequestError::InvalidArgument { argument: "node", reason: format!("{name:?} {reason}") }
+}
+
+pub(crate) fn is_called(member: &Member, name: &str) -> bool {
     let Member { node, peer, http, resp, .. } = member;
     let addresses = [peer, http, resp].into_iter().filter(|address| !address.is_empty());
     addresses.into_iter().any(|address| address == name)

@@ -17,6 +17,7 @@ use tokio::sync::watch;
 
 use super::admission::Admission;
 use super::control::Control;
+use super::driver::preview::LatestLook;
 use super::driver::{DriverWaker, StuckShards};
 use super::join::JoinError;
 use super::membership::{FailureDetector, Views};
@@ -49,7 +50,7 @@ pub(crate) struct Handle {
     /// The member record that this node announces to the others.
     pub(crate) member: watch::Sender<Member>,
     pub(crate) meta: MetaLog,
-    pub(super) control: Control,
+    pub(crate) control: Control,
     pub(crate) keys: Arc<Keys>,
     pub(crate) follow_keys: Arc<FollowKeys>,
     pub(crate) audit: Arc<Audit>,
@@ -132,6 +133,7 @@ impl Starting {
         if let Some(state) = self.cluster.state() {
             require_level_of(&tcp, state.level);
         }
+        self.cluster.bans().into_iter().for_each(|node| tcp.peers().ban(node));
         tcp
     }
 
@@ -192,6 +194,7 @@ impl Starting {
             reporter: Arc::new(Reporter::default()),
             clock: Arc::clone(&shared.clock),
             key_issuer: Arc::new(key_issuer),
+            latest_look: LatestLook::default(),
         }
     }
 }

@@ -8,6 +8,7 @@ use crate::cluster::join::Rejoin;
 use crate::cluster::upgrade::follow_level;
 use crate::cluster::{Handle, members, membership};
 use crate::node::{NodeInner, WeakNode};
+use crate::recovery::bans;
 
 /// Starts the cluster's background tasks. They stop with the node's other tasks.
 pub(crate) fn run(inner: &Arc<NodeInner>) {
@@ -44,6 +45,8 @@ pub(crate) fn run(inner: &Arc<NodeInner>) {
         member: member.subscribe(),
     };
     tasks.spawn(rejoin.run(stop()));
+    let (replicas, health) = (Arc::clone(&storage.replicas), Arc::clone(&shared.health));
+    tasks.spawn(bans::stop_if_banned(network.clone(), replicas, health, stop()));
     let (peers, views) = (network.peers(), own.views.clone());
     tasks.spawn(members::follow_addresses(shared.id, cluster(), peers, views, stop()));
 

@@ -5,7 +5,7 @@
 //! shard then raises that shard's level. From then on, nodes that do not support the level are
 //! rejected.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::cluster::view::ClusterView;
 use crate::node::Node;
-use crate::report::overview::{ClusterOverview, ShardOverview};
+use crate::report::overview::{ClusterOverview, ReplicaOverview, ShardOverview};
 use crate::report::status::ShardRole;
 use crate::requests::context;
 use crate::requests::write::applied;
@@ -57,6 +57,18 @@ pub struct NodeVersion {
     pub needed_by: Vec<String>,
 }
 
+/// Whether a node can be stopped without making a shard unavailable.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StopCheck {
+    /// The node.
+    pub member: Member,
+    /// The shards that would have no majority without the node. It is safe to stop if there are none.
+    pub needed_by: Vec<ShardId>,
+    /// The other nodes whose replicas of those shards are down or behind.
+    pub unavailable: Vec<Member>,
+}
+
 impl UpgradeStatus {
     pub(crate) fn new(overview: &ClusterOverview) -> Self {
         let nodes = overview.nodes.iter().map(|node| {
@@ -88,17 +100,47 @@ impl UpgradeStatus {
 /// Whether a node is a voter of a shard that would have no up-to-date majority without it.
 fn depends_on(shard: &ShardOverview, member: &Member) -> bool {
     let voters = shard.replicas.iter().filter(|replica| replica.votes);
-    let serves = voters.clone().filter(|replica| {
-        replica.role.is_some_and(|role| role != ShardRole::Stopped)
-            && replica.trouble.is_none()
-            && replica.lag.is_none_or(|lag| lag <= LAG_MAX)
-    });
+    let serves = voters.clone().filter(|replica| is_up_to_date(replica));
     let left = serves.filter(|replica| replica.node != member.node).count();
     let is_here = shard.replicas.iter().any(|replica| replica.node == member.node && replica.votes);
     is_here && left <= voters.count() / 2
 }
 
+/// Whether a replica is in service, and close enough to its leader to count toward a majority.
+fn is_up_to_date(replica: &ReplicaOverview) -> bool {
+    replica.role.is_some_and(|role| role != ShardRole::Stopped)
+        && replica.trouble.is_none()
+        && replica.lag.is_none_or(|lag| lag <= LAG_MAX)
+}
+
 impl Node {
+    /// Checks whether every shard would keep its majority if a node were stopped now. `name` is the
+    /// node's id or one of its addresses.
+    ///
+    /// # Errors
+    /// [`RequestError::InvalidArgument`] if there is no such node, or as [`Node::overview`].
+    pub fn check_stop<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<StopCheck, RequestError>> {
+        Box::pin(async move {
+            self.check_right(Right::Observe)?;
+            let member = self.member_called(name)?;
+            let overview = self.overview().await?;
+            let needing = overview.shards.iter().filter(|shard| depends_on(shard, &member));
+            let lagging = needing.clone().flat_map(|shard| &shard.replicas);
+            let lagging = lagging.filter(|it| it.votes && !is_up_to_date(it));
+            let lagging: BTreeSet<_> = lagging.map(|replica| replica.node).collect();
+            let others = overview.nodes.iter().map(|node| &node.member);
+            let others = others.filter(|it| it.node != member.node && lagging.contains(&it.node));
+            Ok(StopCheck {
+                needed_by: needing.map(|shard| ShardId::new(shard.shard)).collect(),
+                unavailable: others.cloned().collect(),
+                member,
+            })
+        })
+    }
+
     /// Returns the cluster's feature level, as far as this node knows.
     #[must_use]
     pub fn cluster_level(&self) -> Level {
@@ -212,7 +254,6 @@ mod tests {
     use breccia_types::NodeId;
 
     use super::*;
-    use crate::report::overview::ReplicaOverview;
 
     fn replica(node: u64, lag: Option<u64>) -> ReplicaOverview {
         let role = lag.map(|_| ShardRole::Follower);

@@ -1,5 +1,6 @@
 //! The cluster state, as this node knows it from its replica of the meta shard.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -13,6 +14,7 @@ use breccia_store::{Reader, RetentionRules};
 use breccia_types::{
     Epoch, LogIndex, Member, NodeId, RequestError, ShardId, Slot, Table, TableId, TableKind,
 };
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 /// The latest cluster state that this node has applied. Reading it never waits.
@@ -20,6 +22,8 @@ pub(crate) struct ClusterView {
     /// The highest index that the meta shard reached while this node's replica could not follow.
     missed: AtomicU64,
     state: ArcSwapOption<ClusterState>,
+    /// The bans in this node's own record, which the meta shard may not have recorded yet.
+    own_bans: Mutex<BTreeSet<NodeId>>,
     rules: Arc<RetentionRules>,
     /// Signals changes of the state.
     changes: watch::Sender<()>,
@@ -36,10 +40,33 @@ impl ClusterView {
         Ok(Self {
             missed: AtomicU64::default(),
             state: ArcSwapOption::empty(),
+            own_bans: Mutex::default(),
             rules,
             changes: watch::Sender::new(()),
             placed: watch::Sender::new(Placements { shards: Arc::clone(&unknown), meta: unknown }),
         })
+    }
+
+    /// Adds bans that this node has stored in its own record.
+    pub(crate) fn add_bans(&self, nodes: impl IntoIterator<Item = NodeId>) {
+        self.own_bans.lock().extend(nodes);
+    }
+
+    /// The nodes that a recovery has banned, according to this node or the meta shard.
+    pub(crate) fn bans(&self) -> BTreeSet<NodeId> {
+        let mut bans = self.own_bans.lock().clone();
+        bans.extend(self.state().iter().flat_map(|state| state.banned.keys()));
+        bans
+    }
+
+    pub(crate) fn is_banned(&self, node: NodeId) -> bool {
+        self.bans().contains(&node)
+    }
+
+    /// Whether a recovery has begun on this node, but is not recorded in the meta shard yet.
+    pub(crate) fn is_recovering(&self) -> bool {
+        let Some(state) = self.state() else { return false };
+        self.own_bans.lock().iter().any(|node| !state.banned.contains_key(node))
     }
 
     /// Records that the meta shard has reached `agreed` while this node's replica cannot follow.

@@ -57,6 +57,7 @@ impl Node {
             let overview = self.overview().await?;
             let status = self.blocking_status().await?;
             let mut findings = self.node_findings(&status);
+            findings.extend(self.recovery_finding());
             findings.extend(self.access_finding());
             findings.extend(self.authority_finding());
             findings.extend(self.clock_findings());
@@ -73,7 +74,10 @@ impl Node {
                     severity: Severity::Critical,
                     subject: ShardId::new(*shard).to_string(),
                     message: format!("cannot be repaired: {reason}"),
-                    advice: "restart the nodes that hold it, with their data directories".into(),
+                    advice:
+                        "restart the nodes that hold it, with their data directories; if those \
+                             are lost for good, run `breccia recover`"
+                            .into(),
                 });
             }
             findings.sort_by_key(|finding| Reverse(finding.severity));
@@ -90,6 +94,7 @@ impl Node {
                 message: format!("rejects writes: {reason}"),
                 advice: match self.inner.shared.health.failed() {
                     None => read_only_advice(reason).into(),
+                    Some(_) if self.inner.shared.health.is_banned() => "stop this node".into(),
                     Some(_) => RESTART.into(),
                 },
             });
@@ -113,6 +118,16 @@ impl Node {
             });
         }
         findings
+    }
+
+    fn recovery_finding(&self) -> Option<Finding> {
+        self.inner.shared.view.is_recovering().then(|| Finding {
+            severity: Severity::Critical,
+            subject: "cluster".into(),
+            message: "has an unfinished recovery: replicas do not move, and tables cannot change"
+                .into(),
+            advice: "if `breccia recover` is not running, run it again".into(),
+        })
     }
 
     /// Reports unrestricted access, if the node may be reachable from other machines.
@@ -181,7 +196,8 @@ impl Node {
                     "its latest write is {} s ahead of the system clock",
                     lead.as_secs()
                 ),
-                advice: "correct the clock; until then rows expire that much later".into(),
+                advice: "correct the clock; until then, expiry is delayed by that difference"
+                    .into(),
             });
         }
         findings
@@ -405,7 +421,7 @@ fn shard_findings(overview: &ClusterOverview, shard: &ShardOverview) -> Vec<Find
             Severity::Critical,
             "has no leader: it accepts no writes and only stale reads".into(),
             "start the nodes that hold it: a majority of its replicas must be running and \
-             connected",
+             connected; if a majority is lost for good, run `breccia recover`",
         );
     }
     let nodes = staying(overview).min(usize::from(overview.replicas_wanted));

@@ -162,8 +162,12 @@ impl Reporter {
 
     /// Returns the node's status, or `None` if the node is not open. May block on the disk.
     pub(crate) fn status(&self) -> Option<NodeStatus> {
-        let node = self.0.get()?.upgrade()?;
-        Some(Node::of(node).status())
+        self.node().map(|node| node.status())
+    }
+
+    /// Returns the node, or `None` if it is not open.
+    pub(crate) fn node(&self) -> Option<Node> {
+        self.0.get()?.upgrade().map(Node::of)
     }
 }
 

@@ -341,7 +341,7 @@ impl Node {
         }
     }
 
-    async fn remove_rows(&self, table: &Table) -> Result<(), RequestError> {
+    pub(crate) async fn remove_rows(&self, table: &Table) -> Result<(), RequestError> {
         let drop = KvWrite::DropTable { table: table.to_ref() };
         self.write_everywhere(table, &drop, None).await?;
         let range = breccia_store::key::bounds_of_prefix(table.id, table.to_ref().kind, &[]);
@@ -360,6 +360,7 @@ impl Node {
         name: &str,
         write: &MetaWrite,
     ) -> Result<Arc<Table>, RequestError> {
+        self.check_not_recovering()?;
         let name = || name.to_owned();
         match self.change_audited(write).await? {
             MetaReply::Table { table } => Ok(Arc::new(table)),

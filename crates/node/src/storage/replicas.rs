@@ -169,9 +169,16 @@ impl LocalReplicas {
     }
 
     /// Replaces this node's replica of the meta shard with the one that has since been placed here.
-    /// The data is kept unless it is damaged: it is a committed state, from which the new replica
-    /// continues. The old log is deleted, and the old replica id is never used again.
-    pub(crate) async fn renew_meta(&self, replica: ReplicaId) -> Result<(), HoldError> {
+    /// The old log is deleted, and the old replica id is never used again.
+    ///
+    /// The data is a committed state, from which the new replica continues. It is discarded if it is
+    /// damaged, or if it is missing any of the cluster's `bans`: a recovery may then have continued
+    /// the log from an earlier entry than this data reflects.
+    pub(crate) async fn renew_meta(
+        &self,
+        replica: ReplicaId,
+        bans: &[NodeId],
+    ) -> Result<(), HoldError> {
         let _changing = self.changing.lock().await;
         let open = self.shards.load_full();
         let present = open.get(&ShardId::META).map(|present| present.group.replica());
@@ -185,10 +192,13 @@ impl LocalReplicas {
         self.close(ShardId::META).await?;
         let is_damaged =
             open.get(&ShardId::META).is_some_and(|meta| meta.data.health.quarantined().is_some());
-        match is_damaged {
-            true => self.remove_data(ShardId::META).await?,
+        let state = self.cluster.state();
+        let knows = |node| state.as_ref().is_some_and(|state| state.banned.contains_key(node));
+        if is_damaged || !bans.iter().all(knows) {
+            self.remove_data(ShardId::META).await?;
+        } else {
             // The new replica's log starts where this data ends, so the data must be durable.
-            false => self.keep_what_is_known().await?,
+            self.keep_what_is_known().await?;
         }
         self.open(ShardId::META, replica).await
     }

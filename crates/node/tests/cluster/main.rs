@@ -13,6 +13,8 @@ mod deadlines;
 mod flood;
 mod keys;
 mod leaving;
+mod planning;
+mod recovery;
 mod reducing;
 mod repair;
 mod routing;

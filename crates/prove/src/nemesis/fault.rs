@@ -36,6 +36,8 @@ pub enum Fault {
     Big,
     /// Idle, half-open, slow and very large clients compete for a node's descriptors and memory.
     Hog,
+    /// A majority of the nodes is lost for good. The others recover, and new nodes join them.
+    Lose,
 }
 
 /// There is no such fault.
@@ -48,7 +50,7 @@ pub struct UnknownFault {
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::Kill,
         Self::KillAll,
         Self::Terminate,
@@ -63,6 +65,7 @@ impl Fault {
         Self::Clock,
         Self::Big,
         Self::Hog,
+        Self::Lose,
     ];
 
     /// Its name on the command line.
@@ -83,6 +86,7 @@ impl Fault {
             Self::Clock => "clock",
             Self::Big => "big",
             Self::Hog => "hog",
+            Self::Lose => "lose",
         }
     }
 
@@ -105,7 +109,7 @@ impl Fault {
     /// Whether enough nodes are left to take writes meanwhile.
     #[must_use]
     pub const fn spares_a_majority(self) -> bool {
-        !matches!(self, Self::KillAll | Self::Disks)
+        !matches!(self, Self::KillAll | Self::Disks | Self::Lose)
     }
 
     /// Whether a cluster of so many nodes promises to lose nothing by it, or can suffer it
@@ -119,6 +123,7 @@ impl Fault {
             | Self::Disks
             | Self::Wipe
             | Self::Clock
+            | Self::Lose
             | Self::Big => nodes >= 3,
             _ => true,
         }

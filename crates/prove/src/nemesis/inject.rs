@@ -31,6 +31,8 @@ const BIG_BYTES: [usize; 4] = [1 << 20, 8 << 20, 24 << 20, 64 << 20];
 const BIG_BYTES_ON_SMALL_DISKS: usize = 8 << 20;
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(25);
 const BIG_DEADLINE: Duration = Duration::from_secs(20);
+/// The unit of the time for which a recovery runs before its coordinator is killed.
+const RECOVERY_SLICE: Duration = Duration::from_millis(300);
 /// How often it is looked whether shards are written again.
 const POLL_EVERY: Duration = Duration::from_millis(20);
 
@@ -158,7 +160,47 @@ impl Injection<'_> {
             Fault::Clock => self.set_clock_wrong().await,
             Fault::Big => self.write_big_rows().await,
             Fault::Hog => hog(self.cluster, node, hold).await,
+            Fault::Lose => self.lose_majority().await,
         }
+    }
+
+    /// Destroys a majority of the nodes under load, recovers, and replaces them.
+    ///
+    /// A recovery may lose writes that only the lost nodes had, which the checker would report. So
+    /// the victim is killed last, once every commit needs all remaining nodes. The survivors then
+    /// have every acknowledged write in their logs, but do not know that the last ones committed.
+    async fn lose_majority(&mut self) -> Result<()> {
+        let nodes = self.cluster.len();
+        let lost: Vec<usize> = (0..=nodes / 2).map(|at| (self.node + at) % nodes).collect();
+        let survivor = (self.node + nodes - 1) % nodes;
+        for node in lost.iter().skip(1).take((nodes - 1) / 2) {
+            self.cluster.kill(*node).await?;
+        }
+        // The first acknowledgment may still be for a write that the killed nodes had committed.
+        for _ in 0..2 {
+            self.until_written().await?;
+        }
+        sleep(self.step.hold).await;
+        for node in &lost {
+            self.cluster.kill(*node).await?;
+        }
+        if self.step.form.is_multiple_of(2) {
+            // The recovery takes a few seconds, so the forms interrupt it at different steps.
+            let interrupted = self.cluster.recover(survivor, &lost, self.patience.whole);
+            let _ = tokio::time::timeout(RECOVERY_SLICE * (self.step.form + 1), interrupted).await;
+            self.cluster.kill(survivor).await?;
+            self.cluster.start_node(survivor)?;
+        }
+        self.cluster.recover(survivor, &lost, self.patience.whole).await?;
+        for node in lost {
+            // With TLS, the CA may have been rotated, and the node cannot even be told of its ban.
+            if self.step.form.is_multiple_of(3) && !self.cluster.config().has_tls {
+                self.cluster.start_banned(node, self.patience.ready).await?;
+            }
+            self.cluster.wipe(node)?;
+            self.cluster.join(node, self.patience.ready).await?;
+        }
+        Ok(())
     }
 
     /// A node comes back with a wrong clock, and later with the right one.
@@ -264,6 +306,11 @@ impl Injection<'_> {
             self.cluster.until_ready(node, self.patience.ready).await?;
         }
         self.cluster.until_whole(self.patience.whole).await?;
+        self.until_written().await
+    }
+
+    /// Waits until every shard has acknowledged another write.
+    async fn until_written(&self) -> Result<()> {
         let (start, since) = (Instant::now(), self.workload.clock().now());
         while !self.workload.is_written_since(since) {
             if start.elapsed() > self.patience.writable {

@@ -11,13 +11,14 @@ use tokio::time::Instant;
 
 use super::change::{self, ChangeError, ReplicaChange};
 use super::opening::OpenError;
+use super::recovery::{self, LogSummary};
 use super::shared::ReplicaShared;
 use super::status::{GroupStatus, Leadership, MembersVersion, Role};
 use super::supervise::Supervisor;
 use crate::consensus::{
     ConsensusStatus, Proposal, ProposeError, ReadBarrier, ReadError, ShardConsensus,
 };
-use breccia_raft::ReadMode;
+use breccia_raft::{ChangeRefused, ForcedMembership, ReadMode};
 
 /// Time that closing allows for proposals that were already accepted to finish.
 const CLOSE_GRACE: Duration = Duration::from_secs(2);
@@ -128,6 +129,22 @@ impl RaftGroup {
     /// elected.
     pub async fn transfer_leader(&self, to: ReplicaId) -> Result<(), ChangeError> {
         change::transfer_leader(&self.shared, to).await
+    }
+
+    /// Summarizes the replica's log for a recovery; `None` if the replica is not running.
+    #[must_use]
+    pub fn log_summary(&self) -> Option<LogSummary> {
+        recovery::summarize(&self.shared)
+    }
+
+    /// Makes this replica the only voter of a group that has permanently lost its majority. See
+    /// [`Raft::force_sole_voter`](breccia_raft::Raft::force_sole_voter) for what the caller must
+    /// ensure. The change is durable once the replica has become the leader.
+    ///
+    /// # Errors
+    /// [`ChangeRefused`]; nothing was changed.
+    pub fn force_sole_voter(&self, forced: ForcedMembership) -> Result<(), ChangeRefused> {
+        recovery::force_sole_voter(&self.shared, forced)
     }
 
     /// Rejects new proposals, gives pending ones a short time to finish, and stops the replica. A

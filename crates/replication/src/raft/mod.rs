@@ -30,6 +30,7 @@ mod replica;
 mod applying;
 mod installing;
 mod proposing;
+mod recovery;
 
 mod proposals;
 
@@ -53,7 +54,7 @@ mod transfer;
 #[cfg(test)]
 mod tests;
 
-pub use breccia_raft::ReadMode;
+pub use breccia_raft::{Ballot, ChangeRefused, ForcedMembership, LogId, ReadMode};
 pub use change::{ChangeError, PROMOTE_LAG_MAX, ReplicaChange};
 pub use compaction::LogLimits;
 pub use group::RaftGroup;
@@ -62,6 +63,7 @@ pub use machine::{
 };
 pub use opening::OpenError;
 pub use pool::ApplyPool;
+pub use recovery::LogSummary;
 pub use replicas::{Replicas, ReplicasConfig};
 pub use shared::GroupHealth;
 pub use status::{GroupStatus, Leadership, Members, MembersVersion, PeerStatus, Role};

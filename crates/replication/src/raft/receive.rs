@@ -52,6 +52,12 @@ impl PeerReceiver {
         self.hosted.write().remove(&shard);
     }
 
+    /// Whether a snapshot for the shard is being received, checked or installed.
+    pub(crate) fn is_receiving(&self, shard: ShardId) -> bool {
+        let hosted = self.hosted.read();
+        hosted.get(&shard).is_some_and(|hosted| hosted.arriving.available_permits() == 0)
+    }
+
     fn all(&self) -> Vec<HostedReplica> {
         self.hosted.read().values().cloned().collect()
     }

@@ -117,6 +117,12 @@ impl Replicas {
         self.traffic.sent()
     }
 
+    /// Whether a snapshot for this node's replica of a shard is being received or installed.
+    #[must_use]
+    pub fn is_receiving_snapshot(&self, shard: ShardId) -> bool {
+        self.receiver.is_receiving(shard)
+    }
+
     /// Sets whether any node is offline. While one is, idle logs keep the entries that it may need.
     pub fn set_one_away(&self, is_one_away: bool) {
         self.log_budget.set_one_away(is_one_away);

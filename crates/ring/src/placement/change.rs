@@ -96,6 +96,54 @@ impl Placement {
         Some(next)
     }
 
+    /// Returns the placement in which the next `count` replica ids are used up. A recovery skips
+    /// ids that the lost nodes may have assigned.
+    #[must_use]
+    pub fn after_skipping_ids(&self, count: u64) -> Self {
+        Self {
+            epoch: Epoch::new(self.epoch.get().saturating_add(1)),
+            last_replica: ReplicaId::new(self.last_replica.get().saturating_add(count)),
+            shards: self.shards.clone(),
+        }
+    }
+
+    /// Returns the placement in which a shard has only a new, empty voter on `node`. This discards
+    /// the shard's data, and is meant for a shard of which no copy is left.
+    ///
+    /// # Errors
+    /// [`StepError::NoSuchShard`].
+    pub fn after_restart_on(&self, shard: ShardId, node: NodeId) -> Result<Self, StepError> {
+        let mut next = self.after_skipping_ids(1);
+        let voter = ReplicaPlace { replica: next.last_replica, node, role: Role::Voter };
+        let place = usize::try_from(shard.get()).ok().and_then(|at| next.shards.get_mut(at));
+        place.ok_or(StepError::NoSuchShard { shard })?.replicas = vec![voter];
+        Ok(next)
+    }
+
+    /// Returns the placement in which `replica` is a voter of a shard, in place of any other replica
+    /// on its node. Returns `None` if the replica is placed already, or there is no such shard.
+    #[must_use]
+    pub fn after_adopting(&self, shard: ShardId, node: NodeId, replica: ReplicaId) -> Option<Self> {
+        if self.replicas(shard).iter().any(|place| place.replica == replica) {
+            return None;
+        }
+        let mut next =
+            self.after_skipping_ids(replica.get().saturating_sub(self.last_replica.get()));
+        let replicas = &mut next.shards.get_mut(usize::try_from(shard.get()).ok()?)?.replicas;
+        replicas.retain(|place| place.node != node);
+        replicas.push(ReplicaPlace { replica, node, role: Role::Voter });
+        replicas.sort_unstable();
+        Some(next)
+    }
+
+    /// Returns the log entry from which a shard's replicas were last copied into the placement.
+    /// [`Placement::after_log`] ignores memberships that are not later than this.
+    #[must_use]
+    pub fn followed_up_to(&self, shard: ShardId) -> LogPoint {
+        let place = usize::try_from(shard.get()).ok().and_then(|at| self.shards.get(at));
+        place.map(|place| place.as_of).unwrap_or_default()
+    }
+
     fn apply(&mut self, step: &Step) -> Result<(), StepError> {
         let shard = step.shard();
         let new = ReplicaId::new(self.last_replica.get().saturating_add(1));
@@ -203,6 +251,25 @@ mod tests {
     fn a_member_that_is_not_placed_is_not_taken_in() {
         let members = [place(2, 1, Role::Voter), place(9, 2, Role::Learner)];
         assert_eq!(two_shards_on_n1().after_log(SHARD, &members, at(3, 3)), None);
+    }
+
+    #[test]
+    fn a_restarted_shard_has_one_new_voter_and_skipped_ids_are_never_used() {
+        let placement = after(&two_shards_on_n1(), &[add(2)]).after_skipping_ids(100);
+        let restarted = placement.after_restart_on(SHARD, NodeId::new(2)).expect("a shard");
+        assert_eq!(restarted.replicas(SHARD), [place(104, 2, Role::Voter)]);
+        assert_eq!(restarted.replicas(ShardId::new(0)), [place(1, 1, Role::Voter)]);
+        assert_eq!(restarted.epoch(), Epoch::new(8));
+        assert_eq!(Placement::decode(restarted.encode().into()), Ok(restarted));
+    }
+
+    #[test]
+    fn an_adopted_replica_takes_the_place_of_the_one_on_its_node() {
+        let (placement, node) = (after(&two_shards_on_n1(), &[add(2)]), NodeId::new(2));
+        assert_eq!(placement.after_adopting(SHARD, node, ReplicaId::new(3)), None);
+        let adopted = placement.after_adopting(SHARD, node, ReplicaId::new(8)).expect("a change");
+        assert_eq!(adopted.replicas(SHARD), [place(2, 1, Role::Voter), place(8, 2, Role::Voter)]);
+        assert_eq!(Placement::decode(adopted.encode().into()), Ok(adopted));
     }
 
     const fn at(term: u64, index: u64) -> LogPoint {

@@ -18,6 +18,7 @@ mod admin;
 mod command;
 mod consistency;
 mod importer;
+mod maintenance;
 mod reduction;
 mod scanner;
 mod services;

@@ -135,6 +135,12 @@ pub enum MetaWrite {
         /// The table.
         table: TableId,
     },
+    /// Bans nodes that are permanently lost, and skips the table and replica ids that they may have
+    /// assigned. Has no effect if all of them are banned already.
+    Ban {
+        /// The lost nodes.
+        members: Vec<Member>,
+    },
 }
 
 /// Selects one of the two placements.

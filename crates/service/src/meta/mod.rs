@@ -39,6 +39,9 @@ pub const SERVICE_ID: ServiceId = ServiceId::new(3);
 /// The format version of messages and records.
 const VERSION: u8 = 1;
 
+/// The number of table ids, and of replica ids, that a recovery skips.
+const IDS_SKIPPED: u32 = 100_000;
+
 /// The service that changes the cluster's shared state.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct MetaService;
@@ -79,6 +82,7 @@ impl Service for MetaService {
                 | MetaWrite::SetAccess { .. }
                 | MetaWrite::SetAuthorities { .. },
             ) => Level::ACCESS_CONTROL,
+            Ok(MetaWrite::Ban { .. }) => Level::RECOVERY,
             _ => Level::INITIAL,
         }
     }
@@ -187,6 +191,7 @@ fn apply(transaction: &mut Transaction<'_>, write: MetaWrite) -> Result<MetaRepl
         MetaWrite::SetAccess { mode } => users::set_access(&mut records, mode)?,
         MetaWrite::SetUser { name, changes } => users::set(&mut records, name, changes)?,
         MetaWrite::SetAuthorities { from, to } => users::set_ca(&mut records, from.as_ref(), &to)?,
+        MetaWrite::Ban { members } => ban(&mut records, &members)?,
         MetaWrite::FinishDrop { table } => {
             records.delete_dropping(table);
             None
@@ -203,6 +208,9 @@ fn register(
     records: &mut Records<'_, '_>,
     mut member: Member,
 ) -> Result<Option<MetaRefusal>, MetaError> {
+    if records.is_banned(member.node)? {
+        return Ok(Some(MetaRefusal::UnknownNode));
+    }
     if let Some(known) = records.member(member.node)? {
         if known.incarnation > member.incarnation {
             return Ok(Some(MetaRefusal::StaleIncarnation { known: known.incarnation }));
@@ -238,6 +246,26 @@ fn mark(
     }
     member.status = status;
     records.put_member(&member);
+    Ok(None)
+}
+
+fn ban(records: &mut Records<'_, '_>, lost: &[Member]) -> Result<Option<MetaRefusal>, MetaError> {
+    let mut is_new = false;
+    for member in lost {
+        is_new |= !records.is_banned(member.node)?;
+        records.put_banned(member);
+    }
+    if !is_new {
+        return Ok(None);
+    }
+    // Surviving shards may contain ids that only the lost replicas of the meta shard had recorded.
+    let mut cluster = records.cluster()?;
+    cluster.next_table = TableId::new(cluster.next_table.get().saturating_add(IDS_SKIPPED));
+    records.put_cluster(&cluster);
+    for of in [PlacementOf::Shards, PlacementOf::Meta] {
+        let next = records.placement(of)?.after_skipping_ids(u64::from(IDS_SKIPPED));
+        records.put_placement(of, &next);
+    }
     Ok(None)
 }
 

@@ -3,6 +3,7 @@
 //! ```text
 //! mc          -> cluster: format, cluster id, settings, next table id, number of tables
 //! mm | node, u64 BE      -> a member
+//! mb | node, u64 BE      -> a node that a recovery has banned
 //! mt | table name        -> a table
 //! md | table id, u32 BE  -> a table that was dropped, with rows left in some shards
 //! mo | table id, u32 BE  -> the service that owns the table
@@ -29,6 +30,7 @@ use super::{PlacementOf, decode, encode};
 
 pub(super) const CLUSTER: &[u8] = b"mc";
 pub(super) const MEMBERS: &[u8] = b"mm";
+pub(super) const BANNED: &[u8] = b"mb";
 pub(super) const TABLES: &[u8] = b"mt";
 pub(super) const DROPPING: &[u8] = b"md";
 pub(super) const OWNERS: &[u8] = b"mo";
@@ -81,6 +83,14 @@ impl<'r, 't> Records<'r, 't> {
 
     pub(super) fn delete_member(&mut self, node: NodeId) {
         self.0.delete_own(&member(node));
+    }
+
+    pub(super) fn is_banned(&self, node: NodeId) -> Result<bool, MetaError> {
+        Ok(self.0.get_own(&banned(node))?.is_some())
+    }
+
+    pub(super) fn put_banned(&mut self, member: &Member) {
+        self.put(&banned(member.node), member);
     }
 
     pub(super) fn table(&self, name: &str) -> Result<Option<Table>, MetaError> {
@@ -188,6 +198,10 @@ impl<'r, 't> Records<'r, 't> {
 
 pub(super) fn member(node: NodeId) -> Vec<u8> {
     [MEMBERS, &node.get().to_be_bytes()].concat()
+}
+
+fn banned(node: NodeId) -> Vec<u8> {
+    [BANNED, &node.get().to_be_bytes()].concat()
 }
 
 pub(super) fn table(name: &str) -> Vec<u8> {

@@ -36,6 +36,8 @@ pub struct ClusterState {
     pub settings: Settings,
     /// The nodes.
     pub members: BTreeMap<NodeId, Member>,
+    /// The nodes that a recovery has banned. They remain members until they hold no replicas.
+    pub banned: BTreeMap<NodeId, Member>,
     /// A digest of the members, which changes whenever a node joins, leaves or restarts.
     pub members_digest: [u8; 16],
     /// The tables, by name.
@@ -181,6 +183,7 @@ impl ClusterState {
         let stored = own_records(shard, records::MEMBERS, usize::MAX)?;
         let members = stored.iter().map(|(_, member)| decode::<Member>(member));
         let members = members.collect::<Result<Vec<_>, _>>()?;
+        let banned = load_all::<Member>(shard, records::BANNED)?;
         let tables = load_all::<Table>(shard, records::TABLES)?;
         let functions = load_all::<Function>(shard, records::FUNCTIONS)?;
         let users = load_all::<User>(shard, records::USERS)?;
@@ -199,6 +202,7 @@ impl ClusterState {
             settings: cluster.settings,
             members_digest: digest_of_members(&stored),
             members: members.into_iter().map(|member| (member.node, member)).collect(),
+            banned: banned.into_iter().map(|member| (member.node, member)).collect(),
             tables: tables.into_iter().map(|t| (t.name.clone(), Arc::new(t))).collect(),
             functions: functions.into_iter().map(|f| (f.name.clone(), Arc::new(f))).collect(),
             owners: load_owners(shard)?,

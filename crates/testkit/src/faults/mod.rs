@@ -8,6 +8,7 @@ mod disk;
 mod network;
 mod node;
 mod overview;
+mod recovery;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};

@@ -93,6 +93,8 @@ pub(crate) enum CloseReason {
     Removed,
     #[error("its version is too old for the cluster")]
     TooOld,
+    #[error("the node was declared lost")]
+    Banned,
     #[error("the node's keys were replaced")]
     Renewed,
     #[error("the connection was idle")]

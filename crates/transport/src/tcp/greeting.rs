@@ -25,6 +25,7 @@
 //!            5 | node | incarnation | where seen | where found             twin
 //!            6                                                             closing
 //!            7 | node                                                      unproved
+//!            8 | node                                                      banned
 //! ```
 //!
 //! The echoes prove that the peer is alive and is responding on this connection, so a recorded
@@ -176,6 +177,15 @@ pub enum Rejection {
         /// The id that the node claims.
         node: NodeId,
     },
+    /// A recovery has declared the node lost.
+    #[error(
+        "{node} was declared lost by `breccia recover` and cannot return to its cluster; to reuse \
+         the machine, start it with an empty data directory and --join"
+    )]
+    Banned {
+        /// The banned node.
+        node: NodeId,
+    },
 }
 
 impl Hello {
@@ -322,6 +332,10 @@ fn put_rejection(to: &mut Writer<'_>, rejection: &Rejection) {
             to.put_u8(7);
             put_node(to, *node);
         }
+        Rejection::Banned { node } => {
+            to.put_u8(8);
+            put_node(to, *node);
+        }
     }
 }
 
@@ -352,6 +366,7 @@ fn take_rejection(from: &mut Reader) -> Result<Rejection, DecodeError> {
         },
         6 => Rejection::Closing,
         7 => Rejection::Unproved { node: take_node(from)? },
+        8 => Rejection::Banned { node: take_node(from)? },
         tag => return Err(from.unknown("rejection", tag)),
     })
 }

@@ -118,7 +118,9 @@ pub(crate) async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
         return Err(HandshakeError::OtherEcho);
     }
     if let Some(rejection) = welcome.rejection {
-        return Err(rejection.into());
+        // TLS has authenticated the peer only if this side named the node that it expects.
+        let standing = judge_welcome(&hello, welcome.version, &welcome.identity).ok();
+        return Err(credit(rejection, standing.filter(|_| expects.is_some())));
     }
     let theirs = welcome.identity;
     let judged = judge_welcome(&hello, welcome.version, &theirs)
@@ -160,12 +162,21 @@ pub(crate) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         return Err(HandshakeError::OtherEcho);
     }
     if let Some(rejection) = confirm.rejection {
-        return Err(rejection.into());
+        return Err(credit(rejection, Some(standing)));
     }
     let theirs = hello.identity;
     let (epoch, version) = (welcome.epoch, welcome.version);
     let evidence = TlsEvidence::default();
     Ok((Established { theirs, standing, epoch, version, evidence }, purpose))
+}
+
+/// Converts the peer's rejection into an error. A node that is told of its ban stops for good, so
+/// only a member of its cluster is believed.
+fn credit(rejection: Rejection, standing: Option<Standing>) -> HandshakeError {
+    match rejection {
+        Rejection::Banned { .. } if standing != Some(Standing::Members) => HandshakeError::NotANode,
+        rejection => rejection.into(),
+    }
 }
 
 fn judge_hello(hello: &Hello, ours: &Identity, version_min: u8) -> Result<Standing, Rejection> {
@@ -267,5 +278,81 @@ impl From<io::Error> for HandshakeError {
             Some(reason) => Self::Tls { reason },
             None => Self::Io { kind: error.kind() },
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::transport::Peer;
+
+    const VICTIM: NodeId = NodeId::new(1);
+    const OTHER: NodeId = NodeId::new(2);
+
+    struct AcceptAll;
+
+    impl Judge for AcceptAll {
+        fn judge(&self, _: &Identity) -> Result<(), Rejection> {
+            Ok(())
+        }
+    }
+
+    fn identity(node: NodeId, cluster: Option<u8>) -> Identity {
+        let cluster = cluster.map(|byte| ClusterId::new([byte; 16]));
+        Identity { cluster, peer: Peer { node, incarnation: 1 }, run: 1, address: String::new() }
+    }
+
+    /// Whether the victim believes a peer of this cluster that dials it and reports a ban.
+    async fn believes_dialer(cluster: Option<u8>) -> bool {
+        let (mut near, mut far) = tokio::io::duplex(4_096);
+        let hello = Hello {
+            version_min: PROTOCOL_VERSION_MIN,
+            version_max: PROTOCOL_VERSION_MAX,
+            purpose: Purpose::Probe,
+            identity: identity(OTHER, cluster),
+            expects: None,
+            nonce: 5,
+        };
+        let peer = async {
+            write(&mut far, &hello.encode()).await.expect("writes");
+            let welcome = Welcome::decode(read(&mut far).await.expect("reads")).expect("decodes");
+            let rejection = Some(Rejection::Banned { node: VICTIM });
+            write(&mut far, &Confirm { echo: welcome.nonce, rejection }.encode()).await
+        };
+        let ours = identity(VICTIM, Some(7));
+        let (accepted, _) = tokio::join!(accept(&mut near, &ours, &AcceptAll), peer);
+        matches!(accepted, Err(HandshakeError::Rejected(_)))
+    }
+
+    /// Whether the victim believes the ban from whatever it finds at an address.
+    async fn believes_listener(found: Identity, expects: Option<NodeId>) -> bool {
+        let (mut near, mut far) = tokio::io::duplex(4_096);
+        let peer = async {
+            let hello = Hello::decode(read(&mut far).await.expect("reads")).expect("decodes");
+            let welcome = Welcome {
+                version: PROTOCOL_VERSION_MAX,
+                identity: found,
+                echo: hello.nonce,
+                nonce: 5,
+                epoch: 6,
+                rejection: Some(Rejection::Banned { node: VICTIM }),
+            };
+            write(&mut far, &welcome.encode()).await
+        };
+        let ours = identity(VICTIM, Some(7));
+        let dialing = dial(&mut near, &ours, Purpose::Control, expects, &AcceptAll);
+        matches!(tokio::join!(dialing, peer).0, Err(HandshakeError::Rejected(_)))
+    }
+
+    #[tokio::test]
+    async fn only_a_member_of_its_cluster_can_tell_a_node_that_it_is_banned() {
+        assert!(believes_dialer(Some(7)).await);
+        assert!(!believes_dialer(None).await);
+        assert!(!believes_dialer(Some(8)).await);
+
+        assert!(believes_listener(identity(OTHER, Some(7)), Some(OTHER)).await);
+        assert!(!believes_listener(identity(OTHER, Some(7)), None).await);
+        assert!(!believes_listener(identity(OTHER, None), Some(OTHER)).await);
+        assert!(!believes_listener(identity(OTHER, Some(8)), Some(OTHER)).await);
     }
 }

@@ -10,6 +10,7 @@ use tokio::sync::Semaphore;
 
 use crate::transport::Lane;
 
+use super::connection::CloseReason;
 use super::greeting::Identity;
 use super::limits::CALL_BYTES_PER_PEER_MAX;
 use super::link::Link;
@@ -73,6 +74,16 @@ impl Peers {
         if let Some(remote) = removed {
             remote.control.remove();
             remote.bulk.remove();
+        }
+    }
+
+    /// Closes all connections with a node, and rejects its handshakes from now on with
+    /// [`Rejection::Banned`](super::Rejection::Banned). The caller must persist the ban.
+    pub fn ban(&self, node: NodeId) {
+        if self.shared.sightings.ban(node) {
+            let connections = self.shared.connections();
+            let banned = connections.iter().filter(|connection| connection.peer.node == node);
+            banned.for_each(|connection| connection.close(CloseReason::Banned));
         }
     }
 

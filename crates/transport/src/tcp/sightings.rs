@@ -6,7 +6,7 @@
 //! Two processes with the same incarnation are certainly copies, and the first one seen is
 //! accepted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
@@ -25,6 +25,8 @@ pub(crate) struct Sightings {
     /// This process.
     own: Mutex<NodeRun>,
     nodes: Mutex<BTreeMap<NodeId, Sighting>>,
+    /// The nodes that must never connect again.
+    banned: Mutex<BTreeSet<NodeId>>,
     /// The lowest protocol version that peers may use.
     version_min: AtomicU8,
     misdirected: Mutex<Option<Misdirected>>,
@@ -74,6 +76,7 @@ pub(crate) struct RequiredProof<'a> {
 impl Judge for HandshakeJudge<'_> {
     fn judge(&self, theirs: &Identity) -> Result<(), Rejection> {
         let found = NodeRun::of(theirs, self.found_at);
+        self.sightings.check_not_banned(found.node)?;
         self.sightings.own.lock().admit_self(&found)?;
         let nodes = self.sightings.nodes.lock();
         nodes.get(&found.node).map_or(Ok(()), |sighting| sighting.seen.admit(&found))
@@ -154,6 +157,7 @@ impl Sightings {
         Self {
             own: Mutex::new(own),
             nodes: Mutex::default(),
+            banned: Mutex::default(),
             version_min,
             misdirected: Mutex::default(),
         }
@@ -165,6 +169,15 @@ impl Sightings {
 
     pub(crate) fn misdirected(&self) -> Option<Misdirected> {
         self.misdirected.lock().clone()
+    }
+
+    /// Bans a node. Returns whether it was not banned before.
+    pub(crate) fn ban(&self, node: NodeId) -> bool {
+        self.banned.lock().insert(node)
+    }
+
+    fn check_not_banned(&self, node: NodeId) -> Result<(), Rejection> {
+        if self.banned.lock().contains(&node) { Err(Rejection::Banned { node }) } else { Ok(()) }
     }
 
     /// Raises the minimum protocol version. Returns whether it changed.
@@ -188,6 +201,8 @@ impl Sightings {
         found: NodeRun,
         connection: &Arc<Connection>,
     ) -> Result<(), Rejection> {
+        // The connection is already registered, so a later ban finds and closes it.
+        self.check_not_banned(found.node)?;
         self.own.lock().admit_self(&found)?;
         let mut nodes = self.nodes.lock();
         let mut live = match nodes.get_mut(&found.node) {

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_ring::{
-    Assignment, HashRing, Intake, Placement, ReplicaPlace, RingError, RingNode, Role, Weight,
+    Assignment, Goal, HashRing, Intake, Placement, Plan, ReplicaPlace, RingError, RingNode, Role,
+    Weight,
 };
 use breccia_service::meta::{ClusterState, PlacementOf};
 use breccia_types::{KeysHeld, Member, MemberStatus, NodeId, ReplicaId, ShardId};
@@ -36,6 +37,7 @@ pub(super) struct Watch {
 }
 
 /// The driver's view of the cluster in one round: the nodes' reports and the conclusions from them.
+#[derive(Clone)]
 pub(super) struct Look {
     pub(super) state: Arc<ClusterState>,
     /// Every shard that has a leader, as the leader of the highest term sees it.
@@ -44,7 +46,7 @@ pub(super) struct Look {
     pub(super) answering: BTreeSet<NodeId>,
     /// Nodes that have been silent for `replace_after`, or were replaced.
     pub(super) lost: BTreeSet<NodeId>,
-    /// Lost nodes whose address another node has taken over.
+    /// Lost nodes that cannot return: a recovery has banned them, or another node has their address.
     pub(super) replaced: BTreeSet<NodeId>,
     /// Nodes that have been silent for a while and are not voters in any shard, such as a node that
     /// joined and then failed. No shard waits for them.
@@ -166,8 +168,10 @@ impl Look {
         // A node that was restarted with an empty directory never returns under its old id. A node
         // whose address was merely reused by another will be heard from again.
         let is_missed = |node: NodeId| is_since(&watch.heard, node, REPLACED_AFTER);
-        let replaced =
-            nodes(&|member| is_missed(member.node) && is_replaced(&state, &answering, member));
+        let replaced = nodes(&|member| {
+            state.banned.contains_key(&member.node)
+                || is_missed(member.node) && is_replaced(&state, &answering, member)
+        });
         let lost = nodes(&|Member { node, .. }| {
             replaced.contains(node)
                 || !answering.contains(node) && is_since(&watch.heard, *node, replace_after)
@@ -210,6 +214,30 @@ impl Look {
 }
 
 impl Look {
+    /// Plans the steps from a placement toward its target, with [`Plan::next`] or [`Plan::whole`].
+    pub(super) fn plan(
+        &self,
+        of: PlacementOf,
+        planner: fn(&Placement, Goal<'_>) -> Plan,
+    ) -> Result<Plan, RingError> {
+        let wanted = match of {
+            PlacementOf::Meta => self.wanted_meta(),
+            PlacementOf::Shards => self.wanted()?,
+        };
+        let damaged = self.damaged.iter();
+        let damaged =
+            damaged.filter(|(shard, _)| (*shard == ShardId::META) == (of == PlacementOf::Meta));
+        let goal = Goal {
+            wanted: &wanted,
+            lost: &self.lost,
+            absent: &self.absent,
+            draining: &self.emptied(of),
+            retiring: &self.retiring(of),
+            damaged: &damaged.map(|(_, replica)| *replica).collect(),
+        };
+        Ok(planner(self.placement(of), goal))
+    }
+
     pub(super) fn placement(&self, of: PlacementOf) -> &Placement {
         match of {
             PlacementOf::Meta => &self.state.meta_placement,

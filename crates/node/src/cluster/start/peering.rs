@@ -18,6 +18,7 @@ use crate::cluster::membership::{self, FailureDetector};
 use crate::cluster::missed::{is_known, watch_while_alone};
 use crate::cluster::{join, members};
 use crate::config::Peering;
+use crate::recovery::bans;
 use crate::requests;
 use crate::shared::NodeShared;
 use crate::storage::replicas::LocalReplicas;
@@ -107,7 +108,13 @@ impl Starting {
                 }
                 checked => checked?,
             }
-            return Ok(join::check_not_replaced(tcp, self.member.node, &state).await?);
+            let node = self.member.node;
+            join::check_not_replaced(tcp, node, &state).await?;
+            if bans::is_rejected(tcp, node) {
+                bans::store(&replicas.engine, vec![node]).await?;
+                return Err(JoinError::Banned { node }.into());
+            }
+            return Ok(());
         }
         let begun = self.directory.as_ref().and_then(|directory| directory.cluster);
         let joined = join::join(tcp, &self.joining, &self.member, &self.keys, begun).await?;

@@ -1,13 +1,14 @@
-//! The gRPC services `Admin` and `Operations`.
+//! The gRPC services `Admin`, `Operations` and `Maintenance`.
 
 use breccia_api::v1;
 use breccia_api::v1::admin_server::Admin;
+use breccia_api::v1::maintenance_server::Maintenance;
 use breccia_api::v1::operations_server::Operations;
 use breccia_types::{MemberStatus, RequestError};
 use tonic::Request;
 
-use crate::http::admin;
 use crate::http::app::App;
+use crate::http::{admin, maintenance};
 
 type Result<T> = std::result::Result<T, RequestError>;
 
@@ -25,6 +26,14 @@ impl Admin for App {
 impl Operations for App {
     methods! {
         upgrade [Observe]: v1::UpgradeRequest => v1::UpgradeResponse,
+    }
+}
+
+impl Maintenance for App {
+    methods! {
+        plan [Observe]: v1::PlanRequest => v1::PlanResponse,
+        safe_to_stop [Observe]: v1::SafeToStopRequest => v1::SafeToStopResponse,
+        recover [Admin]: v1::RecoverRequest => v1::RecoverResponse,
     }
 }
 
@@ -67,4 +76,19 @@ async fn upgrade(app: App, request: Request<v1::UpgradeRequest>) -> Result<v1::U
         true => app.node.finish_upgrade().await?,
         false => app.node.upgrade_status().await?,
     }))
+}
+
+async fn plan(app: App, request: Request<v1::PlanRequest>) -> Result<v1::PlanResponse> {
+    maintenance::plan(&app, request.into_inner()).await
+}
+
+async fn safe_to_stop(
+    app: App,
+    request: Request<v1::SafeToStopRequest>,
+) -> Result<v1::SafeToStopResponse> {
+    maintenance::safe_to_stop(&app, &request.get_ref().node).await
+}
+
+async fn recover(app: App, request: Request<v1::RecoverRequest>) -> Result<v1::RecoverResponse> {
+    maintenance::recover(&app, request.into_inner()).await
 }

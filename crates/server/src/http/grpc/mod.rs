@@ -54,6 +54,7 @@ use breccia_api::v1::admin_server::AdminServer;
 use breccia_api::v1::functions_server::FunctionsServer;
 use breccia_api::v1::import_server::ImportServer;
 use breccia_api::v1::key_value_server::KeyValueServer;
+use breccia_api::v1::maintenance_server::MaintenanceServer;
 use breccia_api::v1::operations_server::OperationsServer;
 #[cfg(feature = "sql")]
 use breccia_api::v1::sql_server::SqlServer;
@@ -119,6 +120,7 @@ pub(crate) fn router(app: &App) -> Router {
         .add_service(bounded!(AccessServer::new(app.clone())))
         .add_service(bounded!(AdminServer::new(app.clone())))
         .add_service(bounded!(OperationsServer::new(app.clone())))
+        .add_service(bounded!(MaintenanceServer::new(app.clone())))
         .add_service(HealthServer::new(app.clone()));
     #[cfg(feature = "functions")]
     routes.add_service(bounded!(FunctionsServer::new(app.clone())));

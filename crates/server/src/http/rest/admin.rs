@@ -1,14 +1,15 @@
 //! The REST routes that show the status of the cluster and let operators change it.
 
 use axum::Json;
+use axum::http::StatusCode;
 use breccia_api::v1;
 use breccia_types::{MemberStatus, RequestError, Right};
 use serde::{Deserialize, Serialize};
 
 use super::extract::{JsonBody, PathParts};
 use super::problem::Problem;
-use crate::http::admin;
 use crate::http::app::App;
+use crate::http::{admin, maintenance};
 
 pub(super) async fn status(app: App) -> Result<Json<v1::NodeStatus>, Problem> {
     Ok(Json(admin::status(&app).await?))
@@ -81,4 +82,47 @@ pub(super) async fn upgrade(app: App) -> Result<Json<v1::UpgradeResponse>, Probl
 
 pub(super) async fn finish_upgrade(app: App) -> Result<Json<v1::UpgradeResponse>, Problem> {
     Ok(Json(admin::upgrade(app.node.finish_upgrade().await?)))
+}
+
+/// A hypothetical change of the cluster.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct PlanBody {
+    #[serde(default)]
+    drain: Vec<String>,
+    replicas: Option<u32>,
+}
+
+pub(super) async fn plan(
+    app: App,
+    JsonBody(PlanBody { drain, replicas }): JsonBody<PlanBody>,
+) -> Result<Json<v1::PlanResponse>, Problem> {
+    Ok(Json(maintenance::plan(&app, v1::PlanRequest { drain, replicas }).await?))
+}
+
+/// The status code carries the result, for health checks and hooks that cannot read a body.
+pub(super) async fn safe_to_stop(
+    app: App,
+    PathParts(node): PathParts<String>,
+) -> Result<(StatusCode, Json<v1::SafeToStopResponse>), Problem> {
+    let check = maintenance::safe_to_stop(&app, &node).await?;
+    Ok((if check.safe { StatusCode::OK } else { StatusCode::CONFLICT }, Json(check)))
+}
+
+/// A request to recover from the loss of nodes.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RecoverBody {
+    lost: Vec<String>,
+    #[serde(default)]
+    confirm: bool,
+    #[serde(default)]
+    empty: bool,
+}
+
+pub(super) async fn recover(
+    app: App,
+    JsonBody(RecoverBody { lost, confirm, empty }): JsonBody<RecoverBody>,
+) -> Result<Json<v1::RecoverResponse>, Problem> {
+    Ok(Json(maintenance::recover(&app, v1::RecoverRequest { lost, confirm, empty }).await?))
 }

@@ -6,7 +6,7 @@ use axum::http::{HeaderMap, Method};
 use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::MethodRouter;
-use breccia_types::Right::{self, Manage, Observe, Operate, Read, Write};
+use breccia_types::Right::{self, Admin, Manage, Observe, Operate, Read, Write};
 use tonic::Status;
 
 #[cfg(feature = "functions")]
@@ -93,6 +93,9 @@ fn routes() -> Vec<Route> {
         Route::at("/v1/status").get(Observe, admin::status),
         Route::at("/v1/nodes").get(None, admin::nodes),
         Route::at("/v1/nodes/{node}").put(Operate, admin::mark),
+        Route::at("/v1/nodes/{node}/safe-to-stop").get(Observe, admin::safe_to_stop),
+        Route::at("/v1/plan").post(Observe, admin::plan),
+        Route::at("/v1/recover").post(Admin, admin::recover),
         Route::at("/v1/settings").put(Operate, admin::configure),
         Route::at("/v1/shards").get(None, admin::shards),
         Route::at("/v1/doctor").get(Observe, admin::doctor),

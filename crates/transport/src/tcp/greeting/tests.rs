@@ -25,6 +25,7 @@ fn rejections() -> Vec<Rejection> {
         Rejection::Stale { node, incarnation: 3, seen: 4, seen_at: text() },
         Rejection::Twin { node, incarnation: 3, seen_at: text(), found_at: "b:2".to_owned() },
         Rejection::Closing,
+        Rejection::Banned { node },
     ]
 }
 

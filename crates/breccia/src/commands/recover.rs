@@ -1,0 +1,96 @@
+//! `recover`: continues from the surviving nodes after a majority is lost for good.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use breccia_client::admin::{RecoverRequest, RecoverResponse, RecoveredShard};
+use breccia_types::Timestamp;
+use clap::Args;
+
+use crate::client::ServerArgs;
+use crate::exit::Exit;
+use crate::output::{write_json, write_line};
+use crate::progress;
+use crate::table_view::TableView;
+use crate::units::show_instant;
+
+/// The default timeout. Replicas may have a long log to apply.
+const RECOVER_WITHIN: Duration = Duration::from_secs(5 * 60);
+
+/// Arguments of `recover`.
+#[derive(Debug, Args)]
+pub(crate) struct RecoverArgs {
+    /// The nodes that are lost for good: their ids in `breccia nodes`, or their addresses. Every
+    /// other node must be running
+    #[arg(long, value_name = "NODE", value_delimiter = ',', required = true)]
+    lost: Vec<String>,
+    /// Carry out the recovery. Without this option, the command only shows what may be lost
+    #[arg(long)]
+    yes: bool,
+    /// Continue without the rows of shards of which no intact copy is left
+    #[arg(long)]
+    empty: bool,
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+/// Shows the plan of a recovery, or carries it out.
+pub(crate) async fn run(args: RecoverArgs) -> Result<Exit> {
+    let server = args.server.connect().await?;
+    let lost = args.lost.iter().map(|node| node.trim().to_owned()).collect();
+    let request = server.recover(RecoverRequest { lost, confirm: args.yes, empty: args.empty });
+    let spinner = progress::spinner(if args.yes { "recovering" } else { "surveying the nodes" });
+    let recovery = server.ask(request.deadline(server.timeout.unwrap_or(RECOVER_WITHIN))).await;
+    spinner.finish_and_clear();
+    let recovery = recovery?;
+    if args.server.json {
+        write_json(&recovery)?;
+        return Ok(Exit::Done);
+    }
+    if !recovery.shards.is_empty() {
+        let mut view = TableView::new(&["shard", "continues from", "may have lost"]);
+        for shard in &recovery.shards {
+            let source = shard.source.as_ref().map_or("no copy", |node| &node.peer);
+            view.row([shard.shard.as_str(), source, &loss(shard)]);
+        }
+        write_line(&view.to_string())?;
+    }
+    for line in conclusion(&recovery) {
+        write_line(&line)?;
+    }
+    Ok(Exit::Done)
+}
+
+fn loss(shard: &RecoveredShard) -> String {
+    match (&shard.source, shard.complete_until_micros) {
+        (None, _) => "all rows".to_owned(),
+        (Some(_), None) => "any write".to_owned(),
+        (Some(_), Some(micros)) => {
+            // Rounded down, so that the statement remains true.
+            let second = Timestamp::from_micros(micros - micros.rem_euclid(1_000_000));
+            format!("writes after {}", show_instant(second))
+        }
+    }
+}
+
+fn conclusion(recovery: &RecoverResponse) -> Vec<String> {
+    let lost: Vec<_> = recovery.lost.iter().map(|node| node.peer.as_str()).collect();
+    let lost = lost.join(", ");
+    if recovery.recovered {
+        return vec![
+            format!("Recovered: every shard has a leader. Banned: {lost}."),
+            "Add new nodes, with empty data directories, to restore the replicas.".to_owned(),
+        ];
+    }
+    let mut lines = vec![format!("Nothing was changed. A recovery permanently bans {lost}.")];
+    lines.extend(recovery.raised_level.map(|level| {
+        format!(
+            "It also raises the cluster to feature level {level}. Nodes of older versions are then \
+             rejected, but cannot be told of their ban."
+        )
+    }));
+    let has_gap = recovery.shards.iter().any(|shard| shard.source.is_none());
+    let options = if has_gap { "--yes --empty" } else { "--yes" };
+    lines.push(format!("Make sure that the lost nodes stay off, then add {options} to proceed."));
+    lines
+}

@@ -1,0 +1,62 @@
+//! Recovery from the permanent loss of a majority of replicas.
+//!
+//! An operator names the lost nodes, and the node that receives the request coordinates the rest.
+//! It surveys the surviving nodes directly, because the meta shard may have no leader, and takes
+//! the step that the survey calls for (`decision.rs`) until none is left:
+//!
+//! 1. Every survivor bans the lost nodes on its disk and in its transport (`bans.rs`). From then on
+//!    the log of a shard without a majority cannot change.
+//! 2. If the meta shard has lost its majority, its best replica becomes the only voter.
+//! 3. The meta shard records the ban, and skips the ids that the lost nodes may have assigned.
+//!    Until then the placement driver is paused, and no tables are created.
+//! 4. The best replica of every other shard without a majority becomes the only voter.
+//! 5. The tables of the shards are reconciled with the catalog (`tables.rs`).
+//!
+//! The placement driver then copies the new memberships from the logs, removes the lost nodes, and
+//! adds replicas as it always does. Each step is atomic and shows up in the next survey, so there
+//! is no progress to record: an interrupted recovery is finished by running it again.
+
+pub(crate) mod bans;
+mod coordinator;
+mod decision;
+pub(crate) mod protocol;
+mod tables;
+
+use breccia_types::{Level, Member, ShardId, Timestamp};
+
+/// A request to recover from the loss of nodes; see [`Node::recover`](crate::Node::recover).
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RecoverOptions {
+    /// The lost nodes, each by its id or one of its addresses.
+    pub lost: Vec<String>,
+    /// Whether to carry out the recovery. Otherwise it is only planned, and nothing changes.
+    pub is_confirmed: bool,
+    /// Whether shards of which no copy is left may continue without their rows.
+    pub allows_empty: bool,
+}
+
+/// What a recovery has done or, if it was not confirmed, would do.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Recovery {
+    /// The lost nodes.
+    pub lost: Vec<Member>,
+    /// The shards that have lost their majority, the meta shard first.
+    pub shards: Vec<RecoveredShard>,
+    /// The feature level to which the recovery raises the cluster, if it was lower.
+    pub raised_level: Option<Level>,
+}
+
+/// A shard that has lost its majority.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RecoveredShard {
+    /// The shard.
+    pub shard: ShardId,
+    /// The node from whose replica the shard continues; `None` if no intact copy is left.
+    pub source: Option<Member>,
+    /// The replica has every write that was acknowledged before this time, and may be missing later
+    /// ones. `None` if that is not known.
+    pub complete_until: Option<Timestamp>,
+}

@@ -1,0 +1,64 @@
+//! Plans and stop checks, which predict what the cluster then does.
+
+use std::collections::BTreeSet;
+
+use breccia_node::{MoveAction, PlanOptions};
+use breccia_testkit::cluster::{Cluster, SHARDS};
+use breccia_testkit::waiting::wait_until;
+use breccia_types::{MemberStatus, RequestError};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_drain_ends_in_the_placement_that_was_planned_for_it() {
+    let cluster = Cluster::start(4).await;
+    let node = &cluster.nodes[1];
+    wait_until("no move is ahead", async || {
+        node.plan(PlanOptions::default()).await.is_ok_and(|plan| plan.moves.is_empty())
+    })
+    .await;
+    let replicas = || -> BTreeSet<_> {
+        let placement = node.placement();
+        let of = |(shard, _)| placement.replicas(shard).iter().map(move |it| (shard, it.node));
+        placement.shards().flat_map(of).collect()
+    };
+    let (before, leaving) = (replicas(), &cluster.nodes[3]);
+    let mut options = PlanOptions::default();
+    options.drain = vec![leaving.peer_address()];
+    let plan = node.plan(options.clone()).await.expect("a plan");
+    assert_eq!((plan.replicas_min, plan.stuck.len()), (3, 0));
+    assert_eq!(replicas(), before, "planning changes nothing");
+
+    let mut expected = before.clone();
+    for step in &plan.moves {
+        match step.action {
+            MoveAction::Copy => assert!(expected.insert((step.shard, step.node))),
+            MoveAction::Remove => assert!(expected.remove(&(step.shard, step.node))),
+            _ => assert!(expected.contains(&(step.shard, step.node))),
+        }
+    }
+    assert!(expected != before && expected.iter().all(|(_, on)| *on != leaving.id()));
+    node.mark(&leaving.peer_address(), MemberStatus::Draining).await.expect("drains");
+    wait_until("the plan is carried out", async || replicas() == expected).await;
+
+    options.replicas = Some(0);
+    let rejected = node.plan(options).await;
+    assert!(matches!(rejected, Err(RequestError::InvalidArgument { argument: "replicas", .. })));
+    cluster.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_is_safe_to_stop_until_another_one_is_down() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.settled(3, 0).await;
+    let second = cluster.nodes[1].peer_address();
+    let check = cluster.nodes[0].check_stop(&second).await.expect("a check");
+    assert_eq!((check.member.node, check.needed_by), (cluster.nodes[1].id(), Vec::new()));
+
+    let down = cluster.nodes.remove(2);
+    down.shutdown().await;
+    let check = cluster.nodes[0].check_stop(&second).await.expect("a check");
+    assert_eq!(u32::try_from(check.needed_by.len()), Ok(SHARDS + 1));
+    assert_eq!(check.unavailable.iter().map(|it| it.node).collect::<Vec<_>>(), [down.id()]);
+    let check = cluster.nodes[0].check_stop(&down.peer_address()).await.expect("a check");
+    assert_eq!(check.needed_by, []);
+    cluster.shut_down().await;
+}

@@ -1,0 +1,243 @@
+//! Recovery from the permanent loss of a majority.
+
+use std::path::Path;
+
+use breccia_node::{JoinError, Node, NodeConfig, OpenError, RecoverOptions, Recovery};
+use breccia_store::StoreError;
+use breccia_testkit::cluster::{Cluster, SHARDS, config, open_again, settled, shut_down};
+use breccia_testkit::waiting::wait_until;
+use breccia_types::{RequestError, ShardId, TableOptions};
+use tempfile::TempDir;
+
+use crate::support::{assert_rows, key, put};
+
+/// A node that is stopped, with the directory that it left.
+struct Stopped {
+    address: String,
+    directory: TempDir,
+}
+
+/// Stops the nodes at these positions, which must be in descending order.
+async fn stop(cluster: &mut Cluster, positions: &[usize]) -> Vec<Stopped> {
+    let nodes: Vec<_> = positions.iter().map(|at| cluster.nodes.remove(*at)).collect();
+    shut_down(&nodes).await;
+    let stopped = nodes.iter().zip(positions).map(|(node, at)| Stopped {
+        address: node.peer_address(),
+        directory: cluster.directories.remove(*at),
+    });
+    stopped.collect()
+}
+
+fn plan_for(lost: &[Stopped]) -> RecoverOptions {
+    let mut options = RecoverOptions::default();
+    options.lost = lost.iter().map(|node| node.address.clone()).collect();
+    options
+}
+
+fn confirmed(lost: &[Stopped]) -> RecoverOptions {
+    let mut options = plan_for(lost);
+    options.is_confirmed = true;
+    options
+}
+
+#[track_caller]
+fn assert_rejected(result: Result<Recovery, RequestError>, expected: &str) {
+    match result {
+        Err(RequestError::InvalidArgument { reason, .. }) if reason.contains(expected) => {}
+        other => panic!("expected {expected:?}, got {other:?}"),
+    }
+}
+
+fn at_its_address(node: &Stopped) -> NodeConfig {
+    let mut config = NodeConfig { shards: None, ..config(node.directory.path(), &[]) };
+    config.peering.as_mut().expect("it has peers").listen.clone_from(&node.address);
+    config
+}
+
+async fn reopen(directory: &Path) -> Node {
+    open_again(|| NodeConfig { shards: None, ..config(directory, &[]) }).await
+}
+
+async fn assert_banned(directory: &Path) {
+    wait_until("the directory is released", async || {
+        match Node::open(NodeConfig { shards: None, ..config(directory, &[]) }).await {
+            Err(OpenError::Store(StoreError::InUse { .. })) => false,
+            Err(OpenError::Join(JoinError::Banned { .. })) => true,
+            other => panic!("a banned node was not rejected: {:?}", other.err()),
+        }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_survivor_of_three_continues_with_all_rows_and_the_lost_nodes_cannot_return() {
+    let mut cluster = Cluster::start(3).await;
+    let table = cluster.nodes[0].create_table("t", TableOptions::default()).await.expect("creates");
+    let began = cluster.nodes[0].clock().now();
+    for row in 0..50 {
+        put(&cluster.nodes[0], &table, row).await;
+    }
+    cluster.settled(3, 0).await;
+    let (survivor, running) = (cluster.nodes[2].clone(), cluster.nodes[0].peer_address());
+    let mut lost = stop(&mut cluster, &[1]).await;
+    assert_rejected(survivor.recover(confirmed(&lost)).await, "still has a majority");
+    let mut options = confirmed(&lost);
+    options.lost.push(running);
+    assert_rejected(survivor.recover(options).await, "responds, so it is not lost");
+
+    lost.extend(stop(&mut cluster, &[0]).await);
+    assert_rejected(survivor.recover(confirmed(&lost[..1])).await, "does not respond");
+    let plan = survivor.recover(plan_for(&lost)).await.expect("a plan");
+    assert_eq!(u32::try_from(plan.shards.len()), Ok(SHARDS + 1));
+    for shard in &plan.shards {
+        assert_eq!(shard.source.as_ref().map(|member| member.node), Some(survivor.id()));
+        assert!(shard.complete_until.is_some(), "{shard:?}");
+    }
+    assert!(plan.shards.iter().any(|shard| shard.complete_until > Some(began)));
+    assert_eq!(survivor.members().len(), 3, "a plan changes nothing");
+
+    let done = survivor.recover(confirmed(&lost)).await.expect("recovers");
+    let shards =
+        |recovery: &Recovery| recovery.shards.iter().map(|it| it.shard).collect::<Vec<_>>();
+    assert_eq!(shards(&done), shards(&plan));
+    put(&survivor, &table, 50).await;
+    assert_rows(&survivor, &table, 0..51).await;
+    wait_until("the lost nodes are removed", async || survivor.members().len() == 1).await;
+    assert_eq!(survivor.recover(confirmed(&lost)).await.expect("can be repeated").shards, []);
+
+    assert_banned(lost[0].directory.path()).await;
+    cluster.join().await;
+    cluster.join().await;
+    cluster.settled(3, 0).await;
+    assert_rows(&cluster.nodes[2], &table, 0..51).await;
+    drop(survivor);
+    cluster.shut_down().await;
+    // The node remembers its ban when no survivor is there to tell it.
+    assert_banned(lost[0].directory.path()).await;
+}
+
+/// The survivor missed a write and the creation of a table.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restarted_survivor_that_was_behind_continues_from_what_it_has() {
+    let mut cluster = Cluster::start(3).await;
+    let table = cluster.nodes[0].create_table("t", TableOptions::default()).await.expect("creates");
+    put(&cluster.nodes[0], &table, 0).await;
+    cluster.settled(3, 0).await;
+    let behind = stop(&mut cluster, &[2]).await;
+    let missed =
+        cluster.nodes[0].create_table("u", TableOptions::default()).await.expect("creates");
+    put(&cluster.nodes[0], &table, 1).await;
+    let before_loss = cluster.nodes[0].clock().now();
+    let lost = stop(&mut cluster, &[1, 0]).await;
+
+    let survivor = reopen(behind[0].directory.path()).await;
+    let done = survivor.recover(confirmed(&lost)).await.expect("recovers");
+    assert!(done.shards.iter().all(|shard| shard.complete_until < Some(before_loss)), "{done:?}");
+    assert_rows(&survivor, &table, 0..1).await;
+    let again = survivor.create_table("u", TableOptions::default()).await.expect("it was lost");
+    assert!(again.id > missed.id, "an id that the lost nodes assigned is not used again");
+    survivor.shutdown().await;
+}
+
+/// The node that runs the recovery was down when the other survivor joined.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_survivor_that_the_coordinator_has_never_heard_of_takes_part() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.settled(3, 0).await;
+    let behind = stop(&mut cluster, &[2]).await.remove(0);
+    cluster.join().await;
+    let newcomer = cluster.nodes[2].clone();
+    newcomer.create_table("late", TableOptions::default()).await.expect("creates");
+    let lost = stop(&mut cluster, &[1, 0]).await;
+
+    let coordinator = open_again(|| at_its_address(&behind)).await;
+    wait_until("the newcomer has made itself known", async || {
+        let plan = coordinator.recover(plan_for(&lost)).await.expect("a plan");
+        plan.shards[0].source.as_ref().is_some_and(|source| source.node == newcomer.id())
+    })
+    .await;
+    coordinator.recover(confirmed(&lost)).await.expect("recovers");
+    coordinator.table("late").await.expect("the newcomer had it");
+    shut_down([&coordinator, &newcomer]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_learner_of_two_nodes_continues_when_the_voter_is_lost() {
+    let mut cluster = Cluster::start(2).await;
+    let table = cluster.nodes[0].create_table("t", TableOptions::default()).await.expect("creates");
+    put(&cluster.nodes[0], &table, 0).await;
+    cluster.settled(1, 1).await;
+    let lost = stop(&mut cluster, &[0]).await;
+    cluster.nodes[0].recover(confirmed(&lost)).await.expect("recovers");
+    put(&cluster.nodes[0], &table, 1).await;
+    assert_rows(&cluster.nodes[0], &table, 0..2).await;
+    cluster.shut_down().await;
+}
+
+/// With three replicas on five nodes, some shards keep a majority, some keep one replica, and one
+/// is lost entirely.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_shard_without_a_copy_continues_empty_only_on_request_and_the_others_keep_their_rows() {
+    let mut cluster = Cluster::start(5).await;
+    let table = cluster.nodes[0].create_table("t", TableOptions::default()).await.expect("creates");
+    for row in 0..40 {
+        put(&cluster.nodes[0], &table, row).await;
+    }
+    cluster.at_rest().await;
+    wait_until("every replica has caught up", async || {
+        let shards = cluster.nodes[0].overview().await.expect("an overview").shards;
+        shards.iter().flat_map(|shard| &shard.replicas).all(|replica| replica.lag == Some(0))
+    })
+    .await;
+    let placement = cluster.nodes[0].placement();
+    let holds =
+        |at: &usize| placement.replica_on(ShardId::new(0), cluster.nodes[*at].id()).is_some();
+    let holders: Vec<_> = (0..5).rev().filter(holds).collect();
+    let lost = stop(&mut cluster, &holders).await;
+    let survives =
+        |shard| cluster.nodes.iter().any(|it| placement.replica_on(shard, it.id()).is_some());
+
+    let survivor = &cluster.nodes[0];
+    let plan = survivor.recover(plan_for(&lost)).await.expect("a plan");
+    assert!(plan.shards.iter().any(|it| it.shard == ShardId::new(0) && it.source.is_none()));
+    assert_rejected(survivor.recover(confirmed(&lost)).await, "--empty");
+    let mut options = confirmed(&lost);
+    options.allows_empty = true;
+    survivor.recover(options).await.expect("recovers");
+
+    for row in 0..40 {
+        let shard = placement.shard_of(breccia_ring::slot_of(table.options.partition, &key(row)));
+        let found = cluster.nodes[1].get(&table, &key(row)).await.expect("reads");
+        assert_eq!(found.is_some(), survives(shard), "row {row} in {shard}");
+        put(&cluster.nodes[1], &table, row).await;
+    }
+    cluster.join().await;
+    settled(&cluster.nodes[0], 3, 0).await;
+    assert_rows(&cluster.nodes[2], &table, 0..40).await;
+    cluster.shut_down().await;
+}
+
+/// The two lost nodes were only cut off, and find a survivor again.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_running_node_stops_serving_when_it_learns_that_it_is_banned() {
+    let mut cluster = Cluster::start(3).await;
+    let table = cluster.nodes[0].create_table("t", TableOptions::default()).await.expect("creates");
+    put(&cluster.nodes[0], &table, 0).await;
+    cluster.settled(3, 0).await;
+    let lost = stop(&mut cluster, &[2, 1]).await;
+    cluster.nodes[0].recover(confirmed(&lost)).await.expect("recovers");
+    let survivor = stop(&mut cluster, &[0]).await.remove(0);
+
+    let (one, other) = tokio::join!(
+        open_again(|| at_its_address(&lost[0])),
+        open_again(|| at_its_address(&lost[1]))
+    );
+    let survivor_node = open_again(|| at_its_address(&survivor)).await;
+    for node in [&one, &other] {
+        let is_banned = || node.status().read_only.is_some_and(|why| why.contains("declared lost"));
+        wait_until("the node stops serving", async || is_banned() && !node.answers()).await;
+    }
+    put(&survivor_node, &table, 1).await;
+    assert_rows(&survivor_node, &table, 0..2).await;
+    shut_down([&one, &other, &survivor_node]).await;
+}

@@ -1,0 +1,73 @@
+//! Plans, stop checks and recoveries, as the messages that gRPC sends and REST writes as JSON.
+
+use breccia_api::v1;
+use breccia_node::{PlanOptions, RecoverOptions};
+use breccia_types::{Member, RequestError, Timestamp};
+
+use super::app::App;
+
+pub(super) async fn plan(
+    app: &App,
+    request: v1::PlanRequest,
+) -> Result<v1::PlanResponse, RequestError> {
+    let mut options = PlanOptions::default();
+    options.drain = request.drain;
+    options.replicas = request.replicas.map(|count| u8::try_from(count).unwrap_or(u8::MAX));
+    let plan = app.node.plan(options).await?;
+    let moves = plan.moves.iter().map(|step| {
+        let unknown = || Member { node: step.node, ..Member::default() };
+        v1::PlannedMove {
+            shard: step.shard.to_string(),
+            action: step.action.name().to_owned(),
+            node: Some(name(&app.node.member(step.node).unwrap_or_else(unknown))),
+        }
+    });
+    let stuck = plan.stuck.into_iter();
+    let stuck = stuck.map(|(shard, reason)| v1::StuckShard { shard: shard.to_string(), reason });
+    Ok(v1::PlanResponse {
+        moves: moves.collect(),
+        stuck: stuck.collect(),
+        replicas_min: u32::try_from(plan.replicas_min).unwrap_or(u32::MAX),
+        copied_bytes: plan.copied_bytes,
+        seconds_min: plan.duration_min.as_secs(),
+    })
+}
+
+pub(super) async fn safe_to_stop(
+    app: &App,
+    node: &str,
+) -> Result<v1::SafeToStopResponse, RequestError> {
+    let check = app.node.check_stop(node).await?;
+    Ok(v1::SafeToStopResponse {
+        node: Some(name(&check.member)),
+        safe: check.needed_by.is_empty(),
+        needed_by: check.needed_by.iter().map(ToString::to_string).collect(),
+        unavailable: check.unavailable.iter().map(name).collect(),
+    })
+}
+
+pub(super) async fn recover(
+    app: &App,
+    request: v1::RecoverRequest,
+) -> Result<v1::RecoverResponse, RequestError> {
+    let mut options = RecoverOptions::default();
+    options.lost = request.lost;
+    options.is_confirmed = request.confirm;
+    options.allows_empty = request.empty;
+    let recovery = app.node.recover(options).await?;
+    let shards = recovery.shards.iter().map(|shard| v1::RecoveredShard {
+        shard: shard.shard.to_string(),
+        source: shard.source.as_ref().map(name),
+        complete_until_micros: shard.complete_until.map(Timestamp::as_micros),
+    });
+    Ok(v1::RecoverResponse {
+        recovered: request.confirm,
+        lost: recovery.lost.iter().map(name).collect(),
+        shards: shards.collect(),
+        raised_level: recovery.raised_level.map(|level| u32::from(level.get())),
+    })
+}
+
+fn name(member: &Member) -> v1::NodeName {
+    v1::NodeName { id: member.node.to_cluster_name(), peer: member.peer.clone() }
+}
