@@ -13,7 +13,7 @@ ENV := . tools/env.sh;
 # Builds two targets in parallel. make's job server limits their jobs to the number of processors.
 SIDE_BY_SIDE := $(MAKE) --no-print-directory -j$(shell nproc)
 
-.PHONY: help setup build run cluster install package test-install test format lint prove bench bench-cluster bench-tls bench-service bench-examples bench-questions redis-suite clean
+.PHONY: help setup build run cluster install package test-install test format lint prove bench bench-cluster bench-backup bench-tls bench-service bench-examples bench-questions redis-suite clean
 
 help: ## List the targets
 	@grep -hE '^[a-z%-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 16
@@ -69,8 +69,9 @@ lint: packages headers ## Run clippy and rustdoc, treating warnings as errors
 
 test: format packages headers ## Run every test: unit, property, conformance, wire, process
 	@tools/setup.sh curl:curl iproute2:ip redis-tools:redis-cli python3-redis lld:wasm-ld rustc:/usr/bin/rustc \
-	  libstd-rust-dev-wasm32 nodejs:node npm:npm
+	  libstd-rust-dev-wasm32 nodejs:node npm:npm python3-venv
 	@tools/test-clients.sh
+	@tools/moto.sh
 	@$(if $(CHROMIUM),,tools/setup.sh chromium:chromium || true) # without it, the web page tests explain what to do
 	@+$(SIDE_BY_SIDE) rocksdb lint
 	@$(ENV) cargo test --workspace --exclude breccia-bench --locked --no-fail-fast
@@ -90,6 +91,9 @@ bench: build ## Compare the store with raw RocksDB, and the node with redis-serv
 bench-cluster: build ## Compare three nodes with a three-node etcd cluster, and with Redis with replicas
 	@tools/setup.sh etcd-server:etcd redis-server:redis-server redis-tools:redis-cli
 	@$(ENV) tools/bench-cluster.sh
+
+bench-backup: build ## Compare a backup and a restore of three nodes with cp; option: GIGABYTES (10)
+	@$(ENV) tools/bench-backup.sh
 
 bench-tls: build ## Compare three-node clusters with and without TLS between the nodes
 	@$(ENV) tools/bench-tls.sh

@@ -1,0 +1,42 @@
+//! The limits of backups.
+
+use std::time::Duration;
+
+/// The version of the format that this build writes, and the highest that it reads.
+pub const FORMAT: u32 = 1;
+
+/// The largest piece of a file that one object holds, before encryption.
+pub const PIECE_BYTES_MAX: u64 = 8 << 20;
+
+/// How many pieces an uploader holds in memory at once. A repository has the same limit for the
+/// pieces that it fetches.
+pub(crate) const PIECES_IN_FLIGHT_MAX: usize = 3;
+
+/// How many small requests, such as those for an object's length, one operation sends at once.
+pub(crate) const REQUESTS_IN_FLIGHT_MAX: usize = 16;
+
+/// The largest `done` object or shard list. A list of this size describes about a terabyte.
+pub(crate) const RECORD_BYTES_MAX: u64 = 32 << 20;
+
+/// The largest key file, which leaves room for white space.
+pub(crate) const KEY_FILE_BYTES_MAX: u64 = 4096;
+
+/// How long one request to S3 may take, unless `AWS_TIMEOUT` is set.
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How often a request to S3 is retried.
+pub(crate) const RETRIES_MAX: usize = 5;
+
+/// The time after which a request to S3 is no longer retried.
+pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// How long an operation on a store may take, including retries. This also bounds the wait for a
+/// network file system that hangs.
+pub(crate) const OPERATION_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// How often a conditional write is tried. The S3 client does not retry it after a timeout.
+pub(crate) const CREATE_TRIES_MAX: usize = 2;
+
+/// How old a file must be before its hashes are remembered. File systems round modification times,
+/// so the successor of a younger file could have the same inode, length and time.
+pub(crate) const REMEMBERED_AGE_MIN: Duration = Duration::from_secs(2);

@@ -1,0 +1,344 @@
+//! Access to the objects in a directory or in S3, with deadlines and classified errors.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+
+use breccia_types::Timestamp;
+use bytes::Bytes;
+use futures::future::try_join_all;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::local::LocalFileSystem;
+use object_store::path::Path;
+use object_store::prefix::PrefixStore;
+use object_store::{ClientOptions, ListResult, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
+use tokio::sync::OnceCell;
+
+use crate::limits::{
+    CREATE_TRIES_MAX, OPERATION_TIMEOUT, RECORD_BYTES_MAX, REQUEST_TIMEOUT, REQUESTS_IN_FLIGHT_MAX,
+    RETRIES_MAX, RETRY_TIMEOUT,
+};
+use crate::location::Root;
+use crate::{Error, Location};
+
+/// The objects below a location's root. The store connects at its first use, so a node can start
+/// while the store is unreachable.
+pub(crate) struct Store {
+    pub(crate) location: Location,
+    backend: OnceCell<Arc<dyn ObjectStore>>,
+}
+
+/// The result of reading an object.
+pub(crate) enum Found {
+    Nothing,
+    /// The object exceeds the reader's limit, and has this length.
+    TooLarge(u64),
+    Bytes(Bytes),
+}
+
+/// An object directly inside a folder.
+pub(crate) struct Entry {
+    /// The last component of the object's name.
+    pub(crate) name: String,
+    pub(crate) bytes: u64,
+    pub(crate) modified_at: Timestamp,
+}
+
+impl Store {
+    pub(crate) fn new(location: Location) -> Self {
+        Self { location, backend: OnceCell::new() }
+    }
+
+    /// Creates the root if it is a directory. Reading never creates it.
+    pub(crate) async fn create_root(&self) -> Result<(), Error> {
+        let Root::Directory(path) = self.location.root.clone() else { return Ok(()) };
+        self.on_disk(move || create_directory(&path)).await
+    }
+
+    pub(crate) async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Error> {
+        let (backend, path) = (self.existing_backend().await?, self.path(name)?);
+        let put = self.in_time(backend.put(&path, bytes.into())).await?;
+        put.map(drop).map_err(|error| self.classify(&error))
+    }
+
+    /// Writes an object unless it exists. Returns whether the object now has these contents, so
+    /// that a retry after a lost response has the same result.
+    pub(crate) async fn create(&self, name: &str, bytes: Bytes) -> Result<bool, Error> {
+        let (backend, path) = (self.existing_backend().await?, self.path(name)?);
+        let mut tries = 0;
+        loop {
+            let put = backend.put_opts(&path, bytes.clone().into(), PutMode::Create.into());
+            let Err(error) = self.in_time(put).await? else { return Ok(true) };
+            match self.get(name, RECORD_BYTES_MAX).await? {
+                Found::Bytes(found) => return Ok(found == bytes),
+                Found::TooLarge(_) => return Ok(false),
+                Found::Nothing => tries += 1,
+            }
+            if matches!(error, object_store::Error::NotImplemented { .. }) {
+                // The operator has disabled conditional writes, so the read above must suffice.
+                return self.put(name, bytes).await.map(|()| true);
+            }
+            if tries == CREATE_TRIES_MAX {
+                return Err(self.classify(&error));
+            }
+        }
+    }
+
+    pub(crate) async fn get(&self, name: &str, bytes_max: u64) -> Result<Found, Error> {
+        let Some(backend) = self.backend().await? else { return Ok(Found::Nothing) };
+        let path = self.path(name)?;
+        let read = async {
+            let object = backend.get(&path).await?;
+            if object.meta.size > bytes_max {
+                return Ok(Found::TooLarge(object.meta.size));
+            }
+            object.bytes().await.map(Found::Bytes)
+        };
+        Ok(self.unless_missing(read).await?.unwrap_or(Found::Nothing))
+    }
+
+    /// Returns the length of an object, or `None` if it does not exist.
+    pub(crate) async fn length(&self, name: &str) -> Result<Option<u64>, Error> {
+        let Some(backend) = self.backend().await? else { return Ok(None) };
+        let path = self.path(name)?;
+        Ok(self.unless_missing(backend.head(&path)).await?.map(|object| object.size))
+    }
+
+    /// Deletes those of the objects that exist.
+    pub(crate) async fn delete(&self, names: &[String]) -> Result<(), Error> {
+        for chunk in names.chunks(REQUESTS_IN_FLIGHT_MAX) {
+            try_join_all(chunk.iter().map(|name| self.delete_one(name))).await?;
+        }
+        Ok(())
+    }
+
+    async fn delete_one(&self, name: &str) -> Result<(), Error> {
+        let (backend, path) = (self.existing_backend().await?, self.path(name)?);
+        self.unless_missing(backend.delete(&path)).await.map(drop)
+    }
+
+    /// Makes the deletions in a folder of a directory durable, which the library does not do.
+    pub(crate) async fn sync_folder(&self, folder: &str) -> Result<(), Error> {
+        self.in_folder(folder, |folder| File::open(folder)?.sync_all()).await
+    }
+
+    /// Deletes the temporary files that interrupted writes have left in a folder of a directory.
+    /// Listings do not show them.
+    pub(crate) async fn delete_temporary(&self, folder: &str) -> Result<(), Error> {
+        self.in_folder(folder, remove_temporary_files).await
+    }
+
+    /// Runs `work` if the store is a directory, and ignores that the folder may be gone.
+    async fn in_folder(
+        &self,
+        folder: &str,
+        work: fn(&std::path::Path) -> io::Result<()>,
+    ) -> Result<(), Error> {
+        let Root::Directory(root) = &self.location.root else { return Ok(()) };
+        let folder = root.join(folder);
+        self.on_disk(move || match work(&folder) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            result => result,
+        })
+        .await
+    }
+
+    /// Returns the names of the folders directly inside `folder`.
+    pub(crate) async fn folders(&self, folder: &str) -> Result<Vec<String>, Error> {
+        let folders = self.list(folder).await?.map(|list| list.common_prefixes).unwrap_or_default();
+        Ok(folders.iter().filter_map(Path::filename).map(str::to_owned).collect())
+    }
+
+    /// Returns the objects directly inside `folder`.
+    pub(crate) async fn entries(&self, folder: &str) -> Result<Vec<Entry>, Error> {
+        let objects = self.list(folder).await?.map(|list| list.objects).unwrap_or_default();
+        let entries = objects.into_iter().filter_map(|object| {
+            Some(Entry {
+                name: object.location.filename()?.to_owned(),
+                bytes: object.size,
+                modified_at: Timestamp::from_micros(object.last_modified.timestamp_micros()),
+            })
+        });
+        Ok(entries.collect())
+    }
+
+    async fn list(&self, folder: &str) -> Result<Option<ListResult>, Error> {
+        let Some(backend) = self.backend().await? else { return Ok(None) };
+        let path = self.path(folder)?;
+        let listed = self.in_time(backend.list_with_delimiter(Some(&path))).await?;
+        listed.map(Some).map_err(|error| self.classify(&error))
+    }
+
+    async fn existing_backend(&self) -> Result<&Arc<dyn ObjectStore>, Error> {
+        self.backend().await?.ok_or_else(|| self.unreachable("the directory does not exist".into()))
+    }
+
+    /// Returns `None` if the store is a directory that does not exist.
+    async fn backend(&self) -> Result<Option<&Arc<dyn ObjectStore>>, Error> {
+        if let (None, Root::Directory(path)) = (self.backend.get(), &self.location.root) {
+            let path = path.clone();
+            if !self.on_disk(move || path.try_exists()).await? {
+                return Ok(None);
+            }
+        }
+        let connecting = self.backend.get_or_try_init(|| {
+            let location = self.location.clone();
+            // Connecting resolves a path or reads the system's certificates.
+            blocking(move || connect(&location))
+        });
+        self.in_time(connecting).await?.map(Some)
+    }
+
+    async fn on_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> Result<T, Error> {
+        self.in_time(blocking(move || Ok(work()))).await??.map_err(|error| self.classify(&error))
+    }
+
+    async fn unless_missing<T>(
+        &self,
+        work: impl Future<Output = object_store::Result<T>>,
+    ) -> Result<Option<T>, Error> {
+        match self.in_time(work).await? {
+            Ok(value) => Ok(Some(value)),
+            Err(object_store::Error::NotFound { .. }) => Ok(None),
+            Err(error) => Err(self.classify(&error)),
+        }
+    }
+
+    async fn in_time<T>(&self, work: impl Future<Output = T>) -> Result<T, Error> {
+        tokio::time::timeout(OPERATION_TIMEOUT, work).await.map_err(|_| {
+            self.unreachable(format!("no response within {} s", OPERATION_TIMEOUT.as_secs()))
+        })
+    }
+
+    fn path(&self, name: &str) -> Result<Path, Error> {
+        Path::parse(name).map_err(|error| self.classify(&error))
+    }
+
+    fn classify(&self, error: &(dyn std::error::Error + 'static)) -> Error {
+        let (store, mut reason, mut kind) = (self.location.to_string(), error.to_string(), None);
+        for cause in std::iter::successors(Some(error), |error| error.source()) {
+            kind = cause.downcast_ref::<io::Error>().map(io::Error::kind).or(kind);
+            let text = cause.to_string();
+            if !reason.contains(&text) {
+                reason = format!("{reason}: {text}");
+            }
+        }
+        let reason = reason.split_whitespace().collect::<Vec<_>>().join(" ");
+        // The S3 client exposes the status and the error code of most responses only as text.
+        let mentions = |texts: &[&str]| texts.iter().any(|text| reason.contains(text));
+        if matches!(kind, Some(ErrorKind::StorageFull | ErrorKind::QuotaExceeded))
+            || mentions(&["507 Insufficient Storage", "QuotaExceeded"])
+        {
+            Error::Full { store, reason }
+        } else if matches!(kind, Some(ErrorKind::ReadOnlyFilesystem | ErrorKind::PermissionDenied))
+            || mentions(&["401 Unauthorized", "403 Forbidden"])
+        {
+            Error::ReadOnly { store, reason }
+        } else {
+            Error::Unreachable { store, reason }
+        }
+    }
+
+    fn unreachable(&self, reason: String) -> Error {
+        Error::Unreachable { store: self.location.to_string(), reason }
+    }
+}
+
+fn connect(location: &Location) -> Result<Arc<dyn ObjectStore>, Error> {
+    let invalid = |error: object_store::Error| Error::InvalidLocation {
+        url: location.to_string(),
+        reason: error.to_string(),
+    };
+    let (bucket, prefix) = match &location.root {
+        Root::Directory(path) => {
+            let directory = LocalFileSystem::new_with_prefix(path).map_err(invalid)?;
+            return Ok(Arc::new(directory.with_fsync(true).with_automatic_cleanup(true)));
+        }
+        Root::S3 { bucket, prefix } => (bucket, prefix),
+    };
+    let retry = RetryConfig {
+        max_retries: RETRIES_MAX,
+        retry_timeout: RETRY_TIMEOUT,
+        ..Default::default()
+    };
+    let mut builder = AmazonS3Builder::new()
+        .with_client_options(ClientOptions::new().with_timeout(REQUEST_TIMEOUT))
+        .with_retry(retry);
+    for (name, value) in location.s3_options.clone().unwrap_or_else(aws_variables) {
+        match name.to_ascii_lowercase().parse::<AmazonS3ConfigKey>() {
+            Ok(key) => builder = builder.with_config(key, value),
+            Err(error) if location.s3_options.is_some() => return Err(invalid(error)),
+            // The environment may contain variables for other programs.
+            Err(_) => {}
+        }
+    }
+    let bucket = builder.with_bucket_name(bucket).build().map_err(invalid)?;
+    Ok(Arc::new(PrefixStore::new(bucket, prefix.clone())))
+}
+
+fn aws_variables() -> Vec<(String, String)> {
+    std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+        .filter(|(name, _)| name.starts_with("AWS_"))
+        .collect()
+}
+
+fn remove_temporary_files(folder: &std::path::Path) -> io::Result<()> {
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        // The library writes the object `NAME` to `NAME#NUMBER` first.
+        if entry.file_name().to_string_lossy().contains('#') {
+            fs::remove_file(entry.path())?;
+        }
+    }
+    // This succeeds only if nothing else is left.
+    let _ = fs::remove_dir(folder);
+    Ok(())
+}
+
+/// Runs disk I/O, hashing or encryption on a blocking thread.
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
+    tokio::task::spawn_blocking(work).await.map_err(Error::internal)?
+}
+
+/// Durably creates a directory and its missing parents.
+pub(crate) fn create_directory(path: &std::path::Path) -> io::Result<()> {
+    let missing: Vec<_> = path
+        .ancestors()
+        .take_while(|path| !path.as_os_str().is_empty() && !path.exists())
+        .collect();
+    fs::create_dir_all(path)?;
+    missing.into_iter().try_for_each(sync_parent)
+}
+
+/// Makes the directory entry of `path` durable.
+pub(crate) fn sync_parent(path: &std::path::Path) -> io::Result<()> {
+    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+    File::open(parent.unwrap_or(std::path::Path::new(".")))?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_of_a_file_system_say_whether_it_is_full_or_read_only() {
+        let store = Store::new(Location::directory("/backups"));
+        for (kind, expected) in [
+            (ErrorKind::StorageFull, "/backups is full"),
+            (ErrorKind::QuotaExceeded, "/backups is full"),
+            (ErrorKind::ReadOnlyFilesystem, "/backups is read-only"),
+            (ErrorKind::PermissionDenied, "/backups is read-only"),
+            (ErrorKind::StaleNetworkFileHandle, "/backups is unreachable"),
+        ] {
+            let source = Box::new(io::Error::from(kind));
+            let error = store.classify(&object_store::Error::Generic { store: "test", source });
+            assert!(error.to_string().contains(expected), "{error}");
+        }
+    }
+}
