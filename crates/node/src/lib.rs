@@ -22,6 +22,8 @@
 //! - `access`: users, permission checks, the keys of the cluster CA and the audit log.
 //! - `report`: status, the cluster overview and `doctor`. It reads the state of the others.
 //! - `recovery`: continuing from the surviving replicas after a majority is lost.
+//! - `cut`: a consistent point across shards, on which `backup` and `check` are built.
+//! - `backup`, `restore` and `check`: making and reading backups, and comparing replicas.
 //!
 //! The first three are components. The `start.rs` of each defines its options, its startup and its
 //! handle, and [`Node::open`] starts them in the order above, after a first step of `cluster` that
@@ -36,12 +38,16 @@
 //! Many methods that other crates await return boxed futures. Otherwise each of those crates would
 //! compile the method again, together with everything that it awaits.
 
+pub mod backup;
+pub mod check;
 pub mod config;
 pub mod node;
 pub mod open;
+pub mod restore;
 
 mod access;
 mod cluster;
+mod cut;
 mod health;
 mod recovery;
 mod reexports;

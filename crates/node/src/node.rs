@@ -71,6 +71,8 @@ pub(crate) struct NodeInner {
     pub(crate) cluster: cluster::Handle,
     pub(crate) requests: requests::Handle,
     pub(crate) storage: storage::Handle,
+    pub(crate) cuts: crate::cut::Cuts,
+    pub(crate) backups: crate::backup::Backups,
 }
 
 /// This node's replica of one shard: its data and its Raft group.

@@ -130,7 +130,8 @@ async fn start(config: NodeConfig) -> Result<NodeInner, OpenError> {
 
     let redis = shared.view.table(REDIS_TABLE).map_err(|_| MetaError::NotFounded)?;
     let (started, started_at) = (Instant::now(), shared.clock.now());
-    Ok(NodeInner { started, started_at, redis, shared, cluster, requests, storage })
+    let (cuts, backups) = Default::default();
+    Ok(NodeInner { started, started_at, redis, shared, cluster, requests, storage, cuts, backups })
 }
 
 fn check(config: &NodeConfig) -> Result<(), OpenError> {

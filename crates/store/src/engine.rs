@@ -153,7 +153,7 @@ pub trait ShardEngine: Reader + Send + Sync {
     /// [`Engine::import_shard`]. Volatile writes are flushed first. The files are immutable, and
     /// are hard links to the shard's files if the file system allows it.
     ///
-    /// An export takes as long as reading the files, but its state is fixed much earlier.
+    /// An export takes as long as reading the new files, but its state is fixed much earlier.
     /// `on_settled` is called once at that point, and later writes are not part of the export.
     ///
     /// # Errors
@@ -161,8 +161,28 @@ pub trait ShardEngine: Reader + Send + Sync {
     /// a valid export.
     fn export(&self, into: &Path, on_settled: &mut dyn FnMut()) -> Result<(), StoreError>;
 
+    /// As [`ShardEngine::export`]. An engine on disk that has to copy the rows instead of linking
+    /// files calls the second function after each mebibyte, and gives up if that fails.
+    ///
+    /// # Errors
+    /// As [`ShardEngine::export`], or the error of that function.
+    fn export_checked(
+        &self,
+        into: &Path,
+        on_settled: &mut dyn FnMut(),
+        _may_copy: &dyn Fn() -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        self.export(into, on_settled)
+    }
+
     /// Takes a snapshot of the shard's current state.
     fn snapshot(&self) -> Box<dyn Reader + Send + '_>;
+
+    /// Creates a cursor like [`Reader::cursor`] for reading a large range once. The blocks that it
+    /// reads do not displace others from the cache.
+    fn uncached_cursor(&self, bounds: Bounds) -> Box<dyn Cursor + '_> {
+        self.cursor(bounds)
+    }
 
     /// Returns the estimated size of the shard.
     fn usage(&self) -> Usage;

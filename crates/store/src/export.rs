@@ -19,7 +19,10 @@ use thiserror::Error;
 
 use crate::error::StoreError;
 
+mod checksums;
 mod codec;
+
+pub(crate) use checksums::Checksums;
 
 /// The name of the file that describes the other files of an export.
 const MANIFEST: &str = "export.manifest";
@@ -99,20 +102,17 @@ pub(crate) struct FilePlacement {
 
 impl Manifest {
     /// Turns `directory`, which contains these files, into an export that survives a power failure.
+    /// Only the files that are not `known` are read.
     pub(crate) fn seal(
         directory: &Path,
         (kind, shard): (ExportKind, ShardId),
         comparator: &str,
         files: Vec<FilePlacement>,
+        known: &Checksums,
     ) -> Result<(), StoreError> {
-        let measured = files.into_iter().map(|placement| {
-            let path = directory.join(&placement.name);
-            sync_file(&path)?;
-            let (bytes, crc32c) = measure(&path)?;
-            Ok(ExportedFile { placement, bytes, crc32c })
-        });
         let sealed = || {
-            let files = measured.collect::<io::Result<_>>()?;
+            files.iter().try_for_each(|file| sync_file(&directory.join(&file.name)))?;
+            let files = known.measure_all(directory, files)?;
             let manifest = Self { kind, shard, comparator: comparator.to_owned(), files };
             let mut file = File::create(directory.join(MANIFEST))?;
             file.write_all(&manifest.encode())?;

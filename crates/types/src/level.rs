@@ -34,7 +34,7 @@ impl Level {
     pub const ACCESS_CONTROL: Self = Self(5);
     /// Level 6: a single record stores how far a shard has applied its log.
     pub const SINGLE_POSITION_RECORD: Self = Self(6);
-    /// Level 7: the meta shard records the nodes that a recovery has banned.
+    /// Level 7: the meta shard records backups, and the nodes that a recovery has banned.
     pub const RECOVERY: Self = Self(7);
     /// The highest level that this build supports.
     pub const KNOWN: Self = Self::RECOVERY;

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use breccia_service::meta::backups::BackupChange;
 use breccia_service::meta::{MetaReply, MetaWrite};
 use breccia_types::{MemberStatus, RequestError, UserChange};
 use parking_lot::Mutex;
@@ -210,6 +211,26 @@ fn action(write: &MetaWrite) -> String {
         }
         MetaWrite::SetAccess { mode } => format!("set access to {mode}"),
         MetaWrite::SetAuthorities { .. } => "rotate the CA".to_owned(),
+        MetaWrite::Backup { change } => of_backups(change),
+    }
+}
+
+fn of_backups(change: &BackupChange) -> String {
+    match change {
+        BackupChange::Schedule { schedule: None } => "remove the backup schedule".to_owned(),
+        BackupChange::Schedule { schedule: Some(schedule) } => {
+            let keep = schedule.keep_seconds.map_or("forever".to_owned(), |s| format!("{s} s"));
+            let daily = schedule.keep_daily_seconds.map(|s| format!(", keep daily {s} s"));
+            let (interval, daily) = (schedule.interval_seconds, daily.unwrap_or_default());
+            format!("back up every {interval} s, keep {keep}{daily}")
+        }
+        BackupChange::Request => "start a backup".to_owned(),
+        BackupChange::RequestDrill => "start a restore drill".to_owned(),
+        BackupChange::Begin { .. }
+        | BackupChange::Complete { .. }
+        | BackupChange::Fail { .. }
+        | BackupChange::Retain { .. }
+        | BackupChange::EndDrill { .. } => "record the progress of backups".to_owned(),
     }
 }
 

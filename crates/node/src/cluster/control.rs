@@ -17,9 +17,12 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::access::key_exchange::KeyIssuer;
+use crate::backup::{BackupRequest, BackupResponse};
 use crate::cluster::admission::Admission;
 use crate::cluster::driver::preview::{LatestLook, MovePlan, PlannedChange};
+use crate::cut::{CutRequest, CutResponse};
 use crate::health::NodeHealth;
+use crate::node::Node;
 use crate::recovery::protocol::{RecoveryRequest, RecoveryResponse};
 use crate::report::status::{NodeStatus, Reporter};
 use crate::storage::replicas::ShardMap;
@@ -78,6 +81,16 @@ pub(crate) enum Ask {
     Recover {
         /// The step of the recovery.
         request: RecoveryRequest,
+    },
+    /// Take part in a cut, or in a check of replicas.
+    Cut {
+        /// The step.
+        request: CutRequest,
+    },
+    /// Take part in a backup or a restore drill.
+    Backup {
+        /// The step.
+        request: BackupRequest,
     },
     /// Report the moves that the placement driver on this node would make.
     Plan {
@@ -151,6 +164,16 @@ pub(crate) enum Answer {
     Recover {
         /// The result of the step.
         response: RecoveryResponse,
+    },
+    /// The response to [`Ask::Cut`].
+    Cut {
+        /// The result of the step.
+        response: CutResponse,
+    },
+    /// The response to [`Ask::Backup`].
+    Backup {
+        /// The result of the step.
+        response: BackupResponse,
     },
     /// The response to [`Ask::Plan`].
     Plan {
@@ -249,6 +272,28 @@ impl Ask {
     }
 }
 
+impl Node {
+    /// Sends a control request to a member, which may be this node.
+    pub(crate) fn ask_node(
+        &self,
+        to: NodeId,
+        request: Ask,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Result<Answer, AskError>> {
+        Box::pin(async move {
+            if to != self.id() {
+                return ask(self.inner.shared.transport.as_ref(), to, &request, timeout).await;
+            }
+            let answering = self.inner.cluster.control.answer(request);
+            match tokio::time::timeout(timeout, answering).await {
+                Ok(Answer::NotDone { reason }) => Err(AskError::NotDone { reason }),
+                Ok(answer) => Ok(answer),
+                Err(_) => Err(AskError::NotDone { reason: "the request timed out".to_owned() }),
+            }
+        })
+    }
+}
+
 /// Serves control requests.
 #[derive(Clone)]
 pub(crate) struct Control {
@@ -333,7 +378,18 @@ impl Control {
                 Some(group) => done(change_replicas(&group, &seen, change).await),
                 None => Answer::NotDone { reason: format!("this node has no replica of {shard}") },
             },
-            Ask::Recover { request } => self.recover(request).await,
+            Ask::Recover { request } => {
+                let serve = |node: Node| async move { node.serve_recovery(request).await };
+                self.on_node(serve, |response| Answer::Recover { response }).await
+            }
+            Ask::Cut { request } => {
+                let serve = |node: Node| async move { node.serve_cut(request).await };
+                self.on_node(serve, |response| Answer::Cut { response }).await
+            }
+            Ask::Backup { request } => {
+                let serve = |node: Node| async move { node.serve_backup(request).await };
+                self.on_node(serve, |response| Answer::Backup { response }).await
+            }
             Ask::Plan { change } => {
                 match self.latest_look.preview(&self.admission.cluster, &change) {
                     Ok(plan) => Answer::Plan { plan },
@@ -347,14 +403,16 @@ impl Control {
         }
     }
 
-    async fn recover(&self, request: RecoveryRequest) -> Answer {
+    /// Serves a request that needs the whole node, once the node is open.
+    async fn on_node<T, F: Future<Output = Result<T, String>>>(
+        &self,
+        serve: impl FnOnce(Node) -> F,
+        answer: impl FnOnce(T) -> Answer,
+    ) -> Answer {
         let Some(node) = self.reporter.node() else {
             return Answer::NotDone { reason: "the node is still starting".to_owned() };
         };
-        match node.serve_recovery(request).await {
-            Ok(response) => Answer::Recover { response },
-            Err(reason) => Answer::NotDone { reason },
-        }
+        serve(node).await.map_or_else(|reason| Answer::NotDone { reason }, answer)
     }
 
     fn group(&self, shard: ShardId) -> Option<Arc<RaftGroup>> {

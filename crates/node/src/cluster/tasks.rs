@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::access::permission_sync;
+use crate::backup::scheduler;
 use crate::cluster::driver::Driver;
 use crate::cluster::join::Rejoin;
 use crate::cluster::upgrade::follow_level;
@@ -34,6 +35,7 @@ pub(crate) fn run(inner: &Arc<NodeInner>) {
     tasks.spawn(follow_level(shards(), cluster(), shared.network.clone(), stop()));
     tasks.spawn(Arc::clone(&own.follow_keys).run(stop()));
     tasks.spawn(permission_sync::keep_current(meta.clone(), shards(), stop()));
+    tasks.spawn(scheduler::run(WeakNode::new(inner), cluster(), stop()));
     let health = Arc::clone(&shared.health);
     tasks.spawn(members::register(member.subscribe(), meta.clone(), health, stop()));
 

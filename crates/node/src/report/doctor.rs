@@ -58,6 +58,7 @@ impl Node {
             let status = self.blocking_status().await?;
             let mut findings = self.node_findings(&status);
             findings.extend(self.recovery_finding());
+            findings.extend(self.backup_findings());
             findings.extend(self.access_finding());
             findings.extend(self.authority_finding());
             findings.extend(self.clock_findings());

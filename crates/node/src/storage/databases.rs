@@ -110,7 +110,7 @@ fn retry_on_full_disk<T, E>(
 
 /// Raises the limit on open files to the hard limit. RocksDB needs thousands of files, and the
 /// default soft limit only exists for programs that use `select`.
-fn allow_many_files() {
+pub(crate) fn allow_many_files() {
     let limit = getrlimit(Resource::Nofile);
     let raised = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
     if let Err(error) = raised {

@@ -8,7 +8,8 @@
 //! <data>/snapshots/  snapshots on their way to and from other nodes
 //! ```
 //!
-//! A directory of any other format is rejected.
+//! A directory of any other format is rejected. So is one that has the file `RESTORING` instead of
+//! `node.json`, because a restore into it has not finished.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -20,8 +21,10 @@ use thiserror::Error;
 
 /// The data directory format that this version reads and writes.
 const FORMAT: u32 = 2;
-const IDENTITY_FILE: &str = "node.json";
-const DATABASE_DIRECTORY: &str = "db";
+pub(crate) const IDENTITY_FILE: &str = "node.json";
+/// The file that marks an unfinished restore.
+pub(crate) const RESTORING_FILE: &str = "RESTORING";
+pub(crate) const DATABASE_DIRECTORY: &str = "db";
 const LOG_DIRECTORY: &str = "log";
 const SNAPSHOTS_DIRECTORY: &str = "snapshots";
 
@@ -84,6 +87,15 @@ pub enum DirectoryError {
         /// The directory.
         path: PathBuf,
     },
+    /// A restore into the directory is running or was interrupted.
+    #[error(
+        "{path} contains an unfinished restore of a backup; start the node with --restore again, \
+         or remove the directory's contents"
+    )]
+    Restoring {
+        /// The directory.
+        path: PathBuf,
+    },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -112,6 +124,9 @@ impl Directory {
         let identity = match fs::read(&file) {
             Ok(bytes) => read_identity(path, &file, &bytes)?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                if path.join(RESTORING_FILE).exists() {
+                    return Err(DirectoryError::Restoring { path: path.to_owned() });
+                }
                 if !is_empty(path).map_err(at(path))? {
                     return Err(DirectoryError::Foreign { path: path.to_owned() });
                 }
@@ -194,9 +209,23 @@ impl Directory {
     }
 }
 
+/// The contents of the identity file of a restored node that has not been started yet.
+pub(crate) fn restored_identity(node: NodeId, cluster: ClusterId) -> io::Result<Vec<u8>> {
+    let identity = Identity {
+        format: FORMAT,
+        node_id: node.get(),
+        // The first start creates the log.
+        initialised: false,
+        incarnation: 0,
+        cluster: Some(cluster.to_string()),
+        joining: false,
+    };
+    Ok(serde_json::to_vec(&identity)?)
+}
+
 /// Creates a directory if necessary, and syncs its parents. Otherwise a power failure could lose
 /// the directory entry, and with it all contents.
-fn create(path: &Path) -> io::Result<()> {
+pub(crate) fn create(path: &Path) -> io::Result<()> {
     let path = std::path::absolute(path)?;
     let missing = path.ancestors().take_while(|path| !path.exists()).count();
     fs::create_dir_all(&path)?;

@@ -143,10 +143,7 @@ impl Watch {
             }
         };
         let free = space.free_bytes;
-        let reserve = self.disk_reserve_bytes.unwrap_or_else(|| {
-            let share = space.all_bytes / DISK_RESERVE_DIVISOR;
-            share.clamp(DISK_RESERVE_BYTES_MIN, DISK_RESERVE_BYTES_MAX)
-        });
+        let reserve = self.disk_reserve_bytes.unwrap_or_else(|| default_reserve(&space));
         if free < reserve {
             self.health.set_read_only(format!(
                 "the disk of {} has {free} bytes left, less than the reserve of {reserve} \
@@ -268,6 +265,11 @@ pub struct DiskSpace {
     pub free_bytes: u64,
     /// The total size.
     pub all_bytes: u64,
+}
+
+/// The free space below which a node rejects writes, in bytes, unless its settings say otherwise.
+pub(crate) fn default_reserve(space: &DiskSpace) -> u64 {
+    (space.all_bytes / DISK_RESERVE_DIVISOR).clamp(DISK_RESERVE_BYTES_MIN, DISK_RESERVE_BYTES_MAX)
 }
 
 /// Returns the size and free space of the file system that holds `path`.

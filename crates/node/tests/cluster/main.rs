@@ -7,6 +7,8 @@
     reason = "tests fail by panicking"
 )]
 
+mod backups;
+mod checking;
 mod clocks;
 mod counting;
 mod deadlines;
@@ -17,6 +19,7 @@ mod planning;
 mod recovery;
 mod reducing;
 mod repair;
+mod restoring;
 mod routing;
 mod support;
 mod tables;

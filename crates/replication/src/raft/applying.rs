@@ -55,7 +55,7 @@ impl Replica {
         let now = clock::now();
         if !state.is_applying && now >= state.apply_from && self.is_applying_due(state, now) {
             let furthest = state.position.log_id.index.get().saturating_add(TURN_ENTRIES_MAX);
-            let (me, upto) = (self.me.clone(), state.raft.to_apply().min(LogIndex::new(furthest)));
+            let (me, upto) = (self.me.clone(), state.apply_limit().min(LogIndex::new(furthest)));
             state.is_applying = true;
             self.machine.start(move |machine| {
                 let Some(replica) = me.upgrade() else { return };
@@ -68,12 +68,13 @@ impl Replica {
     }
 
     /// Whether committed entries should be applied now. Clients wait for their own proposals; on
-    /// other nodes, only the meta shard has waiters.
+    /// other nodes, only the meta shard and pins have waiters.
     fn is_applying_due(&self, state: &ReplicaState, now: Moment) -> bool {
         let applied = state.position.log_id.index.get();
-        let ahead = state.raft.to_apply().get().saturating_sub(applied);
+        let ahead = state.apply_limit().get().saturating_sub(applied);
         let is_awaited = state.raft.role() == Role::Leader
             || !state.proposed.is_empty()
+            || state.cut.pin.is_some()
             || self.shared.shard == ShardId::META;
         is_due(ahead, is_awaited, now.since(state.applied_at))
     }

@@ -3,14 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_types::{Command, ReplicaId, ShardId};
+use breccia_types::{Command, LogIndex, ReplicaId, ShardId};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::change::{self, ChangeError, ReplicaChange};
+use super::cut::{CutError, CutToken, running};
+use super::hold::Held;
 use super::opening::OpenError;
+use super::pin::Pin;
 use super::recovery::{self, LogSummary};
 use super::shared::ReplicaShared;
 use super::status::{GroupStatus, Leadership, MembersVersion, Role};
@@ -145,6 +148,48 @@ impl RaftGroup {
     /// [`ChangeRefused`]; nothing was changed.
     pub fn force_sole_voter(&self, forced: ForcedMembership) -> Result<(), ChangeRefused> {
         recovery::force_sole_voter(&self.shared, forced)
+    }
+
+    /// Holds back this leader's proposals, and waits until its whole log is applied. The proposals
+    /// wait in the queue until [`RaftGroup::confirm_hold`] or [`RaftGroup::abandon_cut`] is called,
+    /// or for at most [`HOLD_MAX`](super::HOLD_MAX).
+    ///
+    /// # Errors
+    /// [`CutError`]; this call then holds nothing back.
+    pub async fn hold(&self, token: CutToken) -> Result<Held, CutError> {
+        running(&self.shared)?.hold(token).await
+    }
+
+    /// Ends a hold, and confirms that the shard has committed no command after the hold's index
+    /// before this call. `term` and `index` are those that [`RaftGroup::hold`] returned.
+    ///
+    /// # Errors
+    /// [`CutError`] if the hold had expired, or the replica has not been the leader throughout.
+    pub async fn confirm_hold(
+        &self,
+        token: CutToken,
+        term: u64,
+        index: LogIndex,
+    ) -> Result<(), CutError> {
+        running(&self.shared)?.confirm_hold(token, term, index).await
+    }
+
+    /// Stops this replica from applying entries after `index`. The pin ends by itself after four
+    /// fifths of [`Timing::apply_stall_max`](super::Timing::apply_stall_max), when the replica is
+    /// elected, and when it installs a snapshot.
+    ///
+    /// # Errors
+    /// [`CutError`] if the replica is past the index or cannot be pinned at the moment.
+    pub fn pin(&self, token: CutToken, index: LogIndex) -> Result<Pin, CutError> {
+        running(&self.shared)?.pin(token, index)
+    }
+
+    /// Ends the hold and the pin of a cut, if this replica has them.
+    pub fn abandon_cut(&self, token: CutToken) {
+        if let Some(replica) = self.shared.replica() {
+            replica.release_hold(token);
+            replica.unpin(token);
+        }
     }
 
     /// Rejects new proposals, gives pending ones a short time to finish, and stops the replica. A

@@ -9,6 +9,7 @@ use breccia_types::{LogIndex, ReplicaId};
 use thiserror::Error;
 
 use super::applying::on_log_error;
+use super::cut::CutError;
 use super::machine::{Position, ReplicaMachine, unreadable};
 use super::proposing::reply_to_proposals;
 use super::replica::{Replica, ReplicaState};
@@ -104,6 +105,10 @@ impl Replica {
         checked.map_err(|error| NotInstalled::Damaged { reason: error.to_string() })?;
         let wanted = self.on(|state, now| {
             let is_wanted = state.raft.install(now, from, ballot, decoded.log_id);
+            if is_wanted {
+                state.cut.is_installing = true;
+                state.cut.end_pin(CutError::Installing);
+            }
             let has_it = state.raft.committed() >= decoded.log_id.index;
             (is_wanted, has_it && state.raft.role() != Role::Leader)
         });
@@ -156,6 +161,7 @@ impl Replica {
         let waiting = self.on(|state, now| {
             let snapshot = (position.log_id, position.membership.clone());
             state.position = position.clone();
+            state.cut.is_installing = false;
             state.raft.on_installed(now, Some(snapshot));
             state.take_proposed(position.log_id, now)
         });

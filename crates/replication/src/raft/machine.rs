@@ -98,12 +98,24 @@ pub trait MachineSource: Send + Sync + 'static {
 /// `node`, and whose log begins after `index`.
 #[must_use]
 pub fn bootstrap_position(replica: ReplicaId, node: NodeId, index: LogIndex) -> Bytes {
+    restored_position(replica, node, index, Timestamp::MIN)
+}
+
+/// Like [`bootstrap_position`], for data whose latest command has this timestamp. A node that opens
+/// or installs the data advances its clock past the timestamp.
+#[must_use]
+pub fn restored_position(
+    replica: ReplicaId,
+    node: NodeId,
+    index: LogIndex,
+    timestamp: Timestamp,
+) -> Bytes {
     let log_id = LogId::new(Ballot::new(0, replica), index);
     let voters = vec![BTreeSet::from([replica])];
     let nodes = BTreeMap::from([(replica, node)]);
     let membership = Membership::new(voters, nodes).unwrap_or_default();
     let membership = StoredMembership { log_id: Some(log_id), membership };
-    Position { log_id, membership, timestamp: Timestamp::MIN }.encode()
+    Position { log_id, membership, timestamp }.encode()
 }
 
 /// The index of the last entry that a position covers.

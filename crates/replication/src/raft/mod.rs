@@ -32,6 +32,10 @@ mod installing;
 mod proposing;
 mod recovery;
 
+mod cut;
+mod hold;
+mod pin;
+
 mod proposals;
 
 mod clock;
@@ -57,11 +61,15 @@ mod tests;
 pub use breccia_raft::{Ballot, ChangeRefused, ForcedMembership, LogId, ReadMode};
 pub use change::{ChangeError, PROMOTE_LAG_MAX, ReplicaChange};
 pub use compaction::LogLimits;
+pub use cut::{CutError, CutToken};
 pub use group::RaftGroup;
+pub use hold::{HOLD_MAX, Held};
 pub use machine::{
     MachineSource, ReplicaMachine, ReplicaStore, bootstrap_position, position_index,
+    restored_position,
 };
 pub use opening::OpenError;
+pub use pin::Pin;
 pub use pool::ApplyPool;
 pub use recovery::LogSummary;
 pub use replicas::{Replicas, ReplicasConfig};

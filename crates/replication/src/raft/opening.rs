@@ -14,6 +14,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 
 use super::clock;
+use super::cut::CutState;
 use super::freshness::{Freshness, RunId};
 use super::log::{GroupLog, LogError, SharedLog};
 use super::machine::{MachineSource, Position, unreadable};
@@ -143,6 +144,7 @@ impl ReplicaState {
             last_led_at: None,
             addresses: BTreeMap::new(),
             seen: WatchedState::default(),
+            cut: CutState::default(),
         }
     }
 }

@@ -81,7 +81,7 @@ impl Replica {
 
     /// Appends queued proposals to the log as one entry.
     pub(crate) fn enter_proposals(&self, state: &mut ReplicaState, now: Moment) -> Supplied {
-        if !self.takes_proposals(state) {
+        if !self.takes_proposals(state) || state.cut.is_holding() {
             return Supplied::default();
         }
         let Some((commands, replies)) = self.shared.queue.take_entry() else {
@@ -111,7 +111,7 @@ impl Replica {
         if state.raft.role() != Role::Leader {
             let leader = state.leader();
             self.shared.queue.refuse_all(&ProposeError::NotLeader { leader });
-        } else if self.takes_proposals(state) {
+        } else if self.takes_proposals(state) && !state.cut.is_holding() {
             self.ask_writer();
         }
     }

@@ -36,6 +36,17 @@ pub(crate) struct WaitingRead {
     reply: oneshot::Sender<Result<(), ReadError>>,
 }
 
+impl ReplicaState {
+    /// Returns a barrier that passes when this leader has applied `index`, without confirming its
+    /// leadership.
+    pub(super) fn wait_until_applied(&mut self, index: LogIndex, now: Moment) -> ReadBarrier {
+        let (reply, receiver) = oneshot::channel();
+        let mode = ReadMode::Lease;
+        self.reads.push(WaitingRead { asked: now, mode, needed: Some(index), reply });
+        ReadBarrier::waiting(receiver)
+    }
+}
+
 impl Replica {
     /// Waits until a read from this replica sees every write that was acknowledged before this
     /// call.

@@ -17,6 +17,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 
 use super::clock;
+use super::cut::{CutError, CutState};
 use super::freshness::Freshness;
 use super::log::{GroupLog, LogError, LogUser, Supplied};
 use super::machine::Position;
@@ -80,6 +81,7 @@ pub(crate) struct ReplicaState {
     pub(crate) addresses: BTreeMap<ReplicaId, NodeId>,
     /// The leadership and membership that were last published.
     pub(crate) seen: WatchedState,
+    pub(crate) cut: CutState,
 }
 
 impl Replica {
@@ -145,6 +147,7 @@ impl Replica {
             let mut state = self.state.lock();
             state.proposed.clear();
             state.reads.clear();
+            state.cut.end_pin(CutError::Stopped);
         }
         self.shared.queue.refuse_all(&self.not_running());
         self.machine.retire().await;
@@ -167,6 +170,7 @@ impl Replica {
         // asked to take over.
         let has_moved = self.published.update(state);
         self.carry_out(state, output);
+        state.check_pin();
         self.apply_what_is_committed(state);
         self.ask_for_proposals(state);
         self.answer_reads(state);

@@ -111,6 +111,13 @@ impl Replicas {
         Arc::new(ReceiverHandler(Arc::clone(&self.receiver)))
     }
 
+    /// The directory for exported files. It is on the file system of the shards, and is emptied at
+    /// startup.
+    #[must_use]
+    pub fn exports_directory(&self) -> &Path {
+        &self.context.outgoing
+    }
+
     /// Statistics on the snapshots sent to other nodes.
     #[must_use]
     pub fn snapshots_sent(&self) -> SnapshotsSent {

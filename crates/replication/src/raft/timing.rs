@@ -55,6 +55,12 @@ impl Timing {
         self.election_timeout_max * 4
     }
 
+    /// Time after which a pin ends by itself, early enough that the replica does not count as
+    /// stalled.
+    pub(crate) fn pin_max(&self) -> Duration {
+        self.apply_stall_max * 4 / 5
+    }
+
     /// The timing parameters in the form that `breccia_raft` takes.
     pub(crate) fn pace(&self) -> Pace {
         Pace {

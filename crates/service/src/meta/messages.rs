@@ -7,6 +7,7 @@ use breccia_types::{
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::backups::BackupChange;
 use super::{Settings, base64_text};
 
 /// A change to the cluster's state. Commands and replies are encoded as a version byte and JSON,
@@ -141,6 +142,11 @@ pub enum MetaWrite {
         /// The lost nodes.
         members: Vec<Member>,
     },
+    /// Changes the record of the cluster's backups.
+    Backup {
+        /// The change.
+        change: BackupChange,
+    },
 }
 
 /// Selects one of the two placements.
@@ -168,6 +174,11 @@ pub enum MetaReply {
     Function {
         /// The function.
         function: Function,
+    },
+    /// A backup or a drill was requested.
+    Number {
+        /// The number of the backup or drill that will satisfy the request.
+        number: u64,
     },
     /// The change was rejected.
     Refused {
@@ -219,4 +230,6 @@ pub enum MetaRefusal {
     NoAdmin,
     /// The CAs have changed in the meantime.
     OtherAuthorities,
+    /// Another coordinator has begun or ended a backup or a drill in the meantime.
+    Superseded,
 }

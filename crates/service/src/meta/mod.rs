@@ -16,8 +16,10 @@ use breccia_types::{
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+pub mod backups;
 mod messages;
 mod records;
+pub mod restore;
 mod state;
 mod users;
 
@@ -82,7 +84,7 @@ impl Service for MetaService {
                 | MetaWrite::SetAccess { .. }
                 | MetaWrite::SetAuthorities { .. },
             ) => Level::ACCESS_CONTROL,
-            Ok(MetaWrite::Ban { .. }) => Level::RECOVERY,
+            Ok(MetaWrite::Ban { .. } | MetaWrite::Backup { .. }) => Level::RECOVERY,
             _ => Level::INITIAL,
         }
     }
@@ -192,6 +194,9 @@ fn apply(transaction: &mut Transaction<'_>, write: MetaWrite) -> Result<MetaRepl
         MetaWrite::SetUser { name, changes } => users::set(&mut records, name, changes)?,
         MetaWrite::SetAuthorities { from, to } => users::set_ca(&mut records, from.as_ref(), &to)?,
         MetaWrite::Ban { members } => ban(&mut records, &members)?,
+        MetaWrite::Backup { change } => {
+            return backups::change(&mut records, change, transaction_timestamp);
+        }
         MetaWrite::FinishDrop { table } => {
             records.delete_dropping(table);
             None

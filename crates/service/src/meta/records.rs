@@ -12,6 +12,7 @@
 //! mu | user name                            -> a user
 //! ms          -> whether users must sign in
 //! mk          -> the CAs that authenticate nodes, without their private keys
+//! mB          -> the schedule of backups, and the latest backups and drills
 //! mp          -> the placement of the shards, as `breccia-ring` encodes it
 //! mq          -> the placement of the meta shard
 //! ```
@@ -25,6 +26,7 @@ use breccia_types::{
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::backups::BackupRecord;
 use super::state::{MetaError, Settings};
 use super::{PlacementOf, decode, encode};
 
@@ -38,7 +40,8 @@ pub(super) const FUNCTIONS: &[u8] = b"mf";
 pub(super) const USERS: &[u8] = b"mu";
 pub(super) const ACCESS: &[u8] = b"ms";
 pub(super) const AUTHORITIES: &[u8] = b"mk";
-const MODULES: &[u8] = b"mw";
+pub(super) const BACKUPS: &[u8] = b"mB";
+pub(super) const MODULES: &[u8] = b"mw";
 pub(super) const FORMAT: u32 = 1;
 
 /// The single record of cluster-wide values.
@@ -175,6 +178,14 @@ impl<'r, 't> Records<'r, 't> {
 
     pub(super) fn put_authorities(&mut self, authorities: &Authorities) {
         self.put(AUTHORITIES, authorities);
+    }
+
+    pub(super) fn backups(&self) -> Result<BackupRecord, MetaError> {
+        Ok(self.get(BACKUPS)?.unwrap_or_default())
+    }
+
+    pub(super) fn put_backups(&mut self, record: &BackupRecord) {
+        self.put(BACKUPS, record);
     }
 
     pub(super) fn placement(&self, of: PlacementOf) -> Result<Placement, MetaError> {

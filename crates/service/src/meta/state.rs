@@ -17,6 +17,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use super::backups::BackupRecord;
 use super::records::{self, ClusterRecord};
 use super::{PlacementOf, decode, encode};
 use crate::machine::read_applied;
@@ -60,6 +61,8 @@ pub struct ClusterState {
     pub placement: Arc<Placement>,
     /// The placement of the meta shard, which is the only shard in it.
     pub meta_placement: Arc<Placement>,
+    /// The schedule of backups, and the latest backups and drills.
+    pub backups: BackupRecord,
 }
 
 /// The settings that an operator chooses for the whole cluster.
@@ -195,6 +198,7 @@ impl ClusterState {
         };
         let access = shard.get(&key::own(records::ACCESS))?;
         let authorities = shard.get(&key::own(records::AUTHORITIES))?;
+        let backups = shard.get(&key::own(records::BACKUPS))?;
         Ok(Some(Self {
             level,
             applied: read_applied(shard)?.index,
@@ -213,6 +217,7 @@ impl ClusterState {
             dropping: load_all(shard, records::DROPPING)?,
             placement: load_placement(shard, PlacementOf::Shards)?,
             meta_placement: load_placement(shard, PlacementOf::Meta)?,
+            backups: backups.map(|stored| decode(&stored)).transpose()?.unwrap_or_default(),
         }))
     }
 }

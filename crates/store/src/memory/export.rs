@@ -8,7 +8,7 @@ use breccia_types::ShardId;
 use bytes::Bytes;
 
 use crate::error::StoreError;
-use crate::export::{ExportKind, FilePlacement, Manifest, io_error};
+use crate::export::{Checksums, ExportKind, FilePlacement, Manifest, io_error};
 
 use super::rows::Rows;
 
@@ -26,7 +26,13 @@ pub(super) fn write(shard: ShardId, rows: &Rows, into: &Path) -> Result<(), Stor
         entries: u64::try_from(rows.len()).unwrap_or(u64::MAX),
         ..FilePlacement::default()
     };
-    Manifest::seal(into, (ExportKind::Memory, shard), COMPARATOR, vec![placement])
+    Manifest::seal(
+        into,
+        (ExportKind::Memory, shard),
+        COMPARATOR,
+        vec![placement],
+        &Checksums::default(),
+    )
 }
 
 pub(super) fn open(shard: ShardId, from: &Path) -> Result<Manifest, StoreError> {

@@ -23,7 +23,7 @@ use rocksdb::{LiveFile, Options, ReadOptions, SstFileWriter};
 
 use crate::engine::ShardEngine;
 use crate::error::StoreError;
-use crate::export::{ExportKind, FilePlacement, Manifest};
+use crate::export::{Checksums, ExportKind, FilePlacement, Manifest};
 
 use super::shard::RocksShard;
 
@@ -33,6 +33,8 @@ pub(super) const COMPARATOR: &str = "leveldb.BytewiseComparator";
 pub(super) const LEVELS: u8 = 7;
 /// Size at which a file of rewritten rows ends, in bytes.
 const FILE_BYTES_MAX: u64 = 64 << 20;
+/// The bytes of rows that are rewritten between two checks whether the export may continue.
+const CHECK_EVERY_BYTES: usize = 1 << 20;
 /// The number of attempts to link the files, if compactions interfere, before they are rewritten.
 const LINK_ATTEMPTS: usize = 3;
 
@@ -51,23 +53,25 @@ impl RocksShard {
         &self,
         into: &Path,
         on_settled: &mut dyn FnMut(),
+        may_copy: &dyn Fn() -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         self.flush()?;
         if into.exists() {
             return Err(self.export_error(&io::Error::from(io::ErrorKind::AlreadyExists)));
         }
         self.remove(&unfinished(into))?;
-        let placed = match self.link_files(into) {
+        let origin = (ExportKind::Rocks, self.family_name().shard);
+        let sealed = match self.link_files(into) {
             Ok(Some(placed)) => {
                 on_settled();
-                Ok(placed)
+                Manifest::seal(into, origin, COMPARATOR, placed, &self.checksums)
             }
-            Ok(None) => self.rewrite_files(into, on_settled),
+            // Rewritten files reuse names and inodes, so their checksums are not remembered.
+            Ok(None) => self.rewrite_files(into, on_settled, may_copy).and_then(|placed| {
+                Manifest::seal(into, origin, COMPARATOR, placed, &Checksums::default())
+            }),
             Err(error) => Err(error),
         };
-        let sealed = placed.and_then(|placed| {
-            Manifest::seal(into, (ExportKind::Rocks, self.family_name().shard), COMPARATOR, placed)
-        });
         if sealed.is_err()
             && let Err(error) = self.remove(into)
         {
@@ -132,6 +136,7 @@ impl RocksShard {
         &self,
         into: &Path,
         on_settled: &mut dyn FnMut(),
+        may_copy: &dyn Fn() -> Result<(), StoreError>,
     ) -> Result<Vec<FilePlacement>, StoreError> {
         let failed = |error: rocksdb::Error| self.error(&error, "exporting a shard");
         fs::create_dir(into).map_err(|error| self.export_error(&error))?;
@@ -143,7 +148,13 @@ impl RocksShard {
         // An iterator sees the state at the time of its creation.
         on_settled();
         rows.seek_to_first();
+        let mut unchecked_bytes = 0;
         while let Some((key, value)) = rows.item() {
+            unchecked_bytes += key.len() + value.len();
+            if unchecked_bytes >= CHECK_EVERY_BYTES {
+                may_copy()?;
+                unchecked_bytes = 0;
+            }
             files.put(key, value).map_err(failed)?;
             rows.next();
         }
@@ -287,7 +298,8 @@ mod tests {
         }
         let files = files.finish().expect("finishes");
         assert!(files.len() > 3, "{} files", files.len());
-        Manifest::seal(&into, (ExportKind::Rocks, shard), COMPARATOR, files).expect("seals");
+        Manifest::seal(&into, (ExportKind::Rocks, shard), COMPARATOR, files, &Checksums::default())
+            .expect("seals");
         let imported = engine.import_shard(shard, &into).expect("imports");
         for round in 0..2 {
             let mut rows = imported.cursor(Bounds { lower: vec![0], upper: vec![0xff] });

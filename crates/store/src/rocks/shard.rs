@@ -12,6 +12,7 @@ use rocksdb::{BoundColumnFamily, ReadOptions, ReadTier, SnapshotWithThreadMode};
 use crate::batch::{Pending, ShardBatch};
 use crate::engine::{Bounds, Cursor, Lookup, Reader, ShardEngine, Usage};
 use crate::error::StoreError;
+use crate::export::Checksums;
 use crate::retention::{Horizon, RetentionRules};
 use crate::row;
 use crate::segments::{Segments, ShardSegments};
@@ -55,6 +56,8 @@ pub struct RocksShard {
     full: ReadOptions,
     rows: ShardRowCache,
     pub(super) segments: ShardSegments,
+    /// The checksums of the files that the latest export linked.
+    pub(super) checksums: Checksums,
     /// Whether a write since the last flush bypassed the write-ahead log.
     volatile: AtomicBool,
     expiries: Mutex<Expiries>,
@@ -103,6 +106,7 @@ impl RocksShard {
             full: ReadOptions::default(),
             rows: ShardRowCache::new(tuning.rows()),
             segments: ShardSegments::new(&tuning.segments),
+            checksums: Checksums::default(),
             volatile: AtomicBool::default(),
             expiries: Mutex::default(),
             is_surveyed: AtomicBool::default(),
@@ -293,12 +297,27 @@ impl ShardEngine for RocksShard {
     }
 
     fn export(&self, into: &Path, on_settled: &mut dyn FnMut()) -> Result<(), StoreError> {
-        self.export_to(into, on_settled)
+        self.export_to(into, on_settled, &|| Ok(()))
+    }
+
+    fn export_checked(
+        &self,
+        into: &Path,
+        on_settled: &mut dyn FnMut(),
+        may_copy: &dyn Fn() -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        self.export_to(into, on_settled, may_copy)
     }
 
     fn snapshot(&self) -> Box<dyn Reader + Send + '_> {
         let segments = self.segments.before_snapshot();
         Box::new(RocksSnapshot { shard: self, segments, snapshot: self.database.snapshot() })
+    }
+
+    fn uncached_cursor(&self, bounds: Bounds) -> Box<dyn Cursor + '_> {
+        let mut options = ReadOptions::default();
+        options.fill_cache(false);
+        Box::new(RocksCursor::new(self.name.shard, &self.database, &self.family, options, bounds))
     }
 
     fn usage(&self) -> Usage {

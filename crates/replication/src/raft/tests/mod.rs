@@ -3,6 +3,7 @@
 mod support;
 
 mod agreement;
+mod cuts;
 mod failover;
 mod faults;
 mod membership;

@@ -1,0 +1,55 @@
+//! A node's backup settings.
+
+use std::sync::Arc;
+
+use breccia_backup::{Repository, Uploader};
+
+use super::{BackupKey, BackupLocation};
+use crate::node::Node;
+
+/// Where a node sends its part of each backup. All nodes need the same location and key.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct BackupConfig {
+    /// The store: an S3 bucket, or a directory that all nodes share.
+    pub location: BackupLocation,
+    /// The key with which backups are encrypted; `None` for no encryption.
+    pub key: Option<BackupKey>,
+    /// The limit of this node's upload rate; `None` for no limit.
+    pub bandwidth_bytes_per_second: Option<u64>,
+}
+
+/// The store of a node that has backup settings.
+pub(super) struct Store {
+    pub(super) repository: Repository,
+    pub(super) uploader: Uploader,
+}
+
+impl BackupConfig {
+    /// The default of [`BackupConfig::bandwidth_bytes_per_second`]: 64 MiB/s.
+    pub const BANDWIDTH_DEFAULT: u64 = 64 << 20;
+
+    /// Creates settings with the default bandwidth.
+    #[must_use]
+    pub const fn new(location: BackupLocation, key: Option<BackupKey>) -> Self {
+        Self { location, key, bandwidth_bytes_per_second: Some(Self::BANDWIDTH_DEFAULT) }
+    }
+}
+
+impl Store {
+    pub(super) fn url(&self) -> String {
+        self.repository.location().to_string()
+    }
+}
+
+impl Node {
+    /// Lets this node take part in backups and drills. Call this right after [`Node::open`].
+    ///
+    /// The call does not contact the store, so an unreachable store cannot keep a node from
+    /// starting. Another call replaces the settings for the backups that begin after it.
+    pub fn enable_backups(&self, config: BackupConfig) {
+        let repository = Repository::new(config.location, config.key);
+        let uploader = Uploader::new(repository.clone(), config.bandwidth_bytes_per_second);
+        self.inner.backups.store.store(Some(Arc::new(Store { repository, uploader })));
+    }
+}

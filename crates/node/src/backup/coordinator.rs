@@ -1,0 +1,210 @@
+//! Coordinates one backup, from choosing its number to deleting the backups that it replaces.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use breccia_backup::{Attempt, Completion, Receipt, Retention};
+use breccia_service::meta::ClusterState;
+use breccia_service::meta::backups::{BackupChange, CompleteRecord};
+use breccia_types::{NodeId, ShardId};
+use futures::future::try_join_all;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::config::Store;
+use super::decision::choose_replicas;
+use super::protocol::{Job, JobOutput, ShardToUpload};
+use super::scheduler::{Coordinator, INTERRUPTED};
+use super::{BackupError, BackupProgress, BackupSchedule};
+use crate::cut::CutId;
+
+/// How long a backup waits for every shard to have a leader. An election takes less time.
+const LEADERS_WITHIN: Duration = Duration::from_secs(10);
+const LEADERS_POLL: Duration = Duration::from_millis(250);
+
+/// The node that sends each shard.
+type Chosen = BTreeMap<ShardId, NodeId>;
+
+impl Coordinator {
+    /// Makes a backup, and records its result. Fails only if the meta shard cannot be written.
+    pub(super) async fn back_up(&self, state: &ClusterState) -> Result<(), String> {
+        // The store is ahead of the record if a recovery has lost the end of the meta shard's log.
+        let found = async {
+            let store = self.store()?;
+            let latest = store.repository.latest_number(state.id).await;
+            Ok((latest.map_err(|error| error.to_string())?, store))
+        };
+        let found: Result<_, String> = found.await;
+        let stored = found.as_ref().map_or(0, |(latest, _)| *latest);
+        let number = stored.max(state.backups.latest).saturating_add(1);
+        if !self.node()?.leads(ShardId::META)
+            || !self.record(BackupChange::Begin { number }).await?
+        {
+            return Ok(());
+        }
+        tracing::info!(number, "beginning a backup");
+        let store = match found {
+            Ok((_, store)) => store,
+            Err(reason) => return self.give_up(number, reason).await,
+        };
+        let is_running = |state: &ClusterState| state.backups.is_running(number);
+        let made = self.while_leading(is_running, Box::pin(self.make(&store, number))).await;
+        let backup = match made.unwrap_or_else(|| Err(INTERRUPTED.to_owned())) {
+            Ok(backup) => backup,
+            Err(reason) => {
+                self.give_up(number, reason).await?;
+                // If the store is full, no backup completes until old ones are deleted.
+                return self.apply_retention(&store).await;
+            }
+        };
+        let CompleteRecord { bytes, new_bytes, duration_millis, .. } = backup;
+        if !self.record(BackupChange::Complete { backup }).await? {
+            return Ok(());
+        }
+        tracing::info!(number, bytes, new_bytes, duration_millis, "completed a backup");
+        self.apply_retention(&store).await
+    }
+
+    pub(super) async fn give_up(&self, number: u64, reason: String) -> Result<(), String> {
+        tracing::error!(number, reason, "a backup failed");
+        self.record(BackupChange::Fail { number, reason }).await.map(drop)
+    }
+
+    /// Puts a complete backup into the store.
+    async fn make(&self, store: &Store, number: u64) -> Result<CompleteRecord, String> {
+        let began = Instant::now();
+        let state = self.current_state().await?;
+        let chosen = self.choose(&state).await?;
+        let nodes: BTreeSet<_> = chosen.values().copied().collect();
+        let probing: Vec<_> = nodes.iter().map(|node| self.probe(*node, store)).collect();
+        try_join_all(probing).await?;
+        let attempt = store.repository.begin(state.id, number).await;
+        let attempt = attempt.map_err(|error| error.to_string())?;
+
+        let (cut, guard) = self.node()?.cut_for_backup(chosen.clone()).await?;
+        // Levels only rise, so no shard in the cut has a higher one than the cluster has now.
+        let level = self.current_state().await?.level;
+        let jobs = upload_jobs(&attempt, cut.id, &chosen, &state.backups.suspect_shards);
+        let receipts = self.upload(number, jobs, chosen.len()).await?;
+        // An earlier return drops the guard too, which removes the exports that no job has taken.
+        drop(guard);
+
+        let mut completion = Completion::new(attempt, cut.timestamp, level, cut.held);
+        for receipt in receipts {
+            let is_meta = receipt.shard == ShardId::META;
+            let slots = state.placement.slot_range(receipt.shard).filter(|_| !is_meta);
+            completion.add(receipt, slots);
+        }
+        let summary = store.repository.complete(completion).await;
+        let summary = summary.map_err(|error| self.explain(&error, &chosen))?;
+        Ok(CompleteRecord {
+            number,
+            taken_at: summary.taken_at,
+            key_fingerprint: summary.key_fingerprint,
+            replicas: chosen.into_iter().collect(),
+            bytes: summary.size_bytes,
+            new_bytes: summary.new_bytes,
+            duration_millis: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),
+            writes_held_micros: u64::try_from(cut.held.as_micros()).unwrap_or(u64::MAX),
+        })
+    }
+
+    async fn choose(&self, state: &ClusterState) -> Result<Chosen, String> {
+        let last = state.backups.complete.as_ref().map_or(&[][..], |last| &last.replicas);
+        let deadline = Instant::now() + LEADERS_WITHIN;
+        loop {
+            let overview = self.node()?.overview().await.map_err(|error| error.to_string())?;
+            match choose_replicas(&overview.shards, last) {
+                Err(_) if Instant::now() < deadline => tokio::time::sleep(LEADERS_POLL).await,
+                chosen => return chosen,
+            }
+        }
+    }
+
+    /// Has the nodes upload their shards, and publishes the sum of their progress.
+    async fn upload(
+        &self,
+        number: u64,
+        jobs: BTreeMap<NodeId, Job>,
+        shards: usize,
+    ) -> Result<Vec<Receipt>, String> {
+        let reports = Mutex::new(BTreeMap::new());
+        let on_progress = |node: NodeId, progress: BackupProgress| {
+            let mut reports = reports.lock();
+            reports.insert(node, progress);
+            let shards = u64::try_from(shards).unwrap_or(u64::MAX);
+            let mut sum = BackupProgress { shards, ..BackupProgress::default() };
+            for report in reports.values() {
+                sum.shards_done += report.shards_done;
+                sum.bytes += report.bytes;
+                sum.done_bytes += report.done_bytes;
+                sum.new_bytes += report.new_bytes;
+            }
+            if let Ok(node) = self.node() {
+                *node.inner.backups.coordinated.lock() = (number, sum);
+            }
+        };
+        let mut all = Vec::new();
+        for output in self.run_jobs(jobs, &on_progress).await? {
+            if let JobOutput::Uploaded { receipts } = output {
+                all.extend(receipts);
+            }
+        }
+        Ok(all)
+    }
+
+    /// Names the node that sent the shard that an error is about.
+    fn explain(&self, error: &BackupError, chosen: &Chosen) -> String {
+        match error.shard().and_then(|shard| chosen.get(&shard)) {
+            Some(node) => self.blame(*node, &error.to_string()),
+            None => error.to_string(),
+        }
+    }
+
+    /// Deletes the backups that the schedule no longer keeps.
+    async fn apply_retention(&self, store: &Store) -> Result<(), String> {
+        let state = self.current_state().await?;
+        let schedule = state.backups.schedule;
+        let Some(BackupSchedule { keep: Some(keep), keep_daily, .. }) =
+            schedule.map(BackupSchedule::of)
+        else {
+            return Ok(());
+        };
+        let retention = Retention::new(keep, keep_daily.unwrap_or_default());
+        let now = self.node()?.clock().now();
+        let pruning = store.repository.prune(state.id, retention, now);
+        let is_unchanged = |state: &ClusterState| state.backups.schedule == schedule;
+        let failure = match self.while_leading(is_unchanged, pruning).await {
+            None => return Ok(()),
+            Some(Ok(pruned)) => {
+                tracing::info!(deleted = ?pruned.backups, pruned.bytes, "applied retention");
+                None
+            }
+            Some(Err(error)) => {
+                tracing::error!(%error, "cannot delete old backups");
+                Some(error.to_string())
+            }
+        };
+        if failure != state.backups.retention_failure {
+            self.record(BackupChange::Retain { failure }).await?;
+        }
+        Ok(())
+    }
+}
+
+fn upload_jobs(
+    attempt: &Attempt,
+    cut: CutId,
+    chosen: &Chosen,
+    suspect: &BTreeSet<ShardId>,
+) -> BTreeMap<NodeId, Job> {
+    let mut by_node = BTreeMap::<NodeId, Vec<_>>::new();
+    for (&shard, &node) in chosen {
+        by_node
+            .entry(node)
+            .or_default()
+            .push(ShardToUpload { shard, reuses: !suspect.contains(&shard) });
+    }
+    let job = |(node, shards)| (node, Job::Upload { attempt: attempt.clone(), cut, shards });
+    by_node.into_iter().map(job).collect()
+}

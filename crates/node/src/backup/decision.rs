@@ -1,0 +1,152 @@
+//! The decisions of the coordinator: what is due, and which nodes do the work.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use breccia_service::meta::backups::{BackupRecord, DrillResult};
+use breccia_types::{NodeId, ShardId, Timestamp};
+
+use crate::report::overview::{ReplicaOverview, ShardOverview};
+use crate::report::status::ShardRole;
+
+/// The pause after a scheduled backup has failed. It doubles with each further failure.
+const BACKOFF_MIN: Duration = Duration::from_secs(10);
+const BACKOFF_MAX: Duration = Duration::from_secs(15 * 60);
+/// The time between two drills.
+pub(super) const DRILL_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
+/// The pause before a drill that did not pass is repeated on the same backup.
+const DRILL_BACKOFF: Duration = Duration::from_secs(60 * 60);
+/// How far a replica may be behind its leader and still send a shard. Each replica stores its rows
+/// in different files, so a brief delay must not cause the choice of another one.
+const BEHIND_MAX: Duration = Duration::from_secs(5);
+
+/// What the coordinator does next.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Work {
+    /// Record the failure of a backup whose coordinator has disappeared.
+    Abandon {
+        number: u64,
+    },
+    Backup,
+    Drill,
+}
+
+/// Returns the work that is due for a coordinator that is idle.
+///
+/// A drill precedes a scheduled backup, because backups that take longer than their interval would
+/// otherwise leave no time for drills. A coordinator without settings drills only on request,
+/// so that a cluster that has stopped making backups does not record failures forever.
+pub(super) fn next_work(record: &BackupRecord, has_settings: bool, now: Timestamp) -> Option<Work> {
+    let is_due = |at: Option<Timestamp>| at.is_some_and(|at| at <= now);
+    if record.running_since.is_some() {
+        Some(Work::Abandon { number: record.latest })
+    } else if record.is_backup_requested {
+        Some(Work::Backup)
+    } else if (record.is_drill_requested && record.complete.is_some())
+        || (has_settings && is_due(drill_due_at(record)))
+    {
+        Some(Work::Drill)
+    } else {
+        is_due(backup_due_at(record)).then_some(Work::Backup)
+    }
+}
+
+/// Returns when the next scheduled backup is due.
+pub(super) fn backup_due_at(record: &BackupRecord) -> Option<Timestamp> {
+    let interval = Duration::from_secs(record.schedule?.interval_seconds);
+    let regular = match &record.complete {
+        Some(last) => last.taken_at.saturating_add(interval),
+        None => record.scheduled_at,
+    };
+    let (Some(failure), Some(doublings)) =
+        (&record.failure, record.failures_in_a_row.checked_sub(1))
+    else {
+        return Some(regular);
+    };
+    let backoff = BACKOFF_MIN.saturating_mul(2_u32.saturating_pow(doublings));
+    Some(regular.max(failure.failed_at.saturating_add(backoff.min(BACKOFF_MAX).min(interval))))
+}
+
+fn drill_due_at(record: &BackupRecord) -> Option<Timestamp> {
+    let newest = record.complete.as_ref()?;
+    let Some(drill) = &record.drill else { return Some(Timestamp::MIN) };
+    let pause = match drill.result {
+        DrillResult::Passed { .. } => DRILL_INTERVAL,
+        // The newer backup has sent the shard again.
+        DrillResult::Failed { .. } if newest.number > drill.backup => return Some(Timestamp::MIN),
+        DrillResult::Failed { .. } | DrillResult::NotRun { .. } => DRILL_BACKOFF,
+    };
+    Some(drill.ended_at.saturating_add(pause))
+}
+
+/// Returns the shard that the next drill tests. The shards take turns, but one that has failed is
+/// tested until it passes.
+pub(super) fn shard_to_drill(record: &BackupRecord) -> Option<ShardId> {
+    let shards = record.complete.as_ref()?.replicas.iter().map(|(shard, _)| *shard);
+    let is_candidate = |shard: &ShardId| match &record.drill {
+        Some(last) if matches!(last.result, DrillResult::Failed { .. }) => *shard >= last.shard,
+        Some(last) => *shard > last.shard,
+        None => true,
+    };
+    shards.clone().filter(is_candidate).min().or(shards.min())
+}
+
+/// Returns the node with the most spare disk space, if a shard of `bytes` fits there twice, which
+/// leaves room for the node's own growth during the drill.
+pub(super) fn node_to_drill(spare_bytes: &BTreeMap<NodeId, u64>, bytes: u64) -> Option<NodeId> {
+    let (node, spare) =
+        spare_bytes.iter().max_by_key(|(node, spare)| (**spare, Reverse(**node)))?;
+    (*spare >= bytes.saturating_mul(2)).then_some(*node)
+}
+
+/// Chooses the node that sends each shard: the same as for the `last` backup if possible, and
+/// otherwise the follower that sends the fewest shards. A leader is the last choice, because its
+/// shard's writes wait while it links its files.
+pub(super) fn choose_replicas(
+    shards: &[ShardOverview],
+    last: &[(ShardId, NodeId)],
+) -> Result<BTreeMap<ShardId, NodeId>, String> {
+    let last: BTreeMap<_, _> = last.iter().copied().collect();
+    let mut chosen = BTreeMap::new();
+    let mut open = Vec::new();
+    for overview in shards {
+        let shard = ShardId::new(overview.shard);
+        if overview.leader.is_none() {
+            return Err(format!("shard {shard} has no leader; see `breccia doctor`"));
+        }
+        let current = overview.replicas.iter().filter(|replica| is_current(replica));
+        let nodes: Vec<_> = current.map(|replica| replica.node).collect();
+        match last.get(&shard).filter(|node| nodes.contains(node)) {
+            Some(node) => chosen.extend([(shard, *node)]),
+            None => open.push((shard, overview.leader, nodes)),
+        }
+    }
+    let mut loads = BTreeMap::<NodeId, usize>::new();
+    for node in chosen.values() {
+        *loads.entry(*node).or_default() += 1;
+    }
+    for (shard, leader, nodes) in open {
+        let cost = |node: &NodeId| (leader == Some(*node), loads.get(node).copied(), *node);
+        let node = nodes.into_iter().min_by_key(cost).ok_or_else(|| {
+            format!("shard {shard} has no replica that is current and intact; see `breccia doctor`")
+        })?;
+        *loads.entry(node).or_default() += 1;
+        chosen.insert(shard, node);
+    }
+    Ok(chosen)
+}
+
+fn is_current(replica: &ReplicaOverview) -> bool {
+    let is_recent = replica.behind_millis.is_some_and(|it| Duration::from_millis(it) <= BEHIND_MAX);
+    replica.trouble.is_none()
+        && match replica.role {
+            Some(ShardRole::Leader) => true,
+            Some(ShardRole::Follower) => is_recent,
+            // A learner may be about to be removed, or may still be waiting for its snapshot.
+            Some(ShardRole::Learner | ShardRole::Stopped) | None => false,
+        }
+}
+
+#[cfg(test)]
+pub(super) mod tests;

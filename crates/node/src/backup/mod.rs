@@ -1,0 +1,65 @@
+//! Online backups of the whole cluster, their schedule and retention, and restore drills.
+//!
+//! Call [`Node::enable_backups`](crate::Node::enable_backups) on every node, with the same location
+//! and key. No request can name a destination. To read a backup, see [`restore`](crate::restore).
+//!
+//! # Source layout
+//!
+//! A request only changes the record of backups in the meta shard (`requests.rs`). The leader of
+//! the meta shard follows that record (`scheduler.rs`), and coordinates one backup
+//! (`coordinator.rs`) or one drill (`drill.rs`) at a time. It starts jobs on the nodes and polls
+//! them (`protocol.rs`), and a job stops when it is no longer polled (`jobs.rs`). A new leader
+//! therefore has nothing to resume: it records the failure of the interrupted backup, and the next
+//! one begins with a new number.
+
+mod config;
+mod requests;
+mod status;
+
+mod coordinator;
+mod decision;
+mod drill;
+pub(crate) mod scheduler;
+
+mod disk;
+mod jobs;
+mod protocol;
+
+mod findings;
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwapOption;
+use parking_lot::Mutex;
+
+pub use breccia_backup::{
+    Error as BackupError, Key as BackupKey, Listing as BackupListing, Location as BackupLocation,
+    ShardSummary, Summary as BackupSummary,
+};
+pub use config::BackupConfig;
+pub(crate) use disk::Disk;
+pub(crate) use protocol::{BackupRequest, BackupResponse};
+pub use status::{
+    BackupProgress, BackupSchedule, BackupStatus, BackupTimes, CompletedBackup, Drill,
+    FailedBackup, RunningBackup,
+};
+
+/// A node's state for backups.
+#[derive(Default)]
+pub(crate) struct Backups {
+    store: ArcSwapOption<config::Store>,
+    jobs: Arc<jobs::Jobs>,
+    /// The number and the progress of the latest backup that this node has coordinated.
+    coordinated: Mutex<(u64, BackupProgress)>,
+    /// Held during a requested verification, so that this node runs one at a time.
+    verifying: tokio::sync::Mutex<()>,
+}
+
+impl Backups {
+    fn store(&self) -> Result<Arc<config::Store>, String> {
+        self.store.load_full().ok_or_else(|| {
+            "no backup settings; start every node with the same --backup-url and --backup-key"
+                .to_owned()
+        })
+    }
+}

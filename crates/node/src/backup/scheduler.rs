@@ -1,0 +1,228 @@
+//! The task that coordinates backups and drills while its node leads the meta shard.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use breccia_service::meta::backups::BackupChange;
+use breccia_service::meta::{ClusterState, MetaReply, MetaWrite};
+use breccia_types::{NodeId, ShardId};
+use futures::future::{join_all, try_join_all};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::BackupProgress;
+use super::config::Store;
+use super::decision::{Work, next_work};
+use super::jobs::LEASE;
+use super::protocol::{BackupRequest, BackupResponse, Job, JobId, JobOutput, Probe};
+use crate::cluster::control::AskError;
+use crate::cluster::view::ClusterView;
+use crate::node::{Node, WeakNode};
+
+/// How often the task checks whether work is due, and whether its node still leads.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// How long after its start a node without backup settings may still receive them.
+const SETTINGS_WITHIN: Duration = Duration::from_secs(20);
+/// How long a node may take to respond to one request.
+const RESPONSE_WITHIN: Duration = Duration::from_secs(5);
+/// How long a node with a job may be unreachable.
+const SILENCE_MAX: Duration = Duration::from_secs(15);
+/// The pause between two polls of a job, which doubles from the minimum to the maximum.
+const POLL_PAUSE_MIN: Duration = Duration::from_millis(10);
+const POLL_PAUSE_MAX: Duration = Duration::from_millis(320);
+
+const _: () = assert!(SILENCE_MAX.as_secs() + RESPONSE_WITHIN.as_secs() < LEASE.as_secs());
+
+/// The failure of a backup whose coordinator did not finish it.
+pub(super) const INTERRUPTED: &str =
+    "its coordinator stopped, or lost the leadership of the meta shard";
+
+/// Coordinates backups and drills. The reference to the node is weak, so that a long backup does
+/// not keep a node open that its owner has dropped.
+pub(super) struct Coordinator(WeakNode);
+
+/// Does the work that is due, until stopped.
+pub(crate) async fn run(node: WeakNode, view: Arc<ClusterView>, stop: CancellationToken) {
+    let coordinator = Coordinator(node);
+    let mut changes = view.changes();
+    let working = async {
+        loop {
+            // A change and a timeout both start the next check.
+            let _ = tokio::time::timeout(CHECK_INTERVAL, changes.changed()).await;
+            if let Err(reason) = coordinator.work().await {
+                tracing::warn!(reason, "cannot coordinate backups; retrying");
+                tokio::time::sleep(RESPONSE_WITHIN).await;
+            }
+        }
+    };
+    stop.run_until_cancelled(Box::pin(working)).await;
+}
+
+impl Coordinator {
+    async fn work(&self) -> Result<(), String> {
+        if self.due_work().is_none() {
+            return Ok(());
+        }
+        // A new leader may not have applied all that its predecessor recorded.
+        self.current_state().await?;
+        match self.due_work() {
+            None => Ok(()),
+            Some((Work::Abandon { number }, _)) => {
+                self.give_up(number, INTERRUPTED.to_owned()).await
+            }
+            Some((Work::Backup, state)) => self.back_up(&state).await,
+            Some((Work::Drill, state)) => self.drill(&state).await,
+        }
+    }
+
+    fn due_work(&self) -> Option<(Work, Arc<ClusterState>)> {
+        let node = self.node().ok().filter(|node| node.leads(ShardId::META))?;
+        let has_settings = node.inner.backups.store().is_ok();
+        if !has_settings && node.inner.started.elapsed() < SETTINGS_WITHIN {
+            return None;
+        }
+        let state = node.inner.shared.view.state()?;
+        Some((next_work(&state.backups, has_settings, node.clock().now())?, state))
+    }
+
+    pub(super) fn node(&self) -> Result<Node, String> {
+        self.0.upgrade().map(Node::of).ok_or_else(|| INTERRUPTED.to_owned())
+    }
+
+    pub(super) async fn current_state(&self) -> Result<Arc<ClusterState>, String> {
+        self.node()?.current_state().await.map_err(|error| error.to_string())
+    }
+
+    pub(super) fn store(&self) -> Result<Arc<Store>, String> {
+        let node = self.node()?;
+        node.inner.backups.store().map_err(|reason| self.blame(node.id(), &reason))
+    }
+
+    /// Changes the record. Returns `false` if another coordinator has superseded this one.
+    pub(super) async fn record(&self, change: BackupChange) -> Result<bool, String> {
+        let meta = self.node()?.inner.cluster.meta.clone();
+        let reply = meta.change(&MetaWrite::Backup { change }).await;
+        Ok(reply.map_err(|error| error.to_string())? == MetaReply::Done)
+    }
+
+    /// Runs `work`, unless this node stops leading the meta shard or the state stops satisfying
+    /// `is_valid` first.
+    pub(super) async fn while_leading<T>(
+        &self,
+        is_valid: impl Fn(&ClusterState) -> bool,
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
+        let holds = |node: Node| {
+            node.leads(ShardId::META) && node.known_state().is_ok_and(|state| is_valid(&state))
+        };
+        let deposed = async {
+            while self.node().is_ok_and(holds) {
+                tokio::time::sleep(CHECK_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            output = work => Some(output),
+            () = deposed => None,
+        }
+    }
+
+    /// Returns a node's spare disk space, if its backup settings are those of the coordinator.
+    pub(super) async fn probe(&self, node: NodeId, own: &Store) -> Result<u64, String> {
+        let reason = match self.ask(node, BackupRequest::Probe).await {
+            Ok(BackupResponse::Probed { probe }) => {
+                match mismatch(&probe, &own.url(), own.repository.key_fingerprint().as_deref()) {
+                    Some(reason) => format!("{reason} on {}", self.name_of(self.node()?.id())),
+                    None => return Ok(probe.spare_bytes),
+                }
+            }
+            Ok(_) => "unexpected response".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        Err(self.blame(node, &reason))
+    }
+
+    /// Runs one job on each of these nodes, until all have succeeded or one has failed. If the
+    /// future is dropped, the jobs stop when their leases end.
+    pub(super) async fn run_jobs(
+        &self,
+        jobs: BTreeMap<NodeId, Job>,
+        on_progress: &(dyn Fn(NodeId, BackupProgress) + Sync),
+    ) -> Result<Vec<JobOutput>, String> {
+        let id = JobId::random();
+        let nodes: Vec<_> = jobs.keys().copied().collect();
+        let mut running = Vec::new();
+        for (node, job) in jobs {
+            running.push(async move {
+                let output = self.run_job(node, id, job, on_progress).await;
+                output.map_err(|reason| self.blame(node, &reason))
+            });
+        }
+        let outputs = try_join_all(running).await;
+        let ending: Vec<_> =
+            nodes.iter().map(|to| self.ask(*to, BackupRequest::End { id })).collect();
+        join_all(ending).await;
+        outputs
+    }
+
+    async fn run_job(
+        &self,
+        node: NodeId,
+        id: JobId,
+        job: Job,
+        on_progress: &(dyn Fn(NodeId, BackupProgress) + Sync),
+    ) -> Result<JobOutput, String> {
+        let mut request = BackupRequest::Start { id, job };
+        let (mut heard, mut pause) = (Instant::now(), POLL_PAUSE_MIN);
+        loop {
+            match self.ask(node, request.clone()).await {
+                Ok(BackupResponse::Done) => {
+                    (request, heard) = (BackupRequest::Poll { id }, Instant::now());
+                }
+                Ok(BackupResponse::Polled { progress, outcome }) => {
+                    on_progress(node, progress);
+                    heard = Instant::now();
+                    if let Some(outcome) = outcome {
+                        return outcome;
+                    }
+                }
+                Ok(_) => return Err("it restarted, or lost contact with the coordinator".into()),
+                Err(AskError::Transport(_)) if heard.elapsed() < SILENCE_MAX => {}
+                Err(error) => return Err(error.to_string()),
+            }
+            tokio::time::sleep(pause).await;
+            pause = POLL_PAUSE_MAX.min(pause * 2);
+        }
+    }
+
+    async fn ask(&self, to: NodeId, request: BackupRequest) -> Result<BackupResponse, AskError> {
+        let node = self.node().map_err(|reason| AskError::NotDone { reason })?;
+        node.ask_backup(to, request, RESPONSE_WITHIN).await
+    }
+
+    /// Attributes a failure to a node.
+    pub(super) fn blame(&self, node: NodeId, reason: &str) -> String {
+        format!("{}: {reason}", self.name_of(node))
+    }
+
+    fn name_of(&self, node: NodeId) -> String {
+        let member = self.node().ok().and_then(|own| own.member(node));
+        match member.filter(|member| !member.peer.is_empty()) {
+            Some(member) => format!("node {}", member.peer),
+            None => format!("node {node}"),
+        }
+    }
+}
+
+/// Describes how a node's settings differ from those of the coordinator, if they do.
+fn mismatch(probe: &Probe, url: &str, key_fingerprint: Option<&str>) -> Option<String> {
+    if probe.url != url {
+        return Some(format!("its --backup-url is {}, but must match {url}", probe.url));
+    }
+    let name = |key: Option<&str>| key.map_or("`none`".to_owned(), |it| format!("key {it}"));
+    let theirs = probe.key_fingerprint.as_deref();
+    (theirs != key_fingerprint).then(|| {
+        format!("its --backup-key is {}, but must match {}", name(theirs), name(key_fingerprint))
+    })
+}

@@ -1,0 +1,292 @@
+//! Runs the action of a cut on a pinned replica, and keeps its result until it is taken or expires.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use breccia_replication::raft::Pin;
+use breccia_store::{ShardEngine, StoreError};
+use breccia_types::{ShardId, Timestamp};
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use super::CutId;
+use super::protocol::{Action, Failure, LogEnd};
+use crate::backup::Disk;
+use crate::check::digest::{ShardView, TableDigest, TableLayout};
+use crate::node::Node;
+use crate::storage::replica::ShardData;
+
+/// How long a node waits for an action to capture its state. This is longer than a pin lasts.
+pub(super) const SETTLED_WITHIN: Duration = Duration::from_secs(10);
+/// How long a node waits for digests before it responds that they are pending.
+pub(super) const COLLECT_WAIT: Duration = Duration::from_secs(1);
+/// The time without a request for the digests after which their computation stops.
+const COLLECTED_EVERY_MAX: Duration = Duration::from_secs(30);
+/// How long an export may take. It may read every byte of the shard.
+const EXPORTED_WITHIN: Duration = Duration::from_secs(6 * 60 * 60);
+/// How long the result of an action is kept.
+const RESULT_KEPT: Duration = Duration::from_secs(10 * 60);
+
+/// The actions that this node runs for cuts.
+#[derive(Default)]
+pub(crate) struct Cuts {
+    jobs: Arc<Mutex<Jobs>>,
+}
+
+type Jobs = BTreeMap<(CutId, ShardId), Arc<Job>>;
+
+/// The action of one cut on one replica.
+struct Job {
+    stage: watch::Sender<Stage>,
+    /// Canceled when the result is no longer needed, or the node stops.
+    cancel: CancellationToken,
+    /// The time of the last request for the digests.
+    collected_at: Mutex<Instant>,
+    /// The disk that an export must not fill.
+    disk: Disk,
+}
+
+enum Stage {
+    /// The state has not been captured yet.
+    Pinned,
+    /// The state is captured, and the replica has continued.
+    Settled,
+    Exported(ExportGuard),
+    Digested(Vec<TableDigest>),
+    Failed(Failure),
+}
+
+/// The directory of an exported shard, which is removed when the guard is dropped.
+#[derive(Debug)]
+pub(crate) struct ExportGuard(PathBuf);
+
+impl Node {
+    /// Pins this node's replica at the end of a log, and starts the action in the background.
+    pub(super) fn start_job(
+        &self,
+        cut: CutId,
+        end: &LogEnd,
+        action: &Action,
+    ) -> Result<(), Failure> {
+        let (key, local) = ((cut, end.shard), self.replica_in_service(end.shard)?);
+        let mut running = self.inner.cuts.jobs.lock();
+        if running.contains_key(&key) {
+            return Ok(());
+        }
+        let pin = local.group.pin(cut.token(), end.index)?;
+        let job = Arc::new(Job {
+            stage: watch::Sender::new(Stage::Pinned),
+            cancel: self.inner.shared.tasks.stop.child_token(),
+            collected_at: Mutex::new(Instant::now()),
+            disk: Disk::of(self),
+        });
+        running.insert(key, Arc::clone(&job));
+        drop(running);
+        let into = self.export_path(cut, end.shard);
+        let (jobs, data, action) = (Arc::clone(&self.inner.cuts.jobs), local.data, action.clone());
+        tokio::spawn(async move {
+            let result = job.run(pin, data, action, into).await;
+            job.stage.send_replace(result.unwrap_or_else(Stage::Failed));
+            let _ = timeout(RESULT_KEPT, job.cancel.cancelled()).await;
+            jobs.lock().remove(&key);
+        });
+        Ok(())
+    }
+}
+
+impl Cuts {
+    /// Waits until an action has captured its replica's state.
+    pub(super) async fn settled(&self, cut: CutId, shard: ShardId) -> Result<(), Failure> {
+        let job = self.job(cut, shard)?;
+        job.wait_while(SETTLED_WITHIN, |stage| matches!(stage, Stage::Pinned)).await;
+        match &*job.stage.borrow() {
+            Stage::Pinned => Err(Failure::unavailable("its disk is too slow")),
+            Stage::Failed(failure) => Err(failure.clone()),
+            Stage::Settled | Stage::Exported(_) | Stage::Digested(_) => Ok(()),
+        }
+    }
+
+    /// Waits briefly for the digests of a shard. Returns `None` if they are not complete yet.
+    pub(super) async fn collect(
+        &self,
+        cut: CutId,
+        shard: ShardId,
+    ) -> Result<Option<Vec<TableDigest>>, Failure> {
+        let job = self.job(cut, shard)?;
+        *job.collected_at.lock() = Instant::now();
+        job.wait_while(COLLECT_WAIT, Stage::is_running).await;
+        match &*job.stage.borrow() {
+            Stage::Pinned | Stage::Settled => Ok(None),
+            Stage::Digested(digests) => Ok(Some(digests.clone())),
+            Stage::Failed(failure) => Err(failure.clone()),
+            Stage::Exported(_) => Err(no_result()),
+        }
+    }
+
+    /// Waits for the export of a shard, and takes it. Dropping the future cancels the export.
+    pub(super) async fn take_export(
+        &self,
+        cut: CutId,
+        shard: ShardId,
+    ) -> Result<ExportGuard, Failure> {
+        let job = self.job(cut, shard)?;
+        let _cancel_on_drop = job.cancel.clone().drop_guard();
+        job.wait_while(EXPORTED_WITHIN, Stage::is_running).await;
+        let stage = job.stage.send_replace(Stage::Failed(no_result()));
+        match stage {
+            Stage::Exported(export) => Ok(export),
+            Stage::Failed(failure) => Err(failure),
+            Stage::Pinned | Stage::Settled => Err(Failure::unavailable("the export timed out")),
+            Stage::Digested(_) => Err(no_result()),
+        }
+    }
+
+    /// Stops the actions of a cut, and discards their results.
+    pub(super) fn cancel(&self, cut: CutId) {
+        let jobs = self.jobs.lock();
+        jobs.iter().filter(|((of, _), _)| *of == cut).for_each(|(_, job)| job.cancel.cancel());
+    }
+
+    fn job(&self, cut: CutId, shard: ShardId) -> Result<Arc<Job>, Failure> {
+        self.jobs.lock().get(&(cut, shard)).cloned().ok_or_else(no_result)
+    }
+}
+
+impl Job {
+    /// Waits for the replica to reach the pin, and runs the action. An export goes to `into`.
+    async fn run(
+        self: &Arc<Self>,
+        mut pin: Pin,
+        data: Arc<ShardData>,
+        action: Action,
+        into: PathBuf,
+    ) -> Result<Stage, Failure> {
+        let reached = self.cancel.run_until_cancelled(pin.reached()).await;
+        let timestamp = reached.ok_or_else(canceled)??;
+        let (job, path) = (Arc::clone(self), into.clone());
+        let working = tokio::task::spawn_blocking(move || match action {
+            Action::Export => job.export(pin, data.engine().as_ref(), path),
+            Action::Digest { tables } => {
+                job.digest(pin, data.engine().as_ref(), timestamp, &tables)
+            }
+        });
+        match self.cancel.run_until_cancelled(working).await {
+            Some(result) => result.map_err(Failure::unavailable)?,
+            None => {
+                // An export that is computing checksums fails soon once its files are gone.
+                drop(ExportGuard(into));
+                Err(canceled())
+            }
+        }
+    }
+
+    fn export(&self, pin: Pin, engine: &dyn ShardEngine, into: PathBuf) -> Result<Stage, Failure> {
+        let export = ExportGuard(into);
+        let mut pin = Some(pin);
+        let mut settled = Err(Failure::unavailable("the export did not report its state"));
+        let mut on_settled = || {
+            if let Some(pin) = pin.take() {
+                settled = self.settle(pin);
+            }
+            if settled.is_err() {
+                // Makes the export fail instead of reading every byte in vain.
+                let _ = std::fs::remove_dir_all(export.path());
+            }
+        };
+        let exported = engine.export_checked(export.path(), &mut on_settled, &|| self.may_copy());
+        if pin.is_some() || settled.is_ok() {
+            exported?;
+        }
+        settled.map(|()| Stage::Exported(export))
+    }
+
+    /// Fails if an export that copies rows is no longer needed, or would endanger writes.
+    fn may_copy(&self) -> Result<(), StoreError> {
+        if self.cancel.is_cancelled() {
+            let detail = "it was canceled".to_owned();
+            return Err(StoreError::Io { operation: "exporting a shard", detail });
+        }
+        if self.disk.is_near_reserve() {
+            let detail = "the shard must be copied because of its range deletions, and the copy \
+                          would reach the disk's reserve; free disk space";
+            return Err(StoreError::DiskFull { detail: detail.to_owned() });
+        }
+        Ok(())
+    }
+
+    fn digest(
+        &self,
+        pin: Pin,
+        engine: &dyn ShardEngine,
+        timestamp: Timestamp,
+        tables: &[TableLayout],
+    ) -> Result<Stage, Failure> {
+        let view = ShardView::capture(engine, timestamp)?;
+        self.settle(pin)?;
+        let is_abandoned = || {
+            self.cancel.is_cancelled() || self.collected_at.lock().elapsed() > COLLECTED_EVERY_MAX
+        };
+        view.digests(tables, &is_abandoned)?.map(Stage::Digested).ok_or_else(canceled)
+    }
+
+    /// Lets the replica continue. Fails if it had already continued, so that the captured state may
+    /// be a later one.
+    fn settle(&self, pin: Pin) -> Result<(), Failure> {
+        let released = pin.release().map_err(Failure::from);
+        self.stage.send_modify(|stage| {
+            if matches!(stage, Stage::Pinned) {
+                *stage = released.clone().map_or_else(Stage::Failed, |()| Stage::Settled);
+            }
+        });
+        released
+    }
+
+    async fn wait_while(&self, patience: Duration, is_so: fn(&Stage) -> bool) {
+        let mut stage = self.stage.subscribe();
+        // The caller inspects the stage, whether or not it has changed in time.
+        let _ = timeout(patience, stage.wait_for(|stage| !is_so(stage))).await;
+    }
+}
+
+impl Stage {
+    const fn is_running(&self) -> bool {
+        matches!(self, Self::Pinned | Self::Settled)
+    }
+}
+
+impl ExportGuard {
+    /// The directory, with the contents that [`ShardEngine::export`] wrote.
+    pub(crate) fn path(&self) -> &Path {
+        &self.0
+    }
+}
+
+impl Drop for ExportGuard {
+    fn drop(&mut self) {
+        let path = std::mem::take(&mut self.0);
+        let remove = move || match std::fs::remove_dir_all(&path) {
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                tracing::warn!(path = %path.display(), %error, "cannot remove an export");
+            }
+            _ => {}
+        };
+        match Handle::try_current() {
+            Ok(runtime) => drop(runtime.spawn_blocking(remove)),
+            Err(_) => remove(),
+        }
+    }
+}
+
+fn canceled() -> Failure {
+    Failure::unavailable("the cut was abandoned, or the node is shutting down")
+}
+
+fn no_result() -> Failure {
+    Failure::unavailable("its result has expired or was already taken, or the node has restarted")
+}

@@ -1,0 +1,141 @@
+//! Builds the database of a new single-node cluster from the shards of a backup.
+
+use std::path::Path;
+
+use breccia_backup::Summary;
+use breccia_replication::raft::restored_position;
+use breccia_ring::Placement;
+use breccia_service::applied::{self, read_applied};
+use breccia_service::meta::ClusterState;
+use breccia_service::meta::restore::{NewCluster, copy_catalog};
+use breccia_service::upgrade::{level_of, put_level};
+use breccia_store::{Durability, Engine, Reader, RocksEngine, ShardBatch, StoreError};
+use breccia_types::{
+    AccessMode, Authorities, ClusterId, Epoch, Level, Member, NodeId, ReplicaId, ShardId,
+};
+
+use super::directory::{Claim, Record};
+use super::error::{BackupShard, RestoreError};
+use super::scratch::{Scratch, open_engine};
+use crate::access::keys::Keys;
+use crate::storage::directory::DATABASE_DIRECTORY;
+
+/// The identities and placements of the new cluster.
+#[derive(Clone)]
+pub(super) struct Layout {
+    pub(super) cluster: ClusterId,
+    node: NodeId,
+    placement: Placement,
+    meta_placement: Placement,
+}
+
+impl Layout {
+    /// Chooses new identities, and places all shards of the backup on the new node.
+    pub(super) fn new(summary: &Summary) -> Result<Self, RestoreError> {
+        let meta = BackupShard { backup: summary.number, shard: ShardId::META };
+        let slots = summary.shards.iter().filter_map(|it| Some((it.id, it.slots.clone()?)));
+        let count = u32::try_from(slots.clone().count()).unwrap_or(u32::MAX);
+        let node = NodeId::new(rand::random());
+        let place = |count| {
+            Placement::founded_by(node, Epoch::new(1), count).map_err(|it| meta.unreadable(it))
+        };
+        let (placement, meta_placement) = (place(count)?, place(1)?);
+        if !placement.shards().eq(slots) {
+            return Err(meta.unreadable("this version does not support its division of the slots"));
+        }
+        Ok(Self { cluster: ClusterId::new(rand::random()), node, placement, meta_placement })
+    }
+}
+
+/// A data directory that is being restored.
+pub(super) struct Unfinished {
+    pub(super) scratch: Scratch,
+    engine: RocksEngine,
+    keys: Keys,
+    layout: Layout,
+    // Declared last, so that the lock is held until the databases are closed.
+    claim: Claim,
+}
+
+impl Unfinished {
+    /// Creates an empty database in a claimed directory.
+    pub(super) fn begin(path: &Path, claim: Claim, layout: Layout) -> Result<Self, RestoreError> {
+        let keys = Keys::open(layout.node, Some(path.to_owned()), Vec::new())?;
+        let scratch = Scratch::create(path)?;
+        let engine = open_engine(&path.join(DATABASE_DIRECTORY))?;
+        Ok(Self { scratch, engine, keys, layout, claim })
+    }
+
+    /// Builds the new meta shard from the one that was just fetched. Returns whether the cluster
+    /// has a CA.
+    pub(super) fn add_meta(&self, of: BackupShard, is_secured: bool) -> Result<bool, RestoreError> {
+        let Layout { cluster, node, placement, meta_placement } = self.layout.clone();
+        let original = self.scratch.import_into(&self.scratch.engine, of)?;
+        let state = self.scratch.state(of)?;
+        if !state.placement.shards().eq(placement.shards()) {
+            return Err(of.unreadable("its placement does not match the shards of the backup"));
+        }
+        let replica = meta_placement.last_replica();
+        let member = Member { node, ..Member::default() };
+        let mut new = NewCluster::new(cluster, member, placement, meta_placement);
+        let has_authority = needs_authority(&state, is_secured);
+        if has_authority {
+            new.authorities = Some(Authorities::new(self.keys.make(cluster)?, true));
+        }
+        self.engine.open_shard(ShardId::META)?;
+        let write = |batch| self.engine.write(&[(ShardId::META, batch)], Durability::Synced);
+        let copied = copy_catalog(original.as_ref(), |batch| Ok(write(batch)?));
+        copied.map_err(|error| of.meta_error(error))?;
+        let mut batch = new.into_batch(original.as_ref()).map_err(|error| of.meta_error(error))?;
+        if state.level > Level::INITIAL {
+            put_level(&mut batch, state.level);
+        }
+        let begun = begin_log(&mut batch, original.as_ref(), replica, node);
+        begun.map_err(|error| of.store_error(error))?;
+        write(batch)?;
+        drop(original);
+        self.scratch.engine.remove_shard(ShardId::META)?;
+        Ok(has_authority)
+    }
+
+    /// Imports the data shard that was just fetched. Only its position changes.
+    pub(super) fn add_shard(&self, of: BackupShard) -> Result<(), RestoreError> {
+        let Layout { node, placement, .. } = &self.layout;
+        let place = placement.replica_on(of.shard, *node);
+        let place = place.ok_or_else(|| of.unreadable("it has no slots"))?;
+        let imported = self.scratch.import_into(&self.engine, of)?;
+        let mut batch = ShardBatch::default();
+        let begun = begin_log(&mut batch, imported.as_ref(), place.replica, *node);
+        begun.map_err(|error| of.store_error(error))?;
+        Ok(self.engine.write(&[(of.shard, batch)], Durability::Synced)?)
+    }
+
+    /// Closes the database, and makes the directory usable.
+    pub(super) fn complete(self, record: &Record) -> Result<(), RestoreError> {
+        let node = self.layout.node;
+        self.engine.flush()?;
+        drop((self.scratch, self.engine));
+        self.claim.complete(node, record)
+    }
+}
+
+/// Whether the new cluster needs a CA from its first start. The placement driver would create one
+/// for a cluster that is not in `open` mode, but any node could join until then.
+fn needs_authority(original: &ClusterState, is_secured: bool) -> bool {
+    let was_secured = original.authorities.is_some() || original.access != AccessMode::Open;
+    (was_secured || is_secured) && original.level >= Level::ACCESS_CONTROL
+}
+
+/// Adds the position from which `replica` leads alone. Its log begins after the last command in
+/// `original`, so every replica that is added later starts with a snapshot.
+fn begin_log(
+    batch: &mut ShardBatch,
+    original: &dyn Reader,
+    replica: ReplicaId,
+    node: NodeId,
+) -> Result<(), StoreError> {
+    let (level, after) = (level_of(original)?, read_applied(original)?);
+    let position = restored_position(replica, node, after.index, after.stamp);
+    applied::put(batch, after, Some(&position), [level; 2]);
+    Ok(())
+}

@@ -1,0 +1,29 @@
+//! Reads backups. Nothing in this module needs a running node or a cluster.
+//!
+//! - [`restore`] turns a backup into the data directory of a new single-node cluster.
+//! - [`verify`] reads every row of a backup, or of one of its shards.
+//! - [`BackupTable`] returns the rows of one table.
+//!
+//! All three take a [`BackupSource`], and fetch one shard at a time.
+
+mod error;
+mod source;
+
+mod directory;
+mod founding;
+mod restoring;
+
+mod table;
+mod verifying;
+
+mod blocking;
+mod scratch;
+
+pub use breccia_backup::{Key, Location, Repository, Summary};
+
+pub use directory::was_restored;
+pub use error::RestoreError;
+pub use restoring::{RestoreOptions, Restored, restore};
+pub use source::{BackupSource, FetchProgress, OnProgress};
+pub use table::{BackupPages, BackupTable};
+pub use verifying::{Verified, VerifiedShard, VerifyOptions, verify};

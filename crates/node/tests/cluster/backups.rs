@@ -1,0 +1,349 @@
+//! Making backups: on request, by schedule, and when something is wrong.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use breccia_node::backup::{
+    BackupConfig, BackupKey, BackupLocation, BackupSchedule, BackupStatus, CompletedBackup, Drill,
+};
+use breccia_node::{Credentials, Node, Severity};
+use breccia_testkit::cluster::{Cluster, SHARDS, alone};
+use breccia_testkit::waiting::wait_until;
+use breccia_types::{AccessMode, Grant, RequestError, Right, ShardId, Table, TableOptions};
+use bytes::Bytes;
+
+use crate::support::{assert_rows, put};
+
+/// The size of the incompressible rows that `fill` writes.
+const FILL_BYTES: u64 = 64 * 16_384;
+
+fn settings(store: &Path, key: &BackupKey) -> BackupConfig {
+    BackupConfig::new(BackupLocation::directory(store), Some(key.clone()))
+}
+
+fn new_key() -> BackupKey {
+    BackupKey::generate().expect("a key")
+}
+
+/// Starts three nodes whose replicas and leaders have stopped moving.
+async fn three_nodes(config: &BackupConfig) -> Cluster {
+    let cluster = Cluster::start(3).await;
+    cluster.spread().await;
+    enable(&cluster, config);
+    cluster
+}
+
+fn enable(cluster: &Cluster, config: &BackupConfig) {
+    cluster.nodes.iter().for_each(|node| node.enable_backups(config.clone()));
+}
+
+async fn fill(node: &Node) {
+    let table = node.create_table("filled", TableOptions::default()).await.expect("creates");
+    for row in 0..64 {
+        let value: Bytes = (0..16_384).map(|_| rand::random::<u8>()).collect();
+        let put = table.put(crate::support::key(row), value);
+        node.write(&table, put, None).await.expect("writes");
+    }
+}
+
+async fn status_when(
+    node: &Node,
+    what: &str,
+    is_so: impl Fn(&BackupStatus) -> bool,
+) -> BackupStatus {
+    let mut found = None;
+    wait_until(what, async || {
+        found = node.backup_status().await.ok().filter(&is_so);
+        found.is_some()
+    })
+    .await;
+    found.expect("a status")
+}
+
+async fn outcome(node: &Node, number: u64) -> Result<CompletedBackup, String> {
+    let status = status_when(node, "the backup ends", |it| it.outcome(number).is_some()).await;
+    status.outcome(number).expect("ended").cloned().map_err(|failed| failed.reason.clone())
+}
+
+async fn back_up(node: &Node) -> Result<CompletedBackup, String> {
+    outcome(node, node.start_backup().await.expect("starts")).await
+}
+
+async fn drill(node: &Node, number: u64) -> Drill {
+    let status = status_when(node, "the drill ends", |it| it.drill(number).is_some()).await;
+    status.last_drill.expect("a drill")
+}
+
+async fn listed(node: &Node) -> Vec<u64> {
+    let listing = node.list_backups().await.expect("lists");
+    listing.backups.iter().map(|backup| backup.number).collect()
+}
+
+async fn warnings(node: &Node) -> String {
+    let findings = node.doctor().await.expect("findings").into_iter();
+    findings.filter(|it| it.severity > Severity::Info).map(|it| it.message + "\n").collect()
+}
+
+/// Writes rows during `work`, and checks that none of the writes fails or is lost.
+async fn under_load<T>(node: &Node, table: &Table, work: impl Future<Output = T>) -> T {
+    let is_done = AtomicBool::new(false);
+    let writing = async {
+        let mut rows = 0;
+        // The limit keeps the rows within one page of a scan; the writes then start over.
+        while !is_done.load(Ordering::Relaxed) {
+            put(node, table, rows % 50).await;
+            rows += 1;
+        }
+        rows.min(50)
+    };
+    let working = async {
+        let output = work.await;
+        is_done.store(true, Ordering::Relaxed);
+        output
+    };
+    let (rows, output) = tokio::join!(writing, working);
+    assert_rows(node, table, 0..rows).await;
+    output
+}
+
+fn files_below(directory: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(directory).expect("a directory");
+    let paths = entries.map(|entry| entry.expect("an entry").path());
+    paths.flat_map(|path| if path.is_dir() { files_below(&path) } else { vec![path] }).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn three_nodes_back_up_under_load_and_later_backups_send_little() {
+    let (store, key) = (tempfile::tempdir().expect("a directory"), new_key());
+    let cluster = three_nodes(&settings(store.path(), &key)).await;
+    let node = &cluster.nodes[1];
+    fill(node).await;
+    let table = node.create_table("t", TableOptions::default()).await.expect("creates");
+
+    let first = under_load(node, &table, back_up(node)).await.expect("completes");
+    assert_eq!((first.number, u32::try_from(first.shards)), (1, Ok(SHARDS + 1)));
+    assert!(first.new_bytes >= FILL_BYTES, "{first:?}");
+    let second = back_up(&cluster.nodes[2]).await.expect("completes");
+    assert!(second.bytes >= FILL_BYTES, "{second:?}");
+
+    let listing = cluster.nodes[0].list_backups().await.expect("lists");
+    let found: Vec<_> = listing.backups.iter().map(|it| (it.number, it.size_bytes)).collect();
+    assert_eq!(found, [(1, first.bytes), (2, second.bytes)]);
+    assert_eq!(listing.backups[1].key_fingerprint, Some(key.fingerprint()));
+    assert_eq!(cluster.nodes[2].backup_times().last_backup, Some(second.taken_at));
+    let audit = cluster.directories[1].path().join("audit/changes.ndjson");
+    assert!(std::fs::read_to_string(audit).expect("reads").contains("start a backup"));
+
+    // The flushes for the first backups can trigger a compaction, which rewrites a small shard.
+    wait_until("a backup of unchanged files sends almost nothing", async || {
+        back_up(node).await.expect("completes").new_bytes < FILL_BYTES / 20
+    })
+    .await;
+    cluster.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_schedule_makes_backups_deletes_old_ones_and_drills() {
+    let store = tempfile::tempdir().expect("a directory");
+    let (_data, node) = alone().await;
+    let mut schedule = BackupSchedule::every(Duration::from_secs(1));
+    schedule.keep = Some(Duration::from_secs(1));
+    let rejected = node.set_backup_schedule(Some(schedule)).await.expect_err("no settings");
+    assert!(rejected.to_string().contains("--backup-url"), "{rejected}");
+    node.enable_backups(settings(store.path(), &new_key()));
+    assert!(warnings(&node).await.contains("no backup schedule"));
+    let too_often = node.set_backup_schedule(Some(BackupSchedule::every(Duration::ZERO))).await;
+    assert!(matches!(too_often, Err(RequestError::InvalidArgument { .. })), "{too_often:?}");
+    assert!(node.start_drill().await.is_err(), "there is no backup yet");
+    fill(&node).await;
+
+    node.set_backup_schedule(Some(schedule)).await.expect("sets");
+    outcome(&node, 3).await.expect("completes");
+    wait_until("the first backup is deleted", async || {
+        listed(&node).await.first().is_some_and(|oldest| *oldest > 1)
+    })
+    .await;
+    let first = drill(&node, 1).await;
+    assert!(matches!(first.outcome, Ok(1..)) && first.backup == 1, "{first:?}");
+    assert!(node.backup_times().last_drill.is_some());
+    // The later backups still need the pieces that the first one sent.
+    let second = drill(&node, node.start_drill().await.expect("starts")).await;
+    assert!(second.outcome.is_ok() && second.shard > first.shard, "{second:?}");
+    assert_eq!(warnings(&node).await, "");
+
+    node.set_backup_schedule(None).await.expect("removes");
+    assert_eq!(node.backup_status().await.expect("a status").next_due_at, None);
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_shard_that_fails_its_drill_is_reported_and_sent_again() {
+    let store = tempfile::tempdir().expect("a directory");
+    let (_data, node) = alone().await;
+    node.enable_backups(settings(store.path(), &new_key()));
+    fill(&node).await;
+    back_up(&node).await.expect("completes");
+    drill(&node, 1).await.outcome.expect("passes");
+
+    // The lengths stay the same, so only reading a piece reveals the damage.
+    let is_piece = |path: &PathBuf| path.ancestors().nth(2).is_some_and(|it| it.ends_with("data"));
+    for piece in files_below(store.path()).into_iter().filter(is_piece) {
+        let damaged: Vec<u8> = std::fs::read(&piece).expect("reads").iter().map(|b| !b).collect();
+        std::fs::write(piece, damaged).expect("writes");
+    }
+    let failed = drill(&node, node.start_drill().await.expect("starts")).await;
+    assert!(failed.outcome.is_err(), "{failed:?}");
+    assert!(warnings(&node).await.contains(&format!("restore drill of {}", failed.shard)));
+
+    let next = back_up(&node).await.expect("completes");
+    let repeated = drill(&node, failed.number + 1).await;
+    assert_eq!((repeated.shard, repeated.backup), (failed.shard, next.number));
+    repeated.outcome.expect("passes");
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn wrong_settings_fail_a_backup_with_the_cause_while_writes_continue() {
+    let (store, key) = (tempfile::tempdir().expect("a directory"), new_key());
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let unwritable = file.path().join("backups");
+    let cluster = three_nodes(&settings(&unwritable, &key)).await;
+    let node = &cluster.nodes[0];
+    let table = node.create_table("t", TableOptions::default()).await.expect("creates");
+    let odd = cluster.nodes.iter().find(|it| !it.leads(ShardId::META)).expect("a follower");
+
+    let failing = async {
+        let reason = back_up(node).await.expect_err("the store cannot be written");
+        assert!(reason.contains(&file.path().display().to_string()), "{reason}");
+        assert!(warnings(node).await.contains(&reason));
+
+        enable(&cluster, &settings(store.path(), &key));
+        let others = [
+            (settings(store.path(), &new_key()), "--backup-key"),
+            (settings(&store.path().join("other"), &key), "--backup-url"),
+        ];
+        for (config, cause) in others {
+            odd.enable_backups(config);
+            let reason = back_up(node).await.expect_err("the settings differ");
+            assert!(reason.contains(cause) && reason.contains(&odd.peer_address()), "{reason}");
+        }
+    };
+    under_load(node, &table, failing).await;
+
+    odd.enable_backups(settings(store.path(), &key));
+    assert_eq!(back_up(node).await.expect("completes").number, 4);
+    assert_eq!(listed(node).await, [4]);
+    assert!(!warnings(node).await.contains("failed"));
+    cluster.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_succeeds_after_the_coordinator_was_stopped_during_one() {
+    let store = tempfile::tempdir().expect("a directory");
+    let fast = settings(store.path(), &new_key());
+    let mut slow = fast.clone();
+    slow.bandwidth_bytes_per_second = Some(1_024);
+    let mut cluster = three_nodes(&slow).await;
+    fill(&cluster.nodes[0]).await;
+    let at = cluster.nodes.iter().position(|it| it.leads(ShardId::META)).expect("a leader");
+    let coordinator = cluster.nodes.remove(at);
+    let node = cluster.nodes[0].clone();
+
+    let first = node.start_backup().await.expect("starts");
+    let is_uploading = |status: &BackupStatus| {
+        status.running.as_ref().is_some_and(|it| it.progress.bytes >= FILL_BYTES)
+    };
+    status_when(&node, "all nodes upload", is_uploading).await;
+    coordinator.shutdown().await;
+    let reason = outcome(&node, first).await.expect_err("was interrupted");
+    assert!(reason.contains("coordinator"), "{reason}");
+
+    enable(&cluster, &fast);
+    let second = back_up(&node).await.expect("completes");
+    assert!(second.number > first && second.bytes >= FILL_BYTES, "{second:?}");
+    assert_eq!(listed(&node).await, [second.number]);
+    cluster.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_during_a_backup_gets_one_that_begins_after_the_request() {
+    let store = tempfile::tempdir().expect("a directory");
+    let (_data, node) = alone().await;
+    let mut config = settings(store.path(), &new_key());
+    config.bandwidth_bytes_per_second = Some(FILL_BYTES / 2);
+    node.enable_backups(config);
+    fill(&node).await;
+
+    let first = node.start_backup().await.expect("starts");
+    let is_cut = |status: &BackupStatus| {
+        status.outcome(first).is_some()
+            || status.running.as_ref().is_some_and(|it| it.progress.bytes > 0)
+    };
+    status_when(&node, "the first backup is cut", is_cut).await;
+    let requested_at = node.clock().now();
+    let second = back_up(&node).await.expect("completes");
+    assert!(second.number == first + 1 && second.taken_at >= requested_at, "{second:?}");
+    assert_eq!(listed(&node).await, [first, second.number]);
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_directory_that_is_not_shared_fails_with_the_nodes_name_and_retention_still_applies() {
+    let (store, key) = (tempfile::tempdir().expect("a directory"), new_key());
+    // Names that are not UTF-8 are displayed alike, so two directories appear to have one URL.
+    let [shared, local] = [0xfe_u8, 0xff].map(|byte| store.path().join(OsStr::from_bytes(&[byte])));
+    std::fs::create_dir(&local).expect("creates");
+    let cluster = three_nodes(&settings(&shared, &key)).await;
+    let node = &cluster.nodes[0];
+    back_up(node).await.expect("completes");
+    back_up(node).await.expect("completes");
+    let mut schedule = BackupSchedule::every(Duration::from_hours(1));
+    (schedule.keep, schedule.keep_daily) = (Some(Duration::ZERO), None);
+    node.set_backup_schedule(Some(schedule)).await.expect("sets");
+
+    let odd = cluster.nodes.iter().find(|it| !it.leads(ShardId::META)).expect("a follower");
+    odd.enable_backups(settings(&local, &key));
+    let reason = back_up(node).await.expect_err("the directory is not shared");
+    assert!(
+        reason.contains("shared directory") && reason.contains(&odd.peer_address()),
+        "{reason}"
+    );
+    let reader = cluster.nodes.iter().find(|it| it.id() != odd.id()).expect("another node");
+    wait_until("the first backup is deleted", async || listed(reader).await == [2]).await;
+    cluster.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn starting_a_backup_and_setting_the_schedule_need_their_permissions() {
+    let store = tempfile::tempdir().expect("a directory");
+    let cluster = Cluster::start_with(1, |config| config.is_secured = true).await;
+    enable(&cluster, &settings(store.path(), &new_key()));
+    let node = &cluster.nodes[0];
+    let mut handles = Vec::new();
+    for (name, right) in [("eve", Right::Observe), ("otto", Right::Operate), ("ada", Right::Admin)]
+    {
+        node.create_user(name).await.expect("creates");
+        node.set_grant(name, Grant::everywhere(right), true).await.expect("grants");
+        let secret = node.create_token(name, None).await.expect("a token").secret;
+        let identity = node.sign_in(Credentials { user: None, secret, from: None }).await;
+        handles.push(node.asked_by(identity.expect("signs in")));
+    }
+    node.set_access_mode(AccessMode::Required).await.expect("sets");
+    let (observer, operator, admin) = (&handles[0], &handles[1], &handles[2]);
+
+    let schedule = Some(BackupSchedule::every(Duration::from_hours(1)));
+    for denied in [
+        observer.start_backup().await.map(drop),
+        observer.start_drill().await.map(drop),
+        operator.set_backup_schedule(schedule).await,
+    ] {
+        assert!(matches!(denied, Err(RequestError::NotPermitted { .. })), "{denied:?}");
+    }
+    assert_eq!(back_up(operator).await.expect("completes").number, 1);
+    admin.set_backup_schedule(schedule).await.expect("sets");
+    drop(handles);
+    cluster.shut_down().await;
+}
