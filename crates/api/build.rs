@@ -3,20 +3,21 @@
 use std::error::Error;
 use std::path::PathBuf;
 
-const FILES: [&str; 9] = [
+const FILES: [&str; 10] = [
     "breccia/v1/key_value.proto",
     "breccia/v1/tables.proto",
     "breccia/v1/import.proto",
     "breccia/v1/admin.proto",
     "breccia/v1/operations.proto",
     "breccia/v1/maintenance.proto",
+    "breccia/v1/backups.proto",
     "breccia/v1/sql.proto",
     "breccia/v1/functions.proto",
     "breccia/v1/access.proto",
 ];
 
 /// The messages that REST and `--json` serialize as JSON, under their protobuf field names.
-const AS_JSON: [&str; 20] = [
+const AS_JSON: [&str; 35] = [
     "NodeStatus",
     "MemoryStatus",
     "ShardStatus",
@@ -37,6 +38,21 @@ const AS_JSON: [&str; 20] = [
     "SafeToStopResponse",
     "RecoverResponse",
     "RecoveredShard",
+    "CheckResponse",
+    "CheckedReplica",
+    "StartBackupResponse",
+    "BackupStatusResponse",
+    "BackupSchedule",
+    "RunningBackup",
+    "CompletedBackup",
+    "FailedBackup",
+    "RestoreDrill",
+    "ListBackupsResponse",
+    "StoredBackup",
+    "UnusableBackup",
+    "SetScheduleResponse",
+    "StartDrillResponse",
+    "VerifyBackupResponse",
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {

@@ -4,8 +4,10 @@ use clap::{Parser, Subcommand};
 
 use crate::client::ServerArgs;
 use crate::commands::access::{GrantArgs, SecureArgs, TokenArgs, UserArgs};
+use crate::commands::backup::BackupArgs;
 use crate::commands::bench::BenchArgs;
 use crate::commands::cert::{CertArgs, JoinTokenArgs};
+use crate::commands::check::CheckArgs;
 use crate::commands::completions::CompletionsArgs;
 use crate::commands::export::ExportArgs;
 use crate::commands::function::FnArgs;
@@ -60,6 +62,10 @@ pub(crate) enum Command {
     SafeToStop(SafeToStopArgs),
     /// Continue from the surviving nodes after a majority is lost for good
     Recover(RecoverArgs),
+    /// Make, schedule, list and test backups, or read a table from one
+    Backup(BackupArgs),
+    /// Compare the replicas of each shard by content, and rebuild those that differ
+    Check(CheckArgs),
     /// Show the progress of a rolling upgrade, or finish it
     Upgrade(UpgradeArgs),
     /// Show or set the security mode: whether TLS and authentication are required

@@ -9,8 +9,8 @@ use clap::Parser;
 
 use crate::args::{Cli, Command};
 use crate::commands::{
-    access, bench, cert, cluster, completions, export, function, import, login, manual, new,
-    operate, plan, recover, reduce, rows, scan, sql, table, upgrade,
+    access, backup, bench, cert, check, cluster, completions, export, function, import, login,
+    manual, new, operate, plan, recover, reduce, rows, scan, sql, table, upgrade,
 };
 use crate::exit::{Exit, exit_of};
 use crate::serve::sample::{Sample, Samples};
@@ -101,6 +101,8 @@ impl Program {
             Command::Plan(args) => wait(plan::plan(args)),
             Command::SafeToStop(args) => wait(plan::safe_to_stop(args)),
             Command::Recover(args) => wait(recover::run(args)),
+            Command::Backup(args) => wait(backup::run(args)),
+            Command::Check(args) => wait(check::run(args)),
             Command::Upgrade(args) => wait(upgrade::run(args)),
             Command::Secure(args) => wait(access::secure(args)),
             Command::JoinToken(args) => wait(cert::join_token(args)),

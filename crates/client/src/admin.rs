@@ -8,10 +8,11 @@ use crate::request::Request;
 use crate::service::{Call, Repeats, Sets};
 
 pub use breccia_api::v1::{
-    ConfigureResponse, DoctorResponse, DrainResponse, Finding, MemoryStatus, NodeMetrics, NodeName,
-    NodeStatus, NodeSummary, NodeVersion, NodesResponse, PlanRequest, PlanResponse, PlannedMove,
-    RecoverRequest, RecoverResponse, RecoveredShard, Replica, SafeToStopResponse, Severity, Shard,
-    ShardStatus, ShardsResponse, StuckShard, UpgradeResponse,
+    CheckRequest, CheckResponse, CheckedReplica, ConfigureResponse, DoctorResponse, DrainResponse,
+    Finding, MemoryStatus, NodeMetrics, NodeName, NodeStatus, NodeSummary, NodeVersion,
+    NodesResponse, PlanRequest, PlanResponse, PlannedMove, RecoverRequest, RecoverResponse,
+    RecoveredShard, Replica, SafeToStopResponse, Severity, Shard, ShardStatus, ShardsResponse,
+    StuckShard, UpgradeResponse,
 };
 
 /// A request `Q` with the response `A` that is always safe to retry.
@@ -112,5 +113,12 @@ impl Client {
     /// recovery, the response is a plan and nothing changes.
     pub fn recover(&self, request: RecoverRequest) -> Question<RecoverRequest, RecoverResponse> {
         Call::new(self, "/breccia.v1.Maintenance/Recover", None, request)
+    }
+
+    /// Compares the replicas of one shard by content, and optionally rebuilds those that differ.
+    /// Each replica reads all its rows, so give a large shard a long
+    /// [`deadline`](Request::deadline).
+    pub fn check(&self, request: CheckRequest) -> Question<CheckRequest, CheckResponse> {
+        Call::new(self, "/breccia.v1.Maintenance/Check", None, request)
     }
 }

@@ -54,8 +54,8 @@
 //! ```
 //!
 //! [`Table::import`] writes many rows. [`Client::deploy_function`] and [`Table::call`] deploy and
-//! call WebAssembly functions. The [`admin`] module is for operating the cluster, and [`access`] is
-//! for managing users and permissions.
+//! call WebAssembly functions. The [`admin`] module is for operating the cluster, [`backup`] is
+//! for its backups, and [`access`] is for managing users and permissions.
 //!
 //! # Services of your own
 //!
@@ -106,6 +106,7 @@ mod write;
 
 pub mod access;
 pub mod admin;
+pub mod backup;
 pub mod service;
 
 mod consistency;

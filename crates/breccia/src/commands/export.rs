@@ -4,7 +4,9 @@ use std::io::{BufWriter, Write};
 
 use anyhow::Result;
 use breccia_client::{Row, RowVersion, TableKind, TableOptions};
+use bytes::Bytes;
 use clap::{Args, ValueEnum};
+use indicatif::ProgressBar;
 
 use crate::client::ServerArgs;
 use crate::commands::scan::readable::{Range, ReadablePages};
@@ -39,6 +41,15 @@ and lists the prefixes on standard error.")]
 pub(crate) struct ExportArgs {
     /// The table
     table: String,
+    #[command(flatten)]
+    selection: Selection,
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+/// Which rows are written, and in which format.
+#[derive(Debug, Args)]
+pub(crate) struct Selection {
     /// The output format
     #[arg(long, value_enum, default_value = "ndjson")]
     format: ExportFormat,
@@ -52,8 +63,18 @@ pub(crate) struct ExportArgs {
     /// Decode --prefix from base64
     #[arg(long, requires = "prefix")]
     key_base64: bool,
-    #[command(flatten)]
-    server: ServerArgs,
+}
+
+impl Selection {
+    pub(crate) fn prefix(&self) -> Result<Bytes> {
+        Ok(payload::read(self.prefix.as_deref().unwrap_or_default(), self.key_base64)?)
+    }
+
+    pub(crate) fn versions(&self, options: &TableOptions) -> Versions {
+        // Rows of other tables have one version each.
+        let is_all = self.versions && options.kind == TableKind::Versioned;
+        if is_all { Versions::All } else { Versions::Latest }
+    }
 }
 
 /// How rows are written.
@@ -67,25 +88,21 @@ enum ExportFormat {
 
 /// Writes a table.
 pub(crate) async fn run(args: ExportArgs) -> Result<Exit> {
-    let prefix = payload::read(args.prefix.as_deref().unwrap_or_default(), args.key_base64)?;
-    let range = Range { prefix, ..Range::default() };
+    let range = Range { prefix: args.selection.prefix()?, ..Range::default() };
     let server = args.server.connect().await?;
     let table = server.ask(server.table(&args.table)).await?;
     let options = &table.description().options;
-    // Rows of other tables have one version each.
-    let is_all = args.versions && options.kind == TableKind::Versioned;
-    let versions = if is_all { Versions::All } else { Versions::Latest };
     let scan = |prefix: &[u8]| {
         table.scan().prefix(prefix).page_rows(PAGE_ROWS).deadline(args.server.page_timeout())
     };
     // The scan starts first, so that an export which is denied writes nothing.
     let begin = || {
         let out = BufWriter::new(std::io::stdout());
-        let writer = RowWriter::new(out, args.format, options, versions)?;
+        let writer = RowWriter::new(out, &args.selection, options)?;
         anyhow::Ok((writer, progress::spinner(&format!("exporting {}", args.table))))
     };
     let progress = |rows, what| format!("exporting {}: {rows} {what}", args.table);
-    let (mut writer, bar) = match versions {
+    let (writer, bar) = match args.selection.versions(options) {
         Versions::Latest => {
             let open = |prefix: &[u8]| scan(prefix).pages();
             let mut pages = ReadablePages::start(&server, &args.table, &range, open).await?;
@@ -107,37 +124,25 @@ pub(crate) async fn run(args: ExportArgs) -> Result<Exit> {
             (writer, bar)
         }
     };
-    writer.out.flush()?;
-    bar.finish_and_clear();
-    if writer.rows_cut > 0 {
-        eprintln!(
-            "{} rows have fields that the table does not declare, which CSV omits; use --format \
-             ndjson to keep them",
-            writer.rows_cut
-        );
-    }
+    writer.finish(&bar)?;
     Ok(Exit::Done)
 }
 
 /// Writes rows in one of the formats.
-struct RowWriter<W: Write> {
+pub(crate) struct RowWriter<W: Write> {
     out: W,
     /// The CSV columns; `None` for NDJSON.
     header: Option<Header>,
     is_monoid: bool,
-    rows: u64,
+    pub(crate) rows: u64,
     /// The number of rows with omitted fields.
     rows_cut: u64,
 }
 
 impl<W: Write> RowWriter<W> {
-    fn new(
-        mut out: W,
-        format: ExportFormat,
-        options: &TableOptions,
-        versions: Versions,
-    ) -> Result<Self> {
-        let header = (format == ExportFormat::Csv).then(|| Header::of(options, versions));
+    pub(crate) fn new(mut out: W, selection: &Selection, options: &TableOptions) -> Result<Self> {
+        let is_csv = selection.format == ExportFormat::Csv;
+        let header = is_csv.then(|| Header::of(options, selection.versions(options)));
         if let Some(header) = &header {
             header.write(&mut out)?;
         }
@@ -145,7 +150,7 @@ impl<W: Write> RowWriter<W> {
         Ok(Self { out, header, is_monoid, rows: 0, rows_cut: 0 })
     }
 
-    fn write_row(&mut self, row: Row) -> Result<()> {
+    pub(crate) fn write_row(&mut self, row: Row) -> Result<()> {
         let content = match self.is_monoid {
             true => Content::State(row.value),
             false => Content::Value(row.value),
@@ -155,7 +160,7 @@ impl<W: Write> RowWriter<W> {
         self.write(&exported, row.presented.as_deref())
     }
 
-    fn write_version(&mut self, version: RowVersion) -> Result<()> {
+    pub(crate) fn write_version(&mut self, version: RowVersion) -> Result<()> {
         let exported = ExportedRow {
             key: version.key,
             content: version.value.map_or(Content::Deleted, Content::Value),
@@ -163,6 +168,20 @@ impl<W: Write> RowWriter<W> {
             expires_at: None,
         };
         self.write(&exported, None)
+    }
+
+    /// Flushes the output, removes the progress bar, and reports omitted fields.
+    pub(crate) fn finish(mut self, bar: &ProgressBar) -> Result<()> {
+        self.out.flush()?;
+        bar.finish_and_clear();
+        if self.rows_cut > 0 {
+            eprintln!(
+                "{} rows have fields that the table does not declare, which CSV omits; use \
+                 --format ndjson to keep them",
+                self.rows_cut
+            );
+        }
+        Ok(())
     }
 
     fn write(&mut self, row: &ExportedRow, presented: Option<&str>) -> Result<()> {

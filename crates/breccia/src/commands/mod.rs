@@ -2,8 +2,10 @@
 //! them.
 
 pub(crate) mod access;
+pub(crate) mod backup;
 pub(crate) mod bench;
 pub(crate) mod cert;
+pub(crate) mod check;
 pub(crate) mod cluster;
 pub(crate) mod completions;
 pub(crate) mod export;

@@ -6,6 +6,7 @@
 //!
 //! `settings.rs` declares the settings. This file validates them and builds a [`Config`].
 
+mod backup;
 mod join;
 mod settings;
 mod value;
@@ -19,6 +20,7 @@ use breccia_types::limits::{
     MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, REPLICAS_MAX, SHARDS_MAX, THREADS_MAX,
 };
 
+pub(crate) use self::backup::{BackupSettings, NO_KEY, open_store};
 pub(crate) use self::settings::{HTTP_ADDRESS_DEFAULT, Settings};
 pub(crate) use self::value::LogFormat;
 use self::value::{MembershipChoice, RespKeys};
@@ -67,6 +69,8 @@ pub(crate) struct Config {
     pub(crate) tls_names: Vec<String>,
     /// The files of the certificate for clients, and of its key.
     pub(crate) tls: Option<(PathBuf, PathBuf)>,
+    /// Where backups are stored, and how.
+    pub(crate) backup: BackupSettings,
     /// The log filter.
     pub(crate) log: String,
     /// The log format.
@@ -143,6 +147,7 @@ impl Settings {
             disk_reserve_bytes: disk_reserve_bytes
                 .map_err(|error| Failure::usage(format!("--disk-reserve: {error}")))?,
             fsync: fsync.map_err(|error| Failure::usage(format!("--fsync: {error}")))?,
+            backup: BackupSettings::of(&self)?,
             log: self.log()?,
             log_format: self.log_format()?,
             tls: self.tls_cert.zip(self.tls_key),
@@ -271,6 +276,7 @@ mod tests {
             Settings { fsync: Some("sometimes".into()), ..with_data() },
             Settings { http: Some("here".into()), ..with_data() },
             Settings { tls_cert: Some("without.key".into()), ..with_data() },
+            Settings { backup_url: Some("without-key".into()), ..with_data() },
         ] {
             assert!(settings.complete().is_err());
         }
@@ -300,6 +306,7 @@ mod tests {
         // Defaults that depend on the machine, and names that are examples.
         let shown = Settings { threads: None, disk_reserve: None, advertise: None, ..shown };
         let shown = Settings { tls_cert: None, tls_key: None, ..shown };
+        let shown = Settings { backup_url: None, backup_key: None, ..shown };
         let silent = Settings { data: shown.data.clone(), ..Settings::default() };
         let defaults = Config {
             shards: Some(SHARDS_DEFAULT),

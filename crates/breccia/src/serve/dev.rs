@@ -15,8 +15,9 @@ use crate::client::Server;
 use crate::commands::import::{self, existing};
 use crate::exit::{Exit, Failure};
 use crate::program::Program;
-use crate::serve::config::{Config, HTTP_ADDRESS_DEFAULT, Settings};
+use crate::serve::config::{Config, HTTP_ADDRESS_DEFAULT, NO_KEY, Settings};
 use crate::serve::logging;
+use crate::serve::restore::{self, RestoreArgs};
 use crate::serve::{Running, Signals, cannot_listen, exit_at_once, layered, runtime};
 
 /// The default data directory.
@@ -38,10 +39,10 @@ const SAMPLE_ROW: &str = "UA/1545/EWR/2013-01-01T10:00:00Z/515";
 #[derive(Debug, Args)]
 #[command(after_help = "\
 This command accepts the options, environment variables and configuration file of `breccia serve`, \
-with different defaults for --data (./breccia-data) and --log (warn). With --nodes N, the first \
-node uses the given ports and data directory. Each further node adds 10 to the --http and --peer \
-ports, adds 1 to the --resp port, and uses the data directory DIR-2, DIR-3 and so on. The nodes \
-share the memory budget and the threads.")]
+with different defaults for --data (./breccia-data), --log (warn) and --backup-key (none). With \
+--nodes N, the first node uses the given ports and data directory. Each further node adds 10 to \
+the --http and --peer ports, adds 1 to the --resp port, and uses the data directory DIR-2, DIR-3 \
+and so on. The nodes share the memory budget and the threads.")]
 pub(crate) struct DevArgs {
     /// The number of nodes
     #[arg(long, value_name = "N", default_value_t = 1,
@@ -57,6 +58,8 @@ pub(crate) struct DevArgs {
     /// The configuration file [default: breccia.toml, if it exists]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
+    #[command(flatten)]
+    restore: RestoreArgs,
 }
 
 /// Runs a development cluster.
@@ -64,6 +67,7 @@ pub(crate) fn run(args: DevArgs, program: &Program) -> Result<Exit> {
     let defaults = Settings {
         data: Some(PathBuf::from(DATA_DEFAULT)),
         log: Some(LOG_DEFAULT.to_owned()),
+        backup_key: Some(NO_KEY.to_owned()),
         ..Settings::default()
     };
     let config = layered(args.settings, args.config)?.or(defaults).complete()?;
@@ -73,6 +77,9 @@ pub(crate) fn run(args: DevArgs, program: &Program) -> Result<Exit> {
         return Err(Failure::usage(message).into());
     }
     logging::start(&config)?;
+    if config.backup.url.is_some() && config.backup.key.as_deref() == Some(NO_KEY) {
+        tracing::warn!("backups are not encrypted; to encrypt them, use --backup-key");
+    }
     let runtime = runtime(&config)?;
     let configs = configs_of(config, args.nodes)?;
     let own = args.sample.as_ref().filter(|name| program.samples().has(name));
@@ -80,7 +87,7 @@ pub(crate) fn run(args: DevArgs, program: &Program) -> Result<Exit> {
     let ended = runtime.block_on(async {
         let mut signals = Signals::listen()?;
         let started = tokio::select! {
-            started = Cluster::start(&configs, program) => started,
+            started = Cluster::start(&configs, &args.restore, program) => started,
             () = signals.next() => return Ok(Exit::Done),
         };
         let mut cluster = started?;
@@ -155,6 +162,19 @@ fn check_free(config: &Config) -> Result<()> {
     Ok(())
 }
 
+/// Checks that a restore into the first node's directory would not leave the other nodes with the
+/// data of another cluster.
+fn check_unused(first: &Config, others: &[Config]) -> Result<(), Failure> {
+    let is_used = |config: &Config| config.data.read_dir().is_ok_and(|mut it| it.next().is_some());
+    match others.iter().find(|other| is_used(other)) {
+        Some(other) if !is_used(first) => Err(Failure::fix(format!(
+            "{} is not empty; restore into empty or new directories",
+            other.data.display()
+        ))),
+        _ => Ok(()),
+    }
+}
+
 /// The nodes of this process.
 struct Cluster {
     first: Running,
@@ -163,12 +183,23 @@ struct Cluster {
 
 impl Cluster {
     /// Starts all nodes at the same time: they may need each other for a majority.
-    async fn start(configs: &[Config], program: &Program) -> Result<Self> {
+    async fn start(configs: &[Config], restore: &RestoreArgs, program: &Program) -> Result<Self> {
         // If another node has the addresses of the first, the others would join its cluster.
         configs.iter().try_for_each(check_free)?;
+        let (config, others) = configs.split_first().context("there is no node")?;
+        if restore.is_requested() {
+            check_unused(config, others)?;
+        }
+        let restored = restore.run(config).await?;
+        if restored.as_ref().is_some_and(|restored| restored.is_secured) && !others.is_empty() {
+            let message = "the backup is of a secured cluster, which further nodes can join only \
+                           with a token: use --nodes 1";
+            return Err(Failure::usage(message).into());
+        }
         let starting = configs.iter().map(|config| Running::start(config, program));
         let mut nodes = try_join_all(starting).await?.into_iter();
         let first = nodes.next().context("there is no node")?;
+        restore::finish(first.node(), config).await;
         Ok(Self { first, others: nodes.collect() })
     }
 

@@ -65,6 +65,24 @@ pub(crate) async fn require_users(node: &Node, data: &Path) -> Result<()> {
     )
 }
 
+/// Saves a new token for the user `admin` of a cluster that was just restored, because the original
+/// token file may have been lost with its node. Users and their permissions are never changed.
+///
+/// # Errors
+/// If the token cannot be created or saved.
+pub(crate) async fn save_restored_admin(node: &Node, data: &Path) -> Result<()> {
+    let path = data.join(FILE);
+    if node.access_mode() != AccessMode::Required || path.exists() {
+        return Ok(());
+    }
+    if node.users().await?.iter().any(|user| user.name == NAME && user.is_admin()) {
+        let token = node.create_token(NAME, None).await?.secret;
+        keep(&token, &path).with_context(|| format!("cannot write {}", path.display()))?;
+        tracing::warn!(path = %path.display(), "a new token of the user admin is in this file");
+    }
+    Ok(())
+}
+
 async fn make_admin(
     node: &Node,
     known: Option<&std::sync::Arc<User>>,

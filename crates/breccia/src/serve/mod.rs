@@ -5,6 +5,7 @@ pub(crate) mod config;
 pub(crate) mod dev;
 mod first_admin;
 pub(crate) mod logging;
+mod restore;
 pub(crate) mod sample;
 
 use std::fmt::Display;
@@ -34,6 +35,7 @@ use crate::program::Program;
 use crate::serve::admin_socket::AdminSocket;
 use crate::serve::config::{Config, Settings};
 use crate::serve::first_admin::require_users;
+use crate::serve::restore::RestoreArgs;
 
 /// The time that front ends get beyond their own grace period before they are aborted.
 const FRONT_END_MARGIN: Duration = Duration::from_secs(2);
@@ -67,6 +69,8 @@ pub(crate) struct ServeArgs {
     /// The configuration file [default: breccia.toml, if it exists]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
+    #[command(flatten)]
+    restore: RestoreArgs,
 }
 
 /// Runs a node.
@@ -77,8 +81,14 @@ pub(crate) fn run(args: ServeArgs, program: &Program) -> Result<Exit> {
     let runtime = runtime(&config)?;
     let ended = runtime.block_on(async {
         let mut signals = Signals::listen()?;
+        let starting = async {
+            args.restore.run(&config).await?;
+            let running = Running::start(&config, program).await?;
+            restore::finish(running.node(), &config).await;
+            anyhow::Ok(running)
+        };
         let running = tokio::select! {
-            running = Running::start(&config, program) => running?,
+            running = starting => running?,
             () = signals.next() => return Ok(Exit::Done),
         };
         running.announce()?;
@@ -171,6 +181,7 @@ impl Running {
     pub(crate) async fn start(config: &Config, program: &Program) -> Result<Self> {
         // Bind first, so that a node that cannot serve neither joins nor bootstraps a cluster.
         let listeners = Listeners::bind(config).await?;
+        let backups = config.backup.load()?;
         let mut chosen = NodeConfig::new(&config.data);
         chosen.shards = config.shards;
         chosen.replicas = config.replicas;
@@ -197,6 +208,9 @@ impl Running {
             }
             node => node.with_context(|| format!("cannot open {}", config.data.display()))?,
         };
+        if let Some(backups) = backups {
+            node.enable_backups(backups);
+        }
         if let (Some(asked), Some(wanted)) = (config.replicas, node.replicas_wanted())
             && asked != wanted
         {

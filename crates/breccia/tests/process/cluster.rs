@@ -45,7 +45,10 @@ fn what_is_written_through_one_node_is_read_through_every_other() {
     addresses.sort_unstable();
     expected.sort_unstable();
     assert_eq!(addresses, expected);
-    assert_eq!(cluster.nodes[1].run(&["doctor"]).ok().trim_end(), "no problems found");
+    let findings = cluster.nodes[1].run(&["doctor", "--json"]).ok();
+    let findings: Vec<Value> = serde_json::from_str(&findings).expect("JSON");
+    let messages: Vec<_> = findings.iter().map(|finding| finding["message"].as_str()).collect();
+    assert_eq!(messages, [Some("has no backups configured")]);
 }
 
 #[test]

@@ -2,6 +2,8 @@
 
 #![allow(clippy::expect_used, clippy::panic, clippy::indexing_slicing, reason = "tests panic")]
 
+mod backup;
+mod backup_stores;
 mod client;
 mod cluster;
 mod crash;

@@ -132,6 +132,11 @@ fn three_nodes_start_and_recover_from_the_loss_of_two_as_the_manual_says() {
 }
 
 #[test]
+fn a_cluster_is_backed_up_and_restored_after_the_loss_of_all_nodes_as_the_manual_says() {
+    check(&["docs/backup.md"], "trap 'kill $(jobs -pr); wait' EXIT");
+}
+
+#[test]
 fn users_sign_in_as_the_manual_says() {
     let node = "
 breccia serve --data breccia-data > node.log 2>&1 &

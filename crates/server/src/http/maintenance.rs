@@ -1,8 +1,10 @@
-//! Plans, stop checks and recoveries, as the messages that gRPC sends and REST writes as JSON.
+//! Plans, stop checks, recoveries and comparisons of replicas, as the messages that gRPC sends and
+//! REST writes as JSON.
 
 use breccia_api::v1;
+use breccia_node::check::Verdict;
 use breccia_node::{PlanOptions, RecoverOptions};
-use breccia_types::{Member, RequestError, Timestamp};
+use breccia_types::{Member, RequestError, ShardId, Timestamp};
 
 use super::app::App;
 
@@ -65,6 +67,41 @@ pub(super) async fn recover(
         lost: recovery.lost.iter().map(name).collect(),
         shards: shards.collect(),
         raised_level: recovery.raised_level.map(|level| u32::from(level.get())),
+    })
+}
+
+pub(super) async fn check(
+    app: &App,
+    request: v1::CheckRequest,
+) -> Result<v1::CheckResponse, RequestError> {
+    let check = app.node.check(parse_shard(&request.shard)?, request.repair).await?;
+    let replicas = check.replicas.iter().map(|replica| v1::CheckedReplica {
+        node: Some(name(&replica.node)),
+        verdict: replica.verdict.name().to_owned(),
+        reason: match &replica.verdict {
+            Verdict::Unreadable { reason } => Some(reason.clone()),
+            _ => None,
+        },
+        rows: replica.rows,
+        bytes: replica.bytes,
+        rebuilding: replica.is_quarantined,
+    });
+    Ok(v1::CheckResponse {
+        shard: check.shard.to_string(),
+        equal: check.is_equal(),
+        replicas: replicas.collect(),
+        differing_tables: check.differing_tables,
+    })
+}
+
+fn parse_shard(name: &str) -> Result<ShardId, RequestError> {
+    let shard = match name {
+        "meta" => Some(ShardId::META),
+        _ => name.strip_prefix('s').and_then(|number| number.parse().ok()).map(ShardId::new),
+    };
+    shard.ok_or_else(|| RequestError::InvalidArgument {
+        argument: "shard",
+        reason: format!("{name:?} is not the name of a shard, such as s3 or meta"),
     })
 }
 

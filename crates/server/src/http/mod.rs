@@ -15,6 +15,7 @@ mod listener;
 mod response;
 
 mod admin;
+mod backups;
 mod command;
 mod consistency;
 mod importer;
@@ -30,4 +31,5 @@ mod grpc;
 mod metrics;
 mod rest;
 
+pub use backups::backup_list;
 pub use server::{Config, Server};

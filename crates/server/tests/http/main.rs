@@ -9,6 +9,7 @@ mod connections;
 mod functions;
 mod grpc;
 mod import;
+mod maintenance;
 mod openapi;
 mod rest;
 mod scan;

@@ -169,6 +169,20 @@ settings! {
     #[arg(value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     allow_remote: Option<bool>, default = "false";
 
+    /// Where backups are stored: s3://BUCKET/PREFIX, or a directory that all nodes share. S3
+    /// credentials come from the AWS_ environment variables
+    #[arg(value_name = "URL")]
+    backup_url: Option<String>;
+
+    /// The file with the key that encrypts backups, from `breccia backup key`, or `none` for no
+    /// encryption; required with --backup-url
+    #[arg(value_name = "FILE|none")]
+    backup_key: Option<String>;
+
+    /// The rate at which this node sends backups, such as 200MiB/s, or `unlimited`
+    #[arg(value_name = "RATE")]
+    backup_bandwidth: Option<String>, default = "64MiB/s";
+
     /// The log filter, such as info or breccia_node=debug
     #[arg(value_name = "FILTER")]
     log: Option<String>, default = "info";

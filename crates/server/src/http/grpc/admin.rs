@@ -34,6 +34,7 @@ impl Maintenance for App {
         plan [Observe]: v1::PlanRequest => v1::PlanResponse,
         safe_to_stop [Observe]: v1::SafeToStopRequest => v1::SafeToStopResponse,
         recover [Admin]: v1::RecoverRequest => v1::RecoverResponse,
+        check [Operate]: v1::CheckRequest => v1::CheckResponse,
     }
 }
 
@@ -91,4 +92,8 @@ async fn safe_to_stop(
 
 async fn recover(app: App, request: Request<v1::RecoverRequest>) -> Result<v1::RecoverResponse> {
     maintenance::recover(&app, request.into_inner()).await
+}
+
+async fn check(app: App, request: Request<v1::CheckRequest>) -> Result<v1::CheckResponse> {
+    maintenance::check(&app, request.into_inner()).await
 }

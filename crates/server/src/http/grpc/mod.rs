@@ -32,6 +32,7 @@ macro_rules! methods {
 
 mod access;
 mod admin;
+mod backups;
 #[cfg(feature = "functions")]
 mod functions;
 mod health;
@@ -50,6 +51,7 @@ use axum::Router;
 use axum::http::{Extensions, HeaderMap, header};
 use breccia_api::v1::access_server::AccessServer;
 use breccia_api::v1::admin_server::AdminServer;
+use breccia_api::v1::backups_server::BackupsServer;
 #[cfg(feature = "functions")]
 use breccia_api::v1::functions_server::FunctionsServer;
 use breccia_api::v1::import_server::ImportServer;
@@ -121,6 +123,7 @@ pub(crate) fn router(app: &App) -> Router {
         .add_service(bounded!(AdminServer::new(app.clone())))
         .add_service(bounded!(OperationsServer::new(app.clone())))
         .add_service(bounded!(MaintenanceServer::new(app.clone())))
+        .add_service(bounded!(BackupsServer::new(app.clone())))
         .add_service(HealthServer::new(app.clone()));
     #[cfg(feature = "functions")]
     routes.add_service(bounded!(FunctionsServer::new(app.clone())));

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use breccia_node::backup::BackupTimes;
 use breccia_node::status::WriteStall;
 use breccia_node::{
     DiskSpace, Heard, Node, NodeMetrics, NodeStatus, RouterMetrics, ShardRole, ShardStatus, Watched,
@@ -36,6 +37,7 @@ impl Collector for NodeCollector {
         let status = self.node.status();
         encode_node(&mut encoder, &status)?;
         encode_disk(&mut encoder, self.node.disk_space())?;
+        encode_backups(&mut encoder, self.node.backup_times())?;
         encode_stalls(&mut encoder, &self.node.write_stalls())?;
         encode_counters(&mut encoder, self.node.metrics())?;
         encode_routing(&mut encoder, self.node.router_metrics())?;
@@ -101,6 +103,26 @@ fn encode_disk(encoder: &mut DescriptorEncoder<'_>, space: Option<DiskSpace>) ->
     ] {
         let unit = Some(&Unit::Bytes);
         let gauge = ConstGauge::new(bytes);
+        gauge.encode(encoder.encode_descriptor(name, help, unit, MetricType::Gauge)?)?;
+    }
+    Ok(())
+}
+
+fn encode_backups(encoder: &mut DescriptorEncoder<'_>, times: BackupTimes) -> fmt::Result {
+    for (name, help, time) in [
+        (
+            "backup_last_timestamp",
+            "Unix time that the last complete backup captures; 0 if there is none",
+            times.last_backup,
+        ),
+        (
+            "backup_drill_last_timestamp",
+            "Unix time at which the last successful restore drill ended; 0 if there is none",
+            times.last_drill,
+        ),
+    ] {
+        let unit = Some(&Unit::Seconds);
+        let gauge = ConstGauge::new(time.map_or(0, |time| time.as_micros() / 1_000_000));
         gauge.encode(encoder.encode_descriptor(name, help, unit, MetricType::Gauge)?)?;
     }
     Ok(())

@@ -126,3 +126,19 @@ pub(super) async fn recover(
 ) -> Result<Json<v1::RecoverResponse>, Problem> {
     Ok(Json(maintenance::recover(&app, v1::RecoverRequest { lost, confirm, empty }).await?))
 }
+
+/// A request to compare the replicas of a shard.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct CheckBody {
+    shard: String,
+    #[serde(default)]
+    repair: bool,
+}
+
+pub(super) async fn check(
+    app: App,
+    JsonBody(CheckBody { shard, repair }): JsonBody<CheckBody>,
+) -> Result<Json<v1::CheckResponse>, Problem> {
+    Ok(Json(maintenance::check(&app, v1::CheckRequest { shard, repair }).await?))
+}

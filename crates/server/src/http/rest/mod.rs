@@ -4,6 +4,7 @@
 //! `{"base64": "..."}` otherwise. Both forms are accepted everywhere ([`octets`]).
 
 mod admin;
+mod backups;
 mod batch;
 mod extract;
 #[cfg(feature = "functions")]

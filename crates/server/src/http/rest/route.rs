@@ -13,7 +13,7 @@ use tonic::Status;
 use super::functions;
 #[cfg(feature = "sql")]
 use super::sql;
-use super::{admin, batch, history, import, pages, reduce, rows, scan, tables};
+use super::{admin, backups, batch, history, import, pages, reduce, rows, scan, tables};
 use crate::http::access::{Rights, permit};
 use crate::http::app::App;
 use crate::http::grpc;
@@ -96,6 +96,14 @@ fn routes() -> Vec<Route> {
         Route::at("/v1/nodes/{node}/safe-to-stop").get(Observe, admin::safe_to_stop),
         Route::at("/v1/plan").post(Observe, admin::plan),
         Route::at("/v1/recover").post(Admin, admin::recover),
+        Route::at("/v1/check").post(Operate, admin::check),
+        Route::at("/v1/backups").get(Observe, backups::list).post(Operate, backups::start),
+        Route::at("/v1/backups/status").get(Observe, backups::status),
+        Route::at("/v1/backups/schedule")
+            .put(Admin, backups::set_schedule)
+            .delete(Admin, backups::remove_schedule),
+        Route::at("/v1/backups/drill").post(Operate, backups::drill),
+        Route::at("/v1/backups/verify").post(Operate, backups::verify),
         Route::at("/v1/settings").put(Operate, admin::configure),
         Route::at("/v1/shards").get(None, admin::shards),
         Route::at("/v1/doctor").get(Observe, admin::doctor),

@@ -1,0 +1,98 @@
+//! The text that the backup commands print without `--json`.
+
+use std::time::Duration;
+
+use breccia_client::backup::{
+    BackupSchedule, BackupStatusResponse, CompletedBackup, ListBackupsResponse, RestoreDrill,
+};
+use breccia_types::Timestamp;
+
+use crate::table_view::TableView;
+use crate::units::{show_duration, show_instant, show_size};
+
+pub(super) fn completed(backup: &CompletedBackup) -> String {
+    format!(
+        "backup {}: {} in {} shards, of which {} were new; took {}; writes waited {} ms",
+        backup.number,
+        show_size(backup.bytes),
+        backup.shards,
+        show_size(backup.new_bytes),
+        show_duration(Duration::from_millis(backup.duration_millis)),
+        backup.writes_held_millis,
+    )
+}
+
+pub(super) fn drill(drill: &RestoreDrill) -> String {
+    let RestoreDrill { shard, backup, .. } = drill;
+    match &drill.failure {
+        Some(reason) => format!("failed: shard {shard} of backup {backup}: {reason}"),
+        None => {
+            let rows = drill.rows.unwrap_or(0);
+            format!("passed: restored shard {shard} of backup {backup} and read {rows} rows")
+        }
+    }
+}
+
+pub(super) fn schedule(schedule: Option<BackupSchedule>) -> String {
+    let Some(schedule) = schedule else { return "no schedule".to_owned() };
+    let show = |seconds| show_duration(Duration::from_secs(seconds));
+    let kept = match (schedule.keep_seconds.map(show), schedule.keep_daily_seconds.map(show)) {
+        (None, _) => "forever".to_owned(),
+        (Some(keep), None) => format!("for {keep}"),
+        (Some(keep), Some(daily)) => format!("for {keep}, and one per day for {daily}"),
+    };
+    format!("every {}; each backup is kept {kept}", show(schedule.interval_seconds))
+}
+
+pub(super) fn list(list: &ListBackupsResponse) -> String {
+    let mut view = TableView::new(&["backup", "taken", "size", "new", "encrypted"]);
+    for backup in &list.backups {
+        view.row([
+            backup.number.to_string(),
+            second(backup.taken_at_micros),
+            show_size(backup.bytes),
+            show_size(backup.new_bytes),
+            if backup.key_fingerprint.is_some() { "yes" } else { "no" }.to_owned(),
+        ]);
+    }
+    let usable = if list.backups.is_empty() { "no backups".to_owned() } else { view.to_string() };
+    let unusable = list.unusable.iter();
+    let unusable = unusable.map(|it| format!("backup {} is unusable: {}", it.number, it.reason));
+    [usable].into_iter().chain(unusable).collect::<Vec<_>>().join("\n")
+}
+
+pub(super) fn status(status: &BackupStatusResponse) -> String {
+    let none = || "none".to_owned();
+    let running = status.running.map(|backup| {
+        let (done, all) = (show_size(backup.done_bytes), show_size(backup.bytes));
+        format!(
+            "backup {} since {}: {done} of {all}",
+            backup.number,
+            second(backup.began_at_micros)
+        )
+    });
+    let complete = status.last_complete.map_or_else(none, |backup| {
+        format!("{}, {}", second(backup.taken_at_micros), completed(&backup))
+    });
+    let failure = status.last_failure.as_ref().map(|backup| {
+        format!("{}, backup {}: {}", second(backup.failed_at_micros), backup.number, backup.reason)
+    });
+    let drilled = status.last_drill.as_ref();
+    let drilled = drilled.map(|last| format!("{}, {}", second(last.ended_at_micros), drill(last)));
+    let lines = [
+        ("store", Some(status.url.clone().unwrap_or_else(none))),
+        ("schedule", Some(schedule(status.schedule))),
+        ("next backup", status.next_due_at_micros.map(second)),
+        ("running", running),
+        ("last backup", Some(complete)),
+        ("last failure", failure),
+        ("last drill", Some(drilled.unwrap_or_else(none))),
+    ];
+    let lines = lines.into_iter().filter_map(|(name, text)| Some(format!("{name:<14}{}", text?)));
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+/// Formats microseconds since 1970, rounded down to the second.
+pub(super) fn second(micros: i64) -> String {
+    show_instant(Timestamp::from_micros(micros.saturating_sub(micros.rem_euclid(1_000_000))))
+}

@@ -1,0 +1,237 @@
+//! The backup commands that read the store directly, and so need no cluster.
+
+use std::io::BufWriter;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use anyhow::Result;
+use breccia_client::backup::ListBackupsResponse;
+use breccia_client::{Row, RowVersion};
+use breccia_node::backup::BackupError;
+use breccia_node::restore::{
+    self, BackupSource, BackupTable, FetchProgress, OnProgress, Repository, RestoreError,
+    VerifyOptions,
+};
+use breccia_server::http::backup_list;
+use clap::Args;
+use indicatif::ProgressBar;
+use serde_json::json;
+
+use super::{print, report};
+use crate::commands::export::{RowWriter, Selection};
+use crate::exit::{Exit, Failure};
+use crate::exported::csv::Versions;
+use crate::progress;
+use crate::serve::config::{Settings, open_store};
+use crate::serve::{Signals, layered};
+use crate::units::show_size;
+
+/// The options that select a store.
+#[derive(Debug, Args)]
+pub(super) struct StoreArgs {
+    /// The store: s3://BUCKET/PREFIX or a directory, followed by /CLUSTER_ID if it holds the
+    /// backups of several clusters [env: BRECCIA_BACKUP_URL]
+    #[arg(long, value_name = "URL")]
+    backup_url: Option<String>,
+    /// The file with the key, if the backups are encrypted [env: BRECCIA_BACKUP_KEY]
+    #[arg(long, value_name = "FILE|none")]
+    backup_key: Option<String>,
+    /// A node's configuration file, from which to take the store and the key [default:
+    /// breccia.toml, if it exists]
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+}
+
+/// Arguments of `backup verify`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Each shard is restored into the directory TMPDIR, which needs room for the largest one. The \
+command exits with code 6 if the backup is damaged.")]
+pub(super) struct VerifyArgs {
+    /// The number of the backup [default: the newest]
+    #[arg(value_name = "N")]
+    backup: Option<u64>,
+    #[command(flatten)]
+    store: StoreArgs,
+}
+
+/// Arguments of `backup export`.
+#[derive(Debug, Args)]
+#[command(
+    allow_missing_positional = true,
+    after_help = "\
+The output has the formats of `breccia export`, so `breccia import` restores it, but keys are in \
+order only within a shard. Each shard is restored into the directory TMPDIR, which needs room for \
+the largest one."
+)]
+pub(super) struct ExportArgs {
+    /// The number of the backup [default: the newest]
+    #[arg(value_name = "N")]
+    backup: Option<u64>,
+    /// The table
+    table: String,
+    #[command(flatten)]
+    selection: Selection,
+    #[command(flatten)]
+    store: StoreArgs,
+}
+
+impl StoreArgs {
+    /// Whether any of the options is on the command line.
+    pub(super) const fn is_given(&self) -> bool {
+        self.backup_url.is_some() || self.backup_key.is_some() || self.config.is_some()
+    }
+
+    fn open(self) -> Result<Repository> {
+        let Self { backup_url, backup_key, config } = self;
+        let settings = layered(Settings { backup_url, backup_key, ..Settings::default() }, config)?;
+        let url = settings.backup_url.ok_or_else(|| {
+            Failure::usage(
+                "no backup store given: use --backup-url URL, BRECCIA_BACKUP_URL, or `backup_url` \
+                 in breccia.toml",
+            )
+        })?;
+        let (location, key) = open_store(&url, settings.backup_key.as_deref())?;
+        Ok(Repository::new(location, key))
+    }
+}
+
+pub(super) async fn list(args: StoreArgs) -> Result<ListBackupsResponse> {
+    let store = args.open()?;
+    let failed = |error: BackupError| Failure::new(store_exit(&error), error.to_string());
+    let cluster = store.only_cluster().await.map_err(failed)?;
+    Ok(backup_list(&store.list(cluster).await.map_err(failed)?))
+}
+
+pub(super) async fn verify(args: VerifyArgs, is_json: bool) -> Result<Exit> {
+    let source = BackupSource::new(args.store.open()?, args.backup);
+    let bar = progress::spinner("opening the backup");
+    let mut options = VerifyOptions::new(std::env::temp_dir());
+    options.on_progress = Some(show_progress(&bar, "verifying"));
+    let verifying = async { Ok(restore::verify(source, options).await.map_err(verify_failure)?) };
+    let verified = until_signal(verifying).await;
+    bar.finish_and_clear();
+    let verified = verified?;
+    let (backup, rows) = (&verified.backup, verified.rows());
+    let document = json!({
+        "number": backup.number,
+        "cluster": backup.cluster.to_string(),
+        "taken_at_micros": backup.taken_at.as_micros(),
+        "shards": verified.shards.len(),
+        "bytes": backup.size_bytes,
+        "tables": verified.tables,
+        "rows": rows,
+    });
+    print(is_json, &document, |_| {
+        format!(
+            "backup {} of {} is intact: read {rows} rows in {} shards ({})",
+            backup.number,
+            report::second(backup.taken_at.as_micros()),
+            verified.shards.len(),
+            show_size(backup.size_bytes),
+        )
+    })?;
+    Ok(Exit::Done)
+}
+
+pub(super) async fn export(args: ExportArgs) -> Result<Exit> {
+    let source = BackupSource::new(args.store.open()?, args.backup);
+    let bar = progress::spinner(&format!("exporting {}", args.table));
+    let written = until_signal(write_table(source, &args.table, &args.selection, &bar)).await;
+    bar.finish_and_clear();
+    written.map(|()| Exit::Done)
+}
+
+async fn write_table(
+    source: BackupSource,
+    name: &str,
+    selection: &Selection,
+    bar: &ProgressBar,
+) -> Result<()> {
+    let prefix = selection.prefix()?;
+    let table = BackupTable::open(source, name, std::env::temp_dir()).await.map_err(failure)?;
+    let options = table.description().options.clone();
+    let mut writer = RowWriter::new(BufWriter::new(std::io::stdout()), selection, &options)?;
+    match selection.versions(&options) {
+        Versions::Latest => {
+            let mut pages = table.rows(prefix);
+            while let Some(page) = pages.next_page().await.map_err(failure)? {
+                for row in page {
+                    let presented = options.kind.presented(&row.value)?.map(|it| it.to_string());
+                    let (version, expires_at) = (row.version, row.expires_at);
+                    let (key, value) = (row.key, row.value);
+                    writer.write_row(Row { key, value, version, expires_at, presented })?;
+                }
+                bar.set_message(format!("exporting {name}: {} rows", writer.rows));
+            }
+        }
+        Versions::All => {
+            let mut pages = table.versions(prefix).map_err(failure)?;
+            while let Some(page) = pages.next_page().await.map_err(failure)? {
+                for row in page {
+                    let (key, version, value) = (row.key, row.version, row.value);
+                    writer.write_version(RowVersion { key, version, value })?;
+                }
+                bar.set_message(format!("exporting {name}: {} versions", writer.rows));
+            }
+        }
+    }
+    writer.finish(bar)
+}
+
+/// Cancels `work` at a signal. The signal would otherwise end the process and leave decrypted rows
+/// in the temporary directory.
+async fn until_signal<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+    let mut signals = Signals::listen()?;
+    tokio::select! {
+        result = work => result,
+        () = signals.next() => Err(Failure::new(Exit::Retry, "interrupted by a signal").into()),
+    }
+}
+
+/// Returns a callback that shows on `bar` how much of a backup has been fetched.
+pub(crate) fn show_progress(bar: &ProgressBar, verb: &'static str) -> OnProgress {
+    let bar = bar.clone();
+    Arc::new(move |fetched: &FetchProgress| {
+        let FetchProgress { backup, shards_done, shards, .. } = fetched;
+        let label = format!("{verb} backup {backup}, {shards_done} of {shards} shards");
+        progress::go_on(&bar, Some(fetched.total_bytes), &label);
+        bar.set_position(fetched.done_bytes);
+    })
+}
+
+/// Converts an error of reading a backup to a message and an exit code.
+pub(crate) fn failure(error: RestoreError) -> Failure {
+    let exit = match &error {
+        RestoreError::Backup { cause, .. } => store_exit(cause),
+        RestoreError::Level { .. }
+        | RestoreError::UnknownTable { .. }
+        | RestoreError::NotEmpty { .. }
+        | RestoreError::OtherSource { .. }
+        | RestoreError::OtherBackup { .. } => Exit::Fix,
+        RestoreError::InUse { .. } => Exit::Retry,
+        _ => Exit::Operator,
+    };
+    Failure::new(exit, error.to_string())
+}
+
+/// Adds the remedy for a damaged object. A backup checks only the length of a piece that it reuses,
+/// so the damage would otherwise carry over into new backups.
+fn verify_failure(error: RestoreError) -> Failure {
+    match &error {
+        RestoreError::Backup { cause, .. } if cause.damaged_object().is_some() => {
+            let advice = "new backups may reuse a damaged object, so delete it from the store if \
+                          it exists, and then run `breccia backup now`";
+            Failure::new(Exit::Operator, format!("{error}; {advice}"))
+        }
+        _ => failure(error),
+    }
+}
+
+fn store_exit(error: &BackupError) -> Exit {
+    match error {
+        BackupError::Unreachable { .. } => Exit::Retry,
+        BackupError::Damaged { .. } | BackupError::Local { .. } => Exit::Operator,
+        _ => Exit::Fix,
+    }
+}

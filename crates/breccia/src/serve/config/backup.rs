@@ -1,0 +1,81 @@
+//! The settings for backups.
+
+use breccia_node::backup::{BackupConfig, BackupKey, BackupLocation};
+
+use super::Settings;
+use crate::exit::Failure;
+use crate::units::parse_size;
+
+/// The value of `--backup-key` that turns encryption off.
+pub(crate) const NO_KEY: &str = "none";
+
+/// Where backups are stored, and how.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct BackupSettings {
+    /// The store, if the node makes backups.
+    pub(crate) url: Option<String>,
+    /// The path of the key file, or [`NO_KEY`]. It is always given if `url` is.
+    pub(crate) key: Option<String>,
+    /// The limit for sending; `None` if there is none.
+    pub(crate) bytes_per_second: Option<u64>,
+}
+
+impl BackupSettings {
+    pub(super) fn of(settings: &Settings) -> Result<Self, Failure> {
+        if settings.backup_url.is_some() && settings.backup_key.is_none() {
+            return Err(Failure::usage(
+                "--backup-url needs --backup-key: use a file that `breccia backup key FILE` has \
+                 created, or `none` for backups that are not encrypted",
+            ));
+        }
+        Ok(Self {
+            url: settings.backup_url.clone(),
+            key: settings.backup_key.clone(),
+            bytes_per_second: parse_bandwidth(&settings.backup_bandwidth()?)?,
+        })
+    }
+
+    /// Reads the key, and returns the node's backup settings if it has a store.
+    pub(crate) fn load(&self) -> Result<Option<BackupConfig>, Failure> {
+        let Some(url) = &self.url else { return Ok(None) };
+        let (location, key) = open_store(url, self.key.as_deref())?;
+        let mut config = BackupConfig::new(location, key);
+        config.bandwidth_bytes_per_second = self.bytes_per_second;
+        Ok(Some(config))
+    }
+}
+
+/// Parses the URL of a store and reads its key, without contacting the store.
+pub(crate) fn open_store(
+    url: &str,
+    key: Option<&str>,
+) -> Result<(BackupLocation, Option<BackupKey>), Failure> {
+    let location = BackupLocation::parse(url).map_err(|error| Failure::usage(error.to_string()))?;
+    let key = BackupKey::from_setting(key.unwrap_or(NO_KEY));
+    Ok((location, key.map_err(|error| Failure::usage(format!("--backup-key: {error}")))?))
+}
+
+fn parse_bandwidth(text: &str) -> Result<Option<u64>, Failure> {
+    match parse_size(text.strip_suffix("/s").unwrap_or(text)) {
+        _ if text == "unlimited" => Ok(None),
+        Ok(bytes @ 1..) => Ok(Some(bytes)),
+        _ => Err(Failure::usage(format!(
+            "--backup-bandwidth {text:?}: use a size per second, such as 64MiB/s, or unlimited"
+        ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bandwidth_is_a_positive_size_per_second_or_unlimited() {
+        assert_eq!(parse_bandwidth("64MiB/s").ok(), Some(Some(64 << 20)));
+        assert_eq!(parse_bandwidth("1g").ok(), Some(Some(1 << 30)));
+        assert_eq!(parse_bandwidth("unlimited").ok(), Some(None));
+        for text in ["0", "0MiB/s", "fast", "1g/h", ""] {
+            assert!(parse_bandwidth(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! Backup stores from the command line: S3, stores that fail, and stores that clusters share.
+
+use std::fs;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use breccia_testkit::process::{
+    self, Namespace, Node, Process, breccia, in_folder, program, run_with, serve,
+};
+use breccia_testkit::waiting::PATIENCE;
+
+/// Starts an S3 server with the bucket `backups` on loopback, and returns it with its URL.
+fn start_moto() -> (Process, String) {
+    let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tools/moto.sh"));
+    command.arg("serve").stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut moto = Process::start(&mut command).expect("starts");
+    let mut port = String::new();
+    BufReader::new(moto.pipes().stdout.take().expect("piped")).read_line(&mut port).expect("reads");
+    let port: u16 = port.trim().parse().expect("tools/moto.sh prints its port");
+    let address = format!("127.0.0.1:{port}");
+
+    let mut stream = TcpStream::connect(&address).expect("connects");
+    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    let request = format!("PUT /backups HTTP/1.1\r\nHost: {address}\r\nContent-Length: 0\r\n\r\n");
+    stream.write_all(request.as_bytes()).expect("writes");
+    let mut status = [0; 12];
+    stream.read_exact(&mut status).expect("reads");
+    assert_eq!(&status, b"HTTP/1.1 200");
+    (moto, format!("http://{address}"))
+}
+
+/// Returns a command that has fixed credentials, and reaches no S3 server but `endpoint`.
+fn breccia_with_s3(folder: &Path, endpoint: &str) -> Command {
+    let mut command = breccia(folder);
+    for (name, _) in std::env::vars_os() {
+        if name.to_string_lossy().starts_with("AWS_") {
+            command.env_remove(name);
+        }
+    }
+    command.envs([
+        ("AWS_ENDPOINT", endpoint),
+        ("AWS_ALLOW_HTTP", "true"),
+        ("AWS_ACCESS_KEY_ID", "test"),
+        ("AWS_SECRET_ACCESS_KEY", "test"),
+        // These two override any HTTP proxy that the environment names.
+        ("AWS_PROXY_URL", endpoint),
+        ("AWS_PROXY_EXCLUDES", "127.0.0.1"),
+    ]);
+    command
+}
+
+#[track_caller]
+fn assert_only_backups_fail(node: &Node, cause: &str) {
+    let said = node.run(&["backup", "now"]);
+    assert!(said.code == 6 && said.err.contains(cause), "{said:?}");
+    node.run(&["put", "redis", "k", cause]).ok();
+    assert_eq!(node.run(&["get", "redis", "k"]).ok().trim(), cause);
+}
+
+#[test]
+fn a_backup_in_s3_is_verified_and_restored_and_an_outage_does_not_stop_writes() {
+    let (moto, endpoint) = start_moto();
+    let [old, new] = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
+    let key = old.path().join("backup.key");
+    let key = key.to_str().expect("text");
+    run_with(old.path(), &["backup", "key", key], b"").ok();
+    let store = ["--backup-url", "s3://backups/a", "--backup-key", key];
+    let start = |folder: &Path, more: &[&str]| {
+        let args = [&store[..], more].concat();
+        Node::launch(folder, serve(breccia_with_s3(folder, &endpoint), &args))
+    };
+
+    let node = start(old.path(), &["--shards", "1"]);
+    node.run(&["put", "redis", "k", "kept"]).ok();
+    node.run(&["backup", "now"]).ok();
+    drop(node);
+    let mut verify = breccia_with_s3(old.path(), &endpoint);
+    let verified = process::run(verify.args(["backup", "verify"]).args(store), b"").ok();
+    assert!(verified.contains("is intact: read 1 row"), "{verified}");
+
+    let node = start(new.path(), &["--restore", "s3://backups/a"]);
+    assert_eq!(node.run(&["get", "redis", "k"]).ok().trim(), "kept");
+    drop(moto);
+    assert_only_backups_fail(&node, "is unreachable");
+}
+
+#[test]
+fn a_full_or_read_only_store_fails_backups_only_until_it_is_usable_again() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (folder, store) = (folder.path(), folder.path().join("store"));
+    fs::create_dir(&store).expect("creates the mount point");
+    let mount = format!("mount -t tmpfs -o size=16m small '{}'", store.display());
+    let inside = format!("--wdns={}", folder.display());
+    let enter = ["--user", "--mount", "--preserve-credentials", &inside];
+    let namespace = Namespace::new(&["--user", "--map-root-user", "--mount"], &mount, &enter);
+    let namespace = namespace.expect("a namespace");
+    let run = |name: &str, args: &[&str]| process::run(namespace.command(name).args(args), b"");
+    let command = in_folder(namespace.command(program("breccia")), folder);
+    let settings = ["--shards", "1", "--backup-url", "store/backups", "--backup-key", "none"];
+    let node = Node::launch(folder, serve(command, &settings));
+
+    assert_ne!(run("dd", &["if=/dev/zero", "of=store/filler", "bs=4k"]).code, 0);
+    assert_only_backups_fail(&node, "is full");
+    run("rm", &["store/filler"]).ok();
+    node.run(&["backup", "now"]).ok();
+
+    run("mount", &["-o", "remount,ro", "store"]).ok();
+    assert_only_backups_fail(&node, "is read-only");
+    run("mount", &["-o", "remount,rw", "store"]).ok();
+    node.run(&["backup", "now"]).ok();
+}
+
+#[test]
+fn a_restore_needs_the_id_in_a_shared_store_and_rejects_a_newer_format() {
+    let [store, new] = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
+    let url = store.path().to_str().expect("text");
+    let [first, second] = ["first", "second"].map(|value| {
+        let folder = tempfile::tempdir().expect("a folder");
+        let settings = ["--shards", "1", "--backup-url", url, "--backup-key", "none"];
+        let node = Node::start_with(folder.path(), &settings);
+        node.run(&["put", "redis", "k", value]).ok();
+        node.run(&["backup", "now"]).ok();
+        let list = node.run(&["backup", "list", "--json"]).ok();
+        let list: serde_json::Value = serde_json::from_str(&list).expect("JSON");
+        list["backups"][0]["cluster"].as_str().expect("an id").to_owned()
+    });
+    let rejection = |url: &str| {
+        let said = process::run(&mut serve(breccia(new.path()), &["--restore", url]), b"");
+        assert!(said.code == 4 && !new.path().join("data").exists(), "{said:?}");
+        said.err
+    };
+    let error = rejection(url);
+    assert!(error.contains(&first) && error.contains(&second), "{error}");
+
+    let done = store.path().join(&first).join("backups/1/done");
+    let newer = fs::read_to_string(&done).expect("reads").replace("\"format\":1", "\"format\":999");
+    fs::write(&done, newer).expect("writes");
+    let error = rejection(&format!("{url}/{first}"));
+    assert!(error.contains("format 999") && error.contains("newer version"), "{error}");
+
+    let node = Node::start_with(new.path(), &["--restore", &format!("{url}/{second}")]);
+    assert_eq!(node.run(&["get", "redis", "k"]).ok().trim(), "second");
+}
