@@ -1,22 +1,81 @@
 //! A service with the operations of `breccia-prove`, which judges by it whether the calls of services are
-//! linearizable: `make prove SERVICE=1`.
+//! linearizable: `make prove SERVICE=1`. Its notes test an index and scheduled calls in backups.
 
 use std::process::ExitCode;
 
-use breccia::{Partition, Plain, Program, Result, Service, Snapshot, Status, Tables, Transaction};
+use breccia::{
+    Combine, Index, Partition, Plain, Program, Result, Service, Snapshot, Status, Tables,
+    Transaction,
+};
+use breccia_prove::clients::notes::{Listing, MARK_AFTER, Note};
 use breccia_prove::clients::service::{Asked, SERVICE, Told};
 use breccia_prove::history::{Answer, Value};
 use breccia_prove::register::{State, apply};
 
-/// Each key has two rows, which are always written together.
+/// The listings of some shards.
+#[derive(Clone, PartialEq, prost::Message)]
+struct Listings {
+    #[prost(message, repeated, tag = "1")]
+    shards: Vec<Listing>,
+}
+
+impl Combine for Listings {
+    fn combine(mut self, other: Self) -> Self {
+        self.shards.extend(other.shards);
+        self
+    }
+}
+
+impl Listings {
+    fn whole(self) -> Listing {
+        let mut whole = Listing::default();
+        for shard in self.shards {
+            whole.rows.extend(shard.rows);
+            whole.indexed.extend(shard.indexed);
+            whole.marked.extend(shard.marked);
+        }
+        whole
+    }
+}
+
 struct Register {
+    /// Each key has a row here and one in `lengths`, which are always written together.
     values: Plain<String, String>,
     lengths: Plain<String, u64>,
+    /// The target of each note.
+    notes: Plain<String, String>,
+    by_target: Index<String, String>,
+    marks: Plain<String, u64>,
 }
 
 impl Register {
     fn open(tables: &mut Tables) -> Self {
-        Self { values: tables.plain("values"), lengths: tables.plain("lengths") }
+        let (values, lengths) = (tables.plain("values"), tables.plain("lengths"));
+        let notes = tables.plain("notes");
+        let by_target = tables.index("notes_by_target", &notes, |to: &String| Some(to.clone()));
+        Self { values, lengths, notes, by_target, marks: tables.plain("marks") }
+    }
+
+    fn note(&self, tx: &mut Transaction, note: &Note) {
+        self.notes.put(tx, &note.key, &note.target);
+        tx.after(MARK_AFTER).call(SERVICE, "Mark", note);
+    }
+
+    fn list(&self, shard: &Snapshot, prefix: &str) -> Result<Listings> {
+        let mut listing = Listing::default();
+        for row in self.notes.scan(shard, ()) {
+            let (key, target) = row?;
+            listing.rows.extend(key.starts_with(prefix).then(|| Note::new(key, target)));
+        }
+        for entry in self.by_target.scan(shard) {
+            let (target, key) = entry?;
+            listing.indexed.extend(key.starts_with(prefix).then(|| Note::new(key, target)));
+        }
+        for row in self.marks.scan(shard, ()) {
+            let (key, _) = row?;
+            listing.marked.extend(key.starts_with(prefix).then_some(key));
+        }
+        Ok(Listings { shards: vec![listing] })
     }
 
     fn ask(&self, tx: &mut Transaction, asked: Asked) -> Result<Told> {
@@ -51,10 +110,23 @@ impl Register {
 
 fn main() -> ExitCode {
     let key = |asked: &Asked| Partition::of::<String>("key", &asked.key);
-    let service = Service::new(SERVICE, &[], Register::open).write("Ask", key, Register::ask).read(
-        "Read",
-        key,
-        Register::read,
-    );
+    let note_key = |note: &Note| Partition::of::<String>("key", &note.key);
+    let target = |note: &Note| Partition::of::<String>("target", &note.target);
+    let service = Service::new(SERVICE, &[], Register::open)
+        .write("Ask", key, Register::ask)
+        .read("Read", key, Register::read)
+        .write("Note", note_key, |register, tx, note: Note| {
+            register.note(tx, &note);
+            Ok(())
+        })
+        .write("Mark", target, |register, tx, note: Note| {
+            register.marks.put(tx, &note.target, &1);
+            Ok(())
+        })
+        .reduce(
+            "List",
+            |register, shard, prefix: String| register.list(shard, &prefix),
+            Listings::whole,
+        );
     Program::new().with(service).run()
 }

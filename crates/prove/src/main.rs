@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use breccia_prove::cluster::ClusterConfig;
-use breccia_prove::nemesis::{Fault, Patience};
+use breccia_prove::nemesis::{BACKUP_ARGUMENTS, Fault, Patience};
 use breccia_prove::run::{RunConfig, run};
 use breccia_prove::workload::WorkloadConfig;
 use breccia_testkit::process::allow_many_files;
@@ -49,8 +49,8 @@ struct Arguments {
     #[arg(long)]
     seed: Option<u64>,
     /// Faults, separated by commas: kill, kill-all, terminate, pause, slow, partition, one-way,
-    /// link, disk, disks, wipe, clock, big, hog, or none [default: all that a cluster of this size
-    /// must survive]
+    /// link, disk, disks, wipe, clock, big, hog, lose, backup, or none [default: all that a cluster
+    /// of this size must survive]
     #[arg(long)]
     faults: Option<String>,
     /// Also allow faults that the cluster cannot survive, to verify that violations are detected
@@ -107,6 +107,10 @@ impl Arguments {
         workload.clients_per_protocol = self.clients;
         workload.shards = self.shards;
         let patience = Duration::from_secs(self.patience_seconds);
+        let mut more = self.serve.clone();
+        if faults.contains(&Fault::Backup) {
+            more.extend(BACKUP_ARGUMENTS.map(str::to_owned));
+        }
         Ok(RunConfig {
             cluster: ClusterConfig {
                 binary,
@@ -116,7 +120,7 @@ impl Arguments {
                 has_small_disks: faults.iter().any(|fault| fault.needs_small_disks()),
                 has_service: self.service,
                 has_tls: self.tls,
-                more: self.serve.clone(),
+                more,
             },
             workload,
             faults,

@@ -101,6 +101,15 @@ fn three_nodes_of_which_two_are_lost_recover_everything_in_the_log_of_the_third(
 }
 
 #[test]
+fn backups_of_three_nodes_under_load_restore_one_instant_of_all_shards() {
+    assert_kept(&["--nodes", "3", "--seconds", "6", "--faults", "backup"]);
+    let arguments = ["--service", "--nodes", "3", "--seconds", "15"];
+    // With this seed, the first fault is `backup` and the second is `lose`.
+    let faults = ["--faults", "lose,backup", "--seed", "3"];
+    assert_good(&prove_with(&program("examples/register"), &[&arguments[..], &faults].concat()));
+}
+
+#[test]
 fn the_calls_of_a_service_are_linearizable_while_leaders_are_killed_stopped_and_cut_off() {
     let register = program("examples/register");
     let arguments = ["--service", "--nodes", "3", "--seconds", "20"];

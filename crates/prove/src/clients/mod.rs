@@ -7,6 +7,7 @@
 
 mod code;
 mod grpc;
+pub mod notes;
 mod resp;
 mod rest;
 pub mod service;

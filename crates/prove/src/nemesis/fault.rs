@@ -38,6 +38,8 @@ pub enum Fault {
     Hog,
     /// A majority of the nodes is lost for good. The others recover, and new nodes join them.
     Lose,
+    /// A backup is taken, sometimes while a node is killed, and restored into another process.
+    Backup,
 }
 
 /// There is no such fault.
@@ -50,7 +52,7 @@ pub struct UnknownFault {
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::Kill,
         Self::KillAll,
         Self::Terminate,
@@ -66,6 +68,7 @@ impl Fault {
         Self::Big,
         Self::Hog,
         Self::Lose,
+        Self::Backup,
     ];
 
     /// Its name on the command line.
@@ -87,6 +90,7 @@ impl Fault {
             Self::Big => "big",
             Self::Hog => "hog",
             Self::Lose => "lose",
+            Self::Backup => "backup",
         }
     }
 

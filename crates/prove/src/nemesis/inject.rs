@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use tokio::time::sleep;
 
+use super::backup::back_up_and_restore;
 use super::fault::Fault;
 use super::hog::hog;
 use super::plan::{Step, Victim};
@@ -161,6 +162,10 @@ impl Injection<'_> {
             Fault::Big => self.write_big_rows().await,
             Fault::Hog => hog(self.cluster, node, hold).await,
             Fault::Lose => self.lose_majority().await,
+            Fault::Backup => {
+                back_up_and_restore(self.cluster, self.workload, node, self.step, self.patience)
+                    .await
+            }
         }
     }
 

@@ -62,7 +62,9 @@ impl Planner {
         let calm = Duration::from_millis(random.random_range(500..3_000));
         let hold = Duration::from_millis(match fault {
             Fault::Kill | Fault::KillAll | Fault::Terminate => random.random_range(0..3_000),
-            Fault::Wipe | Fault::Clock | Fault::Big | Fault::Lose => random.random_range(0..1_000),
+            Fault::Wipe | Fault::Clock | Fault::Big | Fault::Lose | Fault::Backup => {
+                random.random_range(0..1_000)
+            }
             Fault::Slow | Fault::Disk | Fault::Disks => random.random_range(2_000..5_000),
             Fault::Hog => random.random_range(6_000..10_000),
             Fault::Pause | Fault::Partition | Fault::OneWay | Fault::Link => {

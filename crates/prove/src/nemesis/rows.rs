@@ -46,7 +46,7 @@ impl Rows {
         format!("/v1/tables/redis/rows/{}-{row}", self.name)
     }
 
-    async fn ask(
+    pub(super) async fn ask(
         targets: &Targets,
         node: usize,
         request: hyper::http::request::Builder,

@@ -24,7 +24,7 @@ pub fn shard_of(key: &Key, shards: u32) -> u32 {
 }
 
 /// The first key in a shard, of so many, that is named by this number or a later one.
-pub(super) fn key_in_shard(name: &str, number: u64, (shard, shards): (u32, u32)) -> Key {
+pub(crate) fn key_in_shard(name: &str, number: u64, (shard, shards): (u32, u32)) -> Key {
     let keys = (0..).map(|more: u64| Key::new(&format!("{name}-{number}-{more}")));
     let mut there = keys.filter(|key| shard_of(key, shards) == shard % shards);
     there.next().unwrap_or_else(|| Key::new(name))

@@ -7,6 +7,7 @@ mod probe;
 mod profile;
 mod progress;
 mod pulse;
+mod restored;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -16,6 +17,7 @@ use tokio::task::JoinSet;
 
 use self::client::Client;
 use self::keys::Keys;
+pub(crate) use self::keys::key_in_shard;
 pub use self::keys::shard_of;
 use self::progress::Progress;
 pub use self::progress::{Counts, Gap};
