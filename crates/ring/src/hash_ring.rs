@@ -29,6 +29,7 @@ use breccia_types::{NodeId, ShardId};
 use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::placement::Placement;
 use draft::Draft;
 pub use share::{LOAD_PERCENT_MAX, LOAD_PERCENT_MIN};
 
@@ -163,7 +164,16 @@ impl HashRing {
         let nodes = |row: &Vec<usize>| {
             row.iter().filter_map(|seat| self.seats.get(*seat)).map(|seat| seat.id).collect()
         };
-        Assignment { replicas, shards: seated.iter().map(nodes).collect() }
+        Assignment::new(replicas, seated.iter().map(nodes).collect())
+    }
+
+    /// Like [`HashRing::assign`], for the shards of a placement, whatever their ids are.
+    #[must_use]
+    pub fn assign_to(&self, placement: &Placement, replicas: usize) -> Assignment {
+        let mut ids: Vec<_> = placement.shards().map(|(id, _)| id).collect();
+        ids.sort_unstable();
+        let count = u32::try_from(ids.len()).unwrap_or(u32::MAX);
+        Assignment { ids: Some(ids), ..self.assign(count, replicas) }
     }
 
     /// Where a shard lies on the circle.
@@ -207,6 +217,8 @@ fn points(seats: &[Seat], hash: RingHash) -> Vec<(u64, usize)> {
 pub struct Assignment {
     replicas: usize,
     shards: Vec<BTreeSet<NodeId>>,
+    /// The ids of `shards`, ascending. If `None`, they are 0, 1, and so on.
+    ids: Option<Vec<ShardId>>,
 }
 
 impl Assignment {
@@ -214,7 +226,7 @@ impl Assignment {
     /// `shards` lists the nodes of shard 0, 1, and so on.
     #[must_use]
     pub const fn new(replicas: usize, shards: Vec<BTreeSet<NodeId>>) -> Self {
-        Self { replicas, shards }
+        Self { replicas, shards, ids: None }
     }
 
     /// How many replicas each shard should have, even if there are fewer nodes.
@@ -226,12 +238,16 @@ impl Assignment {
     /// The nodes that should hold a shard; `None` if there is no such shard.
     #[must_use]
     pub fn nodes(&self, shard: ShardId) -> Option<&BTreeSet<NodeId>> {
-        self.shards.get(usize::try_from(shard.get()).ok()?)
+        self.shards.get(match &self.ids {
+            Some(ids) => ids.binary_search(&shard).ok()?,
+            None => usize::try_from(shard.get()).ok()?,
+        })
     }
 
     /// Every shard's nodes, in the order of shards.
     pub fn iter(&self) -> impl Iterator<Item = (ShardId, &BTreeSet<NodeId>)> {
-        (0..).map(ShardId::new).zip(&self.shards)
+        let ids = self.ids.iter().flatten().copied();
+        ids.chain((0..).map(ShardId::new)).zip(&self.shards)
     }
 
     /// Returns the number of replicas assigned to each node. Nodes without replicas are omitted.

@@ -3,8 +3,10 @@
 mod change;
 mod codec;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use breccia_types::id::SLOT_COUNT;
 use breccia_types::limits::SHARDS_MAX;
@@ -23,13 +25,16 @@ pub struct Placement {
     epoch: Epoch,
     /// The highest replica id ever assigned.
     last_replica: ReplicaId,
-    /// By shard, ascending by their slots; the first starts at slot 0.
+    /// The shards, ascending by their slots; the first starts at slot 0.
     shards: Vec<ShardPlace>,
+    /// The position of each shard in `shards`.
+    positions: Arc<BTreeMap<ShardId, usize>>,
 }
 
 /// The slots and replicas of one shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct ShardPlace {
+    id: ShardId,
     /// The shard's first slot. The shard ends before the next shard's first slot.
     start: u16,
     /// The log entry from whose membership the replicas were last copied.
@@ -87,6 +92,18 @@ pub enum PlacementError {
         /// The requested number of shards.
         count: u32,
     },
+    /// A shard has the id of another shard, or that of the meta shard.
+    #[error("the shard id {shard} is already in use")]
+    ShardId {
+        /// The id.
+        shard: ShardId,
+    },
+    /// The slots of the shards leave a gap or overlap.
+    #[error("slot {slot} does not belong to exactly one shard")]
+    Slots {
+        /// The first such slot.
+        slot: u16,
+    },
 }
 
 impl Placement {
@@ -99,11 +116,54 @@ impl Placement {
         if shards == 0 || shards > SHARDS_MAX {
             return Err(PlacementError::ShardCount { count: shards });
         }
+        let start = |shard| u16::try_from(shard * u32::from(SLOT_COUNT) / shards).ok();
         let shards = (0..shards)
-            .filter_map(|shard| u16::try_from(shard * u32::from(SLOT_COUNT) / shards).ok())
-            .map(|start| ShardPlace { start, as_of: LogPoint::default(), replicas: Vec::new() })
+            .filter_map(|shard| Some(ShardPlace::empty(ShardId::new(shard), start(shard)?)))
             .collect();
-        Ok(Self { epoch, last_replica: ReplicaId::new(0), shards })
+        Self::indexed(epoch, ReplicaId::new(0), shards)
+    }
+
+    /// Creates a placement from shards with explicit ids and slots, which can be given in any
+    /// order. No shard has a replica yet.
+    ///
+    /// # Errors
+    /// [`PlacementError`], unless the ids are distinct and each slot belongs to exactly one shard.
+    pub fn of_shards(
+        epoch: Epoch,
+        shards: impl IntoIterator<Item = (ShardId, RangeInclusive<u16>)>,
+    ) -> Result<Self, PlacementError> {
+        let mut shards: Vec<_> = shards.into_iter().collect();
+        let count = u32::try_from(shards.len()).unwrap_or(u32::MAX);
+        if count == 0 || count > SHARDS_MAX {
+            return Err(PlacementError::ShardCount { count });
+        }
+        shards.sort_unstable_by_key(|(_, slots)| *slots.start());
+        let mut next = 0;
+        for (_, slots) in &shards {
+            if *slots.start() != next || slots.is_empty() {
+                return Err(PlacementError::Slots { slot: next.min(*slots.start()) });
+            }
+            next = slots.end().saturating_add(1);
+        }
+        if next != SLOT_COUNT {
+            return Err(PlacementError::Slots { slot: next.min(SLOT_COUNT) });
+        }
+        let shards = shards.into_iter().map(|(id, slots)| ShardPlace::empty(id, *slots.start()));
+        Self::indexed(epoch, ReplicaId::new(0), shards.collect())
+    }
+
+    fn indexed(
+        epoch: Epoch,
+        last_replica: ReplicaId,
+        shards: Vec<ShardPlace>,
+    ) -> Result<Self, PlacementError> {
+        let mut positions = BTreeMap::new();
+        for (position, ShardPlace { id, .. }) in shards.iter().enumerate() {
+            if *id == ShardId::META || positions.insert(*id, position).is_some() {
+                return Err(PlacementError::ShardId { shard: *id });
+            }
+        }
+        Ok(Self { epoch, last_replica, shards, positions: Arc::new(positions) })
     }
 
     /// Creates the placement of a single-node cluster. The slots are split as by
@@ -113,13 +173,19 @@ impl Placement {
     /// # Errors
     /// [`PlacementError::ShardCount`] if `shards` is 0 or above [`SHARDS_MAX`].
     pub fn founded_by(node: NodeId, epoch: Epoch, shards: u32) -> Result<Self, PlacementError> {
-        let mut placement = Self::even(epoch, shards)?;
-        for (shard, id) in placement.shards.iter_mut().zip(1..) {
-            let replica = ReplicaId::new(id);
-            shard.replicas.push(ReplicaPlace { replica, node, role: Role::Voter });
-            placement.last_replica = replica;
+        Ok(Self::even(epoch, shards)?.with_only_voter(node))
+    }
+
+    /// Returns the placement in which every shard has one new replica, a voter on `node`, in place
+    /// of its current replicas.
+    #[must_use]
+    pub fn with_only_voter(mut self, node: NodeId) -> Self {
+        for shard in &mut self.shards {
+            let replica = ReplicaId::new(self.last_replica.get().saturating_add(1));
+            shard.replicas = vec![ReplicaPlace { replica, node, role: Role::Voter }];
+            self.last_replica = replica;
         }
-        Ok(placement)
+        self
     }
 
     /// Returns the epoch of the placement, which increases by one with every change.
@@ -145,13 +211,14 @@ impl Placement {
     #[must_use]
     pub fn shard_of(&self, slot: Slot) -> ShardId {
         let after = self.shards.partition_point(|shard| shard.start <= slot.get());
-        shard_at(after.saturating_sub(1))
+        // The first shard starts at slot 0, so there is always such a shard.
+        self.shards.get(after.saturating_sub(1)).map(|shard| shard.id).unwrap_or_default()
     }
 
     /// The slots of a shard; `None` if there is no such shard.
     #[must_use]
     pub fn slot_range(&self, shard: ShardId) -> Option<RangeInclusive<u16>> {
-        let at = usize::try_from(shard.get()).ok()?;
+        let at = self.position(shard)?;
         let first = self.shards.get(at)?.start;
         let last = self.shards.get(at + 1).map_or(SLOT_COUNT - 1, |next| next.start - 1);
         Some(first..=last)
@@ -159,18 +226,13 @@ impl Placement {
 
     /// Every shard with its slots, in the order of slots.
     pub fn shards(&self) -> impl Iterator<Item = (ShardId, RangeInclusive<u16>)> {
-        (0..self.shards.len())
-            .map(shard_at)
-            .filter_map(|shard| self.slot_range(shard).map(|slots| (shard, slots)))
+        self.shards.iter().filter_map(|shard| Some((shard.id, self.slot_range(shard.id)?)))
     }
 
     /// The replicas of a shard, ascending by id; none if there is no such shard.
     #[must_use]
     pub fn replicas(&self, shard: ShardId) -> &[ReplicaPlace] {
-        usize::try_from(shard.get())
-            .ok()
-            .and_then(|at| self.shards.get(at))
-            .map_or(&[], |place| &place.replicas)
+        self.place(shard).map_or(&[], |place| &place.replicas)
     }
 
     /// The replica of a shard on a node, if it has one there.
@@ -189,15 +251,30 @@ impl Placement {
 
     /// Returns the replicas on a node, in the order of shards.
     pub fn held_by(&self, node: NodeId) -> impl Iterator<Item = (ShardId, ReplicaPlace)> {
-        (0..self.shards.len())
-            .map(shard_at)
-            .filter_map(move |shard| Some((shard, self.replica_on(shard, node)?)))
+        self.shards.iter().filter_map(move |it| Some((it.id, self.replica_on(it.id, node)?)))
+    }
+
+    fn position(&self, shard: ShardId) -> Option<usize> {
+        // Every request gets here, and a shard's id is usually its position.
+        let usual = usize::try_from(shard.get()).ok();
+        let usual = usual.filter(|at| self.shards.get(*at).is_some_and(|it| it.id == shard));
+        usual.or_else(|| self.positions.get(&shard).copied())
+    }
+
+    fn place(&self, shard: ShardId) -> Option<&ShardPlace> {
+        self.shards.get(self.position(shard)?)
+    }
+
+    fn place_mut(&mut self, shard: ShardId) -> Option<&mut ShardPlace> {
+        let at = self.position(shard)?;
+        self.shards.get_mut(at)
     }
 }
 
-fn shard_at(position: usize) -> ShardId {
-    // Positions are below SHARDS_MAX.
-    ShardId::new(u32::try_from(position).unwrap_or(u32::MAX))
+impl ShardPlace {
+    fn empty(id: ShardId, start: u16) -> Self {
+        Self { id, start, as_of: LogPoint::default(), replicas: Vec::new() }
+    }
 }
 
 #[cfg(test)]
@@ -230,6 +307,41 @@ mod tests {
         assert_eq!(placement.held_by(founder).count(), 3);
         assert_eq!(placement.held_by(NodeId::new(8)).count(), 0);
         assert_eq!(placement.replicas(ShardId::new(3)), []);
+    }
+
+    fn of_shards(shards: &[(u32, RangeInclusive<u16>)]) -> Result<Placement, PlacementError> {
+        let shards = shards.iter().map(|(id, slots)| (ShardId::new(*id), slots.clone()));
+        Placement::of_shards(Epoch::new(1), shards)
+    }
+
+    #[test]
+    fn shards_keep_their_explicit_ids_and_slots() {
+        let placement = of_shards(&[(1, 9000..=16383), (9, 0..=99), (0, 100..=8999)]);
+        let placement = placement.expect("valid").with_only_voter(NodeId::new(4));
+        let [nine, zero, one] = [9, 0, 1].map(ShardId::new);
+        let shards: Vec<_> = placement.shards().collect();
+        assert_eq!(shards, [(nine, 0..=99), (zero, 100..=8999), (one, 9000..=16383)]);
+        assert_eq!(placement.shard_of(Slot::new(100).expect("slot")), zero);
+        assert_eq!(placement.replicas(zero).first().map(|it| it.replica.get()), Some(2));
+        assert_eq!(placement.replicas(ShardId::new(2)), []);
+        let restarted = placement.after_restart_on(one, NodeId::new(5)).expect("a shard");
+        let moved: Vec<_> = restarted.held_by(NodeId::new(5)).map(|(shard, _)| shard).collect();
+        assert_eq!(moved, [one]);
+        assert_eq!(Placement::decode(restarted.encode().into()), Ok(restarted));
+    }
+
+    #[test]
+    fn explicit_shards_must_have_distinct_ids_and_cover_every_slot_once() {
+        let slots = |slot| Err(PlacementError::Slots { slot });
+        assert_eq!(of_shards(&[(0, 1..=16383)]), slots(0));
+        assert_eq!(of_shards(&[(0, 0..=9), (1, 11..=16383)]), slots(10));
+        assert_eq!(of_shards(&[(0, 0..=9), (1, 9..=16383)]), slots(9));
+        assert_eq!(of_shards(&[(0, 0..=16382)]), slots(16383));
+        assert_eq!(of_shards(&[(0, 0..=u16::MAX)]), slots(16384));
+        assert_eq!(of_shards(&[]), Err(PlacementError::ShardCount { count: 0 }));
+        let used = |shard| Err(PlacementError::ShardId { shard });
+        assert_eq!(of_shards(&[(3, 0..=9), (3, 10..=16383)]), used(ShardId::new(3)));
+        assert_eq!(of_shards(&[(ShardId::META.get(), 0..=16383)]), used(ShardId::META));
     }
 
     proptest! {

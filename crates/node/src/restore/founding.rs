@@ -34,15 +34,11 @@ impl Layout {
     pub(super) fn new(summary: &Summary) -> Result<Self, RestoreError> {
         let meta = BackupShard { backup: summary.number, shard: ShardId::META };
         let slots = summary.shards.iter().filter_map(|it| Some((it.id, it.slots.clone()?)));
-        let count = u32::try_from(slots.clone().count()).unwrap_or(u32::MAX);
         let node = NodeId::new(rand::random());
-        let place = |count| {
-            Placement::founded_by(node, Epoch::new(1), count).map_err(|it| meta.unreadable(it))
-        };
-        let (placement, meta_placement) = (place(count)?, place(1)?);
-        if !placement.shards().eq(slots) {
-            return Err(meta.unreadable("this version does not support its division of the slots"));
-        }
+        let placement = Placement::of_shards(Epoch::new(1), slots);
+        let placement = placement.map_err(|it| meta.unreadable(it))?.with_only_voter(node);
+        let meta_placement = Placement::founded_by(node, Epoch::new(1), 1);
+        let meta_placement = meta_placement.map_err(|it| meta.unreadable(it))?;
         Ok(Self { cluster: ClusterId::new(rand::random()), node, placement, meta_placement })
     }
 }

@@ -74,8 +74,7 @@ impl Placement {
         members: &[ReplicaPlace],
         as_of: LogPoint,
     ) -> Option<Self> {
-        let at = usize::try_from(shard.get()).ok()?;
-        if as_of <= self.shards.get(at)?.as_of {
+        if as_of <= self.place(shard)?.as_of {
             return None;
         }
         let present = self.replicas(shard);
@@ -89,7 +88,7 @@ impl Placement {
             return None;
         }
         let mut next = self.clone();
-        let place = next.shards.get_mut(at)?;
+        let place = next.place_mut(shard)?;
         place.replicas = replicas;
         place.as_of = as_of;
         next.epoch = Epoch::new(self.epoch.get().saturating_add(1));
@@ -103,7 +102,7 @@ impl Placement {
         Self {
             epoch: Epoch::new(self.epoch.get().saturating_add(1)),
             last_replica: ReplicaId::new(self.last_replica.get().saturating_add(count)),
-            shards: self.shards.clone(),
+            ..self.clone()
         }
     }
 
@@ -115,8 +114,7 @@ impl Placement {
     pub fn after_restart_on(&self, shard: ShardId, node: NodeId) -> Result<Self, StepError> {
         let mut next = self.after_skipping_ids(1);
         let voter = ReplicaPlace { replica: next.last_replica, node, role: Role::Voter };
-        let place = usize::try_from(shard.get()).ok().and_then(|at| next.shards.get_mut(at));
-        place.ok_or(StepError::NoSuchShard { shard })?.replicas = vec![voter];
+        next.place_mut(shard).ok_or(StepError::NoSuchShard { shard })?.replicas = vec![voter];
         Ok(next)
     }
 
@@ -129,7 +127,7 @@ impl Placement {
         }
         let mut next =
             self.after_skipping_ids(replica.get().saturating_sub(self.last_replica.get()));
-        let replicas = &mut next.shards.get_mut(usize::try_from(shard.get()).ok()?)?.replicas;
+        let replicas = &mut next.place_mut(shard)?.replicas;
         replicas.retain(|place| place.node != node);
         replicas.push(ReplicaPlace { replica, node, role: Role::Voter });
         replicas.sort_unstable();
@@ -140,15 +138,13 @@ impl Placement {
     /// [`Placement::after_log`] ignores memberships that are not later than this.
     #[must_use]
     pub fn followed_up_to(&self, shard: ShardId) -> LogPoint {
-        let place = usize::try_from(shard.get()).ok().and_then(|at| self.shards.get(at));
-        place.map(|place| place.as_of).unwrap_or_default()
+        self.place(shard).map(|place| place.as_of).unwrap_or_default()
     }
 
     fn apply(&mut self, step: &Step) -> Result<(), StepError> {
         let shard = step.shard();
         let new = ReplicaId::new(self.last_replica.get().saturating_add(1));
-        let place = usize::try_from(shard.get()).ok().and_then(|at| self.shards.get_mut(at));
-        let replicas = &mut place.ok_or(StepError::NoSuchShard { shard })?.replicas;
+        let replicas = &mut self.place_mut(shard).ok_or(StepError::NoSuchShard { shard })?.replicas;
         match step {
             Step::AddLearner { node, .. } => {
                 if let Some(held) = replicas.iter().find(|place| place.node == *node) {

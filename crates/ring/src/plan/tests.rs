@@ -53,8 +53,7 @@ impl World {
             intake: if self.is_live(*id) { Intake::Open } else { Intake::Draining },
         };
         let nodes: Vec<RingNode> = self.nodes.iter().map(node).collect();
-        let shards = u32::try_from(self.placement.shard_count()).expect("small");
-        HashRing::new(&nodes).expect("distinct").assign(shards, self.replicas)
+        HashRing::new(&nodes).expect("distinct").assign_to(&self.placement, self.replicas)
     }
 
     fn with_goal<T>(&self, then: impl FnOnce(&Placement, Goal<'_>) -> T) -> T {
@@ -95,6 +94,21 @@ impl World {
         let voters = self.voters(shard);
         let live = voters.difference(&self.lost).copied().collect();
         count(live) - count(voters) / 2 - 1
+    }
+}
+
+#[test]
+fn shards_with_explicit_ids_are_replicated_like_any_others() {
+    let shards = [(40, 0..=9), (7, 10..=99), (1, 100..=16383)];
+    let shards = shards.map(|(id, slots)| (ShardId::new(id), slots));
+    let placement = Placement::of_shards(Epoch::new(1), shards.clone()).expect("valid");
+    let mut world =
+        World { placement: placement.with_only_voter(NodeId::new(1)), ..World::new(1, 3) };
+    (0..4).for_each(|_| world.join());
+    world.settle();
+    for (shard, _) in shards {
+        assert_eq!(world.voters(shard).len(), 3, "{shard}");
+        assert_eq!(world.wanted().nodes(shard), Some(&world.voters(shard)), "{shard}");
     }
 }
 

@@ -260,9 +260,8 @@ impl Look {
                 intake: if open(&member.node) { Intake::Open } else { Intake::Draining },
             })
             .collect();
-        let shards = u32::try_from(self.state.placement.shard_count()).unwrap_or(u32::MAX);
         let replicas = usize::from(self.state.settings.replicas);
-        Ok(HashRing::new(&nodes)?.assign(shards, replicas))
+        Ok(HashRing::new(&nodes)?.assign_to(&self.state.placement, replicas))
     }
 
     /// The nodes whose replicas must be removed from a placement.

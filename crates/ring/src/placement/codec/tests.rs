@@ -49,10 +49,19 @@ fn a_placement_that_an_earlier_build_wrote_is_read_and_written_the_same() {
 }
 
 #[test]
+fn version_3_stores_the_ids_of_shards() {
+    let shards = [(ShardId::new(8), 0..=9), (ShardId::new(5), 10..=16383)];
+    let placement = Placement::of_shards(Epoch::new(7), shards).expect("valid");
+    let bytes = [3, 7, 0, 2, 8, 0, 0, 0, 0, 5, 10, 0, 0, 0];
+    assert_eq!(placement.encode(), bytes);
+    assert_eq!(Placement::decode(bytes.to_vec().into()), Ok(placement));
+}
+
+#[test]
 fn another_version_is_refused_by_its_number() {
     let mut bytes = sample().encode();
-    bytes[0] = 3;
-    let error = DecodeError::UnknownVersion { version: 3 };
+    bytes[0] = 4;
+    let error = DecodeError::UnknownVersion { version: 4 };
     assert_eq!(Placement::decode(bytes.into()), Err(error));
 }
 
@@ -80,6 +89,8 @@ fn what_no_placement_can_be_is_refused() {
     assert!(matches!(unknown, Err(DecodeError::UnknownTag { field: "role", tag: 3, .. })));
     for (what, bytes) in [
         ("no shard", &[VERSION, 7, 9, 0][..]),
+        ("ids that version 2 implies", &[VERSION_WITH_IDS, 7, 9, 1, 0, 0, 0, 0, 0]),
+        ("a repeated id", &[VERSION_WITH_IDS, 7, 9, 2, 5, 0, 0, 0, 0, 5, 1, 0, 0, 0]),
         ("slots that belong to no shard", &[VERSION, 7, 9, 1, 1, 0, 0, 0]),
         ("a shard without slots", &[VERSION, 7, 9, 2, 0, 0, 0, 0, 0, 0, 0, 0]),
         ("a slot beyond the last", &[VERSION, 7, 9, 2, 0, 0, 0, 0, 0x80, 0x80, 1, 0, 0, 0]),
