@@ -4,10 +4,10 @@
 # text, which LZ4 cannot compress and Zstandard only by a quarter, so all rates count the bytes of
 # files. Everything is in TMPDIR, which needs about six times GIGABYTES.
 #
-#   [GIGABYTES=10] [RATE=2000] [BANDWIDTH_MIB=64] tools/bench-backup.sh
+#   [GIGABYTES=10] [RATE=2000] [BANDWIDTH_MIB=16] tools/bench-backup.sh
 #
 # RATE is the number of writes per second during the throttled backup, and BANDWIDTH_MIB is each
-# node's limit in MiB/s.
+# node's limit in MiB/s. The default is low because the three nodes share the processors and the disk.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . tools/env.sh
@@ -15,7 +15,7 @@ cd "$(dirname "$0")/.."
 
 binary=$(realpath "${CARGO_TARGET_DIR:-target}/release/breccia")
 rate=${RATE:-2000}
-bandwidth_mib=${BANDWIDTH_MIB:-64}
+bandwidth_mib=${BANDWIDTH_MIB:-16}
 
 calculate() { python3 -c "print($1)"; }
 field() { # NAME FILE
@@ -121,8 +121,9 @@ rm -r "$work/restored" "$work/store"
 
 start "$work/new-store" "${bandwidth_mib}MiB/s"
 settle
-# The writes are measured for as long as three nodes need at least to send the backup.
-seconds=$(calculate "max(1, min(60, $bytes // (3 * $bandwidth_mib << 20)))")
+# The writes are measured for as long as three nodes need at least to send the backup. That covers
+# the cut, the checksums and a part of the upload.
+seconds=$(calculate "max(1, $bytes // (3 * $bandwidth_mib << 20))")
 show_writes "$rate writes/s for $seconds s without a backup"
 settle
 reset_peaks

@@ -162,15 +162,17 @@ pub trait ShardEngine: Reader + Send + Sync {
     fn export(&self, into: &Path, on_settled: &mut dyn FnMut()) -> Result<(), StoreError>;
 
     /// As [`ShardEngine::export`]. An engine on disk that has to copy the rows instead of linking
-    /// files calls the second function after each mebibyte, and gives up if that fails.
+    /// files calls the second function after each mebibyte, and gives up if that fails. It calls the
+    /// third after each full mebibyte that it reads for a checksum. Both may block.
     ///
     /// # Errors
-    /// As [`ShardEngine::export`], or the error of that function.
+    /// As [`ShardEngine::export`], or the error of the second function.
     fn export_checked(
         &self,
         into: &Path,
         on_settled: &mut dyn FnMut(),
         _may_copy: &dyn Fn() -> Result<(), StoreError>,
+        _on_read: &dyn Fn(),
     ) -> Result<(), StoreError> {
         self.export(into, on_settled)
     }

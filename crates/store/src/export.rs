@@ -102,17 +102,18 @@ pub(crate) struct FilePlacement {
 
 impl Manifest {
     /// Turns `directory`, which contains these files, into an export that survives a power failure.
-    /// Only the files that are not `known` are read.
+    /// Only the files that are not `known` are read, and `on_read` is called after each full chunk.
     pub(crate) fn seal(
         directory: &Path,
         (kind, shard): (ExportKind, ShardId),
         comparator: &str,
         files: Vec<FilePlacement>,
         known: &Checksums,
+        on_read: &dyn Fn(),
     ) -> Result<(), StoreError> {
         let sealed = || {
             files.iter().try_for_each(|file| sync_file(&directory.join(&file.name)))?;
-            let files = known.measure_all(directory, files)?;
+            let files = known.measure_all(directory, files, on_read)?;
             let manifest = Self { kind, shard, comparator: comparator.to_owned(), files };
             let mut file = File::create(directory.join(MANIFEST))?;
             file.write_all(&manifest.encode())?;
@@ -159,7 +160,8 @@ impl Manifest {
     /// [`StoreError::BadExport`], which names the first damaged file, or [`StoreError::Io`].
     pub(crate) fn check_bytes(&self, directory: &Path) -> Result<(), StoreError> {
         for ExportedFile { placement: FilePlacement { name, .. }, crc32c, .. } in &self.files {
-            let (_, found) = measure(&directory.join(name)).map_err(|error| io_error(&error))?;
+            let (_, found) =
+                measure(&directory.join(name), &|| {}).map_err(|error| io_error(&error))?;
             if found != *crc32c {
                 return Err(bad(name, ExportFault::Checksum));
             }
@@ -213,7 +215,7 @@ fn size(path: &Path, name: &str) -> Result<u64, StoreError> {
 }
 
 /// A file's length and checksum.
-fn measure(path: &Path) -> io::Result<(u64, u32)> {
+fn measure(path: &Path, on_read: &dyn Fn()) -> io::Result<(u64, u32)> {
     let mut file = File::open(path)?;
     let mut chunk = vec![0; CHUNK_BYTES];
     let (mut bytes, mut crc) = (0, 0);
@@ -224,5 +226,8 @@ fn measure(path: &Path) -> io::Result<(u64, u32)> {
         };
         bytes += u64::try_from(count).unwrap_or(u64::MAX);
         crc = crc32c::crc32c_append(crc, read);
+        if count == CHUNK_BYTES {
+            on_read();
+        }
     }
 }

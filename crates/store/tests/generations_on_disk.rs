@@ -303,13 +303,13 @@ fn a_failing_check_stops_an_export_that_copies_rows_but_not_one_that_links_files
     let directory = tempfile::tempdir().expect("a directory");
     let (linked, copied) = (directory.path().join("linked"), directory.path().join("copied"));
     let full = StoreError::DiskFull { detail: "near the reserve".to_owned() };
-    assert_eq!(shard.export_checked(&linked, &mut || {}, &|| Err(full.clone())), Ok(()));
+    assert_eq!(shard.export_checked(&linked, &mut || {}, &|| Err(full.clone()), &|| {}), Ok(()));
 
     let _keeps_the_deletion = shard.snapshot();
     bed.write(SHARD, Durability::Volatile, |batch| batch.delete_range(range("row010", "row020")));
     shard.flush().expect("flushes");
     shard.compact(&Bounds::all());
-    let stopped = shard.export_checked(&copied, &mut || {}, &|| Err(full.clone()));
+    let stopped = shard.export_checked(&copied, &mut || {}, &|| Err(full.clone()), &|| {});
     assert_eq!(stopped, Err(full));
     assert!(!copied.exists());
 }

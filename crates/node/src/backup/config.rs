@@ -1,5 +1,6 @@
 //! A node's backup settings.
 
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use breccia_backup::{Repository, Uploader};
@@ -23,6 +24,7 @@ pub struct BackupConfig {
 pub(super) struct Store {
     pub(super) repository: Repository,
     pub(super) uploader: Uploader,
+    bandwidth_bytes_per_second: Option<u64>,
 }
 
 impl BackupConfig {
@@ -49,7 +51,16 @@ impl Node {
     /// starting. Another call replaces the settings for the backups that begin after it.
     pub fn enable_backups(&self, config: BackupConfig) {
         let repository = Repository::new(config.location, config.key);
-        let uploader = Uploader::new(repository.clone(), config.bandwidth_bytes_per_second);
-        self.inner.backups.store.store(Some(Arc::new(Store { repository, uploader })));
+        let bandwidth_bytes_per_second = config.bandwidth_bytes_per_second;
+        let uploader = Uploader::new(repository.clone(), bandwidth_bytes_per_second);
+        let store = Store { repository, uploader, bandwidth_bytes_per_second };
+        self.inner.backups.store.store(Some(Arc::new(store)));
+    }
+
+    /// The limit of the rate at which a backup reads files before it uploads them, in bytes per
+    /// second. It is twice the bandwidth, because a checksum costs less than an upload.
+    pub(crate) fn backup_read_rate(&self) -> Option<NonZeroU64> {
+        let bandwidth = self.inner.backups.store.load().as_ref()?.bandwidth_bytes_per_second?;
+        NonZeroU64::new(bandwidth.saturating_mul(2))
     }
 }

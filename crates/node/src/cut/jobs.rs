@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
+use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,6 +17,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::CutId;
+use super::pace::Pace;
 use super::protocol::{Action, Failure, LogEnd};
 use crate::backup::Disk;
 use crate::check::digest::{ShardView, TableDigest, TableLayout};
@@ -28,7 +30,8 @@ pub(super) const SETTLED_WITHIN: Duration = Duration::from_secs(10);
 pub(super) const COLLECT_WAIT: Duration = Duration::from_secs(1);
 /// The time without a request for the digests after which their computation stops.
 const COLLECTED_EVERY_MAX: Duration = Duration::from_secs(30);
-/// How long an export may take. It may read every byte of the shard.
+/// How long an export may take, unless it is still waiting for the rate limit. It may read every
+/// byte of the shard.
 const EXPORTED_WITHIN: Duration = Duration::from_secs(6 * 60 * 60);
 /// How long the result of an action is kept.
 const RESULT_KEPT: Duration = Duration::from_secs(10 * 60);
@@ -37,6 +40,7 @@ const RESULT_KEPT: Duration = Duration::from_secs(10 * 60);
 #[derive(Default)]
 pub(crate) struct Cuts {
     jobs: Arc<Mutex<Jobs>>,
+    pace: Arc<Pace>,
 }
 
 type Jobs = BTreeMap<(CutId, ShardId), Arc<Job>>;
@@ -50,6 +54,9 @@ struct Job {
     collected_at: Mutex<Instant>,
     /// The disk that an export must not fill.
     disk: Disk,
+    pace: Arc<Pace>,
+    /// The limit of the rate at which the node's exports read, in bytes per second.
+    read_rate: Option<NonZeroU64>,
 }
 
 enum Stage {
@@ -85,6 +92,8 @@ impl Node {
             cancel: self.inner.shared.tasks.stop.child_token(),
             collected_at: Mutex::new(Instant::now()),
             disk: Disk::of(self),
+            pace: Arc::clone(&self.inner.cuts.pace),
+            read_rate: self.backup_read_rate(),
         });
         running.insert(key, Arc::clone(&job));
         drop(running);
@@ -137,7 +146,13 @@ impl Cuts {
     ) -> Result<ExportGuard, Failure> {
         let job = self.job(cut, shard)?;
         let _cancel_on_drop = job.cancel.clone().drop_guard();
-        job.wait_while(EXPORTED_WITHIN, Stage::is_running).await;
+        loop {
+            let began = Instant::now();
+            job.wait_while(EXPORTED_WITHIN, Stage::is_running).await;
+            if !job.stage.borrow().is_running() || self.pace.active_until() < Some(began) {
+                break;
+            }
+        }
         let stage = job.stage.send_replace(Stage::Failed(no_result()));
         match stage {
             Stage::Exported(export) => Ok(export),
@@ -199,7 +214,12 @@ impl Job {
                 let _ = std::fs::remove_dir_all(export.path());
             }
         };
-        let exported = engine.export_checked(export.path(), &mut on_settled, &|| self.may_copy());
+        let pace = || self.read_rate.into_iter().for_each(|it| self.pace.wait(it, &self.cancel));
+        let may_copy = || {
+            pace();
+            self.may_copy()
+        };
+        let exported = engine.export_checked(export.path(), &mut on_settled, &may_copy, &pace);
         if pin.is_some() || settled.is_ok() {
             exported?;
         }

@@ -17,6 +17,7 @@
 
 mod coordinator;
 mod jobs;
+mod pace;
 mod protocol;
 #[cfg(test)]
 mod tests;

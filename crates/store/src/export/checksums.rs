@@ -31,6 +31,7 @@ impl Checksums {
         &self,
         directory: &Path,
         files: Vec<FilePlacement>,
+        on_read: &dyn Fn(),
     ) -> io::Result<Vec<ExportedFile>> {
         let (mut latest, mut measured) = (HashMap::new(), Vec::with_capacity(files.len()));
         for placement in files {
@@ -44,7 +45,7 @@ impl Checksums {
                 modified_at: about.modified()?,
             };
             let known = self.0.lock().get(&identity).copied();
-            let (bytes, crc32c) = known.map_or_else(|| measure(&path), Ok)?;
+            let (bytes, crc32c) = known.map_or_else(|| measure(&path, on_read), Ok)?;
             latest.insert(identity, (bytes, crc32c));
             measured.push(ExportedFile { placement, bytes, crc32c });
         }
@@ -60,6 +61,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn reading_is_reported_for_each_mebibyte() {
+        let directory = tempfile::tempdir().expect("a directory");
+        fs::write(directory.path().join("1.sst"), vec![7; 7 << 19]).expect("writes");
+        let files = vec![FilePlacement { name: "1.sst".to_owned(), ..FilePlacement::default() }];
+        let reads = std::cell::Cell::new(0);
+        let on_read = || reads.set(reads.get() + 1);
+        Checksums::default().measure_all(directory.path(), files, &on_read).expect("measures");
+        assert_eq!(reads.get(), 3);
+    }
+
+    #[test]
     fn a_file_is_read_again_only_if_it_was_modified_or_not_in_the_latest_export() {
         let (directory, known) = (tempfile::tempdir().expect("a directory"), Checksums::default());
         let checksum_after_writing = |contents: &[u8], seconds: u64| {
@@ -69,12 +81,12 @@ mod tests {
             file.set_modified(SystemTime::UNIX_EPOCH + Duration::from_secs(seconds)).expect("sets");
             let files =
                 vec![FilePlacement { name: "1.sst".to_owned(), ..FilePlacement::default() }];
-            known.measure_all(directory.path(), files).expect("measures")[0].crc32c
+            known.measure_all(directory.path(), files, &|| {}).expect("measures")[0].crc32c
         };
         assert_eq!(checksum_after_writing(b"a", 1), crc32c::crc32c(b"a"));
         assert_eq!(checksum_after_writing(b"b", 1), crc32c::crc32c(b"a"), "is not read");
         assert_eq!(checksum_after_writing(b"b", 2), crc32c::crc32c(b"b"));
-        known.measure_all(directory.path(), Vec::new()).expect("measures");
+        known.measure_all(directory.path(), Vec::new(), &|| {}).expect("measures");
         assert_eq!(checksum_after_writing(b"c", 2), crc32c::crc32c(b"c"));
     }
 }

@@ -32,6 +32,7 @@ pub(super) fn write(shard: ShardId, rows: &Rows, into: &Path) -> Result<(), Stor
         COMPARATOR,
         vec![placement],
         &Checksums::default(),
+        &|| {},
     )
 }
 

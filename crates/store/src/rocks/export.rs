@@ -54,6 +54,7 @@ impl RocksShard {
         into: &Path,
         on_settled: &mut dyn FnMut(),
         may_copy: &dyn Fn() -> Result<(), StoreError>,
+        on_read: &dyn Fn(),
     ) -> Result<(), StoreError> {
         self.flush()?;
         if into.exists() {
@@ -64,11 +65,11 @@ impl RocksShard {
         let sealed = match self.link_files(into) {
             Ok(Some(placed)) => {
                 on_settled();
-                Manifest::seal(into, origin, COMPARATOR, placed, &self.checksums)
+                Manifest::seal(into, origin, COMPARATOR, placed, &self.checksums, on_read)
             }
             // Rewritten files reuse names and inodes, so their checksums are not remembered.
             Ok(None) => self.rewrite_files(into, on_settled, may_copy).and_then(|placed| {
-                Manifest::seal(into, origin, COMPARATOR, placed, &Checksums::default())
+                Manifest::seal(into, origin, COMPARATOR, placed, &Checksums::default(), on_read)
             }),
             Err(error) => Err(error),
         };
@@ -298,8 +299,15 @@ mod tests {
         }
         let files = files.finish().expect("finishes");
         assert!(files.len() > 3, "{} files", files.len());
-        Manifest::seal(&into, (ExportKind::Rocks, shard), COMPARATOR, files, &Checksums::default())
-            .expect("seals");
+        Manifest::seal(
+            &into,
+            (ExportKind::Rocks, shard),
+            COMPARATOR,
+            files,
+            &Checksums::default(),
+            &|| {},
+        )
+        .expect("seals");
         let imported = engine.import_shard(shard, &into).expect("imports");
         for round in 0..2 {
             let mut rows = imported.cursor(Bounds { lower: vec![0], upper: vec![0xff] });

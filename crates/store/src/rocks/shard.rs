@@ -297,7 +297,7 @@ impl ShardEngine for RocksShard {
     }
 
     fn export(&self, into: &Path, on_settled: &mut dyn FnMut()) -> Result<(), StoreError> {
-        self.export_to(into, on_settled, &|| Ok(()))
+        self.export_to(into, on_settled, &|| Ok(()), &|| {})
     }
 
     fn export_checked(
@@ -305,8 +305,9 @@ impl ShardEngine for RocksShard {
         into: &Path,
         on_settled: &mut dyn FnMut(),
         may_copy: &dyn Fn() -> Result<(), StoreError>,
+        on_read: &dyn Fn(),
     ) -> Result<(), StoreError> {
-        self.export_to(into, on_settled, may_copy)
+        self.export_to(into, on_settled, may_copy, on_read)
     }
 
     fn snapshot(&self) -> Box<dyn Reader + Send + '_> {
