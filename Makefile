@@ -13,7 +13,7 @@ ENV := . tools/env.sh;
 # Builds two targets in parallel. make's job server limits their jobs to the number of processors.
 SIDE_BY_SIDE := $(MAKE) --no-print-directory -j$(shell nproc)
 
-.PHONY: help setup build run cluster install package test-install test format lint prove bench bench-cluster bench-backup bench-tls bench-service bench-examples bench-questions redis-suite clean
+.PHONY: help setup build run cluster install package test-install test format lint prove bench bench-cluster bench-backup bench-tls bench-service bench-examples bench-questions example-wallet redis-suite clean
 
 help: ## List the targets
 	@grep -hE '^[a-z%-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 16
@@ -76,13 +76,20 @@ test: format packages headers ## Run every test: unit, property, conformance, wi
 	@+$(SIDE_BY_SIDE) rocksdb lint
 	@$(ENV) cargo test --workspace --exclude breccia-bench --locked --no-fail-fast
 
+# SERVICE=1 makes two runs, of SECONDS each. SERVICE=register and SERVICE=wallet make one of them.
+SERVICES = $(if $(SERVICE),$(or $(filter register wallet,$(SERVICE)),register wallet))
+PROVE = $${CARGO_TARGET_DIR:-target}/release/breccia-prove --nodes $(NODES) --seconds $(SECONDS) --room \
+  $(if $(filter-out 1 2,$(NODES)),--gap-max-ms 3000) \
+  $(if $(TLS),--tls) $(if $(SEED),--seed $(SEED)) $(if $(FAULTS),--faults $(FAULTS)) \
+  --binary $${CARGO_TARGET_DIR:-target}/release
+
 prove: build ## Inject faults into a cluster under load for SECONDS (1800); options: NODES, SEED, FAULTS, SERVICE=1, TLS=1
 	@$(ENV) cargo build --release --locked -p breccia-prove
-	@[ -z "$(SERVICE)" ] || { $(ENV) cargo build --release --locked -p breccia --example register; }
-	@$${CARGO_TARGET_DIR:-target}/release/breccia-prove \
-	  --binary $${CARGO_TARGET_DIR:-target}/release/$(if $(SERVICE),examples/register --service,breccia) --nodes $(NODES) --seconds $(SECONDS) --room \
-	  $(if $(filter-out 1 2,$(NODES)),--gap-max-ms 3000) \
-	  $(if $(TLS),--tls) $(if $(SEED),--seed $(SEED)) $(if $(FAULTS),--faults $(FAULTS))
+	@$(if $(SERVICES),,$(PROVE)/breccia)
+	@$(if $(filter register,$(SERVICES)),$(ENV) cargo build --release --locked -p breccia --example register; \
+	  $(PROVE)/examples/register --service)
+	@$(if $(filter wallet,$(SERVICES)),$(ENV) cargo build --release --locked -p wallet --bin wallet; \
+	  $(PROVE)/wallet --wallet)
 
 bench: build ## Compare the store with raw RocksDB, and the node with redis-server
 	@tools/setup.sh redis-server:redis-server redis-tools:redis-benchmark
@@ -98,8 +105,8 @@ bench-backup: build ## Compare a backup and a restore of three nodes with cp; op
 bench-tls: build ## Compare three-node clusters with and without TLS between the nodes
 	@$(ENV) tools/bench-tls.sh
 
-bench-service: build ## Compare an application-defined service with the built-in key-value service
-	@$(ENV) cargo build --release --locked -p stock -p breccia-bench --bin stock --bin service
+bench-service: build ## Compare a service with the built-in key-value service; measure sends, watches and index builds
+	@$(ENV) cargo build --release --locked -p stock -p ledger -p breccia-bench --bin stock --bin ledger --bin service
 	@$(ENV) tools/bench-service.sh
 
 example-%: build ## Run an example system on three nodes with its sample, such as example-facets
@@ -109,6 +116,11 @@ SAMPLE_facets = products
 SAMPLE_html-archive = pages
 SAMPLE_metrics = events
 SAMPLE_price-history = prices
+
+example-wallet: build ## Run the wallet of the tutorial on three nodes, with its mock bank
+	@$(ENV) cargo build --release --locked -p wallet
+	@release=$${CARGO_TARGET_DIR:-target}/release; export WALLET_BANK=127.0.0.1:7500; \
+	  $$release/mock-bank $$WALLET_BANK & trap "kill $$! 2>/dev/null || true" EXIT; $$release/wallet dev --nodes 3
 
 bench-examples: build ## Compare the example systems with DuckDB and SQLite; option: PAGES (a directory of HTML)
 	@tools/setup.sh python3-venv

@@ -56,7 +56,7 @@ install -Dm644 packaging/breccia.toml "$root/etc/breccia/breccia.toml"
 install -Dm644 -t "$share/doc/breccia" README.md LICENSE
 install -Dm644 -t "$share/doc/breccia" ARCHITECTURE.md CHANGELOG.md CONTRIBUTING.md
 cp -r docs examples "$share/doc/breccia"
-rm -r "$share/doc/breccia/examples/stock/tests"
+rm -r "$share/doc/breccia/examples/"{stock/tests,wallet/second-release}
 # Replace links to files that are not installed with plain text.
 find "$share/doc/breccia" -name '*.md' -exec sed -Ei \
   's,\[([^]]*)\]\((\.\./)*(crates|packaging|data|tools)/[^)]*\),\1,g' {} +

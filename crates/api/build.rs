@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::path::PathBuf;
 
-const FILES: [&str; 10] = [
+const FILES: [&str; 11] = [
     "breccia/v1/key_value.proto",
     "breccia/v1/tables.proto",
     "breccia/v1/import.proto",
@@ -11,13 +11,14 @@ const FILES: [&str; 10] = [
     "breccia/v1/operations.proto",
     "breccia/v1/maintenance.proto",
     "breccia/v1/backups.proto",
+    "breccia/v1/service_admin.proto",
     "breccia/v1/sql.proto",
     "breccia/v1/functions.proto",
     "breccia/v1/access.proto",
 ];
 
 /// The messages that REST and `--json` serialize as JSON, under their protobuf field names.
-const AS_JSON: [&str; 35] = [
+const AS_JSON: [&str; 43] = [
     "NodeStatus",
     "MemoryStatus",
     "ShardStatus",
@@ -53,6 +54,21 @@ const AS_JSON: [&str; 35] = [
     "SetScheduleResponse",
     "StartDrillResponse",
     "VerifyBackupResponse",
+    "StoredCall",
+    "FailedShard",
+    "ListCallsResponse",
+    "ChangeCallsResponse",
+    "ResumeEffectsResponse",
+    "SchemaConflict",
+    "CheckReleaseResponse",
+    "AcceptConflictResponse",
+];
+
+/// The fields whose JSON form differs from their protobuf form, each with its serializer.
+const SERIALIZED_WITH: [(&str, &str); 3] = [
+    ("Replica.role", "null_if_empty"),
+    ("Finding.severity", "severity"),
+    ("StoredCall.request", "document"),
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -67,7 +83,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         let message = format!(".breccia.v1.{message}");
         build = build.type_attribute(message, "#[derive(serde::Serialize)]");
     }
-    for (field, with) in [("Replica.role", "null_if_empty"), ("Finding.severity", "severity")] {
+    for (field, with) in SERIALIZED_WITH {
         let attribute = format!(r#"#[serde(serialize_with = "crate::json::{with}")]"#);
         build = build.field_attribute(format!(".breccia.v1.{field}"), attribute);
     }

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use breccia_types::kv::Expiry;
 use breccia_types::{
-    Column, ColumnType, Function, FunctionKind, FunctionLimits, Grant, ModuleDigest, RequestError,
-    Retention, Table, TableId, TableOptions, Timestamp, User,
+    Column, ColumnType, Function, FunctionKind, FunctionLimits, Grant, ModuleDigest, Partition,
+    RequestError, Retention, Table, TableId, TableOptions, Timestamp, User,
 };
 
 use crate::v1;
@@ -53,8 +53,13 @@ enums! {
 
 impl From<&Table> for v1::Table {
     fn from(table: &Table) -> Self {
-        let options = Some(v1::TableOptions::from(&table.options));
-        Self { id: table.id.get(), name: table.name.clone(), options }
+        let mut options = v1::TableOptions::from(&table.options);
+        // Earlier clients cannot list any table if one has a rule that they do not know. A client
+        // uses the rule only to choose a node, and that node forwards the request if necessary.
+        if table.options.partition == Partition::SECOND_COMPONENT {
+            options.partition = Partition::Before(0).to_string();
+        }
+        Self { id: table.id.get(), name: table.name.clone(), options: Some(options) }
     }
 }
 

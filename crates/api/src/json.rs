@@ -23,3 +23,9 @@ pub(crate) fn severity<S: Serializer>(number: &i32, to: S) -> Result<S::Ok, S::E
 pub(crate) fn null_if_empty<S: Serializer>(text: &str, to: S) -> Result<S::Ok, S::Error> {
     Some(text).filter(|text| !text.is_empty()).serialize(to)
 }
+
+/// Embeds a JSON document that protobuf carries as text.
+pub(crate) fn document<S: Serializer>(text: &Option<String>, to: S) -> Result<S::Ok, S::Error> {
+    let document = text.as_deref().map(serde_json::from_str::<serde_json::Value>);
+    document.transpose().map_err(serde::ser::Error::custom)?.serialize(to)
+}

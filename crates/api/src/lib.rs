@@ -39,5 +39,12 @@ pub const FUTURE_VERSIONS_METADATA: &str = "breccia-future-versions";
 /// Request metadata for a scan that has no overall deadline: the timeout of each page in
 /// milliseconds. The default is 30 seconds.
 pub const PAGE_TIMEOUT_METADATA: &str = "breccia-page-timeout-ms";
+/// Request metadata for an import, whose value `allow` lets the import write to a service's table
+/// that already has rows.
+pub const OVERWRITE_METADATA: &str = "breccia-overwrite";
+/// Request metadata for a scan of a service's table. With the value `rows`, a key or value is
+/// returned as text only if an import would restore it from that text, and as its stored bytes
+/// otherwise. With `keys`, this applies only to keys.
+pub const EXACT_METADATA: &str = "breccia-exact";
 /// Response metadata that says who must act: `retry`, `fix` or `operator`.
 pub const ACTOR_METADATA: &str = "breccia-actor";

@@ -6,6 +6,7 @@ use crate::client::ServerArgs;
 use crate::commands::access::{GrantArgs, SecureArgs, TokenArgs, UserArgs};
 use crate::commands::backup::BackupArgs;
 use crate::commands::bench::BenchArgs;
+use crate::commands::calls::CallsArgs;
 use crate::commands::cert::{CertArgs, JoinTokenArgs};
 use crate::commands::check::CheckArgs;
 use crate::commands::completions::CompletionsArgs;
@@ -21,6 +22,7 @@ use crate::commands::recover::RecoverArgs;
 use crate::commands::reduce::ReduceArgs;
 use crate::commands::rows::{CasArgs, DelArgs, GetArgs, MergeArgs, PutArgs};
 use crate::commands::scan::{HistoryArgs, ScanArgs};
+use crate::commands::service::ServiceArgs;
 use crate::commands::sql::SqlArgs;
 use crate::commands::table::TableArgs;
 use crate::commands::upgrade::UpgradeArgs;
@@ -118,6 +120,10 @@ pub(crate) enum Command {
     Bench(BenchArgs),
     /// Create a project for your own service, whose functions run next to its rows
     New(NewArgs),
+    /// Check this program's services against the cluster's stored schema before a release
+    Service(ServiceArgs),
+    /// List, retry and drop the sends, timers and effects that services have stored
+    Calls(CallsArgs),
     /// Print the completion script for a shell
     Completions(CompletionsArgs),
     /// Write the manual pages

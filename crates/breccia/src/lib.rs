@@ -37,9 +37,9 @@ use std::process::ExitCode;
 /// The Rust client, for programs that call services.
 pub use breccia_client;
 pub use breccia_toolkit::{
-    Alone, AnyService, CalledBy, Cluster, Combine, Down, Index, Later, Merged, Partition,
-    PartitionError, Plain, Replies, Result, Rows, Service, Snapshot, StartsWith, Status, Tables,
-    Transaction, Version, Versioned, View, caller, instant, monoids,
+    Alone, AnyService, CalledBy, Cluster, Combine, Down, Effect, Index, Later, Merged, Outgoing,
+    Partition, PartitionError, Plain, Replies, Result, Rows, Sent, Service, Snapshot, StartsWith,
+    Status, Tables, Timer, Transaction, Version, Versioned, View, caller, instant, monoids,
 };
 pub use program::Program;
 pub use serve::sample::Sample;

@@ -9,8 +9,8 @@ use clap::Parser;
 
 use crate::args::{Cli, Command};
 use crate::commands::{
-    access, backup, bench, cert, check, cluster, completions, export, function, import, login,
-    manual, new, operate, plan, recover, reduce, rows, scan, sql, table, upgrade,
+    access, backup, bench, calls, cert, check, cluster, completions, export, function, import,
+    login, manual, new, operate, plan, recover, reduce, rows, scan, service, sql, table, upgrade,
 };
 use crate::exit::{Exit, exit_of};
 use crate::serve::sample::{Sample, Samples};
@@ -129,6 +129,8 @@ impl Program {
             Command::Export(args) => wait(export::run(args)),
             Command::Bench(args) => bench::run(&args),
             Command::New(args) => new::run(&args),
+            Command::Service(args) => wait(service::run(args, self.services())),
+            Command::Calls(args) => wait(calls::run(args)),
             Command::Completions(args) => completions::run(&args),
             Command::Man(args) => manual::run(&args),
         }

@@ -67,6 +67,12 @@ impl Cluster {
         Ok(breccia_client::Client::connect(nodes).await?)
     }
 
+    /// Returns the HTTP address of each node, as `host:port`.
+    #[must_use]
+    pub fn addresses(&self) -> Vec<String> {
+        self.nodes.iter().map(|node| node.http.to_string()).collect()
+    }
+
     /// Returns a channel to the node with this zero-based index, for use with any gRPC client.
     ///
     /// # Errors

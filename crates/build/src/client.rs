@@ -1,5 +1,5 @@
-//! Generates the client of a service, with one function per method. Calls go directly to the leader
-//! of their key.
+//! Generates the client of a service, with one function per public method. Calls go directly to the
+//! leader of their key.
 
 use crate::generate::{documented, partition};
 use crate::methods::{Method, Runs, Service};
@@ -7,7 +7,8 @@ use crate::methods::{Method, Runs, Service};
 /// Generates the code of a client, which is appended to the messages. `module` is the path of the
 /// client crate.
 pub(crate) fn client(Service { name, full_name, methods, .. }: &Service, module: &str) -> String {
-    let functions: String = methods.iter().map(|it| function(full_name, it, module)).collect();
+    let public = methods.iter().filter(|method| method.is_public());
+    let functions: String = public.map(|it| function(full_name, it, module)).collect();
     format!(
         r#"
 /// A client for `{full_name}`. It sends each call directly to the leader of its key, and retries
@@ -32,7 +33,8 @@ fn function(service: &str, method: &Method, module: &str) -> String {
         Runs::Reduce(_) => ("Reads", None),
         Runs::Route(key, true) => ("Repeats", Some(key)),
         Runs::Route(key, false) => ("Asks", Some(key)),
-        Runs::Here => ("Asks", None),
+        Runs::Here | Runs::Effect => ("Asks", None),
+        Runs::Watch(_, key) => ("Watches", Some(key)),
     };
     let comment = match comment.is_empty() {
         true => format!("Calls `{proto_name}`."),

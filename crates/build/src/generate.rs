@@ -5,6 +5,7 @@ use std::fmt::Write;
 
 use crate::keys::{Key, KeyPart, Presence};
 use crate::methods::{Method, Runs, Service};
+use crate::sends::sends;
 
 /// The crate from which generated services take their types.
 const SERVICE: &str = "::breccia";
@@ -14,8 +15,12 @@ pub(crate) fn service(service: &Service, descriptors: &str) -> String {
     let Service { name, full_name, comment, methods } = service;
     let mut code = String::new();
     let functions: String = methods.iter().map(function).collect();
-    let lines: String = methods.iter().map(line).collect();
-    let (later, calls) = (later(service), calls(service));
+    // A watch is added after the method that it watches.
+    let (watches, others): (Vec<_>, Vec<_>) =
+        methods.iter().partition(|method| matches!(method.runs, Runs::Watch(..)));
+    let lines: String =
+        others.into_iter().chain(watches).map(|it| line(it) + &options(it)).collect();
+    let (later, sends, calls) = (later(service), sends(service), calls(service));
     let memory = match methods.iter().any(|method| matches!(method.runs, Runs::Route(..))) {
         true => {
             "    /// The in-memory state of a shard, which lasts while the same node leads it.\n    \
@@ -47,7 +52,7 @@ impl {name}Server {{
         ::breccia::Service::new("{full_name}", DESCRIPTORS, open)
 {lines}    }}
 }}
-{later}{calls}"#,
+{later}{sends}{calls}"#,
         comment = documented(&comment, ""),
     );
     code
@@ -92,6 +97,7 @@ fn calls(Service { name, full_name, methods, .. }: &Service) -> String {
         return String::new();
     }
     let single = methods.iter().filter(|method| !method.takes_stream && !method.gives_stream);
+    let single = single.filter(|method| !matches!(method.runs, Runs::Effect));
     let functions = single.map(|method| {
         let Method { name, proto_name, request, reply, .. } = method;
         let head = format!(
@@ -127,14 +133,16 @@ fn function(method: &Method) -> String {
     let Method { name, comment, request, reply, .. } = method;
     let comment = documented(comment, "    ");
     let (view, reply) = match &method.runs {
-        Runs::Route(..) | Runs::Here => {
+        Runs::Watch(..) => return String::new(),
+        Runs::Route(..) | Runs::Here | Runs::Effect => {
             let with = match method.runs {
                 Runs::Here => "cluster: &::breccia::Cluster",
+                Runs::Effect => "effect: &::breccia::Effect",
                 _ => "memory: &Self::Memory",
             };
             return format!(
                 "{comment}    fn {name}(&self, {with}, request: {request}) -> \
-                 impl Future<Output = ::breccia::Result<{reply}>> + Send;\n"
+                 impl ::core::future::Future<Output = ::breccia::Result<{reply}>> + Send;\n"
             );
         }
         Runs::Write(_) => ("&mut ::breccia::Transaction<'_>", reply),
@@ -178,6 +186,15 @@ fn line(method: &Method) -> String {
                  ::std::boxed::Box::pin(service.{name}(cluster, request)))\n"
             );
         }
+        Runs::Effect => {
+            return format!(
+                "            .effect(\"{proto_name}\", |service: &S, effect, request| \
+                 ::std::boxed::Box::pin(S::{name}(service, effect, request)))\n"
+            );
+        }
+        Runs::Watch(read, _) => {
+            return format!("            .watch(\"{proto_name}\", \"{read}\")\n");
+        }
         Runs::Reduce(partial) => {
             return format!(
                 "            .reduce(\"{proto_name}\", S::{name}, <{reply} as From<{partial}>>::from)\n"
@@ -197,6 +214,19 @@ fn line(method: &Method) -> String {
         );
     }
     line
+}
+
+/// Generates the lines that set the options of a method.
+fn options(Method { proto_name, runs, options, .. }: &Method) -> String {
+    let mut lines = Vec::new();
+    if let Runs::Write(key) | Runs::Read(key) | Runs::Route(key, _) = runs {
+        let types: Vec<_> = key.parts.iter().map(|part| part.key_type).collect();
+        lines.push(format!("keyed({proto_name:?}, &{types:?}, {})", key.buckets));
+    }
+    lines.extend(options.is_internal.then(|| format!("internal({proto_name:?})")));
+    lines.extend(options.waits.then(|| format!("wait({proto_name:?})")));
+    lines.extend(options.formerly.iter().map(|old| format!("formerly({proto_name:?}, {old:?})")));
+    lines.iter().map(|line| format!("            .{line}\n")).collect()
 }
 
 /// Generates the expression for a request's partition key, using the `Partition` type in `module`.

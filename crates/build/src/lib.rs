@@ -29,6 +29,8 @@ mod client;
 mod generate;
 mod keys;
 mod methods;
+mod options;
+mod sends;
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,12 +1,11 @@
 //! Reads and validates the options that determine where each method runs.
 
 use heck::{ToSnakeCase, ToUpperCamelCase};
-use prost_reflect::{
-    DescriptorPool, Kind, MessageDescriptor, MethodDescriptor, ServiceDescriptor, Value,
-};
+use prost_reflect::{DescriptorPool, Kind, MessageDescriptor, MethodDescriptor, ServiceDescriptor};
 
 use crate::Error;
 use crate::keys::Key;
+use crate::options::{self, Declared, Options};
 
 /// A service to generate.
 pub(crate) struct Service {
@@ -28,6 +27,7 @@ pub(crate) struct Method {
     pub(crate) request: String,
     pub(crate) reply: String,
     pub(crate) runs: Runs,
+    pub(crate) options: Options,
     /// Whether the method accepts a stream of requests.
     pub(crate) takes_stream: bool,
     /// Whether the method returns a stream of responses.
@@ -43,11 +43,17 @@ pub(crate) enum Runs {
     /// A route method, with its key and whether it is safe to retry.
     Route(Key, bool),
     Here,
+    Effect,
+    /// A watch, with the name and the key of the read method that it watches.
+    Watch(String, Key),
 }
 
-const REMEDY: &str = "specify where the method runs: option (breccia.write).key = \"FIELD\", \
-     option (breccia.read).key = \"FIELD\", option (breccia.reduce) = {}, \
-     option (breccia.route).key = \"FIELD\" or option (breccia.here) = {}";
+impl Method {
+    /// Whether clients can call the method.
+    pub(crate) const fn is_public(&self) -> bool {
+        !self.options.is_internal && !matches!(self.runs, Runs::Effect)
+    }
+}
 
 /// The package of the types that come with protobuf.
 pub(crate) const WELL_KNOWN: &str = "google.protobuf";
@@ -59,7 +65,9 @@ pub(crate) fn of(service: &ServiceDescriptor) -> Result<Service, Error> {
         let reason = "the file has no package: declare one, such as `package shop.v1;`";
         return Err(Error::of(file.name(), reason));
     }
-    let methods = service.methods().map(|method| method_of(&method)).collect::<Result<_, _>>()?;
+    let methods = service.methods().map(|method| method_of(&method));
+    let methods: Vec<_> = methods.collect::<Result<_, _>>()?;
+    options::check_former_names(service, &methods)?;
     Ok(Service {
         name: service.name().to_upper_camel_case(),
         full_name: service.full_name().to_owned(),
@@ -99,7 +107,8 @@ pub(crate) fn module_name(part: &str) -> String {
 }
 
 fn method_of(method: &MethodDescriptor) -> Result<Method, Error> {
-    let runs = runs(method)?;
+    let declared = Declared::of(method)?;
+    let runs = runs(method, &declared)?;
     let (takes_stream, gives_stream) = (method.is_client_streaming(), method.is_server_streaming());
     match &runs {
         Runs::Write(_) if !gives_stream => {}
@@ -108,7 +117,14 @@ fn method_of(method: &MethodDescriptor) -> Result<Method, Error> {
         Runs::Route(Key { repeated: Some(_), .. }, _) => {
             return Err(at(method, "only write and read methods can be split by a repeated field"));
         }
-        Runs::Reduce(_) | Runs::Route(..) | Runs::Here if !takes_stream && !gives_stream => {}
+        Runs::Watch(..) if !takes_stream && gives_stream => {}
+        Runs::Watch(..) => {
+            let reason = "a watch accepts one request and returns a stream: declare it with \
+                          `returns (stream RESPONSE)`";
+            return Err(at(method, reason));
+        }
+        Runs::Reduce(_) | Runs::Route(..) | Runs::Here | Runs::Effect
+            if !takes_stream && !gives_stream => {}
         _ => {
             let reason = "only a write method can accept a stream, and only a read method with a \
                           single key can return one";
@@ -122,47 +138,58 @@ fn method_of(method: &MethodDescriptor) -> Result<Method, Error> {
         comment: comment(file.file_descriptor_proto(), method.path()),
         request: type_of(method, &method.input())?,
         reply: type_of(method, &method.output())?,
+        options: Options::of(method, &declared, &runs)?,
         runs,
         takes_stream,
         gives_stream,
     })
 }
 
-/// Reads the option that determines where a method runs.
-fn runs(method: &MethodDescriptor) -> Result<Runs, Error> {
-    let options = method.options();
-    let mut found = Vec::new();
-    for (extension, value) in options.extensions() {
-        let Value::Message(value) = value else { continue };
-        let text = |field: &str| match value.get_field_by_name(field).as_deref() {
-            Some(Value::String(text)) => text.clone(),
-            _ => String::new(),
-        };
-        let buckets = match value.get_field_by_name("buckets").as_deref() {
-            Some(Value::U32(buckets)) => *buckets,
-            _ => 0,
-        };
-        let key = |key: &str| Key::of(method, key, buckets);
-        match extension.full_name() {
-            "breccia.write" => found.push(Runs::Write(key(&text("key"))?)),
-            "breccia.read" => found.push(Runs::Read(key(&text("key"))?)),
-            "breccia.route" => {
-                let repeatable = value.get_field_by_name("repeatable");
-                let is_repeatable = matches!(repeatable.as_deref(), Some(Value::Bool(true)));
-                found.push(Runs::Route(key(&text("key"))?, is_repeatable));
-            }
-            "breccia.here" => found.push(Runs::Here),
-            "breccia.reduce" => found.push(Runs::Reduce(partial_of(method, &text("partial"))?)),
-            _ => {}
+/// Determines where a method runs.
+fn runs(method: &MethodDescriptor, declared: &Declared) -> Result<Runs, Error> {
+    let key = || declared.key(method);
+    Ok(match declared.kind {
+        options::Kind::Write => Runs::Write(key()?),
+        options::Kind::Read => Runs::Read(key()?),
+        options::Kind::Route => Runs::Route(key()?, declared.flag("repeatable")),
+        options::Kind::Reduce => Runs::Reduce(partial_of(method, &declared.text("partial"))?),
+        options::Kind::Here => Runs::Here,
+        options::Kind::Effect => Runs::Effect,
+        options::Kind::Watch => watch_of(method, declared.text("method"))?,
+    })
+}
+
+/// Checks that a watch matches the read method that it names.
+fn watch_of(watch: &MethodDescriptor, name: String) -> Result<Runs, Error> {
+    let mut reads = Vec::new();
+    for method in watch.parent_service().methods() {
+        let declared = Declared::of(&method)?;
+        if declared.kind == options::Kind::Read && !method.is_server_streaming() {
+            let key = declared.key(&method)?;
+            reads.extend(key.repeated.is_none().then_some((method, key)));
         }
     }
-    match (found.pop(), found.is_empty()) {
-        (Some(runs), true) => Ok(runs),
-        (Some(_), false) => {
-            Err(at(method, "several options specify where the method runs: keep only one"))
-        }
-        (None, _) => Err(at(method, REMEDY)),
+    let names: Vec<_> = reads.iter().map(|(read, _)| read.name()).collect();
+    let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+    let Some((read, key)) = reads.into_iter().find(|(read, _)| read.name() == name) else {
+        let reason = format!(
+            "cannot watch {name:?}: name a read method of this service that has a single key and a \
+             single response (available methods: {names})"
+        );
+        return Err(at(watch, &reason));
+    };
+    let (request, reply) = (read.input(), read.output());
+    if watch.input() != request || watch.output() != reply {
+        let reason = format!(
+            "a watch must have the same messages as {name}: declare it as `rpc {}({}) returns \
+             (stream {})`",
+            watch.name(),
+            request.name(),
+            reply.name()
+        );
+        return Err(at(watch, &reason));
     }
+    Ok(Runs::Watch(name, key))
 }
 
 fn partial_of(method: &MethodDescriptor, name: &str) -> Result<String, Error> {

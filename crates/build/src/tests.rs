@@ -43,6 +43,11 @@ service Stock {
   }
   rpc Next(Level) returns (Level) { option (breccia.here) = {}; }
   rpc Tagged(Reservation) returns (Level) { option (breccia.read).key = \"tags\"; }
+  rpc Follow(Reservation) returns (stream Level) { option (breccia.watch).method = \"Get\"; }
+  rpc Release(Reservation) returns (Level) {
+    option (breccia.write) = { key: \"article\" internal: true wait: true formerly: \"Free\" };
+  }
+  rpc Ship(Order) returns (Level) { option (breccia.effect) = {}; }
 }",
     );
     let code = code.expect("compiles");
@@ -117,6 +122,39 @@ fn a_mistake_is_told_with_file_line_and_remedy() {
     let broken =
         compiled("service Stock { rpc Get(Nothing) returns (Level); }").expect_err("broken");
     assert!(broken.contains("stock.proto") && broken.contains("Nothing"), "{broken}");
+}
+
+#[test]
+fn a_misused_option_is_reported_with_its_remedy() {
+    const GET: &str =
+        "rpc Get(Order) returns (Level) { option (breccia.read).key = \"customer\"; }";
+    let keyed =
+        |kind: &str, more: &str| format!("(breccia.{kind}) = {{ key: \"customer\" {more} }}");
+    let watch = |method: &str| format!("(breccia.watch).method = \"{method}\"");
+    let (single, stream) = ("(Order) returns (Level)", "(Order) returns (stream Level)");
+    for (messages, option, expected) in [
+        (single, keyed("read", "wait: true"), "could wait for: remove `wait`"),
+        (single, keyed("read", "formerly: \"Old\""), "never scheduled: remove `formerly`"),
+        (stream, keyed("read", "internal: true"), "returns a stream: remove `internal`"),
+        ("(stream Order) returns (Level)", keyed("write", "wait: true"), "a single request"),
+        (single, keyed("write", "formerly: \"Get\""), "still has a method of that name"),
+        (single, keyed("write", "formerly: \"A, B\""), "it is not a method name"),
+        (single, keyed("write", "formerly: [\"A\", \"A\"]"), "already a former name of Other"),
+        (stream, "(breccia.effect) = {}".to_owned(), "only a write method can accept a stream"),
+        (single, watch("Get"), "a watch accepts one request and returns a stream"),
+        (stream, watch("Got"), "single response (available methods: Get)"),
+        (stream, watch("Other"), "cannot watch \"Other\""),
+        (
+            "(Batch) returns (stream Level)",
+            watch("Get"),
+            "declare it as `rpc Other(Order) returns (stream Level)`",
+        ),
+    ] {
+        let service =
+            format!("service Stock {{ {GET}\nrpc Other{messages} {{ option {option}; }} }}");
+        let error = compiled(&service).expect_err(expected);
+        assert!(error.starts_with("stock.proto:5: Other: ") && error.contains(expected), "{error}");
+    }
 }
 
 #[test]

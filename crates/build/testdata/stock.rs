@@ -10,9 +10,11 @@ pub trait Stock: Send + Sync + 'static {
     fn load(&self, tx: &mut ::breccia::Transaction<'_>, request: Reservation) -> ::breccia::Result<Level>;
     fn watch(&self, view: &::breccia::Snapshot<'_>, request: Reservation) -> ::breccia::Result<impl Iterator<Item = ::breccia::Result<Level>>>;
     fn note(&self, tx: &mut ::breccia::Transaction<'_>, request: Batch) -> ::breccia::Result<Level>;
-    fn watchers(&self, memory: &Self::Memory, request: Reservation) -> impl Future<Output = ::breccia::Result<Level>> + Send;
-    fn next(&self, cluster: &::breccia::Cluster, request: Level) -> impl Future<Output = ::breccia::Result<Level>> + Send;
+    fn watchers(&self, memory: &Self::Memory, request: Reservation) -> impl ::core::future::Future<Output = ::breccia::Result<Level>> + Send;
+    fn next(&self, cluster: &::breccia::Cluster, request: Level) -> impl ::core::future::Future<Output = ::breccia::Result<Level>> + Send;
     fn tagged(&self, view: &::breccia::Snapshot<'_>, request: Reservation) -> ::breccia::Result<Level>;
+    fn release(&self, tx: &mut ::breccia::Transaction<'_>, request: Reservation) -> ::breccia::Result<Level>;
+    fn ship(&self, effect: &::breccia::Effect, request: Order) -> impl ::core::future::Future<Output = ::breccia::Result<Level>> + Send;
 }
 
 /// Runs the functions of `shop.v1.Stock` on the nodes that store their rows.
@@ -27,16 +29,30 @@ impl StockServer {
         const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/shop.v1.bin"));
         ::breccia::Service::new("shop.v1.Stock", DESCRIPTORS, open)
             .write("Reserve", |request: &Reservation| ::breccia::Partition::of::<String>("article", &request.article), S::reserve)
+            .keyed("Reserve", &["String"], 0)
             .read("Get", |request: &Reservation| ::breccia::Partition::of::<(String, String, Vec<u8>)>("store, order.customer, type", (request.store.as_ref().ok_or_else(|| ::breccia::Partition::missing("store"))?, &request.order.as_ref().ok_or_else(|| ::breccia::Partition::missing("order"))?.customer, &request.r#type)), S::get)
+            .keyed("Get", &["String", "String", "Vec<u8>"], 0)
             .reduce("All", S::all, <Level as From<Level>>::from)
             .write_each("Load", |request: &Reservation| ::breccia::Partition::of::<String>("article", &request.article), S::load)
+            .keyed("Load", &["String"], 0)
             .stream("Watch", |request: &Reservation| ::breccia::Partition::of::<String>("article", &request.article), |service: &S, view, request, replies| replies.send(service.watch(view, request)?))
+            .keyed("Watch", &["String"], 0)
             .write("Note", |request: &Batch| ::breccia::Partition::bucket_of::<(String, String)>("shop, orders.customer", (&request.shop, &request.orders.first().ok_or_else(|| ::breccia::Partition::missing("orders"))?.customer), 16), S::note)
             .divide("Note", |request: &Batch| ::breccia::Partition::bucket_of::<(String, String)>("shop, orders.customer", (&request.shop, &request.orders.first().ok_or_else(|| ::breccia::Partition::missing("orders"))?.customer), 16), |request: &mut Batch| &mut request.orders, <Level as ::breccia::Combine>::combine)
+            .keyed("Note", &["String", "String"], 16)
             .route("Watchers", |request: &Reservation| ::breccia::Partition::of::<String>("article", &request.article), true, |service: &S, memory: &S::Memory, request| ::std::boxed::Box::pin(service.watchers(memory, request)))
+            .keyed("Watchers", &["String"], 0)
             .here("Next", |service: &S, cluster, request| ::std::boxed::Box::pin(service.next(cluster, request)))
             .read("Tagged", |request: &Reservation| ::breccia::Partition::of::<String>("tags", request.tags.first().ok_or_else(|| ::breccia::Partition::missing("tags"))?), S::tagged)
             .divide("Tagged", |request: &Reservation| ::breccia::Partition::of::<String>("tags", request.tags.first().ok_or_else(|| ::breccia::Partition::missing("tags"))?), |request: &mut Reservation| &mut request.tags, <Level as ::breccia::Combine>::combine)
+            .keyed("Tagged", &["String"], 0)
+            .write("Release", |request: &Reservation| ::breccia::Partition::of::<String>("article", &request.article), S::release)
+            .keyed("Release", &["String"], 0)
+            .internal("Release")
+            .wait("Release")
+            .formerly("Release", "Free")
+            .effect("Ship", |service: &S, effect, request| ::std::boxed::Box::pin(S::ship(service, effect, request)))
+            .watch("Follow", "Get")
     }
 }
 
@@ -49,6 +65,8 @@ pub trait StockLater {
     fn load(self, request: Reservation);
     /// Schedules a call to `Note`.
     fn note(self, request: Batch);
+    /// Schedules a call to `Release`.
+    fn release(self, request: Reservation);
 }
 
 impl StockLater for ::breccia::Later<'_, '_> {
@@ -61,7 +79,49 @@ impl StockLater for ::breccia::Later<'_, '_> {
     fn note(self, request: Batch) {
         self.call("shop.v1.Stock", "Note", &request);
     }
+    fn release(self, request: Reservation) {
+        self.call("shop.v1.Stock", "Release", &request);
+    }
 }
+
+#[allow(dead_code, unreachable_pub, unused_imports, clippy::all, clippy::pedantic)]
+mod __stock_sends {
+    use super::*;
+
+    /// Sends to `shop.v1.Stock`, available on `tx.send()`, timers, `or_else()` and `effect.send()`.
+    pub trait StockSends<'s> {
+        /// Sends a call to `Reserve`.
+        fn reserve(self, request: Reservation) -> ::breccia::Sent<'s>;
+        /// Sends a call to `Load`.
+        fn load(self, request: Reservation) -> ::breccia::Sent<'s>;
+        /// Sends a call to `Note`.
+        fn note(self, request: Batch) -> ::breccia::Sent<'s>;
+        /// Sends a call to `Release`.
+        fn release(self, request: Reservation) -> ::breccia::Sent<'s>;
+        /// Sends a call to `Ship`.
+        fn ship(self, request: Order) -> ::breccia::Sent<'s>;
+    }
+
+    impl<'s> StockSends<'s> for ::breccia::Outgoing<'s> {
+        fn reserve(self, request: Reservation) -> ::breccia::Sent<'s> {
+            self.call("shop.v1.Stock", "Reserve", &request)
+        }
+        fn load(self, request: Reservation) -> ::breccia::Sent<'s> {
+            self.call("shop.v1.Stock", "Load", &request)
+        }
+        fn note(self, request: Batch) -> ::breccia::Sent<'s> {
+            self.call("shop.v1.Stock", "Note", &request)
+        }
+        fn release(self, request: Reservation) -> ::breccia::Sent<'s> {
+            self.call("shop.v1.Stock", "Release", &request)
+        }
+        fn ship(self, request: Order) -> ::breccia::Sent<'s> {
+            self.call("shop.v1.Stock", "Ship", &request)
+        }
+    }
+}
+#[allow(unreachable_pub, unused_imports)]
+pub use self::__stock_sends::{StockSends as _, *};
 
 /// Calls to `shop.v1.Stock` from `here` methods, available on `Cluster`.
 #[allow(dead_code)]
@@ -80,6 +140,8 @@ pub trait StockCalls {
     fn next(&self, request: Level) -> impl Future<Output = ::breccia::Result<Level>> + Send;
     /// Calls `Tagged`.
     fn tagged(&self, request: Reservation) -> impl Future<Output = ::breccia::Result<Level>> + Send;
+    /// Calls `Release`.
+    fn release(&self, request: Reservation) -> impl Future<Output = ::breccia::Result<Level>> + Send;
 }
 
 impl StockCalls for ::breccia::Cluster {
@@ -103,6 +165,9 @@ impl StockCalls for ::breccia::Cluster {
     }
     fn tagged(&self, request: Reservation) -> impl Future<Output = ::breccia::Result<Level>> + Send {
         self.call("shop.v1.Stock", "Tagged", request)
+    }
+    fn release(&self, request: Reservation) -> impl Future<Output = ::breccia::Result<Level>> + Send {
+        self.call("shop.v1.Stock", "Release", request)
     }
 }
 
@@ -160,5 +225,10 @@ impl StockClient {
     pub fn tagged(&self, request: Reservation) -> ::breccia::breccia_client::Request<::breccia::breccia_client::service::Call<Reservation, Level, ::breccia::breccia_client::service::Reads>> {
         let slot = None;
         ::breccia::breccia_client::service::Call::new(&self.0, "/shop.v1.Stock/Tagged", slot, request)
+    }
+    /// Calls `Follow`.
+    pub fn follow(&self, request: Reservation) -> ::breccia::breccia_client::Request<::breccia::breccia_client::service::Call<Reservation, Level, ::breccia::breccia_client::service::Watches>> {
+        let slot = ::breccia::breccia_client::service::slot(&request, |request: &Reservation| ::breccia::breccia_client::service::Partition::of::<(String, String, Vec<u8>)>("store, order.customer, type", (request.store.as_ref().ok_or_else(|| ::breccia::breccia_client::service::Partition::missing("store"))?, &request.order.as_ref().ok_or_else(|| ::breccia::breccia_client::service::Partition::missing("order"))?.customer, &request.r#type)));
+        ::breccia::breccia_client::service::Call::new(&self.0, "/shop.v1.Stock/Follow", slot, request)
     }
 }

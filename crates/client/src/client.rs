@@ -91,8 +91,10 @@ impl Client {
     ///
     /// # Errors
     /// [`Error::Refused`] with [`Code::UnknownTable`](crate::Code::UnknownTable) or
-    /// [`Code::TableProtected`](crate::Code::TableProtected). The request has no request id, so
-    /// after [`Error::OutcomeUnknown`], check whether the table exists.
+    /// [`Code::TableProtected`](crate::Code::TableProtected), or with
+    /// [`Code::InvalidArgument`](crate::Code::InvalidArgument) for a table of a service, which
+    /// needs [`Client::drop_service_table`]. The request has no request id, so after
+    /// [`Error::OutcomeUnknown`], check whether the table exists.
     pub fn drop_table(&self, name: &str) -> Request<DropTable> {
         let message = v1::DropTableRequest { name: name.to_owned() };
         self.request(DropTable { message })

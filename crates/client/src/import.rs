@@ -1,13 +1,14 @@
 //! Imports, which write many rows without atomicity.
 
-use breccia_api::v1;
 use breccia_api::v1::import_response::Event;
 use breccia_api::v1::import_row::Content;
+use breccia_api::{OVERWRITE_METADATA, v1};
 use breccia_types::Timestamp;
 use breccia_types::kv::Expiry;
 use bytes::Bytes;
 use futures::stream::{self, Stream, StreamExt, TryStreamExt};
 use tokio::time::timeout;
+use tonic::metadata::AsciiMetadataValue;
 
 use crate::error::Error;
 use crate::events::until_last;
@@ -68,6 +69,7 @@ impl ImportRow {
 pub struct Import<S> {
     pub(crate) table: String,
     pub(crate) mode: v1::ImportMode,
+    pub(crate) may_overwrite: bool,
     pub(crate) rows: S,
 }
 
@@ -75,6 +77,13 @@ impl<S> Request<Import<S>> {
     /// Merges each row into the existing row of a monoid table, instead of replacing it.
     pub const fn merge(mut self) -> Self {
         self.operation.mode = v1::ImportMode::Merge;
+        self
+    }
+
+    /// Allows an import into a service's table that already has rows. Imported rows replace those
+    /// with the same keys, and the others remain. Other tables never need this option.
+    pub const fn overwrite(mut self) -> Self {
+        self.operation.may_overwrite = true;
         self
     }
 
@@ -105,6 +114,10 @@ impl<S: Stream<Item = Vec<ImportRow>> + Send + 'static> Operation for Import<S> 
         let node = node.await?;
         let messages = stream::once(async { first }).chain(rows);
         let mut request = caller.asking(None, Repetition::Harmful).request(messages);
+        if self.may_overwrite {
+            let allow = AsciiMetadataValue::from_static("allow");
+            request.metadata_mut().insert(OVERWRITE_METADATA, allow);
+        }
         if let Some(deadline) = caller.given_deadline().filter(|given| *given < READ_DEADLINE_MAX) {
             request.set_timeout(deadline);
         }

@@ -108,6 +108,7 @@ pub mod access;
 pub mod admin;
 pub mod backup;
 pub mod service;
+pub mod service_admin;
 
 mod consistency;
 mod row;

@@ -1,6 +1,7 @@
 //! A connection to one node.
 
 use std::fmt;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use breccia_api::v1::admin_client::AdminClient;
@@ -10,6 +11,7 @@ use breccia_api::v1::key_value_client::KeyValueClient;
 use breccia_api::v1::sql_client::SqlClient;
 use breccia_api::v1::tables_client::TablesClient;
 use breccia_types::limits::HTTP_BODY_BYTES_MAX;
+use parking_lot::Mutex;
 use tonic::client::Grpc;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::service::Interceptor;
@@ -29,6 +31,12 @@ const PATIENT_PROBES: Probes =
     Probes { every: Duration::from_secs(10), within: Duration::from_secs(20) };
 /// The flow-control window of a stream, which is no larger than a page of a scan.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
+/// The maximum number of watches on one connection. A node accepts 200 streams per connection, and
+/// may still count some that the client has closed.
+const WATCHES_PER_CONNECTION_MAX: u32 = 150;
+/// The flow-control window of a watch. The window of its connection has room for those of all its
+/// watches, so a watch that is not read delays no other.
+const WATCH_WINDOW_BYTES: u32 = 64 << 10;
 
 #[derive(Clone, Copy)]
 struct Probes {
@@ -41,7 +49,20 @@ struct Probes {
 pub(crate) struct Node {
     pub(crate) address: Address,
     connection: Connection,
+    watches: Arc<WatchConnections>,
 }
+
+/// The connections that carry watches. Watches have no end, so they would otherwise use up the
+/// streams of the connection that other requests need.
+#[derive(Debug)]
+struct WatchConnections {
+    endpoint: Endpoint,
+    credentials: Credentials,
+    open: Mutex<Vec<Weak<Connection>>>,
+}
+
+/// A watch's share of a connection, which closes when its last watch ends.
+pub(crate) struct WatchPlace(Arc<Connection>);
 
 /// A connection that adds credentials to each request.
 type Connection = InterceptedService<Channel, Credentials>;
@@ -77,9 +98,8 @@ impl Interceptor for Credentials {
 
 impl Node {
     pub(crate) fn new(address: Address, config: &Config) -> Result<Self, Error> {
-        let channel = endpoint(&address, config, PROBES)?.connect_lazy();
-        let connection = InterceptedService::new(channel, config.credentials.clone());
-        Ok(Self { address, connection })
+        let endpoint = endpoint(&address, config, PROBES)?;
+        Ok(Self::with(address, endpoint.connect_lazy(), endpoint, config))
     }
 
     /// Connects immediately, for a client that uses only this node.
@@ -90,8 +110,17 @@ impl Node {
             let source = Box::new(Status::from_error(error.into()));
             Error::Unreachable { tries: 1, source }
         })?;
-        let connection = InterceptedService::new(channel, config.credentials.clone());
-        Ok(Self { address, connection })
+        Ok(Self::with(address, channel, endpoint, config))
+    }
+
+    fn with(address: Address, channel: Channel, endpoint: Endpoint, config: &Config) -> Self {
+        let credentials = config.credentials.clone();
+        let connection = InterceptedService::new(channel, credentials.clone());
+        let endpoint = endpoint
+            .initial_stream_window_size(WATCH_WINDOW_BYTES)
+            .initial_connection_window_size(WATCH_WINDOW_BYTES * (WATCHES_PER_CONNECTION_MAX + 1));
+        let watches = Arc::new(WatchConnections { endpoint, credentials, open: Mutex::default() });
+        Self { address, connection, watches }
     }
 
     pub(crate) fn key_value(&self) -> KeyValueClient<Connection> {
@@ -124,12 +153,39 @@ impl Node {
 
     /// Returns a generic gRPC client that can call any method.
     pub(crate) async fn any(&self) -> Result<Grpc<Connection>, Status> {
-        let mut grpc = Grpc::new(self.connection.clone())
-            .max_decoding_message_size(HTTP_BODY_BYTES_MAX)
-            .max_encoding_message_size(HTTP_BODY_BYTES_MAX);
-        grpc.ready().await.map_err(|error| Status::from_error(error.into()))?;
-        Ok(grpc)
+        ready(self.connection.clone()).await
     }
+
+    /// Returns a generic gRPC client for one watch, which must keep the place until it ends.
+    pub(crate) async fn watching(&self) -> Result<(Grpc<Connection>, WatchPlace), Status> {
+        let place = self.watches.place();
+        Ok((ready(Connection::clone(&place.0)).await?, place))
+    }
+}
+
+impl WatchConnections {
+    fn place(&self) -> WatchPlace {
+        let mut open = self.open.lock();
+        open.retain(|connection| connection.strong_count() > 0);
+        let has_room = |connection: &&Weak<Connection>| {
+            connection.strong_count() < WATCHES_PER_CONNECTION_MAX as usize
+        };
+        let shared = open.iter().filter(has_room).find_map(Weak::upgrade);
+        WatchPlace(shared.unwrap_or_else(|| {
+            let channel = self.endpoint.connect_lazy();
+            let connection = Arc::new(InterceptedService::new(channel, self.credentials.clone()));
+            open.push(Arc::downgrade(&connection));
+            connection
+        }))
+    }
+}
+
+async fn ready(connection: Connection) -> Result<Grpc<Connection>, Status> {
+    let mut grpc = Grpc::new(connection)
+        .max_decoding_message_size(HTTP_BODY_BYTES_MAX)
+        .max_encoding_message_size(HTTP_BODY_BYTES_MAX);
+    grpc.ready().await.map_err(|error| Status::from_error(error.into()))?;
+    Ok(grpc)
 }
 
 /// Parses `host:port`, with or without `http://` or `https://`.

@@ -71,6 +71,7 @@ impl<O: WriteOperation> Request<O> {
     /// Sets the request id of the write, which is random by default. A shard applies a write with a
     /// given id only once within 15 minutes, and returns the original reply to each retry. An
     /// application can therefore retry a write whose outcome is unknown, even after a restart.
+    /// For calls of the kind [`Asks`](crate::service::Asks), see there.
     pub const fn request_id(mut self, id: RequestId) -> Self {
         self.caller.request_id = Some(id);
         self
@@ -99,7 +100,7 @@ pub struct Caller {
     pub(crate) cluster: Arc<Cluster>,
     deadline: Option<Duration>,
     consistency: Consistency,
-    request_id: Option<RequestId>,
+    pub(crate) request_id: Option<RequestId>,
     pub(crate) allows_future_versions: bool,
 }
 

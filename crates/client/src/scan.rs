@@ -7,10 +7,11 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use breccia_api::{PAGE_TIMEOUT_METADATA, v1};
+use breccia_api::{EXACT_METADATA, PAGE_TIMEOUT_METADATA, v1};
 use breccia_types::Timestamp;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt, try_unfold};
+use tonic::metadata::AsciiMetadataValue;
 use tonic::{Response, Status, Streaming};
 
 use crate::call::{Attempts, Call};
@@ -28,6 +29,8 @@ pub struct Scan {
     pub(crate) message: v1::ScanRequest,
     /// The maximum number of rows, or `None` for all rows.
     pub(crate) rows_max: Option<u64>,
+    /// The value of [`EXACT_METADATA`], if it is sent.
+    pub(crate) exact: Option<&'static str>,
 }
 
 impl ReadOperation for Scan {}
@@ -82,6 +85,20 @@ impl Request<Scan> {
         self
     }
 
+    /// Returns the rows of a service's table in a form that an import restores exactly: a key or
+    /// value whose text would be ambiguous or incomplete is returned as its stored bytes. Other
+    /// tables are not affected.
+    pub const fn exact(mut self) -> Self {
+        self.operation.exact = Some("rows");
+        self
+    }
+
+    /// Like [`exact`](Self::exact), but only for keys. Values are always returned as JSON.
+    pub const fn exact_keys(mut self) -> Self {
+        self.operation.exact = Some("keys");
+        self
+    }
+
     /// Streams the rows one at a time. The stream ends after an error.
     ///
     /// A paused stream holds only a cursor on the node, so it can stay open indefinitely.
@@ -113,10 +130,10 @@ impl Request<Scan> {
     }
 
     fn pages_of<P: Part>(self) -> BoxStream<'static, Result<Page<P::Row>, Error>> {
-        let Scan { message, rows_max } = self.operation;
+        let Scan { message, rows_max, exact } = self.operation;
         let call = self.caller.reading(None);
         let progress = Progress { message, rows_left: rows_max, is_at_end: false };
-        let pages = Pages::<P> { cluster: self.caller.cluster, call, progress, open: None };
+        let pages = Pages::<P> { cluster: self.caller.cluster, call, exact, progress, open: None };
         try_unfold(pages, |mut pages| async move {
             let page = pages.next().await?;
             Ok(page.map(|page| (page, pages)))
@@ -175,6 +192,7 @@ impl Part for v1::ScanVersionsPage {
 struct Pages<P> {
     cluster: Arc<Cluster>,
     call: Call,
+    exact: Option<&'static str>,
     progress: Progress,
     /// The current stream of pages, and the node that sends it.
     open: Option<(Node, Streaming<P>)>,
@@ -221,6 +239,9 @@ impl<P: Part> Pages<P> {
         if self.call.deadline < READ_DEADLINE_MAX {
             let millis = u64::try_from(self.call.deadline.as_millis()).unwrap_or(u64::MAX);
             request.metadata_mut().insert(PAGE_TIMEOUT_METADATA, millis.max(1).into());
+        }
+        if let Some(exact) = self.exact {
+            request.metadata_mut().insert(EXACT_METADATA, AsciiMetadataValue::from_static(exact));
         }
         request
     }

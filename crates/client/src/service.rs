@@ -1,7 +1,10 @@
 //! Calls to an application's own services. `breccia-build` generates clients from these types.
 
+mod watch;
+
 use std::marker::PhantomData;
 
+use breccia_api::REQUEST_ID_METADATA;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use prost::Message;
 use tonic::codegen::http::uri::PathAndQuery;
@@ -33,6 +36,13 @@ pub struct Reads;
 /// Marks a method that reads rows and returns a stream of replies. The stream ends after an error.
 #[derive(Debug, Clone, Copy)]
 pub struct ReadsEach;
+/// Marks a watch, which returns the reply of a read method and then each change to it.
+///
+/// The stream may skip states, but never returns to an older one. If its node fails, it continues
+/// on another node. It ends after an error: the read method's own, or one that outlasts the
+/// request's deadline, which applies to each attempt to connect rather than to the whole stream.
+#[derive(Debug, Clone, Copy)]
+pub struct Watches;
 /// Marks a method that writes rows.
 #[derive(Debug, Clone, Copy)]
 pub struct Writes;
@@ -40,6 +50,10 @@ pub struct Writes;
 #[derive(Debug, Clone, Copy)]
 pub struct WritesEach;
 /// Marks a method that has no rows of its own. A call is retried only if it had no effect.
+///
+/// Of these methods, only a `here` method uses a [request id](Request::request_id), and there is
+/// none by default. If the application repeats the call with the same id, the writes that the
+/// method has made are not applied again.
 #[derive(Debug, Clone, Copy)]
 pub struct Asks;
 /// Marks a method that has no rows of its own and is always safe to retry.
@@ -69,6 +83,7 @@ impl<Q, A> ReadOperation for Call<Q, A, Reads> {}
 impl<Q, A> ReadOperation for Call<Q, A, ReadsEach> {}
 impl<Q, A> WriteOperation for Call<Q, A, Writes> {}
 impl<Q, A> WriteOperation for Call<Q, A, WritesEach> {}
+impl<Q, A> WriteOperation for Call<Q, A, Asks> {}
 
 /// Marks a method that has no rows of its own and makes an idempotent change, so that a retry has
 /// no further effect.
@@ -95,7 +110,9 @@ impl Kind for Writes {
 
 impl Kind for Asks {
     fn sending(caller: &Caller, slot: Option<Slot>) -> Sending {
-        caller.asking(slot, Repetition::Harmful)
+        let call = caller.asking(slot, Repetition::Harmful);
+        let name = caller.request_id.and_then(|id| id.to_string().parse().ok());
+        Sending { metadata: name.map(|name| (REQUEST_ID_METADATA, name)), ..call }
     }
 }
 

@@ -120,7 +120,7 @@ impl Table {
     /// ```
     pub fn scan(&self) -> Request<Scan> {
         let message = v1::ScanRequest { table: self.name(), ..Default::default() };
-        self.request(Scan { message, rows_max: None })
+        self.request(Scan { message, rows_max: None, exact: None })
     }
 
     /// Reduces all rows to one value, on the nodes that store them. The reduction is `count`,
@@ -179,7 +179,12 @@ impl Table {
     /// # }
     /// ```
     pub fn import<S: Stream<Item = Vec<ImportRow>>>(&self, rows: S) -> Request<Import<S>> {
-        self.request(Import { table: self.name(), mode: v1::ImportMode::Put, rows })
+        self.request(Import {
+            table: self.name(),
+            mode: v1::ImportMode::Put,
+            may_overwrite: false,
+            rows,
+        })
     }
 
     /// Counts the rows exactly, by reading their keys.

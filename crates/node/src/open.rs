@@ -11,6 +11,7 @@ use breccia_replication::raft::Leadership;
 use breccia_resources::memory::MemoryPool;
 use breccia_ring::Placement;
 use breccia_service::commit::CommitService;
+use breccia_service::commit::indexes::IndexService;
 use breccia_service::kv::KvService;
 use breccia_service::meta::{MetaError, MetaService};
 use breccia_service::strings::StringService;
@@ -155,5 +156,6 @@ fn services() -> Services {
         Arc::new(StringService) as Arc<dyn Service>,
         Arc::new(MetaService) as Arc<dyn Service>,
         Arc::new(CommitService) as Arc<dyn Service>,
+        Arc::new(IndexService) as Arc<dyn Service>,
     ])
 }

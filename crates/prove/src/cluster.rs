@@ -19,6 +19,15 @@ impl Cluster {
         faults::Cluster::start(config, ready_within).await.map(Self)
     }
 
+    /// See [`faults::Cluster::start_with`].
+    pub(crate) async fn start_with(
+        config: ClusterConfig,
+        environment: &[(String, String)],
+        ready_within: Duration,
+    ) -> Result<Self> {
+        faults::Cluster::start_with(config, environment, ready_within).await.map(Self)
+    }
+
     /// What clients need to know.
     #[must_use]
     pub fn targets(&self, deadline: Duration) -> Targets {

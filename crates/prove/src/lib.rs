@@ -20,6 +20,8 @@ pub mod cluster;
 
 pub mod workload;
 
+mod wallet;
+
 pub mod nemesis;
 
 pub mod run;

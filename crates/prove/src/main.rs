@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail};
 use breccia_prove::cluster::ClusterConfig;
 use breccia_prove::nemesis::{BACKUP_ARGUMENTS, Fault, Patience};
-use breccia_prove::run::{RunConfig, run};
+use breccia_prove::run::{RunConfig, run, run_wallet};
 use breccia_prove::workload::WorkloadConfig;
 use breccia_testkit::process::allow_many_files;
 use clap::Parser;
@@ -33,6 +33,10 @@ struct Arguments {
     /// that example
     #[arg(long)]
     service: bool,
+    /// Also move money between the accounts of the `wallet` example, and audit them; --binary must
+    /// be that example
+    #[arg(long, conflicts_with = "service")]
+    wallet: bool,
     /// Use TLS between nodes, and rotate their CA continuously
     #[arg(long)]
     tls: bool,
@@ -151,9 +155,16 @@ fn prove(arguments: &Arguments) -> Result<ExitCode> {
     allow_many_files();
     println!("seed {}", config.workload.seed);
     let runtime = tokio::runtime::Runtime::new()?;
+    let say = |line: &str| println!("{line}");
+    let running = async {
+        match arguments.wallet {
+            true => run_wallet(config, say).await,
+            false => run(config, say).await,
+        }
+    };
     let report = runtime.block_on(async {
         tokio::select! {
-            report = run(config, |line| println!("{line}")) => report,
+            report = running => report,
             // Dropping the run ends its nodes and removes what they kept.
             signal = interrupted() => Err(anyhow!("interrupted by {}", signal?)),
         }

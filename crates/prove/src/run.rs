@@ -11,6 +11,7 @@ use crate::checker::{Counterexample, Verdict, check};
 use crate::cluster::{Cluster, ClusterConfig};
 use crate::history::{Key, Operation, Protocol};
 use crate::nemesis::{Fault, Happened, Patience, Planner, Step, check_room, inject};
+use crate::wallet::{Bank, Wallet};
 use crate::workload::{Counts, Workload, WorkloadConfig};
 
 /// How often it is looked after clients and nodes while all is well.
@@ -102,9 +103,29 @@ pub struct Report {
 ///
 /// # Errors
 /// If the cluster cannot be started; what goes wrong later is in the report.
-pub async fn run(config: RunConfig, mut say: impl FnMut(&str)) -> Result<Report> {
+pub async fn run(config: RunConfig, say: impl FnMut(&str)) -> Result<Report> {
+    run_with(config, None, say).await
+}
+
+/// Like [`run`], for nodes that run `examples/wallet`. Additional clients move money between its
+/// accounts and a mock bank, and the accounts are audited at the end and in every backup.
+///
+/// # Errors
+/// If the cluster or the bank cannot be started; later problems are in the report.
+pub async fn run_wallet(config: RunConfig, say: impl FnMut(&str)) -> Result<Report> {
+    let bank = Bank::open(config.cluster.has_network).await?;
+    run_with(config, Some(bank), say).await
+}
+
+async fn run_with(
+    config: RunConfig,
+    bank: Option<Bank>,
+    mut say: impl FnMut(&str),
+) -> Result<Report> {
     let start = Instant::now();
-    let mut cluster = Cluster::start(config.cluster.clone(), config.patience.ready).await?;
+    let environment = Vec::from_iter(bank.as_ref().map(Bank::variable));
+    let mut cluster =
+        Cluster::start_with(config.cluster.clone(), &environment, config.patience.ready).await?;
     let starting = cluster.until_whole(config.patience.whole).await;
     say(&format!(
         "started {} nodes in {} after {:.1} s",
@@ -124,7 +145,14 @@ pub async fn run(config: RunConfig, mut say: impl FnMut(&str)) -> Result<Report>
     if let Err(error) = starting {
         running.trouble(format!("{error:#}"));
     }
+    if let Some(bank) = bank {
+        match Wallet::start(&cluster.addresses(), bank, &config.workload).await {
+            Ok(wallet) => running.workload.wallet = Some(wallet),
+            Err(error) => running.trouble(format!("cannot open the accounts: {error:#}")),
+        }
+    }
     running.until_the_end(&mut cluster).await;
+    running.audit().await;
     running.judge(&mut cluster).await;
     let Running { workload, mut findings, happened, .. } = running;
     // Whatever becomes of the data, what was found is told.
@@ -213,6 +241,16 @@ impl Running<'_> {
         }
         for unexpected in self.workload.take_unexpected() {
             self.trouble(format!("unexpected response: {unexpected}"));
+        }
+    }
+
+    /// Stops the clients of the wallet, if there are any, and audits its accounts.
+    async fn audit(&mut self) {
+        let Some(wallet) = &mut self.workload.wallet else { return };
+        (self.say)("waiting for the wallet's payments to end, and auditing its accounts");
+        match wallet.finish(self.config.patience.whole).await {
+            Ok(totals) => (self.say)(&format!("the audit passed: {totals}")),
+            Err(error) => self.trouble(format!("the audit failed: {error:#}")),
         }
     }
 

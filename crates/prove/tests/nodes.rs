@@ -118,6 +118,16 @@ fn the_calls_of_a_service_are_linearizable_while_leaders_are_killed_stopped_and_
 }
 
 #[test]
+fn the_wallet_conserves_money_under_load_and_in_a_restored_backup() {
+    let arguments = ["--wallet", "--seconds", "3", "--rate", "100"];
+    // With this seed, the backup begins well before the end.
+    let faults = ["--faults", "backup", "--seed", "3"];
+    let output = prove_with(&program("wallet"), &[&arguments[..], &faults].concat());
+    assert_good(&output);
+    assert!(String::from_utf8_lossy(&output.stdout).contains("the audit passed"));
+}
+
+#[test]
 fn three_nodes_that_replace_their_ca_all_the_time_are_linearizable() {
     let faults = "kill,kill-all,partition,wipe";
     assert_kept(&["--tls", "--nodes", "3", "--seconds", "25", "--faults", faults]);

@@ -38,6 +38,13 @@ pub trait Part: Sized + AsPart<Self> {
     /// Parses the display form.
     #[doc(hidden)]
     fn parse(text: &str) -> Option<Self>;
+
+    /// The name of the type in a stored schema; `None` for an application's own type.
+    #[doc(hidden)]
+    #[must_use]
+    fn part_type() -> Option<&'static str> {
+        None
+    }
 }
 
 /// A type that can be the first component of a key: a [`Part`], or a tuple of parts.
@@ -53,6 +60,13 @@ pub trait First: Sized {
     /// Parses the display form into an encoded component.
     #[doc(hidden)]
     fn parse_first(text: &str) -> Option<Vec<u8>>;
+
+    /// The [names](Part::part_type) of the component's parts.
+    #[doc(hidden)]
+    #[must_use]
+    fn first_types() -> Option<Vec<&'static str>> {
+        None
+    }
 }
 
 /// The key of a table's rows: a [`Part`], or a tuple whose first component is a [`First`].
@@ -71,6 +85,13 @@ pub trait Key: Sized {
     /// Parses the display form into an encoded key. Any extra slashes belong to the last component.
     #[doc(hidden)]
     fn parse_key(text: &str) -> Option<Vec<u8>>;
+
+    /// The [names](Part::part_type) of the parts of each component.
+    #[doc(hidden)]
+    #[must_use]
+    fn key_types() -> Option<Vec<Vec<&'static str>>> {
+        None
+    }
 }
 
 /// A value that can be passed as a part of a key, either owned or borrowed.
@@ -175,21 +196,24 @@ fn parts(component: &[u8]) -> Vec<&[u8]> {
 pub fn shown(key: &[u8]) -> String {
     const SHOWN_MAX: usize = 100;
     let components = key.strip_suffix(&[END]).unwrap_or(key).split(|byte| *byte == END);
-    let shown = components.map(|component| {
-        let parts = parts(component).into_iter().map(|part| {
-            let raw = unescape(part).unwrap_or_else(|| part.to_vec());
-            match (String::from_utf8(raw.clone()), take_number(&raw)) {
-                (Ok(text), None) => text,
-                (Ok(text), Some(_)) if !text.contains(char::is_control) => text,
-                (_, Some(number)) => number.to_string(),
-                (Err(_), None) => raw.iter().map(|byte| format!("{byte:02x}")).collect(),
-            }
-        });
-        parts.collect::<Vec<_>>().join(",")
-    });
-    let shown = shown.collect::<Vec<_>>().join("/");
+    let shown = components.map(show_component).collect::<Vec<_>>().join("/");
     let end = shown.char_indices().nth(SHOWN_MAX).map_or(shown.len(), |(at, _)| at);
     format!("{:?}", shown.get(..end).unwrap_or_default())
+}
+
+/// Formats one escaped component of a key of any type, with commas between its parts.
+#[must_use]
+pub fn show_component(component: &[u8]) -> String {
+    let parts = parts(component).into_iter().map(|part| {
+        let raw = unescape(part).unwrap_or_else(|| part.to_vec());
+        match (String::from_utf8(raw.clone()), take_number(&raw)) {
+            (Ok(text), None) => text,
+            (Ok(text), Some(_)) if !text.contains(char::is_control) => text,
+            (_, Some(number)) => number.to_string(),
+            (Err(_), None) => raw.iter().map(|byte| format!("{byte:02x}")).collect(),
+        }
+    });
+    parts.collect::<Vec<_>>().join(",")
 }
 
 fn put_number(number: i128, to: &mut Vec<u8>) {

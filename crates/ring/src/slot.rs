@@ -14,6 +14,7 @@ pub fn slot_of_prefix(partition: Partition, prefix: &[u8]) -> Option<Slot> {
     let is_decided = match partition {
         Partition::WholeKey => false,
         Partition::Before(delimiter) => prefix.contains(&delimiter),
+        Partition::SECOND_COMPONENT => prefix.split(|byte| *byte == 0).nth(2).is_some(),
         Partition::FirstBytes(count) => prefix.len() >= usize::from(count),
         Partition::HashTag => hash_tag(prefix).is_some(),
     };
@@ -26,6 +27,7 @@ pub fn partition_key(partition: Partition, key: &[u8]) -> &[u8] {
     match partition {
         Partition::WholeKey => key,
         Partition::Before(delimiter) => key.split(|byte| *byte == delimiter).next().unwrap_or(key),
+        Partition::SECOND_COMPONENT => key.split(|byte| *byte == 0).nth(1).unwrap_or(key),
         Partition::FirstBytes(count) => key.get(..usize::from(count)).unwrap_or(key),
         Partition::HashTag => hash_tag(key).unwrap_or(key),
     }
@@ -105,6 +107,8 @@ mod tests {
             (Partition::Before(b'/'), "a/b/c", "a"),
             (Partition::Before(b'/'), "abc", "abc"),
             (Partition::Before(b'/'), "/abc", ""),
+            (Partition::SECOND_COMPONENT, "a\0b\0c\0", "b"),
+            (Partition::SECOND_COMPONENT, "abc", "abc"),
             (Partition::FirstBytes(2), "abc", "ab"),
             (Partition::FirstBytes(2), "a", "a"),
             (Partition::HashTag, "x{a}y{b}", "a"),

@@ -9,9 +9,12 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use breccia_store::RowRef;
 use breccia_types::kv::Row;
-use breccia_types::{Partition, RequestError, ShardId, Table, TableId};
+use breccia_types::{RequestError, ShardId, Table, TableId};
 use bytes::Bytes;
 use thiserror::Error;
+
+/// The name of the column of a service's table whose values are scalars, not messages.
+pub const SCALAR_COLUMN: &str = "value";
 
 /// The human-readable format of a table's rows.
 pub trait RowFormat: Send + Sync + 'static {
@@ -112,8 +115,8 @@ impl RowFormats {
     }
 
     fn of_service(&self, table: &Table) -> Result<Option<Arc<dyn RowFormat>>, Awaited> {
-        // Service tables use this partition rule, so other tables need no lookup.
-        if table.options.partition == Partition::Before(0) { self.of(table.id) } else { Ok(None) }
+        // Service tables use these partition rules, so other tables need no lookup.
+        if table.options.partition.has_components() { self.of(table.id) } else { Ok(None) }
     }
 }
 

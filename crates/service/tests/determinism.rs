@@ -322,12 +322,12 @@ fn commit() -> impl Strategy<Value = Bytes> {
     let writes = prop::collection::vec(write, 0..3);
     let call = (name, writes, value(), later).prop_map(|(id, writes, reply, (later, was))| {
         let name = id.map(|id| CallName::new(RequestId::new([id; 16]), &reply));
-        Call { name, writes, reply, later, was }
+        Call { name, writes, reply, later, was, ..Call::default() }
     });
     let calls = prop::collection::vec(call, 0..4);
     (0..2_u16, 0..4_u64, calls).prop_map(|(slot, number, calls)| {
         let lane = Lane::of(Slot::from_crc(slot));
-        Commit { lanes: vec![(lane, number)], calls }.command().payload
+        Commit::new(vec![(lane, number)], calls).command().payload
     })
 }
 

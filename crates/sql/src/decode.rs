@@ -6,7 +6,7 @@ use std::sync::Arc;
 use breccia_monoid::Monoid;
 use breccia_service::json::{Layout, Malformed, Scanner, Text, Value, explain};
 use breccia_service::reduce::Misfit;
-use breccia_service::row_format::{RowFormat, shown};
+use breccia_service::row_format::{RowFormat, SCALAR_COLUMN, shown};
 use breccia_store::RowRef;
 use breccia_types::{ColumnType, TableKind, instant};
 use datafusion::arrow::array::{
@@ -219,6 +219,15 @@ impl Decoder {
     /// If several members have the same name, the last one is used.
     fn scan_members(&mut self, value: &[u8]) -> Result<(), Malformed> {
         let mut json = Scanner::new(value)?;
+        // A service's table may hold scalars, which have a column of their own.
+        if self.form.is_some()
+            && !value.starts_with(b"{")
+            && let Some(at) = self.members.iter().position(|member| member.name == SCALAR_COLUMN)
+            && let Some((member, cell)) = self.members.get(at).zip(self.cells.get_mut(at))
+        {
+            *cell = read_cell(&mut json, member.column_type, &mut self.texts)?;
+            return json.end();
+        }
         let mut rest = json.open_object()?;
         let Self { members, layout, cells, texts, .. } = self;
         let mut place = 0;

@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use breccia_types::reduce::KeyRange;
-use breccia_types::{Column, ColumnType, Partition, Table, TableKind};
+use breccia_types::{Column, ColumnType, Table, TableKind};
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use datafusion::catalog::{Session, TableProvider};
 use datafusion::common::{Result, internal_err};
@@ -146,9 +146,9 @@ impl TableProvider for Relation {
     ) -> Result<Vec<TableProviderFilterPushDown>> {
         // The stored keys of a service differ from their text and sort differently, so only single
         // keys can be looked up.
-        let bounds_keys = match self.table.options.partition {
-            Partition::Before(0) => keys::names_key,
-            _ => keys::bounds_keys,
+        let bounds_keys = match self.table.options.partition.has_components() {
+            true => keys::names_key,
+            false => keys::bounds_keys,
         };
         let pushed = |filter: &&Expr| match bounds_keys(filter) {
             // The bounds may be wider than the filter.
@@ -196,7 +196,7 @@ impl Scan {
     /// Whether `_key` is the stored key. The keys of services are stored as other bytes, in another
     /// order, so only single keys can be looked up.
     pub(crate) fn has_plain_keys(&self) -> bool {
-        self.table.options.partition != Partition::Before(0)
+        !self.table.options.partition.has_components()
     }
 }
 

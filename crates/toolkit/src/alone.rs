@@ -1,24 +1,30 @@
 //! A service with in-memory rows and its own clock, for tests.
 
-use std::sync::Arc;
-use std::time::Duration;
+mod call;
+mod due;
+mod effects;
 
-use breccia_service::commit::later::{LaterCall, LaterId, first};
-use breccia_service::commit::{self, Commit, CommitService, Committed, Lane};
+use std::sync::Arc;
+
+use breccia_service::commit::envelope::{Address, Target};
+use breccia_service::commit::pending::PendingCall;
+use breccia_service::commit::{self, Commit, CommitService, Committed, Lane, Operation};
 use breccia_service::{DroppedTables, Service as Applier, Services, ShardMachine};
 use breccia_store::{Durability, Engine, MemoryEngine, StoreError, Transaction as Work};
 use breccia_types::table::FIRST_USER_TABLE_ID;
 use breccia_types::{Entry, LogIndex, ShardId, Slot, Table, TableId, Timestamp};
+use bytes::Bytes;
 use tonic::Status;
 
 use crate::Result;
-use crate::called_by::CalledBy;
-use crate::registry::{Method, Opened};
-use crate::service::OpenService;
+use crate::registry::AnyService;
+use crate::sends::{self, Request, Unsendable, Unsent};
+use crate::service::{OpenService, Service};
 use crate::snapshot::Snapshot;
 use crate::table::Tables;
 use crate::transaction::{Transaction, Written};
 use crate::view::{Failure, Scope};
+use effects::Effects;
 
 const SHARD: ShardId = ShardId::new(0);
 /// The initial time of the clock: January 1, 2030.
@@ -27,27 +33,32 @@ const BEGIN: Timestamp = Timestamp::from_micros(1_893_456_000_000_000);
 /// A service without a cluster, for tests. Its functions run on the current thread, with their rows
 /// in memory.
 ///
-/// Writes take the same path as in a cluster: they become a commit that a replica applies.
+/// Writes take the same path as in a cluster: they become a commit that a replica applies. Sends,
+/// timers, `or_else` calls and effects follow the same rules too, but on the test's own clock: see
+/// [`Alone::advance`].
 pub struct Alone<S> {
-    name: &'static str,
+    service: Service<S>,
     open: OpenService<S>,
     engine: MemoryEngine,
     machine: ShardMachine,
     now: Timestamp,
+    effects: Effects,
 }
 
 impl<S: Send + Sync + 'static> Alone<S> {
-    pub(crate) fn new(name: &'static str, open: OpenService<S>, tables: Tables) -> Self {
+    pub(crate) fn new(service: Service<S>, open: OpenService<S>, tables: Tables) -> Self {
         for (id, declared) in (FIRST_USER_TABLE_ID.get()..).zip(tables.into_declared()) {
             let (name, options) = (declared.name.clone(), declared.options.lock().clone());
             declared.set(Arc::new(Table { id: TableId::new(id), name, options }));
         }
         let engine = MemoryEngine::default();
         let machine = machine_of(&engine);
-        Self { name, open, engine, machine, now: BEGIN }
+        Self { service, open, engine, machine, now: BEGIN, effects: Effects::default() }
     }
 
-    /// Calls a write function. The call's partition is that of the first row that it accesses.
+    /// Calls a write function. The call's partition is that of the first row that it accesses, so a
+    /// function that uses timers or buckets is better tested with [`Alone::call`]. Its sends stay
+    /// pending until the next [`Alone::advance`] or [`Alone::call`].
     ///
     /// # Errors
     /// The function's own error, or the error that a cluster would report. Nothing is written.
@@ -56,33 +67,75 @@ impl<S: Send + Sync + 'static> Alone<S> {
         call: impl FnOnce(&S, &mut Transaction<'_>) -> Result<T>,
     ) -> Result<T> {
         self.now = self.now.next();
-        self.run(None, |open, tx| call(&open.service, tx))?
+        let (reply, changes) =
+            self.run(Scope::First, None, |open, tx| call(&open.service, tx))??;
+        self.commit(changes)?;
+        Ok(reply)
     }
 
-    /// Runs a call and commits its effects. The inner result is the function's own.
+    /// Runs a write function, and returns its response together with the changes to commit. The
+    /// inner error is the function's own. `cause` is the pending call that invokes the function.
     fn run<T>(
-        &mut self,
-        was: Option<LaterId>,
+        &self,
+        scope: Scope,
+        cause: Option<&PendingCall>,
         call: impl FnOnce(&OpenService<S>, &mut Transaction<'_>) -> Result<T>,
-    ) -> Result<Result<T>> {
+    ) -> Result<Result<(T, commit::Call)>> {
         let shard = self.engine.open_shard(SHARD).map_err(broken)?;
         let snapshot = shard.snapshot();
         let mut work = Work::new(snapshot.as_ref());
         work.begin(self.now);
-        let lane = Lane::of(Slot::from_crc(0));
-        let number = self.machine.commits().of(lane);
-        let mut transaction = Transaction::new(work, Scope::First, DroppedTables::default());
+        let is_routed = matches!(scope, Scope::Partition(_));
+        let transaction = Transaction::new(work, scope, DroppedTables::default());
+        let mut transaction = transaction.of(self.service.name(), cause);
         let reply = call(&self.open, &mut transaction);
-        let Written { writes, later, failure, .. } = transaction.end();
+        let key = transaction.partition().unwrap_or_default();
+        let Written { writes, mut later, unsent, failure, .. } = transaction.end();
         check(failure)?;
-        let call = match reply {
-            Ok(_) => commit::Call { writes, later, was, ..commit::Call::default() },
-            Err(_) => commit::Call { was, ..commit::Call::default() },
+        let reply = match reply {
+            Ok(reply) => reply,
+            Err(status) => return Ok(Err(status)),
         };
-        if !call.is_empty() {
-            self.apply(&Commit { lanes: vec![(lane, number)], calls: vec![call] })?;
+        let mut operations = match self.place(&unsent, &key) {
+            Ok(operations) => operations,
+            Err(Unsendable::Invalid(reason)) => return Ok(Err(Status::invalid_argument(reason))),
+            Err(Unsendable::Misuse(reason)) => return Err(Status::internal(reason)),
+        };
+        // A call that was not routed by its key schedules calls that are not routed either.
+        for scheduled in later.extract_if(.., |_| is_routed) {
+            let (service, method) = (scheduled.service.clone(), scheduled.method.clone());
+            let request = Request { service, method, request: scheduled.request.clone() };
+            for part in self.locate(&request)? {
+                let unfit = || Status::internal("only write methods can be scheduled");
+                let to = part.key().cloned().ok_or_else(unfit)?;
+                let call = commit::later::LaterCall { request: part.request, ..scheduled.clone() };
+                operations.push(sends::schedule(call, &key, &to));
+            }
         }
-        Ok(reply)
+        Ok(Ok((reply, commit::Call { writes, later, operations, ..commit::Call::default() })))
+    }
+
+    /// Returns the operations that store the sends and timers of a function with this key.
+    fn place(&self, unsent: &Unsent, key: &[u8]) -> Result<Vec<Operation>, Unsendable> {
+        unsent.place_by((self.service.name(), key), |call| self.locate(call))
+    }
+
+    /// Splits a call by key. The keys of another service are unknown, and its calls never run.
+    fn locate(&self, call: &Request) -> Result<Vec<Target>> {
+        if call.service == self.service.name() {
+            return sends::locate(&self.service, call);
+        }
+        let Request { service, method, request } = call;
+        let (service, method, request) = (service.clone(), method.clone(), request.clone());
+        Ok(vec![Target { service, method, request, address: Address::Key(Bytes::new()) }])
+    }
+
+    fn commit(&mut self, call: commit::Call) -> Result<()> {
+        if call.is_empty() {
+            return Ok(());
+        }
+        let lane = Lane::of(Slot::from_crc(0));
+        self.apply(&Commit::new(vec![(lane, self.machine.commits().of(lane))], vec![call]))
     }
 
     fn apply(&mut self, commit: &Commit) -> Result<()> {
@@ -98,48 +151,31 @@ impl<S: Send + Sync + 'static> Alone<S> {
         }
     }
 
-    /// Calls a read function. Like a reduce function, it can access all rows.
+    /// Calls a read function. Like a reduce function, it can access all rows; [`Alone::call`]
+    /// restricts it to the rows of its key, as a node does.
     ///
     /// # Errors
     /// The function's own error, or the error that a cluster would report.
     pub fn read<T>(&self, call: impl FnOnce(&S, &Snapshot<'_>) -> Result<T>) -> Result<T> {
+        self.view(Scope::Shard, |view| call(&self.open.service, view))
+    }
+
+    fn view<T>(&self, scope: Scope, call: impl FnOnce(&Snapshot<'_>) -> Result<T>) -> Result<T> {
         let shard = self.engine.open_shard(SHARD).map_err(broken)?;
         let snapshot = shard.snapshot();
-        let view =
-            Snapshot::new((snapshot.as_ref(), DroppedTables::default()), self.now, Scope::Shard);
-        let reply = call(&self.open.service, &view);
+        let view = Snapshot::new((snapshot.as_ref(), DroppedTables::default()), self.now, scope);
+        let reply = call(&view);
         check(view.into_failure())?;
         reply
     }
 
-    /// Advances the clock, and runs the scheduled calls that become due. Calls to other services
-    /// are skipped.
-    ///
-    /// # Panics
-    /// If a scheduled call fails.
-    pub fn advance(&mut self, by: Duration) {
-        let until = self.now.saturating_add(by);
-        while let Some(call) = self.next_due(until) {
-            let LaterCall { id, service, method, request } = call;
-            self.now = self.now.next().max(id.due());
-            let is_own = service == self.name;
-            let made = self.run(Some(id), |open, tx| match open.method(&method) {
-                Some(Method::Write { run, .. }) if is_own => {
-                    CalledBy::Service.run(|| run(tx, request).map(drop))
-                }
-                _ => Ok(()),
-            });
-            let reason = made.as_ref().err().map(Status::message);
-            assert!(made.is_ok(), "the scheduled call to {service}/{method} failed: {reason:?}");
-        }
-        self.now = self.now.max(until);
-    }
-
-    fn next_due(&self, until: Timestamp) -> Option<LaterCall> {
-        let shard = self.engine.open_shard(SHARD).ok()?;
+    /// Reads the shard's own records.
+    fn records<T>(&self, read: impl FnOnce(&Work<'_>) -> Result<T, StoreError>) -> Result<T> {
+        let shard = self.engine.open_shard(SHARD).map_err(broken)?;
         let snapshot = shard.snapshot();
-        let found = first(&Work::new(snapshot.as_ref()), LaterId::FIRST, 1).ok()?;
-        found.into_iter().next().filter(|call| call.id.due() <= until)
+        let mut work = Work::new(snapshot.as_ref());
+        work.begin(self.now);
+        read(&work).map_err(broken)
     }
 
     /// The current time of the test clock, in microseconds since 1970.

@@ -5,26 +5,24 @@ use std::time::Duration;
 
 use breccia_node::{Consistency, Node};
 use breccia_ring::partition::Partition;
-use breccia_service::commit::CallName;
-use breccia_types::id::digest;
 use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
 use breccia_types::reduce::Scope;
-use breccia_types::wire::Writer;
-use breccia_types::{RequestError, RequestId, Slot};
+use breccia_types::{Actor, RequestError, RequestId, Slot};
 use bytes::Bytes;
 use futures::stream;
 use thiserror::Error;
 use tokio::time::{Instant, timeout_at};
-use tonic::Status;
+use tonic::{Code, Status};
 
 use crate::called_by::CalledBy;
+use crate::identity::Identity;
 use crate::lanes::Lanes;
-use crate::limits::{BRIEF_CALL_TIME_MAX, CALL_TIME_MAX};
-use crate::memory::{self, Cluster, Memories};
+use crate::limits::CALL_TIME_MAX;
+use crate::memory::{self, Memories};
 use crate::metrics::Metrics;
 use crate::reads;
 use crate::reduction::REDUCTION_ID;
-use crate::registry::{Method, Opened, Place, Registry, Shape};
+use crate::registry::{AnyService, Method, Opened, Place, Registry, Shape};
 use crate::wire::{Answer, Call, decode_answers};
 
 /// A handle for calling the services of a cluster from one of its nodes. Cheap to clone.
@@ -33,6 +31,8 @@ pub struct Calls {
     node: Node,
     registry: Arc<Registry>,
     pub(crate) by: CalledBy,
+    /// Whether the calls come from the program's own functions, which can call internal methods.
+    is_internal: bool,
 }
 
 /// The interval between checks of whether the node's services are open.
@@ -41,8 +41,7 @@ const LOOKED_EVERY: Duration = Duration::from_millis(20);
 /// An encoded request.
 pub(crate) struct Encoded {
     pub(crate) request: Bytes,
-    /// The request as it was received. These bytes distinguish it from other requests.
-    pub(crate) identity: Bytes,
+    pub(crate) identity: Identity,
 }
 
 /// The options that a caller sends with its request.
@@ -87,6 +86,28 @@ pub enum CallError {
     Node(#[from] RequestError),
 }
 
+impl From<CallError> for Status {
+    fn from(error: CallError) -> Self {
+        let code = match &error {
+            CallError::Refused(status) => return status.clone(),
+            CallError::Failed { .. } => Code::Internal,
+            CallError::Unknown { .. } => Code::Unimplemented,
+            CallError::Node(RequestError::Busy { .. }) => Code::ResourceExhausted,
+            CallError::Node(RequestError::DeadlineExceeded) => Code::DeadlineExceeded,
+            CallError::Node(RequestError::OutcomeUnknown { .. }) => Code::Unknown,
+            CallError::Node(error) if error.actor() == Actor::Fix => Code::InvalidArgument,
+            CallError::Node(_) => Code::Unavailable,
+        };
+        Self::new(code, error.to_string())
+    }
+}
+
+impl CallError {
+    pub(crate) fn unknown((service, method): (&str, &str)) -> Self {
+        Self::Unknown { service: service.to_owned(), method: method.to_owned() }
+    }
+}
+
 impl Caller {
     pub(crate) fn within(&self) -> Duration {
         self.within.unwrap_or(REQUEST_DEADLINE_DEFAULT).min(CALL_TIME_MAX)
@@ -106,6 +127,12 @@ pub(crate) fn reply_of(answer: Bytes, (service, method): (&str, &str)) -> Result
     }
 }
 
+/// Whether a method can be called directly, by a client or, if `is_internal`, by a function.
+pub(crate) fn is_callable(service: &dyn AnyService, method: &str, is_internal: bool) -> bool {
+    let traits = service.traits(method).filter(|_| service.successor(method).is_none());
+    traits.is_some_and(|traits| !traits.is_effect && (is_internal || !traits.is_internal))
+}
+
 async fn in_time(
     deadline: Instant,
     answering: impl Future<Output = Result<Bytes, RequestError>>,
@@ -115,40 +142,30 @@ async fn in_time(
 
 impl Calls {
     pub(crate) const fn new(node: Node, registry: Arc<Registry>) -> Self {
-        Self { node, registry, by: CalledBy::Anonymous }
+        Self { node, registry, by: CalledBy::Anonymous, is_internal: false }
     }
 
     /// Returns a handle whose calls functions attribute to this [`caller`](crate::caller). No
-    /// permissions are checked.
+    /// permissions are checked. Only [`CalledBy::Service`] can call internal methods.
     #[must_use]
     pub fn by(&self, by: CalledBy) -> Self {
-        Self { by, ..self.clone() }
+        Self { is_internal: by == CalledBy::Service, by, ..self.clone() }
     }
 
-    /// The name under which the shard remembers a call. The same request ID with a different key,
-    /// method or user results in a different name.
-    pub(crate) fn name_of(
+    /// Returns a handle for the calls that a function makes, at any feature level.
+    pub(crate) fn as_service(&self) -> Self {
+        Self { is_internal: true, by: CalledBy::service_at(&self.node), ..self.clone() }
+    }
+
+    /// Returns the service of a method that this handle can call. Effects, former names and, for
+    /// clients, internal methods are indistinguishable from methods that do not exist.
+    pub(crate) fn callable(
         &self,
-        (service, method): (&str, &str),
-        partition: &Partition,
-        caller: Caller,
-        identity: &[u8],
-    ) -> CallName {
-        let Some(id) = caller.id else {
-            // A retry after a failover must find the first attempt. The ID starts with the time,
-            // because rows with ascending keys are written faster.
-            let now = self.node.clock().now().as_micros().cast_unsigned();
-            let id = u128::from(now) << 64 | u128::from(rand::random::<u64>());
-            let name = CallName::new(RequestId::new(id.to_be_bytes()), identity);
-            return if caller.within() <= BRIEF_CALL_TIME_MAX { name.briefly() } else { name };
-        };
-        let mut whole = id.as_bytes().to_vec();
-        let mut to = Writer::new(&mut whole);
-        to.put_bytes(service.as_bytes());
-        to.put_bytes(method.as_bytes());
-        to.put_bytes(partition.as_bytes());
-        self.by.user().into_iter().for_each(|user| to.put_bytes(user.as_bytes()));
-        CallName::new(RequestId::new(digest(&whole)), identity)
+        asked @ (service, method): (&str, &str),
+    ) -> Result<&Arc<dyn AnyService>, CallError> {
+        let known = self.registry.services.get(service);
+        let known = known.filter(|known| is_callable(known.as_ref(), method, self.is_internal));
+        known.ok_or_else(|| CallError::unknown(asked))
     }
 
     /// The node's counters for its services.
@@ -167,8 +184,8 @@ impl Calls {
         request: Bytes,
         caller: Caller,
     ) -> Result<Bytes, CallError> {
-        let encoded = Encoded { request: request.clone(), identity: request };
-        self.answer(method, encoded, caller).await
+        let identity = self.identity_of(method, &request, caller);
+        self.answer(method, Encoded { request, identity }, caller).await
     }
 
     pub(crate) async fn answer(
@@ -178,37 +195,39 @@ impl Calls {
         caller: Caller,
     ) -> Result<Bytes, CallError> {
         let deadline = Instant::now() + caller.within();
-        let known = self.registry.services.get(service);
-        if self.shape((service, method)).is_divided {
+        let known = self.callable((service, method))?;
+        if known.shape(method).is_some_and(|shape| shape.is_divided) {
             let whole = stream::iter([Ok(Encoded { request, identity })]);
             let answering = self.answer_each((service, method), whole, caller);
             let answer = timeout_at(deadline, answering).await;
             return answer.map_err(|_| RequestError::DeadlineExceeded)?;
         }
-        let placed = known.and_then(|known| known.place(method, &request));
-        let placed = placed.ok_or_else(|| CallError::Unknown {
-            service: service.to_owned(),
-            method: method.to_owned(),
-        })?;
+        let unknown = || CallError::unknown((service, method));
+        let placed = known.place(method, &request).ok_or_else(unknown)?;
         let place = placed.map_err(CallError::Refused)?;
         let (of, method_name) = (service.to_owned(), method.to_owned());
         let call =
             Call { service: of, method: method_name, request, name: None, by: self.by.clone() };
         let answer = match place {
             Place::Write(partition) => {
-                let name = self.name_of((service, method), &partition, caller, &identity);
-                let calls = [Call { name: Some(name), ..call }];
-                let mut answers = self.write(partition.slot(), &calls, deadline).await?;
+                let names = self.names_of((service, method), &partition, caller, &identity);
+                let (calls, accepted) =
+                    ([Call { name: Some(names.stored), ..call }], [names.accepted]);
+                let mut answers =
+                    self.write_named(partition.slot(), (&calls, &accepted), deadline).await?;
                 Ok(answers.pop().unwrap_or_default())
             }
             Place::Read(partition) => self.ask(partition.slot(), &call, caller, deadline).await,
-            Place::Everywhere => in_time(deadline, self.reduce(&call, caller)).await,
+            Place::Everywhere => {
+                in_time(deadline, self.when_indexed(deadline, || self.reduce(&call, caller))).await
+            }
             Place::Route { partition, is_repeatable } => {
                 let asked = memory::encode(&call, is_repeatable);
                 self.node.route_until::<Memories>(partition.slot(), asked, deadline).await
             }
-            Place::Here => in_time(deadline, self.help(call, caller)).await,
-            Place::Stream(_) => Err(RequestError::InvalidArgument {
+            Place::Here => in_time(deadline, self.run_here(call, &identity, caller)).await,
+            Place::Effect => return Err(unknown()),
+            Place::Stream(_) | Place::Watch(_) => Err(RequestError::InvalidArgument {
                 argument: "method",
                 reason: format!("{service}/{method} returns a stream of responses"),
             }),
@@ -216,20 +235,8 @@ impl Calls {
         reply_of(answer?, (service, method))
     }
 
-    /// Runs a method on this node.
-    async fn help(&self, call: Call, caller: Caller) -> Result<Bytes, RequestError> {
-        let opened = Arc::clone(self.opened(&call.service).await?);
-        let cluster = Cluster::new(self.by(CalledBy::service_at(&self.node)), caller);
-        Ok(match opened.method(&call.method) {
-            Some(Method::Here { run }) => {
-                memory::caught(call.by.run_async(run(cluster, call.request))).await.encode()
-            }
-            _ => Answer::Failed("the method is not a `here` method".to_owned()).encode(),
-        })
-    }
-
     /// Waits until the node's services are open, and returns one of them.
-    async fn opened(&self, service: &str) -> Result<&Arc<dyn Opened>, RequestError> {
+    pub(crate) async fn opened(&self, service: &str) -> Result<&Arc<dyn Opened>, RequestError> {
         while !self.registry.is_open() {
             tokio::time::sleep(LOOKED_EVERY).await;
         }
@@ -276,17 +283,28 @@ impl Calls {
         answers.map_err(RequestError::internal)
     }
 
-    /// The names of the services and their methods.
+    /// The names of the services and their methods, including internal methods and effects.
     pub fn methods(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
         let services = self.registry.services.iter();
         services.flat_map(|(name, service)| service.methods().into_iter().map(|of| (*name, of)))
     }
 
-    /// The [`Shape`] of a method, or the default shape if the method does not exist.
+    /// The [`Shape`] of a method, or the default shape if this handle cannot call the method.
     #[must_use]
-    pub fn shape(&self, (service, method): (&str, &str)) -> Shape {
-        let service = self.registry.services.get(service);
-        service.and_then(|service| service.shape(method)).unwrap_or_default()
+    pub fn shape(&self, asked @ (_, method): (&str, &str)) -> Shape {
+        self.callable(asked).ok().and_then(|service| service.shape(method)).unwrap_or_default()
+    }
+
+    /// Whether a method exists but is hidden from clients, as internal methods and effects are.
+    #[must_use]
+    pub fn is_internal(&self, method: (&str, &str)) -> bool {
+        self.registry.traits(method).is_some_and(|traits| traits.is_internal)
+    }
+
+    /// Whether a method is a watch, whose stream of responses has no end.
+    #[must_use]
+    pub fn is_watch(&self, method: (&str, &str)) -> bool {
+        self.registry.traits(method).is_some_and(|traits| traits.watched.is_some())
     }
 
     /// The compiled `.proto` files of the services, for server reflection.

@@ -1,5 +1,7 @@
 //! Calls whose messages are in the protobuf JSON format.
 
+mod enums;
+
 use breccia_types::RequestError;
 use breccia_types::id::digest;
 use bytes::Bytes;
@@ -11,6 +13,7 @@ use prost_reflect::{
 use thiserror::Error;
 
 use crate::calls::{CallError, Caller, Calls, Encoded};
+use crate::identity::Identity;
 
 /// An error from a JSON call to a service.
 #[derive(Debug, Error)]
@@ -45,22 +48,29 @@ impl Calls {
         caller: Caller,
     ) -> Result<String, JsonError> {
         let described = self.describe(service, method)?;
-        let input = described.input();
-        let reply = if self.shape((service, method)).takes_stream {
+        let (asked, input) = ((service, method), described.input());
+        // The text is not canonical: the order of members and the white space can differ.
+        let sorted = |encoded: &Bytes| self.sorted(asked, encoded).unwrap_or(encoded.clone());
+        let reply = if self.shape(asked).takes_stream {
+            let requests = read(&input, request, read_all)?;
             // The whole body identifies each of its requests. It may be long, so it is hashed.
-            let identity = Bytes::copy_from_slice(&digest(request));
-            let mut from = serde_json::Deserializer::from_slice(request);
-            let mut requests = Vec::new();
-            while from.end().is_err() {
-                let (request, identity) = (read(&input, &mut from)?, identity.clone());
-                requests.push(Ok(Encoded { request, identity }));
-            }
-            self.answer_each((service, method), stream::iter(requests), caller).await?
+            let identity = match caller.id {
+                Some(_) => {
+                    let digests = requests.iter().flat_map(|request| digest(&sorted(request)));
+                    self.either(digests.collect(), Bytes::copy_from_slice(request)).hashed()
+                }
+                None => Identity::exactly(Bytes::new()),
+            };
+            let encoded = |request| Ok(Encoded { request, identity: identity.clone() });
+            let requests: Vec<_> = requests.into_iter().map(encoded).collect();
+            self.answer_each(asked, stream::iter(requests), caller).await?
         } else {
-            // The JSON text identifies the request, because maps are encoded in arbitrary order.
-            let identity = Bytes::copy_from_slice(request);
-            let encoded = Encoded { request: read_one(&input, request)?, identity };
-            self.answer((service, method), encoded, caller).await?
+            let encoded = read(&input, request, read_one)?;
+            let identity = match caller.id {
+                Some(_) => self.either(sorted(&encoded), Bytes::copy_from_slice(request)),
+                None => Identity::exactly(encoded.clone()),
+            };
+            self.answer(asked, Encoded { request: encoded, identity }, caller).await?
         };
         write(described.output(), reply)
     }
@@ -77,46 +87,65 @@ impl Calls {
         caller: Caller,
     ) -> Result<BoxStream<'static, Result<String, JsonError>>, JsonError> {
         let described = self.describe(service, method)?;
-        let request = read_one(&described.input(), request)?;
+        let request = read(&described.input(), request, read_one)?;
         let replies = self.call_stream((service, method), request, caller).await?;
         let output = described.output();
         Ok(replies.map(move |reply| write(output.clone(), reply?)).boxed())
     }
 
     fn describe(&self, service: &str, method: &str) -> Result<MethodDescriptor, JsonError> {
-        let unknown =
-            || CallError::Unknown { service: service.to_owned(), method: method.to_owned() };
-        let registry = self.registry();
-        registry.services.get(service).ok_or_else(unknown)?;
-        let pool = registry.pool(service).ok_or(JsonError::Undescribed)?;
+        self.callable((service, method))?;
+        let pool = self.registry().pool(service).ok_or(JsonError::Undescribed)?;
         let described = pool.get_service_by_name(service).ok_or(JsonError::Undescribed)?;
         let found = described.methods().find(|found| found.name() == method);
-        Ok(found.ok_or_else(unknown)?)
+        Ok(found.ok_or_else(|| CallError::unknown((service, method)))?)
     }
 }
 
-fn misfit(message: &MessageDescriptor, reason: &serde_json::Error) -> JsonError {
-    JsonError::Request { message: message.full_name().to_owned(), reason: reason.to_string() }
+/// Reads a body with `parse`. Unknown members are ignored, because a newer client may know more
+/// fields, as in protobuf. Unknown enum names are rejected, because they would become 0.
+fn read<T>(
+    message: &MessageDescriptor,
+    body: &[u8],
+    parse: fn(&MessageDescriptor, &[u8], &DeserializeOptions) -> serde_json::Result<T>,
+) -> Result<T, JsonError> {
+    let misfit = |reason| JsonError::Request { message: message.full_name().to_owned(), reason };
+    // The parser has one option for both cases, so a body that has either is examined again.
+    let options = |is_strict| DeserializeOptions::new().deny_unknown_fields(is_strict);
+    parse(message, body, &options(true)).or_else(|_| {
+        let parsed = parse(message, body, &options(false));
+        let parsed = parsed.map_err(|error| misfit(error.to_string()))?;
+        enums::check(message, body).map_err(misfit)?;
+        Ok(parsed)
+    })
 }
 
-/// Reads a request, which others may follow.
-fn read<'j>(
+/// Reads any number of consecutive requests.
+fn read_all(
     message: &MessageDescriptor,
-    from: &mut serde_json::Deserializer<impl serde_json::de::Read<'j>>,
-) -> Result<Bytes, JsonError> {
-    // A newer client may know more fields, as in protobuf.
-    let options = DeserializeOptions::new().deny_unknown_fields(false);
-    let read = DynamicMessage::deserialize_with_options(message.clone(), from, &options);
-    Ok(read.map_err(|error| misfit(message, &error))?.encode_to_vec().into())
+    body: &[u8],
+    options: &DeserializeOptions,
+) -> serde_json::Result<Vec<Bytes>> {
+    let (mut from, mut requests) = (serde_json::Deserializer::from_slice(body), Vec::new());
+    while from.end().is_err() {
+        let request =
+            DynamicMessage::deserialize_with_options(message.clone(), &mut from, options)?;
+        requests.push(request.encode_to_vec().into());
+    }
+    Ok(requests)
 }
 
 /// Reads the only request in a body. An empty body stands for the empty message.
-fn read_one(message: &MessageDescriptor, body: &[u8]) -> Result<Bytes, JsonError> {
+fn read_one(
+    message: &MessageDescriptor,
+    body: &[u8],
+    options: &DeserializeOptions,
+) -> serde_json::Result<Bytes> {
     let body = if body.trim_ascii().is_empty() { b"{}" } else { body };
     let mut from = serde_json::Deserializer::from_slice(body);
-    let request = read(message, &mut from)?;
-    from.end().map_err(|error| misfit(message, &error))?;
-    Ok(request)
+    let request = DynamicMessage::deserialize_with_options(message.clone(), &mut from, options)?;
+    from.end()?;
+    Ok(request.encode_to_vec().into())
 }
 
 fn write(message: MessageDescriptor, reply: Bytes) -> Result<String, JsonError> {

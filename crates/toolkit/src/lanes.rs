@@ -15,31 +15,53 @@
 //! decides nothing more: its successor may already have responded to its calls.
 
 mod decide;
+mod effects;
+mod groups;
+mod indexes;
+mod invoke;
 mod later;
+pub(crate) mod manage;
 mod queues;
+mod sends;
+mod task;
+mod timers;
+mod waits;
 mod watch;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use breccia_node::{Lead, LeadError};
 use breccia_service::Route;
-use breccia_service::commit::later::LaterId;
-use breccia_service::commit::{Commit, Committed, Lane};
-use breccia_types::{Rejected, RequestError, ShardId, Slot, TableId};
+use breccia_service::commit::pending::slot_of_key;
+use breccia_service::commit::receipts::Origin;
+use breccia_service::commit::{Lane, Operation};
+use breccia_store::{StoreError, Transaction as Work};
+use breccia_types::{RequestError, ShardId, Slot, Timestamp};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 use tonic::Status;
 
-use crate::limits::{CALL_BYTES_WAITING_MAX, GROUP_CALLS_MAX, GROUP_TRIES_MAX, WRITE_TIME_MAX};
+use crate::limits::{CALL_BYTES_WAITING_MAX, WRITE_TIME_MAX};
 use crate::registry::{Method, Registry};
-use crate::wire::{Answer, Call, encode_answers};
-use decide::Decision;
+use crate::wire::{Answer, Call, DELIVERIES, decode_deliveries, encode_answers, encode_attempts};
 use later::Alarm;
-use queues::{Group, QueuedCall, Queues, Turn};
-use watch::GroupResult;
+use queues::{QueuedCall, Queues};
+use sends::SendSignal;
+use task::{PlacedCall, Responder, Response, Task};
+use waits::Waiters;
 
+/// The service name of the write functions that the toolkit itself provides. It is not a valid name
+/// in a `.proto` file.
+pub(crate) const BUILT_IN: &str = "$breccia";
+/// The built-in function that imports a row.
+pub(crate) const IMPORT: &str = "Import";
+
+/// The interval between checks of whether the node's services are open.
+const LOOKED_EVERY: Duration = Duration::from_millis(20);
 /// The delay before retrying a group that did not fit in a log entry.
 const PAUSE: Duration = Duration::from_millis(5);
 
@@ -52,12 +74,14 @@ pub(crate) struct WriteResources {
     threads: Arc<Semaphore>,
     /// One permit for each byte of the waiting calls.
     waiting: Arc<Semaphore>,
+    effects: effects::Permits,
 }
 
 impl WriteResources {
     pub(crate) fn new(threads: usize) -> Self {
         let threads = Arc::new(Semaphore::new(threads.clamp(1, Semaphore::MAX_PERMITS)));
-        Self { threads, waiting: Arc::new(Semaphore::new(CALL_BYTES_WAITING_MAX)) }
+        let waiting = Arc::new(Semaphore::new(CALL_BYTES_WAITING_MAX));
+        Self { threads, waiting, effects: effects::Permits::default() }
     }
 }
 
@@ -69,44 +93,44 @@ struct LaneState {
     queues: Mutex<Queues>,
     /// Fires when a scheduled call is due.
     alarm: Alarm,
+    failures: later::Failures,
     /// The response channels of scheduled calls whose functions never returned. They get no
     /// response, so that the next leader retries the calls rather than this one, whose threads they
     /// still occupy.
-    stuck: Mutex<Vec<oneshot::Sender<Result<Bytes, RequestError>>>>,
-}
-
-/// A call together with the partition key of its request.
-pub(crate) struct PlacedCall {
-    call: Call,
-    partition: Vec<u8>,
-    /// The ID of the scheduled call, if this is one.
-    was: Option<LaterId>,
+    stuck: Mutex<Vec<Responder>>,
+    /// The homes and numbers of the sends and timers whose abandoned functions still occupy a
+    /// thread. Their retries fail at once, so that each occupies at most one.
+    still_running: Mutex<BTreeSet<(Slot, u64)>>,
+    /// Fires when a timer is due.
+    timers: Alarm,
+    sends: SendSignal,
+    effects: effects::Effects,
+    waiters: Waiters,
+    /// Whether a commit may have been applied, or may still be, without a notification of its
+    /// changes: one of an earlier leader, or one whose outcome is unknown.
+    has_missed_changes: AtomicBool,
 }
 
 impl Route for Lanes {
     const NAME: &'static str = "service";
 
     async fn answer(&self, request: Bytes) -> Result<Bytes, RequestError> {
-        let calls = Call::decode_all(request).map_err(RequestError::internal)?;
-        // The calls are queued in order, regardless of their lanes.
-        let begun: Vec<_> =
-            calls.into_iter().map(|call| self.begin(call)).collect::<Result<_, _>>()?;
-        let mut answers = Vec::with_capacity(begun.len());
-        for call in begun {
-            answers.push(match call {
-                AcceptedCall::Answered(answer) => answer,
-                AcceptedCall::Waiting(answer) => answer.await.unwrap_or(Err(LOST))?,
-            });
+        match request.first() {
+            Some(&manage::TAG) => manage::answer(&self.0, request).await,
+            Some(&DELIVERIES) => {
+                let deliveries = decode_deliveries(request).map_err(RequestError::internal)?;
+                Ok(encode_attempts(&self.0.receive(deliveries, Origin::OtherShard).await?))
+            }
+            _ => self.answer_calls(request).await,
         }
-        Ok(encode_answers(&answers))
     }
 
-    fn may_repeat(_: &[u8]) -> bool {
-        true
+    fn may_repeat(request: &[u8]) -> bool {
+        manage::may_repeat(request)
     }
 
-    fn is_recognised(_: &[u8]) -> bool {
-        true
+    fn is_recognised(request: &[u8]) -> bool {
+        manage::may_repeat(request)
     }
 
     /// Scheduled calls must run even if no request arrives.
@@ -118,8 +142,11 @@ impl Route for Lanes {
 /// A call that has been accepted.
 enum AcceptedCall {
     Answered(Bytes),
-    Waiting(oneshot::Receiver<Result<Bytes, RequestError>>),
+    Waiting(Receiver),
 }
+
+/// The channel on which the result of a task arrives.
+type Receiver = oneshot::Receiver<Result<Response, RequestError>>;
 
 /// The error that the router treats as a lost response. It retries on the next leader, which
 /// recognizes the call by its name.
@@ -127,16 +154,48 @@ const LOST: RequestError = RequestError::ShuttingDown;
 
 impl Lanes {
     pub(crate) fn new(lead: Lead, registry: Arc<Registry>, room: Arc<WriteResources>) -> Self {
-        let (queues, alarm) = (Mutex::default(), Alarm::default());
-        let stuck = Mutex::default();
-        let shared = Arc::new(LaneState { lead, registry, room, queues, alarm, stuck });
-        tokio::spawn(later::run(Arc::clone(&shared)));
+        let shared = Arc::new(LaneState {
+            lead,
+            registry,
+            room,
+            queues: Mutex::default(),
+            alarm: Alarm::default(),
+            failures: later::Failures::default(),
+            stuck: Mutex::default(),
+            still_running: Mutex::default(),
+            timers: Alarm::default(),
+            sends: SendSignal::default(),
+            effects: effects::Effects::default(),
+            waiters: Waiters::default(),
+            has_missed_changes: AtomicBool::new(true),
+        });
+        shared.while_leading(later::run);
+        shared.while_leading(timers::run);
+        shared.while_leading(sends::run);
+        shared.while_leading(waits::run);
+        shared.while_leading(effects::run);
+        tokio::spawn(indexes::run(shared.lead.clone(), Arc::clone(&shared.registry)));
         Self(shared)
+    }
+
+    async fn answer_calls(&self, request: Bytes) -> Result<Bytes, RequestError> {
+        let calls = Call::decode_all(request).map_err(RequestError::internal)?;
+        // The calls are queued in order, regardless of their lanes.
+        let begun: Vec<_> =
+            calls.into_iter().map(|call| self.begin(call)).collect::<Result<_, _>>()?;
+        let mut answers = Vec::with_capacity(begun.len());
+        for call in begun {
+            answers.push(match call {
+                AcceptedCall::Answered(answer) => answer,
+                AcceptedCall::Waiting(queued) => response(Ok(queued)).await?.into_answer()?,
+            });
+        }
+        Ok(encode_answers(&answers))
     }
 
     /// Queues a call.
     fn begin(&self, call: Call) -> Result<AcceptedCall, RequestError> {
-        let placed = match self.0.place(call)? {
+        let (slot, placed) = match self.0.place(call)? {
             Ok((slot, placed)) if self.0.shard_of(slot)? == self.0.lead.shard() => (slot, placed),
             Ok(_) => {
                 let reason = "the nodes run two versions of the service, which assign the call to \
@@ -145,29 +204,98 @@ impl Lanes {
             }
             Err(status) => return Ok(AcceptedCall::Answered(Answer::Refused(status).encode())),
         };
-        Ok(AcceptedCall::Waiting(self.0.begin(placed)?))
+        let queued = self.0.with_queues(|queues| self.0.push(queues, slot, Task::Call(placed)));
+        Ok(AcceptedCall::Waiting(queued?))
     }
 }
 
+/// Waits for the result of a task.
+async fn response(queued: Result<Receiver, RequestError>) -> Result<Response, RequestError> {
+    queued?.await.unwrap_or(Err(LOST))
+}
+
 impl LaneState {
-    /// Queues a call, and returns the channel for its response.
+    /// Runs a background task from when the services are open until the node loses leadership.
+    fn while_leading<F>(self: &Arc<Self>, run: fn(Arc<Self>) -> F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let shared = Arc::clone(self);
+        tokio::spawn(async move {
+            let running = async {
+                while !shared.registry.is_open() {
+                    tokio::time::sleep(LOOKED_EVERY).await;
+                }
+                run(Arc::clone(&shared)).await;
+            };
+            tokio::select! {
+                () = shared.lead.ended() => {}
+                () = running => {}
+            }
+        });
+    }
+
+    /// Commits operations together in the lane of a slot. They are already queued on return. The
+    /// result is `false`, and nothing is written, if a call that they refer to has ended.
+    fn operate(
+        self: &Arc<Self>,
+        slot: Slot,
+        operations: Vec<Operation>,
+    ) -> impl Future<Output = Result<bool, RequestError>> + use<> {
+        let response = self.begin(slot, Task::Operations(operations));
+        async move { Ok(matches!(response.await?, Response::Applied(true))) }
+    }
+
+    /// Queues a task in the lane of a slot, and returns its future result.
     fn begin(
         self: &Arc<Self>,
-        (slot, call): (Slot, PlacedCall),
-    ) -> Result<oneshot::Receiver<Result<Bytes, RequestError>>, RequestError> {
-        let lane = Lane::of(slot);
+        slot: Slot,
+        task: Task,
+    ) -> impl Future<Output = Result<Response, RequestError>> + use<> {
+        response(self.with_queues(|queues| self.push(queues, slot, task)))
+    }
+
+    /// Queues tasks in order and at once, so that they can share a commit.
+    fn begin_all(
+        self: &Arc<Self>,
+        tasks: Vec<(Slot, Task)>,
+    ) -> Vec<impl Future<Output = Result<Response, RequestError>> + use<>> {
+        self.with_queues(|queues| {
+            tasks.into_iter().map(|(slot, task)| response(self.push(queues, slot, task))).collect()
+        })
+    }
+
+    fn push(&self, queues: &mut Queues, slot: Slot, task: Task) -> Result<Receiver, RequestError> {
         let busy = || RequestError::Busy { shard: self.lead.shard() };
-        let bytes = u32::try_from(call.call.bytes()).map_err(|_| busy())?;
+        let bytes = u32::try_from(task.bytes()).map_err(|_| busy())?;
         let room = Arc::clone(&self.room.waiting).try_acquire_many_owned(bytes);
+        let is_running = task
+            .pending_id()
+            .is_some_and(|id| self.still_running.lock().contains(&(id.home, id.number)));
+        let abandoned = is_running.then(|| {
+            format!("an earlier attempt is still running after more than {WRITE_TIME_MAX:?}").into()
+        });
         let (reply, answered) = oneshot::channel();
-        let call = Arc::new(call);
-        let waiting = QueuedCall { lane, call, reply, _room: room.map_err(|_| busy())? };
-        let mut queues = self.queues.lock();
-        if !queues.push(waiting) {
-            return Err(busy());
-        }
-        self.begin_serving(&mut queues);
-        Ok(answered)
+        let (lane, task) = (Lane::of(slot), Arc::new(task));
+        let waiting = QueuedCall { lane, task, abandoned, reply, _room: room.map_err(|_| busy())? };
+        queues.push(waiting).then_some(answered).ok_or_else(busy)
+    }
+
+    /// Reads the shard on a blocking thread.
+    async fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Work<'_>) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, LeadError> {
+        let (rows, lead) = (self.lead.rows()?, self.lead.clone());
+        let reading = move || {
+            let snapshot = rows.snapshot();
+            read(&Work::new(snapshot.as_ref())).map_err(|error| lead.on_read_error(&error))
+        };
+        Ok(tokio::task::spawn_blocking(reading).await.map_err(RequestError::internal)??)
+    }
+
+    fn now(&self) -> Result<Timestamp, RequestError> {
+        Ok(self.lead.node()?.clock().now())
     }
 
     const fn unavailable(&self, reason: String) -> RequestError {
@@ -184,6 +312,11 @@ impl LaneState {
         if !self.registry.is_open() {
             return Err(LOST);
         }
+        if (call.service.as_str(), call.method.as_str()) == (BUILT_IN, IMPORT) {
+            return Ok(crate::import::place(&call.request).map(|partition| {
+                (slot_of_key(&partition), PlacedCall { call, partition, was: None })
+            }));
+        }
         let opened = self.registry.opened(&call.service);
         let method = opened.and_then(|opened| opened.method(&call.method));
         let Some(Method::Write { place, .. }) = method else {
@@ -198,151 +331,5 @@ impl LaneState {
         let slot = partition.slot();
         let partition = partition.as_bytes().to_vec();
         Ok(Ok((slot, PlacedCall { call, partition, was: None })))
-    }
-
-    /// Starts a task that serves the lanes, if one is needed.
-    fn begin_serving(self: &Arc<Self>, queues: &mut Queues) {
-        if queues.begin() {
-            tokio::spawn(Arc::clone(self).serve());
-        }
-    }
-
-    /// Runs calls group by group, until none are waiting or another task takes over.
-    async fn serve(self: Arc<Self>) {
-        let mut turn = Turn::HAS;
-        loop {
-            let group = self.queues.lock().next_group(&mut turn);
-            let Some(mut group) = group else { return };
-            self.run(&mut turn, &mut group).await;
-            self.queues.lock().give_back(&group.lanes, &group.uncertain);
-        }
-    }
-
-    /// Runs a group and commits it. On return, every call has its response, and the group is
-    /// certain if everything proposed for its lanes is known to be applied.
-    async fn run(self: &Arc<Self>, turn: &mut Turn, group: &mut Group) {
-        let (mut tries, mut most) = (0, GROUP_CALLS_MAX);
-        while tries < GROUP_TRIES_MAX {
-            // A caller that has gone away treats the outcome as unknown, so its call can be
-            // dropped.
-            group.calls.retain(|waiting| !waiting.reply.is_closed());
-            if group.calls.is_empty() {
-                return;
-            }
-            tries += 1;
-            let decision = match self.decide(turn, group, most).await {
-                Ok(GroupResult::Decided(decision)) => decision,
-                Ok(GroupResult::Stuck(at)) => {
-                    self.give_up(group.calls.remove(at), group.is_certain());
-                    continue;
-                }
-                Err(error) => return fail(group, &error),
-            };
-            if decision.calls.is_empty() && group.is_certain() {
-                answer(group, decision);
-                tries = 0;
-                continue;
-            }
-            let commit = Commit { lanes: decision.lanes.clone(), calls: decision.calls.clone() };
-            let committed = self.commit(&commit).await;
-            // Set the alarm regardless of the result: a commit with an unknown outcome may be
-            // applied.
-            self.alarm.expect(&commit.calls);
-            let committed = match committed {
-                Ok(Some(committed)) => committed,
-                Ok(None) => {
-                    tokio::time::sleep(PAUSE).await;
-                    continue;
-                }
-                // One call may write too much, or need disk space that another call frees, so each
-                // call is now committed separately.
-                Err(LeadError::Failed(
-                    error @ (RequestError::ReadOnly { .. } | RequestError::BatchTooLarge { .. }),
-                )) => {
-                    group.set_uncertain();
-                    if std::mem::replace(&mut most, 1) == 1 || group.calls.len() == 1 {
-                        drop(group.calls.remove(0).reply.send(Err(error)));
-                        tries = 0;
-                    }
-                    continue;
-                }
-                Err(error) => {
-                    group.set_uncertain();
-                    return fail(group, &error);
-                }
-            };
-            let was_overtaken = matches!(committed, Committed::Overtaken);
-            self.registry.counters.committed(was_overtaken);
-            match committed {
-                Committed::Done => {
-                    answer(group, decision);
-                    tries = 0;
-                    // Everything proposed earlier has been applied, or never will be.
-                    group.uncertain.clear();
-                }
-                // The group runs again, on a snapshot that includes the conflicting writes.
-                Committed::Overtaken => {
-                    tracing::debug!(shard = %self.lead.shard(), "a group of calls had a conflict");
-                }
-                Committed::TableDropped { table } => refuse_writers(group, &decision, table),
-            }
-        }
-        fail(group, &LeadError::Failed(RequestError::Busy { shard: self.lead.shard() }));
-    }
-
-    /// Fails a call whose function takes too long. The lane continues without it.
-    fn give_up(&self, QueuedCall { call, reply, .. }: QueuedCall, is_certain: bool) {
-        let Call { service, method, .. } = &call.call;
-        tracing::error!(%service, %method, "abandoning a call whose function takes too long");
-        if call.was.is_some() {
-            return self.stuck.lock().push(reply);
-        }
-        let reason = format!("the function ran for more than {WRITE_TIME_MAX:?}");
-        drop(reply.send(match is_certain {
-            true => Ok(Answer::Failed(reason).encode()),
-            // An earlier attempt of the call may still be applied.
-            false => Err(RequestError::DeadlineExceeded),
-        }));
-    }
-
-    /// Proposes a commit. Returns `None` if it did not fit in the log entry.
-    async fn commit(&self, commit: &Commit) -> Result<Option<Committed>, LeadError> {
-        match self.lead.propose(commit.command()).await? {
-            Ok(reply) => Ok(Some(Committed::decode(reply).map_err(RequestError::internal)?)),
-            Err(Rejected::TooMuch { .. }) => Ok(None),
-            Err(rejected) => Err(RequestError::internal(rejected).into()),
-        }
-    }
-}
-
-/// Responds to the calls that were decided. The others remain in the group.
-fn answer(group: &mut Group, mut decision: Decision) {
-    for (at, waiting) in std::mem::take(&mut group.calls).into_iter().enumerate() {
-        match decision.answers.remove(&at) {
-            // The caller may be gone.
-            Some(answer) => drop(waiting.reply.send(answer)),
-            None => group.calls.push(waiting),
-        }
-    }
-}
-
-/// Rejects the calls that write to a dropped table. The others remain in the group.
-fn refuse_writers(group: &mut Group, decision: &Decision, table: TableId) {
-    for (at, waiting) in std::mem::take(&mut group.calls).into_iter().enumerate() {
-        match decision.writers_of(table).any(|writer| writer == at) {
-            true => drop(waiting.reply.send(Err(RequestError::TableDropped { id: table }))),
-            false => group.calls.push(waiting),
-        }
-    }
-}
-
-/// Fails every call in a group.
-fn fail(group: &mut Group, error: &LeadError) {
-    let told = match error {
-        LeadError::Lost => LOST,
-        LeadError::Failed(error) => error.clone(),
-    };
-    for waiting in group.calls.drain(..) {
-        drop(waiting.reply.send(Err(told.clone())));
     }
 }

@@ -22,10 +22,14 @@ impl<'t> Transaction<'t> {
     /// Schedules a call to run after a delay. The call is scheduled only if the current call
     /// commits, and it survives restarts and failover.
     ///
-    /// A call to the same shard, which includes any call with the same key, is applied exactly
-    /// once. A call to another shard is applied at least once, and twice only if its response is
-    /// lost for 15 minutes. If the function returns an error, the call is not retried. If the call
-    /// fails, for example because the function panics, it is retried.
+    /// The call is applied exactly once. Calls from one key to another run in the order of their
+    /// due times, and then in the order in which they were scheduled. If the function returns an
+    /// error, the call is not retried. If the call fails, for example because the function panics,
+    /// it is retried indefinitely and delays no other call. See also [`Transaction::send`] and
+    /// [`Transaction::timer`].
+    ///
+    /// For a call that is scheduled below feature level 8, there is no order, and a call to another
+    /// shard is applied twice if its response is lost for 15 minutes.
     pub fn after(&mut self, time: Duration) -> Later<'_, 't> {
         let due = self.timestamp().saturating_add(time);
         Later { transaction: self, due }

@@ -11,6 +11,8 @@
 //! | route | `async fn(&S, &M, Q) -> Result<A>` | on the leader, with in-memory state that lasts while it leads |
 //! | here | `async fn(&S, &Cluster, Q) -> Result<A>` | on the node that received the request; calls other methods |
 //! | reduce | `fn(&S, &Snapshot, Q) -> Result<P>` | on every shard; partial results are combined on the way back |
+//! | effect | `async fn(&S, &Effect, Q) -> Result<A>` | on the leader of its sender, after the commit; calls external systems |
+//! | watch | none | streams the response of a read method whenever it changes |
 //!
 //! Replicas apply the written rows and never run a service's write functions. The functions can
 //! therefore use any crate, clocks and random numbers, can panic, and can change between releases.
@@ -51,6 +53,7 @@ mod table;
 
 mod called_by;
 mod later;
+mod sends;
 mod snapshot;
 mod transaction;
 mod view;
@@ -58,16 +61,24 @@ mod view;
 mod alone;
 
 mod calls;
+mod effect;
+mod here;
+mod identity;
+mod import;
 mod json;
 mod lanes;
+mod maps;
 mod memory;
 mod metrics;
 mod nodes;
+mod pending;
 mod reads;
 mod reduction;
 mod registry;
+mod release;
 mod replies;
 mod streams;
+mod watches;
 mod wire;
 
 pub mod instant;
@@ -79,12 +90,20 @@ pub use breccia_ring::partition::{Partition, PartitionError};
 pub use alone::Alone;
 pub use called_by::{CalledBy, caller};
 pub use calls::{CallError, Caller, Calls};
+pub use effect::Effect;
+pub use here::Cluster;
+pub use import::{Exact, ImportedRow, ServiceImport};
 pub use json::JsonError;
 pub use later::Later;
-pub use memory::Cluster;
-pub use metrics::Metrics;
+pub use metrics::{EffectMetrics, Metrics};
 pub use nodes::Services;
-pub use registry::{AnyService, Shape};
+pub use pending::{
+    CallFilter, CallKind, CallState, ChangedCalls, FailedShard, PendingCall, PendingCalls,
+    ResumedEffects,
+};
+pub use registry::{AnyService, Keyed, Shape, Traits};
+pub use release::{Conflict, Release};
+pub use sends::{Outgoing, Sent, Timer};
 pub use service::{Combine, Replies, Service};
 pub use snapshot::Snapshot;
 pub use table::{Index, Merged, Plain, Rows, Tables, Version, Versioned, monoids};

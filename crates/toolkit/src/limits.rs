@@ -35,9 +35,10 @@ pub const READ_TIME_MAX: Duration = Duration::from_secs(30);
 pub const THREADS_FOR_EACH: usize = 8;
 /// The maximum number of attempts to commit a group of calls that conflicts with other writes.
 pub const GROUP_TRIES_MAX: usize = 100;
-/// The maximum number of calls that one call can schedule.
+/// The maximum number of sends, timers and scheduled calls that one call can add or cancel.
 pub const LATER_CALLS_MAX: usize = 1_000;
-/// The maximum number of pending scheduled calls in a shard.
+/// The number of pending calls and dead letters in a shard at which clients' calls that add more
+/// get `busy`. At twice this number, sends and timers that add more fail.
 pub const LATER_CALLS_PER_SHARD_MAX: u64 = 1_000_000;
 /// The maximum number of scheduled calls that a shard runs concurrently.
 pub const LATER_CALLS_AT_ONCE: usize = 256;
@@ -51,7 +52,54 @@ pub const STREAMS_MAX: usize = 64;
 pub const STREAM_TIME_MAX: Duration = Duration::from_secs(10 * 60);
 /// The time after which a stream is closed if its client stops reading.
 pub const STREAM_IDLE_MAX: Duration = Duration::from_secs(60);
-/// The maximum size of the request of a scheduled call, in bytes.
+/// The maximum size of the request of a scheduled call, or of the requests of a send and its
+/// `or_else` calls together, in bytes.
 pub const LATER_REQUEST_BYTES_MAX: usize = 1 << 20;
 /// The maximum total size of the parts of a split request, in bytes.
 pub const DIVIDED_BYTES_MAX: usize = 64 << 20;
+/// The maximum size of the stored schema of one service, in bytes.
+pub const SCHEMA_BYTES_MAX: usize = 3 << 20;
+/// The maximum number of fields, including nested ones, that are recorded for one message.
+pub const SCHEMA_FIELDS_MAX: usize = 500;
+/// The maximum number of rows that are read to prove that a changed type misreads none of them.
+pub const SCHEMA_ROWS_CHECKED_MAX: usize = 1_000_000;
+/// The maximum number of rows or entries that one step of an index's repair checks.
+pub const INDEX_STEP_ROWS: u64 = 2_048;
+/// The size of keys and values, in bytes, at which a step of an index's repair ends.
+pub const INDEX_STEP_BYTES: usize = 1 << 20;
+/// The maximum number of steps of index repairs that a node has in progress.
+pub const INDEX_STEPS_AT_ONCE: usize = 2;
+/// The maximum number of `or_else` calls of one send.
+pub const OR_ELSE_CALLS_MAX: usize = 8;
+/// The maximum length of the name of a timer, in bytes.
+pub const TIMER_NAME_BYTES_MAX: usize = 1_024;
+/// The minimum period of a recurring timer.
+pub const TIMER_PERIOD_MIN: Duration = Duration::from_millis(10);
+/// The maximum number of `here` functions that run on a node. Further calls get `busy`.
+pub const HERE_CALLS_MAX: usize = 16_384;
+/// The maximum total size of the requests of the `here` functions that run on a node, in bytes.
+pub const HERE_BYTES_MAX: usize = 256 << 20;
+/// The maximum number of watches that the clients of a node have open. Further watches get `busy`.
+pub const WATCHES_MAX: usize = 10_000;
+/// The maximum size of the request of a watch, in bytes.
+pub const WATCH_REQUEST_BYTES_MAX: usize = 8 << 10;
+/// The maximum time between two reads of a watch whose key receives no commit.
+pub const WATCH_ROUND_MAX: Duration = Duration::from_secs(10);
+/// The time for which a watch retries while its shard is unavailable, before it ends with an error.
+pub const WATCH_OUTAGE_MAX: Duration = Duration::from_secs(60);
+/// The maximum number of reads that watches run concurrently on a node.
+pub const WATCH_READS_AT_ONCE: usize = 64;
+/// The maximum number of concurrent attempts of one effect method on a node.
+pub const EFFECTS_AT_ONCE: usize = 64;
+/// The time after which an attempt of an effect is canceled and counts as a failure.
+pub const EFFECT_TIME_MAX: Duration = Duration::from_secs(60);
+/// The number of stored calls in a list whose request names no limit.
+pub const CALLS_LISTED_DEFAULT: usize = 100;
+/// The maximum number of stored calls in a list.
+pub const CALLS_LISTED_MAX: usize = 1_000;
+/// The maximum size of a stored call's request that a list includes, in bytes.
+pub const CALLS_REQUEST_SHOWN_BYTES_MAX: usize = 4 << 10;
+/// The maximum number of stored calls that one request retries or drops in each shard.
+pub const CALLS_CHANGED_MAX: usize = 10_000;
+/// The maximum time that a shard spends on one request to retry or drop calls.
+pub const CALLS_CHANGE_TIME: Duration = Duration::from_secs(15);

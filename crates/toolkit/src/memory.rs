@@ -1,5 +1,4 @@
-//! Route methods, which respond from memory on the leader of their key, and here methods, which run
-//! on the node that received the request.
+//! Route methods, which respond from memory on the leader of their key.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -8,15 +7,12 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use breccia_service::Route;
-use breccia_types::{Actor, RequestError};
+use breccia_types::RequestError;
 use bytes::Bytes;
 use futures::future::FutureExt;
 use parking_lot::Mutex;
-use prost::Message;
-use tonic::{Code, Status};
 
 use crate::Result;
-use crate::calls::{CallError, Caller, Calls};
 use crate::reads::panicked;
 use crate::registry::{Method, Registry};
 use crate::wire::{Answer, Call};
@@ -75,54 +71,5 @@ pub(crate) async fn caught(running: impl Future<Output = Result<Bytes>>) -> Answ
         Ok(Ok(reply)) => Answer::Reply(reply),
         Ok(Err(status)) => Answer::Refused(status),
         Err(panic) => panicked(panic.as_ref()),
-    }
-}
-
-/// A handle through which a `here` method calls the services of the cluster.
-///
-/// For each service with `here` methods, `breccia-build` generates a trait such as `StockCalls`,
-/// which adds the service's methods to this type.
-#[derive(Clone)]
-pub struct Cluster {
-    calls: Calls,
-    caller: Caller,
-}
-
-impl Cluster {
-    pub(crate) const fn new(calls: Calls, caller: Caller) -> Self {
-        Self { calls, caller }
-    }
-
-    /// Calls a method by its name.
-    ///
-    /// # Errors
-    /// The error that the function returned, or the error that the cluster reports.
-    pub async fn call<Q: Message, A: Message + Default>(
-        &self,
-        service: &str,
-        method: &str,
-        request: Q,
-    ) -> Result<A> {
-        let request = request.encode_to_vec().into();
-        // The request ID belongs to the outer call.
-        let caller = Caller { id: None, ..self.caller };
-        let reply = Box::pin(self.calls.call((service, method), request, caller)).await?;
-        A::decode(reply).map_err(|error| Status::internal(error.to_string()))
-    }
-}
-
-impl From<CallError> for Status {
-    fn from(error: CallError) -> Self {
-        let code = match &error {
-            CallError::Refused(status) => return status.clone(),
-            CallError::Failed { .. } => Code::Internal,
-            CallError::Unknown { .. } => Code::Unimplemented,
-            CallError::Node(RequestError::Busy { .. }) => Code::ResourceExhausted,
-            CallError::Node(RequestError::DeadlineExceeded) => Code::DeadlineExceeded,
-            CallError::Node(RequestError::OutcomeUnknown { .. }) => Code::Unknown,
-            CallError::Node(error) if error.actor() == Actor::Fix => Code::InvalidArgument,
-            CallError::Node(_) => Code::Unavailable,
-        };
-        Self::new(code, error.to_string())
     }
 }

@@ -3,6 +3,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use crate::calls::Calls;
+
 /// Counters for the shards that a node has led since it started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Metrics {
@@ -14,13 +16,38 @@ pub struct Metrics {
     pub commits: u64,
     /// The number of groups that were run again because of a conflicting write.
     pub overtaken: u64,
-    /// The number of scheduled calls that have finished.
+    /// The number of sends, timers and scheduled calls that have finished.
     pub later: u64,
-    /// The number of failed attempts of scheduled calls. Each failure leads to a retry.
+    /// The number of failed attempts of sends, timers and scheduled calls.
     pub later_failed: u64,
 }
 
-/// The live counters behind [`Metrics`].
+/// Counters for the effects that a node has run since it started.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct EffectMetrics {
+    /// The number of attempts that succeeded.
+    pub succeeded: u64,
+    /// The number of attempts that returned `FAILED_PRECONDITION`.
+    pub rejected: u64,
+    /// The number of attempts that failed, so that the effect was retried or parked.
+    pub failed: u64,
+}
+
+impl Calls {
+    /// The node's counters for its effects.
+    #[must_use]
+    pub fn effect_metrics(&self) -> EffectMetrics {
+        let counters = &self.registry().counters;
+        EffectMetrics {
+            succeeded: counters.effects_succeeded.load(Ordering::Relaxed),
+            rejected: counters.effects_rejected.load(Ordering::Relaxed),
+            failed: counters.effects_failed.load(Ordering::Relaxed),
+        }
+    }
+}
+
+/// The live counters behind [`Metrics`] and [`EffectMetrics`].
 #[derive(Default)]
 pub(crate) struct Counters {
     functions: AtomicU64,
@@ -29,6 +56,9 @@ pub(crate) struct Counters {
     overtaken: AtomicU64,
     later: AtomicU64,
     later_failed: AtomicU64,
+    effects_succeeded: AtomicU64,
+    effects_rejected: AtomicU64,
+    effects_failed: AtomicU64,
 }
 
 impl Counters {
@@ -53,6 +83,18 @@ impl Counters {
     pub(crate) fn committed(&self, was_overtaken: bool) {
         let counter = if was_overtaken { &self.overtaken } else { &self.commits };
         counter.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn effect_succeeded(&self) {
+        self.effects_succeeded.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn effect_rejected(&self) {
+        self.effects_rejected.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn effect_failed(&self) {
+        self.effects_failed.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(crate) fn made_later(&self, has_failed: bool) {

@@ -1,10 +1,11 @@
 //! Configures a node to run services, and opens them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_node::{Node, NodeConfig};
-use breccia_types::{Actor, Column, RequestError, Table};
+use breccia_node::{Lead, Node, NodeConfig};
+use breccia_types::{Actor, Column, Level, Partition, RequestError, Table};
 
 use crate::calls::Calls;
 use crate::lanes::{Lanes, WriteResources};
@@ -12,9 +13,11 @@ use crate::limits::THREADS_FOR_EACH;
 use crate::memory::Memories;
 use crate::reads::Reads;
 use crate::reduction::with_services;
-use crate::registry::{AnyService, Registry};
+use crate::registry::{AnyService, Opened, Registry};
+use crate::release::{Release, Review, RowKeys};
 use crate::replies::{self, Streams};
-use crate::table::Tables;
+use crate::table::{Catalog, Declared, Tables};
+use crate::watches::Watches;
 
 /// The interval between attempts to open the services.
 const TRIED_EVERY: Duration = Duration::from_secs(1);
@@ -50,10 +53,12 @@ impl Services {
         let room = Arc::new(WriteResources::new(config.threads.saturating_mul(THREADS_FOR_EACH)));
         let registry = Arc::clone(&self.registry);
         let for_memories = Arc::clone(&self.registry);
+        let for_watches = Arc::clone(&self.registry);
         let (for_streams, streams) = (Arc::clone(&self.registry), replies::slots());
         config.routes = std::mem::take(&mut config.routes)
             .with(move |lead| Lanes::new(lead, Arc::clone(&registry), Arc::clone(&room)))
             .with(move |_| Memories::new(Arc::clone(&for_memories)))
+            .with(move |lead| Watches::new(lead, Arc::clone(&for_watches)))
             .with(move |lead| Streams::new(lead, Arc::clone(&for_streams), Arc::clone(&streams)));
     }
 
@@ -61,7 +66,8 @@ impl Services {
     /// missing tables. Retries until the cluster is available.
     ///
     /// # Errors
-    /// If a table has another owner or is of a different kind, or if there are too many tables.
+    /// If the release has a [`Conflict`](crate::Conflict) with the cluster's data, if a table has
+    /// another owner or is of a different kind, or if there are too many tables.
     pub async fn open(&self, node: &Node) -> Result<(), RequestError> {
         for table in node.known_tables() {
             let service = node.service_of(&table);
@@ -84,23 +90,31 @@ impl Services {
     }
 
     async fn try_open(&self, node: &Node) -> Result<(), RequestError> {
-        let mut opened = std::collections::BTreeMap::new();
-        for (name, service) in &self.registry.services {
-            let mut tables = Tables::default();
-            opened.insert(*name, service.open(&mut tables));
-            for declared in tables.into_declared() {
-                let options = declared.options.lock().clone();
-                let table = node.service_table(name, &declared.name, &options).await?;
-                let described = declared.schema.describe(self.registry.pool(name));
-                let columns = described.columns();
-                node.row_formats().set(table.id, described);
-                describe(node, &table, columns).await?;
-                declared.set(table);
-            }
-        }
+        let (opened, catalog) = self.declare();
+        *catalog.is_reviewed.lock().await = register(node, &self.registry, &catalog).await?;
         node.row_formats().settle();
+        // The catalog is set once. It comes first, because every commit must name its indexes.
+        let _ = self.registry.catalog.set(catalog);
         self.registry.set(opened);
         Ok(())
+    }
+
+    /// Runs the `open` function of each service.
+    fn declare(&self) -> (BTreeMap<&'static str, Arc<dyn Opened>>, Catalog) {
+        let (mut opened, mut declared) = (BTreeMap::new(), Vec::new());
+        for (name, service) in &self.registry.services {
+            let mut tables = Tables::of(name);
+            opened.insert(*name, service.open(&mut tables));
+            declared.extend(tables.into_declared());
+        }
+        (opened, Catalog::new(declared))
+    }
+
+    /// Describes the services for [`Calls::check_release`]. This runs the `open` function of each
+    /// service, but needs no node.
+    #[must_use]
+    pub fn release(&self) -> Release {
+        Release::new(&self.registry, &self.declare().1)
     }
 
     /// Returns the handle through which a node's front ends call the services.
@@ -110,13 +124,113 @@ impl Services {
     }
 }
 
-/// Registers a table's current columns with the cluster. Columns from earlier versions are kept.
-async fn describe(node: &Node, table: &Table, columns: Vec<Column>) -> Result<(), RequestError> {
+/// Checks the release, opens its tables and records it. Returns `false` if the cluster's feature
+/// level is too low for stored schemas, in which case only the tables are opened.
+async fn register(
+    node: &Node,
+    registry: &Registry,
+    catalog: &Catalog,
+) -> Result<bool, RequestError> {
+    // A program without services runs no function, and must not wait for a majority.
+    if registry.services.is_empty() {
+        return Ok(true);
+    }
+    let release = Release::new(registry, catalog);
+    loop {
+        // The node may not yet know the cluster's feature level.
+        node.stored_schemas().await?;
+        let review = match node.cluster_level() >= Level::DURABLE_CALLS {
+            true => Some(Review::new(node, &release, RowKeys::Shown).await?),
+            false => None,
+        };
+        review.iter().try_for_each(Review::check)?;
+        for declared in catalog.tables() {
+            let table = open_table(node, declared).await?;
+            let described = declared.schema.describe(registry.pool(declared.service));
+            let mut columns = described.columns();
+            // Older nodes cannot read the column of scalars.
+            columns.extend(described.scalar_column().filter(|_| review.is_some()));
+            node.row_formats().set(table.id, described);
+            let is_checked = review.as_ref().is_some_and(|it| it.knows_table(&table.name));
+            describe(node, &table, columns, is_checked).await?;
+            declared.set(Arc::clone(&table));
+            if declared.indexed_table().is_some() {
+                declared.set_inherited(is_inherited(node, declared, &table).await?);
+            }
+        }
+        let Some(review) = review else { return Ok(false) };
+        if review.record(node, catalog).await? {
+            return Ok(true);
+        }
+    }
+}
+
+/// Opens a table, and creates it if necessary.
+async fn open_table(node: &Node, declared: &Declared) -> Result<Arc<Table>, RequestError> {
+    let mut options = declared.options.lock().clone();
+    if declared.indexed_table().is_none() {
+        return node.service_table(declared.service, &declared.name, &options).await;
+    }
+    // An index from before stored schemas has the rule of other tables until it is first recorded.
+    // Another node can record it at any time, which is why that rule is tried first.
+    let exists = node.known_tables().iter().any(|table| table.name == declared.name);
+    if exists || node.cluster_level() < Level::DURABLE_CALLS {
+        match node.service_table(declared.service, &declared.name, &options).await {
+            Err(RequestError::InvalidArgument { .. })
+                if node.cluster_level() >= Level::DURABLE_CALLS => {}
+            opened => return opened,
+        }
+    }
+    options.partition = Partition::SECOND_COMPONENT;
+    node.service_table(declared.service, &declared.name, &options).await
+}
+
+/// Whether an index was created before shards recorded the states of indexes.
+async fn is_inherited(node: &Node, index: &Declared, table: &Table) -> Result<bool, RequestError> {
+    if table.options.partition != Partition::SECOND_COMPONENT {
+        return Ok(true);
+    }
+    let schemas = node.stored_schemas().await?;
+    let mut stored = schemas.get(index.service).into_iter().flat_map(|schema| &schema.indexes);
+    Ok(stored.any(|stored| stored.is_inherited && Some(stored.to_ref()) == index.to_ref()))
+}
+
+/// Records the release of a node that opened its services before the cluster's upgrade was
+/// finished. Returns `false` if that must be tried again later.
+pub(crate) async fn record_after_upgrade(
+    lead: &Lead,
+    registry: &Registry,
+    catalog: &Catalog,
+) -> bool {
+    let mut is_reviewed = catalog.is_reviewed.lock().await;
+    let node = lead.node().ok().filter(|node| node.cluster_level() >= Level::DURABLE_CALLS);
+    if let Some(node) = node.filter(|_| !*is_reviewed) {
+        match register(&node, registry, catalog).await {
+            Ok(is_recorded) => *is_reviewed = is_recorded,
+            Err(error) if error.actor() == Actor::Fix => {
+                tracing::error!(%error, "cannot record the schema of the running release");
+                *is_reviewed = true;
+            }
+            Err(error) => tracing::debug!(%error, "recording the schema is delayed"),
+        }
+    }
+    *is_reviewed
+}
+
+/// Registers a table's current columns with the cluster. Columns from earlier versions are kept. A
+/// column may change its type only if the release `is_checked` against a stored schema.
+async fn describe(
+    node: &Node,
+    table: &Table,
+    columns: Vec<Column>,
+    is_checked: bool,
+) -> Result<(), RequestError> {
     let mut all = table.options.columns.clone();
     for column in columns {
-        match all.iter().find(|known| known.name == column.name) {
+        match all.iter_mut().find(|known| known.name == column.name) {
             None => all.push(column),
             Some(known) if known.column_type == column.column_type => {}
+            Some(known) if is_checked => *known = column,
             Some(known) => {
                 let shown = |column: &Column| format!("{:?}", column.column_type).to_lowercase();
                 let (was, is, table) = (shown(known), shown(&column), &table.name);
@@ -129,7 +243,7 @@ async fn describe(node: &Node, table: &Table, columns: Vec<Column>) -> Result<()
             }
         }
     }
-    if all.len() > table.options.columns.len() {
+    if all != table.options.columns {
         node.describe_columns(&table.name, all, table.options.key_template.clone()).await?;
     }
     Ok(())

@@ -9,11 +9,15 @@ use futures::future::BoxFuture;
 use prost_reflect::DescriptorPool;
 
 use crate::Result;
-use crate::memory::{Cluster, Memory};
+use crate::effect::Effect;
+use crate::here::{Cluster, Running};
+use crate::maps::Maps;
+use crate::memory::Memory;
 use crate::metrics::Counters;
 use crate::snapshot::Snapshot;
-use crate::table::Tables;
+use crate::table::{Catalog, Tables};
 use crate::transaction::Transaction;
+use crate::watches::Watchers;
 
 /// A [`Service`](crate::Service) of any type.
 pub trait AnyService: Send + Sync + 'static {
@@ -35,6 +39,27 @@ pub trait AnyService: Send + Sync + 'static {
     /// The shape of a method; `None` if there is no such method.
     #[doc(hidden)]
     fn shape(&self, method: &str) -> Option<Shape>;
+
+    /// The options of a method; `None` if there is no such method.
+    #[doc(hidden)]
+    fn traits(&self, method: &str) -> Option<Traits> {
+        self.shape(method).map(|_| Traits::default())
+    }
+
+    /// The current name of the method that was formerly called `old_name`.
+    ///
+    /// Every lookup by name accepts a former name, so that stored calls and calls from nodes with
+    /// an older release reach the successor. Only [`AnyService::methods`] omits former names.
+    #[doc(hidden)]
+    fn successor(&self, _old_name: &str) -> Option<&'static str> {
+        None
+    }
+
+    /// The former names of all methods.
+    #[doc(hidden)]
+    fn former_names(&self) -> Vec<&'static str> {
+        Vec::new()
+    }
 
     /// Splits a request into the requests of its calls.
     #[doc(hidden)]
@@ -64,6 +89,32 @@ pub struct Shape {
     pub gives_stream: bool,
 }
 
+/// The options that a method was declared with.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct Traits {
+    /// Whether only the program's own functions can call the method. Every effect is internal.
+    pub is_internal: bool,
+    /// Whether the response is delayed until the call's sends have ended.
+    pub waits: bool,
+    /// Whether the method is an effect.
+    pub is_effect: bool,
+    /// If the method is a watch, the read method whose response it streams.
+    pub watched: Option<&'static str>,
+    /// The key of the method, if it was declared with [`Service::keyed`](crate::Service::keyed).
+    pub keyed: Option<Keyed>,
+}
+
+/// How a method derives the partition key from its request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Keyed {
+    /// The Rust type of each part of the key, such as `String` or `u64`.
+    pub key_types: &'static [&'static str],
+    /// The number of buckets; 0 if each key is its own partition.
+    pub buckets: u32,
+}
+
 /// Where a call runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Place {
@@ -84,11 +135,15 @@ pub enum Place {
     },
     /// On the node that received the request.
     Here,
+    /// On the leader of the sender, after the sender's commit.
+    Effect,
+    /// On the leader of the key, again after each commit to that key.
+    Watch(Partition),
 }
 
 /// A service on one node.
 pub trait Opened: Send + Sync {
-    /// Looks up a method by name.
+    /// Looks up a method by its current or former name. A watch has no function of its own.
     fn method(&self, name: &str) -> Option<Method<'_>>;
 }
 
@@ -100,6 +155,7 @@ type Streaming<'m> = Box<dyn Fn(&Snapshot<'_>, Bytes, Take<'_>) -> Result<()> + 
 type Beginning<'m> = Box<dyn Fn() -> Memory + Send + Sync + 'm>;
 type Routing<'m> = Box<dyn Fn(Memory, Bytes) -> BoxFuture<'m, Result<Bytes>> + Send + Sync + 'm>;
 type Helping<'m> = Box<dyn Fn(Cluster, Bytes) -> BoxFuture<'m, Result<Bytes>> + Send + Sync + 'm>;
+type Acting<'m> = Box<dyn Fn(Effect, Bytes) -> BoxFuture<'m, Result<Bytes>> + Send + Sync + 'm>;
 type Answering<'m> = Box<dyn Fn(Bytes) -> Result<Bytes> + Send + Sync + 'm>;
 
 /// Accepts one encoded response of a stream, and returns whether more are wanted.
@@ -136,6 +192,11 @@ pub enum Method<'m> {
         /// The function.
         run: Helping<'m>,
     },
+    /// An effect, which runs after the commit that sent it.
+    Effect {
+        /// The function.
+        run: Acting<'m>,
+    },
     /// A reduce method.
     Reduce {
         /// The function of one shard.
@@ -155,7 +216,15 @@ pub(crate) struct Registry {
     opened: OnceLock<BTreeMap<&'static str, Arc<dyn Opened>>>,
     /// The services' `.proto` files, read when they are first needed.
     pools: OnceLock<BTreeMap<&'static str, DescriptorPool>>,
+    /// The messages that contain maps, for each service that has `.proto` files.
+    maps: OnceLock<BTreeMap<&'static str, Maps>>,
     pub(crate) counters: Counters,
+    /// The `here` functions that are running.
+    pub(crate) running: Running,
+    /// The tables of the services. Set just before the services are open.
+    pub(crate) catalog: OnceLock<Catalog>,
+    /// The watches that wait for commits to the shards that this node leads.
+    pub(crate) watchers: Watchers,
 }
 
 impl Registry {
@@ -177,6 +246,17 @@ impl Registry {
     /// A service of this node, once it is open.
     pub(crate) fn opened(&self, name: &str) -> Option<&Arc<dyn Opened>> {
         self.opened.get()?.get(name)
+    }
+
+    /// The options of a method; `None` if there is no such method.
+    pub(crate) fn traits(&self, (service, method): (&str, &str)) -> Option<Traits> {
+        self.services.get(service)?.traits(method)
+    }
+
+    /// The messages of a service that contain maps, if it was created with its `.proto` files.
+    pub(crate) fn maps(&self, name: &str) -> Option<&Maps> {
+        let read = |name: &&'static str| Some((*name, Maps::of(self.pool(name)?, name)));
+        self.maps.get_or_init(|| self.services.keys().filter_map(read).collect()).get(name)
     }
 
     /// The `.proto` files of a service, if it was created with them.

@@ -364,7 +364,8 @@ impl Pages {
 }
 
 impl Calls {
-    /// Calls a method that returns a stream of responses. All responses come from one snapshot.
+    /// Calls a method that returns a stream of responses. All responses come from one snapshot,
+    /// unless the method is a watch. A watch ends only with an error, or when it is dropped.
     ///
     /// # Errors
     /// [`CallError`] if the call fails before its first response. A later error is the last item of
@@ -376,15 +377,14 @@ impl Calls {
         caller: Caller,
     ) -> Result<BoxStream<'static, Result<Bytes, CallError>>, CallError> {
         let what = (service.to_owned(), method.to_owned());
-        let known = self.registry().services.get(service);
-        let placed = known.and_then(|known| known.place(method, &request));
-        let unknown = || {
-            let (service, method) = what.clone();
-            CallError::Unknown { service, method }
-        };
-        let Place::Stream(partition) = placed.ok_or_else(unknown)?.map_err(CallError::Refused)?
-        else {
-            return Err(unknown());
+        let unknown = || CallError::unknown((service, method));
+        let placed = self.callable((service, method))?.place(method, &request);
+        let partition = match placed.ok_or_else(unknown)?.map_err(CallError::Refused)? {
+            Place::Stream(partition) => partition,
+            Place::Watch(partition) => {
+                return self.watch((service, method), partition.slot(), request, caller).await;
+            }
+            _ => return Err(unknown()),
         };
         let call = Call {
             service: what.0.clone(),

@@ -1,5 +1,8 @@
 //! The definition of a service: its functions, and where each one runs.
 
+mod erased;
+mod options;
+
 use std::collections::{BTreeMap, HashMap};
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -12,12 +15,15 @@ use tonic::Status;
 
 use crate::Result;
 use crate::alone::Alone;
+use crate::effect::Effect;
+use crate::here::Cluster;
 use crate::limits::DIVIDED_BYTES_MAX;
-use crate::memory::{Cluster, Memory};
-use crate::registry::{AnyService, Method, Opened, Place, Shape, Take};
+use crate::memory::Memory;
+use crate::registry::{Take, Traits};
 use crate::snapshot::Snapshot;
 use crate::table::Tables;
 use crate::transaction::Transaction;
+pub(crate) use erased::OpenService;
 
 /// A partial result or a response that can be merged with another one of its type.
 ///
@@ -37,10 +43,28 @@ pub struct Service<S> {
     name: &'static str,
     descriptors: &'static [u8],
     open: Arc<dyn Fn(&mut Tables) -> S + Send + Sync>,
-    methods: Methods<S>,
+    methods: Arc<Methods<S>>,
 }
 
-type Methods<S> = Arc<BTreeMap<&'static str, Arc<Functions<S>>>>;
+/// The methods of a service, by name.
+struct Methods<S> {
+    current: BTreeMap<&'static str, Functions<S>>,
+    /// The current name for each former name.
+    successors: BTreeMap<&'static str, &'static str>,
+}
+
+impl<S> Methods<S> {
+    /// Looks up a method by its current or former name.
+    fn get(&self, name: &str) -> Option<&Functions<S>> {
+        self.current.get(name).or_else(|| self.current.get(self.successors.get(name)?))
+    }
+}
+
+impl<S> Clone for Methods<S> {
+    fn clone(&self) -> Self {
+        Self { current: self.current.clone(), successors: self.successors.clone() }
+    }
+}
 
 impl<S> Clone for Service<S> {
     fn clone(&self) -> Self {
@@ -59,6 +83,8 @@ type RouteOf<S> =
     Box<dyn for<'f> Fn(&'f S, Memory, Bytes) -> BoxFuture<'f, Result<Bytes>> + Send + Sync>;
 type Help<S> =
     Box<dyn for<'f> Fn(&'f S, Cluster, Bytes) -> BoxFuture<'f, Result<Bytes>> + Send + Sync>;
+type Act<S> =
+    Box<dyn for<'f> Fn(&'f S, Effect, Bytes) -> BoxFuture<'f, Result<Bytes>> + Send + Sync>;
 type Answer = Box<dyn Fn(Bytes) -> Result<Bytes> + Send + Sync>;
 
 /// The functions that implement a method.
@@ -70,6 +96,14 @@ struct Functions<S> {
     divide: Option<Divide>,
     /// Combines the responses to the requests of a stream, or to the parts of a split request.
     join: Option<Join>,
+    traits: Traits,
+}
+
+impl<S> Clone for Functions<S> {
+    fn clone(&self) -> Self {
+        let (runs, divide, join) = (Arc::clone(&self.runs), self.divide.clone(), self.join.clone());
+        Self { runs, divide, join, ..*self }
+    }
 }
 
 enum Runs<S> {
@@ -78,6 +112,8 @@ enum Runs<S> {
     Stream { place: PlaceOf, run: Stream<S> },
     Route { place: PlaceOf, is_repeatable: bool, begin: fn() -> Memory, run: RouteOf<S> },
     Here { run: Help<S> },
+    Effect { run: Act<S> },
+    Watch { read: &'static str },
     Reduce { run: Read<S>, join: Join, answer: Answer },
 }
 
@@ -127,7 +163,8 @@ impl<S: Send + Sync + 'static> Service<S> {
         descriptors: &'static [u8],
         open: impl Fn(&mut Tables) -> S + Send + Sync + 'static,
     ) -> Self {
-        Self { name, descriptors, open: Arc::new(open), methods: Arc::default() }
+        let methods = Methods { current: BTreeMap::new(), successors: BTreeMap::new() };
+        Self { name, descriptors, open: Arc::new(open), methods: Arc::new(methods) }
     }
 
     /// Adds a method that writes the rows of its key.
@@ -145,16 +182,15 @@ impl<S: Send + Sync + 'static> Service<S> {
     /// the responses are combined.
     #[must_use]
     pub fn write_each<Q: Message + Default, A: Message + Default + Combine>(
-        mut self,
+        self,
         name: &'static str,
         key: impl Fn(&Q) -> Result<Partition, PartitionError> + Send + Sync + 'static,
         run: impl Fn(&S, &mut Transaction<'_>, Q) -> Result<A> + Send + Sync + 'static,
     ) -> Self {
-        let runs = Arc::new(Runs::Write { place: place_of(key), run: writing(run) });
-        let join = Some(join_of(|left: A, right: A| left.combine(right)));
-        let functions = Functions { runs, takes_stream: true, divide: None, join };
-        Arc::make_mut(&mut self.methods).insert(name, Arc::new(functions));
-        self
+        self.write(name, key, run).change(name, |functions| {
+            functions.takes_stream = true;
+            functions.join = Some(join_of(|left: A, right: A| left.combine(right)));
+        })
     }
 
     /// Adds a method that reads the rows of its key.
@@ -234,6 +270,44 @@ impl<S: Send + Sync + 'static> Service<S> {
         self.with(name, Runs::Here { run })
     }
 
+    /// Adds an effect: a function that calls an external system after the commit that sent it.
+    /// Clients cannot call an effect.
+    #[must_use]
+    pub fn effect<Q: Message + Default, A: Message>(
+        self,
+        name: &'static str,
+        run: impl for<'f> Fn(&'f S, &'f Effect, Q) -> BoxFuture<'f, Result<A>>
+        + Copy
+        + Send
+        + Sync
+        + 'static,
+    ) -> Self {
+        let run: Act<S> = Box::new(move |service, effect, request| {
+            Box::pin(async move {
+                let answer = run(service, &effect, decode(REQUEST, &request)?).await?;
+                Ok(encode(&answer))
+            })
+        });
+        self.with(name, Runs::Effect { run }).change(name, |functions| {
+            functions.traits.is_effect = true;
+            functions.traits.is_internal = true;
+        })
+    }
+
+    /// Adds a method that streams the response of a read method whenever that response changes.
+    ///
+    /// # Panics
+    /// Unless `read_method` was previously added with [`Service::read`] and has a single key.
+    #[must_use]
+    pub fn watch(self, name: &'static str, read_method: &'static str) -> Self {
+        let is_read = self.methods.current.get(read_method).is_some_and(|read| {
+            matches!(read.runs.as_ref(), Runs::Read { .. }) && read.divide.is_none()
+        });
+        assert!(is_read, "{name} watches {read_method}: add it first, as a read with a single key");
+        self.with(name, Runs::Watch { read: read_method })
+            .change(name, |functions| functions.traits.watched = Some(read_method))
+    }
+
     /// Adds a method that reads all rows. It runs on every shard, and the partial results are
     /// combined.
     #[must_use]
@@ -264,20 +338,18 @@ impl<S: Send + Sync + 'static> Service<S> {
         elements: impl Fn(&mut Q) -> &mut Vec<E> + Send + Sync + 'static,
         combine: impl Fn(A, A) -> A + Send + Sync + 'static,
     ) -> Self {
-        if let Some(functions) = Arc::make_mut(&mut self.methods).get_mut(name) {
-            let (runs, takes_stream) = (Arc::clone(&functions.runs), functions.takes_stream);
+        if let Some(functions) = Arc::make_mut(&mut self.methods).current.get_mut(name) {
             let divide = move |request: Bytes| divide(decode(REQUEST, &request)?, &key, &elements);
-            let (divide, join): (Divide, _) = (Arc::new(divide), join_of(combine));
-            let (divide, join) = (Some(divide), Some(join));
-            *functions = Arc::new(Functions { runs, takes_stream, divide, join });
+            functions.divide = Some(Arc::new(divide));
+            functions.join = Some(join_of(combine));
         }
         self
     }
 
     fn with(mut self, name: &'static str, runs: Runs<S>) -> Self {
-        let runs = Arc::new(runs);
-        let functions = Functions { runs, takes_stream: false, divide: None, join: None };
-        Arc::make_mut(&mut self.methods).insert(name, Arc::new(functions));
+        let (runs, traits) = (Arc::new(runs), Traits::default());
+        let functions = Functions { runs, takes_stream: false, divide: None, join: None, traits };
+        Arc::make_mut(&mut self.methods).current.insert(name, functions);
         self
     }
 
@@ -287,7 +359,7 @@ impl<S: Send + Sync + 'static> Service<S> {
         let mut tables = Tables::default();
         let open =
             OpenService { service: (self.open)(&mut tables), methods: Arc::clone(&self.methods) };
-        Alone::new(self.name, open, tables)
+        Alone::new(self.clone(), open, tables)
     }
 }
 
@@ -360,102 +432,4 @@ fn place_of<Q: Message + Default>(
         let placed = key(&decode(REQUEST, request)?);
         placed.map_err(|error| Status::invalid_argument(error.to_string()))
     })
-}
-
-impl<S: Send + Sync + 'static> AnyService for Service<S> {
-    fn name(&self) -> &'static str {
-        self.name
-    }
-
-    fn descriptors(&self) -> &'static [u8] {
-        self.descriptors
-    }
-
-    fn methods(&self) -> Vec<&'static str> {
-        self.methods.keys().copied().collect()
-    }
-
-    fn place(&self, method: &str, request: &Bytes) -> Option<Result<Place>> {
-        Some(match self.methods.get(method)?.runs.as_ref() {
-            Runs::Write { place, .. } => place(request).map(Place::Write),
-            Runs::Read { place, .. } => place(request).map(Place::Read),
-            Runs::Stream { place, .. } => place(request).map(Place::Stream),
-            Runs::Reduce { .. } => Ok(Place::Everywhere),
-            Runs::Route { place, is_repeatable, .. } => {
-                let is_repeatable = *is_repeatable;
-                place(request).map(|partition| Place::Route { partition, is_repeatable })
-            }
-            Runs::Here { .. } => Ok(Place::Here),
-        })
-    }
-
-    fn shape(&self, method: &str) -> Option<Shape> {
-        let functions = self.methods.get(method)?;
-        Some(Shape {
-            writes: matches!(functions.runs.as_ref(), Runs::Write { .. }),
-            reads: matches!(
-                functions.runs.as_ref(),
-                Runs::Read { .. } | Runs::Stream { .. } | Runs::Reduce { .. }
-            ),
-            takes_stream: functions.takes_stream,
-            is_divided: functions.divide.is_some(),
-            gives_stream: matches!(functions.runs.as_ref(), Runs::Stream { .. }),
-        })
-    }
-
-    fn divide(&self, method: &str, request: Bytes) -> Result<Vec<Bytes>> {
-        match self.methods.get(method).and_then(|functions| functions.divide.as_ref()) {
-            Some(divide) => divide(request),
-            None => Ok(vec![request]),
-        }
-    }
-
-    fn join(&self, method: &str, replies: Vec<Bytes>) -> Result<Bytes> {
-        let join = self.methods.get(method).and_then(|functions| functions.join.as_ref());
-        let join =
-            join.ok_or_else(|| Status::unimplemented("the method does not combine responses"))?;
-        let mut replies = replies.into_iter();
-        let first = replies.next().unwrap_or_default();
-        replies.try_fold(first, |left, right| join(left, right))
-    }
-
-    fn open(&self, tables: &mut Tables) -> Arc<dyn Opened> {
-        Arc::new(OpenService { service: (self.open)(tables), methods: Arc::clone(&self.methods) })
-    }
-}
-
-/// A service that has been opened on a node.
-pub(crate) struct OpenService<S> {
-    pub(crate) service: S,
-    methods: Methods<S>,
-}
-
-impl<S: Send + Sync + 'static> Opened for OpenService<S> {
-    fn method(&self, name: &str) -> Option<Method<'_>> {
-        let service = &self.service;
-        Some(match self.methods.get(name)?.runs.as_ref() {
-            Runs::Write { place, run } => Method::Write {
-                place: Box::new(move |request| place(request)),
-                run: Box::new(move |tx, request| run(service, tx, request)),
-            },
-            Runs::Read { run, .. } => {
-                Method::Read { run: Box::new(move |view, request| run(service, view, request)) }
-            }
-            Runs::Stream { run, .. } => Method::Stream {
-                run: Box::new(move |view, request, take| run(service, view, request, take)),
-            },
-            Runs::Route { begin, run, .. } => Method::Route {
-                begin: Box::new(*begin),
-                run: Box::new(move |memory, request| run(service, memory, request)),
-            },
-            Runs::Here { run } => Method::Here {
-                run: Box::new(move |cluster, request| run(service, cluster, request)),
-            },
-            Runs::Reduce { run, join, answer } => Method::Reduce {
-                run: Box::new(move |view, request| run(service, view, request)),
-                join: Box::new(move |left, right| join(left, right)),
-                answer: Box::new(answer),
-            },
-        })
-    }
 }

@@ -1,14 +1,17 @@
 //! The view of a read function: a shard at one point in time.
 
+use std::cell::OnceCell;
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use breccia_service::DroppedTables;
+use breccia_service::commit::indexes::{IndexRef, IndexStates};
 use breccia_service::reduce::Stop;
 use breccia_store::{Reader, ScanRange, StoreError, TableReader, VersionRef};
 use breccia_types::{Table, Timestamp};
 use bytes::Bytes;
+use tonic::Status;
 
 use crate::Result;
 use crate::view::sealed::{Look, Row};
@@ -24,6 +27,8 @@ pub struct Snapshot<'s> {
     now: Timestamp,
     guard: Guard,
     stop: Option<&'s Stop>,
+    /// The name of the first incomplete index that the function tried to read.
+    incomplete: OnceCell<String>,
 }
 
 impl<'s> Snapshot<'s> {
@@ -33,7 +38,13 @@ impl<'s> Snapshot<'s> {
         now: Timestamp,
         scope: Scope,
     ) -> Self {
-        Self { shard, now, guard: Guard::new(scope, dropped), stop: None }
+        Self {
+            shard,
+            now,
+            guard: Guard::new(scope, dropped),
+            stop: None,
+            incomplete: OnceCell::new(),
+        }
     }
 
     /// Makes scans fail once the call is abandoned or its deadline has passed.
@@ -97,6 +108,30 @@ impl<'s> Snapshot<'s> {
 
     pub(crate) fn check_key(&self, table: &Table, key: &[u8]) -> Result<()> {
         self.guard.check_key(table, key)
+    }
+
+    /// Rejects a read of an incomplete index, and records the attempt.
+    pub(crate) fn check_index(
+        &self,
+        index: &Table,
+        of: IndexRef,
+        is_inherited: bool,
+    ) -> Result<()> {
+        self.guard.check_prefix(index, &[])?;
+        self.guard.check_table(index)?;
+        let states = IndexStates::read(self.shard);
+        let states = states.map_err(|error| self.guard.fail(Failure::Store(error)))?;
+        if states.is_readable(of, is_inherited) {
+            return Ok(());
+        }
+        self.incomplete.get_or_init(|| index.name.clone());
+        Err(Status::unavailable(format!("the index {:?} is incomplete", index.name)))
+    }
+
+    /// The name of an incomplete index that the function tried to read. If there is one, the
+    /// function's result must be discarded, because the function may have ignored the error.
+    pub(crate) fn incomplete_index(&self) -> Option<&str> {
+        self.incomplete.get().map(String::as_str)
     }
 
     fn check_time(&self) -> Result<()> {

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 
-use breccia_types::id::digest;
-use breccia_types::{RequestError, RequestId, ShardId, Slot};
+use breccia_service::commit::CallName;
+use breccia_types::{RequestError, ShardId, Slot};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use futures::stream::{self, Stream, StreamExt, TryStreamExt};
@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use crate::calls::{CallError, Caller, Calls, Encoded, reply_of};
+use crate::identity::numbered;
 use crate::limits::{PIECE_BYTES, PIECE_CALLS_MAX};
 use crate::reads::caught;
 use crate::registry::{AnyService, Place};
@@ -25,10 +26,13 @@ const READS_AT_ONCE: usize = 64;
 /// A batch of a stream's calls, grouped by shard. Calls with the same key keep their order.
 #[derive(Default)]
 struct Piece {
-    shards: BTreeMap<ShardId, (Slot, Vec<Call>)>,
+    shards: BTreeMap<ShardId, ShardCalls>,
     bytes: usize,
     calls: usize,
 }
+
+/// One of a shard's slots, the calls to that shard, and the other accepted name of each call.
+type ShardCalls = (Slot, Vec<Call>, Vec<Option<CallName>>);
 
 impl Calls {
     /// Calls a method for each request of a stream, or for each part of a split request, and
@@ -45,7 +49,10 @@ impl Calls {
         requests: impl Stream<Item = Result<Bytes, Status>>,
         caller: Caller,
     ) -> Result<Bytes, CallError> {
-        let encoded = requests.map_ok(|request| Encoded { identity: request.clone(), request });
+        let encoded = requests.map_ok(|request| Encoded {
+            identity: self.identity_of((service, method), &request, caller),
+            request,
+        });
         self.answer_each((service, method), encoded, caller).await
     }
 
@@ -55,9 +62,8 @@ impl Calls {
         requests: impl Stream<Item = Result<Encoded, Status>>,
         caller: Caller,
     ) -> Result<Bytes, CallError> {
-        let unknown =
-            || CallError::Unknown { service: service.to_owned(), method: method.to_owned() };
-        let known = self.registry().services.get(service).ok_or_else(unknown)?;
+        let unknown = || CallError::unknown(asked);
+        let known = self.callable(asked)?;
         let mut ready = pin!(requests.ready_chunks(PIECE_CALLS_MAX));
         let (mut replies, mut number) = (Vec::new(), 0_u64);
         while let Some(requests) = ready.next().await {
@@ -65,7 +71,7 @@ impl Calls {
             for request in requests {
                 let Encoded { request, identity } = request.map_err(CallError::Refused)?;
                 // The request identifies each of its parts. It may be long, so it is hashed.
-                let identity = digest(&identity);
+                let identity = identity.hashed();
                 for request in known.divide(method, request).map_err(CallError::Refused)? {
                     let place = known.place(method, &request).ok_or_else(unknown)?;
                     let partition = match place.map_err(CallError::Refused)? {
@@ -77,15 +83,18 @@ impl Calls {
                         _ => return Err(unknown()),
                     };
                     let id = caller.id.map(|id| numbered(id, number));
-                    let name = self.name_of(asked, &partition, Caller { id, ..caller }, &identity);
+                    let names =
+                        self.names_of(asked, &partition, Caller { id, ..caller }, &identity);
                     number += 1;
                     let slot = partition.slot();
                     let (service, method) = (service.to_owned(), method.to_owned());
                     piece.bytes += request.len();
-                    let call =
-                        Call { service, method, request, name: Some(name), by: self.by.clone() };
+                    let (name, by) = (Some(names.stored), self.by.clone());
                     let shard = self.node().placement().shard_of(slot);
-                    piece.shards.entry(shard).or_insert_with(|| (slot, Vec::new())).1.push(call);
+                    let (_, calls, accepted) =
+                        piece.shards.entry(shard).or_insert_with(|| (slot, Vec::new(), Vec::new()));
+                    calls.push(Call { service, method, request, name, by });
+                    accepted.push(names.accepted);
                     piece.calls += 1;
                     if piece.bytes >= PIECE_BYTES || piece.calls >= PIECE_CALLS_MAX {
                         let piece = std::mem::take(&mut piece);
@@ -109,18 +118,13 @@ impl Calls {
         caller: Caller,
     ) -> Result<Vec<Bytes>, CallError> {
         let deadline = Instant::now() + caller.within();
-        let asked = piece.shards.into_values().map(async |(slot, calls)| {
-            let answers = self.write(slot, &calls, deadline).await?;
+        let asked = piece.shards.into_values().map(async |(slot, calls, accepted)| {
+            let answers = self.write_named(slot, (&calls, &accepted), deadline).await?;
             let replies = answers.into_iter().map(|answer| reply_of(answer, method));
             replies.collect::<Result<Vec<_>, CallError>>()
         });
         Ok(try_join_all(asked).await?.concat())
     }
-}
-
-/// The id of one call of a stream.
-fn numbered(id: RequestId, number: u64) -> RequestId {
-    RequestId::new(digest(&[&id.as_bytes()[..], &number.to_be_bytes()].concat()))
 }
 
 /// Combines responses on a blocking thread, because user code may block.

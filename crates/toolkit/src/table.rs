@@ -1,28 +1,35 @@
 //! The tables of a service, which are declared when it is opened and have typed keys and values.
 
+mod catalog;
 mod index;
 mod merged;
 pub mod monoids;
 mod plain;
+mod repair;
 mod rows;
 mod schema;
 mod versioned;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use breccia_ring::key::{AsPart, Key, Part, shown};
 use breccia_ring::partition::RULE;
+use breccia_types::kv::{Expiry, KvWrite};
 use breccia_types::{Table, TableKind, TableOptions};
+use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 use prost::{Message, Name};
 use tonic::Status;
 
 use crate::Result;
+use crate::transaction::Transaction;
 use crate::view::sealed::Look;
+use index::Source;
 use monoids::Mergeable;
 use schema::Schema;
 
+pub(crate) use catalog::Catalog;
 pub use index::Index;
 pub use merged::Merged;
 pub use plain::Plain;
@@ -36,16 +43,23 @@ pub use versioned::{Version, Versioned};
 /// service's functions can write to them.
 #[derive(Default)]
 pub struct Tables {
+    service: &'static str,
     declared: Vec<Arc<Declared>>,
 }
 
 /// The declaration of a table and, once the service is open, the cluster's table.
 pub(crate) struct Declared {
+    /// The service that declares the table.
+    pub(crate) service: &'static str,
     pub(crate) name: String,
     pub(crate) options: Mutex<TableOptions>,
     /// The format in which the table's rows are displayed.
     pub(crate) schema: Schema,
     table: OnceLock<Arc<Table>>,
+    /// If the table is an index, the origin of its entries.
+    source: Option<Source>,
+    /// The indexes of the table, each of which owns this declaration through its source.
+    indexes: Mutex<Vec<Weak<Self>>>,
 }
 
 impl Declared {
@@ -60,9 +74,45 @@ impl Declared {
         // It is set once, when the service is opened.
         let _ = self.table.set(table);
     }
+
+    /// Checks that bytes are a valid value of the table's message.
+    pub(crate) fn check_value(&self, value: &[u8]) -> Result<(), String> {
+        self.schema.check_value(value).map_err(|error| error.to_string())
+    }
+
+    /// Writes an encoded row of a plain table, or deletes the row, and updates the indexes.
+    pub(crate) fn write_encoded(
+        &self,
+        tx: &mut Transaction<'_>,
+        key: &[u8],
+        value: Option<(Bytes, Expiry)>,
+    ) -> Result<()> {
+        let table = self.table()?;
+        let indexes: Vec<_> = self.indexes.lock().iter().filter_map(Weak::upgrade).collect();
+        if !indexes.is_empty() {
+            let before = Look::find(tx, table, key)?;
+            let after = value.as_ref().map(|(value, expiry)| (value.as_ref(), *expiry));
+            for index in indexes {
+                index.note_encoded(tx, key, before.as_deref(), after)?;
+            }
+        }
+        let (of, owned) = (table.to_ref(), Bytes::copy_from_slice(key));
+        let write = match value {
+            Some((value, expiry)) => {
+                KvWrite::Put { table: of, key: owned, value, expiry, version: None }
+            }
+            None => table.delete(owned),
+        };
+        tx.write(table, key, write);
+        Ok(())
+    }
 }
 
 impl Tables {
+    pub(crate) const fn of(service: &'static str) -> Self {
+        Self { service, declared: Vec::new() }
+    }
+
     /// Declares a table with one value per key.
     pub fn plain<K: Key, V: Message + Default + Name>(&mut self, name: &str) -> Plain<K, V> {
         Plain::new(self.declare(name, TableKind::Plain, Schema::of::<K, V>()))
@@ -85,8 +135,9 @@ impl Tables {
     /// Declares an index, which sorts the keys of a table by what `by` returns for their values.
     /// Rows for which `by` returns `None` are omitted. Reduce functions can read the index.
     ///
-    /// An index covers only rows that are written after it is declared, so declare it together with
-    /// its table.
+    /// An index can be added in any release. Each shard builds it in the background, and builds it
+    /// again if a release without the index has written to the table. A reduce call waits until the
+    /// index is complete. A change to `by` is not detected, so give the index a new name as well.
     pub fn index<I, K, V>(
         &mut self,
         name: &str,
@@ -99,16 +150,30 @@ impl Tables {
         V: Message + Default,
     {
         let schema = Schema::of_keys::<index::Entry<I, K>>();
-        let table = self.declare(name, TableKind::Plain, schema);
-        of.add_index(Box::new(index::By { table: Arc::clone(&table), part: by }));
+        let part = Arc::new(by);
+        let source = Source::new::<V, I, _>(Arc::clone(of.declared()), Arc::clone(&part));
+        let table = self.declare_with(name, TableKind::Plain, schema, Some(source));
+        of.declared().indexes.lock().push(Arc::downgrade(&table));
+        of.add_index(Box::new(index::By { table: Arc::clone(&table), part }));
         Index::new(table)
     }
 
     fn declare(&mut self, name: &str, kind: TableKind, schema: Schema) -> Arc<Declared> {
+        self.declare_with(name, kind, schema, None)
+    }
+
+    fn declare_with(
+        &mut self,
+        name: &str,
+        kind: TableKind,
+        schema: Schema,
+        source: Option<Source>,
+    ) -> Arc<Declared> {
         let options = TableOptions { kind, partition: RULE, ..TableOptions::default() };
         let options = Mutex::new(options);
         let (name, table) = (name.to_owned(), OnceLock::new());
-        let declared = Declared { name, options, schema, table };
+        let (service, indexes) = (self.service, Mutex::default());
+        let declared = Declared { service, name, options, schema, table, source, indexes };
         let declared = Arc::new(declared);
         self.declared.push(Arc::clone(&declared));
         declared

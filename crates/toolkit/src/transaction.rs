@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use breccia_ring::key::shown;
+use breccia_service::commit::find_timer;
 use breccia_service::commit::later::LaterCall;
+use breccia_service::commit::pending::{CallId, PendingCall, TimerName};
 use breccia_service::{DroppedTables, kv};
 use breccia_store::Transaction as Work;
 use breccia_types::kv::KvWrite;
@@ -17,6 +19,7 @@ use prost::Message;
 
 use crate::Result;
 use crate::limits::CALL_WRITTEN_BYTES_MAX;
+use crate::sends::Unsent;
 use crate::view::sealed::{Look, Row};
 use crate::view::{Failure, Guard, Scope, View};
 
@@ -28,6 +31,11 @@ pub struct Transaction<'t> {
     work: Work<'t>,
     writes: Vec<KvWrite>,
     later: Vec<LaterCall>,
+    unsent: Unsent,
+    /// The service of the function, which owns the names of its timers.
+    service: &'static str,
+    /// The one-time timer that made this call.
+    fired: Option<CallId>,
     bytes: usize,
     guard: Guard,
     unknown: RefCell<Unknown>,
@@ -48,6 +56,8 @@ pub(crate) struct Written<'t> {
     pub(crate) writes: Vec<KvWrite>,
     /// The calls that the function scheduled.
     pub(crate) later: Vec<LaterCall>,
+    /// The function's sends and timers.
+    pub(crate) unsent: Unsent,
     /// The reason why the call fails, regardless of what its function returned.
     pub(crate) failure: Option<Failure>,
 }
@@ -58,12 +68,20 @@ impl<'t> Transaction<'t> {
     pub(crate) fn new(work: Work<'t>, scope: Scope, dropped: DroppedTables) -> Self {
         let unknown = RefCell::new(Unknown::new());
         let (writes, later, guard) = (Vec::new(), Vec::new(), Guard::new(scope, dropped));
-        Self { work, writes, later, bytes: 0, guard, unknown }
+        let (unsent, service, fired) = (Unsent::default(), "", None);
+        Self { work, writes, later, unsent, service, fired, bytes: 0, guard, unknown }
+    }
+
+    /// Sets the service of the function, and the pending call that invokes it.
+    pub(crate) fn of(self, service: &'static str, cause: Option<&PendingCall>) -> Self {
+        let is_last =
+            |call: &&PendingCall| call.timer.as_ref().is_some_and(|it| it.every.is_none());
+        Self { service, fired: cause.filter(is_last).map(|call| call.id), ..self }
     }
 
     pub(crate) fn end(self) -> Written<'t> {
-        let Self { work, writes, later, guard, .. } = self;
-        Written { work, writes, later, failure: guard.into_failure() }
+        let Self { work, writes, later, unsent, guard, .. } = self;
+        Written { work, writes, later, unsent, failure: guard.into_failure() }
     }
 
     /// The timestamp of the call, in microseconds since 1970. Later calls on the same key have
@@ -164,6 +182,23 @@ impl<'t> Transaction<'t> {
         if self.guard.is_whole() && self.has_room(call.bytes()) {
             self.later.push(call);
         }
+    }
+
+    pub(crate) const fn unsent(&self) -> &Unsent {
+        &self.unsent
+    }
+
+    /// The partition key of the call, once it is known.
+    pub(crate) fn partition(&self) -> Option<Vec<u8>> {
+        self.guard.partition()
+    }
+
+    /// Whether the call's key had a pending timer with this name when the call started.
+    pub(crate) fn has_timer(&self, name: &str) -> bool {
+        let name = TimerName { service: self.service.to_owned(), name: name.to_owned() };
+        let found = find_timer(&self.work, &self.partition().unwrap_or_default(), &name);
+        let found = found.map_err(|error| self.guard.fail(Failure::Store(error)));
+        found.is_ok_and(|id| id.is_some() && id != self.fired)
     }
 
     /// Counts bytes toward the call's limit on written data. Exceeding the limit fails the call.

@@ -96,6 +96,14 @@ impl Guard {
         }
     }
 
+    /// The partition key of the call, once it is known.
+    pub(crate) fn partition(&self) -> Option<Vec<u8>> {
+        match &*self.scope.borrow() {
+            Scope::Partition(own) => Some(own.clone()),
+            Scope::First | Scope::Shard => None,
+        }
+    }
+
     /// The first failure, if there was one.
     pub(crate) fn into_failure(self) -> Option<Failure> {
         self.failure.into_inner()

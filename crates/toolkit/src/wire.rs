@@ -7,6 +7,8 @@
 //! answer   version u8 = 1 | 1 | reply bytes
 //!                         | 2 | code varint | message | details      the function returned an error
 //!                         | 3 | reason                               the function failed
+//! sends    2 | count, delivery ...               see `breccia_service::commit::receipts`
+//! attempts version u8 = 1 | count, attempt ...   one for each send of each delivery
 //! ```
 
 use breccia_types::wire::{DecodeError, Reader, Writer};
@@ -14,6 +16,7 @@ use bytes::Bytes;
 use tonic::{Code, Status};
 
 use breccia_service::commit::CallName;
+use breccia_service::commit::receipts::{Attempt, Delivery};
 
 use crate::called_by::CalledBy;
 
@@ -25,6 +28,9 @@ const VERSION: u8 = 1;
 const REPLY: u8 = 1;
 const REFUSED: u8 = 2;
 const FAILED: u8 = 3;
+
+/// The first byte of a request that delivers sends.
+pub(crate) const DELIVERIES: u8 = 2;
 
 /// A call on its way to the node that runs it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -169,6 +175,32 @@ pub(crate) fn decode_answers(bytes: Bytes) -> Result<Vec<Bytes>, DecodeError> {
     let answers = from.take_many(1, Reader::take_bytes)?;
     from.finish()?;
     Ok(answers)
+}
+
+pub(crate) fn encode_deliveries(deliveries: &[Delivery]) -> Bytes {
+    let mut out = vec![DELIVERIES];
+    Writer::new(&mut out).put_many(deliveries, |to, delivery| delivery.put(to));
+    out.into()
+}
+
+pub(crate) fn decode_deliveries(bytes: Bytes) -> Result<Vec<Delivery>, DecodeError> {
+    let mut from = Reader::versioned(bytes, DELIVERIES)?;
+    let deliveries = from.take_many(4, Delivery::take)?;
+    from.finish()?;
+    Ok(deliveries)
+}
+
+pub(crate) fn encode_attempts(attempts: &[Attempt]) -> Bytes {
+    let mut out = vec![VERSION];
+    Writer::new(&mut out).put_many(attempts, |to, attempt| attempt.put(to));
+    out.into()
+}
+
+pub(crate) fn decode_attempts(bytes: Bytes) -> Result<Vec<Attempt>, DecodeError> {
+    let mut from = Reader::versioned(bytes, VERSION)?;
+    let attempts = from.take_many(1, Attempt::take)?;
+    from.finish()?;
+    Ok(attempts)
 }
 
 #[cfg(test)]

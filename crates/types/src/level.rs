@@ -36,8 +36,11 @@ impl Level {
     pub const SINGLE_POSITION_RECORD: Self = Self(6);
     /// Level 7: the meta shard records backups, and the nodes that a recovery has banned.
     pub const RECOVERY: Self = Self(7);
+    /// Level 8: services can use sends, named timers and effects, and the cluster records their
+    /// schemas and the states of their indexes.
+    pub const DURABLE_CALLS: Self = Self(8);
     /// The highest level that this build supports.
-    pub const KNOWN: Self = Self::RECOVERY;
+    pub const KNOWN: Self = Self::DURABLE_CALLS;
 
     /// Creates a level from its number.
     #[must_use]

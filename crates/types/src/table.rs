@@ -213,6 +213,22 @@ pub enum Partition {
     HashTag,
 }
 
+impl Partition {
+    /// The part between the first and the second zero byte, or the whole key if it has no zero
+    /// byte. The indexes of services use this rule, which places an entry with its row.
+    ///
+    /// The value has never been a valid use of [`Partition::FirstBytes`], and
+    /// [`TableOptions::check`] rejects it, so no other table can have this rule.
+    pub const SECOND_COMPONENT: Self = Self::FirstBytes(0);
+
+    /// Whether the rule divides keys into components that end with a zero byte, as the tables of
+    /// services do.
+    #[must_use]
+    pub const fn has_components(self) -> bool {
+        matches!(self, Self::Before(0) | Self::SECOND_COMPONENT)
+    }
+}
+
 /// The retention of a row's versions. A version that exceeds either limit is hidden from reads
 /// immediately, and compaction reclaims its space. The newest version is always kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -374,12 +390,13 @@ impl FromStr for TableKind {
 
 impl fmt::Display for Partition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
+        match *self {
             Self::WholeKey => f.write_str("key"),
             Self::Before(byte) if byte.is_ascii_graphic() => {
-                write!(f, "before:{}", char::from(*byte))
+                write!(f, "before:{}", char::from(byte))
             }
             Self::Before(byte) => write!(f, "before:0x{byte:02x}"),
+            Self::SECOND_COMPONENT => f.write_str("second"),
             Self::FirstBytes(count) => write!(f, "first:{count}"),
             Self::HashTag => f.write_str("tag"),
         }
@@ -409,6 +426,7 @@ impl FromStr for Partition {
         match text {
             "key" => Ok(Self::WholeKey),
             "tag" => Ok(Self::HashTag),
+            "second" => Ok(Self::SECOND_COMPONENT),
             _ => Err(refuse()),
         }
     }
@@ -443,7 +461,7 @@ mod tests {
 
     #[test]
     fn partition_rules_read_what_they_show() {
-        for text in ["key", "tag", "before:/", "before:0x00", "first:8"] {
+        for text in ["key", "tag", "second", "before:/", "before:0x00", "first:8"] {
             let rule: Partition = text.parse().expect(text);
             assert_eq!(rule.to_string(), text);
         }

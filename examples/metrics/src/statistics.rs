@@ -35,13 +35,6 @@ impl Statistics {
             users: tables.merged("metric_users", Distinct),
         }
     }
-
-    /// Has the old hours of a metric removed when some time is over.
-    fn forget_later(&self, tx: &mut Transaction, metric: String, time: i64) {
-        let next = Metric { metric, due: tx.now() + time };
-        self.metrics.put(tx, &next.metric, &next);
-        tx.at(next.due).forget(next);
-    }
 }
 
 impl Metrics for Statistics {
@@ -78,7 +71,9 @@ impl Metrics for Statistics {
             self.users.merge_all(tx, key(), users.map(|event| event.user.as_bytes()));
         }
         if recorded.events > 0 && self.metrics.get(tx, &metric)?.is_none() {
-            self.forget_later(tx, metric, DAY);
+            let metric = Metric { metric };
+            self.metrics.put(tx, &metric.metric, &metric);
+            tx.at(now + DAY).forget(metric);
         }
         recorded.reasons.truncate(REASONS_MAX);
         Ok(recorded)
@@ -121,10 +116,6 @@ impl Metrics for Statistics {
     }
 
     fn forget(&self, tx: &mut Transaction, metric: Metric) -> Result<Metric> {
-        // Else somebody has called it, and the next time is another one.
-        if self.metrics.get(tx, &metric.metric)?.as_ref() != Some(&metric) {
-            return Ok(metric);
-        }
         let until = tx.now() - HOURS_KEPT;
         let hours =
             self.values.scan(tx, (&metric.metric, false)).map(|row| row.map(|(key, _)| key));
@@ -135,7 +126,7 @@ impl Metrics for Statistics {
             self.users.remove(tx, key);
         }
         let time = if old.len() == FORGOTTEN_AT_ONCE { MINUTE } else { DAY };
-        self.forget_later(tx, metric.metric.clone(), time);
+        tx.at(tx.now() + time).forget(metric.clone());
         Ok(metric)
     }
 }

@@ -99,18 +99,16 @@ mod tests {
     #[test]
     fn what_is_not_paid_comes_back() -> Result<()> {
         let mut shop = StockServer::new(Shop::open).alone(); // in-memory rows and a test clock
-        let free = |shop: &breccia::Alone<Shop>| {
-            shop.read(|shop, view| shop.get(view, Article { article: "shoe".into() }))
-        };
-        shop.write(|shop, tx| shop.receive(tx, delivery("shoe", 3)))?;
-        shop.write(|shop, tx| shop.reserve(tx, reservation("shoe", "order-1", 1)))?;
-        shop.write(|shop, tx| shop.reserve(tx, reservation("shoe", "order-2", 2)))?;
-        let refused = shop.write(|shop, tx| shop.reserve(tx, reservation("shoe", "order-3", 1)));
+        let shoe = || Article { article: "shoe".into() };
+        shop.call::<Level>("Receive", delivery("shoe", 3))?;
+        shop.call::<Level>("Reserve", reservation("shoe", "order-1", 1))?;
+        shop.call::<Level>("Reserve", reservation("shoe", "order-2", 2))?;
+        let refused = shop.call::<Level>("Reserve", reservation("shoe", "order-3", 1));
         assert_eq!(refused.unwrap_err().message(), "only 0 are left");
-        shop.write(|shop, tx| shop.pay(tx, reservation("shoe", "order-1", 1)))?;
-        assert_eq!(free(&shop)?.free, 0);
+        shop.call::<Level>("Pay", reservation("shoe", "order-1", 1))?;
+        assert_eq!(shop.call::<Level>("Get", shoe())?.free, 0);
         shop.advance(FOR_PAYMENT);
-        assert_eq!(free(&shop)?.free, 2);
+        assert_eq!(shop.call::<Level>("Get", shoe())?.free, 2);
         Ok(())
     }
 

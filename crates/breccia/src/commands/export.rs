@@ -36,6 +36,9 @@ the whole value, and bytes that are not text are written as base64:...
 A monoid table is exported as states that can be merged again. If its rows expire, their time to \
 live restarts when they are imported.
 
+A service's table is exported with keys as text and values as JSON. A key or value that its text \
+would not restore exactly is written as its stored bytes.
+
 If you may read only some prefixes of the table, the export contains the rows with those prefixes, \
 and lists the prefixes on standard error.")]
 pub(crate) struct ExportArgs {
@@ -93,7 +96,12 @@ pub(crate) async fn run(args: ExportArgs) -> Result<Exit> {
     let table = server.ask(server.table(&args.table)).await?;
     let options = &table.description().options;
     let scan = |prefix: &[u8]| {
-        table.scan().prefix(prefix).page_rows(PAGE_ROWS).deadline(args.server.page_timeout())
+        let scan = match args.selection.format {
+            ExportFormat::Ndjson => table.scan().exact(),
+            // The columns are the fields of the JSON form.
+            ExportFormat::Csv => table.scan().exact_keys(),
+        };
+        scan.prefix(prefix).page_rows(PAGE_ROWS).deadline(args.server.page_timeout())
     };
     // The scan starts first, so that an export which is denied writes nothing.
     let begin = || {

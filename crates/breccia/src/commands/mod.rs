@@ -4,6 +4,7 @@
 pub(crate) mod access;
 pub(crate) mod backup;
 pub(crate) mod bench;
+pub(crate) mod calls;
 pub(crate) mod cert;
 pub(crate) mod check;
 pub(crate) mod cluster;
@@ -20,6 +21,7 @@ pub(crate) mod recover;
 pub(crate) mod reduce;
 pub(crate) mod rows;
 pub(crate) mod scan;
+pub(crate) mod service;
 pub(crate) mod sql;
 pub(crate) mod table;
 pub(crate) mod upgrade;

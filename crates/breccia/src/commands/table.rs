@@ -56,6 +56,10 @@ enum TableCommand {
     Drop {
         /// The table
         name: String,
+        /// The service that owns the table. A service's table is dropped only with this
+        /// confirmation
+        #[arg(long, value_name = "NAME")]
+        service: Option<String>,
     },
 }
 
@@ -176,7 +180,10 @@ pub(crate) async fn run(args: TableArgs) -> Result<Exit> {
                 write_line(&document(&table).to_string())?;
             }
         }
-        TableCommand::Drop { name } => server.ask(server.drop_table(&name)).await?,
+        TableCommand::Drop { name, service: None } => server.ask(server.drop_table(&name)).await?,
+        TableCommand::Drop { name, service: Some(service) } => {
+            server.ask(server.drop_service_table(&service, &name)).await?;
+        }
     }
     Ok(Exit::Done)
 }

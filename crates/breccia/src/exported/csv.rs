@@ -28,6 +28,8 @@ const VERSION: &str = "_version";
 const DELETED: &str = "_deleted";
 const VALUE: &str = "_value";
 const STATE: &str = "_state";
+/// The column of a service's table whose values are scalars.
+const SCALAR: &str = "value";
 const RESERVED: [&str; 5] = [KEY, VERSION, DELETED, VALUE, STATE];
 
 /// The columns of an export.
@@ -36,6 +38,8 @@ pub(crate) struct Header {
     columns: Vec<Column>,
     /// How numbers are written, where a table declares them.
     commas: Commas,
+    /// Whether the table may be a service's table of scalars, whose only column is the whole value.
+    may_have_scalars: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -82,11 +86,13 @@ impl Header {
             true => columns.push(Column::Value),
             false => columns.extend(members.into_iter().map(Column::Member)),
         }
-        Self::with(columns)
+        let may_have_scalars = options.partition.has_components()
+            && matches!(options.columns.as_slice(), [only] if only.name == SCALAR);
+        Self { may_have_scalars, ..Self::with(columns) }
     }
 
     const fn with(columns: Vec<Column>) -> Self {
-        Self { columns, commas: Commas::Never }
+        Self { columns, commas: Commas::Never, may_have_scalars: false }
     }
 
     /// Parses the names of a header line.
@@ -133,6 +139,13 @@ impl Header {
     ) -> Result<usize> {
         let has_members = self.columns.iter().any(|column| matches!(column, Column::Member(_)));
         let mut members = match &row.content {
+            Content::Value(value)
+                if self.may_have_scalars
+                    && !value.starts_with(b"{")
+                    && let Ok(scalar) = serde_json::from_slice(value) =>
+            {
+                HashMap::from([(SCALAR.to_owned(), scalar)])
+            }
             Content::Value(value) if has_members => members_of(&row.key, value)?,
             _ => HashMap::new(),
         };
@@ -212,7 +225,7 @@ impl Header {
             other => other,
         });
         let commas = if has_commas { Commas::Perhaps } else { Commas::Never };
-        Self { columns: columns.collect(), commas }
+        Self { columns: columns.collect(), commas, ..self }
     }
 
     /// Learns from a record whether numbers have decimal commas.

@@ -190,7 +190,7 @@ impl Cluster {
         if restore.is_requested() {
             check_unused(config, others)?;
         }
-        let restored = restore.run(config).await?;
+        let restored = restore.run(config, program).await?;
         if restored.as_ref().is_some_and(|restored| restored.is_secured) && !others.is_empty() {
             let message = "the backup is of a secured cluster, which further nodes can join only \
                            with a token: use --nodes 1";
@@ -200,7 +200,12 @@ impl Cluster {
         let mut nodes = try_join_all(starting).await?.into_iter();
         let first = nodes.next().context("there is no node")?;
         restore::finish(first.node(), config).await;
-        Ok(Self { first, others: nodes.collect() })
+        let mut cluster = Self { first, others: nodes.collect() };
+        if let Err(error) = cluster.first.wait_for_services().await {
+            cluster.shut_down().await;
+            return Err(error);
+        }
+        Ok(cluster)
     }
 
     const fn first(&self) -> &Running {

@@ -21,12 +21,14 @@ use breccia_resources::budget;
 use breccia_server::{Certificate, Extensions, http, resp};
 use breccia_toolkit::limits::{STREAMS_MAX, THREADS_FOR_EACH};
 use breccia_types::limits::SHUTDOWN_GRACE;
-use breccia_types::{AccessMode, RequestError};
+use breccia_types::{AccessMode, Actor, RequestError};
 use clap::Args;
+use futures::FutureExt;
 use sd_notify::NotifyState;
 use tokio::net::TcpListener;
 use tokio::runtime::{self, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -39,6 +41,12 @@ use crate::serve::restore::RestoreArgs;
 
 /// The time that front ends get beyond their own grace period before they are aborted.
 const FRONT_END_MARGIN: Duration = Duration::from_secs(2);
+
+/// How long a node waits for its services to open before it reports that it is ready. The wait is
+/// limited because the services need a majority, whose other nodes may start only after this one.
+const SERVICES_AWAITED: Duration = Duration::from_secs(3);
+
+const FRONT_END_FAILED: &str = "a front end failed";
 
 /// The number of threads for disk I/O and user code, in addition to those for the program's
 /// services.
@@ -82,9 +90,13 @@ pub(crate) fn run(args: ServeArgs, program: &Program) -> Result<Exit> {
     let ended = runtime.block_on(async {
         let mut signals = Signals::listen()?;
         let starting = async {
-            args.restore.run(&config).await?;
-            let running = Running::start(&config, program).await?;
+            args.restore.run(&config, program).await?;
+            let mut running = Running::start(&config, program).await?;
             restore::finish(running.node(), &config).await;
+            if let Err(error) = running.wait_for_services().await {
+                running.shut_down().await;
+                return Err(error);
+            }
             anyhow::Ok(running)
         };
         let running = tokio::select! {
@@ -169,7 +181,9 @@ pub(crate) struct Running {
     /// Where other nodes reach this one.
     pub(crate) peer: String,
     stop: CancellationToken,
-    front_ends: JoinSet<io::Result<()>>,
+    front_ends: JoinSet<Result<()>>,
+    /// Receives a message when the services are open, and is closed if they cannot be opened.
+    opened: Option<oneshot::Receiver<()>>,
     _admin: Option<AdminSocket>,
 }
 
@@ -246,15 +260,32 @@ impl Running {
     /// requests may not. Calls to the services wait until they are open.
     fn open_services(&mut self, extensions: Extensions) {
         let (node, stop) = (self.node.clone(), self.stop.clone());
+        let (report_open, opened) = oneshot::channel();
+        self.opened = Some(opened);
         self.front_ends.spawn(async move {
             let ended = stop.run_until_cancelled(extensions.open(&node)).await;
             drop(node);
             if let Some(Err(error)) = ended {
-                return Err(io::Error::other(format!("cannot open the services: {error}")));
+                let exit = if error.actor() == Actor::Fix { Exit::Fix } else { Exit::Operator };
+                return Err(Failure::new(exit, format!("cannot open the services: {error}")).into());
             }
+            let _unheard = report_open.send(());
             stop.cancelled().await;
             Ok(())
         });
+    }
+
+    /// Waits briefly for the services to open, so that a node whose release is rejected does not
+    /// report that it is ready, which would let a rolling release continue with the next node.
+    ///
+    /// # Errors
+    /// If the services cannot be opened.
+    pub(crate) async fn wait_for_services(&mut self) -> Result<()> {
+        let Some(opened) = self.opened.take() else { return Ok(()) };
+        match tokio::time::timeout(SERVICES_AWAITED, opened).await {
+            Ok(Err(_closed)) => self.ended().await,
+            Ok(Ok(())) | Err(_) => Ok(()),
+        }
     }
 
     async fn serve(
@@ -308,8 +339,8 @@ impl Running {
         let told = |address: SocketAddr| advertised(config, address);
         node.announce(told(http_address), told(resp_address));
         let peer = node.peer_address();
-        front_ends.spawn(resp.run(stop.clone()));
-        front_ends.spawn(http.run(stop.clone()));
+        front_ends.spawn(resp.run(stop.clone()).map(|ended| ended.context(FRONT_END_FAILED)));
+        front_ends.spawn(http.run(stop.clone()).map(|ended| ended.context(FRONT_END_FAILED)));
         Ok(Self {
             node,
             http: http_address,
@@ -317,6 +348,7 @@ impl Running {
             peer,
             stop,
             front_ends,
+            opened: None,
             _admin: admin,
         })
     }
@@ -374,12 +406,11 @@ impl Running {
     /// Waits until a front end stops on its own. Cancel-safe.
     ///
     /// # Errors
-    /// The error of the front end, if it failed.
+    /// The error of the front end if it failed, or the reason why the services cannot be opened.
     pub(crate) async fn ended(&mut self) -> Result<()> {
         match self.front_ends.join_next().await {
-            None | Some(Ok(Ok(()))) => Ok(()),
-            Some(Ok(Err(error))) => Err(error).context("a front end failed"),
-            Some(Err(error)) => Err(error).context("a front end failed"),
+            None => Ok(()),
+            Some(ended) => ended.context(FRONT_END_FAILED)?,
         }
     }
 

@@ -13,6 +13,7 @@ use super::config::{Config, open_store};
 use super::first_admin::save_restored_admin;
 use crate::commands::backup::store::{failure, show_progress};
 use crate::exit::Failure;
+use crate::program::Program;
 use crate::progress;
 use crate::units::show_instant;
 
@@ -39,7 +40,7 @@ impl RestoreArgs {
 
     /// Restores the backup, if one is requested. Must be called before anything is created in the
     /// data directory.
-    pub(super) async fn run(&self, config: &Config) -> Result<Option<Restored>> {
+    pub(super) async fn run(&self, config: &Config, program: &Program) -> Result<Option<Restored>> {
         let Some(url) = &self.restore else { return Ok(None) };
         if !config.join.is_empty() {
             let message = "--restore creates a new cluster, so it cannot be combined with --join: \
@@ -57,12 +58,12 @@ impl RestoreArgs {
         let restored = restore(source, options).await;
         bar.finish_and_clear();
         let restored = restored.map_err(failure)?;
-        report(&restored);
+        report(&restored, !program.services().is_empty());
         Ok(Some(restored))
     }
 }
 
-fn report(restored: &Restored) {
+fn report(restored: &Restored, has_services: bool) {
     let (backup, taken_at) = (restored.backup, show_instant(restored.taken_at));
     if restored.was_already_restored {
         tracing::warn!(backup, "ignoring --restore: the data directory is already restored");
@@ -75,6 +76,12 @@ fn report(restored: &Restored) {
          valid again"
     );
     tracing::warn!("the restored cluster has no backup schedule; run `breccia backup every 1h`");
+    if has_services {
+        tracing::warn!(
+            "the restored cluster holds the effects of its services; to run them, use `breccia \
+             calls resume`"
+        );
+    }
     if restored.is_secured {
         tracing::warn!("the restored cluster has a new CA; clients must trust the new ca.pem");
     }

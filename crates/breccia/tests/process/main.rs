@@ -20,5 +20,6 @@ mod released;
 mod rust_client;
 mod security;
 mod serve;
+mod services;
 mod strain;
 mod upgrade;

@@ -6,6 +6,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
+use breccia_testkit::process::program;
+
 /// Stands between the outputs of two blocks.
 const MARK: &str = "<<next block>>";
 /// Starts what `make run` starts.
@@ -134,6 +136,14 @@ fn three_nodes_start_and_recover_from_the_loss_of_two_as_the_manual_says() {
 #[test]
 fn a_cluster_is_backed_up_and_restored_after_the_loss_of_all_nodes_as_the_manual_says() {
     check(&["docs/backup.md"], "trap 'kill $(jobs -pr); wait' EXIT");
+}
+
+#[test]
+fn a_wallet_is_run_released_again_and_restored_as_the_tutorial_says() {
+    for name in ["wallet", "wallet-2", "mock-bank"] {
+        program(name);
+    }
+    check(&["docs/tutorial.md"], "trap 'kill $(jobs -pr) || true; wait' EXIT");
 }
 
 #[test]

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use breccia_service::meta::backups::BackupChange;
 use breccia_service::meta::{MetaReply, MetaWrite};
-use breccia_types::{MemberStatus, RequestError, UserChange};
+use breccia_types::{Actor, MemberStatus, RequestError, UserChange};
 use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::runtime::Handle;
@@ -177,6 +177,31 @@ impl Node {
         changing.await.map_err(|_| RequestError::ShuttingDown)?
     }
 
+    /// Runs `work` on behalf of the caller, and records `action` with its outcome in the audit log.
+    /// The work is finished and recorded even if the caller stops waiting.
+    ///
+    /// # Errors
+    /// The error of `work`.
+    #[doc(hidden)]
+    pub async fn audited<T: Send + 'static>(
+        &self,
+        action: String,
+        work: impl Future<Output = Result<T, RequestError>> + Send + 'static,
+    ) -> Result<T, RequestError> {
+        let (audit, author) = (Arc::clone(&self.inner.cluster.audit), self.identity.author());
+        let working = tokio::spawn(context::detached(async move {
+            let result = work.await;
+            let outcome = match &result {
+                Ok(_) => Outcome::Done,
+                Err(error) if error.actor() == Actor::Fix => Outcome::Refused,
+                Err(_) => Outcome::Unknown,
+            };
+            audit.changed(author, action, outcome).await;
+            result
+        }));
+        working.await.map_err(|_| RequestError::ShuttingDown)?
+    }
+
     /// Records an action that was performed for the caller without `change_audited`.
     pub(crate) async fn audit(&self, action: String) {
         self.inner.cluster.audit.changed(self.identity.author(), action, Outcome::Done).await;
@@ -196,6 +221,7 @@ fn action(write: &MetaWrite) -> String {
             format!("create table {name}")
         }
         MetaWrite::DescribeColumns { name, .. } => format!("set the columns of table {name}"),
+        MetaWrite::RecordSchema { schema } => format!("record the schema of {}", schema.service),
         MetaWrite::BeginDrop { name } => format!("drop table {name}"),
         MetaWrite::FinishDrop { table } => format!("forget table {table}"),
         MetaWrite::DeployFunction { name, digest, .. } => {

@@ -24,6 +24,7 @@ use crate::cut::{CutRequest, CutResponse};
 use crate::health::NodeHealth;
 use crate::node::Node;
 use crate::recovery::protocol::{RecoveryRequest, RecoveryResponse};
+use crate::report::backlog::ShardBacklog;
 use crate::report::status::{NodeStatus, Reporter};
 use crate::storage::replicas::ShardMap;
 
@@ -59,6 +60,8 @@ pub(crate) enum Ask {
     Led,
     /// Report the node's status.
     Status,
+    /// Report the unfinished work of services in the shards that the node leads.
+    Backlog,
     /// Report the node's wall-clock time.
     Clock,
     /// Change the replicas of a shard that the node leads.
@@ -157,6 +160,11 @@ pub(crate) enum Answer {
     Status {
         /// The complete status.
         status: Box<NodeStatus>,
+    },
+    /// The response to [`Ask::Backlog`].
+    Backlog {
+        /// The shards that the node leads.
+        shards: Vec<ShardBacklog>,
     },
     /// The request succeeded.
     Done,
@@ -373,6 +381,10 @@ impl Control {
                     Ok(None) => Answer::NotDone { reason: "the node is still starting".to_owned() },
                     Err(error) => Answer::NotDone { reason: error.to_string() },
                 }
+            }
+            Ask::Backlog => {
+                let serve = |node: Node| async move { node.serve_backlog().await };
+                self.on_node(serve, |shards| Answer::Backlog { shards }).await
             }
             Ask::Change { shard, seen, change } => match self.group(shard) {
                 Some(group) => done(change_replicas(&group, &seen, change).await),

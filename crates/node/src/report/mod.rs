@@ -1,7 +1,9 @@
 //! Reports on the state of the node and its cluster, for operators and for programs.
 
+pub(crate) mod backlog;
 pub mod doctor;
-pub(crate) mod overdue;
+mod overdue;
 pub mod overview;
+mod services;
 pub mod status;
 mod storage;

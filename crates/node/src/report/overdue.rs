@@ -1,43 +1,42 @@
-//! Finds overdue scheduled calls for `doctor`.
+//! Finds overdue calls for `doctor`.
 
 use std::time::Duration;
 
-use breccia_service::commit::later::{LaterCall, LaterId, first};
-use breccia_store::Transaction;
-use breccia_types::{ShardId, Timestamp};
+use breccia_service::commit::later::{self, LaterId};
+use breccia_service::commit::pending::{self, CallId, Queue};
+use breccia_store::{StoreError, Transaction};
+use breccia_types::Timestamp;
+use serde::{Deserialize, Serialize};
 
-use crate::node::{LocalShard, Node};
-use crate::report::doctor::{Finding, Severity};
-
-/// How late a scheduled call may be before it is reported.
+/// How late a call may be before it is reported.
 const OVERDUE: Duration = Duration::from_secs(60);
 
-impl Node {
-    /// Reports overdue calls in the shards that this node leads.
-    pub(crate) async fn overdue_findings(&self) -> Vec<Finding> {
-        let (node, now) = (self.clone(), self.inner.shared.clock.now());
-        let looking = tokio::task::spawn_blocking(move || {
-            let shards = node.inner.shared.shards.load_full();
-            let led = shards.iter().filter(|(_, shard)| shard.led_in().is_some());
-            led.filter_map(|(id, shard)| finding(*id, shard, now)).collect()
-        });
-        looking.await.unwrap_or_default()
-    }
+/// A call that should have run by now.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct OverdueCall {
+    pub(crate) service: String,
+    pub(crate) method: String,
+    pub(crate) late_seconds: i64,
 }
 
-fn finding(id: ShardId, shard: &LocalShard, now: Timestamp) -> Option<Finding> {
-    let engine = shard.data.engine();
-    let snapshot = engine.snapshot();
-    // Read errors are reported elsewhere.
-    let first = first(&Transaction::new(snapshot.as_ref()), LaterId::FIRST, 1).ok()?;
-    let LaterCall { id: later, service, method, .. } = first.into_iter().next()?;
-    (later.due().saturating_add(OVERDUE) < now).then(|| {
-        let late = now.as_micros().saturating_sub(later.due().as_micros()) / 1_000_000;
-        Finding {
-            severity: Severity::Warning,
-            subject: id.to_string(),
-            message: format!("a scheduled call of {service}/{method} is {late} s overdue"),
-            advice: "check the log of the shard's leader to see why the call fails".into(),
-        }
-    })
+/// Returns the call that is most overdue among a shard's first send, timer and scheduled call. A
+/// call with a stored failure is ignored, because it is reported as failing or parked.
+pub(super) fn find(
+    shard: &Transaction<'_>,
+    now: Timestamp,
+) -> Result<Option<OverdueCall>, StoreError> {
+    let scheduled = later::first(shard, LaterId::FIRST, 1)?.into_iter();
+    let mut first: Vec<_> = scheduled.map(|it| (it.id.due(), it.service, it.method)).collect();
+    for queue in [Queue::Sends, Queue::Timers] {
+        let call = pending::first(shard, CallId::first(queue), 1)?.pop();
+        first.extend(call.filter(|call| call.failure.is_none()).map(|call| {
+            let (due, target) = (call.created.max(call.id.wake), call.envelope.target);
+            (due, target.service, target.method)
+        }));
+    }
+    let overdue = first.into_iter().min().filter(|(due, ..)| due.saturating_add(OVERDUE) < now);
+    Ok(overdue.map(|(due, service, method)| {
+        let late_seconds = now.as_micros().saturating_sub(due.as_micros()) / 1_000_000;
+        OverdueCall { service, method, late_seconds }
+    }))
 }

@@ -11,6 +11,7 @@ pub(crate) mod read;
 pub(crate) mod reduce;
 pub(crate) mod route;
 pub(crate) mod scan;
+pub(crate) mod schemas;
 mod start;
 pub(crate) mod strings;
 pub(crate) mod tables;

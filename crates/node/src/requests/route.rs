@@ -168,6 +168,17 @@ impl Lead {
         }
     }
 
+    /// Like [`Lead::check`], but also passes a read barrier. A snapshot that is taken afterward
+    /// contains every write that any leader acknowledged before this call.
+    ///
+    /// # Errors
+    /// [`LeadError`]
+    pub async fn confirm(&self) -> Result<(), LeadError> {
+        let node = self.node.upgrade().ok_or(LeadError::Lost)?;
+        node.requests.local.readable(self.shard, Consistency::Linearizable).await?;
+        self.check()
+    }
+
     /// Converts an error from reading the rows. If they are damaged, this also takes the replica
     /// out of service.
     #[must_use]

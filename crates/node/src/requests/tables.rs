@@ -8,13 +8,14 @@ use breccia_service::meta::{MetaRefusal, MetaReply, MetaWrite};
 use breccia_types::kv::KvWrite;
 use breccia_types::limits::TABLES_MAX;
 use breccia_types::table::check_name;
-use breccia_types::{Column, Level, RequestError, Right, ShardId, Table, TableOptions};
+use breccia_types::{Column, Level, Partition, RequestError, Right, ShardId, Table, TableOptions};
 use futures::future::BoxFuture;
 use tokio::time::{timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::meta::unexpected;
 use crate::node::{Node, NodeInner};
+use crate::requests::check::check;
 use crate::requests::context;
 
 /// How long a drop may be in progress before another node finishes it.
@@ -158,7 +159,12 @@ impl Node {
         Box::pin(async move {
             let invalid = |reason| RequestError::InvalidArgument { argument: "table", reason };
             check_name(name)?;
-            options.check()?;
+            // Only the tables of services may have the partition rule of indexes.
+            let partition = match options.partition {
+                Partition::SECOND_COMPONENT => Partition::default(),
+                other => other,
+            };
+            TableOptions { partition, ..options.clone() }.check()?;
             self.check_open()?;
             self.refresh().await?;
             if self.cluster_level() < Level::SERVICES {
@@ -224,6 +230,16 @@ impl Node {
         Err(RequestError::InvalidArgument { argument: "table", reason })
     }
 
+    /// Checks a write that an import passes to a service against the limits and the table's kind,
+    /// as [`Node::write`] does for other tables. No permissions are checked.
+    ///
+    /// # Errors
+    /// As [`Node::write`] for an invalid command.
+    #[doc(hidden)]
+    pub fn check_imported(&self, table: &Table, write: &KvWrite) -> Result<(), RequestError> {
+        check(table, write, self.clock())
+    }
+
     /// Records the columns of a table's JSON values, and the template that its keys were built
     /// from.
     ///
@@ -247,16 +263,44 @@ impl Node {
     /// disk space is reclaimed in the background.
     ///
     /// # Errors
-    /// [`RequestError::UnknownTable`], [`RequestError::TableProtected`], or any error of writing.
+    /// [`RequestError::UnknownTable`], [`RequestError::TableProtected`],
+    /// [`RequestError::InvalidArgument`] for a table of a service, or any error of writing.
     /// If the table is gone despite such an error, its rows are deleted within a minute, or when
     /// the shards that hold them are available again.
     pub fn drop_table<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), RequestError>> {
+        self.drop_table_of(None, name)
+    }
+
+    /// Drops a table that belongs to `service`. Calls that use the table fail until the nodes are
+    /// restarted, which creates it again if the service still declares it.
+    ///
+    /// # Errors
+    /// [`RequestError::InvalidArgument`] if the table does not belong to this service; otherwise as
+    /// [`Node::drop_table`].
+    pub fn drop_service_table<'a>(
+        &'a self,
+        service: &'a str,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<(), RequestError>> {
+        self.drop_table_of(Some(service), name)
+    }
+
+    fn drop_table_of<'a>(
+        &'a self,
+        service: Option<&'a str>,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<(), RequestError>> {
         Box::pin(async move {
             self.check_right_on(Right::Manage, name)?;
             self.check_open()?;
-            let (node, name) = (self.clone(), name.to_owned());
+            let (node, name, service) = (self.clone(), name.to_owned(), service.map(str::to_owned));
             // Use a separate task, so that a disconnecting client cannot interrupt the drop.
             let dropping = tokio::spawn(context::detached(async move {
+                node.check_not_recovering()?;
+                node.refresh().await?;
+                if let Ok(table) = node.inner.shared.view.table(&name) {
+                    check_confirmed(&name, node.service_of(&table).as_deref(), service.as_deref())?;
+                }
                 let write = MetaWrite::BeginDrop { name: name.clone() };
                 let table = node.change_table(&name, &write).await?;
                 node.remove_rows(&table).await
@@ -374,6 +418,31 @@ impl Node {
             other => Err(unexpected(&other)),
         }
     }
+}
+
+/// Rejects a drop unless the request names the service that owns the table, if there is one.
+fn check_confirmed(
+    table: &str,
+    owner: Option<&str>,
+    named: Option<&str>,
+) -> Result<(), RequestError> {
+    let (argument, reason) = match (owner, named) {
+        (Some(owner), None) => (
+            "table",
+            format!(
+                "{table:?} belongs to the service {owner}, whose calls fail without it; to drop it \
+                 anyway, run `breccia table drop {table} --service {owner}`"
+            ),
+        ),
+        (Some(owner), Some(named)) if owner != named => {
+            ("service", format!("{table:?} belongs to the service {owner}, not to {named:?}"))
+        }
+        (None, Some(_)) => {
+            ("service", format!("{table:?} belongs to no service; drop it without naming one"))
+        }
+        _ => return Ok(()),
+    };
+    Err(RequestError::InvalidArgument { argument, reason })
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use breccia_backup::Summary;
 use breccia_replication::raft::restored_position;
 use breccia_ring::Placement;
 use breccia_service::applied::{self, read_applied};
+use breccia_service::commit::hold;
 use breccia_service::meta::ClusterState;
 use breccia_service::meta::restore::{NewCluster, copy_catalog};
 use breccia_service::upgrade::{level_of, put_level};
@@ -94,13 +95,14 @@ impl Unfinished {
         Ok(has_authority)
     }
 
-    /// Imports the data shard that was just fetched. Only its position changes.
+    /// Imports the data shard that was just fetched. It gets a new position, and holds its effects.
     pub(super) fn add_shard(&self, of: BackupShard) -> Result<(), RestoreError> {
         let Layout { node, placement, .. } = &self.layout;
         let place = placement.replica_on(of.shard, *node);
         let place = place.ok_or_else(|| of.unreadable("it has no slots"))?;
         let imported = self.scratch.import_into(&self.engine, of)?;
         let mut batch = ShardBatch::default();
+        hold::put(&mut batch);
         let begun = begin_log(&mut batch, imported.as_ref(), place.replica, *node);
         begun.map_err(|error| of.store_error(error))?;
         Ok(self.engine.write(&[(of.shard, batch)], Durability::Synced)?)

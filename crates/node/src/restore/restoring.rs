@@ -73,7 +73,8 @@ impl Restored {
 ///
 /// The cluster has the backup's shards, feature level, tables, functions, users, access mode and
 /// number of replicas. It has a new id and no backup schedule. If the original had a CA or was not
-/// in `open` mode, it has a new CA.
+/// in `open` mode, it has a new CA. The cluster runs no effects of services until an operator runs
+/// `breccia calls resume`.
 ///
 /// Nothing is written until the backup's format, key and feature level, the presence of its pieces
 /// and the free disk space have been checked. If the restore fails after that, or is interrupted,

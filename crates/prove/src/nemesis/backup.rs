@@ -5,6 +5,7 @@
 //! acknowledged. A backup must have every pair that was complete before it began, and must never
 //! have a second key without its first. The restored values of the workload's keys join their
 //! histories, and a service's index and scheduled calls are checked with [`Notes`].
+//! A restored wallet is audited.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -15,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use breccia_testkit::process::in_folder;
-use futures::future::try_join_all;
+use futures::future::{OptionFuture, try_join_all};
 use hyper::Request;
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -30,6 +31,7 @@ use super::rows::{ROWS_WITHIN, Rows};
 use crate::clients::{Address, Targets};
 use crate::cluster::Cluster;
 use crate::history::{Moment, Protocol, RunClock};
+use crate::wallet::{Branch, Wallet};
 use crate::workload::{Workload, key_in_shard};
 
 /// The backup settings of every node. Each node runs in a folder of its own inside the run's.
@@ -67,6 +69,7 @@ pub(super) async fn back_up_and_restore(
     let notes = targets.has_service.then(|| Notes::new(pairs.shards));
     let writing = try_join_all((0..WRITERS).map(|_| pairs.write(&targets)));
     let noting = try_join_all(notes.iter().map(|notes| notes.write(&targets, &pairs.is_stopped)));
+    let payments = workload.wallet.as_ref().map(Wallet::acknowledged);
     let backing_up = async {
         let noted = match &notes {
             Some(notes) => notes.until_calls_are_due().await,
@@ -81,7 +84,9 @@ pub(super) async fn back_up_and_restore(
     let binary = &cluster.config().binary;
     let folder = cluster.folder().join(format!("restored-{number}"));
     std::fs::create_dir(&folder)?;
-    let restoring = timeout(patience.whole, restore(binary, &folder, number));
+    let branch =
+        OptionFuture::from(workload.wallet.as_ref().map(Wallet::branch)).await.transpose()?;
+    let restoring = timeout(patience.whole, restore(binary, &folder, number, branch.as_ref()));
     let (mut node, address) = restoring.await.context("the restore timed out")??;
     let restored = Targets { nodes: [address].into(), ..cluster.targets(READ_DEADLINE) };
     let checking = async {
@@ -91,7 +96,11 @@ pub(super) async fn back_up_and_restore(
         }
         workload.read_restored(restored.driver(Protocol::Grpc), during).await
     };
-    let checked = timeout(patience.whole, checking).await;
+    let mut checked = timeout(patience.whole, checking).await;
+    if let (Ok(Ok(())), Some(branch), Some(payments)) = (&checked, &branch, &payments) {
+        let resume = output(binary, &folder, &["calls", "resume", "--server", "data/admin.sock"]);
+        checked = Ok(branch.audit(address, payments, resume, patience.whole).await);
+    }
     node.kill().await?;
     let checked = checked.context("the restored node did not respond in time")?;
     checked.with_context(|| format!("backup {number} failed its check"))?;
@@ -148,8 +157,14 @@ async fn take(
 ///
 /// The process shares the clients' network and listens on loopback, so it keeps the security mode
 /// of the backup, in which clients need no credentials.
-async fn restore(binary: &Path, folder: &Path, number: u64) -> Result<(Child, Address)> {
+async fn restore(
+    binary: &Path,
+    folder: &Path,
+    number: u64,
+    branch: Option<&Branch>,
+) -> Result<(Child, Address)> {
     let mut serve = command(binary, folder);
+    serve.envs(branch.map(Branch::variable));
     serve.args(["serve", "--data", "data", "--http", "127.0.0.1:0", "--resp", "127.0.0.1:0"]);
     serve.args(["--memory", "64MiB", "--backup-key", "none", "--restore", "../backups"]);
     serve.args(["--backup", &number.to_string()]);

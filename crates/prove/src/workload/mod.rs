@@ -25,6 +25,7 @@ use crate::clients::{Driver, Targets};
 use crate::history::{
     Call, ClientId, Histories, Key, Moment, Operation, Outcome, Protocol, RunClock,
 };
+use crate::wallet::Wallet;
 
 /// Makes drivers. A test may give the clients something else than nodes to talk to.
 pub trait Drivers: Send + Sync {
@@ -146,6 +147,8 @@ impl Shared {
 pub struct Workload {
     shared: Arc<Shared>,
     running: JoinSet<()>,
+    /// The clients of the wallet, if the nodes run that example.
+    pub(crate) wallet: Option<Wallet>,
 }
 
 impl Workload {
@@ -172,7 +175,7 @@ impl Workload {
         for shard in 0..shared.config.shards {
             running.spawn(pulse::pulse(Arc::clone(&shared), shard));
         }
-        Self { shared, running }
+        Self { shared, running, wallet: None }
     }
 
     /// What was asked and told so far.
@@ -231,7 +234,9 @@ impl Workload {
     /// What nodes said that no node may say, and has not been told yet.
     #[must_use]
     pub fn take_unexpected(&self) -> Vec<String> {
-        self.shared.progress.take_unexpected()
+        let mut unexpected = self.shared.progress.take_unexpected();
+        unexpected.extend(self.wallet.iter().flat_map(Wallet::take_unexpected));
+        unexpected
     }
 
     /// Lets the clients end what they have begun. Returns which of them did not work.

@@ -22,6 +22,10 @@ macro_rules! part {
             fn parse(text: &str) -> Option<Self> {
                 $parse(text)
             }
+
+            fn part_type() -> Option<&'static str> {
+                Some(stringify!($type))
+            }
         }
 
         impl First for $type {
@@ -37,6 +41,10 @@ macro_rules! part {
                 let mut component = Vec::new();
                 AsPart::<$type>::put(Self::parse(text)?, &mut component);
                 Some(component)
+            }
+
+            fn first_types() -> Option<Vec<&'static str>> {
+                Some(vec![Self::part_type()?])
             }
         }
 
@@ -55,6 +63,10 @@ macro_rules! part {
                 let mut key = Self::parse_first(text)?;
                 key.push(END);
                 Some(key)
+            }
+
+            fn key_types() -> Option<Vec<Vec<&'static str>>> {
+                Some(vec![Self::first_types()?])
             }
         }
 

@@ -28,6 +28,10 @@ macro_rules! joined {
                 first.put_first(&mut component);
                 Some(component)
             }
+
+            fn first_types() -> Option<Vec<&'static str>> {
+                Some(vec![$($part::part_type()?),+])
+            }
         }
 
         impl<$($part, $form: AsPart<$part>),+> AsFirst<($($part,)+)> for ($($form,)+) {
@@ -86,6 +90,10 @@ macro_rules! key {
                     key.push(END);
                 )*
                 Some(key)
+            }
+
+            fn key_types() -> Option<Vec<Vec<&'static str>>> {
+                Some(vec![$first::first_types()?, $(vec![$part::part_type()?],)*])
             }
         }
 

@@ -5,13 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_node::Node;
+use breccia_toolkit::{ImportedRow, ServiceImport};
 use breccia_types::kv::KvWrite;
 use breccia_types::table::RowKind;
-use breccia_types::{Actor, RequestError, Table};
+use breccia_types::{Actor, RequestError, Right, Table};
 use bytes::Bytes;
+use futures::FutureExt;
 use tokio::time::timeout;
 
 use super::admission::HeldBody;
+use super::app::App;
 use super::command::RowCommand;
 use super::limits::{
     IMPORT_BATCH_BYTES, IMPORT_BATCH_ROWS_MAX, IMPORT_BUSY_RETRIES_MAX,
@@ -24,6 +27,8 @@ const BUSY_PAUSE_FIRST: Duration = Duration::from_millis(20);
 pub(crate) struct Importer {
     node: Node,
     table: Arc<Table>,
+    /// Writes the rows if the table belongs to a service.
+    service: Option<ServiceImport>,
     waiting: Vec<PendingRow>,
     /// The number and size of the rows received since the body's memory was last released.
     held_rows: usize,
@@ -48,6 +53,8 @@ struct PendingRow {
     origin: RowOrigin,
     key: Bytes,
     write: KvWrite,
+    /// The call that performs `write`, if the table belongs to a service.
+    call: Option<ImportedRow>,
 }
 
 /// The outcome of an import.
@@ -68,24 +75,38 @@ pub(crate) struct RejectedRow {
 }
 
 impl Importer {
-    /// An import whose rows come from the request that holds `body`.
-    pub(crate) const fn new(node: Node, table: Arc<Table>, body: HeldBody) -> Self {
-        let summary = ImportOutcome {
-            rows_written: 0,
-            rows_failed: 0,
-            bytes_written: 0,
-            failures: Vec::new(),
-        };
-        Self {
+    /// Starts an import whose rows come from the request that holds `body`.
+    ///
+    /// # Errors
+    /// For a service's table: if the caller lacks the permission `admin`, or as
+    /// [`Calls::import`](breccia_toolkit::Calls::import).
+    pub(crate) async fn start(
+        app: &App,
+        table: Arc<Table>,
+        may_overwrite: bool,
+        body: HeldBody,
+    ) -> Result<Self, RequestError> {
+        let node = app.node.clone();
+        let mut service = None;
+        if let Some(owner) = node.service_of(&table) {
+            node.check_right(Right::Admin)?;
+            let manner = if may_overwrite { ", overwriting its rows" } else { "" };
+            let action = format!("start an import into table {} of {owner}{manner}", table.name);
+            let (services, table) = (app.services.clone(), Arc::clone(&table));
+            let starting = async move { services.import(table, may_overwrite).await };
+            service = Some(node.audited(action, starting.boxed()).await?);
+        }
+        Ok(Self {
             node,
             table,
+            service,
             waiting: Vec::new(),
             held_rows: 0,
             held_bytes: 0,
             body,
             complete_bytes: 0,
-            summary,
-        }
+            summary: ImportOutcome::default(),
+        })
     }
 
     /// The outcome of the rows that have been written or rejected so far.
@@ -103,17 +124,23 @@ impl Importer {
         key: Bytes,
         command: Result<RowCommand, RequestError>,
     ) -> Result<(), RequestError> {
-        match command.and_then(|command| command.into_write(&self.table)) {
-            Ok(write) => {
+        match command.and_then(|command| self.prepare(command)) {
+            Ok((write, call)) => {
                 self.held_rows += 1;
                 self.held_bytes += write.bytes();
-                self.waiting.push(PendingRow { origin, key, write });
+                self.waiting.push(PendingRow { origin, key, write, call });
             }
             Err(error) => self.refuse(origin, key, error),
         }
         let is_full =
             self.held_rows >= IMPORT_BATCH_ROWS_MAX || self.held_bytes >= IMPORT_BATCH_BYTES;
         if is_full { self.flush().await } else { Ok(()) }
+    }
+
+    fn prepare(&self, command: RowCommand) -> Result<(KvWrite, Option<ImportedRow>), RequestError> {
+        let write = command.into_write(&self.table)?;
+        let call = self.service.as_ref().map(|service| service.prepare(write.clone()));
+        Ok((write, call.transpose()?))
     }
 
     /// Flushes if the body holds too much memory. Call this at the end of a line or message, when
@@ -204,13 +231,24 @@ impl Importer {
         if rows.is_empty() {
             return Ok(rows);
         }
-        let writes = rows.iter().map(|row| row.write.clone()).collect();
-        let results = self.node.write_many(&self.table, writes).await;
+        let results = match &self.service {
+            Some(service) => {
+                // The permission may have been revoked since the import started.
+                self.node.check_right(Right::Admin)?;
+                let calls = rows.iter().filter_map(|row| row.call.clone()).collect();
+                service.write(calls).await
+            }
+            None => {
+                let writes = rows.iter().map(|row| row.write.clone()).collect();
+                let results = self.node.write_many(&self.table, writes).await;
+                results.into_iter().map(|result| result.map(drop)).collect()
+            }
+        };
         let mut again = Vec::new();
         let mut fatal = None;
         for (row, result) in rows.into_iter().zip(results) {
             match result {
-                Ok(_) => self.count(&row.write),
+                Ok(()) => self.count(&row.write),
                 Err(error) if may_retry && may_repeat(&row.write, &error) => again.push(row),
                 Err(error) => {
                     if is_fatal(&error) {

@@ -22,6 +22,7 @@ mod importer;
 mod maintenance;
 mod reduction;
 mod scanner;
+mod service_admin;
 mod services;
 #[cfg(feature = "sql")]
 mod sql;

@@ -40,6 +40,7 @@ pub(crate) struct Scanner<R = Row> {
     pager: Pager<R>,
     node: Node,
     table: Arc<Table>,
+    formats: RowFormats,
     /// Continues after the last row that was handed out; `None` at the end.
     next: Option<Scan>,
     has_begun: bool,
@@ -88,6 +89,7 @@ impl<R: Scanned + Send + 'static> Scanner<R> {
         let page_rows = page_rows(scan.limit);
         Self {
             pager,
+            formats: node.row_formats().clone(),
             node,
             table,
             next: Some(scan),
@@ -98,14 +100,19 @@ impl<R: Scanned + Send + 'static> Scanner<R> {
         }
     }
 
+    /// Replaces the node's formats for the rows of services' tables.
+    pub(crate) fn with_formats(self, formats: RowFormats) -> Self {
+        Self { formats, ..self }
+    }
+
     /// The table that is read.
     pub(crate) const fn table(&self) -> &Arc<Table> {
         &self.table
     }
 
     /// How the rows of services' tables are presented.
-    pub(crate) fn row_formats(&self) -> &RowFormats {
-        self.node.row_formats()
+    pub(crate) const fn row_formats(&self) -> &RowFormats {
+        &self.formats
     }
 
     /// The next rows, or `None` when there are no more. The last rows have a cursor if the limit

@@ -13,6 +13,7 @@ mod maintenance;
 mod openapi;
 mod rest;
 mod scan;
+mod service_admin;
 mod standard;
 mod support;
 mod tls;

@@ -93,8 +93,9 @@ impl Running {
         let mut stream = TcpStream::connect(self.address).await.expect("a connection");
         let mut request = head(method, path, headers);
         request.push_str(&format!("content-length: {}\r\n\r\n", body.len()));
-        stream.write_all(request.as_bytes()).await.expect("sent");
-        stream.write_all(body).await.expect("sent");
+        // One write, because a server that rejects the head closes the connection, and a body that
+        // arrives after that would reset it before the response is read.
+        stream.write_all(&[request.as_bytes(), body].concat()).await.expect("sent");
         Answer::read_checked(&mut stream, method, path).await
     }
 

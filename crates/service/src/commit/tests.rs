@@ -1,9 +1,10 @@
 use std::sync::Arc;
+use std::time::Duration;
 
 use breccia_store::{Durability, Engine, MemoryEngine, ShardEngine};
 use breccia_types::kv::Expiry;
 use breccia_types::table::{RowKind, TableRef};
-use breccia_types::{ShardId, Slot, Timestamp};
+use breccia_types::{RequestId, ShardId, Timestamp};
 
 use super::*;
 
@@ -74,8 +75,8 @@ impl Bed {
 #[test]
 fn a_commit_counts_if_nothing_came_between_and_else_writes_nothing() {
     let mut bed = Bed::new();
-    let first = Commit { lanes: vec![(lane(), 0)], calls: vec![call(None, "one")] };
-    let late = Commit { lanes: vec![(lane(), 0)], calls: vec![call(Some(7), "two")] };
+    let first = Commit::new(vec![(lane(), 0)], vec![call(None, "one")]);
+    let late = Commit::new(vec![(lane(), 0)], vec![call(Some(7), "two")]);
     assert_eq!(bed.apply(&first), Committed::Done);
     assert_eq!(bed.apply(&late), Committed::Overtaken);
     assert_eq!(bed.apply(&first), Committed::Overtaken);
@@ -95,11 +96,11 @@ fn lanes_do_not_hold_each_other_up() {
     let mut bed = Bed::new();
     let other = Lane::of(Slot::new(301).expect("a slot"));
     for (lane, number) in [(lane(), 0), (other, 0), (lane(), 1), (other, 1)] {
-        let commit = Commit { lanes: vec![(lane, number)], calls: Vec::new() };
+        let commit = Commit::new(vec![(lane, number)], Vec::new());
         assert_eq!(bed.apply(&commit), Committed::Done);
     }
     assert_eq!(Lane::of(Slot::new(300 + LANES).expect("a slot")), lane());
-    let both = |number| Commit { lanes: vec![(lane(), 2), (other, number)], calls: Vec::new() };
+    let both = |number| Commit::new(vec![(lane(), 2), (other, number)], Vec::new());
     assert_eq!(bed.apply(&both(1)), Committed::Overtaken, "one of them was");
     assert_eq!(bed.apply(&both(2)), Committed::Done);
     assert_eq!(bed.apply(&both(2)), Committed::Overtaken);
@@ -109,12 +110,12 @@ fn lanes_do_not_hold_each_other_up() {
 fn a_named_call_has_its_reply_and_another_one_of_the_name_is_told() {
     let mut bed = Bed::new();
     let calls = vec![call(Some(1), "one"), call(None, "two")];
-    assert_eq!(bed.apply(&Commit { lanes: vec![(lane(), 0)], calls }), Committed::Done);
+    assert_eq!(bed.apply(&Commit::new(vec![(lane(), 0)], calls)), Committed::Done);
     let transaction = Transaction::new(bed.shard.as_ref());
     let find = |identity: &[u8]| {
         CallName::new(RequestId::new([1; 16]), identity).find_reply(&transaction).expect("reads")
     };
-    assert_eq!(find(b"one"), Some(Ok("one".into())));
+    assert_eq!(find(b"one"), Some(Ok(Remembered::Reply("one".into()))));
     assert_eq!(find(b"two"), Some(Err(NameReused)));
 }
 
@@ -125,7 +126,7 @@ fn a_reply_is_remembered_for_as_long_as_the_call_may_be_tried_again() {
     let of_a_node =
         Call { name: call(Some(2), "two").name.map(CallName::briefly), ..call(None, "two") };
     let calls = vec![of_a_client.clone(), of_a_node.clone()];
-    assert_eq!(bed.apply(&Commit { lanes: vec![(lane(), 0)], calls }), Committed::Done);
+    assert_eq!(bed.apply(&Commit::new(vec![(lane(), 0)], calls)), Committed::Done);
     let is_known = |call: &Call, after: Duration| {
         let mut transaction = Transaction::new(bed.shard.as_ref());
         transaction.begin(Timestamp::from_micros(bed.now).saturating_add(after));
@@ -141,7 +142,7 @@ fn a_reply_is_remembered_for_as_long_as_the_call_may_be_tried_again() {
 fn nothing_is_written_to_a_dropped_table() {
     let mut bed = Bed::new();
     bed.dropped.insert(TABLE.id);
-    let commit = Commit { lanes: vec![(lane(), 0)], calls: vec![call(Some(1), "one")] };
+    let commit = Commit::new(vec![(lane(), 0)], vec![call(Some(1), "one")]);
     assert_eq!(bed.apply(&commit), Committed::TableDropped { table: TABLE.id });
     assert_eq!(bed.row(), None);
 }
@@ -156,6 +157,7 @@ fn a_commit_reads_what_it_wrote_and_takes_no_other_operations() {
             Call { name: call(Some(8), "").name.map(CallName::briefly), ..call(None, "three") },
             Call { later: vec![later(-5, "r")], was: Some(later(1, "").id), ..Call::default() },
         ],
+        indexes: Vec::new(),
     };
     let payload = commit.command().payload;
     assert_eq!(Commit::decode(payload.clone()), Ok(commit.clone()));
@@ -176,7 +178,7 @@ fn a_commit_reads_what_it_wrote_and_takes_no_other_operations() {
 /// The bytes are in logs.
 #[test]
 fn the_bytes_of_commits_stay_what_they_are() {
-    let commit = Commit { lanes: vec![(lane(), 1)], calls: vec![call(None, "v")] };
+    let commit = Commit::new(vec![(lane(), 1)], vec![call(None, "v")]);
     let expected = b"\x02\x01\x2c\x01\x01\x00\x01\x01\x14\x00\x01k\x01v\x00\x00\x01v\x00\x00";
     assert_eq!(commit.command().payload.as_ref(), expected);
     // The same with one lane, as before.
@@ -195,12 +197,12 @@ fn a_call_for_later_waits_until_the_commit_of_what_it_came_to_and_has_no_second_
     };
     let wanted = vec![later(20, "b"), later(-10, "a"), later(30, "c")];
     let calls = vec![Call { later: wanted.clone(), ..Call::default() }];
-    assert_eq!(bed.apply(&Commit { lanes: vec![(lane(), 0)], calls }), Committed::Done);
+    assert_eq!(bed.apply(&Commit::new(vec![(lane(), 0)], calls)), Committed::Done);
     let sorted: Vec<_> = [1, 0, 2].map(|at: usize| wanted[at].clone()).into();
     assert_eq!(waiting(&bed, LaterId::FIRST), sorted);
     let made = |lane, number| {
         let calls = vec![Call { was: Some(wanted[1].id), ..call(None, "one") }];
-        Commit { lanes: vec![(lane, number)], calls }
+        Commit::new(vec![(lane, number)], calls)
     };
     assert_eq!(bed.apply(&made(lane(), 1)), Committed::Done);
     assert_eq!(waiting(&bed, wanted[1].id), sorted[1..]);

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::backups::BackupChange;
-use super::{Settings, base64_text};
+use super::{Settings, StoredSchema, base64_text};
 
 /// A change to the cluster's state. Commands and replies are encoded as a version byte and JSON,
 /// because they are rare and the table descriptions in them are JSON everywhere else.
@@ -147,6 +147,11 @@ pub enum MetaWrite {
         /// The change.
         change: BackupChange,
     },
+    /// Stores the schema of a service, if its revision follows the stored one.
+    RecordSchema {
+        /// The schema.
+        schema: StoredSchema,
+    },
 }
 
 /// Selects one of the two placements.
@@ -230,6 +235,7 @@ pub enum MetaRefusal {
     NoAdmin,
     /// The CAs have changed in the meantime.
     OtherAuthorities,
-    /// Another coordinator has begun or ended a backup or a drill in the meantime.
+    /// Another coordinator has begun or ended a backup or a drill in the meantime, or another node
+    /// has changed the schema.
     Superseded,
 }

@@ -11,7 +11,7 @@ use breccia_types::limits::{FUNCTIONS_MAX, TABLES_MAX};
 use breccia_types::table::REDIS_TABLE_ID;
 use breccia_types::{
     Function, FunctionKind, FunctionLimits, Level, LogIndex, Member, MemberStatus, ModuleDigest,
-    NodeId, ServiceId, Table, TableId, TableOptions, Timestamp,
+    NodeId, Partition, ServiceId, Table, TableId, TableOptions, Timestamp,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -20,6 +20,7 @@ pub mod backups;
 mod messages;
 mod records;
 pub mod restore;
+mod schemas;
 mod state;
 mod users;
 
@@ -27,6 +28,7 @@ mod users;
 #[doc(hidden)]
 pub use messages::PlacementOf as Placed;
 pub use messages::{MetaRefusal, MetaReply, MetaWrite, PlacementOf};
+pub use schemas::{StoredIndex, StoredSchema};
 pub use state::{ClusterState, Founding, MetaError, Settings, read_module};
 pub(crate) use state::{digest_of_members, members_in};
 
@@ -75,6 +77,11 @@ impl Service for MetaService {
 
     fn level(&self, command: &Bytes) -> Level {
         match decode(command) {
+            Ok(MetaWrite::RecordSchema { .. }) => Level::DURABLE_CALLS,
+            Ok(
+                MetaWrite::CreateTable { options, .. }
+                | MetaWrite::CreateServiceTable { options, .. },
+            ) if options.partition == Partition::SECOND_COMPONENT => Level::DURABLE_CALLS,
             Ok(MetaWrite::CreateServiceTable { .. }) => Level::SERVICES,
             Ok(
                 MetaWrite::CreateUser { .. }
@@ -197,6 +204,7 @@ fn apply(transaction: &mut Transaction<'_>, write: MetaWrite) -> Result<MetaRepl
         MetaWrite::Backup { change } => {
             return backups::change(&mut records, change, transaction_timestamp);
         }
+        MetaWrite::RecordSchema { schema } => schemas::record(&mut records, &schema)?,
         MetaWrite::FinishDrop { table } => {
             records.delete_dropping(table);
             None

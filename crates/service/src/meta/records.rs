@@ -7,6 +7,7 @@
 //! mt | table name        -> a table
 //! md | table id, u32 BE  -> a table that was dropped, with rows left in some shards
 //! mo | table id, u32 BE  -> the service that owns the table
+//! mS | service name      -> the stored schema of a service
 //! mf | function name                        -> a function
 //! mw | function name | 0 | version, u64 BE  -> its module, as it was deployed
 //! mu | user name                            -> a user
@@ -28,7 +29,7 @@ use serde::{Deserialize, Serialize};
 
 use super::backups::BackupRecord;
 use super::state::{MetaError, Settings};
-use super::{PlacementOf, decode, encode};
+use super::{PlacementOf, StoredSchema, decode, encode};
 
 pub(super) const CLUSTER: &[u8] = b"mc";
 pub(super) const MEMBERS: &[u8] = b"mm";
@@ -36,6 +37,7 @@ pub(super) const BANNED: &[u8] = b"mb";
 pub(super) const TABLES: &[u8] = b"mt";
 pub(super) const DROPPING: &[u8] = b"md";
 pub(super) const OWNERS: &[u8] = b"mo";
+pub(super) const SCHEMAS: &[u8] = b"mS";
 pub(super) const FUNCTIONS: &[u8] = b"mf";
 pub(super) const USERS: &[u8] = b"mu";
 pub(super) const ACCESS: &[u8] = b"ms";
@@ -122,6 +124,14 @@ impl<'r, 't> Records<'r, 't> {
 
     pub(super) fn delete_owner(&mut self, table: TableId) {
         self.0.delete_own(&owner(table));
+    }
+
+    pub(super) fn schema(&self, service: &str) -> Result<Option<StoredSchema>, MetaError> {
+        self.get(&schema(service))
+    }
+
+    pub(super) fn put_schema(&mut self, of: &StoredSchema) {
+        self.put(&schema(&of.service), of);
     }
 
     pub(super) fn function(&self, name: &str) -> Result<Option<Function>, MetaError> {
@@ -231,6 +241,10 @@ fn owner(table: TableId) -> Vec<u8> {
 pub(super) fn owned(name: &[u8]) -> Option<TableId> {
     let id = name.strip_prefix(OWNERS)?.try_into().ok()?;
     Some(TableId::new(u32::from_be_bytes(id)))
+}
+
+fn schema(service: &str) -> Vec<u8> {
+    [SCHEMAS, service.as_bytes()].concat()
 }
 
 fn user(name: &str) -> Vec<u8> {

@@ -13,10 +13,11 @@ use super::records::{self, ClusterRecord};
 use super::{Founding, MetaError, decode, encode};
 
 /// The name prefixes of the records that are copied unchanged.
-const KEPT: [&[u8]; 7] = [
+const KEPT: [&[u8]; 8] = [
     records::TABLES,
     records::DROPPING,
     records::OWNERS,
+    records::SCHEMAS,
     records::FUNCTIONS,
     records::MODULES,
     records::USERS,
@@ -79,8 +80,8 @@ impl NewCluster {
     }
 }
 
-/// Passes the tables, functions, modules, users and access mode of the meta shard `original` to
-/// `write`, in batches of a few megabytes.
+/// Passes the tables, schemas, functions, modules, users and access mode of the meta shard
+/// `original` to `write`, in batches of a few megabytes.
 ///
 /// # Errors
 /// [`MetaError::Store`] if `original` cannot be read, or the first error from `write`.
@@ -120,7 +121,7 @@ mod tests {
 
     #[test]
     fn only_the_catalog_is_copied_and_large_modules_end_a_batch() {
-        let kept = ["md1", "mff", "mo1", "ms", "mtt", "muu", "mwf1", "mwf2"];
+        let kept = ["mSs", "md1", "mff", "mo1", "ms", "mtt", "muu", "mwf1", "mwf2"];
         let left = ["applied", "mB", "mb1", "mc", "mk", "mm1", "mp", "mq", "n", "o1", "q1"];
         let engine = MemoryEngine::default();
         let original = engine.open_shard(ShardId::META).expect("opens");

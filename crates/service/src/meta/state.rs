@@ -19,7 +19,7 @@ use thiserror::Error;
 
 use super::backups::BackupRecord;
 use super::records::{self, ClusterRecord};
-use super::{PlacementOf, decode, encode};
+use super::{PlacementOf, StoredSchema, decode, encode};
 use crate::machine::read_applied;
 use crate::service::WriteError;
 use crate::upgrade;
@@ -45,6 +45,8 @@ pub struct ClusterState {
     pub tables: BTreeMap<String, Arc<Table>>,
     /// The owning service of each table that only that service's functions may write.
     pub owners: BTreeMap<TableId, String>,
+    /// The stored schemas, by the name of their service.
+    pub schemas: BTreeMap<String, Arc<StoredSchema>>,
     /// Tables that were dropped but whose rows may still be in some shards.
     pub dropping: Vec<Table>,
     /// The functions, by name.
@@ -189,6 +191,7 @@ impl ClusterState {
         let banned = load_all::<Member>(shard, records::BANNED)?;
         let tables = load_all::<Table>(shard, records::TABLES)?;
         let functions = load_all::<Function>(shard, records::FUNCTIONS)?;
+        let schemas = load_all::<StoredSchema>(shard, records::SCHEMAS)?;
         let users = load_all::<User>(shard, records::USERS)?;
         let users: Vec<_> = users.into_iter().map(Arc::new).collect();
         let of_user = |user: &Arc<User>| {
@@ -210,6 +213,7 @@ impl ClusterState {
             tables: tables.into_iter().map(|t| (t.name.clone(), Arc::new(t))).collect(),
             functions: functions.into_iter().map(|f| (f.name.clone(), Arc::new(f))).collect(),
             owners: load_owners(shard)?,
+            schemas: schemas.into_iter().map(|s| (s.service.clone(), Arc::new(s))).collect(),
             access: access.map(|stored| decode(&stored)).transpose()?.unwrap_or_default(),
             authorities: authorities.map(|stored| decode(&stored)).transpose()?,
             tokens: users.iter().flat_map(of_user).collect(),

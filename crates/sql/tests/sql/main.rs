@@ -18,5 +18,6 @@ mod lambdas;
 mod memory;
 mod mixed;
 mod repeated;
+mod scalars;
 mod slow_readers;
 mod support;

@@ -22,6 +22,7 @@ use tempfile::TempDir;
 use self::authority::Rotating;
 pub use self::disk::Fill;
 use self::disk::SmallDisk;
+pub use self::network::CLIENTS;
 use self::network::Network;
 use self::node::Node;
 pub use self::overview::ShardLeader;
@@ -89,6 +90,18 @@ impl Cluster {
     /// # Errors
     /// If a process cannot be started or does not get ready.
     pub async fn start(config: ClusterConfig, ready_within: Duration) -> Result<Self> {
+        Self::start_with(config, &[], ready_within).await
+    }
+
+    /// Starts the nodes as [`Cluster::start`] does, with additional environment variables.
+    ///
+    /// # Errors
+    /// If a process cannot be started or does not get ready.
+    pub async fn start_with(
+        config: ClusterConfig,
+        environment: &[(String, String)],
+        ready_within: Duration,
+    ) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("breccia-prove-").tempdir()?;
         let network = match config.has_network {
             true => Some(Network::set_up(config.nodes).context("cannot set up the network")?),
@@ -106,7 +119,7 @@ impl Cluster {
                 None => loopback(number),
             };
             let data = home.join(if config.has_small_disks { "disk/data" } else { "data" });
-            nodes.push(Node::new(number, home, data, at));
+            nodes.push(Node::new(number, home, data, at, environment.to_vec()));
         }
         let mut cluster = Self { config, nodes, network, disks, folder, rotating: None };
         for number in 0..cluster.nodes.len() {

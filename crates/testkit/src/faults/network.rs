@@ -16,8 +16,8 @@ use anyhow::{Context, Result};
 use super::disk::run;
 use crate::process::Namespace;
 
-/// Where the clients are.
-const CLIENTS: Ipv4Addr = Ipv4Addr::new(10, 77, 1, 254);
+/// The address at which nodes with networks of their own reach the clients.
+pub const CLIENTS: Ipv4Addr = Ipv4Addr::new(10, 77, 1, 254);
 /// A hardware address that no interface has.
 const NOBODY: &str = "02:00:00:00:00:99";
 

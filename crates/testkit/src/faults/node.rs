@@ -56,11 +56,19 @@ pub(super) struct Node {
     joins: bool,
     /// What it joins by, if not by addresses.
     pub(super) token: Option<String>,
+    /// Additional environment variables.
+    environment: Vec<(String, String)>,
     process: Option<Process>,
 }
 
 impl Node {
-    pub(super) fn new(number: usize, home: PathBuf, data: PathBuf, at: IpAddr) -> Self {
+    pub(super) fn new(
+        number: usize,
+        home: PathBuf,
+        data: PathBuf,
+        at: IpAddr,
+        environment: Vec<(String, String)>,
+    ) -> Self {
         Self {
             number,
             address: Address {
@@ -73,6 +81,7 @@ impl Node {
             clock_ahead: 0,
             joins: number > 0,
             token: None,
+            environment,
             process: None,
         }
     }
@@ -100,6 +109,7 @@ impl Node {
         }
         command
             .args(self.arguments(config, peers))
+            .envs(self.environment.iter().cloned())
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log);

@@ -1,26 +1,26 @@
 //! Runs a group of calls on a snapshot to determine their effects. This code may block.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Instant;
 
-use breccia_service::DroppedTables;
-use breccia_service::commit::later::{self, LaterCall, LaterId};
-use breccia_service::commit::{self, CallName, Lane, NameReused};
+use breccia_service::commit::envelope::Outcome;
+use breccia_service::commit::pending::{CallId, PendingCall};
+use breccia_service::commit::receipts::Attempt;
+use breccia_service::commit::{self, Changes, Lane, NameReused, Operation, find_timer};
+use breccia_service::{DroppedTables, upgrade};
 use breccia_store::{Reader, StoreError, Transaction as Work};
 use breccia_types::kv::KvWrite;
-use breccia_types::{RequestError, ShardId, TableId, Timestamp};
+use breccia_types::{Level, RequestError, ShardId, TableId, Timestamp};
 use bytes::Bytes;
-use tonic::Status;
 
-use super::PlacedCall;
+use super::invoke::{Context, Invoked, LEVEL_TOO_LOW, invoke};
+use super::task::{DueTimer, PlacedCall, Response, Task};
+use super::waits::response_of;
 use super::watch::Progress;
-use crate::limits::{
-    GROUP_BYTES, GROUP_TIME, LATER_CALLS_MAX, LATER_CALLS_PER_SHARD_MAX, WRITE_REPLY_BYTES_MAX,
-};
-use crate::reads::caught;
-use crate::registry::{Method, Place, Registry};
-use crate::transaction::{Transaction, Written};
-use crate::view::{Failure, Scope};
+use crate::limits::{GROUP_BYTES, GROUP_TIME};
+use crate::registry::Registry;
+use crate::sends::outcome_of;
 use crate::wire::Answer;
 
 /// The effects of a group of calls, and their responses.
@@ -28,13 +28,23 @@ use crate::wire::Answer;
 pub(super) struct Decision {
     /// The counters of the group's lanes in the snapshot.
     pub(super) lanes: Vec<(Lane, u64)>,
+    /// The shard's feature level in the snapshot.
+    pub(super) level: Level,
     /// The calls to commit.
     pub(super) calls: Vec<commit::Call>,
     /// The position in the group of each call in `calls`.
     positions: Vec<usize>,
     /// The response to each call, by position. Calls without one have not run.
-    pub(super) answers: BTreeMap<usize, Result<Bytes, RequestError>>,
+    pub(super) answers: BTreeMap<usize, Result<Response, RequestError>>,
+    /// What the commit changes for the leader's other tasks.
+    pub(super) changes: Changes,
 }
+
+/// A task of a group, and the reason why its function must not run, if there is one.
+pub(super) type GroupTask = (Arc<Task>, Option<Arc<str>>);
+
+/// The response to a task, and what must be committed before the response is sent.
+type Step = (Result<Response, RequestError>, commit::Call);
 
 impl Decision {
     /// Restricts the decision to one lane. Its calls were at the positions `places`, and are now
@@ -45,7 +55,9 @@ impl Decision {
         let (positions, calls) = calls.filter_map(|(at, it)| Some((place(at)?, it))).unzip();
         let answers = self.answers.into_iter().filter_map(|(at, it)| Some((place(at)?, it)));
         let lanes = self.lanes.into_iter().filter(|(of, _)| *of == lane).collect();
-        Self { lanes, calls, positions, answers: answers.collect() }
+        // A waiting call may depend on a send of another lane. Its response is read later instead.
+        let changes = Changes { answered: Vec::new(), ..self.changes };
+        Self { lanes, level: self.level, calls, positions, answers: answers.collect(), changes }
     }
 
     /// The positions of the calls that write to a table.
@@ -65,13 +77,16 @@ pub(super) fn decide(
     registry: &Registry,
     (id, shard, dropped): (ShardId, &dyn Reader, &DroppedTables),
     now: Timestamp,
-    (lanes, group): (Vec<(Lane, u64)>, &[std::sync::Arc<PlacedCall>]),
+    (lanes, group): (Vec<(Lane, u64)>, &[GroupTask]),
     progress: &Progress,
 ) -> Result<Decision, StoreError> {
     let mut work = Work::new(shard);
-    let mut decision = Decision { lanes, ..Decision::default() };
+    let level = upgrade::level_in(&work)?;
+    let context = Context { registry, shard: id, dropped, level };
+    let mut decision = Decision { lanes, level, ..Decision::default() };
     let (mut now, mut bytes, begun) = (now, 0, Instant::now());
-    for (at, placed) in group.iter().enumerate() {
+    let mut sends_run = BTreeSet::new();
+    for (at, (task, abandoned)) in group.iter().enumerate() {
         if bytes >= GROUP_BYTES || at > 0 && begun.elapsed() >= GROUP_TIME {
             break;
         }
@@ -80,49 +95,29 @@ pub(super) fn decide(
         }
         now = now.next();
         work.begin(now);
-        let name = placed.call.name;
-        if let Some(known) = known(name, &work)? {
-            decision.answers.insert(at, known);
-            continue;
-        }
-        if let Some(was) = placed.was
-            && !was.is_waiting(&work)?
-        {
-            decision.answers.insert(at, Ok(Answer::Reply(Bytes::new()).encode()));
-            continue;
-        }
-        let scope = Scope::Partition(placed.partition.clone());
-        let mut transaction = Transaction::new(work, scope, dropped.clone());
-        let answer = placed.call.by.run(|| run(registry, placed, &mut transaction));
-        let mut written = transaction.end();
-        let refused = match &written.failure {
-            None => settle(registry, id, &mut written, placed.was.is_some())?,
-            Some(Failure::Store(error)) => return Err(error.clone()),
-            Some(Failure::Misuse(reason)) => Some(Ok(Answer::Failed(reason.clone()))),
-            Some(Failure::Dropped(id)) => Some(Err(RequestError::TableDropped { id: *id })),
-            Some(Failure::GivenUp) => None,
-        };
-        let has_written = !written.writes.is_empty();
-        let (answer, after) = (refused.unwrap_or(Ok(answer)), written.work);
-        let call = match (&answer, placed.was) {
-            (Ok(Answer::Reply(reply)), was) => {
-                // No client requests the response to a scheduled call.
-                let reply = if was.is_some() { Bytes::new() } else { reply.clone() };
-                commit::Call { name, writes: written.writes, reply, later: written.later, was }
+        let (response, call) = match (
+            without_function(&context, task, &work, (&sends_run, &decision.changes))?,
+            abandoned,
+        ) {
+            (Some(step), _) => step,
+            (None, Some(reason)) => {
+                let answer = Ok(Answer::Failed(reason.as_ref().to_owned()));
+                conclude(registry, task, (answer, commit::Call::default()), now)
             }
-            // A scheduled call is finished if its function rejects it.
-            (Ok(Answer::Refused(_)), was) => commit::Call { was, ..commit::Call::default() },
-            (Ok(Answer::Failed(_)) | Err(_), _) => commit::Call::default(),
+            (None, None) => {
+                let Invoked { work: after, answer, effects } = invoke(&context, task, work)?;
+                let is_undone =
+                    !matches!(answer, Ok(Answer::Reply(_))) && !effects.writes.is_empty();
+                work = if is_undone { without(shard, &decision, now)? } else { after };
+                let step = conclude(registry, task, (answer, effects), now);
+                sends_run.extend(task.pending_id().filter(|_| !step.1.is_empty()));
+                step
+            }
         };
-        work = match answer {
-            Ok(Answer::Reply(_)) => after,
-            _ if has_written => without(shard, &decision, now)?,
-            _ => after,
-        };
-        decision.answers.insert(at, answer.map(|answer| answer.encode()));
+        decision.answers.insert(at, response);
         // A call that changes nothing is safe to run again, so it is not committed.
         if !call.is_empty() {
-            call.note(&mut work)?;
+            call.note(&mut work, &mut decision.changes)?;
             bytes += call.bytes();
             decision.calls.push(call);
             decision.positions.push(at);
@@ -131,82 +126,159 @@ pub(super) fn decide(
     Ok(decision)
 }
 
+/// Decides a task that has already run, must not run yet, or has no function. Returns `None` if the
+/// task's function must run.
+fn without_function(
+    context: &Context<'_>,
+    task: &Task,
+    work: &Work<'_>,
+    (sends_run, changes): (&BTreeSet<CallId>, &Changes),
+) -> Result<Option<Step>, StoreError> {
+    let only = |response| (response, commit::Call::default());
+    let attempt = |attempt| Ok(Response::Attempt(attempt));
+    Ok(match task {
+        Task::Call(placed) => known(placed, work, changes)?.map(only),
+        // The sender's shard has reached the feature level before this one.
+        _ if context.level < Level::DURABLE_CALLS => {
+            let (shard, reason) = (context.shard, LEVEL_TOO_LOW.to_owned());
+            Some(only(Err(RequestError::ShardUnavailable { shard, reason })))
+        }
+        Task::Send { delivery, at, origin } => {
+            let known = delivery.check(work, (*at, *origin), |id| sends_run.contains(&id))?;
+            match (known, task.send().zip(delivery.imposed.clone())) {
+                (Some(known @ Attempt::Ended(_)), _) | (Some(known), None) => {
+                    Some(only(attempt(known)))
+                }
+                (_, Some((send, outcome))) => {
+                    let end = delivery.end(send, *origin, outcome.clone());
+                    Some((attempt(Attempt::Ended(outcome)), operating(vec![end])))
+                }
+                (None, None) => None,
+            }
+        }
+        Task::Timer(timer) => {
+            let DueTimer { call, key, runs, after } = timer.as_ref();
+            if !call.id.is_pending(work)? {
+                Some(only(attempt(Attempt::Ended(Outcome::Unknown))))
+            } else if after.map_or(Ok(false), |earlier| earlier.is_pending(work))? {
+                Some(only(attempt(Attempt::Deferred)))
+            } else {
+                let fire = || operating(vec![Operation::Fire { id: call.id, key: key.clone() }]);
+                (!runs).then(|| (attempt(Attempt::Ended(Outcome::Done)), fire()))
+            }
+        }
+        Task::DropTimer { call, compensates } => {
+            let outcome = Outcome::Dropped { compensates: *compensates };
+            let end = current_id(call, work)?.map(|id| Operation::End { id, outcome });
+            Some((Ok(Response::Applied(end.is_some())), operating(end.into_iter().collect())))
+        }
+        Task::Operations(operations) => {
+            for operation in operations {
+                if !operation.is_possible(work)? {
+                    return Ok(Some(only(Ok(Response::Applied(false)))));
+                }
+            }
+            Some((Ok(Response::Applied(true)), operating(operations.clone())))
+        }
+    })
+}
+
+/// The id under which a timer is stored now, unless it has ended or been replaced.
+fn current_id(timer: &PendingCall, work: &Work<'_>) -> Result<Option<CallId>, StoreError> {
+    let found = match timer.timer.as_ref().and_then(|schedule| schedule.name.as_ref()) {
+        Some(name) => find_timer(work, &timer.envelope.from, name)?,
+        None => timer.id.is_pending(work)?.then_some(timer.id),
+    };
+    Ok(found.filter(|id| id.number == timer.id.number))
+}
+
 /// The response to an earlier attempt of a call, if the shard remembers one.
 fn known(
-    name: Option<CallName>,
+    placed: &PlacedCall,
     work: &Work<'_>,
-) -> Result<Option<Result<Bytes, RequestError>>, StoreError> {
-    let Some(name) = name else { return Ok(None) };
+    changes: &Changes,
+) -> Result<Option<Result<Response, RequestError>>, StoreError> {
+    if let Some(was) = placed.was
+        && !was.is_waiting(work)?
+    {
+        return Ok(Some(Ok(Response::Answer(Answer::Reply(Bytes::new()).encode()))));
+    }
+    let Some(name) = placed.call.name else { return Ok(None) };
     Ok(name.find_reply(work)?.map(|found| match found {
-        Ok(reply) => Ok(Answer::Reply(reply).encode()),
+        // The call's last send has ended in this group, perhaps in a lane that is not committed.
+        Ok(_) if changes.answered.iter().any(|(call, _)| call.id() == name.id()) => {
+            Ok(Response::Withheld(name))
+        }
+        Ok(remembered) => Ok(response_of(name, remembered)),
         Err(NameReused) => Err(RequestError::RequestIdReused),
     }))
 }
 
-fn run(registry: &Registry, placed: &PlacedCall, transaction: &mut Transaction<'_>) -> Answer {
-    let call = &placed.call;
-    let opened = registry.opened(&call.service);
-    let Some(Method::Write { run, .. }) = opened.and_then(|opened| opened.method(&call.method))
-    else {
-        return Answer::Failed("the method is not a write method".to_owned());
-    };
-    match caught(|| run(transaction, call.request.clone())) {
-        Answer::Reply(reply) if reply.len() > WRITE_REPLY_BYTES_MAX => Answer::Failed(format!(
-            "the response has {} bytes; at most {WRITE_REPLY_BYTES_MAX} are allowed for a write",
-            reply.len()
-        )),
-        answer => answer,
-    }
-}
-
-/// Splits the scheduled calls whose methods split their requests. Rejects the current call if it
-/// schedules an invalid call, or too many calls.
-fn settle(
+/// Decides a task whose function has run. The function's effects count only if it succeeded.
+fn conclude(
     registry: &Registry,
-    shard: ShardId,
-    written: &mut Written<'_>,
-    is_later: bool,
-) -> Result<Option<Result<Answer, RequestError>>, StoreError> {
-    if written.later.is_empty() {
-        return Ok(None);
-    }
-    let mut later = Vec::with_capacity(written.later.len());
-    for call in std::mem::take(&mut written.later) {
-        match parts(registry, &call) {
-            Ok(parts) => later.extend(parts),
-            Err(status) => {
-                let LaterCall { service, method, .. } = call;
-                let reason = status.message();
-                let reason = format!("cannot schedule a call to {service}/{method}: {reason}");
-                return Ok(Some(Ok(Answer::Failed(reason))));
-            }
+    task: &Task,
+    (answer, effects): (Result<Answer, RequestError>, commit::Call),
+    now: Timestamp,
+) -> Step {
+    let answer = match answer {
+        Ok(answer) => answer,
+        Err(error) => return (Err(error), commit::Call::default()),
+    };
+    let mut call = if matches!(answer, Answer::Reply(_)) { effects } else { operating(Vec::new()) };
+    let (outcome, operation) = match (task, task.send()) {
+        (Task::Call(placed), _) => return conclude_call(registry, placed, &answer, call),
+        (Task::Send { delivery, origin, .. }, Some(send)) => {
+            let outcome = outcome_of(answer, send.is_lenient);
+            let end = |outcome| delivery.end(send, *origin, outcome);
+            (outcome.clone(), outcome.ok().map(end))
         }
-    }
-    written.later = later;
-    if written.later.len() > LATER_CALLS_MAX {
-        let reason = format!("the function scheduled more than {LATER_CALLS_MAX} calls");
-        return Ok(Some(Ok(Answer::Failed(reason))));
-    }
-    // A scheduled call that only schedules its successor does not increase the count.
-    let is_more = written.later.len() > usize::from(is_later);
-    let is_full = is_more && later::count(&written.work)? >= LATER_CALLS_PER_SHARD_MAX;
-    Ok(is_full.then_some(Err(RequestError::Busy { shard })))
+        (Task::Timer(timer), _) => {
+            let id = timer.call.id;
+            let outcome = outcome_of(answer, timer.call.envelope.is_lenient);
+            let operation = match outcome.clone() {
+                Ok(outcome) => Operation::End { id, outcome },
+                Err(error) => Operation::Fail { id, failure: timer.call.failed(&error, now) },
+            };
+            (outcome, Some(operation))
+        }
+        (Task::Send { .. } | Task::DropTimer { .. } | Task::Operations(_), _) => {
+            return (
+                Err(RequestError::internal("the task has no function")),
+                operating(Vec::new()),
+            );
+        }
+    };
+    // The timer ends first, because its function may set or cancel a timer with the same name.
+    call.operations.splice(..0, operation);
+    (Ok(Response::Attempt(outcome.map_or_else(Attempt::Failed, Attempt::Ended))), call)
 }
 
-/// Splits a scheduled call into one call per key, and checks that each can run.
-fn parts(registry: &Registry, call: &LaterCall) -> crate::Result<Vec<LaterCall>> {
-    let missing = || Status::unimplemented("there is no such method");
-    let known = registry.services.get(call.service.as_str()).ok_or_else(missing)?;
-    let requests = known.divide(&call.method, call.request.clone())?;
-    let part = |(number, request): (usize, Bytes)| {
-        match known.place(&call.method, &request).ok_or_else(missing)?? {
-            Place::Write(_) => {}
-            _ => return Err(Status::unimplemented("only write methods can be scheduled")),
+fn conclude_call(
+    registry: &Registry,
+    PlacedCall { call: asked, was, .. }: &PlacedCall,
+    answer: &Answer,
+    mut call: commit::Call,
+) -> Step {
+    match answer {
+        // No client requests the response to a scheduled call, and a rejection finishes it.
+        Answer::Reply(_) | Answer::Refused(_) if was.is_some() => call.was = *was,
+        Answer::Reply(reply) => {
+            let traits = || registry.traits((&asked.service, &asked.method));
+            call.waits = !call.operations.is_empty() && traits().is_some_and(|it| it.waits);
+            (call.name, call.reply) = (asked.name, reply.clone());
         }
-        let id = if number == 0 { call.id } else { LaterId::new(call.id.due(), rand::random()) };
-        Ok(LaterCall { id, request, ..call.clone() })
+        Answer::Refused(_) | Answer::Failed(_) => {}
+    }
+    let response = match call.awaited().and(call.name) {
+        Some(name) => Response::Withheld(name),
+        None => Response::Answer(answer.encode()),
     };
-    requests.into_iter().enumerate().map(part).collect()
+    (Ok(response), call)
+}
+
+fn operating(operations: Vec<Operation>) -> commit::Call {
+    commit::Call { operations, ..commit::Call::default() }
 }
 
 /// Discards the writes of a failed call by rebuilding the transaction from the earlier calls.

@@ -1,4 +1,5 @@
-//! Scheduled calls, which the leader of their shard runs when they are due.
+//! Calls that were scheduled below feature level 8, which the leader of their shard runs when they
+//! are due. From that level on, new scheduled calls are [timers](super::timers).
 //!
 //! A scheduled call is a record in its shard. If its key is in the same shard, it is queued in its
 //! lane like a client's call. The commit of its result removes the record, and every replica
@@ -13,7 +14,7 @@ use std::time::Duration;
 use breccia_node::LeadError;
 use breccia_service::commit::later::{LaterCall, LaterId, first};
 use breccia_service::commit::{self, CallName, Commit, Committed, Lane};
-use breccia_store::{StoreError, Transaction as Work};
+use breccia_store::StoreError;
 use breccia_types::id::digest;
 use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
 use breccia_types::{RequestError, RequestId, Slot, Timestamp};
@@ -24,7 +25,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::{LOST, LaneState, Lanes, PAUSE, PlacedCall};
+use super::task::{PlacedCall, Response, Task};
+use super::{LaneState, Lanes, PAUSE};
 use crate::called_by::CalledBy;
 use crate::limits::{LATER_CALLS_AT_ONCE, LATER_RETRIED_AFTER, LATER_RETRIED_AFTER_MAX};
 use crate::wire::{Answer, Call, decode_answers};
@@ -34,6 +36,8 @@ use crate::wire::{Answer, Call, decode_answers};
 const LOOKED_EVERY: Duration = Duration::from_secs(60);
 /// The maximum time between readings of the clock, which may have been adjusted.
 const WAITED_MAX: Duration = Duration::from_secs(10);
+/// The number of characters of a call's last error that are kept in memory.
+const ERROR_CHARS_MAX: usize = 200;
 
 /// Signals when the next scheduled call is due.
 pub(super) struct Alarm {
@@ -53,13 +57,28 @@ impl Alarm {
     /// Sets the alarm for the calls that `calls` have scheduled.
     pub(super) fn expect(&self, calls: &[commit::Call]) {
         let due = calls.iter().flat_map(|call| &call.later).map(|later| later.id.due()).min();
+        self.advance(due);
+    }
+
+    /// Wakes the alarm's task if `due` is earlier than the time that it waits for.
+    pub(super) fn advance(&self, due: Option<Timestamp>) {
         if due.is_some_and(|due| self.set(due)) {
             self.is_earlier.notify_one();
         }
     }
 
+    /// Waits until the alarm has been advanced.
+    pub(super) async fn is_earlier(&self) {
+        self.is_earlier.notified().await;
+    }
+
+    /// Clears the alarm, and returns the time that it was set to.
+    pub(super) fn take(&self) -> Timestamp {
+        std::mem::replace(&mut *self.due.lock(), NEVER)
+    }
+
     /// Sets the alarm to fire no later than `due`. Returns whether that is earlier than before.
-    fn set(&self, due: Timestamp) -> bool {
+    pub(super) fn set(&self, due: Timestamp) -> bool {
         let mut first = self.due.lock();
         let is_earlier = due < *first;
         *first = due.min(*first);
@@ -67,14 +86,34 @@ impl Alarm {
     }
 }
 
-/// Runs a shard's scheduled calls for as long as this node leads the shard.
-pub(super) async fn run(shared: Arc<LaneState>) {
-    let lead = shared.lead.clone();
-    let mut calls = Scheduler::new(shared);
-    tokio::select! {
-        () = lead.ended() => {}
-        () = calls.make() => {}
+/// The failures of a shard's scheduled calls on this leader, which their records do not store.
+#[derive(Default)]
+pub(super) struct Failures {
+    /// The number of failed attempts and the last error of each call.
+    errors: Mutex<BTreeMap<LaterId, (u32, String)>>,
+    /// The calls that an operator has retried or dropped.
+    resolved: Mutex<BTreeSet<LaterId>>,
+}
+
+impl Failures {
+    /// The number of failed attempts of a call and its last error, if it has failed.
+    pub(super) fn of(&self, id: LaterId) -> Option<(u32, String)> {
+        self.errors.lock().get(&id).cloned()
     }
+
+    /// Records a failed attempt, and returns the call's number of failures.
+    fn add(&self, id: LaterId, error: &str) -> u32 {
+        let mut errors = self.errors.lock();
+        let (failures, last) = errors.entry(id).or_default();
+        (*failures, *last) =
+            (failures.saturating_add(1), error.chars().take(ERROR_CHARS_MAX).collect());
+        *failures
+    }
+}
+
+/// Runs a shard's scheduled calls.
+pub(super) async fn run(shared: Arc<LaneState>) {
+    Scheduler::new(shared).make().await;
 }
 
 /// The result of one attempt of a scheduled call: `Ok` if the call is finished.
@@ -87,8 +126,8 @@ struct Scheduler {
     next: LaterId,
     /// When the last scan of all records started.
     looked: Instant,
-    /// The calls that are running or waiting for a retry, with their numbers of failures.
-    held: BTreeMap<LaterId, u32>,
+    /// The calls that are running or waiting for a retry.
+    held: BTreeSet<LaterId>,
     making: FuturesUnordered<BoxFuture<'static, AttemptResult>>,
     /// The failed calls, ordered by the time of their retry.
     failed: BTreeSet<(Instant, LaterId)>,
@@ -102,7 +141,7 @@ impl Scheduler {
             shared,
             next: LaterId::FIRST,
             looked: Instant::now(),
-            held: BTreeMap::new(),
+            held: BTreeSet::new(),
             making: FuturesUnordered::new(),
             failed: BTreeSet::new(),
             removing: Arc::default(),
@@ -110,9 +149,6 @@ impl Scheduler {
     }
 
     async fn make(&mut self) {
-        while !self.shared.registry.is_open() {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
         loop {
             let wait = match self.begin().await {
                 Ok(wait) => wait,
@@ -129,7 +165,7 @@ impl Scheduler {
                         self.note(ended);
                     }
                 }
-                () = alarm.alarm.is_earlier.notified() => {}
+                () = alarm.alarm.is_earlier() => {}
                 () = tokio::time::sleep(wait) => {}
             }
         }
@@ -146,8 +182,9 @@ impl Scheduler {
             (self.looked, self.next) = (Instant::now(), LaterId::FIRST);
         }
         let now = self.shared.lead.node()?.clock().now();
-        let due = std::mem::replace(&mut *self.shared.alarm.due.lock(), NEVER);
+        let due = self.shared.alarm.take();
         self.next = self.next.min(LaterId::new(due, [0; 8]));
+        self.end_resolved_delays();
         let mut again = Vec::new();
         while again.len() < room
             && self.failed.first().is_some_and(|(when, _)| *when <= Instant::now())
@@ -172,7 +209,7 @@ impl Scheduler {
             if let Some(call) = call {
                 self.begin_one(call);
             } else {
-                self.held.remove(&id);
+                self.forget(id);
             }
         }
         let is_all = first.len() <= LATER_CALLS_AT_ONCE;
@@ -182,7 +219,7 @@ impl Scheduler {
                 return Ok(self.wait(call.id.due(), now));
             }
             self.next = call.id;
-            if !self.held.contains_key(&call.id) {
+            if !self.held.contains(&call.id) {
                 self.begin_one(call);
             }
         }
@@ -199,40 +236,38 @@ impl Scheduler {
 
     fn begin_one(&mut self, call: LaterCall) {
         let id = call.id;
-        self.held.entry(id).or_default();
+        self.held.insert(id);
         let making = self.shared.make(call, Arc::clone(&self.removing));
         self.making.push(making.map(move |ended| (id, ended)).boxed());
     }
 
     fn note(&mut self, (id, ended): AttemptResult) {
         self.shared.registry.counters.made_later(ended.is_err());
-        let Err(reason) = ended else {
-            self.held.remove(&id);
-            return;
-        };
-        let failures = self.held.entry(id).or_default();
-        *failures = failures.saturating_add(1);
-        let pause = LATER_RETRIED_AFTER.saturating_mul(1 << (*failures - 1).min(16));
+        let Err(reason) = ended else { return self.forget(id) };
+        let failures = self.shared.failures.add(id, &reason);
+        let pause = LATER_RETRIED_AFTER.saturating_mul(1 << (failures - 1).min(16));
         let pause = pause.min(LATER_RETRIED_AFTER_MAX);
         tracing::warn!(%reason, ?pause, "a scheduled call failed and will be retried");
         self.failed.insert((Instant::now() + pause, id));
     }
+
+    fn forget(&mut self, id: LaterId) {
+        self.held.remove(&id);
+        self.shared.failures.errors.lock().remove(&id);
+    }
+
+    /// Makes the failed calls due that an operator has retried or dropped.
+    fn end_resolved_delays(&mut self) {
+        let (resolved, now) =
+            (std::mem::take(&mut *self.shared.failures.resolved.lock()), Instant::now());
+        if !resolved.is_empty() {
+            let due = |(when, id)| (if resolved.contains(&id) { now } else { when }, id);
+            self.failed = std::mem::take(&mut self.failed).into_iter().map(due).collect();
+        }
+    }
 }
 
 impl LaneState {
-    /// Reads the shard on a blocking thread.
-    async fn read<T: Send + 'static>(
-        &self,
-        read: impl FnOnce(&Work<'_>) -> Result<T, StoreError> + Send + 'static,
-    ) -> Result<T, LeadError> {
-        let (rows, lead) = (self.lead.rows()?, self.lead.clone());
-        let reading = move || {
-            let snapshot = rows.snapshot();
-            read(&Work::new(snapshot.as_ref())).map_err(|error| lead.on_read_error(&error))
-        };
-        Ok(tokio::task::spawn_blocking(reading).await.map_err(RequestError::internal)??)
-    }
-
     /// Starts a scheduled call. A call for this shard is already queued in its lane on return.
     fn make(
         self: &Arc<Self>,
@@ -254,16 +289,14 @@ impl LaneState {
                 let sending = async move {
                     check(&what, shared.send(id, slot, placed.call).await)?;
                     let _alone = removing.lock().await;
-                    shared.remove(id).await.map_err(|error| format!("{what}: {error}"))
+                    shared.remove(&[id]).await.map(drop).map_err(|error| format!("{what}: {error}"))
                 };
                 return sending.boxed();
             }
             Err(error) => return failed(format!("{what}: {error}")),
         }
-        match self.begin((slot, PlacedCall { was: Some(id), ..placed })) {
-            Ok(answer) => async move { check(&what, answer.await.unwrap_or(Err(LOST))) }.boxed(),
-            Err(error) => failed(format!("{what}: {error}")),
-        }
+        let response = self.begin(slot, Task::Call(PlacedCall { was: Some(id), ..placed }));
+        async move { check(&what, response.await.and_then(Response::into_answer)) }.boxed()
     }
 
     /// Sends a scheduled call to another shard.
@@ -280,19 +313,31 @@ impl LaneState {
             .ok_or_else(|| RequestError::internal("the shard sent no response"))
     }
 
-    /// Removes the record of a call that another shard has completed.
-    async fn remove(&self, id: LaterId) -> Result<(), LeadError> {
+    /// Ends the delays of calls that are waiting for a retry.
+    pub(super) fn revisit_scheduled(&self, ids: &[LaterId]) {
+        self.failures.resolved.lock().extend(ids);
+        self.alarm.is_earlier.notify_one();
+    }
+
+    /// Removes the records of calls that another shard has completed or that an operator drops.
+    /// Returns the number of records that still existed.
+    pub(super) async fn remove(&self, ids: &[LaterId]) -> Result<usize, LeadError> {
         let lane = Lane::ANSWERED_ELSEWHERE;
         loop {
             let number = self.lead.commits()?.of(lane);
-            if !self.read(move |work| id.is_waiting(work)).await? {
-                return Ok(());
-            }
-            let calls = vec![commit::Call { was: Some(id), ..commit::Call::default() }];
-            if let Some(Committed::Done) =
-                self.commit(&Commit { lanes: vec![(lane, number)], calls }).await?
-            {
-                return Ok(());
+            let ids = ids.to_vec();
+            let waiting = self.read(move |work| {
+                let mut calls = Vec::new();
+                for id in ids {
+                    if id.is_waiting(work)? {
+                        calls.push(commit::Call { was: Some(id), ..commit::Call::default() });
+                    }
+                }
+                Ok(calls)
+            });
+            let commit = Commit::new(vec![(lane, number)], waiting.await?);
+            if commit.calls.is_empty() || self.commit(&commit).await? == Some(Committed::Done) {
+                return Ok(commit.calls.len());
             }
             tokio::time::sleep(PAUSE).await;
         }

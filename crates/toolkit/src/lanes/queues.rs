@@ -4,11 +4,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use breccia_service::commit::Lane;
-use breccia_types::RequestError;
-use bytes::Bytes;
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::OwnedSemaphorePermit;
 
-use super::PlacedCall;
+use super::task::{Responder, Task};
 use crate::limits::{GROUP_BYTES, GROUP_CALLS_MAX, LANE_CALLS_WAITING_MAX};
 
 /// The maximum number of groups that run or commit concurrently, not counting slow groups.
@@ -64,8 +62,10 @@ impl Turn {
 /// A queued call, and the channel for its response.
 pub(super) struct QueuedCall {
     pub(super) lane: Lane,
-    pub(super) call: Arc<PlacedCall>,
-    pub(super) reply: oneshot::Sender<Result<Bytes, RequestError>>,
+    pub(super) task: Arc<Task>,
+    /// The reason why the task fails without running its function.
+    pub(super) abandoned: Option<Arc<str>>,
+    pub(super) reply: Responder,
     pub(super) _room: OwnedSemaphorePermit,
 }
 
@@ -111,7 +111,7 @@ impl Queues {
             {
                 // A call whose caller is gone has not started yet, so it is dropped.
                 if !next.reply.is_closed() {
-                    bytes += next.call.call.bytes();
+                    bytes += next.task.bytes();
                     group.calls.push(next);
                 }
             }

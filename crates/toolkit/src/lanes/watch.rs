@@ -63,8 +63,8 @@ impl Progress {
 pub(super) enum GroupResult {
     /// All calls of the group have run, or the first few.
     Decided(Decision),
-    /// The call at this position took too long.
-    Stuck(usize),
+    /// The call at this position took too long. The handle completes when its function returns.
+    Stuck(usize, JoinHandle<Result<Decision, LeadError>>),
 }
 
 impl LaneState {
@@ -118,7 +118,8 @@ impl LaneState {
                     return Ok(GroupResult::Decided(decision.only(lane, &places)));
                 }
                 Err(_) if progress.is_stuck() => {
-                    return Ok(GroupResult::Stuck(places.binary_search(&slow).unwrap_or_default()));
+                    let at = places.binary_search(&slow).unwrap_or_default();
+                    return Ok(GroupResult::Stuck(at, deciding));
                 }
                 Err(_) => {}
             }
@@ -126,7 +127,7 @@ impl LaneState {
     }
 
     /// Modifies the queues, and starts a task to serve them if necessary.
-    fn with_queues<T>(self: &Arc<Self>, change: impl FnOnce(&mut Queues) -> T) -> T {
+    pub(super) fn with_queues<T>(self: &Arc<Self>, change: impl FnOnce(&mut Queues) -> T) -> T {
         let mut queues = self.queues.lock();
         let changed = change(&mut queues);
         self.begin_serving(&mut queues);
@@ -141,7 +142,8 @@ impl LaneState {
         permit: OwnedSemaphorePermit,
     ) -> Result<JoinHandle<Result<Decision, LeadError>>, LeadError> {
         let (rows, now) = (self.lead.rows()?, self.lead.node()?.clock().now());
-        let calls = group.calls.iter().take(most).map(|waiting| Arc::clone(&waiting.call));
+        let calls = group.calls.iter().take(most);
+        let calls = calls.map(|waiting| (Arc::clone(&waiting.task), waiting.abandoned.clone()));
         let (commits, calls) = (self.lead.commits()?, calls.collect::<Vec<_>>());
         let lanes = group.lanes.iter().map(|lane| (*lane, commits.of(*lane))).collect();
         let (registry, lead) = (Arc::clone(&self.registry), self.lead.clone());

@@ -9,11 +9,16 @@
 
 use std::marker::PhantomData;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use breccia_ring::key::{AsPart, Key, Part, split_first, unescape};
+use breccia_service::commit::indexes::IndexRef;
+use breccia_service::meta::StoredIndex;
 use breccia_types::kv::{Expiry, KvWrite};
+use breccia_types::limits::KEY_BYTES_MAX;
 use bytes::Bytes;
-use prost::Message;
+use prost::{DecodeError, Message};
+use tonic::Status;
 
 use super::{Declared, Rows};
 use crate::Result;
@@ -49,6 +54,10 @@ impl<I: Part, K: Key> Key for Entry<I, K> {
         whole.extend(K::parse_key(key)?);
         Some(whole)
     }
+
+    fn key_types() -> Option<Vec<Vec<&'static str>>> {
+        Some([vec![vec![I::part_type()?]], K::key_types()?].concat())
+    }
 }
 
 impl<I: Part, K: Key> Index<I, K> {
@@ -57,13 +66,15 @@ impl<I: Part, K: Key> Index<I, K> {
     }
 
     /// Returns the indexed value and the key of each indexed row in the shard, in ascending order.
+    ///
+    /// If the index is incomplete, the iterator yields an error. The reduce call then waits for the
+    /// index, and runs its function again.
     pub fn scan<'v>(&self, shard: &'v Snapshot<'_>) -> impl Iterator<Item = Result<(I, K)>> + 'v
     where
         I: 'v,
         K: 'v,
     {
-        let rows: Rows<'v, Entry<I, K>, ()> = Rows::new(shard, Arc::clone(&self.table), Vec::new());
-        rows.map(|row| row.map(|(Entry(part, key), ())| (part, key)))
+        self.entries(shard, None)
     }
 
     /// Like [`Index::scan`], but starts at the first indexed value that is not less than `least`.
@@ -78,8 +89,35 @@ impl<I: Part, K: Key> Index<I, K> {
     {
         let mut from = Vec::new();
         least.put(&mut from);
+        self.entries(shard, Some(from))
+    }
+
+    fn entries<'v>(
+        &self,
+        shard: &'v Snapshot<'_>,
+        after: Option<Vec<u8>>,
+    ) -> impl Iterator<Item = Result<(I, K)>> + 'v
+    where
+        I: 'v,
+        K: 'v,
+    {
+        let error = self.check(shard).err();
         let rows: Rows<'v, Entry<I, K>, ()> = Rows::new(shard, Arc::clone(&self.table), Vec::new());
-        rows.behind(from).map(|row| row.map(|(Entry(part, key), ())| (part, key)))
+        let rows = error.is_none().then(|| match after {
+            Some(after) => rows.behind(after),
+            None => rows,
+        });
+        let entries = rows.into_iter().flatten();
+        let entries = entries.map(|row| row.map(|(Entry(part, key), ())| (part, key)));
+        error.map(Err).into_iter().chain(entries)
+    }
+
+    fn check(&self, shard: &Snapshot<'_>) -> Result<()> {
+        let table = self.table.table()?;
+        match self.table.to_ref().zip(self.table.source.as_ref()) {
+            Some((of, source)) => shard.check_index(table, of, source.is_inherited()),
+            None => Ok(()),
+        }
     }
 }
 
@@ -98,7 +136,7 @@ pub(super) trait Indexing<V>: Send + Sync {
 /// An index on what a function computes from a value.
 pub(super) struct By<F> {
     pub(super) table: Arc<Declared>,
-    pub(super) part: F,
+    pub(super) part: Arc<F>,
 }
 
 impl<V, I, F> Indexing<V> for By<F>
@@ -114,17 +152,121 @@ where
         before: Option<&V>,
         after: Option<(&V, Expiry)>,
     ) {
-        // Functions do not run before the service is open.
-        let Ok(table) = self.table.table() else { return };
-        let place = |value: &V| {
-            let mut place = Vec::new();
-            (self.part)(value)?.put(&mut place);
-            place.push(0);
-            place.extend_from_slice(key);
-            Some(place)
+        let entry = |value: &V| Some(entry_key((self.part)(value)?, key));
+        let after = after.and_then(|(value, expiry)| Some((entry(value)?, expiry)));
+        self.table.move_entry(tx, before.and_then(entry), after);
+    }
+}
+
+fn entry_key<I: AsPart<I>>(part: I, key: &[u8]) -> Vec<u8> {
+    let mut entry = Vec::new();
+    part.put(&mut entry);
+    entry.push(0);
+    entry.extend_from_slice(key);
+    entry
+}
+
+/// The key of a row's entry, if the row has one.
+type Computed = Result<Option<Vec<u8>>, DecodeError>;
+type EntryOf = Box<dyn Fn(&[u8], &[u8]) -> Computed + Send + Sync>;
+
+/// The origin of an index's entries, for code that does not know the types of the rows.
+pub(super) struct Source {
+    pub(super) rows: Arc<Declared>,
+    entry_of: EntryOf,
+    /// Whether the index was created before shards recorded the states of indexes.
+    is_inherited: AtomicBool,
+}
+
+impl Source {
+    pub(super) fn new<V, I, F>(rows: Arc<Declared>, part: Arc<F>) -> Self
+    where
+        V: Message + Default,
+        I: AsPart<I>,
+        F: Fn(&V) -> Option<I> + Send + Sync + 'static,
+    {
+        // The type of a function pointer does not mention `V`, which need not be `'static`.
+        let compute: fn(&F, &[u8], &[u8]) -> Computed =
+            |part, key, value| Ok(part(&V::decode(value)?).map(|part| entry_key(part, key)));
+        Self { rows, entry_of: bind(part, compute), is_inherited: AtomicBool::new(true) }
+    }
+
+    /// Computes the key of the entry for an encoded row.
+    pub(super) fn entry_of(&self, key: &[u8], value: &[u8]) -> Computed {
+        (self.entry_of)(key, value)
+    }
+
+    pub(super) fn is_inherited(&self) -> bool {
+        self.is_inherited.load(Ordering::Relaxed)
+    }
+}
+
+fn bind<F: Send + Sync + 'static>(
+    part: Arc<F>,
+    compute: fn(&F, &[u8], &[u8]) -> Computed,
+) -> EntryOf {
+    Box::new(move |key, value| compute(&part, key, value))
+}
+
+impl Declared {
+    /// If this table is an index, the name of the table that it covers.
+    pub(crate) fn indexed_table(&self) -> Option<&str> {
+        Some(&self.source.as_ref()?.rows.name)
+    }
+
+    /// If this table is an open index, the ids by which shards know it.
+    pub(crate) fn to_ref(&self) -> Option<IndexRef> {
+        let table = self.source.as_ref()?.rows.table.get()?.id;
+        Some(IndexRef { table, index: self.table.get()?.id })
+    }
+
+    /// If this table is an open index, its record in the stored schema.
+    pub(crate) fn to_stored(&self) -> Option<StoredIndex> {
+        let (IndexRef { table, index }, source) = (self.to_ref()?, self.source.as_ref()?);
+        let (name, is_inherited) = (self.name.clone(), source.is_inherited());
+        Some(StoredIndex { name, id: index, table, is_inherited })
+    }
+
+    /// Sets whether this index may be read in a shard that has never built it. The default is
+    /// `true`, because [`Alone`](crate::Alone) builds no indexes.
+    pub(crate) fn set_inherited(&self, is_inherited: bool) {
+        if let Some(source) = &self.source {
+            source.is_inherited.store(is_inherited, Ordering::Relaxed);
+        }
+    }
+
+    /// Like [`Indexing::note`], for encoded values. An invalid old value has no entry.
+    pub(super) fn note_encoded(
+        &self,
+        tx: &mut Transaction<'_>,
+        key: &[u8],
+        before: Option<&[u8]>,
+        after: Option<(&[u8], Expiry)>,
+    ) -> Result<()> {
+        let Some(source) = &self.source else { return Ok(()) };
+        let before = before.and_then(|value| source.entry_of(key, value).ok().flatten());
+        let after = match after {
+            Some((value, expiry)) => {
+                let entry = source.entry_of(key, value);
+                let entry = entry.map_err(|error| Status::invalid_argument(error.to_string()))?;
+                entry.map(|entry| (entry, expiry))
+            }
+            None => None,
         };
-        let before = before.and_then(place);
-        let after = after.and_then(|(value, expiry)| Some((place(value)?, expiry)));
+        self.move_entry(tx, before, after);
+        Ok(())
+    }
+
+    fn move_entry(
+        &self,
+        tx: &mut Transaction<'_>,
+        before: Option<Vec<u8>>,
+        after: Option<(Vec<u8>, Expiry)>,
+    ) {
+        // Functions do not run before the service is open.
+        let Ok(table) = self.table() else { return };
+        // A row that predates the index may have an entry that is too long to have been stored.
+        let before = before.filter(|old| old.len() <= KEY_BYTES_MAX);
         if let Some(old) = before.filter(|old| after.as_ref().is_none_or(|(new, _)| new != old)) {
             tx.write_row(table, &old, table.delete(old.clone().into()));
         }

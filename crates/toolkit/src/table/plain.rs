@@ -28,6 +28,10 @@ impl<K: Key, V: Message + Default> Plain<K, V> {
         Self { table, indexes: RwLock::default(), types: PhantomData }
     }
 
+    pub(super) const fn declared(&self) -> &Arc<Declared> {
+        &self.table
+    }
+
     /// Maintains an index for all later writes.
     pub(super) fn add_index(&self, index: Box<dyn Indexing<V>>) {
         self.indexes.write().push(index);

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use breccia_ring::key::Key;
 use breccia_service::RowFormat;
+use breccia_service::row_format::SCALAR_COLUMN;
 use breccia_types::{Column, ColumnType};
-use prost::Name;
+use prost::{DecodeError, Message, Name};
 use prost_reflect::{
     DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, SerializeOptions,
 };
@@ -15,6 +16,8 @@ use prost_reflect::{
 pub(crate) struct Schema {
     show: fn(&[u8]) -> Option<String>,
     parse: fn(&str) -> Option<Vec<u8>>,
+    key_types: fn() -> Option<Vec<Vec<&'static str>>>,
+    check: fn(&[u8]) -> Result<(), DecodeError>,
     /// The full name of the values' message.
     message: Option<String>,
 }
@@ -26,13 +29,24 @@ pub(crate) struct Described {
 }
 
 impl Schema {
-    pub(super) fn of<K: Key, V: Name>() -> Self {
-        Self { message: Some(V::full_name()), ..Self::of_keys::<K>() }
+    pub(super) fn of<K: Key, V: Message + Default + Name>() -> Self {
+        let check = |value: &[u8]| V::decode(value).map(drop);
+        Self { message: Some(V::full_name()), check, ..Self::of_keys::<K>() }
     }
 
     /// The schema of a table whose values are self-describing or empty.
     pub(super) fn of_keys<K: Key>() -> Self {
-        Self { show: K::show_key, parse: K::parse_key, message: None }
+        let (show, parse, key_types) = (K::show_key, K::parse_key, K::key_types);
+        Self { show, parse, key_types, check: |_| Ok(()), message: None }
+    }
+
+    /// The Rust types of the parts of each key component, unless the key has a custom type.
+    pub(crate) fn key_types(&self) -> Option<Vec<Vec<&'static str>>> {
+        (self.key_types)()
+    }
+
+    pub(super) fn check_value(&self, value: &[u8]) -> Result<(), DecodeError> {
+        (self.check)(value)
     }
 
     /// Looks up the message in the service's files and among protobuf's well-known types.
@@ -46,6 +60,23 @@ impl Schema {
 }
 
 impl Described {
+    /// The descriptor of the values' message, if it is known.
+    pub(crate) const fn message(&self) -> Option<&MessageDescriptor> {
+        self.message.as_ref()
+    }
+
+    /// The column of a table whose values are scalars, such as `u64` or `String`.
+    pub(crate) fn scalar_column(&self) -> Option<Column> {
+        let message = self.message.as_ref().filter(|it| it.package_name() == "google.protobuf")?;
+        let column_type = match message.name() {
+            "Timestamp" => ColumnType::Timestamp,
+            // The wrappers of scalars have a single field.
+            _ if message.fields().len() == 1 => type_of(&message.get_field_by_name(SCALAR_COLUMN)?),
+            _ => return None,
+        };
+        Some(Column { name: SCALAR_COLUMN.to_owned(), column_type, nullable: true })
+    }
+
     /// The fields of the message, as queries see them.
     pub(crate) fn columns(&self) -> Vec<Column> {
         let is_own = |message: &&MessageDescriptor| message.package_name() != "google.protobuf";

@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use breccia_service::reduce::Operands;
-use breccia_toolkit::CallError;
+use breccia_testkit::waiting::wait_until;
+use breccia_toolkit::{CallError, Partition};
 use breccia_types::reduce::{Input, Scope};
 use breccia_types::{RequestError, RequestId, TableOptions};
 use bytes::Bytes;
 
-use crate::support::{NAME, Total, ask, open};
+use crate::support::{Member, NAME, Total, ask, open, service};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn calls_see_what_was_written_before_them_and_a_refused_one_writes_nothing() {
@@ -113,7 +114,7 @@ async fn only_its_functions_write_the_tables_of_a_service_and_names_are_not_shar
         assert!(refused.contains(expected), "{refused}");
     }
     // What is dropped stays so until the next start.
-    node.drop_table("counts").await.expect("drops");
+    node.drop_service_table(NAME, "counts").await.expect("drops");
     let late = ask::<u64>(&member.calls, "Add", "a", None).await;
     assert!(matches!(late, Err(CallError::Node(RequestError::TableDropped { .. }))), "{late:?}");
     let late = ask::<u64>(&member.calls, "Get", "a", None).await;
@@ -160,4 +161,28 @@ async fn functions_answer_from_memory_and_call_each_other() {
     let empty = "name must not be empty";
     assert!(matches!(&refused, CallError::Refused(s) if s.message().starts_with(empty)));
     member.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_former_name_serves_scheduled_calls_but_not_clients() {
+    let key = |name: &String| Partition::of::<String>("name", name);
+    let renamed =
+        service().formerly("Add", "Increment").write("Old", key, |_, tx, name: String| {
+            tx.after(Duration::ZERO).call(NAME, "Increment", &name);
+            Ok(0_u64)
+        });
+    let member = Member::open(renamed, tempfile::tempdir().expect("a folder"), &[]).await;
+    let calls = &member.calls;
+    let unknown = ask::<u64>(calls, "Increment", "a", None).await;
+    assert!(matches!(unknown, Err(CallError::Unknown { .. })), "{unknown:?}");
+    ask::<u64>(calls, "Old", "a", None).await.expect("schedules");
+    let has_run = async || ask::<u64>(calls, "Get", "a", None).await.expect("reads") == 1;
+    wait_until("the successor has run", has_run).await;
+    member.node.shutdown().await;
+}
+
+#[test]
+#[should_panic(expected = "test.Counters has no method Ad: add the method first")]
+fn an_option_for_a_misspelled_method_is_not_ignored() {
+    let _ = service().internal("Ad");
 }

@@ -1,11 +1,60 @@
 //! Scheduled calls.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use breccia_node::{Lead, Node};
+use breccia_service::Route;
+use breccia_service::commit::later::{LaterCall, LaterId};
+use breccia_service::commit::{Call, Commit};
+use breccia_testkit::cluster::config;
 use breccia_testkit::waiting::wait_until;
-use breccia_types::RequestId;
+use breccia_toolkit::{AnyService, CallFilter, Services};
+use breccia_types::{RequestError, RequestId, Slot, Timestamp};
+use bytes::Bytes;
+use prost::Message;
 
-use crate::support::{ask, cluster, open, shut_down};
+use crate::support::{Member, NAME, ask, cluster, open, service, shut_down};
+
+/// Stores scheduled calls in the way that a release without feature level 8 does.
+struct OldRelease(Lead);
+
+impl Route for OldRelease {
+    const NAME: &'static str = "old-release";
+
+    async fn answer(&self, _: Bytes) -> Result<Bytes, RequestError> {
+        let later = (0..20).map(|number| LaterCall {
+            id: LaterId::new(Timestamp::from_micros(0), [number; 8]),
+            service: NAME.to_owned(),
+            method: "Add".to_owned(),
+            request: format!("old-{number}").encode_to_vec().into(),
+        });
+        let calls = vec![Call { later: later.collect(), ..Call::default() }];
+        let outcome = self.0.propose(Commit::new(Vec::new(), calls).command()).await;
+        Ok(outcome.expect("proposes").expect("applies"))
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn calls_that_an_older_release_has_scheduled_still_run_once() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut config = config(folder.path(), &[]);
+    config.routes = config.routes.with(OldRelease);
+    let services = Services::new([Arc::new(service()) as Arc<dyn AnyService>]);
+    services.extend(&mut config);
+    let node = Node::open(config).await.expect("opens");
+    node.route::<OldRelease>(Slot::from_crc(0), "").await.expect("schedules");
+    services.open(&node).await.expect("opens the services");
+    let member = Member { calls: services.calls(node.clone()), node, folder };
+    wait_until("the calls have run", async || {
+        member.calls.pending_calls(CallFilter::default()).await.expect("lists").calls.is_empty()
+    })
+    .await;
+    for name in (0..20).map(|number| format!("old-{number}")) {
+        assert_eq!(ask::<u64>(&member.calls, "Get", &name, None).await.expect("reads"), 1);
+    }
+    member.node.shutdown().await;
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_for_later_that_nobody_can_make_fails_the_one_that_wants_it() {

@@ -4,8 +4,17 @@
 
 mod callers;
 mod calls;
+mod effects;
+mod here;
+mod import;
+mod indexes;
 mod later;
 mod leaders;
+mod pending;
+mod releases;
+mod retries;
 mod rolling;
+mod sends;
 mod streams;
 mod support;
+mod watches;

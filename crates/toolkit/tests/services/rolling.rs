@@ -207,7 +207,7 @@ async fn a_release_that_gives_a_stored_field_another_type_is_refused_by_name() {
     let folder = tempfile::tempdir().expect("a folder");
     let other = Member::try_open(of(Type::String), folder, &[&first.node]).await;
     let refused = other.err().expect("refused").to_string();
-    let expected = "the field \"free\" of table \"levels\" changed type from integer to text";
+    let expected = "the field \"free\" of table \"levels\" changed type from uint64 to string";
     assert!(refused.contains(expected), "{refused}");
     first.node.shutdown().await;
 }

@@ -45,7 +45,7 @@ impl Counters {
         Self { counts: tables.plain("counts") }
     }
 
-    fn add(&self, tx: &mut Transaction<'_>, name: String) -> Result<u64> {
+    pub(crate) fn add(&self, tx: &mut Transaction<'_>, name: String) -> Result<u64> {
         let key = (&name, "free");
         let count = self.counts.get(tx, key)?.unwrap_or_default() + 1;
         self.counts.put(tx, key, &count);

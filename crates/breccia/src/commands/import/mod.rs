@@ -33,6 +33,7 @@ use self::inference::COLUMNS_MAX;
 use self::keys::Keys;
 use self::lines::Numbered;
 use self::report::Report;
+use self::send::Allowed;
 use self::source::Source;
 use self::table::RowForm;
 pub(crate) use self::table::existing;
@@ -64,6 +65,10 @@ on every row. NDJSON and exports are written as they arrive.
 Creating a table and declaring columns require the permission manage. Without it, the import \
 writes the rows into an existing table and prints the command that declares their columns.
 
+An import into a service's table requires the permission admin, and an empty table or --overwrite. \
+Each row must match the table's key and value types, and the table's indexes are updated. The \
+service's functions are not called.
+
 Invalid lines and rejected rows are skipped and reported with their line numbers. The other rows \
 are written, and the exit code is 4. Importing the same file again writes the same rows again.")]
 pub(crate) struct ImportArgs {
@@ -93,6 +98,10 @@ struct Import {
     /// accepted
     #[arg(long)]
     allow_future_versions: bool,
+    /// Import into a service's table although it has rows. Imported rows replace those with the
+    /// same keys, and the others remain
+    #[arg(long)]
+    overwrite: bool,
     /// The encoding of the text, such as windows-1252 or utf-16le; a byte-order mark overrides it
     /// [default: UTF-8]
     #[arg(long, value_name = "NAME", value_parser = encoding_named)]
@@ -148,9 +157,11 @@ impl Import {
         let keys = keys.transpose()?;
         let (name, key, started) = (self.table.clone(), self.key.clone(), Instant::now());
         // An export must be restored completely.
-        let allows_future_versions = self.allow_future_versions || key.is_none();
+        let future_versions = self.allow_future_versions || key.is_none();
+        let allowed = Allowed { future_versions, overwrite: self.overwrite };
         let existing = existing(server, &name).await?;
         let options = existing.clone().unwrap_or_default();
+        let has_service = table::has_service(server, &name, &options).await?;
         let (declared, bar) = (options.columns.clone(), source.bar.clone());
         let opening = tokio::task::spawn_blocking(move || {
             let rows = self.open(&mut source, keys, &declared)?;
@@ -163,7 +174,7 @@ impl Import {
             table::check_may_write(server, &name).await.context(NOTHING)?;
             server.ask(server.create_table(&name, new)).await?;
         }
-        let sent = send::send(server, &name, rows, &bar, allows_future_versions).await;
+        let sent = send::send(server, &name, rows, &bar, allowed).await;
         if existing.is_none() && !sent.as_ref().is_ok_and(|(report, _)| report.rows > 0) {
             let dropped = table::drop_if_empty(server, &name).await;
             // The first failure is the one to report.
@@ -173,6 +184,8 @@ impl Import {
         match columns {
             // An export of an empty table has no rows, either.
             _ if report.rows == 0 => report.lacks_rows = existing.is_none() || key.is_some(),
+            // A service declares the columns of its tables itself.
+            _ if has_service => {}
             Some(columns) => table::declare(server, &name, options, &columns, key).await?,
             None if key.is_some() => eprintln!(
                 "the rows have more than {COLUMNS_MAX} fields, so no columns were declared",

@@ -38,6 +38,15 @@ const KEYS_REMEMBERED_MAX: usize = 4 << 20;
 
 pub(super) const THREAD_FAILED: &str = "the thread that reads the file failed";
 
+/// What an import may do that nodes reject by default.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Allowed {
+    /// Write versions that are more than 366 days in the future.
+    pub(super) future_versions: bool,
+    /// Write to a service's table that already has rows.
+    pub(super) overwrite: bool,
+}
+
 /// Sends all rows to a table, and returns their columns. If the file cannot be read to its end,
 /// or the node ends the import early, the rows sent before may have been written.
 pub(super) async fn send(
@@ -45,7 +54,7 @@ pub(super) async fn send(
     table: &str,
     mut rows: Box<dyn Rows>,
     bar: &ProgressBar,
-    allows_future_versions: bool,
+    allowed: Allowed,
 ) -> Result<(Report, Option<Vec<Column>>)> {
     let (sender, receiver) = mpsc::channel(MESSAGES_WAITING_MAX);
     let draft = Arc::<Mutex<Draft>>::default();
@@ -59,7 +68,8 @@ pub(super) async fn send(
         (report, read.map(|()| rows.columns()))
     });
     let import = set(server.rows_of(table).import(messages), server.timeout, Request::deadline);
-    let import = if allows_future_versions { import.allow_future_versions() } else { import };
+    let import = if allowed.future_versions { import.allow_future_versions() } else { import };
+    let import = if allowed.overwrite { import.overwrite() } else { import };
     let summary = server.ask(import).await;
     let (report, read) = reading.await.context(THREAD_FAILED)?;
     bar.finish_and_clear();

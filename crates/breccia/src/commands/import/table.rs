@@ -25,6 +25,24 @@ pub(crate) async fn existing(server: &Server, name: &str) -> Result<Option<Table
     }
 }
 
+/// Whether a table with these options belongs to a service.
+pub(super) async fn has_service(
+    server: &Server,
+    name: &str,
+    options: &TableOptions,
+) -> Result<bool, Failure> {
+    // Every table of a service has such a rule.
+    if !options.partition.has_components() {
+        return Ok(false);
+    }
+    match server.table_owner(name).await {
+        Ok(owner) => Ok(owner.service.is_some()),
+        // A node that lacks the method also rejects every row for a service's table.
+        Err(error) if error.code() == Some(Code::UnknownMethod) => Ok(false),
+        Err(error) => Err(server.failed(error)),
+    }
+}
+
 /// The options of the table to create for these rows; `None` if the existing table can hold them.
 pub(super) fn to_create(
     name: &str,

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use breccia_api::v1;
 use breccia_api::v1::import_response::Event;
 use breccia_api::v1::import_row::Content as Wire;
 use breccia_api::v1::import_server::Import;
-use breccia_node::Node;
+use breccia_api::{OVERWRITE_METADATA, v1};
 use breccia_types::{RequestError, Table, Timestamp};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
@@ -40,10 +39,16 @@ async fn import(
     let deadline = Deadline::of(request.extensions());
     let body = HeldBody::of(request.extensions());
     let (events, receiver) = mpsc::channel(STREAM_MESSAGES_WAITING_MAX);
-    let node = app.node.clone();
+    let may_overwrite = match request.metadata().get(OVERWRITE_METADATA) {
+        None => false,
+        Some(value) if value == "allow" => true,
+        Some(_) => {
+            return Err(wire::invalid(OVERWRITE_METADATA, "the only valid value is `allow`"));
+        }
+    };
     let messages = request.into_inner();
     tokio::spawn(async move {
-        let import = deadline.limit(run(node, messages, body.clone(), &events));
+        let import = deadline.limit(run(app, messages, may_overwrite, body.clone(), &events));
         let result = tokio::select! {
             result = import => result.map_err(|error| status_of(&error)).flatten(),
             // The client has disconnected.
@@ -57,8 +62,9 @@ async fn import(
 }
 
 async fn run(
-    node: Node,
+    app: App,
     mut messages: Streaming<v1::ImportRequest>,
+    may_overwrite: bool,
     body: HeldBody,
     events: &Events,
 ) -> Result<v1::ImportSummary, Status> {
@@ -66,13 +72,10 @@ async fn run(
     let late = |_| refuse(RequestError::DeadlineExceeded);
     let first = timeout(IMPORT_SILENCE_MAX, messages.message()).await.map_err(late)??;
     let Some(first) = first else { return Ok(v1::ImportSummary::default()) };
-    let table = node.table_now(&first.table).await.map_err(refuse)?;
-    let mut intake = GrpcImport {
-        importer: Importer::new(node, Arc::clone(&table), body),
-        table,
-        mode: first.mode(),
-        rows: 0,
-    };
+    let table = app.node.table_now(&first.table).await.map_err(refuse)?;
+    let importer = Importer::start(&app, Arc::clone(&table), may_overwrite, body);
+    let importer = importer.await.map_err(refuse)?;
+    let mut intake = GrpcImport { importer, table, mode: first.mode(), rows: 0 };
     let mut told = Instant::now();
     let mut message = Some(first);
     while let Some(present) = message {

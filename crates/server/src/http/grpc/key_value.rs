@@ -1,14 +1,16 @@
 //! The gRPC service `KeyValue`.
 
-use breccia_api::v1;
 use breccia_api::v1::key_value_server::KeyValue;
+use breccia_api::{EXACT_METADATA, v1};
 use breccia_node::{Named, Node};
 use breccia_service::RowFormats;
+use breccia_toolkit::Exact;
 use breccia_types::kv::{KvWrite, Page, Scanned};
 use breccia_types::limits::MULTI_GET_KEYS_MAX;
 use breccia_types::{RequestError, Table, Timestamp};
 use futures::stream::{self, StreamExt, TryStreamExt, try_unfold};
 use tonic::Request;
+use tonic::metadata::MetadataMap;
 
 use super::{CallRejection, Messages, status_of, wire};
 use crate::http::admission::RequestMemory;
@@ -129,9 +131,10 @@ async fn scan(
 ) -> Result<Messages<v1::ScanPage>, CallRejection> {
     let bounds = bounds(&app, &request, Some(request.get_ref().limit).filter(|limit| *limit > 0));
     let table = app.node.table(&request.get_ref().table).await?;
+    let formats = row_formats(&app, &table, request.metadata()).await?;
     let scan = wire::scan(request.into_inner())?;
     let scanner = Scanner::new(app.node.clone(), Node::scan, table, scan, bounds);
-    Ok(messages_of(scanner, wire::scan_pages))
+    Ok(messages_of(scanner.with_formats(formats), wire::scan_pages))
 }
 
 async fn scan_versions(
@@ -140,9 +143,21 @@ async fn scan_versions(
 ) -> Result<Messages<v1::ScanVersionsPage>, CallRejection> {
     let bounds = bounds(&app, &request, None);
     let table = app.node.table(&request.get_ref().table).await?;
+    let formats = row_formats(&app, &table, request.metadata()).await?;
     let scan = wire::version_scan(request.into_inner())?;
     let scanner = Scanner::new(app.node.clone(), Node::scan_versions, table, scan, bounds);
-    Ok(messages_of(scanner, wire::version_pages))
+    Ok(messages_of(scanner.with_formats(formats), wire::version_pages))
+}
+
+/// The formats in which a scan returns the rows of a service's table.
+async fn row_formats(app: &App, table: &Table, metadata: &MetadataMap) -> Result<RowFormats> {
+    let exact = match metadata.get(EXACT_METADATA) {
+        None => return Ok(app.node.row_formats().clone()),
+        Some(value) if value == "rows" => Exact::Rows,
+        Some(value) if value == "keys" => Exact::Keys,
+        Some(_) => return Err(wire::invalid(EXACT_METADATA, "it must be `rows` or `keys`")),
+    };
+    app.services.exact_formats(table, exact).await
 }
 
 async fn reduce(

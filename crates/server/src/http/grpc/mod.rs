@@ -39,6 +39,7 @@ mod health;
 mod import;
 mod key_value;
 mod reflection;
+mod service_admin;
 mod services;
 #[cfg(feature = "sql")]
 mod sql;
@@ -58,6 +59,7 @@ use breccia_api::v1::import_server::ImportServer;
 use breccia_api::v1::key_value_server::KeyValueServer;
 use breccia_api::v1::maintenance_server::MaintenanceServer;
 use breccia_api::v1::operations_server::OperationsServer;
+use breccia_api::v1::service_admin_server::ServiceAdminServer;
 #[cfg(feature = "sql")]
 use breccia_api::v1::sql_server::SqlServer;
 use breccia_api::v1::tables_server::TablesServer;
@@ -124,6 +126,7 @@ pub(crate) fn router(app: &App) -> Router {
         .add_service(bounded!(OperationsServer::new(app.clone())))
         .add_service(bounded!(MaintenanceServer::new(app.clone())))
         .add_service(bounded!(BackupsServer::new(app.clone())))
+        .add_service(bounded!(ServiceAdminServer::new(app.clone())))
         .add_service(HealthServer::new(app.clone()));
     #[cfg(feature = "functions")]
     routes.add_service(bounded!(FunctionsServer::new(app.clone())));

@@ -19,7 +19,7 @@ use crate::http::admission::HeldBody;
 use crate::http::app::App;
 use crate::http::consistency;
 use crate::http::deadline::Deadline;
-use crate::http::services::check;
+use crate::http::services::{check, guarded};
 use breccia_api::REQUEST_ID_METADATA;
 use breccia_types::limits::HTTP_BODY_BYTES_MAX;
 
@@ -105,14 +105,12 @@ impl ServerStreamingService<Bytes> for ServiceCall {
     fn call(&mut self, request: tonic::Request<Bytes>) -> Self::Future {
         let (services, caller) = (self.app.services.clone(), self.caller(request.metadata()));
         let (service, method) = (self.service.clone(), self.method.clone());
-        let app = self.app.clone();
+        let (app, deadline) = (self.app.clone(), self.deadline);
         Box::pin(async move {
             let replies = services.call_stream((&service, &method), request.into_inner(), caller?);
             let replies = replies.await.map_err(status_of_call)?;
-            let replies = replies.map(move |reply| {
-                check(&app, (&service, &method)).map_err(|error| status_of(&error))?;
-                reply.map_err(status_of_call)
-            });
+            let replies = guarded(app, (&service, &method), deadline, replies)
+                .map(|reply| reply.map_err(|error| status_of(&error))?.map_err(status_of_call));
             Ok(tonic::Response::new(replies.boxed()))
         })
     }

@@ -40,7 +40,7 @@ impl Metrics {
         let requests = Requests::register(&mut registry, super::grpc::method_names(&services));
         registry.register_collector(Box::new(connections));
         registry.register_collector(Box::new(NodeCollector::new(node.clone())));
-        registry.register_collector(Box::new(ServicesCollector(services)));
+        registry.register_collector(Box::new(ServicesCollector(node.clone(), services)));
         for other in others {
             registry.register_collector(other);
         }

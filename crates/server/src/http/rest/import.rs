@@ -29,6 +29,9 @@ const MEDIA_TYPES: [&str; 3] = [NDJSON, "application/jsonl", "application/x-json
 pub(super) struct ImportParams {
     #[serde(default)]
     mode: Mode,
+    /// Allows an import into a service's table that already has rows.
+    #[serde(default)]
+    overwrite: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
@@ -152,11 +155,9 @@ pub(super) async fn import(
     }
     let table = app.node.table_now(&table).await?;
     let deadline = Deadline::of(request.extensions());
-    let intake = RestImport {
-        importer: Importer::new(app.node.clone(), table, HeldBody::of(request.extensions())),
-        mode: params.mode,
-        line: 0,
-    };
+    let body = HeldBody::of(request.extensions());
+    let importer = Importer::start(&app, table, params.overwrite, body).await?;
+    let intake = RestImport { importer, mode: params.mode, line: 0 };
     let summary = deadline.limit(intake.run(request.into_body())).await??;
     Ok(Json(summary.into()))
 }

@@ -19,6 +19,7 @@ mod reduce;
 mod route;
 mod rows;
 mod scan;
+mod service_admin;
 mod services;
 #[cfg(feature = "sql")]
 mod sql;

@@ -13,7 +13,9 @@ use tonic::Status;
 use super::functions;
 #[cfg(feature = "sql")]
 use super::sql;
-use super::{admin, backups, batch, history, import, pages, reduce, rows, scan, tables};
+use super::{
+    admin, backups, batch, history, import, pages, reduce, rows, scan, service_admin, tables,
+};
 use crate::http::access::{Rights, permit};
 use crate::http::app::App;
 use crate::http::grpc;
@@ -104,6 +106,12 @@ fn routes() -> Vec<Route> {
             .delete(Admin, backups::remove_schedule),
         Route::at("/v1/backups/drill").post(Operate, backups::drill),
         Route::at("/v1/backups/verify").post(Operate, backups::verify),
+        Route::at("/v1/calls").get(Admin, service_admin::list_calls),
+        Route::at("/v1/calls/retry").post(Admin, service_admin::retry_calls),
+        Route::at("/v1/calls/drop").post(Admin, service_admin::drop_calls),
+        Route::at("/v1/calls/resume").post(Admin, service_admin::resume_effects),
+        Route::at("/v1/services/check").post(Operate, service_admin::check_release),
+        Route::at("/v1/services/accept").post(Admin, service_admin::accept_conflict),
         Route::at("/v1/settings").put(Operate, admin::configure),
         Route::at("/v1/shards").get(None, admin::shards),
         Route::at("/v1/doctor").get(Observe, admin::doctor),

@@ -6,6 +6,7 @@ use axum::http::{Extensions, HeaderMap, HeaderValue, header};
 use axum::response::{IntoResponse, Response};
 use breccia_node::Named;
 use breccia_service::RowFormats;
+use breccia_toolkit::Exact;
 use breccia_types::kv::{Cursor, Direction, Page, Scan};
 use breccia_types::{RequestError, Table, Timestamp};
 use bytes::Bytes;
@@ -38,6 +39,9 @@ pub(super) struct ScanParams {
     reverse: bool,
     as_of_micros: Option<i64>,
     cursor: Option<String>,
+    /// Returns the rows of a service's table in a form that an import restores exactly.
+    #[serde(default)]
+    exact: bool,
 }
 
 impl ScanParams {
@@ -80,6 +84,13 @@ pub(super) async fn scan(
         return Err(invalid("limit", "it must be greater than 0".to_owned()).into());
     }
     let limit = params.limit;
+    let formats = &match params.exact {
+        true => {
+            let table = app.node.table_now(&table).await?;
+            app.services.exact_formats(&table, Exact::Rows).await?
+        }
+        false => app.node.row_formats().clone(),
+    };
     let mut scan = params.into_scan()?;
     if accepts(&headers, NDJSON) {
         let bounds = ScanBounds {
@@ -88,20 +99,14 @@ pub(super) async fn scan(
             account: RequestMemory::account_of(&extensions, &app),
         };
         let table = app.node.table(&table).await?;
-        return Ok(stream(Scanner::new(
-            app.node.clone(),
-            breccia_node::Node::scan,
-            table,
-            scan,
-            bounds,
-        )));
+        let scanner = Scanner::new(app.node.clone(), breccia_node::Node::scan, table, scan, bounds);
+        return Ok(stream(scanner.with_formats(formats.clone())));
     }
     scan.limit = limit.map_or(0, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
     let (node, scan) = (&app.node, &scan);
     let body = node.on_table(&table, async |on: Named| {
         let page = node.scan(&on.table, scan.clone()).await?;
-        let rows =
-            page.rows.into_iter().map(|row| RowBody::new((node.row_formats(), &on.table), row));
+        let rows = page.rows.into_iter().map(|row| RowBody::new((formats, &on.table), row));
         let rows = rows.collect::<Result<_, _>>()?;
         let cursor = page.cursor.map(|cursor| encode_base64url(&cursor.encode(on.table.id)));
         Ok(PageBody { rows, cursor })

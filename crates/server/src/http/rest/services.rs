@@ -15,7 +15,7 @@ use super::problem::{OnlyOnce, Problem};
 use crate::http::app::App;
 use crate::http::consistency;
 use crate::http::deadline::Deadline;
-use crate::http::services::check;
+use crate::http::services::guarded;
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const JSON_LINES: HeaderValue = HeaderValue::from_static("application/x-ndjson");
@@ -37,15 +37,14 @@ pub(crate) async fn answer(
     }
     let asked = parts.headers.get(consistency::HEADER);
     let consistency = asked.map(|asked| consistency::parse(asked.as_bytes())).transpose()?;
-    let within = Deadline::of(&parts.extensions).time_left();
+    let deadline = Deadline::of(&parts.extensions);
+    let within = deadline.time_left();
     let RawBody(body) = RawBody::from_request(Request::from_parts(parts, body), &app).await?;
     let caller = Caller { id, within, consistency };
     if shape.gives_stream {
         let replies = app.services.call_json_stream((service, method), &body, caller).await?;
-        let (service, method) = (service.to_owned(), method.to_owned());
-        let lines = replies.map(move |reply| {
-            check(&app, (&service, &method)).map_err(io::Error::other)?;
-            reply.map(|line| line + "\n").map_err(io::Error::other)
+        let lines = guarded(app, (service, method), deadline, replies).map(|reply| {
+            reply.map_err(io::Error::other)?.map(|line| line + "\n").map_err(io::Error::other)
         });
         // An error after the first reply aborts the body, so the client sees that it is incomplete.
         return Ok(([(header::CONTENT_TYPE, JSON_LINES)], Body::from_stream(lines)).into_response());

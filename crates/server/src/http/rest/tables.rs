@@ -9,7 +9,7 @@ use breccia_node::Named;
 use breccia_types::{Column, RequestError, Retention, Table, TableOptions};
 use serde::{Deserialize, Serialize};
 
-use super::extract::{JsonBody, PathParts, Reading};
+use super::extract::{JsonBody, Params, PathParts, Reading};
 use super::problem::Problem;
 use crate::http::app::App;
 
@@ -133,11 +133,22 @@ pub(super) struct DroppedBody {
     dropped: String,
 }
 
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct DropParams {
+    /// The service that owns the table, which confirms the drop.
+    service: Option<String>,
+}
+
 pub(super) async fn drop_table(
     app: App,
     PathParts(name): PathParts<String>,
+    Params(params): Params<DropParams>,
 ) -> Result<Json<DroppedBody>, Problem> {
-    app.node.drop_table(&name).await?;
+    match &params.service {
+        Some(service) => app.node.drop_service_table(service, &name).await?,
+        None => app.node.drop_table(&name).await?,
+    }
     Ok(Json(DroppedBody { dropped: name }))
 }
 

@@ -250,6 +250,7 @@ fn put_partition(to: &mut Writer<'_>, partition: Partition) {
             to.put_u8(1);
             to.put_u8(byte);
         }
+        Partition::SECOND_COMPONENT => to.put_u8(4),
         Partition::FirstBytes(bytes) => {
             to.put_u8(2);
             to.put_varint(u64::from(bytes));
@@ -264,6 +265,7 @@ fn take_partition(from: &mut Reader) -> Result<Partition, DecodeError> {
         1 => Ok(Partition::Before(from.take_u8()?)),
         2 => Ok(Partition::FirstBytes(from.take_number()?)),
         3 => Ok(Partition::HashTag),
+        4 => Ok(Partition::SECOND_COMPONENT),
         rule => Err(from.unknown("partition rule", rule)),
     }
 }
@@ -345,6 +347,7 @@ mod tests {
             Partition::Before(b'/'),
             Partition::FirstBytes(u16::MAX),
             Partition::HashTag,
+            Partition::SECOND_COMPONENT,
         ] {
             operations.push(ReadOperation::CountSlot { partition, slot });
         }

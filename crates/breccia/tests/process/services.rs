@@ -1,0 +1,75 @@
+//! The commands with which an operator manages a program's services.
+
+use std::path::Path;
+use std::process::Command;
+
+use breccia_prove::clients::service::SERVICE;
+use breccia_testkit::process::{Node, Signal, in_folder, program, run, run_with, serve};
+use serde_json::Value;
+
+fn register(folder: &Path) -> Command {
+    in_folder(Command::new(program("examples/register")), folder)
+}
+
+#[test]
+fn a_table_of_a_service_is_restored_from_exports_and_from_a_backup() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let folder = folder.path();
+    let options = ["--shards", "2", "--backup-url", "backups", "--backup-key", "none"];
+    let node = Node::launch(folder, serve(register(folder), &options));
+    let columns = || node.run(&["table", "describe", "notes", "--json"]).ok();
+    let exports = || ["notes", "notes_by_target"].map(|table| node.run(&["export", table]).ok());
+    let declared = columns();
+    let notes = "_key,value\nb,\"x,y\"\na/1,5\nempty,\"\"\nbase64:YQECAA==,nul\n";
+    node.run_with(&["import", "notes", "-", "--format", "csv"], notes.as_bytes()).ok();
+    let expected = exports();
+    assert!(expected.iter().all(|export| export.lines().count() == 4), "{expected:?}");
+    assert_eq!(columns(), declared);
+
+    node.run(&["backup", "now"]).ok();
+    let from_backup = ["backup", "export", "notes", "--backup-url", "backups"];
+    let from_backup = run_with(folder, &from_backup, b"").ok();
+    let as_csv = node.run(&["export", "notes", "--format", "csv"]).ok();
+    let not_empty = node.run_with(&["import", "notes", "-"], from_backup.as_bytes());
+    assert!(not_empty.code == 4 && not_empty.err.contains("--overwrite"), "{not_empty:?}");
+    let overwrite = ["import", "notes", "-", "--overwrite"];
+    let changes = "{\"key\":\"b\",\"deleted\":true}\n{\"key\":\"a/1\",\"value\":\"\\\"z\\\"\"}\n";
+    for input in [&expected[0], &from_backup, &as_csv] {
+        node.run_with(&overwrite, changes.as_bytes()).ok();
+        assert_ne!(exports(), expected);
+        node.run_with(&overwrite, input.as_bytes()).ok();
+        assert_eq!(exports(), expected, "{input}");
+    }
+
+    assert_eq!(node.run(&["calls", "--dead"]).ok(), "no matching calls\n");
+    assert_eq!(node.run(&["calls", "drop"]).code, 2);
+    assert_eq!(
+        node.run(&["calls", "--method", "Mark", "drop", "--refuse"]).ok(),
+        "dropped 0 calls\n"
+    );
+    let retried = node.run(&["calls", "retry", "--all", "--json"]).ok();
+    assert_eq!(serde_json::from_str::<Value>(&retried).expect("JSON")["changed"], 0);
+    assert_eq!(node.run(&["calls", "resume"]).ok(), "effects were not being held\n");
+
+    let unconfirmed = node.run(&["table", "drop", "marks"]);
+    assert!(unconfirmed.code == 4 && unconfirmed.err.contains(SERVICE), "{unconfirmed:?}");
+    node.run(&["table", "drop", "marks", "--service", SERVICE]).ok();
+    assert_eq!(node.run(&["table", "describe", "marks"]).code, 4);
+}
+
+#[test]
+fn a_conflicting_release_fails_the_check_and_exits_without_reporting_that_it_is_ready() {
+    let (folder, node) = Node::alone();
+    let check =
+        || run(register(folder.path()).args(["service", "check", "--server", &node.http]), b"");
+    assert_eq!(node.run(&["service", "check"]).code, 2, "this program has no services");
+    assert_eq!(check().ok(), "no conflicts: this release can start\n");
+    node.run(&["table", "create", "notes"]).ok();
+    let checked = check();
+    assert!(checked.code == 4 && checked.out.contains("conflict notes/name"), "{checked:?}");
+    assert!(node.end_by(Signal::TERM).success());
+
+    let started = run(&mut serve(register(folder.path()), &[]), b"");
+    assert!(started.code == 4 && started.err.contains("another name"), "{started:?}");
+    assert!(!started.out.contains("ready"), "{started:?}");
+}

@@ -1,0 +1,272 @@
+//! Applies operations, which move pending calls from one state to the next.
+//!
+//! ```text
+//! N | home u16 BE | key | service | name -> version u8 = 1 | the id of the timer with this name
+//! ```
+
+use std::time::Duration;
+
+use breccia_store::{StoreError, Transaction};
+use breccia_types::id::digest;
+use breccia_types::wire::Writer;
+use breccia_types::{RequestId, Timestamp};
+use bytes::Bytes;
+
+use super::envelope::{Address, Envelope, Outcome, Rejection};
+use super::operation::Operation;
+use super::pending::{
+    CallId, Counts, Failure, PendingCall, Queue, Timer, TimerName, decode_record, slot_of_key,
+};
+use super::replies::{self, Remembered};
+use super::{CallName, hold};
+
+const NAME: u8 = b'N';
+const VERSION: u8 = 1;
+
+/// What operations have changed for the tasks on a shard's leader.
+#[derive(Debug, Default)]
+pub struct Changes {
+    /// Whether a send was stored.
+    pub has_sends: bool,
+    /// Whether an effect was stored, or effects were resumed.
+    pub has_effects: bool,
+    /// The earliest time for which a timer was stored.
+    pub earliest_timer: Option<Timestamp>,
+    /// The calls that an operator has retried or dropped.
+    pub resolved: Vec<CallId>,
+    /// The waiting calls whose last send has ended, with their responses.
+    pub answered: Vec<(CallName, Remembered)>,
+}
+
+/// Applies the operations of one call. `waiter` is the call, if it waits for its sends.
+pub(super) fn apply(
+    transaction: &mut Transaction<'_>,
+    operations: &[Operation],
+    waiter: Option<RequestId>,
+    changes: &mut Changes,
+) -> Result<(), StoreError> {
+    if operations.is_empty() {
+        return Ok(());
+    }
+    let before = Counts::read(transaction)?;
+    let mut shard = PendingCalls { transaction, counts: before, changes };
+    for operation in operations {
+        shard.apply(operation, waiter)?;
+    }
+    if shard.counts != before {
+        shard.counts.write(shard.transaction);
+    }
+    Ok(())
+}
+
+/// Returns the timer that a key has set under a name.
+///
+/// # Errors
+/// Any error from reading the shard.
+pub fn find_timer(
+    transaction: &Transaction<'_>,
+    key: &[u8],
+    name: &TimerName,
+) -> Result<Option<CallId>, StoreError> {
+    let stored = transaction.get_own(&name_record(key, name))?;
+    stored.map(|stored| decode_record("the name of a timer", stored, CallId::take)).transpose()
+}
+
+fn name_record(key: &[u8], name: &TimerName) -> Vec<u8> {
+    let mut record = vec![NAME];
+    let mut to = Writer::new(&mut record);
+    to.put_array(&slot_of_key(key).get().to_be_bytes());
+    to.put_bytes(key);
+    name.put(&mut to);
+    record
+}
+
+/// The pending calls of a shard while operations are applied.
+struct PendingCalls<'p, 't> {
+    transaction: &'p mut Transaction<'t>,
+    counts: Counts,
+    changes: &'p mut Changes,
+}
+
+impl PendingCalls<'_, '_> {
+    fn apply(
+        &mut self,
+        operation: &Operation,
+        waiter: Option<RequestId>,
+    ) -> Result<(), StoreError> {
+        match operation {
+            Operation::Send(envelope) => _ = self.send(envelope.clone(), waiter),
+            Operation::SetTimer(envelope, timer) => self.set_timer(envelope, timer)?,
+            Operation::CancelTimer { key, name } => self.cancel(key, name)?,
+            Operation::Fire { id, key } => {
+                if let Some(call) = self.take(*id)? {
+                    self.fire(call, key.as_ref())?;
+                }
+            }
+            Operation::End { id, outcome } => {
+                if let Some(call) = self.take(*id)? {
+                    self.end(call, outcome)?;
+                }
+            }
+            Operation::Fail { id, failure } => {
+                if let Some(call) = self.take(*id)? {
+                    self.store(PendingCall { failure: Some(failure.clone()), ..call });
+                }
+            }
+            Operation::Retry { id } => {
+                self.changes.resolved.push(*id);
+                match self.take(*id)? {
+                    Some(call) if id.queue == Queue::Dead => _ = self.send(call.envelope, None),
+                    Some(call) => self.store(PendingCall { failure: None, ..call }),
+                    None => {}
+                }
+            }
+            Operation::Receipt(receipt) => receipt.apply(self.transaction)?,
+            Operation::ResumeEffects => {
+                hold::release(self.transaction);
+                self.changes.has_effects = true;
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores a new send or effect.
+    fn send(&mut self, envelope: Envelope, waiter: Option<RequestId>) -> CallId {
+        let is_effect = envelope.target.key().is_none();
+        self.changes.has_effects |= is_effect;
+        self.changes.has_sends |= !is_effect;
+        let call = self.create(if is_effect { Queue::Effects } else { Queue::Sends }, envelope);
+        let id = call.id;
+        self.store(PendingCall { waiter, ..call });
+        id
+    }
+
+    fn set_timer(&mut self, envelope: &Envelope, timer: &Timer) -> Result<(), StoreError> {
+        if let Some(name) = &timer.name {
+            self.cancel(&envelope.from, name)?;
+        }
+        let call = self.create(Queue::Timers, envelope.clone());
+        self.store(PendingCall { timer: Some(timer.clone()), ..call });
+        Ok(())
+    }
+
+    fn cancel(&mut self, key: &[u8], name: &TimerName) -> Result<(), StoreError> {
+        if let Some(id) = find_timer(self.transaction, key, name)? {
+            self.take(id)?;
+        }
+        Ok(())
+    }
+
+    fn fire(&mut self, mut call: PendingCall, key: Option<&Bytes>) -> Result<(), StoreError> {
+        let mut envelope = tick_of(&call);
+        if let Some(key) = key {
+            envelope.target.address = Address::Key(key.clone());
+        }
+        let Some(timer) = &mut call.timer else { return Ok(()) };
+        let is_overlapping = timer.tick.map_or(Ok(false), |id| id.is_pending(self.transaction))?;
+        if !is_overlapping {
+            timer.tick = Some(self.send(envelope, None));
+        }
+        self.repeat(call);
+        Ok(())
+    }
+
+    fn end(&mut self, call: PendingCall, outcome: &Outcome) -> Result<(), StoreError> {
+        let envelope = tick_of(&call);
+        let (compensation, becomes_dead) = match outcome {
+            Outcome::Done | Outcome::Dropped { compensates: false } => (None, false),
+            Outcome::Dropped { compensates: true } => (envelope.compensation(), false),
+            Outcome::Rejected(_) => {
+                (envelope.compensation(), envelope.or_else.is_empty() && !envelope.is_lenient)
+            }
+            Outcome::Unknown => (None, true),
+        };
+        let error = outcome.error(&envelope.target);
+        if let Some(waiter) = call.waiter {
+            let has_ended = compensation.is_none();
+            let answered = replies::note_end(self.transaction, waiter, has_ended, error.as_ref())?;
+            self.changes.answered.extend(answered);
+        }
+        if let Some(compensation) = compensation {
+            self.send(compensation, call.waiter);
+        }
+        if let Some(error) = error.filter(|_| becomes_dead) {
+            self.store_dead(envelope, error);
+        }
+        match outcome {
+            Outcome::Dropped { .. } => self.changes.resolved.push(call.id),
+            _ => self.repeat(call),
+        }
+        Ok(())
+    }
+
+    fn store_dead(&mut self, envelope: Envelope, error: Rejection) {
+        let call = self.create(Queue::Dead, envelope);
+        let (since, error) = (call.created, error.message);
+        let failure = Some(Failure { attempts: 1, since, retry_at: None, error });
+        self.store(PendingCall { failure, ..call });
+    }
+
+    /// Stores the next tick of a call, if it is a recurring timer.
+    fn repeat(&mut self, mut call: PendingCall) {
+        if let Some(Timer { due, every: Some(every), .. }) = &mut call.timer {
+            *due = next_tick(*due, *every, self.transaction.timestamp());
+            self.store(PendingCall { failure: None, ..call });
+        }
+    }
+
+    /// Numbers a new call.
+    fn create(&mut self, queue: Queue, envelope: Envelope) -> PendingCall {
+        let created = self.transaction.timestamp();
+        let id = CallId::new(queue, envelope.home(), self.counts.next_number(created));
+        PendingCall { id, envelope, created, waiter: None, timer: None, failure: None }
+    }
+
+    /// Stores a call. A timer is stored under the time of its next attempt, and under its name.
+    fn store(&mut self, mut call: PendingCall) {
+        if let Some(timer) = &call.timer {
+            let wake = timer.due.max(call.retry_at());
+            call.id.wake = wake;
+            let earliest = self.changes.earliest_timer.get_or_insert(wake);
+            *earliest = wake.min(*earliest);
+            if let Some(name) = &timer.name {
+                let mut stored = vec![VERSION];
+                call.id.put(&mut Writer::new(&mut stored));
+                self.transaction.put_own(&name_record(&call.envelope.from, name), stored);
+            }
+        }
+        call.store(self.transaction, &mut self.counts);
+    }
+
+    /// Removes a call and returns it.
+    fn take(&mut self, id: CallId) -> Result<Option<PendingCall>, StoreError> {
+        let Some(call) = id.find(self.transaction)? else { return Ok(None) };
+        call.remove(self.transaction, &mut self.counts);
+        if let Some(Timer { name: Some(name), .. }) = &call.timer {
+            self.transaction.delete_own(&name_record(&call.envelope.from, name));
+        }
+        Ok(Some(call))
+    }
+}
+
+/// The envelope of a call. The effects of a recurring timer get different ids for each tick, and
+/// the same ids if a restored shard repeats the tick.
+fn tick_of(call: &PendingCall) -> Envelope {
+    let mut envelope = call.envelope.clone();
+    if let Some(Timer { due, every: Some(_), .. }) = &call.timer {
+        for target in std::iter::once(&mut envelope.target).chain(&mut envelope.or_else) {
+            if let Address::Effect(id) = &mut target.address {
+                *id = digest(&[&due.as_micros().to_le_bytes()[..], &id[..]].concat());
+            }
+        }
+    }
+    envelope
+}
+
+/// The first tick after both `due` and `now`.
+fn next_tick(due: Timestamp, every: Duration, now: Timestamp) -> Timestamp {
+    let every = i64::try_from(every.as_micros()).unwrap_or(i64::MAX).max(1);
+    let missed = now.as_micros().saturating_sub(due.as_micros()).max(0) / every;
+    let later = missed.saturating_add(1).saturating_mul(every);
+    Timestamp::from_micros(due.as_micros().saturating_add(later))
+}

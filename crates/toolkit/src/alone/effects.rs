@@ -1,0 +1,106 @@
+//! Runs the effects of a test, or their mocks.
+
+use std::collections::BTreeMap;
+use std::panic::resume_unwind;
+use std::sync::OnceLock;
+
+use breccia_service::commit;
+use breccia_service::commit::envelope::{Outcome, Target};
+use breccia_service::commit::pending::PendingCall;
+use bytes::Bytes;
+use prost::Message;
+use tokio::runtime::{Builder, Runtime};
+use tonic::{Code, Status};
+
+use super::Alone;
+use crate::Result;
+use crate::called_by::CalledBy;
+use crate::effect::Effect;
+use crate::limits::EFFECT_TIME_MAX;
+use crate::registry::{AnyService, Method, Opened};
+use crate::sends::rejection;
+
+type Mock = Box<dyn Fn(&Effect, Bytes) -> Result<()> + Send + Sync>;
+
+/// The means by which a test runs effects.
+#[derive(Default)]
+pub(super) struct Effects {
+    mocks: BTreeMap<String, Mock>,
+    /// One runtime for all effects, because a service may keep connections between them.
+    runtime: OnceLock<std::io::Result<Runtime>>,
+}
+
+impl Drop for Effects {
+    fn drop(&mut self) {
+        // An asynchronous test must not block until the runtime has stopped.
+        if let Some(Ok(runtime)) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+impl<S: Send + Sync + 'static> Alone<S> {
+    /// Replaces the function of an effect, so that the test calls no external system.
+    ///
+    /// An effect without a mock runs its real function on a Tokio runtime of its own, while the
+    /// test's thread waits. A server that the function calls must therefore run on another thread.
+    ///
+    /// # Panics
+    /// If the service has no such effect.
+    pub fn mock_effect<Q: Message + Default>(
+        &mut self,
+        method: &str,
+        run: impl Fn(&Effect, Q) -> Result<()> + Send + Sync + 'static,
+    ) {
+        let is_effect = self.service.traits(method).is_some_and(|traits| traits.is_effect);
+        assert!(is_effect, "{} has no effect {method}", self.service.name());
+        let mock = move |effect: &Effect, request| {
+            run(effect, Q::decode(request).map_err(|error| Status::internal(error.to_string()))?)
+        };
+        self.effects.mocks.insert(method.to_owned(), Box::new(mock));
+    }
+
+    /// Runs an effect. The inner error is a failure, after which the effect is retried.
+    pub(super) fn attempt_effect(
+        &self,
+        call: &PendingCall,
+        id: [u8; 16],
+    ) -> Result<(Result<Outcome, String>, commit::Call)> {
+        let Target { method, request, .. } = &call.envelope.target;
+        let effect = Effect::new(&format!("{:032x}", u128::from_be_bytes(id)));
+        let result = match self.effects.mocks.get(method) {
+            Some(mock) => mock(&effect, request.clone()),
+            None => self.run_effect(method, &effect, request.clone())?,
+        };
+        let mut changes = commit::Call::default();
+        let outcome = match result {
+            Ok(()) => {
+                let placed = self.place(effect.unsent(), &call.envelope.from);
+                changes.operations =
+                    placed.map_err(|error| Status::internal(String::from(error)))?;
+                Ok(Outcome::Done)
+            }
+            Err(status) if status.code() == Code::FailedPrecondition => {
+                Ok(Outcome::Rejected(rejection(&status)))
+            }
+            Err(status) => Err(status.message().to_owned()),
+        };
+        Ok((outcome, changes))
+    }
+
+    /// Runs the function of an effect. The inner result is the function's own.
+    fn run_effect(&self, method: &str, effect: &Effect, request: Bytes) -> Result<Result<()>> {
+        let Some(Method::Effect { run }) = self.open.method(method) else {
+            return Err(Status::internal("the method is not an effect"));
+        };
+        let build = || Builder::new_current_thread().enable_all().build();
+        let runtime = self.effects.runtime.get_or_init(build).as_ref();
+        let runtime = runtime.map_err(|error| Status::internal(error.to_string()))?;
+        let running = CalledBy::Service.run_async(run(effect.clone(), request));
+        let running = async { tokio::time::timeout(EFFECT_TIME_MAX, running).await };
+        // The test's own thread may belong to a runtime, and then cannot enter another one.
+        let ended = std::thread::scope(|scope| scope.spawn(|| runtime.block_on(running)).join());
+        let late = |_| Status::internal(format!("it ran for more than {EFFECT_TIME_MAX:?}"));
+        Ok(ended.unwrap_or_else(|panic| resume_unwind(panic)).map_err(late)?.map(drop))
+    }
+}

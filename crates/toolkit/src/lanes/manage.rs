@@ -1,0 +1,126 @@
+//! A leader's part of an operator's request to list, retry or drop calls, or to resume effects.
+//!
+//! ```text
+//! request   80 | whether it changes calls, u8 | version u8 = 1 | JSON
+//! response  version u8 = 1 | JSON
+//! ```
+
+mod change;
+mod search;
+
+use std::sync::Arc;
+
+use breccia_node::LeadError;
+use breccia_service::commit::pending::Counts;
+use breccia_service::commit::{Operation, hold};
+use breccia_types::{RequestError, Slot};
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::{LOST, LaneState};
+use crate::pending::{CallFilter, PendingCall};
+use change::Change;
+
+/// The first byte of a request, which distinguishes it from the other requests of the lanes.
+pub(super) const TAG: u8 = 0x80;
+const VERSION: u8 = 1;
+
+/// An operator's request to the leader of a shard.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Request {
+    pub(crate) action: Action,
+    pub(crate) filter: CallFilter,
+}
+
+/// What a leader does with the calls that match a filter.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Action {
+    List,
+    /// Counts all calls by method.
+    Count,
+    Retry,
+    Drop,
+    /// Drops the calls, and sends their `or_else` calls.
+    Refuse,
+    /// Lets the shard run the effects that it holds.
+    Resume,
+}
+
+/// The response of a shard's leader.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Response {
+    /// The number of calls that match the filter.
+    pub(crate) matched: u64,
+    pub(crate) calls: Vec<PendingCall>,
+    /// The number of calls to each service and method.
+    pub(crate) methods: Vec<((String, String), u64)>,
+    /// The number of calls that were changed, or 1 if the shard's effects were resumed.
+    pub(crate) changed: u64,
+    pub(crate) skipped: u64,
+    /// The reason why some calls were neither changed nor skipped.
+    pub(crate) reason: Option<String>,
+}
+
+impl Request {
+    pub(crate) fn encode(&self) -> Result<Bytes, RequestError> {
+        let changes_calls = matches!(self.action, Action::Retry | Action::Drop | Action::Refuse);
+        encode(vec![TAG, u8::from(changes_calls)], self)
+    }
+}
+
+impl Response {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, RequestError> {
+        decode(bytes)
+    }
+}
+
+/// Whether a request to the lanes can be sent again when its response is lost. A change cannot,
+/// because its filter may match the `or_else` calls that its first execution has sent.
+pub(super) fn may_repeat(request: &[u8]) -> bool {
+    !request.starts_with(&[TAG, 1])
+}
+
+/// Serves an encoded [`Request`]. The node's services need not be open.
+pub(super) async fn answer(shared: &Arc<LaneState>, request: Bytes) -> Result<Bytes, RequestError> {
+    let Request { action, filter } = decode(request.get(2..).unwrap_or_default())?;
+    let response = match action {
+        Action::List => search::list(shared, filter).await,
+        Action::Count => search::count(shared).await,
+        Action::Retry => change::apply(shared, filter, Change::Retry).await,
+        Action::Drop => change::apply(shared, filter, Change::Drop { compensates: false }).await,
+        Action::Refuse => change::apply(shared, filter, Change::Drop { compensates: true }).await,
+        Action::Resume => resume(shared).await,
+    };
+    match response {
+        Ok(response) => encode(Vec::new(), &response),
+        Err(LeadError::Lost) => Err(LOST),
+        Err(LeadError::Failed(error)) => Err(error),
+    }
+}
+
+async fn resume(shared: &Arc<LaneState>) -> Result<Response, LeadError> {
+    let reading = shared.read(|work| Ok((hold::is_held(work)?, Counts::read(work)?.effects)));
+    let (true, effects) = reading.await? else { return Ok(Response::default()) };
+    let shard = shared.lead.shard();
+    let slots = shared.lead.node()?.placement().slot_range(shard);
+    let slot = slots.and_then(|slots| Slot::new(*slots.start())).ok_or(LeadError::Lost)?;
+    shared.operate(slot, vec![Operation::ResumeEffects]).await?;
+    tracing::info!(%shard, effects, "resumed the effects of a restored shard");
+    Ok(Response { matched: effects, changed: 1, ..Response::default() })
+}
+
+fn encode(mut out: Vec<u8>, message: &impl Serialize) -> Result<Bytes, RequestError> {
+    out.push(VERSION);
+    serde_json::to_writer(&mut out, message).map_err(RequestError::internal)?;
+    Ok(out.into())
+}
+
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, RequestError> {
+    match bytes.split_first() {
+        Some((&VERSION, json)) => serde_json::from_slice(json).map_err(RequestError::internal),
+        _ => Err(RequestError::internal("a message about stored calls has an unknown version")),
+    }
+}
