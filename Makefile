@@ -10,6 +10,10 @@ PREFIX ?= /usr/local
 # The build profile of `make run` and `make cluster`: `quick` builds sooner, `release` runs faster.
 PROFILE ?= quick
 ENV := . tools/env.sh;
+# The quick build has a workspace of its own, so that `breccia new` can reuse what it compiles.
+QUICK := $${CARGO_TARGET_DIR:-target}/quick
+BUILD_QUICK := --manifest-path tools/quick/Cargo.toml --target-dir $(QUICK)/cargo -p breccia-quick
+BUILD = cargo build $(if $(filter quick,$(PROFILE)),$(BUILD_QUICK),--profile $(PROFILE) --locked)
 # Builds two targets in parallel. make's job server limits their jobs to the number of processors.
 SIDE_BY_SIDE := $(MAKE) --no-print-directory -j$(shell nproc)
 
@@ -26,7 +30,8 @@ build: start ## Build the release binaries
 .PHONY: start
 start: packages headers
 	@+$(SIDE_BY_SIDE) rocksdb crates PROFILE=$(PROFILE)
-	@$(ENV) cargo build --profile $(PROFILE) --locked -p breccia -p breccia-load
+	@$(ENV) $(BUILD) -p breccia -p breccia-load
+	@[ $(PROFILE) != quick ] || ln -sf cargo/debug/{breccia,breccia-load} $(QUICK)
 
 .PHONY: packages headers rocksdb crates
 packages:
@@ -37,8 +42,12 @@ headers rocksdb: packages
 	@+[ "$$(uname -m)" != x86_64 ] || { $(ENV) $(MAKE) --no-print-directory -f tools/rocksdb.mk DIR="$$rocksdb_cache" $@; }
 
 # The crates of the binary, which compile alongside RocksDB because only the linker needs it.
-crates:
-	@+ROCKSDB_FOLLOWS=1; $(ENV) cargo build --profile $(PROFILE) --locked --lib -p breccia
+crates: $(if $(filter quick,$(PROFILE)),tools/quick/Cargo.lock)
+	@+ROCKSDB_FOLLOWS=1; $(ENV) $(BUILD) --lib -p breccia -p breccia-load
+
+# Cargo keeps these versions, and removes the packages that the quick build does not use.
+tools/quick/Cargo.lock: Cargo.lock
+	@cp $< $@
 
 run: start ## Start three nodes in one process with the flights sample, until Ctrl-C
 	@[ $(PROFILE) != quick ] || echo "run: this quick build runs slower than a release build;" \
@@ -49,7 +58,7 @@ run: start ## Start three nodes in one process with the flights sample, until Ct
 cluster: start ## Start three nodes as three processes, until Ctrl-C
 	@exec tools/cluster.sh $${CARGO_TARGET_DIR:-target}/$(PROFILE)/breccia $(DATA)-cluster
 
-install: build ## Install the binaries into PREFIX (/usr/local), with separate debug information
+install: build ## Install the binaries, their debug information and the source into PREFIX (/usr/local)
 	@tools/install.sh $(PREFIX)
 
 package: build ## Build a Debian package and an archive in target/package; option: VERSION
@@ -57,7 +66,7 @@ package: build ## Build a Debian package and an archive in target/package; optio
 	@tools/package.sh $(VERSION)
 
 test-install: build ## Test every installation method in the manual
-	@tools/setup.sh dpkg-dev:dpkg-shlibdeps debootstrap:debootstrap qemu-user:qemu-x86_64
+	@tools/setup.sh dpkg-dev:dpkg-shlibdeps debootstrap:debootstrap qemu-user:qemu-x86_64 curl:curl
 	@tools/test-install.sh
 
 format: ## Check the formatting

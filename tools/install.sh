@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Installs stripped release binaries. Their debug information goes into a directory next to them,
-# where backtraces and debuggers find it.
+# where backtraces and debuggers find it. The source, which `breccia new` needs, goes into
+# PREFIX/lib/breccia.
 #
 #   tools/install.sh PREFIX
 set -euo pipefail
@@ -10,6 +11,7 @@ release=$(realpath "${CARGO_TARGET_DIR:-target}/release")
 prefix=$(realpath -m "$1")
 stripped=$(mktemp -d)
 trap 'rm -rf "$stripped"' EXIT
+tools/copy-source.sh "$stripped/source"
 cd "$stripped"
 as_owner=()
 mkdir -p "$prefix" 2>/dev/null && [ -w "$prefix" ] || as_owner=(sudo)
@@ -22,3 +24,7 @@ for program in breccia breccia-load; do
   "${as_owner[@]}" install -m755 "$program" "$prefix/bin/$program.new"
   "${as_owner[@]}" mv "$prefix/bin/$program.new" "$prefix/bin/$program"
 done
+
+"${as_owner[@]}" mkdir -p "$prefix/lib"
+"${as_owner[@]}" rm -rf "$prefix/lib/breccia"
+"${as_owner[@]}" cp -r --preserve=mode,timestamps source "$prefix/lib/breccia"

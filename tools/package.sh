@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds a Debian package and an archive of the release binaries, in target/package.
+# Builds a Debian package and an archive of the release binaries and the source, in target/package.
 #
 #   tools/package.sh [VERSION]
 #
@@ -51,6 +51,7 @@ licences() {
 }
 
 install -Dst "$root/usr/bin" "$target/release/breccia" "$target/release/breccia-load"
+tools/copy-source.sh "$root/usr/lib/breccia"
 install -Dm644 packaging/breccia.service "$root/usr/lib/systemd/system/breccia.service"
 install -Dm644 packaging/breccia.toml "$root/etc/breccia/breccia.toml"
 install -Dm644 -t "$share/doc/breccia" README.md LICENSE
@@ -102,6 +103,7 @@ Architecture: $architecture
 Maintainer: $maintainer
 Installed-Size: $(du -sk --exclude=DEBIAN "$root" | cut -f1)
 Depends: $libraries, passwd
+Suggests: g++, libclang-dev
 Section: database
 Priority: optional
 Description: distributed key-value database on RocksDB

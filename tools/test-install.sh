@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Tests every installation method in docs/start.md, each in an empty directory: installing from git,
 # installing the Debian package on a fresh Debian system, and using the Rust client in a new
-# project.
+# project. It also creates services from the package, the archive and the quick build.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -127,8 +127,38 @@ in_debian dpkg --purge breccia
 [ -d "$root/var/lib/breccia/db" ]
 rm "$target"/package/*0.0.1*
 
-say "an application-defined service in a new project"
-"$target/release/breccia" new "$work/shop"
-(cd "$work/shop" && CARGO_TARGET_DIR=$target/new cargo test --quiet)
+# Starts the program of a new project, and calls its service.
+first_call() {
+  serve "$1" serve --data "$1.data"
+  [ "$(curl -fsS --retry 10 "$http/shop.v1.Stock/Receive" -H 'content-type: application/json' \
+    -d '{"article": "shoe", "pieces": 2}')" = '{"free":"2"}' ]
+}
+# Runs a command without the variables of the checkout's builds.
+as_user() { env -u CARGO_TARGET_DIR -u ROCKSDB_LIB_DIR -u ROCKSDB_INCLUDE_DIR -u LIBCLANG_PATH -u CFLAGS "$@"; }
+
+say "a service in a new project, from the package"
+dpkg-deb --extract "$target/package/breccia_${version}_$(dpkg --print-architecture).deb" "$work/deb"
+as_user BRECCIA_CACHE="$work/empty" "$work/deb/usr/bin/breccia" new "$work/shop"
+(cd "$work/shop" && as_user cargo build --quiet && as_user cargo test --quiet)
+first_call "$work/shop/target/debug/shop"
+end
+
+say "a service with SQL in a new project, from the archive"
+mkdir "$work/archive"
+tar -C "$work/archive" --strip-components=1 -xf "$target/package/breccia-$version-linux-$(uname -m).tar.gz"
+as_user BRECCIA_CACHE="$work/empty" "$work/archive/bin/breccia" new --sql "$work/with-sql"
+(cd "$work/with-sql" && as_user cargo build --quiet)
+first_call "$work/with-sql/target/debug/with-sql"
+"$target/release/breccia" sql 'select count(*) from redis' --server "$http"
+end
+
+say "a service in a new project, from the quick build"
+as_user make --no-print-directory start PROFILE=quick
+as_user target/quick/breccia new "$work/quick"
+(cd "$work/quick" && as_user cargo add --quiet tokio --features net,io-util && as_user cargo build --color never) 2>&1 |
+  tee "$work/quick.log"
+[ "$(awk '$1 == "Compiling" { print $2 }' "$work/quick.log")" = quick ]
+first_call "$work/quick/target/debug/quick"
+end
 
 say "all installation tests passed"

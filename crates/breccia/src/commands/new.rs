@@ -26,6 +26,13 @@ const FILES: [(&str, &str); 5] = [
     example!("src/shop.rs"),
 ];
 
+/// The manifest of the workspace that `make run` builds.
+const QUICK_MANIFEST: &str = include_str!("../../../../tools/quick/Cargo.toml");
+/// The directory of a checkout into which `make run` compiles.
+const QUICK_BUILD: &str = "target/quick/cargo/debug";
+/// The directory of compiled C and C++ libraries, which only an installed source has.
+const PREBUILT: &str = "prebuilt";
+
 /// Arguments of `new`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -35,9 +42,12 @@ pub(crate) struct NewArgs {
     /// The directory of the project, which must not exist. Its last component is the project name
     path: PathBuf,
     /// The source of the Breccia crates: the URL of the repository, or the path of a checkout
-    /// [default: the checkout that this binary was built in]
+    /// [default: the checkout that this binary was built in, or the source installed with it]
     #[arg(long, value_name = "URL|DIR")]
     source: Option<String>,
+    /// Include SQL, which a project on the installed source omits to shorten its first build
+    #[arg(long)]
+    sql: bool,
 }
 
 /// Writes a project.
@@ -58,15 +68,22 @@ pub(crate) fn run(args: &NewArgs) -> Result<Exit> {
     }
     let source = match &args.source {
         Some(source) => source.clone(),
-        None => checkout().ok_or_else(|| {
+        None => env::current_exe().ok().and_then(|binary| source_of(&binary)).ok_or_else(|| {
             Failure::usage("cannot find the Breccia sources: use --source URL or --source DIR")
         })?,
     };
-    write(&args.path.join("Cargo.toml"), &manifest(name, &source)?)?;
+    let is_installed = Path::new(&source).join(PREBUILT).is_dir();
+    let features = is_installed.then_some(if args.sql { "[\"sql\"]" } else { "[]" });
+    write(&args.path.join("Cargo.toml"), &manifest(name, &source, features)?)?;
     write(&args.path.join(".gitignore"), "/target\n/breccia-data*\n")?;
     write(&args.path.join("rust-toolchain.toml"), include_str!("../../../../rust-toolchain.toml"))?;
     let mut settings = include_str!("../../../../.cargo/config.toml").to_owned();
-    if Path::new(&source).is_dir() {
+    if let Ok(folder) = Path::new(&source).canonicalize() {
+        // Cargo also reads the settings of parent directories. It would pass each flag twice, and
+        // therefore compile every crate again.
+        if args.path.canonicalize()?.starts_with(folder) {
+            settings.clear();
+        }
         settings.push_str(&environment(Path::new(&source))?);
         // Use the dependency versions that the checkout was tested with.
         let versions = fs::read_to_string(Path::new(&source).join("Cargo.lock"));
@@ -75,6 +92,10 @@ pub(crate) fn run(args: &NewArgs) -> Result<Exit> {
     write(&args.path.join(".cargo/config.toml"), &settings)?;
     for (file, content) in FILES {
         write(&args.path.join(file), content)?;
+    }
+    copy_build(&Path::new(&source).join(QUICK_BUILD), &args.path.join("target"));
+    if is_installed && !args.sql {
+        println!("SQL is omitted; to include it, add the feature \"sql\" to breccia in Cargo.toml");
     }
     let path = args.path.display();
     println!(
@@ -90,18 +111,20 @@ fn write(path: &Path, content: &str) -> Result<()> {
     fs::write(path, content).with_context(failed)
 }
 
-/// The checkout that contains this binary, if any.
-fn checkout() -> Option<String> {
-    let binary = env::current_exe().ok()?;
-    let is_checkout = |folder: &&Path| folder.join("crates/breccia/Cargo.toml").is_file();
-    binary.ancestors().find(is_checkout).map(|folder| folder.display().to_string())
+/// The source that was installed with `binary`, or else the checkout that contains it.
+fn source_of(binary: &Path) -> Option<String> {
+    let installed = binary.ancestors().nth(2).map(|prefix| prefix.join("lib/breccia"));
+    let is_source = |folder: &PathBuf| folder.join("crates/breccia/Cargo.toml").is_file();
+    let checkout = || binary.ancestors().map(Path::to_path_buf).find(is_source);
+    installed.filter(is_source).or_else(checkout).map(|folder| folder.display().to_string())
 }
 
 /// The `[env]` section with the variables that builds in a checkout use, such as the path of its
 /// compiled RocksDB.
 fn environment(checkout: &Path) -> Result<String> {
     const SCRIPT: &str = ". tools/env.sh; for name in ROCKSDB_LIB_DIR ROCKSDB_INCLUDE_DIR \
-        LIBCLANG_PATH CFLAGS; do [ -z \"${!name-}\" ] || echo \"$name=${!name}\"; done";
+        JEMALLOC_OVERRIDE LIBCLANG_PATH CFLAGS; \
+        do [ -z \"${!name-}\" ] || echo \"$name=${!name}\"; done";
     if !checkout.join("tools/env.sh").is_file() {
         return Ok(String::new());
     }
@@ -113,32 +136,57 @@ fn environment(checkout: &Path) -> Result<String> {
     Ok(format!("\n[env]\n{}", lines.collect::<String>()))
 }
 
-/// Breccia's own `dev` profile, which optimizes the crates that every row passes through.
-fn profile() -> &'static str {
-    const MANIFEST: &str = include_str!("../../../../Cargo.toml");
-    let (_, profile) = MANIFEST.split_once("\n[profile.dev]").unwrap_or_default();
-    profile.split("\n\n# ").next().unwrap_or_default()
+/// Copies the crates that `make run` compiled, if there are any, into a project's `target`.
+///
+/// Projects cannot share one build directory: Cargo would take the output of one project for that
+/// of another with the same name, and `cargo clean` would empty it for all of them.
+fn copy_build(build: &Path, target: &Path) {
+    if !build.is_dir() {
+        return;
+    }
+    let copy = target.join("debug");
+    let parts = [".fingerprint", "build", "deps"].map(|part| build.join(part));
+    // `cp -a` preserves the modification times, from which Cargo decides what is up to date.
+    let copied = fs::create_dir_all(&copy)
+        .and_then(|()| Command::new("cp").arg("-a").arg("--").args(parts).arg(&copy).status());
+    if !copied.is_ok_and(|status| status.success()) {
+        let _ = fs::remove_dir_all(target);
+        eprintln!("cannot copy {}, so the first build compiles every crate", build.display());
+    }
 }
 
-/// The project's `Cargo.toml`.
-fn manifest(name: &str, source: &str) -> Result<String> {
+/// The `dev` profile of `make run`. With an installed source there is no build to reuse, so the
+/// profile does not optimize Breccia's own crates, which shortens the first build.
+fn profile(is_installed: bool) -> String {
+    let (_, profile) = QUICK_MANIFEST.split_once("\n[profile.dev]").unwrap_or_default();
+    let is_omitted =
+        |line: &str| is_installed && line.starts_with("breccia-") && line.contains("opt-level");
+    profile.split_inclusive('\n').filter(|line| !is_omitted(line)).collect()
+}
+
+/// The project's `Cargo.toml`. For an installed source, `features` is the TOML array that replaces
+/// the default features of `breccia`.
+fn manifest(name: &str, source: &str, features: Option<&str>) -> Result<String> {
     let folder = Path::new(source);
     let of = |part: &str| match folder.is_dir() {
         true => {
             let path = folder.canonicalize()?.join("crates").join(part);
-            Ok::<_, std::io::Error>(format!("{{ path = {:?} }}", path.display().to_string()))
+            Ok::<_, std::io::Error>(format!("path = {:?}", path.display().to_string()))
         }
-        false => Ok(format!("{{ git = {source:?} }}")),
+        false => Ok(format!("git = {source:?}")),
     };
-    let (breccia, build) = (of("breccia")?, of("build")?);
+    let (mut breccia, build) = (of("breccia")?, of("build")?);
+    if let Some(features) = features {
+        breccia.push_str(&format!(", default-features = false, features = {features}"));
+    }
     Ok(format!(
         "[package]\nname = {name:?}\nversion = \"0.1.0\"\nedition = \"2024\"\n\n\
-         [dependencies]\nbreccia = {breccia}\nprost = \"0.14\"\nprost-types = \"0.14\"\n\n\
-         [build-dependencies]\nbreccia-build = {build}\n\n\
+         [dependencies]\nbreccia = {{ {breccia} }}\nprost = \"0.14\"\nprost-types = \"0.14\"\n\n\
+         [build-dependencies]\nbreccia-build = {{ {build} }}\n\n\
          [dev-dependencies]\n\
          tokio = {{ version = \"1\", features = [\"macros\", \"rt-multi-thread\"] }}\n\n\
-         [workspace]\n\n[profile.dev]{profile}\n",
-        profile = profile(),
+         [workspace]\n\n[profile.dev]{profile}",
+        profile = profile(features.is_some()),
     ))
 }
 
@@ -151,23 +199,84 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("shop");
         let source = Some(folder.path().display().to_string());
-        run(&NewArgs { path: path.clone(), source: source.clone() }).expect("writes");
+        run(&NewArgs { path: path.clone(), source: source.clone(), sql: false }).expect("writes");
         let written = fs::read_to_string(path.join("Cargo.toml")).expect("reads");
         let manifest: toml::Table = written.parse().expect("TOML");
         let dependencies = manifest["dependencies"].as_table().expect("dependencies");
         let from = dependencies["breccia"]["path"].as_str().expect("a path");
         assert!(from.ends_with("crates/breccia"), "{from}");
         assert!(path.join("proto/stock.proto").is_file());
-        let optimised = &manifest["profile"]["dev"]["package"]["zstd-sys"]["opt-level"];
-        assert_eq!(optimised.as_integer(), Some(3), "{written}");
+        let quick: toml::Table = QUICK_MANIFEST.parse().expect("TOML");
+        assert_eq!(manifest["profile"], quick["profile"]);
+        assert_eq!(dependencies["breccia"].as_table().expect("a table").len(), 1, "{written}");
+        for name in dependencies.keys().filter(|name| *name != "breccia") {
+            assert_eq!(dependencies.get(name), quick["dependencies"].get(name), "{name}");
+        }
         assert_eq!(manifest["profile"].as_table().expect("profiles").len(), 1);
-        let again = run(&NewArgs { path, source }).expect_err("it exists").to_string();
+        let again = run(&NewArgs { path, source, sql: false }).expect_err("it exists").to_string();
         assert!(again.contains("already exists"), "{again}");
         let checkout = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let settings = environment(&checkout).expect("settings");
         let settings: toml::Table = settings.parse().expect("TOML");
         assert!(settings["env"]["CFLAGS"].is_str(), "{settings}");
-        let by_url = super::manifest("a", "https://example.org/breccia.git").expect("a manifest");
+        let by_url =
+            super::manifest("a", "https://example.org/breccia.git", None).expect("a manifest");
         assert!(by_url.contains("breccia = { git = \"https://example.org/breccia.git\" }"));
+    }
+
+    /// Creates a project in `path`, and returns its manifest.
+    fn create(path: &Path, source: &Path, sql: bool) -> toml::Table {
+        let source = Some(source.display().to_string());
+        run(&NewArgs { path: path.to_owned(), source, sql }).expect("writes");
+        fs::read_to_string(path.join("Cargo.toml")).expect("reads").parse().expect("TOML")
+    }
+
+    #[test]
+    fn a_project_starts_with_a_copy_of_the_quick_build_that_keeps_its_timestamps() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (source, path) = (folder.path().join("breccia"), folder.path().join("shop"));
+        let files = [".fingerprint/a/lib-a", "build/a/output", "deps/liba.rlib"];
+        let compiled = std::time::UNIX_EPOCH + std::time::Duration::from_secs(1_000_000_000);
+        for file in files.map(|file| source.join(QUICK_BUILD).join(file)) {
+            write(&file, "compiled").expect("writes");
+            fs::File::open(file).expect("opens").set_modified(compiled).expect("sets the time");
+        }
+        create(&path, &source, false);
+        for file in files {
+            let copy = fs::metadata(path.join("target/debug").join(file)).expect("a copy");
+            assert_eq!(copy.modified().expect("a time"), compiled, "{file}");
+        }
+    }
+
+    #[test]
+    fn a_project_inside_the_checkout_does_not_repeat_its_compiler_flags() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let source = folder.path().join("breccia");
+        fs::create_dir(&source).expect("creates");
+        for (path, has_flags) in [(source.join("shop"), false), (folder.path().join("shop"), true)]
+        {
+            create(&path, &source, false);
+            let settings = fs::read_to_string(path.join(".cargo/config.toml")).expect("reads");
+            assert_eq!(settings.contains("rustflags"), has_flags, "{settings}");
+        }
+    }
+
+    #[test]
+    fn an_installed_binary_finds_its_source_and_adds_sql_on_request() {
+        let prefix = tempfile::tempdir().expect("a folder");
+        let (binary, source) =
+            (prefix.path().join("bin/breccia"), prefix.path().join("lib/breccia"));
+        assert_eq!(source_of(&binary), None);
+        write(&source.join("crates/breccia/Cargo.toml"), "").expect("writes");
+        fs::create_dir(source.join(PREBUILT)).expect("creates");
+        assert_eq!(source_of(&binary), Some(source.display().to_string()));
+        for (name, sql, features) in [("plain", false, "[]"), ("with-sql", true, "[\"sql\"]")] {
+            let manifest = create(&prefix.path().join(name), &source, sql);
+            let breccia = &manifest["dependencies"]["breccia"];
+            assert_eq!(breccia["default-features"].as_bool(), Some(false));
+            assert_eq!(breccia["features"].to_string(), features);
+            // Cargo warns about settings for a package that is not built.
+            assert!(manifest["profile"]["dev"]["package"].get("breccia-sql").is_none());
+        }
     }
 }

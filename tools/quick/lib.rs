@@ -1,0 +1,1 @@
+//! An empty library, which exists so that Cargo compiles its dependencies.
