@@ -105,8 +105,7 @@ impl Manifest {
     /// Only the files that are not `known` are read, and `on_read` is called after each full chunk.
     pub(crate) fn seal(
         directory: &Path,
-        (kind, shard): (ExportKind, ShardId),
-        comparator: &str,
+        (kind, shard, comparator): (ExportKind, ShardId, &str),
         files: Vec<FilePlacement>,
         known: &Checksums,
         on_read: &dyn Fn(),

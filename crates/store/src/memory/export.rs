@@ -28,8 +28,7 @@ pub(super) fn write(shard: ShardId, rows: &Rows, into: &Path) -> Result<(), Stor
     };
     Manifest::seal(
         into,
-        (ExportKind::Memory, shard),
-        COMPARATOR,
+        (ExportKind::Memory, shard, COMPARATOR),
         vec![placement],
         &Checksums::default(),
         &|| {},

@@ -61,15 +61,15 @@ impl RocksShard {
             return Err(self.export_error(&io::Error::from(io::ErrorKind::AlreadyExists)));
         }
         self.remove(&unfinished(into))?;
-        let origin = (ExportKind::Rocks, self.family_name().shard);
+        let origin = (ExportKind::Rocks, self.family_name().shard, COMPARATOR);
         let sealed = match self.link_files(into) {
             Ok(Some(placed)) => {
                 on_settled();
-                Manifest::seal(into, origin, COMPARATOR, placed, &self.checksums, on_read)
+                Manifest::seal(into, origin, placed, &self.checksums, on_read)
             }
             // Rewritten files reuse names and inodes, so their checksums are not remembered.
             Ok(None) => self.rewrite_files(into, on_settled, may_copy).and_then(|placed| {
-                Manifest::seal(into, origin, COMPARATOR, placed, &Checksums::default(), on_read)
+                Manifest::seal(into, origin, placed, &Checksums::default(), on_read)
             }),
             Err(error) => Err(error),
         };
@@ -301,8 +301,7 @@ mod tests {
         assert!(files.len() > 3, "{} files", files.len());
         Manifest::seal(
             &into,
-            (ExportKind::Rocks, shard),
-            COMPARATOR,
+            (ExportKind::Rocks, shard, COMPARATOR),
             files,
             &Checksums::default(),
             &|| {},
