@@ -300,6 +300,12 @@ async fn ask_one(
             if let DialError::Handshake { source: HandshakeError::Rejected(rejection), .. } = &error
                 && matches!(rejection, Rejection::Unproved { .. })
             {
+                // A node that is still joining rejects even valid keys, and a token can list the
+                // address of such a node, or of this one. `renew_keys` detects invalid keys.
+                if keys.shown.is_some() {
+                    let reason = format!("the node at {address} did not accept this node's keys");
+                    return Err(Setback::ForNow(reason));
+                }
                 let reason = rejection.to_string();
                 return Err(Setback::ForGood(JoinError::NotInvited { reason }));
             }

@@ -108,6 +108,23 @@ async fn a_node_joins_by_one_token_and_strangers_are_told_so_at_once() {
     std::fs::remove_dir_all(directory).expect("removes");
 }
 
+/// A token lists the addresses of all members, and a replacement often reuses one of them.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_joins_although_its_own_address_is_listed_first() {
+    let mut nodes = Cluster::start_with(1, secured).await;
+    let token = token(&nodes.nodes[0]).await;
+    nodes
+        .join_with(&|config: &mut NodeConfig| {
+            let peering = config.peering.as_mut().expect("it has peers");
+            let free = std::net::TcpListener::bind("127.0.0.1:0").expect("binds");
+            peering.listen = free.local_addr().expect("an address").to_string();
+            peering.join = vec![peering.listen.clone(), token.clone()];
+        })
+        .await;
+    assert_eq!(nodes.nodes[1].members().len(), 2);
+    shut_down(&nodes.nodes).await;
+}
+
 /// Writes through every node until told to stop; how many rows there are then.
 async fn write_meanwhile(
     nodes: &[Node],
