@@ -4,17 +4,19 @@
 # text, which LZ4 cannot compress and Zstandard only by a quarter, so all rates count the bytes of
 # files. Everything is in TMPDIR, which needs about six times GIGABYTES.
 #
-#   [GIGABYTES=10] [RATE=2000] [BANDWIDTH_MIB=16] tools/bench-backup.sh
+#   [GIGABYTES=10] [RATE=6000] [BANDWIDTH_MIB=16] tools/bench-backup.sh
 #
 # RATE is the number of writes per second during the throttled backup, and BANDWIDTH_MIB is each
 # node's limit in MiB/s. The default is low because the three nodes share the processors and the disk.
+# Compactions delay writes far more than a backup does, so the two periods that are compared must
+# contain similar amounts of compaction. At a low RATE they do not; the script prints the amounts.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . tools/env.sh
 . tools/bench-nodes.sh
 
 binary=$(realpath "${CARGO_TARGET_DIR:-target}/release/breccia")
-rate=${RATE:-2000}
+rate=${RATE:-6000}
 bandwidth_mib=${BANDWIDTH_MIB:-16}
 
 calculate() { python3 -c "print($1)"; }
@@ -60,7 +62,13 @@ show_peaks() {
   for pid in "${pids[@]}"; do awk '/^VmHWM/ { printf " %d", $2 / 1024 }' "/proc/$pid/status"; done
   echo
 }
+compaction_ticks() {
+  for pid in "${pids[@]:0:3}"; do cat "/proc/$pid/task/"*/stat 2>/dev/null || true; done |
+    awk '/rocksdb:(low|bottom)/ { ticks += $14 + $15 } END { print ticks + 0 }'
+}
 show_writes() { # LABEL
+  local before
+  before=$(compaction_ticks)
   bench --no-load --workload w --records "$records" --rate "$rate" --warmup 1 --seconds "$seconds" |
     python3 -c '
 import json, sys
@@ -68,6 +76,7 @@ run = json.load(sys.stdin)["targets"][0]["rounds"][0]
 writes = run["operations"]["all"]
 print("%s: p99 %.1f ms, longest %.1f ms (%d writes, %d failed, %d not sent)" % (sys.argv[1],
     writes["p99_us"] / 1e3, writes["max_us"] / 1e3, writes["count"], run["failed"], run["unsent"]))' "$1"
+  echo "  compactions used $((($(compaction_ticks) - before) / $(getconf CLK_TCK))) s of processor time"
 }
 
 records=$(calculate "round(${GIGABYTES:-10} * 1e6)")

@@ -105,7 +105,10 @@ impl Jobs {
                 () = working => {}
                 () = state.stop.cancelled() => {}
                 () = state.until_abandoned() => {
-                    tracing::warn!("stopping a backup job whose coordinator has disappeared");
+                    // The coordinator no longer polls a job once it has received the outcome.
+                    if state.outcome.lock().is_none() {
+                        tracing::warn!("stopping a backup job whose coordinator has disappeared");
+                    }
                 }
             }
             task.abort();
