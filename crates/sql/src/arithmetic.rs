@@ -1,7 +1,7 @@
 //! Integer addition, subtraction and multiplication that fail on overflow. DataFusion's own
 //! operators wrap around, although its division already fails.
 
-use std::sync::Arc;
+use std::iter::successors;
 
 use datafusion::arrow::compute::kernels::numeric;
 use datafusion::arrow::datatypes::DataType;
@@ -17,36 +17,39 @@ use datafusion::logical_expr::{
 };
 use datafusion::physical_expr_common::datum;
 
+/// A longer chain of operations, such as `a + b - c + …`, becomes a single call, because the time
+/// that DataFusion needs to plan nested calls grows with the cube of their depth. Shorter chains
+/// stay nested, so that nodes of earlier releases arrive at the same plan.
+const NESTED_OPERATIONS_MAX: usize = 16;
+
 /// Replaces DataFusion's integer operators with the checked ones.
 #[derive(Debug)]
-pub(crate) struct CheckArithmetic {
-    plus: Arc<ScalarUDF>,
-    minus: Arc<ScalarUDF>,
-    times: Arc<ScalarUDF>,
+pub(crate) struct CheckArithmetic;
+
+/// Returns the function and the arguments of `expr` if it is a checked operation.
+fn as_checked(expr: &Expr) -> Option<(&Checked, &[Expr])> {
+    let Expr::ScalarFunction(call) = expr else { return None };
+    Some((call.func.inner().downcast_ref()?, &call.args))
 }
 
-impl CheckArithmetic {
-    pub(crate) fn new() -> Self {
-        let checked = |operator| {
-            let signature =
-                Signature::exact(vec![DataType::Int64, DataType::Int64], Volatility::Immutable);
-            Arc::new(ScalarUDF::new_from_impl(Checked { operator, signature }))
-        };
-        Self {
-            plus: checked(Operator::Plus),
-            minus: checked(Operator::Minus),
-            times: checked(Operator::Multiply),
-        }
+/// Builds the checked form of `left operator right`.
+fn checked(left: Expr, operator: Operator, right: Expr) -> Expr {
+    let chain: Vec<_> =
+        successors(as_checked(&left), |(_, args)| as_checked(args.first()?)).collect();
+    let length: usize = chain.iter().map(|(function, _)| function.operators.len()).sum();
+    if length < NESTED_OPERATIONS_MAX {
+        return Checked::call(vec![operator], vec![left, right]);
     }
-
-    fn of(&self, operator: Operator) -> Option<&Arc<ScalarUDF>> {
-        match operator {
-            Operator::Plus => Some(&self.plus),
-            Operator::Minus => Some(&self.minus),
-            Operator::Multiply => Some(&self.times),
-            _ => None,
-        }
+    let (mut operators, mut operands) = (Vec::new(), Vec::new());
+    for (function, args) in chain.into_iter().rev() {
+        // The first argument of each outer call is the inner call, which has been added already.
+        let added = usize::from(!operators.is_empty());
+        operators.extend(&function.operators);
+        operands.extend(args.iter().skip(added).cloned());
     }
+    operators.push(operator);
+    operands.push(right);
+    Checked::call(operators, operands)
 }
 
 fn is_integer(expr: &Expr, schema: &DFSchema) -> bool {
@@ -74,40 +77,48 @@ impl FunctionRewrite for CheckArithmetic {
         _: &ConfigOptions,
     ) -> Result<Transformed<Expr>> {
         match expr {
-            Expr::BinaryExpr(BinaryExpr { left, op, right })
-                if is_integer(&left, schema) && is_integer(&right, schema) =>
-            {
-                Ok(match self.of(op) {
-                    Some(checked) => {
-                        let both = [*left, *right].map(|side| signed(side, schema));
-                        Transformed::yes(checked.call(both.into()))
-                    }
-                    None => Transformed::no(Expr::BinaryExpr(BinaryExpr { left, op, right })),
-                })
+            Expr::BinaryExpr(BinaryExpr {
+                left,
+                op: op @ (Operator::Plus | Operator::Minus | Operator::Multiply),
+                right,
+            }) if is_integer(&left, schema) && is_integer(&right, schema) => {
+                Ok(Transformed::yes(checked(signed(*left, schema), op, signed(*right, schema))))
             }
             Expr::Negative(inner) if is_integer(&inner, schema) => {
                 let zero = Expr::Literal(ScalarValue::Int64(Some(0)), None);
-                Ok(Transformed::yes(self.minus.call(vec![zero, signed(*inner, schema)])))
+                Ok(Transformed::yes(checked(zero, Operator::Minus, signed(*inner, schema))))
             }
             other => Ok(Transformed::no(other)),
         }
     }
 }
 
-/// `+`, `-` or `*` of 64-bit integers.
+/// `+`, `-` and `*` of 64-bit integers, applied from left to right.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Checked {
-    operator: Operator,
+    /// The operator that precedes each argument but the first.
+    operators: Vec<Operator>,
+    name: String,
     signature: Signature,
+}
+
+impl Checked {
+    fn call(operators: Vec<Operator>, operands: Vec<Expr>) -> Expr {
+        let names = operators.iter().map(|operator| match operator {
+            Operator::Minus => "minus",
+            Operator::Multiply => "times",
+            _ => "plus",
+        });
+        let name = names.collect::<Vec<_>>().join("_");
+        let signature =
+            Signature::exact(vec![DataType::Int64; operands.len()], Volatility::Immutable);
+        ScalarUDF::new_from_impl(Self { operators, name, signature }).call(operands)
+    }
 }
 
 impl ScalarUDFImpl for Checked {
     fn name(&self) -> &str {
-        match self.operator {
-            Operator::Minus => "minus",
-            Operator::Multiply => "times",
-            _ => "plus",
-        }
+        &self.name
     }
 
     fn signature(&self) -> &Signature {
@@ -123,25 +134,30 @@ impl ScalarUDFImpl for Checked {
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let [left, right] = args.args.as_slice() else {
-            return plan_err!("{} takes two integers", self.name());
+        let Some((first, rest)) = args.args.split_first() else {
+            return plan_err!("{} takes at least two integers", self.name());
         };
-        let result = match self.operator {
-            Operator::Minus => datum::apply(left, right, numeric::sub),
-            Operator::Multiply => datum::apply(left, right, numeric::mul),
-            _ => datum::apply(left, right, numeric::add),
-        };
-        result.map_err(|error| match error.find_root() {
-            DataFusionError::ArrowError(cause, _)
-                if matches!(**cause, ArrowError::ArithmeticOverflow(_)) =>
-            {
-                DataFusionError::Execution(format!(
-                    "the result of {:?} overflows a 64-bit integer; cast the operands to double or \
-                     decimal",
-                    self.operator.to_string()
-                ))
-            }
-            _ => error,
-        })
+        let mut steps = self.operators.iter().zip(rest);
+        steps.try_fold(first.clone(), |left, (operator, right)| apply(&left, *operator, right))
     }
+}
+
+fn apply(left: &ColumnarValue, operator: Operator, right: &ColumnarValue) -> Result<ColumnarValue> {
+    let result = match operator {
+        Operator::Minus => datum::apply(left, right, numeric::sub),
+        Operator::Multiply => datum::apply(left, right, numeric::mul),
+        _ => datum::apply(left, right, numeric::add),
+    };
+    result.map_err(|error| match error.find_root() {
+        DataFusionError::ArrowError(cause, _)
+            if matches!(**cause, ArrowError::ArithmeticOverflow(_)) =>
+        {
+            DataFusionError::Execution(format!(
+                "the result of {:?} overflows a 64-bit integer; cast the operands to double or \
+                 decimal",
+                operator.to_string()
+            ))
+        }
+        _ => error,
+    })
 }

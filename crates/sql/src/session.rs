@@ -101,7 +101,7 @@ pub(crate) fn open(
         }
     }
     sizes::bound(&mut state)?;
-    state.register_function_rewrite(Arc::new(CheckArithmetic::new()))?;
+    state.register_function_rewrite(Arc::new(CheckArithmetic))?;
     let (of_text, of_seconds) =
         (state.udf("to_timestamp_micros")?, state.udf("to_timestamp_seconds")?);
     state.register_function_rewrite(Arc::new(KeepInstants {

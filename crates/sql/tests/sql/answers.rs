@@ -289,6 +289,14 @@ async fn arithmetic_that_overflows_is_refused_wherever_it_stands_and_never_wraps
     assert_eq!(rows(&sql, small).await, [wanted]);
     let wide = rows(&sql, "select cast(a as decimal(38, 0)) + 1 as w from t where a > 3").await;
     assert_eq!(wide.len(), 1);
+
+    // A long chain is evaluated in one call, still from left to right.
+    let chain = format!("({}a) * a - 1", "a * 2 - a + ".repeat(20));
+    let long = format!("select {chain} as x, {chain} + b as none from t where _key = '2'");
+    assert_eq!(rows(&sql, &long).await, [json!({ "x": 21 * 3 * 3 - 1, "none": null })]);
+    let and_back = format!("select a{} + 1 - 1 from t", " - 1 + 1".repeat(20));
+    let refused = refusal(&node, &and_back).await;
+    assert!(refused.to_string().contains(r#""+" overflows"#), "{refused:?}");
 }
 
 #[tokio::test]
