@@ -4,20 +4,20 @@
 # text, which LZ4 cannot compress and Zstandard only by a quarter, so all rates count the bytes of
 # files. Everything is in TMPDIR, which needs about six times GIGABYTES.
 #
-#   [GIGABYTES=10] [RATE=6000] [BANDWIDTH_MIB=16] tools/bench-backup.sh
+#   [GIGABYTES=10] [RATE=2000] [BANDWIDTH_MIB=8] tools/bench-backup.sh
 #
 # RATE is the number of writes per second during the throttled backup, and BANDWIDTH_MIB is each
 # node's limit in MiB/s. The default is low because the three nodes share the processors and the disk.
 # Compactions delay writes far more than a backup does, so the two periods that are compared must
-# contain similar amounts of compaction. At a low RATE they do not; the script prints the amounts.
+# be long enough to contain similar amounts of compaction. The script prints the amounts.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . tools/env.sh
 . tools/bench-nodes.sh
 
 binary=$(realpath "${CARGO_TARGET_DIR:-target}/release/breccia")
-rate=${RATE:-6000}
-bandwidth_mib=${BANDWIDTH_MIB:-16}
+rate=${RATE:-2000}
+bandwidth_mib=${BANDWIDTH_MIB:-8}
 
 calculate() { python3 -c "print($1)"; }
 field() { # NAME FILE
@@ -130,9 +130,9 @@ rm -r "$work/restored" "$work/store"
 
 start "$work/new-store" "${bandwidth_mib}MiB/s"
 settle
-# The writes are measured for as long as three nodes need at least to send the backup. That covers
-# the cut, the checksums and a part of the upload.
-seconds=$(calculate "max(1, $bytes // (3 * $bandwidth_mib << 20))")
+# The writes are measured for as long as three nodes need at least to compute the checksums, at twice
+# the bandwidth, and to send the files.
+seconds=$(calculate "max(1, $bytes // (2 * $bandwidth_mib << 20))")
 show_writes "$rate writes/s for $seconds s without a backup"
 settle
 reset_peaks
