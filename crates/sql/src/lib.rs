@@ -33,6 +33,7 @@ mod keys;
 mod lambda;
 mod leaf;
 mod limits;
+mod literals;
 mod memory;
 mod mixed;
 mod nesting;

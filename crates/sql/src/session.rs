@@ -33,6 +33,7 @@ use crate::instants::KeepInstants;
 use crate::json;
 use crate::lambda;
 use crate::limits::BATCH_ROWS;
+use crate::literals::FoldDecimals;
 use crate::memory::Account;
 use crate::mixed::CompareMixed;
 use crate::order;
@@ -110,6 +111,7 @@ pub(crate) fn open(
         truncate: date_trunc(),
     }))?;
     state.register_function_rewrite(Arc::new(CompareMixed))?;
+    state.register_function_rewrite(Arc::new(FoldDecimals))?;
     state.register_udaf(checked_sum())?;
     state.register_udaf(Arc::new(states::merge()))?;
     state.register_udf(Arc::new(states::present()))?;

@@ -300,6 +300,29 @@ async fn arithmetic_that_overflows_is_refused_wherever_it_stands_and_never_wraps
 }
 
 #[tokio::test]
+async fn arithmetic_on_decimal_literals_is_exact() {
+    let node = node().await;
+    let options =
+        TableOptions { columns: vec![column("d", ColumnType::Float)], ..TableOptions::default() };
+    let discounts = [0.04, 0.05, 0.06, 0.07, 0.08].map(|d| (d.to_string(), json!({ "d": d })));
+    filled(&node, "t", options, &discounts).await;
+    let sql = sql(&node);
+    for filter in [
+        "d between 0.06 - 0.01 and 0.06 + 0.01",
+        "d in (1 - 0.95, -(0.01 - 0.07), 0.7 * 0.1)",
+        "d in (select d from t where d >= 0.15 - 0.1 and d <= 0.01 + 0.02 * 3)",
+    ] {
+        let counted = rows(&sql, &format!("select count(*) as n from t where {filter}")).await;
+        assert_eq!(counted, [json!({ "n": 3 })], "{filter}");
+    }
+    // Casts to double, and results with too many digits, use floating-point arithmetic.
+    let compared = "select 0.1 + 0.2 = 0.3 as exact, cast(0.1 as double) + 0.2 = 0.3 as float, \
+                    1e300 + 1e-300 = 1e300 as wide, arrow_typeof(1.5 * 2) as result_type";
+    let wanted = json!({ "exact": true, "float": false, "wide": true, "result_type": "Float64" });
+    assert_eq!(rows(&sql, compared).await, [wanted]);
+}
+
+#[tokio::test]
 async fn rows_that_are_not_as_declared_are_counted_or_refused_but_only_where_it_matters() {
     let node = node().await;
     let columns = vec![column("a", ColumnType::Integer), column("b", ColumnType::Text)];
