@@ -30,6 +30,8 @@ pub(crate) enum Commas {
     Perhaps,
     /// Yes, and periods are thousands separators.
     Usual,
+    /// No, because commas are thousands separators.
+    Thousands,
 }
 
 /// The meaning of the comma and periods in a number, in a file whose delimiter is not a comma.
@@ -118,12 +120,31 @@ fn write_float(out: &mut Vec<u8>, text: &str) -> bool {
 /// Converts a number to use a decimal point, as in JSON: `1.234,50` becomes `1234.50`. Other text
 /// is unchanged.
 pub(crate) fn with_point(text: &str, commas: Commas) -> Cow<'_, str> {
-    let marks = if commas == Commas::Never { None } else { marks(text) };
+    let marks = match commas {
+        Commas::Thousands if has_thousands_commas(text) => return text.replace(',', "").into(),
+        Commas::Never | Commas::Thousands => None,
+        Commas::Perhaps | Commas::Usual => marks(text),
+    };
     match marks {
         None => text.into(),
         Some(Marks::Point) if commas == Commas::Perhaps => text.into(),
         Some(_) => text.replace('.', "").replace(',', ".").into(),
     }
+}
+
+/// Whether a text can be a number with commas between its thousands, such as `1,234.50`.
+pub(crate) fn has_thousands_commas(text: &str) -> bool {
+    let unsigned = text.strip_prefix('-').unwrap_or(text).as_bytes();
+    let ([b'1'..=b'9', b',', rest @ ..]
+    | [b'1'..=b'9', b'0'..=b'9', b',', rest @ ..]
+    | [b'1'..=b'9', b'0'..=b'9', b'0'..=b'9', b',', rest @ ..]) = unsigned
+    else {
+        return false;
+    };
+    let is_digits = |part: &[u8]| !part.is_empty() && part.iter().all(u8::is_ascii_digit);
+    let mut parts = rest.splitn(2, |byte| *byte == b'.');
+    let mut groups = parts.next().unwrap_or_default().split(|byte| *byte == b',');
+    groups.all(|group| group.len() == 3 && is_digits(group)) && parts.all(is_digits)
 }
 
 /// Classifies the separators of a number. Returns `None` if the text is not a number, or has no

@@ -1,5 +1,7 @@
 //! Files in, files out.
 
+mod layouts;
+mod numbers;
 mod permissions;
 
 use std::io::Write;

@@ -21,11 +21,21 @@ pub(crate) enum Format {
     Ndjson,
 }
 
+/// The decimal separator of the numbers in a file. The other one separates thousands.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Decimal {
+    /// As in 1,234.50.
+    Point,
+    /// As in 1.234,50.
+    Comma,
+}
+
 impl Format {
     /// Detects the format from the name of a file, or else from its first bytes.
     pub(super) fn of(name: &Path, first: &[u8]) -> Result<Self, Failure> {
         let name = name.to_string_lossy().to_ascii_lowercase();
-        let stem = name.strip_suffix(".gz").or(name.strip_suffix(".zst")).unwrap_or(&name);
+        let stem = [".gz", ".zst", ".xz", ".bz2"].iter().find_map(|end| name.strip_suffix(end));
+        let stem = stem.unwrap_or(&name);
         match (stem.rsplit_once('.'), export_delimiter(first), first) {
             (Some((_, "csv")), ..) => Ok(Self::Csv),
             (Some((_, "tsv" | "tab")), ..) => Ok(Self::Tsv),
@@ -76,6 +86,8 @@ mod tests {
             ("a.csv", "{", Some(Format::Csv)),
             ("a.CSV.gz", "", Some(Format::Csv)),
             ("a.b/c.tsv.zst", "", Some(Format::Tsv)),
+            ("a.csv.xz", "", Some(Format::Csv)),
+            ("a.tsv.bz2", "", Some(Format::Tsv)),
             ("a.jsonl", "a,b", Some(Format::Ndjson)),
             ("-", "\u{feff}\r\n {\"a\":1}", Some(Format::Ndjson)),
             ("/dev/fd/63", "{", Some(Format::Ndjson)),

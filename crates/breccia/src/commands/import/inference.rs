@@ -105,9 +105,14 @@ impl Evidence {
         self.has(Kinds::COMMA) && self.has_only(Kinds::INTEGER | marks)
     }
 
-    /// Whether these commas may separate thousands as well.
-    pub(super) fn has_unclear_commas(&self) -> bool {
-        self.has_decimal_commas() && !self.has(Kinds::DECIMAL | Kinds::GROUPED)
+    /// Whether a number was seen that may have a comma or a period between its thousands.
+    pub(super) fn has_ambiguous_marks(&self) -> bool {
+        self.has(Kinds::GROUPED | Kinds::COMMA)
+    }
+
+    /// Whether all values are numbers, in any notation.
+    pub(super) fn has_only_numbers(&self) -> bool {
+        !self.has(Kinds::BOOLEAN | Kinds::ZONED | Kinds::CIVIL | Kinds::TEXT | Kinds::NESTED)
     }
 
     /// Whether the numbers are whole if their points stand between thousands.
@@ -305,23 +310,6 @@ mod tests {
             (&[" 1"], Text),
         ] {
             assert_eq!(type_of(texts), want, "{texts:?}");
-        }
-    }
-
-    #[test]
-    fn commas_that_may_separate_thousands_are_told_from_those_that_cannot() {
-        for (texts, is_unclear) in [
-            (&["1,234", "12,500", "987"][..], true),
-            (&["1,234", "0,125"], false),
-            (&["1,234", "1,5"], false),
-            (&["1,234", "1.250"], false),
-            (&["1,5"], false),
-            (&["987"], false),
-            (&["1,234", "x"], false),
-        ] {
-            let mut evidence = Evidence::default();
-            texts.iter().for_each(|text| evidence.observe_text(text, true));
-            assert_eq!(evidence.has_unclear_commas(), is_unclear, "{texts:?}");
         }
     }
 

@@ -1,5 +1,7 @@
 //! Rows of NDJSON files and JSON arrays. Each row has its own types, so the file is read once.
 
+mod layout;
+
 use std::borrow::Cow;
 use std::collections::HashMap;
 
@@ -13,7 +15,7 @@ use super::Rows;
 use super::inference::Members;
 use super::keys::Keys;
 use super::lines::{Line, Lines, Numbered};
-use super::source::{Text, mapped};
+use super::source::Text;
 use super::table::RowForm;
 use crate::exit::Failure;
 use crate::exported::{Content, ExportedRow};
@@ -31,9 +33,14 @@ struct Documents {
 }
 
 /// The rows of a text that begins with `first`. Without keys it must be an export: each of the
-/// first lines that is a JSON object must have the form of one.
-pub(super) fn open(first: &[u8], text: Text, keys: Option<Keys>) -> Result<Box<dyn Rows>> {
-    let text = if first.starts_with(b"[") { elements(text) } else { text };
+/// first lines that is a JSON object must have the form of one. `array` is the value of `--rows`.
+pub(super) fn open(
+    first: &[u8],
+    text: Text,
+    keys: Option<Keys>,
+    array: Option<&str>,
+) -> Result<Box<dyn Rows>> {
+    let text = layout::lines_of(first, text, array);
     let mut lines = if keys.is_none() { Lines::of_export(text) } else { Lines::new(text) };
     let first = lines.peek(FIRST_LINES, FIRST_BYTES)?;
     let (mut members, mut objects, mut faults) = (Members::default(), Vec::new(), Vec::new());
@@ -49,9 +56,21 @@ pub(super) fn open(first: &[u8], text: Text, keys: Option<Keys>) -> Result<Box<d
         }
     }
     if let ([], [fault, ..]) = (objects.as_slice(), faults.as_slice()) {
-        let reason = format!("{fault}; none of the first lines is a JSON object");
+        let is_one_document = array.is_none() && first.iter().any(|line| line.whole().is_err());
+        let advice =
+            if is_one_document { "; if the rows are inside an object, use --rows" } else { "" };
+        let reason = format!("{fault}; none of the first lines is a JSON object{advice}");
         return Err(Failure::fix(reason).into());
     }
+    let outer = objects.first().copied().filter(|_| array.is_none());
+    let with_advice =
+        |failure: Failure| match outer.and_then(|line| array_of_objects(&object(line).ok()?)) {
+            Some(path) => Failure::new(
+                failure.exit(),
+                format!("{failure}; to import the objects in the array, use --rows {path:?}"),
+            ),
+            None => failure,
+        };
     let (keys, kind) = match objects.into_iter().map(exported).collect::<Result<Vec<_>, _>>() {
         Ok(rows) if keys.is_none() => {
             let has_versions = rows.iter().any(|row| row.version.is_some());
@@ -59,12 +78,21 @@ pub(super) fn open(first: &[u8], text: Text, keys: Option<Keys>) -> Result<Box<d
             (None, rows.first().map(|_| RowForm { has_versions, has_states }))
         }
         _ => {
-            let keys = Keys::require(keys, &members.names())?;
+            let keys = Keys::require(keys, &members.names()).map_err(with_advice)?;
             let kind = RowForm { has_versions: keys.version.is_some(), has_states: false };
             (Some(keys), Some(kind))
         }
     };
     Ok(Box::new(Documents { lines, keys, kind, members: Members::default() }))
+}
+
+/// The path of the first array of objects that an object contains, at any depth.
+fn array_of_objects(object: &Map<String, Value>) -> Option<String> {
+    object.iter().find_map(|(name, value)| match value {
+        Value::Array(elements) => elements.first()?.is_object().then(|| name.clone()),
+        Value::Object(inner) => Some(format!("{name}.{}", array_of_objects(inner)?)),
+        _ => None,
+    })
 }
 
 impl Rows for Documents {
@@ -73,7 +101,7 @@ impl Rows for Documents {
         let row = match &self.keys {
             None => exported(&line).inspect(|row| self.members.observe_content(&row.content)),
             Some(keys) => object(&line).and_then(|object| {
-                let (key, version) = keys.of(|name| member(&object, &line, name))?;
+                let (key, version) = keys.of(line.number, |name| member(&object, &line, name))?;
                 self.members.observe(&object);
                 let content = Content::Value(Bytes::copy_from_slice(line.bytes.trim_ascii()));
                 Ok(ExportedRow { key, content, version, expires_at: None })
@@ -120,30 +148,6 @@ fn digits(line: &Line, name: &str) -> Option<String> {
     let members: HashMap<Cow<'_, str>, &RawValue> = serde_json::from_slice(&line.bytes).ok()?;
     let text = members.get(name)?.get();
     (!text.contains(['.', 'e', 'E'])).then(|| text.to_owned())
-}
-
-/// Rewrites a JSON array so that each element is on its own line.
-fn elements(array: Text) -> Text {
-    // Open arrays and objects; whether a string is open; whether a backslash in it came last.
-    let (mut depth, mut is_text, mut is_escaped) = (0_usize, false, false);
-    mapped(array, move |byte| {
-        if is_text {
-            is_text = byte != b'"' || is_escaped;
-            is_escaped = byte == b'\\' && !is_escaped;
-            return byte;
-        }
-        match byte {
-            b'"' => is_text = true,
-            b'[' | b'{' => depth += 1,
-            b']' | b'}' => depth = depth.saturating_sub(1),
-            _ => {}
-        }
-        match (byte, depth) {
-            (b']' | b'}', 0) | (b',', 1) => b'\n',
-            (b'[' | b'{', 1) | (b'\n' | b'\r', 1..) => b' ',
-            _ => byte,
-        }
-    })
 }
 
 #[cfg(test)]

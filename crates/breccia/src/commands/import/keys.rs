@@ -7,6 +7,9 @@ use crate::exit::Failure;
 use crate::exported::csv::KEY;
 use crate::units::parse_instant;
 
+/// The name that stands for the line number in a template, unless the file has such a column.
+const LINE: &str = "_line";
+
 /// How a row gets its key, and its version if it has one.
 #[derive(Debug, Clone)]
 pub(super) struct Keys {
@@ -15,6 +18,8 @@ pub(super) struct Keys {
     /// The text after the last column.
     end: String,
     pub(super) version: Option<String>,
+    /// Whether the file has a column with the name of the line number.
+    has_line_column: bool,
 }
 
 impl Keys {
@@ -45,12 +50,16 @@ impl Keys {
         if parts.is_empty() {
             return refuse("the template contains no column, so all rows would have the same key");
         }
-        Ok(Self { parts, end: text, version })
+        Ok(Self { parts, end: text, version, has_line_column: false })
     }
 
     /// The columns of the key.
     pub(super) fn columns(&self) -> impl Iterator<Item = &String> {
-        self.parts.iter().map(|(_, name)| name)
+        self.parts.iter().map(|(_, name)| name).filter(|name| !self.is_line_number(name))
+    }
+
+    fn is_line_number(&self, name: &str) -> bool {
+        name == LINE && !self.has_line_column
     }
 
     /// The keys, if they were given and the file has their columns.
@@ -63,7 +72,8 @@ impl Keys {
                 ),
                 _ => Failure::usage(format!(
                     "no key template given: use --key with column names in braces, such as --key \
-                     '{{{first}}}'; the columns of the file are {all}",
+                     '{{{first}}}', or --key '{{{LINE}}}' for the line number; the columns of the \
+                     file are {all}",
                 )),
             });
         };
@@ -74,13 +84,17 @@ impl Keys {
                 "{option} names the column {name:?}, which the file does not have; its columns \
                  are {all}",
             ))),
-            None => Ok(keys.clone()),
+            None => {
+                let has_line_column = columns.iter().any(|name| name == LINE);
+                Ok(Self { has_line_column, ..keys.clone() })
+            }
         }
     }
 
     /// The key and version of a row; `field` gives the text of a column, unless it is missing.
     pub(super) fn of<T: AsRef<str>>(
         &self,
+        line: u64,
         field: impl Fn(&str) -> Option<T>,
     ) -> Result<(Bytes, Option<Timestamp>), String> {
         let version = self.version.as_ref().map(|name| {
@@ -90,6 +104,11 @@ impl Keys {
         });
         let (mut key, version) = (String::new(), version.transpose()?);
         for (before, name) in &self.parts {
+            if self.is_line_number(name) {
+                // The padding keeps the keys in the order of the lines.
+                key.extend([before.as_str(), &format!("{line:010}")]);
+                continue;
+            }
             let text = field(name).ok_or_else(|| format!("the key column {name} has no value"))?;
             key.extend([before, text.as_ref()]);
         }
@@ -111,9 +130,17 @@ mod tests {
             [("{a}", "1"), ("{a}/{b c}", "1/2"), ("x{{{a}}}-{a}", "x{1}-1"), ("ü{b c}ü", "ü2ü")]
         {
             let keys = checked(template).expect(template);
-            let made = keys.of(|name| Some(if name == "a" { "1" } else { "2" }));
+            let made = keys.of(1, |name| Some(if name == "a" { "1" } else { "2" }));
             assert_eq!(made, Ok((key.into(), None)), "{template}");
         }
+    }
+
+    #[test]
+    fn the_line_number_can_be_part_of_a_key_unless_a_column_has_its_name() {
+        let numbered = checked("{a}/{_line}").expect("valid");
+        assert_eq!(numbered.of(42, |_| Some("x")), Ok(("x/0000000042".into(), None)));
+        let own = Keys::require(Keys::parse("{_line}", None).ok(), &[LINE.to_owned()]);
+        assert_eq!(own.expect("valid").of(42, |_| Some("x")), Ok(("x".into(), None)));
     }
 
     #[test]
@@ -131,7 +158,7 @@ mod tests {
 
     #[test]
     fn a_missing_part_of_the_key_is_named() {
-        let reason = checked("{a}").expect("valid").of(|_| None::<&str>).expect_err("missing");
+        let reason = checked("{a}").expect("valid").of(1, |_| None::<&str>).expect_err("missing");
         assert!(reason.starts_with("the key column a "), "{reason}");
     }
 }

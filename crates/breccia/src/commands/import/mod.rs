@@ -28,7 +28,7 @@ use encoding_rs::Encoding;
 
 #[cfg(test)]
 pub(crate) use self::csv::records_of;
-use self::format::Format;
+use self::format::{Decimal, Format};
 use self::inference::COLUMNS_MAX;
 use self::keys::Keys;
 use self::lines::Numbered;
@@ -58,9 +58,9 @@ Without --key, the file must come from `breccia export`, and its rows are restor
 values, versions and expiry times. Create the table first if it needs a time to live, a retention \
 policy or a partition rule.
 
-FILE can be - or a pipe, and can be compressed with gzip or zstd. CSV and TSV from a pipe are \
-first stored in a temporary file (in TMPDIR, compressed, up to 16 GiB), because the types depend \
-on every row. NDJSON and exports are written as they arrive.
+FILE can be - or a pipe, and can be compressed with gzip, zstd, xz or bzip2. CSV and TSV from a \
+pipe are first stored in a temporary file (in TMPDIR, compressed, up to 16 GiB), because the types \
+depend on every row. NDJSON and exports are written as they arrive.
 
 Creating a table and declaring columns require the permission manage. Without it, the import \
 writes the rows into an existing table and prints the command that declares their columns.
@@ -87,7 +87,8 @@ struct Import {
     /// The format of the file [default: detected from its name and first bytes]
     #[arg(long, value_enum)]
     format: Option<Format>,
-    /// The template for keys, with column names in braces, such as '{carrier}/{flight}'
+    /// The template for keys, with column names in braces, such as '{carrier}/{flight}';
+    /// {_line} stands for the line number
     #[arg(long, value_name = "TEMPLATE")]
     key: Option<String>,
     /// The column with the timestamp of each version: RFC 3339, a date, or microseconds since
@@ -110,6 +111,21 @@ struct Import {
     /// before the first one that contains the columns named in --key]
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
     skip_lines: u64,
+    /// The CSV or TSV file has no header; its columns are named column_1, column_2 and so on
+    #[arg(long, requires = "key")]
+    no_header: bool,
+    /// The names of the columns of a CSV or TSV file that has no header, separated by commas
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', requires = "key")]
+    columns: Vec<String>,
+    /// The decimal separator in a CSV or TSV file [default: detected for each column]
+    #[arg(long, value_enum, requires = "key")]
+    decimal: Option<Decimal>,
+    /// A text that stands for a missing value in a CSV or TSV file; can be repeated
+    #[arg(long = "null", value_name = "TEXT", allow_hyphen_values = true, requires = "key")]
+    nulls: Vec<String>,
+    /// The member of a JSON object that holds the array of rows, such as items or result.rows
+    #[arg(long, value_name = "PATH")]
+    rows: Option<String>,
 }
 
 fn encoding_named(name: &str) -> Result<&'static Encoding, &'static str> {
@@ -206,15 +222,23 @@ impl Import {
         let format = self.format.map_or_else(|| Format::of(&source.name, &first), Ok)?;
         let is_export = keys.is_none();
         let rows = match format.delimiter() {
-            None if self.skip_lines > 0 => {
-                Err(Failure::usage("--skip-lines applies only to CSV and TSV"))?
+            None if let Some(option) = self.csv_option() => {
+                Err(Failure::usage(format!("{option} applies only to CSV and TSV")))?
             }
-            None => json::open(&first, text, keys)?,
+            None => json::open(&first, text, keys, self.rows.as_deref())?,
+            Some(_) if self.rows.is_some() => Err(Failure::usage("--rows applies only to JSON"))?,
             Some(_) if is_export && let Some(delimiter) = format::export_delimiter(&first) => {
                 csv::open_export(text, delimiter, declared)?
             }
             Some(delimiter) => {
-                let expected = csv::Expected { delimiter, above: self.skip_lines, keys, declared };
+                let has_header = !self.no_header && self.columns.is_empty();
+                let expected = csv::Expected {
+                    delimiter,
+                    above: self.skip_lines,
+                    names: (!has_header).then_some(&self.columns),
+                    keys,
+                    fields: csv::Fields { declared, decimal: self.decimal, nulls: &self.nulls },
+                };
                 csv::open(source, text, expected)?
             }
         };
@@ -223,5 +247,17 @@ impl Import {
             return Err(Failure::usage(reason).into());
         }
         Ok(rows)
+    }
+
+    /// An option that was given and applies only to CSV and TSV.
+    fn csv_option(&self) -> Option<&'static str> {
+        let options = [
+            ("--skip-lines", self.skip_lines > 0),
+            ("--no-header", self.no_header),
+            ("--columns", !self.columns.is_empty()),
+            ("--decimal", self.decimal.is_some()),
+            ("--null", !self.nulls.is_empty()),
+        ];
+        options.into_iter().find_map(|(option, is_given)| is_given.then_some(option))
     }
 }

@@ -20,7 +20,7 @@ const BUFFER_BYTES: usize = 256 << 10;
 /// The number of bytes that are examined to detect the file type and encoding.
 const SAMPLE_BYTES: u64 = 64 << 10;
 /// The number of bytes that identify the compression. A slow pipe may take long to deliver more.
-const MAGIC_BYTES: u64 = 4;
+const MAGIC_BYTES: u64 = 10;
 /// The name that means standard input.
 const STANDARD_INPUT: &str = "-";
 
@@ -121,8 +121,15 @@ fn decompressed(stored: Text) -> io::Result<Text> {
     Ok(match first.as_slice() {
         [0x1f, 0x8b, ..] => buffered(flate2::bufread::MultiGzDecoder::new(stored)),
         // A zstd frame, or the skippable frame that parallel compressors begin with.
-        [0x28, 0xb5, 0x2f, 0xfd] | [0x50..=0x5f, 0x2a, 0x4d, 0x18] => {
+        [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
             buffered(zstd::stream::read::Decoder::with_buffer(stored)?)
+        }
+        [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => buffered(lzma_rust2::XzReader::new(stored, true)),
+        // A text can begin with `BZh9` too, so the first block or the end of the stream must follow.
+        [b'B', b'Z', b'h', b'1'..=b'9', next @ ..]
+            if next == b"1AY&SY" || next == b"\x17\x72\x45\x38\x50\x90" =>
+        {
+            buffered(bzip2::bufread::MultiBzDecoder::new(stored))
         }
         _ => stored,
     })
@@ -175,7 +182,7 @@ fn sample(mut text: Text, bytes: u64) -> io::Result<(Vec<u8>, Text)> {
     Ok((first.clone(), Box::new(Cursor::new(first).chain(text))))
 }
 
-fn buffered(read: impl Read + Send + 'static) -> Text {
+pub(super) fn buffered(read: impl Read + Send + 'static) -> Text {
     Box::new(BufReader::with_capacity(BUFFER_BYTES, read))
 }
 
@@ -231,7 +238,20 @@ mod tests {
         assert_eq!(text_of(&frames.concat()), "a,b\n1,2\n");
         let to_skip = b"\x50\x2a\x4d\x18\x02\0\0\0ab";
         assert_eq!(text_of(&[to_skip, frames.concat().as_slice()].concat()), "a,b\n1,2\n");
-        for plain in ["a,b\n1,2\n", "a", ""] {
+        let xz = ["a,b\n", "1,2\n"].map(|part| {
+            let options = lzma_rust2::XzOptions::with_preset(0);
+            let mut encoder = lzma_rust2::XzWriter::new(Vec::new(), options).expect("starts");
+            encoder.write_all(part.as_bytes()).expect("encode");
+            encoder.finish().expect("finish")
+        });
+        assert_eq!(text_of(&xz.concat()), "a,b\n1,2\n");
+        let bzipped = ["", "a,b\n", "1,2\n"].map(|part| {
+            let mut encoder = bzip2::write::BzEncoder::new(Vec::new(), bzip2::Compression::fast());
+            encoder.write_all(part.as_bytes()).expect("encode");
+            encoder.finish().expect("finish")
+        });
+        assert_eq!(text_of(&bzipped.concat()), "a,b\n1,2\n");
+        for plain in ["a,b\n1,2\n", "BZh9,other\n", "a", ""] {
             assert_eq!(text_of(plain.as_bytes()), plain);
         }
     }

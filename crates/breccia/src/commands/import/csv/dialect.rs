@@ -48,25 +48,39 @@ impl Dialect {
             let split = Split::of(first, delimiter);
             Some(split.dialect(split.above(names)?))
         });
-        if let Some(named) = named {
-            return named;
-        }
-        let own = Split::of(first, expected);
-        let others = DELIMITERS.into_iter().filter(|other| *other != expected);
-        let others = others.map(|other| Split::of(first, other));
-        let others = others.filter(|other| {
-            other.fields > 1 && other.count * 100 >= other.records.len() * SHARE_PERCENT
-        });
-        let other = others.max_by_key(|other| (other.count, other.fields));
-        let split = match other {
-            Some(other) if own.fields < 2 || own.count < other.count => other,
-            _ => own,
-        };
-        split.dialect(split.titles())
+        named.unwrap_or_else(|| {
+            let split = Split::best(first, expected);
+            split.dialect(split.titles())
+        })
+    }
+
+    /// Detects the layout of a file that has neither a header nor a title.
+    pub(super) fn without_header(first: &[Line], expected: u8) -> Self {
+        Split::best(first, expected).dialect(0)
+    }
+
+    /// The number of fields that most of the first lines have.
+    pub(super) fn width(self, first: &[Line]) -> usize {
+        Split::of(first, self.delimiter).fields.saturating_sub(usize::from(self.ends_empty))
     }
 }
 
 impl Split {
+    /// Splits the lines by the delimiter that fits them best.
+    fn best(first: &[Line], expected: u8) -> Self {
+        let own = Self::of(first, expected);
+        let others = DELIMITERS.into_iter().filter(|other| *other != expected);
+        let others = others.map(|other| Self::of(first, other));
+        let others = others.filter(|other| {
+            other.fields > 1 && other.count * 100 >= other.records.len() * SHARE_PERCENT
+        });
+        let other = others.max_by_key(|other| (other.count, other.fields));
+        match other {
+            Some(other) if own.fields < 2 || own.count < other.count => other,
+            _ => own,
+        }
+    }
+
     fn of(first: &[Line], delimiter: u8) -> Self {
         let lines = first.iter().filter(|line| !line.is_blank());
         let start = lines.clone().next().map(|line| line.number);

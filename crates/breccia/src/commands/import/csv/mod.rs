@@ -3,6 +3,7 @@
 //! The types of columns depend on every row, so a file is read twice: `survey` infers the types,
 //! and `rows` converts the records. An export encodes its own types and is read once.
 
+mod column;
 mod dialect;
 mod records;
 mod rows;
@@ -14,16 +15,18 @@ use breccia_client::Column;
 use self::dialect::Dialect;
 #[cfg(test)]
 pub(crate) use self::records::tests::records_of;
-use self::records::{Records, split_line};
+use self::records::{Records, column_name, split_line};
 use self::rows::{Exported, Table};
+pub(super) use self::survey::Fields;
 use self::survey::survey;
 use super::Rows;
 use super::inference::Members;
 use super::keys::Keys;
-use super::lines::Lines;
+use super::lines::{Line, Lines};
 use super::source::{Source, Text};
 use crate::exit::Failure;
 use crate::exported::csv::{Header, KEY};
+use crate::field::number;
 
 /// The maximum number of lines, and of bytes, that are examined to detect the layout of a file.
 const DIALECT_LINES: usize = 200;
@@ -34,9 +37,10 @@ pub(super) struct Expected<'a> {
     pub(super) delimiter: u8,
     /// How many lines stand above its header, at least.
     pub(super) above: u64,
+    /// The names of the columns if the file has no header; empty if they are to be numbered.
+    pub(super) names: Option<&'a [String]>,
     pub(super) keys: Option<Keys>,
-    /// The columns that the table declares.
-    pub(super) declared: &'a [Column],
+    pub(super) fields: Fields<'a>,
 }
 
 /// Surveys the text of a source, prints notes on skipped lines and ambiguous values, and rewinds
@@ -51,30 +55,48 @@ pub(super) fn open(source: &mut Source, text: Text, file: Expected<'_>) -> Resul
         Some(keys) => keys.columns().chain(&keys.version).cloned().collect(),
         None => vec![KEY.to_owned()],
     };
-    let found = Dialect::of(&first, file.delimiter, &wanted);
+    let found = match file.names {
+        None => Dialect::of(&first, file.delimiter, &wanted),
+        Some(_) => Dialect::without_header(&first, file.delimiter),
+    };
     let dialect = Dialect { above: found.above.max(file.above), ..found };
-    let (names, records) = Records::open(lines, dialect)?;
+    let open = |lines| match file.names {
+        None => Records::open(lines, dialect),
+        Some([]) => {
+            let numbered = (0..dialect.width(&first)).map(|position| column_name(position, ""));
+            Records::without_header(lines, dialect, numbered.collect())
+        }
+        Some(names) => Records::without_header(lines, dialect, names.to_vec()),
+    };
+    let (names, records) = open(lines)?;
     let keys = Keys::require(file.keys, &names).map_err(|failure| {
-        // The first line may be a title that looks like a header.
-        let records = first.iter().filter_map(|line| split_line(line, dialect.delimiter));
-        let mut widths = records.filter(|record| !record.is_blank()).map(|record| record.len());
-        let is_odd =
-            found.above == 0 && widths.next().zip(widths.next()).is_some_and(|(a, b)| a != b);
-        let advice =
-            if is_odd { "; if the header is on a later line, use --skip-lines N" } else { "" };
+        let advice = if file.names.is_none() { advice(&first, found, &names) } else { "" };
         Failure::new(failure.exit(), format!("{failure}{advice}"))
     })?;
-    let survey = survey(records, &names, &keys, file.declared)?;
+    let survey = survey(records, &names, &keys, file.fields)?;
     if dialect.above > file.above {
         eprintln!("skipped the lines above the header, up to line {}", dialect.above);
     }
     survey.left_out.iter().for_each(|(line, what)| eprintln!("skipped line {line}: {what}"));
     survey.doubts.iter().for_each(|doubt| eprintln!("{doubt}"));
-    let (again, records) = Records::open(Lines::new(source.text()?.1), dialect)?;
+    let (again, records) = open(Lines::new(source.text()?.1))?;
     if again != names {
         return Err(Failure::fix("the file changed while it was being read").into());
     }
     Ok(Box::new(Table { records, keys, survey }))
+}
+
+/// Suggests an option if the line that was taken for the header may be a title or a row.
+fn advice(first: &[Line], dialect: Dialect, names: &[String]) -> &'static str {
+    let records = first.iter().filter_map(|line| split_line(line, dialect.delimiter));
+    let mut widths = records.filter(|record| !record.is_blank()).map(|record| record.len());
+    if dialect.above == 0 && widths.next().zip(widths.next()).is_some_and(|(a, b)| a != b) {
+        "; if the header is on a later line, use --skip-lines N"
+    } else if names.iter().any(|name| number(name).is_some()) {
+        "; if the file has no header, use --columns or --no-header"
+    } else {
+        ""
+    }
 }
 
 /// Reads the header of an export.

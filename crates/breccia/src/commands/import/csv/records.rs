@@ -4,6 +4,8 @@
 //! closed pulls the rest of the file into one field. Here an invalid record loses only its first
 //! line, and the following lines are read again as separate records.
 
+use std::collections::HashSet;
+
 use anyhow::Result;
 
 use super::dialect::Dialect;
@@ -58,6 +60,15 @@ impl Record {
     pub(super) fn iter(&self) -> impl Iterator<Item = &str> {
         self.fields().map(|field| field.text)
     }
+
+    /// The fields as the names of columns. In concatenated files, each header may begin with a
+    /// byte-order mark, which also hides the quotes around its first name.
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        self.iter().map(|text| match text.strip_prefix('\u{feff}') {
+            Some(marked) => marked.trim_matches('"').trim(),
+            None => text.trim(),
+        })
+    }
 }
 
 /// The record of a line, if it is one by itself.
@@ -92,6 +103,16 @@ impl Records {
         records.read_header(|position, field| column_name(position, field.text))
     }
 
+    /// Like [`Records::open`], for a file that begins with its first row.
+    pub(super) fn without_header(
+        lines: Lines,
+        dialect: Dialect,
+        names: Vec<String>,
+    ) -> Result<(Vec<String>, Self)> {
+        let records = Self { lines, dialect, width: None, lines_max: RECORD_LINES_MAX };
+        records.named(names.iter().enumerate().map(|(at, name)| column_name(at, name)).collect())
+    }
+
     /// Like [`Records::open`], for an export: a quoted name is exact, and a value may have any
     /// number of lines.
     pub(super) fn open_export(lines: Lines, dialect: Dialect) -> Result<(Vec<String>, Self)> {
@@ -115,17 +136,21 @@ impl Records {
             Some((_, Ok(header))) => header,
         };
         let width = header.len() - usize::from(self.dialect.ends_empty);
-        if width > COLUMNS_MAX {
+        let names = header.fields().take(width.min(COLUMNS_MAX + 1)).enumerate();
+        self.named(names.map(|(at, field)| name_of(at, field)).collect())
+    }
+
+    fn named(self, names: Vec<String>) -> Result<(Vec<String>, Self)> {
+        let refuse = |reason: String| Err(Failure::fix(reason).into());
+        if names.len() > COLUMNS_MAX {
             return refuse(format!("the file has more than {COLUMNS_MAX} columns"));
         }
-        let mut names = Vec::new();
-        for name in header.fields().take(width).enumerate().map(|(at, field)| name_of(at, field)) {
-            if names.contains(&name) {
-                return refuse(format!("the header contains the column {name:?} twice"));
-            }
-            names.push(name);
+        let mut seen = HashSet::new();
+        if let Some(name) = names.iter().find(|name| !seen.insert(*name)) {
+            return refuse(format!("the header contains the column {name:?} twice"));
         }
-        Ok((names, Self { width: Some(width), ..self }))
+        let width = Some(names.len());
+        Ok((names, Self { width, ..self }))
     }
 
     /// The next record, or the reason why the next line is invalid; `None` at the end.

@@ -6,8 +6,9 @@ use anyhow::Result;
 use breccia_types::{Column, ColumnType};
 use bytes::Bytes;
 
+use super::column::Surveyed;
 use super::records::{Record, Records};
-use super::survey::{Survey, Surveyed};
+use super::survey::Survey;
 use crate::commands::import::Rows;
 use crate::commands::import::inference::Members;
 use crate::commands::import::keys::Keys;
@@ -28,7 +29,8 @@ impl Rows for Table {
     fn next(&mut self) -> Result<Option<Numbered<ExportedRow>>> {
         while let Some((line, record)) = self.records.next()? {
             let is_left_out = self.survey.left_out.iter().any(|(other, _)| *other == line);
-            if !is_left_out && !record.as_ref().is_ok_and(Record::is_blank) {
+            let is_no_row = |record: &Record| record.is_blank() || self.survey.is_header(record);
+            if !is_left_out && !record.as_ref().is_ok_and(is_no_row) {
                 return Ok(Some((line, record.and_then(|record| self.row(&record)))));
             }
         }
@@ -47,12 +49,13 @@ impl Rows for Table {
 
 impl Table {
     fn row(&self, record: &Record) -> Result<ExportedRow, String> {
-        let (key, version) = self.keys.of(|name| self.survey.field(record, name).map(key_part))?;
+        let (key, version) =
+            self.keys.of(record.line, |name| self.survey.field(record, name).map(key_part))?;
         let mut value = Vec::with_capacity(512);
         for (index, column) in self.survey.columns.iter().enumerate() {
             value.push(if index == 0 { b'{' } else { b',' });
             value.extend_from_slice(column.label.as_bytes());
-            match record.present(index) {
+            match self.survey.value(record, index).filter(|text| !column.is_null(text)) {
                 None => value.extend_from_slice(b"null"),
                 Some(field) if write(&mut value, column, field) => {}
                 Some(field) => {

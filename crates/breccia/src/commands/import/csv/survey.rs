@@ -1,13 +1,17 @@
 //! The first pass over a CSV or TSV file, which infers the column types and finds the records that
 //! are not rows.
 
+use std::collections::HashSet;
+
 use anyhow::Result;
 use breccia_types::{Column, ColumnType};
 
-use super::records::{Record, Records};
+use super::column::{Hints, Surveyed};
+use super::records::{Record, Records, column_name};
+use crate::commands::import::format::Decimal;
 use crate::commands::import::inference::Evidence;
 use crate::commands::import::keys::Keys;
-use crate::field::Commas;
+use crate::exit::Failure;
 
 /// The labels that identify the last line of a table as a total.
 const TOTALS: [&str; 12] = [
@@ -34,18 +38,17 @@ pub(super) struct Survey {
     pub(super) left_out: Vec<(u64, &'static str)>,
     /// Notes on ambiguous input and how it was interpreted.
     pub(super) doubts: Vec<String>,
+    /// The texts that the user has declared to be missing values.
+    nulls: Vec<String>,
 }
 
-/// A column of the file.
-#[derive(Debug)]
-pub(super) struct Surveyed {
-    pub(super) name: String,
-    /// The name as JSON, and a colon.
-    pub(super) label: String,
-    pub(super) evidence: Evidence,
-    /// How its fields are read, once all have been seen.
-    pub(super) column_type: ColumnType,
-    pub(super) commas: Commas,
+/// What the table and the user specify about the fields of a file.
+#[derive(Debug, Clone, Copy, Default)]
+pub(in crate::commands::import) struct Fields<'a> {
+    /// The columns that the table declares.
+    pub(in crate::commands::import) declared: &'a [Column],
+    pub(in crate::commands::import) decimal: Option<Decimal>,
+    pub(in crate::commands::import) nulls: &'a [String],
 }
 
 /// Reads the records to their end.
@@ -53,49 +56,52 @@ pub(super) fn survey(
     mut records: Records,
     names: &[String],
     keys: &Keys,
-    declared: &[Column],
+    fields: Fields<'_>,
 ) -> Result<Survey> {
-    let has_commas = records.dialect.delimiter != b',';
-    let mut survey = Survey::default();
+    let delimiter = records.dialect.delimiter;
+    let mut survey = Survey { nulls: fields.nulls.to_vec(), ..Survey::default() };
     for name in names {
-        let declared = declared.iter().find(|column| column.name == *name);
-        let evidence = Evidence::of_column(declared.map(|column| column.column_type));
-        let (name, label) = (name.clone(), serde_json::to_string(name)? + ":");
-        let (column_type, commas) = (ColumnType::Text, Commas::Never);
-        survey.columns.push(Surveyed { name, label, evidence, column_type, commas });
+        let declared = fields.declared.iter().find(|column| column.name == *name);
+        let declared = declared.map(|column| column.column_type);
+        let mut column = Surveyed::new(name, declared, delimiter, fields.decimal)?;
+        column.is_key = keys.columns().chain(&keys.version).any(|key| key == name);
+        survey.columns.push(column);
     }
+    let all_names: HashSet<&str> = names.iter().map(String::as_str).collect();
     // The first record may hold units and the last one a total, so both are examined after the
     // others.
     let (mut first, mut last) = (None, None);
-    while let Some((_, record)) = records.next()? {
+    let (mut first_header, mut headers) = (None, 0_u64);
+    while let Some((line, record)) = records.next()? {
         let Some(record) = record.ok().filter(|record| !record.is_blank()) else { continue };
-        if first.is_none() {
+        if survey.is_header(&record) {
+            first_header.get_or_insert(line);
+            headers += 1;
+        } else if record.names().all(|name| all_names.contains(name))
+            && record.names().collect::<HashSet<_>>().len() == names.len().max(2)
+        {
+            return Err(Failure::fix(format!(
+                "line {line} is a header with the columns in another order: import each of the \
+                 concatenated files separately"
+            ))
+            .into());
+        } else if first.is_none() {
             first = Some(record);
         } else if let Some(before) = last.replace(record) {
-            survey.take(&before, keys, has_commas);
+            survey.take(&before, keys);
         }
     }
-    if let Some(last @ Record { line, .. }) = &last {
-        let is_called_total = is_called_total(last);
-        if is_called_total && survey.is_summed_up_by(last, first.as_ref(), has_commas) {
-            survey.left_out.push((*line, "a total"));
-        } else {
-            survey.take(last, keys, has_commas);
-            survey.doubts.extend(is_called_total.then(|| format!(
-                "line {line} is imported as a row although it is labeled as a total, because no \
-                 column adds up to it"
-            )));
-        }
+    survey.doubts.extend(
+        first_header
+            .map(|line| format!("skipped line {line}: a repeated header ({headers} in total)")),
+    );
+    survey.take_ends(first.as_ref(), last.as_ref(), keys);
+    let has_decimal_commas = fields.decimal == Some(Decimal::Comma)
+        || survey.columns.iter().any(Surveyed::has_clear_decimal_commas);
+    let hints = Hints { has_decimal_commas, has_semicolons: delimiter == b';' };
+    for column in &mut survey.columns {
+        survey.doubts.extend(column.decide(hints));
     }
-    if let Some(first) = &first {
-        let has_key = keys.columns().all(|name| survey.field(first, name).is_some());
-        if !has_key && survey.is_measured_in(first) {
-            survey.left_out.push((first.line, "units"));
-        } else {
-            survey.take(first, keys, has_commas);
-        }
-    }
-    survey.decide(has_commas);
     Ok(survey)
 }
 
@@ -103,19 +109,61 @@ impl Survey {
     /// The text of a record in a column, if it has a value there.
     pub(super) fn field<'r>(&self, record: &'r Record, name: &str) -> Option<(&Surveyed, &'r str)> {
         let (index, column) = self.columns.iter().enumerate().find(|(_, own)| own.name == name)?;
-        Some((column, record.present(index)?))
+        Some((column, self.value(record, index)?))
+    }
+
+    /// The text of a record at a position, unless it is empty or declared to be missing.
+    pub(super) fn value<'r>(&self, record: &'r Record, index: usize) -> Option<&'r str> {
+        value(record, index, &self.nulls)
+    }
+
+    /// Whether a record repeats the header, as in concatenated files. With a single column, such a
+    /// record is more likely a row.
+    pub(super) fn is_header(&self, record: &Record) -> bool {
+        let mut fields = record.names().zip(&self.columns).enumerate();
+        self.columns.len() > 1
+            && fields.all(|(position, (field, column))| match field {
+                "" => column.name == column_name(position, field),
+                _ => column.name == field,
+            })
     }
 
     /// Adds a record to the survey. A record without a key is an invalid line and does not affect
     /// the types.
-    fn take(&mut self, record: &Record, keys: &Keys, has_commas: bool) {
-        if keys.of(|name| Some(self.field(record, name)?.1)).is_err() {
+    fn take(&mut self, record: &Record, keys: &Keys) {
+        if keys.of(record.line, |name| Some(self.field(record, name)?.1)).is_err() {
             return;
         }
         self.rows += 1;
         for (index, column) in self.columns.iter_mut().enumerate() {
-            if let Some(text) = record.present(index) {
-                column.evidence.observe_text(text, has_commas);
+            if let Some(text) = value(record, index, &self.nulls) {
+                column.observe(record.line, text);
+            }
+        }
+    }
+
+    /// Adds the first and the last record, unless they hold units or a total.
+    fn take_ends(&mut self, first: Option<&Record>, last: Option<&Record>, keys: &Keys) {
+        if let Some(last @ Record { line, .. }) = last {
+            let is_called_total = is_called_total(last);
+            if is_called_total && self.is_summed_up_by(last, first) {
+                self.left_out.push((*line, "a total"));
+            } else {
+                self.take(last, keys);
+                self.doubts.extend(is_called_total.then(|| {
+                    format!(
+                        "line {line} is imported as a row although it is labeled as a total, \
+                         because no column adds up to it"
+                    )
+                }));
+            }
+        }
+        if let Some(first) = first {
+            let has_key = keys.columns().all(|name| self.field(first, name).is_some());
+            if !has_key && self.is_measured_in(first) {
+                self.left_out.push((first.line, "units"));
+            } else {
+                self.take(first, keys);
             }
         }
     }
@@ -129,60 +177,32 @@ impl Survey {
             && fields.all(|(column, text)| {
                 let mut own = Evidence::default();
                 own.observe_text(text, true);
-                has_no_text(&column.evidence) && !has_no_text(&own)
+                column.has_no_text() && own.type_of_texts() == ColumnType::Text
             })
     }
 
     /// Whether a record that is labeled as a total really is one: it lacks a field that rows have,
     /// has text where they have none, or holds the sum of a column. `first` has not been surveyed
     /// yet.
-    fn is_summed_up_by(&self, total: &Record, first: Option<&Record>, has_commas: bool) -> bool {
+    fn is_summed_up_by(&self, total: &Record, first: Option<&Record>) -> bool {
         let mut is_named = false;
         self.columns.iter().enumerate().any(|(index, column)| {
-            let in_first = first.and_then(|first| first.present(index));
+            let in_first = first.and_then(|first| Some((first.line, self.value(first, index)?)));
             let Some(text) = total.present(index) else {
                 return column.evidence.present > 0 || in_first.is_some();
             };
             if !std::mem::replace(&mut is_named, true) {
-                return has_no_text(&column.evidence);
+                return column.has_no_text();
             }
-            let mut others = column.evidence.clone();
-            in_first.into_iter().for_each(|text| others.observe_text(text, has_commas));
-            others.adds_up_to(text, has_commas)
+            let mut others = column.clone();
+            in_first.into_iter().for_each(|(line, text)| others.observe(line, text));
+            others.adds_up_to(text)
         })
-    }
-
-    /// Decides the type of each column, and how to read the separators in its numbers.
-    fn decide(&mut self, has_commas: bool) {
-        // A file with decimal commas in one column has points between thousands in the others.
-        let mut all = self.columns.iter().map(|column| &column.evidence);
-        let is_clear = all.any(|seen| seen.has_decimal_commas() && !seen.has_unclear_commas());
-        for Surveyed { name, evidence: seen, column_type, commas, .. } in &mut self.columns {
-            let is_whole = seen.declared == Some(ColumnType::Integer);
-            let has_thousands = seen.may_have_thousands() && (is_clear || is_whole);
-            *column_type = if has_thousands { ColumnType::Integer } else { seen.type_of_texts() };
-            if has_thousands || seen.has_decimal_commas() {
-                *commas = Commas::Usual;
-            } else if has_commas && (is_whole || seen.declared == Some(ColumnType::Float)) {
-                *commas = Commas::Perhaps;
-            }
-            let (marks, taken) = if has_thousands {
-                ("periods", "thousands separators: if they are decimal points, use commas instead")
-            } else if seen.may_have_thousands() {
-                ("periods", "decimal points: if they separate thousands, remove them")
-            } else if seen.has_unclear_commas() && !is_clear {
-                ("commas", "decimal commas: if they separate thousands, remove them")
-            } else {
-                continue;
-            };
-            let doubt = format!("the {marks} in the numbers of column {name} are read as");
-            self.doubts.push(format!("{doubt} {taken}"));
-        }
     }
 }
 
-fn has_no_text(column: &Evidence) -> bool {
-    column.present > 0 && column.type_of_texts() != ColumnType::Text
+fn value<'r>(record: &'r Record, index: usize, nulls: &[String]) -> Option<&'r str> {
+    record.present(index).filter(|text| nulls.iter().all(|null| null != text))
 }
 
 /// Whether a record is labeled as a total.
@@ -201,7 +221,12 @@ mod tests {
 
     fn surveyed(text: &str, asked: Asked<'_>, declared: &[Column]) -> Result<Survey> {
         let (names, records) = Records::open(Lines::of(text), Dialect::plain(b','))?;
-        survey(records, &names, &asked.keys().expect("keys"), declared)
+        survey(
+            records,
+            &names,
+            &asked.keys().expect("keys"),
+            Fields { declared, ..Fields::default() },
+        )
     }
 
     fn csv(text: &str) -> Result<Survey> {

@@ -1,0 +1,255 @@
+//! Decides how to read one column of a CSV or TSV file, from all of its fields.
+
+use anyhow::Result;
+use breccia_types::ColumnType;
+
+use crate::commands::import::format::Decimal;
+use crate::commands::import::inference::Evidence;
+use crate::field::{Commas, has_thousands_commas, number, with_point};
+
+/// The texts that programs and people write for a missing number, boolean or timestamp. In a column
+/// of text, they are values like any other.
+const PLACEHOLDERS: [&str; 18] = [
+    "NA", "N/A", "n/a", "n.a.", "#N/A", "<NA>", "NaN", "nan", "-nan", "NaT", "NULL", "null",
+    "None", "\\N", "-", "\u{2013}", "\u{2014}", "?",
+];
+/// A column with more fields of text than this is not reported as a column of numbers.
+const STRAY_TEXTS_MAX: u64 = 1_000;
+/// The number of characters of a field that a note shows.
+const SHOWN_CHARS_MAX: usize = 40;
+
+/// A column of the file.
+#[derive(Debug, Clone)]
+pub(super) struct Surveyed {
+    pub(super) name: String,
+    /// The name as JSON, and a colon.
+    pub(super) label: String,
+    pub(super) evidence: Evidence,
+    /// How its fields are read, once all have been seen.
+    pub(super) column_type: ColumnType,
+    pub(super) commas: Commas,
+    /// Whether the column is part of the key or holds the version, so that every field matters.
+    pub(super) is_key: bool,
+    /// Whether commas may be decimal separators.
+    has_commas: bool,
+    /// The decimal separator that the user has specified.
+    decimal: Option<Decimal>,
+    /// The evidence if commas separate thousands, from the first field that can be read that way.
+    without_commas: Option<Evidence>,
+    /// The first field whose separators can be read in two ways.
+    ambiguous: Option<Example>,
+    placeholders: Tally,
+    /// The fields that are not numbers, and the number of those that are.
+    texts: Tally,
+    numbers: u64,
+}
+
+/// What the other columns and the delimiter indicate about ambiguous separators.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Hints {
+    /// Whether a column has commas that can only be decimal separators.
+    pub(super) has_decimal_commas: bool,
+    /// Whether the delimiter is one that spreadsheets use together with decimal commas.
+    pub(super) has_semicolons: bool,
+}
+
+/// A field and its line, for a note.
+#[derive(Debug, Clone)]
+struct Example {
+    line: u64,
+    text: String,
+}
+
+/// The number of fields of some kind, and the earliest of them.
+#[derive(Debug, Clone, Default)]
+struct Tally {
+    count: u64,
+    first: Option<Example>,
+}
+
+impl Example {
+    fn new(line: u64, text: &str) -> Self {
+        Self { line, text: text.chars().take(SHOWN_CHARS_MAX).collect() }
+    }
+}
+
+impl Tally {
+    fn add(&mut self, line: u64, text: &str) {
+        self.count += 1;
+        if self.first.as_ref().is_none_or(|first| line < first.line) {
+            self.first = Some(Example::new(line, text));
+        }
+    }
+}
+
+impl Surveyed {
+    /// A column of which nothing has been seen, with the type that the table declares for it.
+    pub(super) fn new(
+        name: &str,
+        declared: Option<ColumnType>,
+        delimiter: u8,
+        decimal: Option<Decimal>,
+    ) -> Result<Self> {
+        Ok(Self {
+            name: name.to_owned(),
+            label: serde_json::to_string(name)? + ":",
+            evidence: Evidence::of_column(declared),
+            column_type: ColumnType::Text,
+            commas: Commas::Never,
+            is_key: false,
+            has_commas: decimal.map_or(delimiter != b',', |decimal| decimal == Decimal::Comma),
+            decimal,
+            without_commas: None,
+            ambiguous: None,
+            placeholders: Tally::default(),
+            texts: Tally::default(),
+            numbers: 0,
+        })
+    }
+
+    /// Takes a field that is not empty into account.
+    pub(super) fn observe(&mut self, line: u64, text: &str) {
+        if self.is_placeholder(text) {
+            return self.placeholders.add(line, text);
+        }
+        let is_grouped = self.decimal != Some(Decimal::Comma) && has_thousands_commas(text);
+        if is_grouped && self.without_commas.is_none() {
+            self.without_commas = Some(self.evidence.clone());
+            self.ambiguous = Some(Example::new(line, text));
+        }
+        if let Some(evidence) = &mut self.without_commas {
+            evidence.observe_text(&with_point(text, Commas::Thousands), false);
+        }
+        self.evidence.observe_text(text, self.has_commas);
+        if self.ambiguous.is_none() && self.evidence.has_ambiguous_marks() {
+            self.ambiguous = Some(Example::new(line, text));
+        }
+        // Digits with leading zeros, or too many for a number, are identifiers.
+        let is_digits = || text.bytes().all(|byte| byte.is_ascii_digit());
+        if self.evidence.has_only_numbers() || is_grouped {
+            self.numbers += 1;
+        } else if self.texts.count <= STRAY_TEXTS_MAX {
+            match number(&with_point(text, self.possible_commas())) {
+                Some(_) => self.numbers += 1,
+                None if is_digits() => {}
+                None => self.texts.add(line, text),
+            }
+        }
+    }
+
+    const fn possible_commas(&self) -> Commas {
+        if self.has_commas { Commas::Perhaps } else { Commas::Never }
+    }
+
+    fn is_placeholder(&self, text: &str) -> bool {
+        !self.is_key && PLACEHOLDERS.contains(&text)
+    }
+
+    /// Whether a field that is not empty stands for a missing value, once the type is decided.
+    pub(super) fn is_null(&self, text: &str) -> bool {
+        self.placeholders.count > 0 && is_typed(self.column_type) && self.is_placeholder(text)
+    }
+
+    /// Whether the column has values, and they are numbers, booleans or timestamps.
+    pub(super) fn has_no_text(&self) -> bool {
+        let mut readings = self.without_commas.iter().chain([&self.evidence]);
+        readings.any(|seen| seen.present > 0 && seen.type_of_texts() != ColumnType::Text)
+    }
+
+    /// Whether a number is the sum of the fields that were seen.
+    pub(super) fn adds_up_to(&self, total: &str) -> bool {
+        let without_commas = self.without_commas.as_ref().unwrap_or(&self.evidence);
+        self.evidence.adds_up_to(total, self.has_commas)
+            || without_commas.adds_up_to(&with_point(total, Commas::Thousands), false)
+    }
+
+    /// Whether the column has commas that can only be decimal separators.
+    pub(super) fn has_clear_decimal_commas(&self) -> bool {
+        self.evidence.has_decimal_commas() && self.with_thousands_commas().is_none()
+    }
+
+    /// The evidence if commas separate thousands, provided that all fields are then numbers.
+    fn with_thousands_commas(&self) -> Option<&Evidence> {
+        let seen = self.without_commas.as_ref()?;
+        (is_numeric(seen.type_of_texts()) && !seen.has_decimal_commas()).then_some(seen)
+    }
+
+    /// Decides the type and how to read separators. Returns notes on what the user may not expect.
+    pub(super) fn decide(&mut self, hints: Hints) -> Vec<String> {
+        let guess = self.decide_separators(hints).filter(|_| self.decimal.is_none());
+        let name = &self.name;
+        let mut notes = Vec::new();
+        if let Some(((meaning, other), Example { line, text })) = guess.zip(self.ambiguous.as_ref())
+        {
+            notes.push(format!(
+                "line {line}: {text} in column {name} is read with {meaning}; if that is wrong, \
+                 drop the table and import the file with --decimal {other}"
+            ));
+        }
+        if let Some(Example { line, text }) = &self.placeholders.first {
+            let count = self.placeholders.count;
+            if is_typed(self.column_type) {
+                notes.push(format!(
+                    "line {line}: {text:?} in column {name} is read as null ({count} in total)"
+                ));
+            } else {
+                self.evidence.present += count;
+            }
+        }
+        let is_inferred_text = self.column_type == ColumnType::Text
+            && self.evidence.declared.is_none()
+            && !self.is_key;
+        if let Some(Example { line, text }) = &self.texts.first
+            && is_inferred_text
+            && self.texts.count <= STRAY_TEXTS_MAX.min(self.numbers / 2)
+        {
+            notes.push(format!(
+                "line {line}: column {name} is text, because {text:?} is not a number; if that \
+                 stands for a missing value, drop the table and import the file with --null"
+            ));
+        }
+        notes
+    }
+
+    /// Sets the type and the meaning of commas. If that involves a guess, returns the meaning that
+    /// was chosen and the argument of `--decimal` that selects the other one.
+    fn decide_separators(&mut self, hints: Hints) -> Option<(&'static str, &'static str)> {
+        let prefers_decimal_commas = hints.has_decimal_commas || hints.has_semicolons;
+        let may_be_decimal = self.evidence.has_decimal_commas();
+        if let Some(seen) = self.with_thousands_commas().cloned()
+            && !(may_be_decimal && prefers_decimal_commas)
+        {
+            (self.column_type, self.commas) = (seen.type_of_texts(), Commas::Thousands);
+            let is_guess = may_be_decimal || self.column_type == ColumnType::Integer;
+            self.evidence = seen;
+            return is_guess.then_some(("a thousands separator", "comma"));
+        }
+        let seen = &self.evidence;
+        let is_whole = seen.declared == Some(ColumnType::Integer);
+        // A file with decimal commas in one column has periods between thousands in the others.
+        let has_thousands = seen.may_have_thousands() && (hints.has_decimal_commas || is_whole);
+        self.column_type = if has_thousands { ColumnType::Integer } else { seen.type_of_texts() };
+        if has_thousands || seen.has_decimal_commas() {
+            self.commas = Commas::Usual;
+        } else if seen.declared.is_some_and(is_numeric) {
+            self.commas = self.possible_commas();
+        }
+        if has_thousands {
+            Some(("a thousands separator", "point"))
+        } else if seen.may_have_thousands() {
+            Some(("a decimal point", "comma"))
+        } else {
+            let is_guess = self.with_thousands_commas().is_some() && !hints.has_decimal_commas;
+            is_guess.then_some(("a decimal comma", "point"))
+        }
+    }
+}
+
+const fn is_numeric(column_type: ColumnType) -> bool {
+    matches!(column_type, ColumnType::Integer | ColumnType::Float)
+}
+
+/// Whether a column of this type cannot hold arbitrary text.
+const fn is_typed(column_type: ColumnType) -> bool {
+    !matches!(column_type, ColumnType::Text | ColumnType::Json)
+}
