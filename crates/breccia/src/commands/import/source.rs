@@ -1,7 +1,7 @@
 //! Reads the text of a file or pipe, decompressing and decoding it as needed.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Cursor, Read, Seek, SeekFrom};
+use std::io::{self, BufRead, BufReader, Cursor, ErrorKind, Read, Seek, SeekFrom};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
@@ -119,20 +119,38 @@ fn shown(name: &Path) -> String {
 fn decompressed(stored: Text) -> io::Result<Text> {
     let (first, stored) = sample(stored, MAGIC_BYTES)?;
     Ok(match first.as_slice() {
-        [0x1f, 0x8b, ..] => buffered(flate2::bufread::MultiGzDecoder::new(stored)),
+        [0x1f, 0x8b, ..] => unpacked(flate2::bufread::MultiGzDecoder::new(stored)),
         // A zstd frame, or the skippable frame that parallel compressors begin with.
         [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
-            buffered(zstd::stream::read::Decoder::with_buffer(stored)?)
+            unpacked(zstd::stream::read::Decoder::with_buffer(stored)?)
         }
-        [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => buffered(lzma_rust2::XzReader::new(stored, true)),
+        [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => unpacked(lzma_rust2::XzReader::new(stored, true)),
         // A text can begin with `BZh9` too, so the first block or the end of the stream must follow.
         [b'B', b'Z', b'h', b'1'..=b'9', next @ ..]
             if next == b"1AY&SY" || next == b"\x17\x72\x45\x38\x50\x90" =>
         {
-            buffered(bzip2::bufread::MultiBzDecoder::new(stored))
+            unpacked(bzip2::bufread::MultiBzDecoder::new(stored))
         }
         _ => stored,
     })
+}
+
+fn unpacked(decoder: impl Read + Send + 'static) -> Text {
+    buffered(Decompressing(decoder))
+}
+
+/// Gives the errors of all decoders for a truncated file the same message.
+struct Decompressing<R>(R);
+
+impl<R: Read> Read for Decompressing<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.read(buffer).map_err(|error| match error.kind() {
+            kind @ ErrorKind::UnexpectedEof => {
+                io::Error::new(kind, "the compressed data is truncated")
+            }
+            _ => error,
+        })
+    }
 }
 
 fn decoded(saved: Text, encoding: Option<&'static Encoding>) -> Result<(Vec<u8>, Text)> {
@@ -251,6 +269,11 @@ mod tests {
             encoder.finish().expect("finish")
         });
         assert_eq!(text_of(&bzipped.concat()), "a,b\n1,2\n");
+        for whole in [gzipped.concat(), frames.concat(), xz.concat(), bzipped.concat()] {
+            let cut = Cursor::new(whole[..whole.len() - 3].to_vec());
+            let text = decompressed(Box::new(cut)).and_then(io::read_to_string);
+            assert_eq!(text.expect_err("cut").to_string(), "the compressed data is truncated");
+        }
         for plain in ["a,b\n1,2\n", "BZh9,other\n", "a", ""] {
             assert_eq!(text_of(plain.as_bytes()), plain);
         }

@@ -92,8 +92,8 @@ fn declared_types_and_keys_are_kept() {
     let (column_type, values, _) = read(&node, "texts", (",", &["NaN", "\"1,500\""], &[]));
     assert_eq!((column_type.as_str(), values), ("text", json!(["NaN", "1,500"])));
 
-    import(&node, "keys", "id,n\n1,1\n-,2\n", &["--key", "{id}"]).ok();
-    assert_eq!(node.run(&["get", "keys", "--", "-"]).ok(), "{\"id\":\"-\",\"n\":2}\n");
+    import(&node, "keys", "id,n\n1,1\n?,2\n", &["--key", "{id}"]).ok();
+    assert_eq!(node.run(&["get", "keys", "?"]).ok(), "{\"id\":\"?\",\"n\":2}\n");
     let text = "name,n\nTea,\"1,000.50\"\nMilk,2\nTotal,\"1,002.50\"\n";
     let said = import(&node, "total", text, &["--key", "{name}"]);
     assert!(said.out.contains("2 rows") && said.err.contains("line 4: a total"), "{said:?}");
