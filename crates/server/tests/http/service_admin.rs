@@ -166,7 +166,10 @@ async fn a_conflicting_release_is_reported_until_the_conflict_is_accepted() {
     let other = bank.server.post("/v1/services/accept?conflict=x", &changed).await;
     assert!(other.problem(400, "invalid-argument").contains("accounts/1"));
     let accepted = bank.server.post("/v1/services/accept?conflict=accounts/1", &changed).await;
-    assert_eq!(&accepted.ok()["accepted"], conflict);
+    // Only an admin can accept a conflict, so only that response names the affected row.
+    assert!(conflict.to_string().contains("this affects a stored row"), "{conflict}");
+    let with_key = conflict.to_string().replace("a stored row", r#"the row \"anna\""#);
+    assert_eq!(accepted.ok()["accepted"].to_string(), with_key);
 
     let mut grpc = ServiceAdminClient::new(bank.server.channel().await);
     let checked = grpc.check_release(v1::CheckReleaseRequest { release: changed.to_string() });
