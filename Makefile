@@ -17,7 +17,7 @@ BUILD = cargo build $(if $(filter quick,$(PROFILE)),$(BUILD_QUICK),--profile $(P
 # Builds two targets in parallel. make's job server limits their jobs to the number of processors.
 SIDE_BY_SIDE := $(MAKE) --no-print-directory -j$(shell nproc)
 
-.PHONY: help setup build run cluster install package test-install test format lint prove bench bench-cluster bench-backup bench-tls bench-service bench-examples bench-questions example-wallet redis-suite clean
+.PHONY: help setup build run cluster install package test-install test format lint prove bench bench-cluster bench-backup bench-tls bench-service bench-first-build bench-examples bench-questions example-wallet redis-suite clean
 
 help: ## List the targets
 	@grep -hE '^[a-z%-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 16
@@ -117,6 +117,13 @@ bench-tls: build ## Compare three-node clusters with and without TLS between the
 bench-service: build ## Compare a service with the built-in key-value service; measure sends, watches and index builds
 	@$(ENV) cargo build --release --locked -p stock -p ledger -p breccia-bench --bin stock --bin ledger --bin service
 	@$(ENV) tools/bench-service.sh
+
+bench-first-build: build ## Measure the first build of a new project, after make run and after make install
+	@tools/setup.sh curl:curl
+	@+$(MAKE) --no-print-directory start PROFILE=quick
+	@tools/bench-first-build.sh $(QUICK)/breccia
+	@prefix=$$(mktemp -d); trap 'rm -rf "$$prefix"' EXIT; \
+	  tools/install.sh "$$prefix"; tools/bench-first-build.sh "$$prefix/bin/breccia"
 
 example-%: build ## Run an example system on three nodes with its sample, such as example-facets
 	@$(ENV) cargo run --release --locked -p $* -- dev --nodes 3 --sample $(SAMPLE_$*)
