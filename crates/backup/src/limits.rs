@@ -8,6 +8,18 @@ pub const FORMAT: u32 = 1;
 /// The largest piece of a file that one object holds, before encryption.
 pub const PIECE_BYTES_MAX: u64 = 8 << 20;
 
+/// The smallest slice in which a throttled upload reads a piece, or writes it to a directory. A
+/// sync of the Raft log waits for whatever the disk is transferring: tens of milliseconds for a
+/// whole piece, but about one for a slice.
+pub(crate) const THROTTLED_SLICE_BYTES: u64 = 256 << 10;
+
+/// How much faster than its bandwidth a throttled upload may read. Reading must stay ahead of
+/// sending, and pieces that turn out to be in the store are read but not sent.
+pub(crate) const READ_RATE_FACTOR: u64 = 4;
+
+/// The rate at which an upload may always read, in bytes per second.
+pub(crate) const READ_RATE_MIN: u64 = 16 << 20;
+
 /// How many pieces an uploader holds in memory at once. A repository has the same limit for the
 /// pieces that it fetches.
 pub(crate) const PIECES_IN_FLIGHT_MAX: usize = 3;

@@ -1,7 +1,7 @@
 //! Access to the objects in a directory or in S3, with deadlines and classified errors.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write};
 use std::sync::Arc;
 
 use breccia_types::Timestamp;
@@ -19,6 +19,7 @@ use crate::limits::{
     RETRIES_MAX, RETRY_TIMEOUT,
 };
 use crate::location::Root;
+use crate::throttle::Throttle;
 use crate::{Error, Location};
 
 /// The objects below a location's root. The store connects at its first use, so a node can start
@@ -59,6 +60,33 @@ impl Store {
         let (backend, path) = (self.existing_backend().await?, self.path(name)?);
         let put = self.in_time(backend.put(&path, bytes.into())).await?;
         put.map(drop).map_err(|error| self.classify(&error))
+    }
+
+    /// Writes a new object at the rate of `throttle`. A directory may share its disk with the
+    /// database, so it receives the object in slices that are synced one by one.
+    pub(crate) async fn put_throttled(
+        &self,
+        name: &str,
+        mut bytes: Bytes,
+        throttle: &Throttle,
+    ) -> Result<(), Error> {
+        let root = match &self.location.root {
+            Root::Directory(root) if !throttle.is_unlimited() => root,
+            _ => {
+                throttle.admit(bytes.len() as u64).await;
+                return self.put(name, bytes).await;
+            }
+        };
+        self.existing_backend().await?;
+        let path = root.join(self.path(name)?.as_ref());
+        let mut file = self.on_disk(move || PartialFile::create(path)).await?;
+        let slice_bytes = usize::try_from(throttle.slice_bytes()).map_err(Error::internal)?;
+        while !bytes.is_empty() {
+            let slice = bytes.split_to(slice_bytes.min(bytes.len()));
+            throttle.admit(slice.len() as u64).await;
+            file = self.on_disk(move || file.append(&slice).map(|()| file)).await?;
+        }
+        self.on_disk(move || file.finish()).await
     }
 
     /// Writes an object unless it exists. Returns whether the object now has these contents, so
@@ -244,6 +272,39 @@ impl Store {
 
     fn unreachable(&self, reason: String) -> Error {
         Error::Unreachable { store: self.location.to_string(), reason }
+    }
+}
+
+/// An object in a directory that is being written. Its file is removed unless it is finished.
+struct PartialFile {
+    file: File,
+    temporary: std::path::PathBuf,
+    path: std::path::PathBuf,
+}
+
+impl PartialFile {
+    fn create(path: std::path::PathBuf) -> io::Result<Self> {
+        path.parent().map_or(Ok(()), create_directory)?;
+        // The library ignores such names in listings, and retention removes them after a crash.
+        let mut temporary = path.clone().into_os_string();
+        temporary.push("#0");
+        Ok(Self { file: File::create(&temporary)?, temporary: temporary.into(), path })
+    }
+
+    fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.file.write_all(bytes)?;
+        self.file.sync_data()
+    }
+
+    fn finish(self) -> io::Result<()> {
+        fs::rename(&self.temporary, &self.path)?;
+        sync_parent(&self.path)
+    }
+}
+
+impl Drop for PartialFile {
+    fn drop(&mut self) {
+        let _ = fs::remove_file(&self.temporary);
     }
 }
 

@@ -15,7 +15,10 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
-use crate::limits::{PIECE_BYTES_MAX, PIECES_IN_FLIGHT_MAX, RECORD_BYTES_MAX, REMEMBERED_AGE_MIN};
+use crate::limits::{
+    PIECE_BYTES_MAX, PIECES_IN_FLIGHT_MAX, READ_RATE_FACTOR, READ_RATE_MIN, RECORD_BYTES_MAX,
+    REMEMBERED_AGE_MIN,
+};
 use crate::list::{List, ListReference, ListedFile, Piece};
 use crate::store::blocking;
 use crate::throttle::Throttle;
@@ -29,7 +32,8 @@ pub struct Uploader(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     repository: Repository,
-    throttle: Throttle,
+    reading: Throttle,
+    sending: Throttle,
     /// One permit for each piece in memory.
     in_flight: Semaphore,
     memories: Mutex<HashMap<(ClusterId, ShardId), Memory>>,
@@ -124,9 +128,12 @@ impl Uploader {
     /// Creates an uploader that sends at most `bytes_per_second`. `None` and 0 mean no limit.
     #[must_use]
     pub fn new(repository: Repository, bytes_per_second: Option<u64>) -> Self {
+        let limit = bytes_per_second.filter(|rate| *rate > 0);
+        let read_rate = limit.map(|rate| rate.saturating_mul(READ_RATE_FACTOR).max(READ_RATE_MIN));
         Self(Arc::new(Shared {
             repository,
-            throttle: Throttle::new(bytes_per_second),
+            reading: Throttle::new(read_rate),
+            sending: Throttle::new(bytes_per_second),
             in_flight: Semaphore::new(PIECES_IN_FLIGHT_MAX),
             memories: Mutex::default(),
         }))
@@ -250,13 +257,7 @@ impl Sending<'_> {
             return Ok(piece);
         }
         let _permit = self.shared.in_flight.acquire().await.map_err(Error::internal)?;
-        let (contents, sha256) = blocking(move || {
-            let contents =
-                read_range(&path, offset, bytes).map_err(|error| Error::local(&path, &error))?;
-            let sha256 = hex::sha256(&contents);
-            Ok((contents, sha256))
-        })
-        .await?;
+        let (contents, sha256) = self.read_piece(path, offset, bytes).await?;
         if let Some(piece) = self.reuse(&sha256).await? {
             return Ok(piece);
         }
@@ -268,6 +269,31 @@ impl Sending<'_> {
         self.with_memory(|memory| memory.sent.insert(piece.sha256.clone(), piece.clone()));
         self.progress.add_transferred(bytes);
         Ok(piece)
+    }
+
+    /// Reads and hashes a piece in slices. The buffer has room for encrypting it in place.
+    async fn read_piece(
+        &self,
+        path: PathBuf,
+        offset: u64,
+        bytes: u64,
+    ) -> Result<(Vec<u8>, String), Error> {
+        let length = usize::try_from(bytes).map_err(Error::internal)?;
+        let mut contents = Vec::with_capacity(length + key::OVERHEAD_BYTES);
+        let mut hasher = hex::Hasher::new();
+        while contents.len() < length {
+            let (path, start) = (path.clone(), contents.len());
+            let slice_bytes = self.shared.sending.slice_bytes().min(bytes - start as u64);
+            self.shared.reading.admit(slice_bytes).await;
+            (contents, hasher) = blocking(move || {
+                append_range(&path, offset + start as u64, slice_bytes, &mut contents)
+                    .map_err(|error| Error::local(&path, &error))?;
+                hasher.update(contents.get(start..).unwrap_or_default());
+                Ok((contents, hasher))
+            })
+            .await?;
+        }
+        Ok((contents, hasher.finish()))
     }
 
     /// Returns a piece with this hash that is in the store with the right length.
@@ -310,8 +336,8 @@ impl Sending<'_> {
     }
 
     async fn put(&self, object: &str, sealed: Vec<u8>) -> Result<(), Error> {
-        self.shared.throttle.admit(sealed.len() as u64).await;
-        self.shared.repository.store.put(object, sealed.into()).await
+        let store = &self.shared.repository.store;
+        store.put_throttled(object, sealed.into(), &self.shared.sending).await
     }
 
     fn with_memory<T>(&self, access: impl FnOnce(&mut Memory) -> T) -> T {
@@ -349,14 +375,11 @@ fn read_sources(directory: &Path) -> Result<Vec<Source>, Error> {
     Ok(sources)
 }
 
-/// Reads a piece into a buffer that has room for encrypting it in place.
-fn read_range(path: &Path, offset: u64, bytes: u64) -> io::Result<Vec<u8>> {
-    let length = usize::try_from(bytes).map_err(io::Error::other)?;
-    let mut contents = Vec::with_capacity(length + key::OVERHEAD_BYTES);
+fn append_range(path: &Path, offset: u64, bytes: u64, contents: &mut Vec<u8>) -> io::Result<()> {
     let mut file = File::open(path)?;
     file.seek(SeekFrom::Start(offset))?;
-    if file.take(bytes).read_to_end(&mut contents)? < length {
+    if (file.take(bytes).read_to_end(contents)? as u64) < bytes {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
-    Ok(contents)
+    Ok(())
 }

@@ -13,8 +13,10 @@ async fn files_of_any_size_come_back_and_are_readable_in_the_store_only_without_
     let piece = usize::try_from(PIECE_BYTES_MAX).unwrap();
     // The period does not divide a piece, so pieces in the wrong order would be noticed.
     let large = b"0123456".repeat(piece / 3);
-    for key in [None, key('1')] {
-        let cluster = Cluster::new(key.clone());
+    // With a limit on the bandwidth, pieces are read and written in slices.
+    for (key, bandwidth) in [(None, None), (key('1'), None), (key('1'), Some(50_000_000))] {
+        let mut cluster = Cluster::new(key.clone());
+        cluster.uploader = Uploader::new(cluster.repository.clone(), bandwidth);
         cluster.write(LOW, "large", &large);
         cluster.write(HIGH, "exact", &large[1..=piece]);
         cluster.write(HIGH, "empty", b"");
