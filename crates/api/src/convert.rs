@@ -47,8 +47,34 @@ macro_rules! enums {
 }
 
 enums! {
-    ColumnType { Boolean, Integer, Float, Timestamp, Text, Json }
     FunctionKind { Read, Write, Reduce }
+}
+
+impl From<ColumnType> for v1::ColumnType {
+    fn from(value: ColumnType) -> Self {
+        match value {
+            ColumnType::Boolean => Self::Boolean,
+            ColumnType::Integer => Self::Integer,
+            ColumnType::Float | ColumnType::Decimal(_) => Self::Float,
+            ColumnType::Timestamp => Self::Timestamp,
+            ColumnType::Text | ColumnType::Date => Self::Text,
+            ColumnType::Json => Self::Json,
+        }
+    }
+}
+
+impl From<v1::ColumnType> for Option<ColumnType> {
+    fn from(value: v1::ColumnType) -> Self {
+        match value {
+            v1::ColumnType::Unspecified => None,
+            v1::ColumnType::Boolean => Some(ColumnType::Boolean),
+            v1::ColumnType::Integer => Some(ColumnType::Integer),
+            v1::ColumnType::Float => Some(ColumnType::Float),
+            v1::ColumnType::Timestamp => Some(ColumnType::Timestamp),
+            v1::ColumnType::Text => Some(ColumnType::Text),
+            v1::ColumnType::Json => Some(ColumnType::Json),
+        }
+    }
 }
 
 impl From<&Table> for v1::Table {
@@ -67,7 +93,11 @@ impl TryFrom<v1::Table> for Table {
     type Error = RequestError;
 
     fn try_from(table: v1::Table) -> Result<Self, RequestError> {
-        let options = table.options.ok_or_else(|| invalid("options", "it is missing"))?;
+        let mut options = table.options.ok_or_else(|| invalid("options", "it is missing"))?;
+        // A newer node may know more logical types.
+        let is_unknown =
+            |column: &&mut v1::Column| column.logical_type.parse::<ColumnType>().is_err();
+        options.columns.iter_mut().filter(is_unknown).for_each(|it| it.logical_type.clear());
         Ok(Self { id: TableId::new(table.id), name: table.name, options: options.try_into()? })
     }
 }
@@ -113,8 +143,10 @@ impl TryFrom<v1::TableOptions> for TableOptions {
 
 impl From<&Column> for v1::Column {
     fn from(column: &Column) -> Self {
-        let column_type = v1::ColumnType::from(column.column_type);
-        Self { name: column.name.clone(), r#type: column_type.into(), nullable: column.nullable }
+        let Column { name, column_type, nullable } = column.clone();
+        let is_basic = column_type == column_type.basic();
+        let logical_type = if is_basic { String::new() } else { column_type.to_string() };
+        Self { name, r#type: v1::ColumnType::from(column_type).into(), nullable, logical_type }
     }
 }
 
@@ -122,7 +154,12 @@ impl TryFrom<v1::Column> for Column {
     type Error = RequestError;
 
     fn try_from(column: v1::Column) -> Result<Self, RequestError> {
-        let column_type: Option<ColumnType> = column.r#type().into();
+        let column_type = match column.logical_type.as_str() {
+            "" => column.r#type().into(),
+            name => {
+                Some(name.parse::<ColumnType>().map_err(|it| invalid("columns", it.to_string()))?)
+            }
+        };
         let untyped = || invalid("columns", format!("column {:?} needs a type", column.name));
         let column_type = column_type.ok_or_else(untyped)?;
         Ok(Self { name: column.name, column_type, nullable: column.nullable })
@@ -261,6 +298,7 @@ mod tests {
             columns: vec![v1::Column {
                 name: "price".into(),
                 r#type: v1::ColumnType::Float.into(),
+                logical_type: String::new(),
                 nullable: true,
             }],
             key_template: Some("{product}/{store}".into()),

@@ -39,7 +39,7 @@ pub(crate) struct ServerArgs {
     #[arg(long, global = true)]
     pub(crate) json: bool,
     /// The timeout for each request, or for each page of a scan; at most 5m for writes [default:
-    /// 30s; 5m for sql and reduce; none for the rows of an import]
+    /// 30s; 5m for reduce; 5m without progress for sql; none for the rows of an import]
     #[arg(long, global = true, value_name = "D", value_parser = parse_duration)]
     pub(crate) timeout: Option<Duration>,
 }

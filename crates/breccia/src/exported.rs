@@ -7,6 +7,7 @@
 //! microseconds since 1970.
 
 pub(crate) mod csv;
+pub(crate) mod parquet;
 
 use std::borrow::Cow;
 use std::io::Write;

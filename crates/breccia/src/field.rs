@@ -4,7 +4,8 @@
 use std::borrow::Cow;
 use std::net::Ipv4Addr;
 
-use breccia_types::{ColumnType, instant};
+use breccia_types::decimal::DecimalError;
+use breccia_types::{ColumnType, date, instant};
 
 /// A field of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,7 +61,10 @@ pub(crate) fn write_json(out: &mut Vec<u8>, column_type: ColumnType, text: &str)
             None => return false,
         },
         ColumnType::Float => return write_float(out, text),
-        ColumnType::Timestamp | ColumnType::Text => return write_text(out, text),
+        ColumnType::Decimal(_) => return write_decimal(out, text),
+        ColumnType::Date | ColumnType::Timestamp | ColumnType::Text => {
+            return write_text(out, text);
+        }
         ColumnType::Json => {
             let own = match (boolean(text), number(text)) {
                 (Some(_), _) => ColumnType::Boolean,
@@ -74,10 +78,11 @@ pub(crate) fn write_json(out: &mut Vec<u8>, column_type: ColumnType, text: &str)
 }
 
 /// Like [`write_json`], for a type that the table declares. A fraction is accepted in an integer
-/// column, and a timestamp must be valid.
+/// column, and a timestamp or a date must be valid.
 pub(crate) fn write_declared(out: &mut Vec<u8>, declared: ColumnType, text: &str) -> bool {
     match declared {
         ColumnType::Timestamp if instant::parse(text).is_none() => false,
+        ColumnType::Date if date::parse(text).is_none() => false,
         ColumnType::Integer if whole(text).is_none() => {
             number(text).is_some() && write_float(out, text)
         }
@@ -92,6 +97,8 @@ pub(crate) fn fits(text: &str, declared: ColumnType) -> bool {
         ColumnType::Integer => number(text).is_some(),
         ColumnType::Float => float(text).is_some(),
         ColumnType::Timestamp => instant::parse(text).is_some(),
+        ColumnType::Date => date::parse(text).is_some(),
+        ColumnType::Decimal(decimal) => decimal.parse(text) != Err(DecimalError::NotANumber),
         ColumnType::Text | ColumnType::Json => true,
     }
 }
@@ -115,6 +122,23 @@ fn write_float(out: &mut Vec<u8>, text: &str) -> bool {
         return true;
     }
     serde_json::to_writer(out, &number).is_ok()
+}
+
+/// Writes a number with all its digits, however many they are.
+fn write_decimal(out: &mut Vec<u8>, text: &str) -> bool {
+    let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
+    let (digits, exponent) = unsigned.split_at(unsigned.find(['e', 'E']).unwrap_or(unsigned.len()));
+    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+    let is_digits = whole.bytes().chain(fraction.bytes()).all(|byte| byte.is_ascii_digit());
+    if !is_digits || text.parse::<f64>().is_err() {
+        return false;
+    }
+    // JSON allows no plus sign and no leading zeros, and needs a digit on each side of a point.
+    let sign = if text.starts_with('-') { "-" } else { "" };
+    let whole = Some(whole.trim_start_matches('0')).filter(|it| !it.is_empty()).unwrap_or("0");
+    let point = if fraction.is_empty() { "" } else { "." };
+    out.extend([sign, whole, point, fraction, exponent].iter().flat_map(|part| part.bytes()));
+    true
 }
 
 /// Converts a number to use a decimal point, as in JSON: `1.234,50` becomes `1234.50`. Other text

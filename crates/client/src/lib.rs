@@ -129,8 +129,8 @@ mod topology;
 pub use breccia_types::kv::Expiry;
 pub use breccia_types::table::TableError;
 pub use breccia_types::{
-    AccessMode, Actor, Column, ColumnType, Function, FunctionKind, FunctionLimits, Grant,
-    ModuleDigest, Partition, RequestError, RequestId, Retention, Right, TableId, TableKind,
+    AccessMode, Actor, Column, ColumnType, DecimalType, Function, FunctionKind, FunctionLimits,
+    Grant, ModuleDigest, Partition, RequestError, RequestId, Retention, Right, TableId, TableKind,
     TableOptions, Timestamp, monoid,
 };
 

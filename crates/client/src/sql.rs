@@ -1,8 +1,10 @@
 //! SQL queries.
 
 use std::future::ready;
+use std::time::Duration;
 
-use breccia_api::v1;
+use breccia_api::{PAGE_TIMEOUT_METADATA, v1};
+use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
 use futures::future::TryFutureExt;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use serde::de::DeserializeOwned;
@@ -19,6 +21,7 @@ pub use breccia_api::v1::{MissingShard, QueryColumn, QueryEnd, QueryFormat};
 #[derive(Debug, Clone)]
 pub struct Query {
     message: v1::QueryRequest,
+    progress_timeout: Option<Duration>,
 }
 
 impl ReadOperation for Query {}
@@ -26,6 +29,9 @@ impl ReadOperation for Query {}
 impl Client {
     /// Runs one read-only SQL statement. Shards filter and aggregate their own rows, and the node
     /// that receives the query does the rest.
+    ///
+    /// The client's default deadline does not apply to a query that makes progress. To limit the
+    /// whole query, set a [deadline](Request::deadline) on the request or on the client.
     ///
     /// ```no_run
     /// # async fn example(client: breccia_client::Client) -> Result<(), breccia_client::Error> {
@@ -47,7 +53,7 @@ impl Client {
     /// ```
     pub fn sql(&self, query: impl Into<String>) -> Request<Query> {
         let message = v1::QueryRequest { sql: query.into(), ..Default::default() };
-        self.request(Query { message })
+        self.request(Query { message, progress_timeout: None })
     }
 }
 
@@ -63,6 +69,13 @@ impl Request<Query> {
     /// lists those shards.
     pub const fn allow_partial(mut self) -> Self {
         self.operation.message.allow_partial = true;
+        self
+    }
+
+    /// Sets how long a query without a deadline may wait for its turn or for a shard. The default is
+    /// 30 s.
+    pub const fn progress_timeout(mut self, timeout: Duration) -> Self {
+        self.operation.progress_timeout = Some(timeout);
         self
     }
 
@@ -93,9 +106,18 @@ impl Request<Query> {
     /// then incomplete.
     pub fn events(mut self, format: QueryFormat) -> BoxStream<'static, Result<QueryEvent, Error>> {
         self.operation.message.set_format(format);
-        let (caller, message) = (self.caller, self.operation.message);
+        let (caller, Query { message, progress_timeout }) = (self.caller, self.operation);
+        let has_deadline = caller.given_deadline().is_some()
+            || caller.cluster.config.deadline != REQUEST_DEADLINE_DEFAULT;
+        let millis = progress_timeout.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX));
         let answer = async move {
-            let begun = caller.read(None, message, |node, request| async move {
+            let begun = caller.read(None, message, |node, mut request| async move {
+                if !has_deadline {
+                    request.metadata_mut().remove("grpc-timeout");
+                }
+                if let Some(millis) = millis {
+                    request.metadata_mut().insert(PAGE_TIMEOUT_METADATA, millis.max(1).into());
+                }
                 node.sql().query(request).await
             });
             let is_last = |event: &QueryEvent| matches!(event, QueryEvent::End(_));

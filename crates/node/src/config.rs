@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use breccia_replication::FsyncPolicy;
 use breccia_service::{Reductions, Service};
-use breccia_types::limits::MEMORY_BYTES_DEFAULT;
+use breccia_types::limits::{MEMORY_BYTES_DEFAULT, QUERY_DISK_BYTES_DEFAULT};
 use breccia_types::time::{Clock, JumpGuard, SystemClock};
 use rustix::time::{ClockId, clock_gettime};
 
@@ -96,6 +96,9 @@ pub struct NodeConfig {
     /// The free disk space below which writes are rejected, in bytes. The default depends on the
     /// size of the disk.
     pub disk_reserve_bytes: Option<u64>,
+    /// The disk space that queries may use for cached columns and for rows that do not fit in
+    /// memory, in bytes. With 0, or with [`Storage::Memory`], queries use only memory.
+    pub query_disk_bytes: u64,
     /// Services in addition to the built-in ones. All nodes of a cluster should have the same ones.
     /// Service ids below 1,000 are reserved for Breccia.
     pub services: Vec<Arc<dyn Service>>,
@@ -133,6 +136,7 @@ impl NodeConfig {
             threads: cores(),
             fsync: FsyncPolicy::Always,
             disk_reserve_bytes: None,
+            query_disk_bytes: QUERY_DISK_BYTES_DEFAULT,
             services: Vec::new(),
             reduce: ReduceConfig::default(),
             routes: Routes::default(),

@@ -111,6 +111,7 @@ async fn start(config: NodeConfig) -> Result<NodeInner, OpenError> {
         return Err(JoinError::Banned { node: databases.id }.into());
     }
     let data_dir = databases.directory.as_ref().map(|directory| directory.path.clone());
+    let scratch = databases.open_scratch(config.query_disk_bytes);
 
     let options =
         cluster::Options { peering, shards, replicas, replace_after, is_secured, tls_names };
@@ -119,8 +120,15 @@ async fn start(config: NodeConfig) -> Result<NodeInner, OpenError> {
     let request_memory = MemoryPool::for_budget(memory_bytes);
     let shared = NodeShared::new(databases.id, clock, view, cluster.network()?, request_memory);
 
-    let options =
-        storage::Options { data_dir, memory_bytes, threads, fsync, disk_reserve_bytes, services };
+    let options = storage::Options {
+        data_dir,
+        scratch,
+        memory_bytes,
+        threads,
+        fsync,
+        disk_reserve_bytes,
+        services,
+    };
     let storage = storage::start(&shared, databases, options)?;
 
     let services = storage.options.services.clone();

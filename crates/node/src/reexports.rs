@@ -17,10 +17,10 @@ pub mod types {
     pub use breccia_types::time::{ManualClock, SystemClock};
     pub use breccia_types::{
         AccessMode, Actor, Authorities, AuthorityId, Clock, ClusterId, Column, ColumnType,
-        Function, FunctionKind, FunctionLimits, Grant, Level, Member, MemberStatus, ModuleDigest,
-        NodeClock, NodeId, Partition, RequestError, RequestId, Retention, Right, ShardId, Slot,
-        Table, TableId, TableKind, TableOptions, TableView, Timestamp, User, UserChange, monoid,
-        strings, wire,
+        DecimalType, Function, FunctionKind, FunctionLimits, Grant, Level, Member, MemberStatus,
+        ModuleDigest, NodeClock, NodeId, Partition, RequestError, RequestId, Retention, Right,
+        ShardId, Slot, Table, TableId, TableKind, TableOptions, TableView, Timestamp, User,
+        UserChange, monoid, strings, wire,
     };
 }
 

@@ -2,73 +2,81 @@
 //! cached, plus the rows that have changed since. Otherwise the rows are decoded, and their columns
 //! are cached for later queries.
 //!
-//! A column is compressed the second time that it is used, so neither the first query nor queries
-//! over constantly changing rows pay for compression.
+//! A column is compressed when it is used for the second time or moves to disk, so queries over
+//! small or constantly changing tables do not pay for compression.
+
+mod column;
 
 use std::sync::Arc;
 
 use breccia_service::reduce::{ReduceError, Rows};
 use breccia_store::{Patch, Piece, RowRef, Segment, SegmentScan};
 use bytes::Bytes;
-use datafusion::arrow::array::{
-    Array, ArrayRef, ArrowPrimitiveType, AsArray, Int64Array, RecordBatch, RecordBatchOptions,
-    StringDictionaryBuilder,
-};
-use datafusion::arrow::compute::{cast, concat, max, min};
-use datafusion::arrow::datatypes::{
-    ArrowNativeType, DataType, Int64Type, SchemaRef, UInt8Type, UInt16Type, UInt32Type,
-};
+use datafusion::arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
+use datafusion::arrow::compute::{FilterBuilder, concat};
+use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::common::Result;
 
+use crate::cut::StagePlan;
 use crate::decode::Decoder;
-use crate::relation::{Scan, Source};
+use crate::relation::Source;
+use crate::sieve::{Sieve, sifted};
 use crate::stage::refused;
+use column::Column;
 
 /// Produces a batch for each segment of a shard's rows.
-pub(crate) struct Columns<'a> {
+pub(crate) struct Columns<'a, 's> {
     segments: SegmentScan<'a>,
     /// The names under which the columns are cached.
     names: Vec<Arc<str>>,
     schema: SchemaRef,
     decoder: Decoder,
+    sieves: &'s [Sieve],
 }
 
-/// A cached column of a segment.
-enum Column {
-    /// Uncompressed, as it was decoded.
-    New(ArrayRef),
-    /// Dictionary-encoded text, or the decoded values if no encoding is smaller.
-    Packed(ArrayRef),
-    /// Integers or timestamps, as offsets from the minimum in one, two or four bytes.
-    Offsets { least: i64, offsets: ArrayRef },
-}
-
-impl<'a> Columns<'a> {
-    pub(crate) fn new(rows: &Rows<'a>, scan: &Scan, schema: SchemaRef, decoder: Decoder) -> Self {
+impl<'a, 's> Columns<'a, 's> {
+    pub(crate) fn new(
+        rows: &Rows<'a>,
+        stage: &StagePlan,
+        decoder: Decoder,
+        sieves: &'s [Sieve],
+    ) -> Self {
         let has_form = rows.form().is_some();
         let name = |source: &Source| format!("sql {has_form} {source:?}").into();
-        let names = scan.sources.iter().map(name).collect();
-        Self { segments: rows.segments(), names, schema, decoder }
+        let names = stage.scan.sources.iter().map(name).collect();
+        Self { segments: rows.segments(), names, schema: stage.scanned(), decoder, sieves }
     }
 
-    /// Returns the next batch, and the key after which the remaining rows start.
+    /// Returns the rows of the next segment that pass the sieves, which may be none, and the key
+    /// after which the remaining rows start.
     pub(crate) fn next(
         &mut self,
         rows: &mut Rows<'a>,
     ) -> Result<Option<(RecordBatch, Bytes)>, ReduceError> {
         while !self.segments.is_over() {
             let (segment, batch) = self.next_segment(rows)?;
-            if batch.num_rows() > 0 {
+            if segment.rows > 0 {
                 return Ok(Some((batch, segment.last_key)));
             }
         }
         Ok(None)
     }
 
+    /// Only counts the rows of the next segment. Returns `false` if there is none.
+    pub(crate) fn count(&mut self, rows: &mut Rows<'a>) -> Result<bool, ReduceError> {
+        if self.segments.is_over() {
+            return Ok(false);
+        }
+        rows.count_segment(&mut self.segments).map(|_| true)
+    }
+
     fn next_segment(&mut self, rows: &mut Rows<'a>) -> Result<(Segment, RecordBatch), ReduceError> {
         if self.names.is_empty() {
             let segment = rows.count_segment(&mut self.segments)?;
             return self.batch(&segment, Vec::new()).map(|batch| (segment, batch)).map_err(refused);
+        }
+        if let Some(segment) = self.skip_by_extremes(rows)? {
+            return Ok((segment, RecordBatch::new_empty(Arc::clone(&self.schema))));
         }
         if let Some((segment, columns)) = rows.find_segment(&mut self.segments, &self.names)? {
             let batch = self.batch_of(&segment, &columns).map_err(refused)?;
@@ -87,7 +95,22 @@ impl<'a> Columns<'a> {
         };
         let batch = batch.map_err(refused)?;
         self.keep_new(&segment, &batch);
-        Ok((segment, batch))
+        Ok((segment, sifted(batch, self.sieves).map_err(refused)?))
+    }
+
+    /// Skips the next segment if the minimum and maximum of a column show that no row can pass.
+    fn skip_by_extremes(&mut self, rows: &mut Rows<'a>) -> Result<Option<Segment>, ReduceError> {
+        for sieve in self.sieves {
+            let Some(name) = self.names.get(sieve.column) else { continue };
+            let is_excluded =
+                |it: &Column| it.extremes.as_ref().is_some_and(|it| sieve.excludes(it));
+            let skipped =
+                rows.skip_segment_if(&mut self.segments, &self.names, name, is_excluded)?;
+            if skipped.is_some() {
+                return Ok(skipped);
+            }
+        }
+        Ok(None)
     }
 
     fn take_decoded(&mut self) -> Result<RecordBatch> {
@@ -98,7 +121,7 @@ impl<'a> Columns<'a> {
     fn patched(&self, patch: &Patch<Column>, shown: &RecordBatch) -> Result<RecordBatch> {
         let mut arrays = Vec::with_capacity(patch.kept.len());
         for ((column, pieces), shown) in patch.kept.iter().zip(shown.columns()) {
-            let kept = column.unpack(shown.data_type())?;
+            let kept = column.unpack(shown.data_type(), None)?;
             let slice = |piece: &Piece| match piece {
                 Piece::Kept(rows) => kept.slice(rows.start, rows.len()),
                 Piece::Shown(rows) => shown.slice(rows.start, rows.len()),
@@ -113,20 +136,27 @@ impl<'a> Columns<'a> {
         // Which rows are invalid depends on which columns are requested together.
         if batch.num_rows() as u64 == segment.rows {
             for (name, values) in self.names.iter().zip(batch.columns()) {
-                self.keep(segment, name, Column::New(Arc::clone(values)));
+                self.keep(segment, name, Column::new(Arc::clone(values)));
             }
         }
     }
 
+    /// Unpacks only the rows that pass the sieves.
     fn batch_of(&self, segment: &Segment, columns: &[Arc<Column>]) -> Result<RecordBatch> {
+        let passing = Sieve::passing(self.sieves, |sieve| {
+            let column = columns.get(sieve.column)?;
+            let is_needless = column.extremes.as_ref().is_some_and(|it| sieve.includes(it));
+            if is_needless { None } else { column.ordinals() }
+        });
+        let passing = passing.map(|passing| FilterBuilder::new(&passing).optimize().build());
         let mut arrays = Vec::with_capacity(columns.len());
         for ((column, name), field) in columns.iter().zip(&self.names).zip(self.schema.fields()) {
-            if let Column::New(values) = &**column {
-                self.keep(segment, name, Column::pack(values));
+            if !column.is_packed {
+                self.keep(segment, name, column.packed());
             }
-            arrays.push(column.unpack(field.data_type())?);
+            arrays.push(column.unpack(field.data_type(), passing.as_ref())?);
         }
-        self.batch(segment, arrays)
+        Ok(RecordBatch::try_new(Arc::clone(&self.schema), arrays)?)
     }
 
     fn batch(&self, segment: &Segment, arrays: Vec<ArrayRef>) -> Result<RecordBatch> {
@@ -136,114 +166,6 @@ impl<'a> Columns<'a> {
 
     fn keep(&self, segment: &Segment, name: &Arc<str>, column: Column) {
         let bytes = column.bytes();
-        self.segments.keep(segment, name, column, bytes);
-    }
-}
-
-impl Column {
-    fn pack(values: &ArrayRef) -> Self {
-        let packed = match values.data_type() {
-            DataType::Int64 | DataType::Timestamp(..) => Self::of_integers(values),
-            DataType::Utf8 => Self::of_texts(values),
-            _ => None,
-        };
-        packed.unwrap_or_else(|| Self::Packed(Arc::clone(values)))
-    }
-
-    fn of_integers(values: &ArrayRef) -> Option<Self> {
-        let values = cast(values, &DataType::Int64).ok()?;
-        let values = values.as_primitive::<Int64Type>();
-        let least = min(values)?;
-        let offsets = match max(values)?.abs_diff(least) {
-            ..=0xff => narrow::<UInt8Type>(values, least),
-            0x100..=0xffff => narrow::<UInt16Type>(values, least),
-            0x1_0000..=0xffff_ffff => narrow::<UInt32Type>(values, least),
-            _ => return None,
-        };
-        Some(Self::Offsets { least, offsets })
-    }
-
-    fn of_texts(values: &ArrayRef) -> Option<Self> {
-        let mut dictionary = StringDictionaryBuilder::<UInt16Type>::new();
-        for text in values.as_string::<i32>() {
-            match text {
-                None => dictionary.append_null(),
-                Some(text) if usize::from(dictionary.append(text).ok()?) <= values.len() / 4 => {}
-                Some(_) => return None,
-            }
-        }
-        let mut dictionary = dictionary.finish();
-        dictionary.shrink_to_fit();
-        Some(Self::Packed(Arc::new(dictionary)))
-    }
-
-    fn unpack(&self, to: &DataType) -> Result<ArrayRef> {
-        Ok(match self {
-            Self::New(values) | Self::Packed(values) => cast(values, to)?,
-            Self::Offsets { least, offsets } => match offsets.data_type() {
-                DataType::UInt8 => cast(&widen::<UInt8Type>(offsets, *least), to)?,
-                DataType::UInt16 => cast(&widen::<UInt16Type>(offsets, *least), to)?,
-                _ => cast(&widen::<UInt32Type>(offsets, *least), to)?,
-            },
-        })
-    }
-
-    fn bytes(&self) -> usize {
-        let (Self::New(held) | Self::Packed(held) | Self::Offsets { offsets: held, .. }) = self;
-        held.get_array_memory_size()
-    }
-}
-
-/// The value stored under a null is arbitrary, so the subtraction wraps around.
-fn narrow<T: ArrowPrimitiveType>(values: &Int64Array, least: i64) -> ArrayRef {
-    Arc::new(
-        values.unary::<_, T>(|value| T::Native::usize_as(value.wrapping_sub(least).as_usize())),
-    )
-}
-
-fn widen<T: ArrowPrimitiveType<Native: Into<i64>>>(offsets: &ArrayRef, least: i64) -> Int64Array {
-    offsets.as_primitive::<T>().unary(|offset| least.wrapping_add(offset.into()))
-}
-
-#[cfg(test)]
-mod tests {
-    use datafusion::arrow::array::StringArray;
-
-    use super::*;
-    use crate::instants::INSTANT;
-
-    /// Bytes for each value when they are packed.
-    fn packed(values: &ArrayRef) -> usize {
-        let column = Column::pack(values);
-        assert_eq!(&column.unpack(values.data_type()).expect("unpacks"), values);
-        column.bytes() / values.len()
-    }
-
-    #[test]
-    fn columns_are_what_they_were_and_take_what_their_values_need() {
-        let spans = [
-            (0, 1),
-            (255, 1),
-            (256, 2),
-            (65_535, 2),
-            (65_536, 4),
-            ((1 << 32) - 1, 4),
-            (1 << 32, 8),
-        ];
-        for (span, bytes) in spans {
-            for least in [i64::MIN, -3, i64::MAX - span] {
-                let values = [Some(least + span), None, Some(least), Some(least + span / 2)];
-                let values: ArrayRef = Arc::new(Int64Array::from(values.repeat(1_024)));
-                assert_eq!(packed(&values), bytes, "{least} + {span}");
-                assert_eq!(packed(&cast(&values, &INSTANT).expect("instants")), bytes);
-            }
-        }
-        for values in [vec![None], vec![Some(i64::MIN), Some(i64::MAX)]] {
-            packed(&(Arc::new(Int64Array::from(values)) as ArrayRef));
-        }
-        let few = StringArray::from([Some("Newark"), None, Some(""), Some("Zürich")].repeat(1_024));
-        assert_eq!(packed(&(Arc::new(few) as ArrayRef)), 2);
-        let many = StringArray::from_iter_values((0..70_000).map(|number| number.to_string()));
-        packed(&(Arc::new(many) as ArrayRef));
+        self.segments.keep_storable(segment, name, column, bytes);
     }
 }

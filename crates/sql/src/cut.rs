@@ -25,6 +25,7 @@ use crate::leaf::Leaf;
 use crate::limits::ROWS_AT_ONCE_MAX;
 use crate::ranges::KeySet;
 use crate::relation::Scan;
+use crate::sieve::Sieve;
 
 /// A part of a plan that runs at the shards.
 #[derive(Debug, Clone)]
@@ -34,6 +35,8 @@ pub(crate) struct StagePlan {
     pub(crate) scan: Scan,
     /// The keys that can pass its filters.
     pub(crate) keys: Arc<KeySet>,
+    /// The conditions of the filter directly above the scan that compare columns with constants.
+    pub(crate) sieves: Vec<Sieve>,
     /// The columns that the scan reads.
     scanned: SchemaRef,
     pub(crate) kind: Kind,
@@ -66,6 +69,12 @@ impl StagePlan {
         }
     }
 
+    /// Whether the stage is an aggregation whose result grows with the number of groups.
+    pub(crate) fn has_groups(&self) -> bool {
+        let aggregate = self.plan.downcast_ref::<AggregateExec>();
+        aggregate.is_some_and(|aggregate| !aggregate.group_expr().expr().is_empty())
+    }
+
     /// Whether the stage computes text or other variable-length values.
     pub(crate) fn may_lengthen_rows(&self) -> bool {
         let operators = successors(Some(&self.plan), |plan| plan.children().pop());
@@ -91,6 +100,16 @@ impl StagePlan {
         batch_rows: usize,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         with_leaf(&self.plan, leaf, batch_rows)
+    }
+
+    /// The operators that process one row at a time, over another leaf.
+    pub(crate) fn rows_over(
+        &self,
+        leaf: &Arc<dyn ExecutionPlan>,
+        batch_rows: usize,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let below = self.plan.children().pop().filter(|_| !matches!(self.kind, Kind::Rows { .. }));
+        with_leaf(below.unwrap_or(&self.plan), leaf, batch_rows)
     }
 
     /// The topmost operator over another leaf.
@@ -134,7 +153,20 @@ fn stage_of(plan: &Arc<dyn ExecutionPlan>) -> Option<StagePlan> {
     let text = displayable(plan.as_ref()).indent(true).to_string();
     let (digest, text_bytes) = (crc32c::crc32c(text.as_bytes()), text.len());
     let keys = Arc::new(KeySet::of_stage(rows, &scan));
-    Some(StagePlan { plan: Arc::clone(plan), scan, keys, scanned, kind, digest, text_bytes })
+    let operators = successors(Some(rows), |plan| plan.children().pop());
+    let lowest = operators.filter(|it| it.is::<FilterExec>() || it.is::<ProjectionExec>()).last();
+    let filter = lowest.and_then(|lowest| lowest.downcast_ref::<FilterExec>());
+    let sieves = filter.map(|filter| Sieve::of_predicate(filter.predicate())).unwrap_or_default();
+    Some(StagePlan {
+        plan: Arc::clone(plan),
+        scan,
+        keys,
+        sieves,
+        scanned,
+        kind,
+        digest,
+        text_bytes,
+    })
 }
 
 /// The scan below operators that look at one row at a time.

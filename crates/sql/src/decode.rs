@@ -8,15 +8,16 @@ use breccia_service::json::{Layout, Malformed, Scanner, Text, Value, explain};
 use breccia_service::reduce::Misfit;
 use breccia_service::row_format::{RowFormat, SCALAR_COLUMN, shown};
 use breccia_store::RowRef;
-use breccia_types::{ColumnType, TableKind, instant};
+use breccia_types::decimal::DecimalError;
+use breccia_types::{ColumnType, DecimalType, TableKind, date, instant};
 use datafusion::arrow::array::{
-    ArrayRef, BinaryBuilder, BooleanBuilder, Float64Builder, Int64Builder, RecordBatch,
-    RecordBatchOptions, StringBuilder, TimestampMicrosecondBuilder,
+    ArrayRef, BinaryBuilder, BooleanBuilder, Date32Builder, Decimal128Builder, Float64Builder,
+    Int64Builder, RecordBatch, RecordBatchOptions, StringBuilder, TimestampMicrosecondBuilder,
 };
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::error::Result;
 
-use crate::relation::{Scan, Source};
+use crate::relation::{Scan, Source, decimal_type};
 
 /// Collects rows into a batch. A row is invalid, and leaves the batch unchanged, if it does not
 /// match the declared columns or is not valid UTF-8 where text is needed.
@@ -58,6 +59,8 @@ enum Builder {
     Integer(Int64Builder),
     Float(Float64Builder),
     Instant(TimestampMicrosecondBuilder),
+    Date(Date32Builder),
+    Decimal(Decimal128Builder),
     Text(StringBuilder),
     Bytes(BinaryBuilder),
 }
@@ -72,6 +75,10 @@ enum Cell {
     Float(f64),
     /// In microseconds since 1970.
     Instant(i64),
+    /// In days since 1970.
+    Date(i32),
+    /// In units of the last decimal place.
+    Decimal(i128),
     /// A range of the decoder's `texts`.
     Text(Range<usize>),
     /// A value that does not have the declared type, with a description of it.
@@ -207,6 +214,8 @@ impl Decoder {
                     ColumnType::Timestamp => "a timestamp",
                     ColumnType::Text => "text",
                     ColumnType::Json => "JSON",
+                    ColumnType::Date => "a date",
+                    ColumnType::Decimal(decimal) => &decimal.to_string(),
                 };
                 return Err(Misfit(
                     format!("{name:?} is {what}, but is declared as {declared}").into(),
@@ -290,6 +299,14 @@ fn read_cell(
         (Value::Number(number), ColumnType::Float) => {
             number.as_f64().map_or(Cell::Misfit("outside the range of a 64-bit float"), Cell::Float)
         }
+        (Value::Number(number), ColumnType::Decimal(decimal)) => {
+            read_decimal(number.text(), decimal)
+        }
+        (Value::Text(text), ColumnType::Decimal(decimal)) => {
+            read_decimal(&text.unescaped()?, decimal)
+        }
+        (Value::Text(text), ColumnType::Date) => date::parse(&text.unescaped()?)
+            .map_or(Cell::Misfit("text that is not a valid date"), Cell::Date),
         (Value::Number(_), _) => Cell::Misfit("a number"),
         (Value::Text(text), ColumnType::Text) => keep(texts, &text.unescaped()?),
         (Value::Text(text), ColumnType::Timestamp) => {
@@ -303,6 +320,15 @@ fn read_cell(
     })
 }
 
+fn read_decimal(text: &str, decimal: DecimalType) -> Cell {
+    match decimal.parse(text) {
+        Ok(units) => Cell::Decimal(units),
+        Err(DecimalError::NotANumber) => Cell::Misfit("text that is not a number"),
+        Err(DecimalError::Overflow) => Cell::Misfit("a number with too many digits"),
+        Err(DecimalError::Inexact) => Cell::Misfit("a number with too many decimal places"),
+    }
+}
+
 impl Builder {
     fn new(column_type: ColumnType) -> Self {
         match column_type {
@@ -310,6 +336,10 @@ impl Builder {
             ColumnType::Integer => Self::Integer(Int64Builder::new()),
             ColumnType::Float => Self::Float(Float64Builder::new()),
             ColumnType::Timestamp => Self::Instant(TimestampMicrosecondBuilder::new()),
+            ColumnType::Date => Self::Date(Date32Builder::new()),
+            ColumnType::Decimal(decimal) => {
+                Self::Decimal(Decimal128Builder::new().with_data_type(decimal_type(decimal)))
+            }
             ColumnType::Text | ColumnType::Json => Self::Text(StringBuilder::new()),
         }
     }
@@ -326,6 +356,10 @@ impl Builder {
             (Self::Float(to), _) => to.append_null(),
             (Self::Instant(to), Cell::Instant(value)) => to.append_value(value),
             (Self::Instant(to), _) => to.append_null(),
+            (Self::Date(to), Cell::Date(value)) => to.append_value(value),
+            (Self::Date(to), _) => to.append_null(),
+            (Self::Decimal(to), Cell::Decimal(value)) => to.append_value(value),
+            (Self::Decimal(to), _) => to.append_null(),
             (Self::Text(to), Cell::Text(range)) => {
                 let text = texts.get(range).and_then(|text| std::str::from_utf8(text).ok());
                 to.append_option(text);
@@ -353,6 +387,8 @@ impl Builder {
             Self::Integer(builder) => Arc::new(builder.finish()),
             Self::Float(builder) => Arc::new(builder.finish()),
             Self::Instant(builder) => Arc::new(builder.finish()),
+            Self::Date(builder) => Arc::new(builder.finish()),
+            Self::Decimal(builder) => Arc::new(builder.finish()),
             Self::Text(builder) => Arc::new(builder.finish()),
             Self::Bytes(builder) => Arc::new(builder.finish()),
         }

@@ -7,31 +7,38 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use breccia_node::Node;
-use breccia_types::ShardId;
-use breccia_types::reduce::{Coverage, KeyRange, Meter, Scope};
+use breccia_types::reduce::{Coverage, Gaps, KeyRange, Meter, Scope};
+use breccia_types::{RequestError, ShardId};
 use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::common::Result;
+use datafusion::common::utils::memory::get_record_batch_memory_size;
 use datafusion::error::DataFusionError;
 use datafusion::execution::TaskContext;
 use datafusion::execution::memory_pool::MemoryConsumer;
 use datafusion::physical_plan::SendableRecordBatchStream;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::cut::StagePlan;
+use crate::cut::{Kind, StagePlan};
+use crate::estimate::{Sample, Size};
 use crate::guard::account_of;
 use crate::leaf::Origin;
-use crate::limits::SHARDS_PAGED_AT_ONCE;
+use crate::limits::{SAMPLE_WAIT_MAX, SHARDS_PAGED_AT_ONCE};
 use crate::memory::{Account, Charge};
+use crate::pushdown::sieves_of;
 use crate::query::StageReport;
 use crate::ranges::hull;
-use crate::stage::{Page, Stage, from_ipc};
+use crate::stage::{NEEDS_PAGES, Page, Stage, from_ipc};
+
+/// More shards are sampled if the first has fewer rows than this.
+const SAMPLED_ROWS_MIN: u64 = 1_000;
+const SAMPLED_SHARDS_MAX: usize = 16;
 
 /// The state that all stages of a query share.
 pub(crate) struct Gatherer {
@@ -40,6 +47,8 @@ pub(crate) struct Gatherer {
     pub(crate) scope: Scope,
     pub(crate) meter: Arc<Meter>,
     pub(crate) reports: Mutex<BTreeMap<usize, StageReport>>,
+    /// The estimated sizes of stages, by their number and the number of their sieves.
+    pub(crate) samples: Mutex<BTreeMap<(usize, usize), Option<Size>>>,
     pub(crate) began: Instant,
     /// The node's main runtime. Stages are sent from there, not from the threads that run plans.
     pub(crate) runtime: Handle,
@@ -66,13 +75,15 @@ struct Cursor {
     oversized: usize,
 }
 
-/// Decoded rows, and the charge for them.
-type Rows = (Vec<RecordBatch>, Charge);
+/// The encoded rows of a page, and the charge for them.
+type Part = (Option<Bytes>, Charge);
+type Batches = BoxStream<'static, Result<RecordBatch>>;
 
 impl Gatherer {
     /// The requests that together read the keys of a stage. Each names a range that the user may
-    /// read as a whole; within it, the shards skip what cannot match.
-    fn targets(&self, stage: &Stage) -> Result<Vec<Target>> {
+    /// read as a whole; within it, the shards skip what cannot match. Also returns the number of
+    /// shards.
+    fn targets(&self, stage: &Stage) -> Result<(Vec<Target>, usize)> {
         let StagePlan { scan, keys, .. } = stage.plan()?;
         let (table, mut ranges) = (&scan.table, keys.ranges());
         // The text of a service's key does not always parse back to that key.
@@ -97,8 +108,48 @@ impl Gatherer {
             }
             asked.extend(shards);
         }
-        self.report(stage, |report| report.coverage.shards_asked = asked.len())?;
+        Ok((targets, asked.len()))
+    }
+
+    /// Starts the report of a stage, and returns its targets.
+    fn begin(&self, stage: &Stage) -> Result<Vec<Target>> {
+        let (targets, shards_asked) = self.targets(stage)?;
+        self.report(stage, |report| report.coverage.shards_asked = shards_asked)?;
         Ok(targets)
+    }
+
+    /// The result of a stage that is not paged. If it turns out to be too large or too slow for
+    /// that, it is read again in pages.
+    async fn whole(self: Arc<Self>, stage: Stage, context: Arc<TaskContext>) -> Result<Batches> {
+        let (account, plan) = (account_of(&context)?, stage.plan()?);
+        let (kind, has_groups) = (plan.kind, plan.has_groups());
+        let memory = MemoryConsumer::new("Gather").register(context.memory_pool());
+        let hold = |batches: Vec<RecordBatch>| {
+            memory.try_grow(batches.iter().map(get_record_batch_memory_size).sum())?;
+            Ok(batches)
+        };
+        let needs_pages = |error: &DataFusionError| match error.find_root() {
+            DataFusionError::ResourcesExhausted(_) => has_groups && !account.is_busy(error),
+            DataFusionError::External(source) => matches!(source.downcast_ref(),
+                Some(RequestError::InvalidQuery { reason }) if reason == NEEDS_PAGES),
+            _ => false,
+        };
+        let before = self.reports.lock().get(&stage.number()).cloned().unwrap_or_default();
+        match Arc::clone(&self).gather(stage.clone(), Arc::clone(&account)).await.and_then(hold) {
+            Err(error) if needs_pages(&error) => self.reports.lock().insert(stage.number(), before),
+            gathered => return gathered.map(|batches| holding(batches, memory)),
+        };
+        let stage = stage.paged();
+        if kind != Kind::Best {
+            return self.batches(stage, account);
+        }
+        // The operator above expects the top rows in order.
+        let (mut pages, mut best) =
+            (Arc::clone(&self).pages(stage.clone(), Arc::clone(&account))?, None);
+        while let Some((part, _charge)) = pages.try_next().await? {
+            best = combined(&stage, [best, part], &account)?;
+        }
+        hold(self.decode(&stage, best)?).map(|batches| holding(batches, memory))
     }
 
     /// The result of a stage over all shards, combined on the way.
@@ -107,7 +158,7 @@ impl Gatherer {
         stage: Stage,
         account: Arc<Account>,
     ) -> Result<Vec<RecordBatch>> {
-        let requests = stream::iter(self.targets(&stage)?).map(|target| {
+        let requests = stream::iter(self.begin(&stage)?).map(|target| {
             let (this, stage) = (Arc::clone(&self), stage.clone());
             self.spawn(async move { this.reduce(&stage, &target).await })
         });
@@ -118,12 +169,18 @@ impl Gatherer {
             self.report(&stage, |report| report.add(coverage, bytes))?;
             // Decoding makes a copy.
             charge.resize(2 * bytes)?;
-            whole = match (whole, part) {
-                (Some(left), Some(right)) => Some(stage.combined([left, right], &account)?),
-                (left, right) => left.or(right),
-            };
+            whole = combined(&stage, [whole, part], &account)?;
         }
         self.decode(&stage, whole)
+    }
+
+    /// The decoded rows of a paged stage.
+    fn batches(self: Arc<Self>, stage: Stage, account: Arc<Account>) -> Result<Batches> {
+        let pages = Arc::clone(&self).pages(stage.clone(), account)?.map(move |page| {
+            let (part, charge) = page?;
+            self.decode(&stage, part).map(|batches| holding(batches, charge))
+        });
+        Ok(pages.try_flatten().boxed())
     }
 
     /// The rows of a stage, from a few shards at a time and one page after the other.
@@ -131,8 +188,8 @@ impl Gatherer {
         self: Arc<Self>,
         stage: Stage,
         account: Arc<Account>,
-    ) -> Result<BoxStream<'static, Result<Rows>>> {
-        let targets = self.targets(&stage)?;
+    ) -> Result<BoxStream<'static, Result<Part>>> {
+        let targets = self.begin(&stage)?;
         let stage = Arc::new(stage);
         let of_target = move |target| {
             let (this, stage, account) =
@@ -144,7 +201,7 @@ impl Gatherer {
                     let Some(cursor) = cursor else { return Ok(None) };
                     let reading = Arc::clone(&this).page(Arc::clone(&stage), cursor, account);
                     let (part, charge, next) = this.spawn(reading).await?;
-                    Ok(Some(((this.decode(&stage, part)?, charge), next)))
+                    Ok(Some(((part, charge), next)))
                 }
             };
             stream::try_unfold(Some(Cursor { target, oversized: 0 }), next).boxed()
@@ -183,6 +240,26 @@ impl Gatherer {
             cursor
         });
         Ok((Some(part), charge, next))
+    }
+
+    /// Samples a few shards of a stage. Returns `None` if none of them responds in time.
+    async fn sample(self: Arc<Self>, stage: Stage) -> Option<Size> {
+        let (targets, _) = self.targets(&stage).ok()?;
+        let of_target = async |Target { keys, shard }| {
+            let within = SAMPLE_WAIT_MAX.min(self.scope.within);
+            let scope = Scope { keys, shard, within, gaps: Gaps::Allow, ..Scope::default() };
+            let (table, meter) = (&stage.plan().ok()?.scan.table, Arc::default());
+            let (sample, _) = self.node.reduce_with(table, &stage, &scope, &meter).await.ok()?;
+            serde_json::from_slice::<Sample>(&sample?).ok()
+        };
+        let (first, others) = targets.split_first()?;
+        let mut samples = vec![of_target(first.clone()).await?];
+        if samples.iter().all(|sample| sample.counted < SAMPLED_ROWS_MIN) {
+            let others = others.iter().take(SAMPLED_SHARDS_MAX - 1).cloned();
+            let others: Vec<_> = others.map(of_target).collect();
+            samples.extend(join_all(others).await.into_iter().flatten());
+        }
+        Some(Size::of(&samples, targets.len()))
     }
 
     /// Runs `work` on the node's own runtime, until the returned future is dropped.
@@ -231,6 +308,38 @@ impl StageReport {
     }
 }
 
+impl Gather {
+    /// Estimates how many rows pass the filters of the stage, including those that joins have added
+    /// to the context.
+    pub(crate) async fn size(&self, context: &TaskContext) -> Option<Size> {
+        let keys = &self.stage.plan().ok()?.keys;
+        if keys.are_single_keys() {
+            return Some(Size::of_keys(keys.ranges().len()));
+        }
+        let sieves = sieves_of(context, self.stage.number());
+        let key = (self.stage.number(), sieves.len());
+        if let Some(known) = self.gatherer.samples.lock().get(&key) {
+            return *known;
+        }
+        let stage = self.stage.clone().with_sieves(sieves).sampled()?;
+        let sampling = Arc::clone(&self.gatherer).sample(stage);
+        let size = self.gatherer.spawn(async move { Ok(sampling.await) }).await.ok()?;
+        self.gatherer.samples.lock().insert(key, size);
+        size
+    }
+}
+
+fn combined(
+    stage: &Stage,
+    parts: [Option<Bytes>; 2],
+    account: &Arc<Account>,
+) -> Result<Option<Bytes>> {
+    match parts {
+        [Some(left), Some(right)] => stage.combined([left, right], account).map(Some),
+        [left, right] => Ok(left.or(right)),
+    }
+}
+
 fn external(error: impl std::error::Error + Send + Sync + 'static) -> DataFusionError {
     DataFusionError::External(Box::new(error))
 }
@@ -272,20 +381,12 @@ impl Origin for Gather {
         if partition > 0 {
             return Ok(Box::pin(RecordBatchStreamAdapter::new(schema, stream::empty())));
         }
-        let (stage, gatherer) = (self.stage.clone(), Arc::clone(&self.gatherer));
-        let account = account_of(context)?;
-        if stage.is_paged() {
-            let pages = gatherer.pages(stage, account)?;
-            let pages = pages.map_ok(|(batches, charge)| holding(batches, charge));
-            return Ok(Box::pin(RecordBatchStreamAdapter::new(schema, pages.try_flatten())));
-        }
-        let memory = MemoryConsumer::new(self.to_string()).register(context.memory_pool());
-        let gathering = async move {
-            let batches = gatherer.gather(stage, account).await?;
-            memory.try_grow(batches.iter().map(RecordBatch::get_array_memory_size).sum())?;
-            Ok::<_, DataFusionError>(holding(batches, memory))
+        let stage = self.stage.clone().with_sieves(sieves_of(context, self.stage.number()));
+        let gatherer = Arc::clone(&self.gatherer);
+        let batches = match stage.is_paged() {
+            true => gatherer.batches(stage, account_of(context)?)?,
+            false => stream::once(gatherer.whole(stage, Arc::clone(context))).try_flatten().boxed(),
         };
-        let batches = stream::once(gathering).try_flatten();
         Ok(Box::pin(RecordBatchStreamAdapter::new(schema, batches)))
     }
 }

@@ -205,7 +205,7 @@ impl ExecutionPlan for Guard {
     }
 
     fn metrics(&self) -> Option<MetricsSet> {
-        self.inner.metrics()
+        self.join.as_ref().and_then(|join| join.metrics()).or_else(|| self.inner.metrics())
     }
 
     fn apply_expressions(

@@ -67,7 +67,7 @@ fn as_instant(expr: Expr, schema: &DFSchema) -> Expr {
 }
 
 /// Functions that return one of their arguments, or compare them.
-const CHOOSING: [&str; 6] = ["coalesce", "greatest", "ifnull", "least", "nullif", "nvl"];
+pub(crate) const CHOOSING: [&str; 6] = ["coalesce", "greatest", "ifnull", "least", "nullif", "nvl"];
 
 /// Casts the operands that `CASE` compares with a timestamp, and the results that are alternatives
 /// to one.

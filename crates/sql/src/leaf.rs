@@ -7,7 +7,7 @@ use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::common::Result;
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::execution::TaskContext;
-use datafusion::physical_expr::{EquivalenceProperties, PhysicalExpr};
+use datafusion::physical_expr::{EquivalenceProperties, LexOrdering, PhysicalExpr};
 use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType};
 use datafusion::physical_plan::{
     DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties,
@@ -28,7 +28,7 @@ pub(crate) trait Origin: fmt::Debug + fmt::Display + Send + Sync + 'static {
     ) -> Result<SendableRecordBatchStream>;
 }
 
-/// A leaf of which DataFusion knows nothing but its columns.
+/// A leaf of which DataFusion knows nothing but its columns, and perhaps its order.
 #[derive(Debug)]
 pub(crate) struct Leaf<O> {
     pub(crate) origin: O,
@@ -38,8 +38,18 @@ pub(crate) struct Leaf<O> {
 
 impl<O: Origin> Leaf<O> {
     pub(crate) fn of(origin: O, schema: SchemaRef, partitions: usize) -> Arc<dyn ExecutionPlan> {
+        Self::sorted(origin, schema, partitions, None)
+    }
+
+    /// A leaf whose partitions are known to have this order.
+    pub(crate) fn sorted(
+        origin: O,
+        schema: SchemaRef,
+        partitions: usize,
+        order: Option<&LexOrdering>,
+    ) -> Arc<dyn ExecutionPlan> {
         let properties = Arc::new(PlanProperties::new(
-            EquivalenceProperties::new(Arc::clone(&schema)),
+            EquivalenceProperties::new_with_orderings(Arc::clone(&schema), order.cloned()),
             Partitioning::UnknownPartitioning(partitions),
             EmissionType::Incremental,
             Boundedness::Bounded,

@@ -10,7 +10,8 @@
 //! of the stages.
 //!
 //! All queries and stages on a node share one amount of `memory`. A `guard` around each operator
-//! accounts for its batches, and `sizes` for the results of functions.
+//! accounts for its batches, and `sizes` for the results of functions. Sorts, aggregations and joins
+//! that do not fit in memory `spill` to disk.
 //!
 //! This crate is internal to Breccia. Items that were added after version 0.1.0 can change in any
 //! release, unless a supported crate re-exports them. See "API stability" in `docs/rust.md`.
@@ -20,9 +21,12 @@ mod arithmetic;
 mod buffer;
 mod columns;
 mod cut;
+mod decimals;
 mod decode;
 mod delivery;
 mod error;
+mod estimate;
+mod exact;
 mod explain;
 mod function;
 mod gather;
@@ -41,12 +45,15 @@ mod order;
 mod place;
 mod plans;
 mod pump;
+mod pushdown;
 mod query;
 mod ranges;
 mod relation;
 mod running;
 mod session;
+mod sieve;
 mod sizes;
+mod spill;
 mod split;
 mod stage;
 mod states;

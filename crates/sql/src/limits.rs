@@ -26,6 +26,12 @@ pub(crate) const JOIN_BATCH_BYTES: usize = 2 << 20;
 pub(crate) const ROWS_AT_ONCE_MAX: usize = 1_000;
 /// Shards that are paged through at the same time.
 pub(crate) const SHARDS_PAGED_AT_ONCE: usize = 4;
+/// How long a shard may count rows for the estimate of a join's input.
+pub(crate) const SAMPLE_TIME_MAX: Duration = Duration::from_millis(250);
+/// How long a join waits for the estimate of a shard.
+pub(crate) const SAMPLE_WAIT_MAX: Duration = Duration::from_secs(2);
+/// The maximum number of filters that joins send with one stage.
+pub(crate) const JOIN_SIEVES_MAX: usize = 4;
 /// Bytes that one call of a function may produce, for all rows of a batch together.
 pub(crate) const FUNCTION_BYTES_MAX: usize = 64 << 20;
 /// Calls in one query that may each produce [`FUNCTION_BYTES_MAX`]. If a query has more, its
@@ -70,7 +76,7 @@ pub(crate) const BUFFER_BYTES_FREE: usize = 64 << 10;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     /// Bytes that the sorts, joins and aggregations of one query may use on the node that received
-    /// it. A query that needs more fails.
+    /// it. A query that needs more spills to disk, or fails if the node has no disk for queries.
     pub memory_bytes: usize,
     /// Queries that may compute their first rows at a time; the others wait. The same number may
     /// start to scan whole tables, and the same number may sort or join them. A query whose rows

@@ -11,6 +11,9 @@ use datafusion::logical_expr::expr::BinaryExpr;
 use datafusion::logical_expr::expr_rewriter::FunctionRewrite;
 use datafusion::logical_expr::{Expr, Operator, lit};
 
+/// A literal whose last digit is further from the decimal point than this is not used as a decimal.
+const DECIMAL_EXPONENT_MAX: i32 = 20;
+
 /// Replaces the sum, difference or product of two numeric literals with its result, unless both are
 /// integers.
 #[derive(Debug)]
@@ -30,7 +33,7 @@ impl FunctionRewrite for FoldDecimals {
 }
 
 /// Returns `None` for other expressions, and if the exact result has more than 38 digits.
-fn folded(expr: &Expr) -> Option<f64> {
+pub(crate) fn folded(expr: &Expr) -> Option<f64> {
     let is_float = |side: &Expr| matches!(side, Expr::Literal(ScalarValue::Float64(_), _));
     let (left, operator, right) = match expr {
         Expr::Negative(inner) => match **inner {
@@ -52,6 +55,16 @@ fn folded(expr: &Expr) -> Option<f64> {
         _ => return None,
     };
     format!("{digits}e{exponent}").parse().ok()
+}
+
+/// Returns the decimal that a float literal stands for, unless it is very large or very small.
+pub(crate) fn as_decimal(literal: &Expr) -> Option<ScalarValue> {
+    let number = Decimal::of(literal).filter(|it| it.exponent.abs() <= DECIMAL_EXPONENT_MAX)?;
+    let scale = (-number.exponent).max(0);
+    let digits = number.digits_at(-scale)?;
+    let length = digits.unsigned_abs().checked_ilog10().unwrap_or(0) + 1;
+    let precision = u8::try_from(length.max(scale.cast_unsigned())).ok()?;
+    Some(ScalarValue::Decimal128(Some(digits), precision, scale.try_into().ok()?))
 }
 
 /// The number `digits * 10^exponent`.

@@ -33,6 +33,7 @@ use crate::memory::{Account, Memory, Role};
 use crate::relation::Relation;
 use crate::running::{Job, Workers, interruptible};
 use crate::session::{self, PARTITIONS};
+use crate::spill::Disk;
 use crate::split::with_short_batches;
 use crate::stage::{Query, Stage};
 use crate::view::{self, Used};
@@ -57,6 +58,9 @@ pub struct Sql {
     large_turns: Arc<Turns>,
     buffers: Arc<Buffers>,
     workers: Arc<Workers>,
+    disk: Option<Arc<Disk>>,
+    /// Whether [`Asked::within`] limits the reading of a whole table, rather than each step of it.
+    has_deadline: bool,
 }
 
 /// The options of a query.
@@ -162,6 +166,8 @@ impl Sql {
         let memory = Memory::of(functions.modules());
         memory.set_capacity(limits.shared_bytes());
         Self {
+            disk: node.scratch().map(|scratch| Arc::new(Disk(Arc::clone(scratch)))),
+            has_deadline: true,
             node,
             functions,
             limits,
@@ -178,6 +184,13 @@ impl Sql {
     #[must_use]
     pub fn at(&self, node: Node) -> Self {
         Self { node, ..self.clone() }
+    }
+
+    /// Returns a copy whose queries run for as long as they make progress. [`Asked::within`] then
+    /// limits only how long a query waits for its turn or for a shard.
+    #[must_use]
+    pub fn without_deadline(self) -> Self {
+        Self { has_deadline: false, ..self }
     }
 
     /// Waits for a turn, then plans the query and starts to run it. `meter` reports the progress of
@@ -224,7 +237,9 @@ impl Sql {
         let context = begun.checked_add(within).map_or(context, |at| context.with_deadline(at));
         let (this, tables) = (self.clone(), context.scope(self.tables(&request.asked)).await?);
         // The stages must end in time to report why a shard could not be read.
-        request.asked.within = within.saturating_sub(begun.elapsed());
+        if self.has_deadline {
+            request.asked.within = within.saturating_sub(begun.elapsed());
+        }
         let planning = tokio::task::spawn_blocking(move || this.plan(&request, &tables, turn));
         let (mut planned, explain) = planning.await.map_err(|error| SqlError::failed(&error))??;
         if explain != Some(Explain::Plan) && planned.stages.iter().any(Stage::may_return_table) {
@@ -279,14 +294,14 @@ impl Sql {
         tables: &[Arc<Table>],
         turn: Turn,
     ) -> Result<(Planned, Option<Explain>), DataFusionError> {
-        let at = self.node.clock().now();
+        let (at, level) = (self.node.clock().now(), self.node.cluster_level());
         let relations = tables.iter().map(|table| Arc::new(Relation::new(Arc::clone(table))));
         let functions = self.functions.reduce_functions();
         let aggregates = functions.iter().map(|f| aggregate(f, self.functions.modules())).collect();
         let by_name = tables.iter().map(|table| (table.name.clone(), Arc::clone(table)));
         let used = Used::default();
         let views = view::functions(&Arc::new(by_name.collect()), &used);
-        let mut state = session::open(relations, (aggregates, views), at)?;
+        let mut state = session::open(relations, (aggregates, views), at, level)?;
         let (sql, statement, explain) = match session::parse(&state, &request.sql)? {
             Statement::Explain(explain) => {
                 let how = if explain.options.analyze { Explain::Analyze } else { Explain::Plan };
@@ -308,7 +323,7 @@ impl Sql {
             named.iter().any(|name| name.table() == table.name) || viewed.contains_key(&table.name)
         };
         let named = tables.iter().filter(is_named).map(|table| table.as_ref().clone()).collect();
-        let query = Query::new(sql, at, named, functions);
+        let query = Query::new(sql, at, named, functions, level);
         Ok((self.divide(request, &query, (&plan, &state), turn)?, explain))
     }
 
@@ -331,17 +346,20 @@ impl Sql {
             },
             meter: Arc::clone(meter),
             reports: parking_lot::Mutex::default(),
+            samples: parking_lot::Mutex::default(),
             began: Instant::now(),
             runtime: Handle::current(),
         });
         let mut stages = Vec::new();
         let modules = self.functions.modules();
         let rest = Stage::cut(query, plan, (state, modules), &mut |stage, schema| {
+            let stage = stage.with_pause_margin((!self.has_deadline).then(|| asked.within / 2));
             stages.push(stage.clone());
             Leaf::of(Gather { stage, gatherer: Arc::clone(&gatherer) }, schema, PARTITIONS)
         });
         let rest = interruptible(with_short_batches(rest?)?, &account.cancelled)?;
-        let context = session::context(state.config(), account, self.limits.memory_bytes)?;
+        let (limit, disk) = (self.limits.memory_bytes, self.disk.as_ref());
+        let context = session::context(state.config(), account, limit, disk)?;
         let (plan, account) = (guard::guarded(&rest)?, Arc::clone(account));
         Ok(Planned { job: Job { plan, context, account, plan_memory, turn }, stages, gatherer })
     }

@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use breccia_types::reduce::KeyRange;
-use breccia_types::{Column, ColumnType, Table, TableKind};
+use breccia_types::{Column, ColumnType, DecimalType, Table, TableKind};
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use datafusion::catalog::{Session, TableProvider};
 use datafusion::common::{Result, internal_err};
@@ -122,6 +122,8 @@ impl Source {
                     ColumnType::Integer => DataType::Int64,
                     ColumnType::Float => DataType::Float64,
                     ColumnType::Timestamp => instant,
+                    ColumnType::Date => DataType::Date32,
+                    ColumnType::Decimal(decimal) => decimal_type(decimal),
                     ColumnType::Text | ColumnType::Json => DataType::Utf8,
                 };
                 // A row that is written later may omit a column that all imported rows had.
@@ -129,6 +131,11 @@ impl Source {
             }
         }
     }
+}
+
+/// Returns the Arrow type of a decimal column.
+pub(crate) const fn decimal_type(decimal: DecimalType) -> DataType {
+    DataType::Decimal128(decimal.precision(), decimal.scale().cast_signed())
 }
 
 impl TableProvider for Relation {

@@ -29,7 +29,7 @@ use crate::delivery::deliver;
 use crate::error::SqlError;
 use crate::limits::{MEMORY_WAIT_MAX, RESULT_BATCH_BYTES};
 use crate::memory::{Account, Charge, Memory, Role, scratch};
-use crate::{guard, widths};
+use crate::{decimals, guard, widths};
 
 /// The stack of each thread.
 const STACK_BYTES: usize = 8 << 20;
@@ -83,7 +83,10 @@ impl Workers {
         let slices = slices.map(move |slice: Result<RecordBatch>| {
             let _held = &plan_memory;
             turn.take();
-            let charged = slice.and_then(|it| encoding.resize(encoding_bytes(&it)).map(|()| it));
+            let charged = slice.and_then(|slice| {
+                decimals::check_precision(&slice)?;
+                encoding.resize(encoding_bytes(&slice)).map(|()| slice)
+            });
             charged.map_err(|error| SqlError::of_running(&error, &own))
         });
         Ok(deliver(slices, account, runtime.handle()))

@@ -6,7 +6,7 @@
 
 use std::sync::{Arc, LazyLock};
 
-use breccia_types::Timestamp;
+use breccia_types::{Level, Timestamp};
 use chrono::DateTime;
 use datafusion::catalog::{MemorySchemaProvider, SchemaProvider, TableFunction};
 use datafusion::common::DataFusionError;
@@ -29,6 +29,8 @@ use datafusion::sql::sqlparser::ast;
 use futures::FutureExt;
 
 use crate::arithmetic::CheckArithmetic;
+use crate::decimals::{self, Rounded};
+use crate::exact;
 use crate::instants::KeepInstants;
 use crate::json;
 use crate::lambda;
@@ -39,6 +41,7 @@ use crate::mixed::CompareMixed;
 use crate::order;
 use crate::relation::Relation;
 use crate::sizes;
+use crate::spill::Disk;
 use crate::states;
 use crate::sum::checked_sum;
 use crate::truncate::date_trunc;
@@ -51,7 +54,7 @@ const CATALOG: &str = "breccia";
 const SCHEMA: &str = "public";
 
 const SETTINGS: [(&str, &str); 14] = [
-    // The filters that a join or sort derives while it runs are not sent to the shards.
+    // These filters cannot be sent to the shards. Joins derive their own (`pushdown`).
     ("datafusion.optimizer.enable_dynamic_filter_pushdown", "false"),
     ("datafusion.optimizer.enable_topk_aggregation", "false"),
     // A subquery's result would have to be known before its stage is sent.
@@ -72,11 +75,12 @@ const SETTINGS: [(&str, &str); 14] = [
 ];
 
 /// Opens a session with these tables, user-defined functions and views. `at` is the value of
-/// `now()`.
+/// `now()`, and `level` is the feature level of the cluster.
 pub(crate) fn open(
     relations: impl IntoIterator<Item = Arc<Relation>>,
     (functions, views): (Vec<AggregateUDF>, Vec<TableFunction>),
     at: Timestamp,
+    level: Level,
 ) -> Result<SessionState> {
     let mut config =
         SessionConfig::new().with_target_partitions(PARTITIONS).with_batch_size(BATCH_ROWS);
@@ -113,6 +117,10 @@ pub(crate) fn open(
     state.register_function_rewrite(Arc::new(CompareMixed))?;
     state.register_function_rewrite(Arc::new(FoldDecimals))?;
     state.register_udaf(checked_sum())?;
+    // Their states differ from DataFusion's, so all nodes must have them.
+    if level >= Level::EXACT_QUERIES {
+        exact::register(&mut state)?;
+    }
     state.register_udaf(Arc::new(states::merge()))?;
     state.register_udf(Arc::new(states::present()))?;
     let schema = MemorySchemaProvider::new();
@@ -136,13 +144,23 @@ fn optimizer_rules() -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
 }
 
 /// The context in which a plan runs. It charges `account`, and its operators may use `limit` bytes.
+/// With a `disk`, sorts, aggregations and joins spill what does not fit.
 pub(crate) fn context(
     config: &SessionConfig,
     account: &Arc<Account>,
     limit: usize,
+    disk: Option<&Arc<Disk>>,
 ) -> Result<Arc<TaskContext>> {
-    let runtime = RuntimeEnv { memory_pool: account.pool(limit), ..shared_runtime()? };
-    Ok(context_with(config.clone().with_extension(Arc::clone(account)), Arc::new(runtime)))
+    let memory_pool = account.pool(limit, disk.is_some());
+    let mut runtime = RuntimeEnv { memory_pool, ..shared_runtime()? };
+    let mut config = config.clone().with_extension(Arc::clone(account));
+    if let Some(disk) = disk {
+        runtime.disk_manager = disk.manager()?;
+        let for_merging = config.options().execution.sort_spill_reservation_bytes.min(limit / 16);
+        config =
+            config.with_sort_spill_reservation_bytes(for_merging).with_extension(Arc::clone(disk));
+    }
+    Ok(context_with(config, Arc::new(runtime)))
 }
 
 /// A context without the session's hundreds of functions: a plan has those that it calls.
@@ -218,6 +236,7 @@ pub(crate) fn plan(
     statement: Statement,
 ) -> Result<Arc<dyn ExecutionPlan>> {
     let planning = async {
+        let rounded = Rounded::of(&statement);
         let logical = state.statement_to_plan(statement).await?;
         let only_reads = SQLOptions::new()
             .with_allow_ddl(false)
@@ -225,7 +244,7 @@ pub(crate) fn plan(
             .with_allow_statements(false);
         only_reads.verify_plan(&logical)?;
         check_values(&logical)?;
-        let logical = state.optimize(&logical)?;
+        let logical = state.optimize(&decimals::rewrite(logical, &rounded)?)?;
         let batch_rows = sizes::batch_rows(&logical)?;
         state
             .config_mut()

@@ -10,7 +10,7 @@ use breccia_functions::{FunctionVersion, Modules};
 use breccia_service::reduce::{Reduce, ReduceError, Reductions, Rows, unversioned};
 use breccia_types::limits::REDUCE_STATE_BYTES_MAX;
 use breccia_types::wire::{DecodeError, Reader, Writer};
-use breccia_types::{ReductionId, Table, Timestamp};
+use breccia_types::{Level, ReductionId, Table, Timestamp};
 use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
@@ -32,14 +32,19 @@ use crate::memory::{Account, Charge, Memory, Refusal, Role};
 use crate::plans::{Place, QueryPlan, place_of};
 use crate::ranges::KeySet;
 use crate::relation::Relation;
+use crate::sieve::Sieve;
 use crate::view::{self, Used};
 use crate::{session, sizes, widths};
-use prepared::{Batches, Prepared};
+use prepared::{Batches, Prepared, Wanted};
 
 /// The node combines results of up to this size on threads that must not wait, not even for memory.
 const COMBINED_AT_ONCE_BYTES: usize = 64 << 10;
 /// How many copies of an encoded result exist while the node prepares it for sending.
 const ENCODED_COPIES: usize = 3;
+
+/// The reason why a shard rejects a request for its whole result, if it could return it in pages.
+pub(crate) const NEEDS_PAGES: &str = "the aggregation has too many groups, or takes too long, for \
+                                      the shards to return its result at once";
 
 /// A part of a query that runs over the rows of one table, at the shards.
 #[derive(Clone)]
@@ -65,6 +70,15 @@ struct Request {
     /// How large the page should be. Older nodes ignore this, and return pages of full size.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     page_bytes: Option<usize>,
+    /// A shard stops reading when less than this time is left, and the query continues in pages.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pause_margin: Option<Duration>,
+    /// The filters that joins have derived. Older nodes ignore them, and return more rows.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    sieves: Vec<Sieve>,
+    /// Whether a shard returns a [`Sample`](crate::estimate::Sample) instead of a result.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_sample: bool,
 }
 
 /// A query, and what its plan depends on.
@@ -78,6 +92,9 @@ pub(crate) struct Query {
     /// The functions that it names.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     functions: Vec<FunctionVersion>,
+    /// The feature level of the cluster when the query started.
+    #[serde(default)]
+    level: Level,
 }
 
 impl Query {
@@ -86,8 +103,9 @@ impl Query {
         at: Timestamp,
         tables: Vec<Table>,
         functions: Vec<FunctionVersion>,
+        level: Level,
     ) -> Self {
-        Self { sql, at_micros: at.as_micros(), tables, functions }
+        Self { sql, at_micros: at.as_micros(), tables, functions, level }
     }
 }
 
@@ -124,6 +142,9 @@ impl Stage {
                 digest: stage.digest,
                 is_paged: stage.may_be_many_rows(),
                 page_bytes: None,
+                pause_margin: None,
+                sieves: Vec::new(),
+                is_sample: false,
             };
             stages.push(stage.clone());
             let schema = stage.plan.schema();
@@ -158,6 +179,30 @@ impl Stage {
         stage
     }
 
+    /// The same stage, gathered in pages.
+    pub(crate) fn paged(mut self) -> Self {
+        self.request.is_paged = true;
+        self
+    }
+
+    /// The same stage, which stops reading when less than `margin` is left until its deadline.
+    pub(crate) fn with_pause_margin(mut self, margin: Option<Duration>) -> Self {
+        self.request.pause_margin = margin;
+        self
+    }
+
+    /// The same stage, which may omit the rows that do not pass these sieves.
+    pub(crate) fn with_sieves(mut self, sieves: Vec<Sieve>) -> Self {
+        self.request.sieves = sieves;
+        self
+    }
+
+    /// A request to one shard for a sample of the stage, if all nodes support that.
+    pub(crate) fn sampled(mut self) -> Option<Self> {
+        self.request.is_sample = true;
+        (self.request.query.level >= Level::EXACT_QUERIES).then(|| self.paged())
+    }
+
     /// The plan of a stage that [`Stage::cut`] has made.
     pub(crate) fn plan(&self) -> Result<&StagePlan> {
         let prepared = self.prepared.get().map(|prepared| &prepared.stage);
@@ -174,10 +219,18 @@ impl Stage {
 
     fn run(&self, rows: &mut Rows<'_>, account: &Arc<Account>) -> Result<Bytes, ReduceError> {
         let prepared = self.prepared(account).map_err(refused)?;
-        let page_bytes = self.request.page_bytes.unwrap_or(PAGE_BYTES);
-        let page_bytes = page_bytes.clamp(PAGE_BYTES_MIN, PAGE_BYTES);
-        let bytes_wanted = if self.is_paged() { page_bytes } else { usize::MAX };
-        let (batches, after) = prepared.partial(rows, bytes_wanted, account)?;
+        let Request { page_bytes, pause_margin, sieves, is_sample, .. } = &self.request;
+        let sieves = [sieves.as_slice(), &prepared.stage.sieves].concat();
+        if *is_sample {
+            return Ok(encode(&prepared.sample(rows, &sieves, account)?).into());
+        }
+        let page_bytes = page_bytes.unwrap_or(PAGE_BYTES).clamp(PAGE_BYTES_MIN, PAGE_BYTES);
+        let pause_at = pause_margin.and_then(|margin| rows.stop().deadline.checked_sub(margin));
+        let wanted = Wanted { page_bytes: self.is_paged().then_some(page_bytes), pause_at, sieves };
+        let (batches, after) = prepared.partial(rows, &wanted, account)?;
+        if !self.is_paged() && after.is_some() {
+            return Err(ReduceError::Refused { reason: NEEDS_PAGES.to_owned() });
+        }
         let header = if self.is_paged() { Page::header(after.as_deref()) } else { Vec::new() };
         let part = to_ipc(header, &prepared.stage.plan.schema(), batches).map_err(refused)?;
         if self.is_paged() && part.len() > REDUCE_STATE_BYTES_MAX {
@@ -185,7 +238,14 @@ impl Stage {
             let too_large = Refusal::TooLarge { needed: part.len(), limit: REDUCE_STATE_BYTES_MAX };
             return Err(refused(too_large.into()));
         }
-        Ok(part)
+        self.unless_too_many_groups(part)
+    }
+
+    fn unless_too_many_groups(&self, part: Bytes) -> Result<Bytes, ReduceError> {
+        match part.len() >= REDUCE_STATE_BYTES_MAX && self.plan().is_ok_and(StagePlan::has_groups) {
+            true => Err(ReduceError::Refused { reason: NEEDS_PAGES.to_owned() }),
+            false => Ok(part),
+        }
     }
 
     /// Combines two results that are not pages.
@@ -226,13 +286,13 @@ fn prepare(
 
 impl QueryPlan {
     fn new(query: &Query, modules: &Arc<Modules>) -> Result<Self> {
-        let Query { sql, at_micros, tables, functions } = query;
+        let Query { sql, at_micros, tables, functions, level } = query;
         let relations = tables.iter().map(|table| Arc::new(Relation::new(Arc::new(table.clone()))));
         let at = Timestamp::from_micros(*at_micros);
         let functions = functions.iter().map(|function| aggregate(function, modules)).collect();
         let by_name = tables.iter().map(|table| (table.name.clone(), Arc::new(table.clone())));
         let views = view::functions(&Arc::new(by_name.collect()), &Used::default());
-        let mut state = session::open(relations, (functions, views), at)?;
+        let mut state = session::open(relations, (functions, views), at, *level)?;
         let statement = session::parse(&state, sql)?;
         let plan = session::plan(&mut state, statement)?;
         let mut stages = Vec::new();
@@ -282,10 +342,13 @@ impl Reduce for Stage {
             }
             _ => Memory::of(&self.modules).account(Role::Stage, MEMORY_WAIT_MAX),
         };
-        self.combined([left, right], &account).map_err(|error| match account.is_busy(&error) {
-            true => ReduceError::Stated(SqlError::Busy.into()),
-            false => refused(error),
-        })
+        match self.combined([left, right], &account) {
+            Ok(combined) => self.unless_too_many_groups(combined),
+            Err(error) if account.is_busy(&error) => {
+                Err(ReduceError::Stated(SqlError::Busy.into()))
+            }
+            Err(error) => Err(refused(error)),
+        }
     }
 
     fn encode_partial(&self, partial: &Bytes) -> Vec<u8> {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use crate::batch::ShardBatch;
 use crate::error::StoreError;
+use crate::scratch::Scratch;
 use crate::segments::Segments;
 
 /// The point at which a write counts as complete.
@@ -316,6 +317,14 @@ pub trait Engine: Send + Sync + 'static {
     /// # Errors
     /// [`StoreError::DiskFull`] or [`StoreError::Io`].
     fn flush(&self) -> Result<(), StoreError>;
+
+    /// Lets the engine write the values that it caches for segments to this directory when they do
+    /// not fit in memory. They use at most half of its budget. Only the first call has an effect.
+    fn cache_segments_in(&self, _scratch: &Arc<Scratch>) {}
+
+    /// Removes the cached values of segments that no longer exist, and all their files if the disk
+    /// is nearly full. Call this periodically.
+    fn trim_segment_cache(&self) {}
 
     /// Returns the engine's memory usage.
     fn memory(&self) -> MemoryUsage;

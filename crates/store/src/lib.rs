@@ -24,6 +24,7 @@ pub mod transaction;
 
 mod claim;
 mod lazy;
+mod scratch;
 mod segments;
 mod transient;
 
@@ -45,7 +46,8 @@ pub use memory::MemoryEngine;
 pub use retention::RetentionRules;
 pub use rocks::{IfMissing, RocksEngine, RocksOptions};
 pub use row::StoredRow;
-pub use segments::Segments;
+pub use scratch::{Scratch, ScratchFile};
+pub use segments::{Segments, Storable};
 pub use table::{
     Patch, Piece, RowIter, RowRef, ScanRange, Segment, SegmentScan, TableReader, VersionRef,
 };

@@ -9,36 +9,43 @@
 //! A segment is divided into *blocks*, which also record write numbers. Data that was cached before
 //! some writes is therefore still valid for the blocks that those writes did not touch.
 
-use std::any::Any;
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use quick_cache::sync::{Cache, DefaultLifecycle};
-use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
 
 use crate::batch::ShardBatch;
 use crate::engine::Bounds;
-use crate::table::Segment;
 use blocks::Blocks;
 use budget::Budget;
+use values::Values;
 
 mod blocks;
 mod budget;
+mod values;
 
 pub(crate) use blocks::BlockStarts;
+pub use values::Storable;
+pub(crate) use values::{CachedValue, Codec};
 
-/// The approximate fixed overhead of a segment boundary or a cached value, in bytes.
+/// The approximate fixed overhead of a segment boundary, in bytes.
 const OVERHEAD_BYTES: usize = 256;
-/// Segment boundaries and blocks each get the cache's memory divided by this.
-const CUTS_DIVISOR: usize = 8;
+/// The shares of the cache's memory, in sixteenths.
+const CUTS_SHARE: usize = 2;
+const BLOCKS_SHARE: usize = 4;
+const FILE_ENTRIES_SHARE: usize = 3;
+const VALUES_SHARE: usize = 16 - CUTS_SHARE - BLOCKS_SHARE - FILE_ENTRIES_SHARE;
+/// The number of blocks in a full segment.
+pub(crate) const BLOCKS: u64 = 128;
+/// The number of blocks once half of their memory is in use. Larger blocks let the other half cover
+/// many more rows.
+const FEW_BLOCKS: u64 = 16;
 
-/// The cached values of all shards of a node, within one size limit.
+/// The segments and cached values of all shards of a node, within one size limit.
 pub(crate) struct SegmentCache {
-    /// The values, by segment id and name.
-    kept: Cache<(u64, Arc<str>), CachedValue, ValueWeighter>,
+    pub(crate) values: Values,
     ids: AtomicU64,
     for_cuts: Budget,
     for_blocks: Budget,
@@ -97,38 +104,20 @@ pub(crate) struct NextSegment {
     pub(crate) starts: Option<BlockStarts>,
 }
 
-/// A value derived from the rows of a segment.
-#[derive(Clone)]
-pub(crate) struct CachedValue {
-    pub(crate) segment: Segment,
-    pub(crate) value: Arc<dyn Any + Send + Sync>,
-    pub(crate) bytes: usize,
-}
-
 /// A write in progress, which ends when this guard is dropped.
 #[must_use]
 pub(crate) struct SegmentWrite<'a>(&'a ShardSegments);
 
-#[derive(Clone)]
-struct ValueWeighter;
-
 impl SegmentCache {
     /// Creates a cache with a capacity of `bytes`.
-    #[expect(clippy::expect_used, reason = "building cannot fail once the capacity is set")]
     pub(crate) fn new(bytes: usize) -> Self {
-        let room = bytes / CUTS_DIVISOR;
-        let options =
-            OptionsBuilder::new().shards(1).weight_capacity((bytes - 2 * room) as u64).build();
-        let (hasher, lifecycle) = (DefaultHashBuilder::default(), DefaultLifecycle::default());
-        let kept =
-            Cache::with_options(options.expect("a capacity"), ValueWeighter, hasher, lifecycle);
-        let (for_cuts, for_blocks) = (Budget::new(room), Budget::new(room));
-        Self { kept, ids: AtomicU64::default(), for_cuts, for_blocks }
-    }
-
-    /// Returns the size of the cached values, in bytes.
-    pub(crate) fn bytes(&self) -> u64 {
-        self.kept.weight()
+        let share = |sixteenths| bytes / 16 * sixteenths;
+        Self {
+            values: Values::new(share(VALUES_SHARE), share(FILE_ENTRIES_SHARE)),
+            ids: AtomicU64::default(),
+            for_cuts: Budget::new(share(CUTS_SHARE)),
+            for_blocks: Budget::new(share(BLOCKS_SHARE)),
+        }
     }
 
     fn new_cut(&self, written: u64) -> SegmentBoundary {
@@ -140,8 +129,14 @@ impl SegmentCache {
         self.for_cuts.take(key.len() + OVERHEAD_BYTES)
     }
 
-    fn give_room(&self, key: &[u8]) {
+    fn remove_cut(&self, key: &[u8], cut: &SegmentBoundary) {
         self.for_cuts.give(key.len() + OVERHEAD_BYTES);
+        self.values.forget(cut.version.id);
+    }
+
+    fn replace_cut(&self, cut: &mut SegmentBoundary, written: u64) {
+        self.values.forget(cut.version.id);
+        *cut = self.new_cut(written);
     }
 }
 
@@ -175,7 +170,7 @@ impl ShardSegments {
 
 impl Drop for ShardSegments {
     fn drop(&mut self) {
-        self.state.get_mut().cuts.keys().for_each(|key| self.cache.give_room(key));
+        self.state.get_mut().cuts.iter().for_each(|(key, cut)| self.cache.remove_cut(key, cut));
     }
 }
 
@@ -202,7 +197,7 @@ impl SegmentMap {
         let mut written = self.begun;
         if let Some(whole) = self.around(key) {
             written = whole.version.written;
-            *whole = cache.new_cut(written);
+            cache.replace_cut(whole, written);
         }
         self.cuts.insert(key.to_vec(), cache.new_cut(written));
     }
@@ -213,9 +208,11 @@ impl SegmentMap {
             return;
         }
         let within = range.lower.clone()..range.upper.clone();
-        self.cuts.extract_if(within, |_, _| true).for_each(|(key, _)| cache.give_room(&key));
+        self.cuts
+            .extract_if(within, |_, _| true)
+            .for_each(|(key, cut)| cache.remove_cut(&key, &cut));
         let begun = self.begun;
-        self.around(&range.lower).into_iter().for_each(|cut| *cut = cache.new_cut(begun));
+        self.around(&range.lower).into_iter().for_each(|cut| cache.replace_cut(cut, begun));
     }
 }
 
@@ -265,7 +262,7 @@ impl Segments<'_> {
         id: u64,
         names: &[Arc<str>],
     ) -> Option<(Vec<CachedValue>, Vec<bool>)> {
-        let kept = names.iter().map(|name| self.shard.cache.kept.get(&(id, Arc::clone(name))));
+        let kept = names.iter().map(|name| self.shard.cache.values.get(id, name));
         let kept: Vec<_> = kept.collect::<Option<_>>()?;
         let versions = kept.iter().filter_map(|kept| kept.segment.version);
         let since = versions.map(|version| version.written).fold(self.ended, u64::min);
@@ -280,20 +277,22 @@ impl Segments<'_> {
     }
 
     pub(crate) fn find(self, version: SegmentVersion, name: &Arc<str>) -> Option<CachedValue> {
-        let kept = self.shard.cache.kept.get(&(version.id, Arc::clone(name)));
+        let kept = self.shard.cache.values.get(version.id, name);
         kept.filter(|kept| kept.segment.version == Some(version))
+    }
+
+    pub(crate) fn contains(self, version: SegmentVersion, name: &Arc<str>) -> bool {
+        self.shard.cache.values.contains(version, name)
+    }
+
+    /// Returns the number of blocks into which a new segment should be divided.
+    pub(crate) fn blocks_wanted(self) -> u64 {
+        if self.shard.cache.for_blocks.is_half_used() { FEW_BLOCKS } else { BLOCKS }
     }
 
     pub(crate) fn keep(self, name: &Arc<str>, kept: CachedValue) {
         if let Some(version) = kept.segment.version {
-            self.shard.cache.kept.insert((version.id, Arc::clone(name)), kept);
+            self.shard.cache.values.insert(version.id, name, kept);
         }
-    }
-}
-
-impl Weighter<(u64, Arc<str>), CachedValue> for ValueWeighter {
-    fn weight(&self, (_, name): &(u64, Arc<str>), kept: &CachedValue) -> u64 {
-        let Segment { last_key, blocks, .. } = &kept.segment;
-        (kept.bytes + last_key.len() + size_of_val(&**blocks) + name.len() + OVERHEAD_BYTES) as u64
     }
 }

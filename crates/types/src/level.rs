@@ -39,8 +39,11 @@ impl Level {
     /// Level 8: services can use sends, named timers and effects, and the cluster records their
     /// schemas and the states of their indexes.
     pub const DURABLE_CALLS: Self = Self(8);
+    /// Level 9: columns can be dates and decimals, and the shards add floats exactly and estimate
+    /// the inputs of joins.
+    pub const EXACT_QUERIES: Self = Self(9);
     /// The highest level that this build supports.
-    pub const KNOWN: Self = Self::DURABLE_CALLS;
+    pub const KNOWN: Self = Self::EXACT_QUERIES;
 
     /// Creates a level from its number.
     #[must_use]

@@ -19,6 +19,9 @@ pub mod table;
 
 pub mod access;
 pub mod authority;
+pub mod column;
+pub mod date;
+pub mod decimal;
 pub mod entry;
 pub mod error;
 pub mod function;
@@ -44,6 +47,7 @@ pub mod monoid {
 pub use access::{AccessMode, Grant, Right, User, UserChange};
 pub use authority::{Authorities, KeysHeld};
 pub use cluster::{Member, MemberStatus};
+pub use decimal::DecimalType;
 pub use digest::AuthorityId;
 pub use entry::{Command, Entry, Outcome, Rejected};
 pub use error::{Actor, RequestError, join_parts};

@@ -155,6 +155,8 @@ pub const DISK_RESERVE_BYTES_MIN: u64 = 128 << 20;
 pub const DISK_RESERVE_BYTES_MAX: u64 = 2 << 30;
 /// The default for `--memory`, in bytes.
 pub const MEMORY_BYTES_DEFAULT: usize = 1 << 30;
+/// The default disk space for the cached columns and spilled rows of queries, in bytes.
+pub const QUERY_DISK_BYTES_DEFAULT: u64 = 16 << 30;
 /// The smallest memory budget, in bytes.
 pub const MEMORY_BYTES_MIN: usize = 64 << 20;
 

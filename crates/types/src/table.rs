@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::RequestError;
+pub use crate::column::{Column, ColumnType};
 use crate::id::TableId;
 use crate::limits::{KEY_BYTES_MAX, TABLE_NAME_BYTES_MAX};
 use crate::wire::{DecodeError, Reader, Writer};
@@ -245,35 +246,6 @@ impl Retention {
     pub const fn keeps_all(&self) -> bool {
         self.keep_versions.is_none() && self.keep_for.is_none()
     }
-}
-
-/// A column of a table's JSON values.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Column {
-    /// The JSON member's name.
-    pub name: String,
-    /// The type that all present values share.
-    pub column_type: ColumnType,
-    /// Whether the column is missing from some rows.
-    pub nullable: bool,
-}
-
-/// The type of a column.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum ColumnType {
-    /// `true` or `false`.
-    Boolean,
-    /// A 64-bit integer.
-    Integer,
-    /// A 64-bit floating-point number.
-    Float,
-    /// An RFC 3339 timestamp, or a date with a time.
-    Timestamp,
-    /// Text.
-    Text,
-    /// Arrays, objects, or mixed types.
-    Json,
 }
 
 /// The reason why a table's name or options were rejected.

@@ -1,18 +1,20 @@
-//! `export`: writes a table to standard output.
+//! `export`: writes a table to standard output, to a directory or to S3.
 
-use std::io::{BufWriter, Write};
+mod writer;
+
+use std::path::PathBuf;
 
 use anyhow::Result;
-use breccia_client::{Row, RowVersion, TableKind, TableOptions};
+use breccia_client::{TableKind, TableOptions};
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
-use indicatif::ProgressBar;
 
+pub(crate) use self::writer::RowWriter;
 use crate::client::ServerArgs;
+use crate::commands::s3::S3Args;
 use crate::commands::scan::readable::{Range, ReadablePages};
 use crate::exit::Exit;
-use crate::exported::csv::{Header, Versions};
-use crate::exported::{Content, ExportedRow};
+use crate::exported::csv::Versions;
 use crate::{payload, progress};
 
 /// The number of rows requested per page.
@@ -32,6 +34,13 @@ The format csv has _key, _version (in a versioned table) and the declared column
 empty field. It does not preserve undeclared fields, the difference between null and absent \
 fields, or the expiry times of a plain table. In a table without declared columns, _value holds \
 the whole value, and bytes that are not text are written as base64:...
+
+The format parquet has _key, the declared columns with their types, and the versions or expiry \
+times. _value holds the whole value of each row that the declared columns do not describe, or of \
+every row with --values.
+
+With --to, the rows are written to files named part-00000 and so on, followed by _SUCCESS. For S3, \
+the credentials and the endpoint come from the AWS_… environment variables.
 
 A monoid table is exported as states that can be merged again. If its rows expire, their time to \
 live restarts when they are imported.
@@ -66,6 +75,15 @@ pub(crate) struct Selection {
     /// Decode --prefix from base64
     #[arg(long, requires = "prefix")]
     key_base64: bool,
+    /// Write files into this empty directory or s3://BUCKET/PREFIX, instead of to standard output
+    #[arg(long, value_name = "PLACE")]
+    to: Option<PathBuf>,
+    /// In Parquet, include the whole value of every row, so that an import restores it byte for
+    /// byte
+    #[arg(long)]
+    values: bool,
+    #[command(flatten)]
+    s3: S3Args,
 }
 
 impl Selection {
@@ -87,6 +105,8 @@ enum ExportFormat {
     Ndjson,
     /// A header, then the key and the columns of each row.
     Csv,
+    /// Apache Parquet, with the types of the declared columns.
+    Parquet,
 }
 
 /// Writes a table.
@@ -99,14 +119,13 @@ pub(crate) async fn run(args: ExportArgs) -> Result<Exit> {
         let scan = match args.selection.format {
             ExportFormat::Ndjson => table.scan().exact(),
             // The columns are the fields of the JSON form.
-            ExportFormat::Csv => table.scan().exact_keys(),
+            ExportFormat::Csv | ExportFormat::Parquet => table.scan().exact_keys(),
         };
         scan.prefix(prefix).page_rows(PAGE_ROWS).deadline(args.server.page_timeout())
     };
     // The scan starts first, so that an export which is denied writes nothing.
     let begin = || {
-        let out = BufWriter::new(std::io::stdout());
-        let writer = RowWriter::new(out, &args.selection, options)?;
+        let writer = RowWriter::new(&args.selection, options)?;
         anyhow::Ok((writer, progress::spinner(&format!("exporting {}", args.table))))
     };
     let progress = |rows, what| format!("exporting {}: {rows} {what}", args.table);
@@ -134,71 +153,4 @@ pub(crate) async fn run(args: ExportArgs) -> Result<Exit> {
     };
     writer.finish(&bar)?;
     Ok(Exit::Done)
-}
-
-/// Writes rows in one of the formats.
-pub(crate) struct RowWriter<W: Write> {
-    out: W,
-    /// The CSV columns; `None` for NDJSON.
-    header: Option<Header>,
-    is_monoid: bool,
-    pub(crate) rows: u64,
-    /// The number of rows with omitted fields.
-    rows_cut: u64,
-}
-
-impl<W: Write> RowWriter<W> {
-    pub(crate) fn new(mut out: W, selection: &Selection, options: &TableOptions) -> Result<Self> {
-        let is_csv = selection.format == ExportFormat::Csv;
-        let header = is_csv.then(|| Header::of(options, selection.versions(options)));
-        if let Some(header) = &header {
-            header.write(&mut out)?;
-        }
-        let is_monoid = matches!(options.kind, TableKind::Monoid(_));
-        Ok(Self { out, header, is_monoid, rows: 0, rows_cut: 0 })
-    }
-
-    pub(crate) fn write_row(&mut self, row: Row) -> Result<()> {
-        let content = match self.is_monoid {
-            true => Content::State(row.value),
-            false => Content::Value(row.value),
-        };
-        let exported =
-            ExportedRow { key: row.key, content, version: row.version, expires_at: row.expires_at };
-        self.write(&exported, row.presented.as_deref())
-    }
-
-    pub(crate) fn write_version(&mut self, version: RowVersion) -> Result<()> {
-        let exported = ExportedRow {
-            key: version.key,
-            content: version.value.map_or(Content::Deleted, Content::Value),
-            version: Some(version.version),
-            expires_at: None,
-        };
-        self.write(&exported, None)
-    }
-
-    /// Flushes the output, removes the progress bar, and reports omitted fields.
-    pub(crate) fn finish(mut self, bar: &ProgressBar) -> Result<()> {
-        self.out.flush()?;
-        bar.finish_and_clear();
-        if self.rows_cut > 0 {
-            eprintln!(
-                "{} rows have fields that the table does not declare, which CSV omits; use \
-                 --format ndjson to keep them",
-                self.rows_cut
-            );
-        }
-        Ok(())
-    }
-
-    fn write(&mut self, row: &ExportedRow, presented: Option<&str>) -> Result<()> {
-        self.rows += 1;
-        let Some(header) = &self.header else {
-            return row.write(&mut self.out);
-        };
-        let left_out = header.write_row(&mut self.out, row, presented)?;
-        self.rows_cut += u64::from(left_out > 0);
-        Ok(())
-    }
 }

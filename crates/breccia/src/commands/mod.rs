@@ -20,6 +20,7 @@ pub(crate) mod plan;
 pub(crate) mod recover;
 pub(crate) mod reduce;
 pub(crate) mod rows;
+pub(crate) mod s3;
 pub(crate) mod scan;
 pub(crate) mod service;
 pub(crate) mod sql;

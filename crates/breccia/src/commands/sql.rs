@@ -76,7 +76,11 @@ impl SqlArgs {
             Format::Csv => QueryFormat::Csv,
             Format::Arrow => QueryFormat::Arrow,
         };
-        let mut query = self.staleness.of(server.sql(sql)).deadline(self.server.query_timeout());
+        let query = self.staleness.of(server.sql(sql));
+        let mut query = match self.server.timeout {
+            Some(timeout) => query.deadline(timeout),
+            None => query.progress_timeout(self.server.query_timeout()),
+        };
         query = if self.strict { query.strict() } else { query };
         query = if self.allow_partial { query.allow_partial() } else { query };
         query.events(format)

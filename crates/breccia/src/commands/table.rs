@@ -84,7 +84,7 @@ struct CreateArgs {
     #[arg(long, value_name = "N")]
     keep: Option<u32>,
     /// A field of the JSON values and its type, such as price:float; may be repeated. Types:
-    /// boolean, integer, float, timestamp, text, json
+    /// boolean, integer, float, decimal(P,S), date, timestamp, text, json
     #[arg(long = "column", value_name = "NAME:TYPE", value_parser = parse_column)]
     columns: Vec<Column>,
     /// Keep a version this long after a newer one replaced it, such as 90d
@@ -138,20 +138,7 @@ fn parse_column(text: &str) -> Result<Column, String> {
     let form = || format!("{text:?} is not NAME:TYPE, such as price:float");
     let (name, type_of) =
         text.rsplit_once(':').filter(|(name, _)| !name.is_empty()).ok_or_else(form)?;
-    let all = [
-        ColumnType::Boolean,
-        ColumnType::Integer,
-        ColumnType::Float,
-        ColumnType::Timestamp,
-        ColumnType::Text,
-        ColumnType::Json,
-    ];
-    let found = all.into_iter().find(|column_type| type_name(*column_type) == type_of);
-    let unknown = || {
-        let names = all.map(type_name).join(", ");
-        format!("{type_of:?} is not a valid column type: use one of {names}")
-    };
-    let column_type = found.ok_or_else(unknown)?;
+    let column_type = type_of.parse::<ColumnType>().map_err(|error| error.to_string())?;
     // Rows are not required to have the field.
     Ok(Column { name: name.to_owned(), column_type, nullable: true })
 }
@@ -240,7 +227,7 @@ async fn describe(server: &Server, name: &str, count: bool, json: bool) -> Resul
         let mut view = TableView::new(&["column", "type", "missing values"]);
         for column in columns {
             let missing = if column.nullable { "yes" } else { "no" };
-            view.row([column.name.as_str(), type_name(column.column_type), missing]);
+            view.row([column.name.as_str(), &column.column_type.to_string(), missing]);
         }
         write_line(&format!("\n{view}"))?;
     }
@@ -285,15 +272,4 @@ fn document(table: &TableDescription) -> Value {
         "key_template": key_template,
         "columns": columns.collect::<Vec<_>>(),
     })
-}
-
-pub(crate) const fn type_name(column_type: ColumnType) -> &'static str {
-    match column_type {
-        ColumnType::Boolean => "boolean",
-        ColumnType::Integer => "integer",
-        ColumnType::Float => "float",
-        ColumnType::Timestamp => "timestamp",
-        ColumnType::Text => "text",
-        ColumnType::Json => "json",
-    }
 }

@@ -24,10 +24,10 @@ use crate::units::{parse_instant, show_instant};
 
 /// The first column of every export.
 pub(crate) const KEY: &str = "_key";
-const VERSION: &str = "_version";
-const DELETED: &str = "_deleted";
-const VALUE: &str = "_value";
-const STATE: &str = "_state";
+pub(super) const VERSION: &str = "_version";
+pub(super) const DELETED: &str = "_deleted";
+pub(super) const VALUE: &str = "_value";
+pub(super) const STATE: &str = "_state";
 /// The column of a service's table whose values are scalars.
 const SCALAR: &str = "value";
 const RESERVED: [&str; 5] = [KEY, VERSION, DELETED, VALUE, STATE];
@@ -231,7 +231,10 @@ impl Header {
     /// Learns from a record whether numbers have decimal commas.
     pub(crate) fn learn<'r>(&mut self, fields: impl Iterator<Item = Field<'r>>) {
         let is_number = |column: &Column| {
-            matches!(column, Column::Typed(_, ColumnType::Integer | ColumnType::Float))
+            matches!(
+                column,
+                Column::Typed(_, ColumnType::Integer | ColumnType::Float | ColumnType::Decimal(_))
+            )
         };
         let mut numbers = self.columns.iter().zip(fields).filter(|(column, _)| is_number(column));
         let has_comma = numbers.any(|(_, field)| marks(field.text) == Some(Marks::Decimal));

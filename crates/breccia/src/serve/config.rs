@@ -60,6 +60,8 @@ pub(crate) struct Config {
     pub(crate) threads: usize,
     /// The free disk space below which writes are rejected, in bytes.
     pub(crate) disk_reserve_bytes: Option<u64>,
+    /// The disk space for the temporary files of queries, in bytes.
+    pub(crate) query_disk_bytes: u64,
     /// When writes are synced to disk.
     pub(crate) fsync: FsyncPolicy,
     /// Whether clients and nodes must authenticate: other machines can reach this node, and
@@ -146,6 +148,8 @@ impl Settings {
             threads,
             disk_reserve_bytes: disk_reserve_bytes
                 .map_err(|error| Failure::usage(format!("--disk-reserve: {error}")))?,
+            query_disk_bytes: parse_size(&self.query_disk()?)
+                .map_err(|error| Failure::usage(format!("--query-disk: {error}")))?,
             fsync: fsync.map_err(|error| Failure::usage(format!("--fsync: {error}")))?,
             backup: BackupSettings::of(&self)?,
             log: self.log()?,

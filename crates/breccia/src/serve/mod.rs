@@ -211,6 +211,7 @@ impl Running {
         chosen.memory_bytes = config.memory_bytes;
         chosen.threads = config.threads;
         chosen.disk_reserve_bytes = config.disk_reserve_bytes;
+        chosen.query_disk_bytes = config.query_disk_bytes;
         chosen.fsync = config.fsync;
         let extensions = Extensions::default().with_services(program.services());
         let extensions = extensions.with_page(program.html());

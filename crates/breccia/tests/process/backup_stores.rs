@@ -12,7 +12,7 @@ use breccia_testkit::process::{
 use breccia_testkit::waiting::PATIENCE;
 
 /// Starts an S3 server with the bucket `backups` on loopback, and returns it with its URL.
-fn start_moto() -> (Process, String) {
+pub(crate) fn start_moto() -> (Process, String) {
     let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tools/moto.sh"));
     command.arg("serve").stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut moto = Process::start(&mut command).expect("starts");
@@ -32,7 +32,7 @@ fn start_moto() -> (Process, String) {
 }
 
 /// Returns a command that has fixed credentials, and reaches no S3 server but `endpoint`.
-fn breccia_with_s3(folder: &Path, endpoint: &str) -> Command {
+pub(crate) fn breccia_with_s3(folder: &Path, endpoint: &str) -> Command {
     let mut command = breccia(folder);
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("AWS_") {

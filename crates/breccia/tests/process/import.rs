@@ -3,6 +3,8 @@
 mod layouts;
 mod numbers;
 mod permissions;
+mod several;
+mod types;
 
 use std::io::Write;
 use std::path::Path;
@@ -173,11 +175,11 @@ fn dev_loads_a_sample_once() {
 }
 
 #[test]
-fn a_folder_is_no_file() {
+fn an_empty_folder_is_rejected() {
     let dir = tempfile::tempdir().expect("dir");
     let said = run_with(dir.path(), &["import", "t", ".", "--key", "{a}"], b"");
     assert_eq!(said.code, 4, "{said:?}");
-    assert!(said.err.contains("is a directory"), "{}", said.err);
+    assert!(said.err.contains("no files were found"), "{}", said.err);
 }
 
 /// More rows than fit a pipe, of which only the last tells that `n` is text.
@@ -486,7 +488,7 @@ fn types_do_not_depend_on_blank_columns_or_on_lines_that_are_left_out() {
     let text = "id,n,at\na,1,2026-01-01\nb,x,never\n,y,2026-01-02\n";
     let said = import(&node, "prices", text, &["--key", "{id}", "--version", "at"]);
     assert!(said.code == 4 && said.out.contains("2 invalid lines"), "{said:?}");
-    assert_eq!(types_of(&node, "prices"), ["text", "integer", "text"]);
+    assert_eq!(types_of(&node, "prices"), ["text", "integer", "date"]);
 }
 
 #[test]
@@ -516,8 +518,7 @@ fn an_import_without_rows_fails_and_leaves_nothing_behind() {
 
     write(dir.path(), "book.xlsx", b"PK\x03\x04\x14\0\x06\0[Content_Types].xml");
     let said = node.run(&["import", "new", "book.xlsx", "--key", "{id}"]);
-    let cause = "the file is an Excel workbook or a ZIP archive: save the workbook as CSV, or \
-                 unpack the archive";
+    let cause = "the ZIP archive or workbook is damaged or truncated";
     assert!(said.code == 4 && said.err.contains(cause), "{said:?}");
 }
 

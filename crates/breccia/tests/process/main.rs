@@ -12,6 +12,7 @@ mod export;
 mod flights;
 mod full_disk;
 mod import;
+mod interop;
 mod load;
 mod manual;
 mod power;

@@ -10,7 +10,7 @@ use breccia_service::reduce::{
     AnyReduce, Reduce, ReduceError, Reductions, Rows, Stop, decode_partial, encode_aggregate,
     encode_request,
 };
-use breccia_store::TableReader;
+use breccia_store::{Scratch, TableReader};
 use breccia_types::access::Keys;
 use breccia_types::reduce::{
     Aggregate, Coverage, Gaps, KeyRange, Meter, MissingShard, Order, Part, Scope,
@@ -232,6 +232,13 @@ impl Node {
             }
         }
         Ok(broken)
+    }
+
+    /// Returns the directory for the temporary files of queries, unless they may not use the disk.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn scratch(&self) -> Option<&Arc<Scratch>> {
+        self.inner.storage.options.scratch.as_ref()
     }
 
     /// Returns counters of the reductions on this node's replicas, whichever node started them.

@@ -405,6 +405,17 @@ impl Node {
         write: &MetaWrite,
     ) -> Result<Arc<Table>, RequestError> {
         self.check_not_recovering()?;
+        if self.cluster_level() < write.column_level() {
+            self.refresh().await?;
+        }
+        if self.cluster_level() < write.column_level() {
+            let reason = "date and decimal columns are not available until you run `breccia \
+                          upgrade finish`";
+            return Err(RequestError::InvalidArgument {
+                argument: "columns",
+                reason: reason.into(),
+            });
+        }
         let name = || name.to_owned();
         match self.change_audited(write).await? {
             MetaReply::Table { table } => Ok(Arc::new(table)),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use breccia_service::machine::read_applied;
 use breccia_store::{
     Engine, IfMissing, LogStore, MemoryEngine, MemoryLog, RetentionRules, RocksEngine, RocksLog,
-    RocksLogOptions, RocksOptions, StoreError,
+    RocksLogOptions, RocksOptions, Scratch, StoreError,
 };
 use breccia_types::{NodeId, Timestamp};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -32,6 +32,15 @@ pub(crate) struct Databases {
     pub(crate) snapshots: PathBuf,
     pub(crate) temporary: Option<tempfile::TempDir>,
     pub(crate) directory: Option<Directory>,
+}
+
+impl Databases {
+    /// Removes the temporary files of earlier runs in the background, and lets the engine cache
+    /// columns on disk. Returns `None` if queries may not use the disk.
+    pub(crate) fn open_scratch(&self, bytes_max: u64) -> Option<Arc<Scratch>> {
+        let scratch = Scratch::open(&self.directory.as_ref()?.scratch, bytes_max);
+        (bytes_max > 0).then_some(scratch).inspect(|scratch| self.engine.cache_segments_in(scratch))
+    }
 }
 
 pub(crate) fn open_databases(

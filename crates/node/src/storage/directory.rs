@@ -6,6 +6,7 @@
 //! <data>/db/         the shards' RocksDB database
 //! <data>/log/        the log's RocksDB database
 //! <data>/snapshots/  snapshots on their way to and from other nodes
+//! <data>/scratch/    cached columns and spilled rows of queries, removed at each start
 //! ```
 //!
 //! A directory of any other format is rejected. So is one that has the file `RESTORING` instead of
@@ -27,6 +28,7 @@ pub(crate) const RESTORING_FILE: &str = "RESTORING";
 pub(crate) const DATABASE_DIRECTORY: &str = "db";
 const LOG_DIRECTORY: &str = "log";
 const SNAPSHOTS_DIRECTORY: &str = "snapshots";
+const SCRATCH_DIRECTORY: &str = "scratch";
 
 /// A data directory that belongs to this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,6 +44,7 @@ pub(crate) struct Directory {
     pub(crate) database: PathBuf,
     pub(crate) log: PathBuf,
     pub(crate) snapshots: PathBuf,
+    pub(crate) scratch: PathBuf,
     /// Whether the database and the log have been opened before, and therefore must exist.
     pub(crate) is_initialised: bool,
 }
@@ -159,6 +162,7 @@ impl Directory {
             database: path.join(DATABASE_DIRECTORY),
             log: path.join(LOG_DIRECTORY),
             snapshots: path.join(SNAPSHOTS_DIRECTORY),
+            scratch: path.join(SCRATCH_DIRECTORY),
             is_initialised: identity.initialised,
         })
     }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwap;
 use breccia_replication::{Proposal, ShardConsensus, SharedLog};
 use breccia_service::machine::{read_applied, read_durable_applied};
-use breccia_store::{Bounds, Engine, ShardEngine, StoreError};
+use breccia_store::{Bounds, Engine, Scratch, ShardEngine, StoreError};
 use breccia_types::limits::{DISK_RESERVE_BYTES_MAX, DISK_RESERVE_BYTES_MIN, DISK_RESERVE_DIVISOR};
 use breccia_types::{NodeClock, ShardId, Timestamp};
 use futures::FutureExt;
@@ -33,6 +33,7 @@ const PROPOSAL_POLL: Duration = Duration::from_millis(5);
 /// The parts of the node that the maintenance threads work on.
 pub(crate) struct Watch {
     pub(crate) data_dir: Option<PathBuf>,
+    pub(crate) scratch: Option<Arc<Scratch>>,
     /// If `None`, the reserve depends on the size of the disk.
     pub(crate) disk_reserve_bytes: Option<u64>,
     pub(crate) engine: Arc<dyn Engine>,
@@ -105,6 +106,7 @@ impl Watch {
     fn watch(&self, stop: &Stop) {
         while !stop.wait(DISK_INTERVAL) {
             self.check_disk();
+            self.engine.trim_segment_cache();
             self.machines.catch_up_view();
             for shard in self.shards.load().values() {
                 if let Err(error) = shard.data.keep_results() {
@@ -144,6 +146,9 @@ impl Watch {
         };
         let free = space.free_bytes;
         let reserve = self.disk_reserve_bytes.unwrap_or_else(|| default_reserve(&space));
+        if let Some(scratch) = &self.scratch {
+            scratch.set_free_bytes(free, reserve);
+        }
         if free < reserve {
             self.health.set_read_only(format!(
                 "the disk of {} has {free} bytes left, less than the reserve of {reserve} \

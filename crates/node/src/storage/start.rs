@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicU64;
 use breccia_replication::raft::{LogLimits, Replicas, ReplicasConfig, Timing, TrafficLimits};
 use breccia_replication::{FsyncPolicy, LogEvent, SharedLog, SharedLogOptions};
 use breccia_service::Services;
-use breccia_store::{Engine, StoreError};
+use breccia_store::{Engine, Scratch, StoreError};
 
 use super::databases::Databases;
 use super::maintenance::{Maintenance, Watch};
@@ -23,6 +23,8 @@ const LOG_LIMITS: LogLimits = LogLimits { shard_bytes_max: 64 << 20, node_bytes_
 pub(crate) struct Options {
     /// `None` for an in-memory node.
     pub(crate) data_dir: Option<PathBuf>,
+    /// `None` if queries may not use the disk.
+    pub(crate) scratch: Option<Arc<Scratch>>,
     pub(crate) memory_bytes: usize,
     pub(crate) threads: usize,
     pub(crate) fsync: FsyncPolicy,
@@ -82,6 +84,7 @@ pub(crate) fn start(
     });
     let watch = Watch {
         data_dir: options.data_dir.clone(),
+        scratch: options.scratch.clone(),
         disk_reserve_bytes: options.disk_reserve_bytes,
         engine: Arc::clone(&engine),
         machines: Arc::clone(&replicas.machines),

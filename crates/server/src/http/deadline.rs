@@ -21,6 +21,8 @@ pub(crate) const TIMEOUT_PARAMETER: &str = "timeout_ms";
 const TIMEOUT_HEADER: &str = "grpc-timeout";
 /// The suffix of routes that run for as long as their client keeps sending.
 const UPLOAD_SUFFIX: &str = "/import";
+/// The route of SQL queries, which run for as long as they make progress.
+const QUERY_ROUTE: &str = "/v1/sql";
 
 /// The deadline that the client set, if any, together with the rest of the request's context.
 #[derive(Debug, Clone, Copy, Default)]
@@ -59,6 +61,12 @@ impl Deadline {
         self.context.deadline().map(|at| at.saturating_duration_since(Instant::now()))
     }
 
+    /// The deadline for a step of a stream that starts now.
+    #[cfg(feature = "sql")]
+    pub(crate) fn of_step(self) -> Self {
+        self.or_after(self.page_timeout)
+    }
+
     /// Returns the deadline that [`enforce`] stored in a request's extensions.
     pub(crate) fn of(extensions: &axum::http::Extensions) -> Self {
         extensions.get().copied().unwrap_or_default()
@@ -79,8 +87,9 @@ pub(crate) async fn enforce(mut request: Request, next: Next) -> Response {
         Err(error) => return refuse(error),
     };
     let route = request.extensions().get::<MatchedPath>();
-    let is_upload = route.is_some_and(|route| route.as_str().ends_with(UPLOAD_SUFFIX));
-    let default = (!is_upload).then_some(REQUEST_DEADLINE_DEFAULT);
+    let is_open_ended = |route: &str| route.ends_with(UPLOAD_SUFFIX) || route == QUERY_ROUTE;
+    let default = (!route.map(MatchedPath::as_str).is_some_and(is_open_ended))
+        .then_some(REQUEST_DEADLINE_DEFAULT);
     request.extensions_mut().insert(asked);
     match asked.or_after(asked.page_timeout.or(default)).limit(next.run(request)).await {
         Ok(response) => response,
@@ -165,13 +174,17 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn only_an_import_has_no_default_deadline_and_not_a_row_of_that_name() {
+    async fn an_import_and_a_query_have_no_default_deadline_but_a_row_named_import_has() {
         let slow =
             axum::routing::get(async || tokio::time::sleep(2 * REQUEST_DEADLINE_DEFAULT).await);
-        let routes =
-            axum::Router::new().route("/t/import", slow.clone()).route("/rows/{key}", slow);
+        let routes = axum::Router::new()
+            .route("/t/import", slow.clone())
+            .route(QUERY_ROUTE, slow.clone())
+            .route("/rows/{key}", slow);
         let mut routes = routes.layer(axum::middleware::from_fn(enforce));
-        for (path, status) in [("/t/import", 200), ("/rows/import", 504), ("/rows/a", 504)] {
+        for (path, status) in
+            [("/t/import", 200), (QUERY_ROUTE, 200), ("/rows/import", 504), ("/rows/a", 504)]
+        {
             let request = Request::get(path).body(axum::body::Body::empty()).expect("a request");
             let Ok(response) = tonic::codegen::Service::call(&mut routes, request).await;
             assert_eq!(response.status(), status, "{path}");

@@ -55,6 +55,7 @@ pub(crate) fn run(
     query: Query,
 ) -> impl Stream<Item = Result<Event, SqlError>> + Send + use<> {
     let sql = sql.at(node);
+    let sql = if query.deadline.time_left().is_none() { sql.without_deadline() } else { sql };
     let meter = Arc::new(Meter::default());
     let told = Arc::clone(&meter);
     let Query { sql: text, format, asked, deadline } = query;

@@ -1,8 +1,8 @@
 //! The commands and replies of the meta service.
 
 use breccia_types::{
-    AccessMode, Authorities, Column, Function, FunctionKind, FunctionLimits, Member, MemberStatus,
-    ModuleDigest, NodeId, Table, TableId, TableOptions, UserChange,
+    AccessMode, Authorities, Column, Function, FunctionKind, FunctionLimits, Level, Member,
+    MemberStatus, ModuleDigest, NodeId, Table, TableId, TableOptions, UserChange,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -152,6 +152,21 @@ pub enum MetaWrite {
         /// The schema.
         schema: StoredSchema,
     },
+}
+
+impl MetaWrite {
+    /// Returns the feature level that the types of the columns in this change require.
+    #[must_use]
+    pub fn column_level(&self) -> Level {
+        let columns = match self {
+            Self::CreateTable { options, .. } | Self::CreateServiceTable { options, .. } => {
+                options.columns.as_slice()
+            }
+            Self::DescribeColumns { columns, .. } => columns,
+            _ => &[],
+        };
+        columns.iter().map(|column| column.column_type.level()).max().unwrap_or_default()
+    }
 }
 
 /// Selects one of the two placements.

@@ -77,6 +77,7 @@ impl Service for MetaService {
 
     fn level(&self, command: &Bytes) -> Level {
         match decode(command) {
+            Ok(write) if write.column_level() > Level::INITIAL => write.column_level(),
             Ok(MetaWrite::RecordSchema { .. }) => Level::DURABLE_CALLS,
             Ok(
                 MetaWrite::CreateTable { options, .. }

@@ -173,6 +173,21 @@ impl<'a> Rows<'a> {
         Ok(Some((segment, values)))
     }
 
+    /// Calls [`SegmentScan::skip_if`], and counts the segment's rows as read.
+    ///
+    /// # Errors
+    /// [`ReduceError::Stopped`] or [`ReduceError::Late`].
+    pub fn skip_segment_if<T: Any + Send + Sync>(
+        &mut self,
+        scan: &mut SegmentScan<'_>,
+        names: &[Arc<str>],
+        deciding: &Arc<str>,
+        is_irrelevant: impl FnOnce(&T) -> bool,
+    ) -> Result<Option<Segment>, ReduceError> {
+        let skipped = scan.skip_if(names, deciding, is_irrelevant);
+        skipped.map(|segment| self.pass(&segment).map(|()| segment)).transpose()
+    }
+
     /// Calls [`SegmentScan::patch`], and counts all of the segment's rows as read.
     ///
     /// # Errors
@@ -184,7 +199,7 @@ impl<'a> Rows<'a> {
         takes: impl FnMut(RowRef<'_>) -> bool,
     ) -> Result<Option<Patch<T>>, ReduceError> {
         let Some(patch) = scan.patch(names, takes)? else { return Ok(None) };
-        scan.keep(&patch.segment, &COUNTED, (), 0);
+        scan.keep_storable(&patch.segment, &COUNTED, (), 0);
         self.pass(&patch.segment)?;
         Ok(Some(patch))
     }
@@ -232,7 +247,7 @@ impl<'a> Rows<'a> {
         monitor.tell(*read);
         match ended? {
             ControlFlow::Continue(segment) => {
-                scan.keep(&segment, &COUNTED, (), 0);
+                scan.keep_storable(&segment, &COUNTED, (), 0);
                 Ok(segment)
             }
             ControlFlow::Break(error) => Err(error),

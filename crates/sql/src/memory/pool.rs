@@ -15,12 +15,14 @@ struct Pool {
     account: Arc<Account>,
     limit: usize,
     reserved: AtomicUsize,
+    /// Whether the operators can spill to disk.
+    has_disk: bool,
 }
 
 impl Account {
     /// A pool of at most `limit` bytes.
-    pub(crate) fn pool(self: &Arc<Self>, limit: usize) -> Arc<dyn MemoryPool> {
-        Arc::new(Pool { account: Arc::clone(self), limit, reserved: AtomicUsize::new(0) })
+    pub(crate) fn pool(self: &Arc<Self>, limit: usize, has_disk: bool) -> Arc<dyn MemoryPool> {
+        Arc::new(Pool { account: Arc::clone(self), limit, reserved: AtomicUsize::new(0), has_disk })
     }
 }
 
@@ -39,8 +41,14 @@ impl MemoryPool for Pool {
         self.account.ledger().release(self.account.id, bytes);
     }
 
-    fn try_grow(&self, _: &MemoryReservation, additional: usize) -> Result<()> {
-        let (needed, limit) = (self.reserved().saturating_add(additional), self.limit);
+    fn try_grow(&self, reservation: &MemoryReservation, additional: usize) -> Result<()> {
+        let (needed, mut limit) = (self.reserved().saturating_add(additional), self.limit);
+        // An operator keeps its memory while it emits its rows. It therefore spills early enough to
+        // leave a third of what is available for the operators that consume them.
+        if self.has_disk && reservation.consumer().can_spill() && reservation.size() > 0 {
+            let of_others = self.reserved().saturating_sub(reservation.size());
+            limit -= limit.saturating_sub(of_others) / 3;
+        }
         if needed > limit {
             return Err(self.account.refuse(Refusal::TooLarge { needed, limit }));
         }

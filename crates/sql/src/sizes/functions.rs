@@ -79,7 +79,7 @@ pub(super) fn is_classified(name: &str) -> bool {
 mod tests {
     use std::collections::BTreeSet;
 
-    use breccia_types::Timestamp;
+    use breccia_types::{Level, Timestamp};
     use datafusion::execution::SessionStateDefaults;
     use datafusion::logical_expr::registry::FunctionRegistry;
 
@@ -100,7 +100,8 @@ mod tests {
 
     #[test]
     fn every_function_is_classified() {
-        let state = session::open([], (vec![], vec![]), Timestamp::from_micros(0)).expect("opens");
+        let state = session::open([], (vec![], vec![]), Timestamp::from_micros(0), Level::KNOWN)
+            .expect("opens");
         let defaults = SessionStateDefaults::default_scalar_functions();
         let scalar = defaults.iter().chain(state.scalar_functions().values()).map(|it| it.name());
         let aggregates = state.aggregate_functions().values().map(|it| it.name());
@@ -118,7 +119,8 @@ mod tests {
 
     #[test]
     fn growing_functions_are_bounded_under_all_their_names() {
-        let state = session::open([], (vec![], vec![]), Timestamp::from_micros(0)).expect("opens");
+        let state = session::open([], (vec![], vec![]), Timestamp::from_micros(0), Level::KNOWN)
+            .expect("opens");
         for (name, _) in GROWING {
             assert_eq!(state.udf(name).expect("exists").name(), name);
         }

@@ -2,6 +2,7 @@
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::time::Instant;
 
 use breccia_service::reduce::{ReduceError, Rows};
 use breccia_types::reduce::KeyRange;
@@ -16,11 +17,15 @@ use super::refused;
 use crate::columns::Columns;
 use crate::cut::{Kind, StagePlan};
 use crate::decode::Decoder;
+use crate::estimate::Sample;
 use crate::leaf::Leaf;
-use crate::limits::{BATCH_BYTES, SEGMENTED_PAGE_BYTES_MIN, STAGE_MEMORY_BYTES, WIDE_BATCH_ROWS};
+use crate::limits::{
+    BATCH_BYTES, SAMPLE_TIME_MAX, SEGMENTED_PAGE_BYTES_MIN, STAGE_MEMORY_BYTES, WIDE_BATCH_ROWS,
+};
 use crate::memory::{Account, Charge};
 use crate::pump::{Feed, Pump};
 use crate::ranges::KeySet;
+use crate::sieve::{Sieve, sifted};
 use crate::view::View;
 use crate::{guard, session};
 
@@ -35,103 +40,199 @@ pub(super) struct Prepared {
     pub(super) config: SessionConfig,
 }
 
+/// What a request wants from a shard.
+pub(super) struct Wanted {
+    /// The size of a page; `None` for the whole result.
+    pub(super) page_bytes: Option<usize>,
+    /// The time at which to stop reading, even if the page is not full.
+    pub(super) pause_at: Option<Instant>,
+    pub(super) sieves: Vec<Sieve>,
+}
+
+/// The rows of a shard on their way into a plan.
+struct Feeding<'a> {
+    decoder: Decoder,
+    pump: Pump,
+    sieves: &'a [Sieve],
+    /// The size of the results at which reading stops.
+    bytes_max: usize,
+    pause_at: Option<Instant>,
+}
+
+/// The groups of a page may take this many times its size while they are collected.
+const GROUPS_PER_PAGE: usize = 3;
+
+fn should_pause(pump: &Pump, bytes_max: usize, pause_at: Option<Instant>) -> bool {
+    pump.bytes() >= bytes_max || pause_at.is_some_and(|at| Instant::now() >= at)
+}
+
 impl Prepared {
-    /// Starts a plan whose leaf reads `feed`, with `input_bytes` reserved for what is pushed.
+    /// Starts a plan whose leaf reads `feed`. It may use `limit` bytes, and `input_bytes` are
+    /// reserved for what is pushed.
     fn start(
         &self,
         plan: &Arc<dyn ExecutionPlan>,
         feed: Feed,
         account: &Arc<Account>,
-        input_bytes: usize,
+        (limit, input_bytes): (usize, usize),
     ) -> Result<Pump> {
         let input = account.charge(input_bytes)?;
-        let context = session::context(&self.config, account, STAGE_MEMORY_BYTES)?;
+        let context = session::context(&self.config, account, limit, None)?;
         Ok(Pump::new(feed, guard::guarded(plan)?.execute(0, context)?, account, input))
     }
 
-    /// Runs the stage over the rows of a shard: all of them, or until it has about `bytes_wanted`.
-    /// In that case it also returns the key after which to continue.
+    /// Runs the stage over the rows of a shard. If it stops before the last row, it also returns
+    /// the key after which to continue.
     pub(super) fn partial(
         &self,
         rows: &mut Rows<'_>,
-        bytes_wanted: usize,
+        wanted: &Wanted,
         account: &Arc<Account>,
     ) -> Result<(Batches, Option<Bytes>), ReduceError> {
-        let scan = &self.stage.scan;
         let feed = Feed::default();
         let leaf = Leaf::of(feed.clone(), self.stage.scanned(), 1);
-        let form = rows.form().cloned();
+        let is_rows = matches!(self.stage.kind, Kind::Rows { .. });
+        let page_bytes = wanted.page_bytes.filter(|_| is_rows).unwrap_or(usize::MAX);
         // A page cannot end within a segment or a batch.
-        let is_wide = bytes_wanted < usize::MAX && self.stage.may_lengthen_rows();
+        let is_wide = page_bytes < usize::MAX && self.stage.may_lengthen_rows();
         let batch_rows = self.config.batch_size();
         let batch_rows = if is_wide { batch_rows.min(WIDE_BATCH_ROWS) } else { batch_rows };
-        let batch_bytes = BATCH_BYTES.min(bytes_wanted);
-        let plan = self.stage.over(&leaf, batch_rows).map_err(refused)?;
-        let mut pump = self.start(&plan, feed, account, batch_bytes).map_err(refused)?;
-        let decoder = Decoder::new(scan, form, self.stage.scanned(), (batch_rows, batch_bytes));
-        rows.see(scan.view.sight());
-        let ranges = match scan.has_plain_keys() {
-            true => self.stage.keys.and(&KeySet::of(&rows.keys())).ranges(),
-            false => vec![rows.keys()],
+        let batch_bytes = BATCH_BYTES.min(page_bytes);
+        // An aggregation emits its groups early when it reaches its limit, which ends the page.
+        let (limit, bytes_max) = match (self.stage.has_groups(), wanted.page_bytes) {
+            (true, Some(bytes)) => (GROUPS_PER_PAGE * bytes.max(SEGMENTED_PAGE_BYTES_MIN), 1),
+            (true, None) => (STAGE_MEMORY_BYTES, 1),
+            (false, _) => (STAGE_MEMORY_BYTES, page_bytes),
         };
-        let needs_rows = scan.view == View::Versions
-            || scan.limit.is_some()
-            || is_wide
-            || bytes_wanted < SEGMENTED_PAGE_BYTES_MIN;
-        let after = match ranges.as_slice() {
-            [range] if !needs_rows => {
+        let plan = self.stage.over(&leaf, batch_rows).map_err(refused)?;
+        let pump = self.start(&plan, feed, account, (limit, batch_bytes)).map_err(refused)?;
+        let decoder = self.decoder(rows, (batch_rows, batch_bytes));
+        let Wanted { pause_at, sieves, .. } = wanted;
+        let feeding = Feeding { decoder, pump, sieves, bytes_max, pause_at: *pause_at };
+        let needs_rows = is_wide || page_bytes < SEGMENTED_PAGE_BYTES_MIN;
+        let (pump, after) = match self.ranges(rows).as_slice() {
+            [range] if self.may_use_segments() && !needs_rows => {
                 rows.set_keys(range);
-                self.feed_columns(rows, decoder, &mut pump, bytes_wanted)?
+                self.feed_columns(rows, feeding)?
             }
-            ranges => self.feed_rows((rows, ranges), decoder, &mut pump, bytes_wanted)?,
+            ranges => self.feed_rows(rows, ranges, feeding)?,
         };
         Ok((pump.finish().map_err(refused)?, after))
+    }
+
+    /// Counts the rows of a shard for a limited time, and runs the stage's filters over a few of
+    /// its segments.
+    pub(super) fn sample(
+        &self,
+        rows: &mut Rows<'_>,
+        sieves: &[Sieve],
+        account: &Arc<Account>,
+    ) -> Result<Sample, ReduceError> {
+        let (feed, until) = (Feed::default(), Instant::now() + SAMPLE_TIME_MAX);
+        let leaf = Leaf::of(feed.clone(), self.stage.scanned(), 1);
+        let batch_rows = self.config.batch_size();
+        let plan = self.stage.rows_over(&leaf, batch_rows).map_err(refused)?;
+        let limits = (STAGE_MEMORY_BYTES, BATCH_BYTES);
+        let mut pump = self.start(&plan, feed, account, limits).map_err(refused)?;
+        let (decoder, mut sample) =
+            (self.decoder(rows, (batch_rows, BATCH_BYTES)), Sample::default());
+        match self.ranges(rows).as_slice() {
+            [range] if self.may_use_segments() => {
+                rows.set_keys(range);
+                let mut columns = Columns::new(rows, &self.stage, decoder, sieves);
+                for number in (1..=u32::MAX).take_while(|_| Instant::now() < until) {
+                    let before = rows.read().rows;
+                    // The segments 1, 4, 16 and so on are examined, and the others only counted.
+                    if !number.is_power_of_two() || number.trailing_zeros() % 2 == 1 {
+                        sample.is_complete = !columns.count(rows)?;
+                    } else if let Some((batch, _)) = columns.next(rows)? {
+                        sample.examined += rows.read().rows - before;
+                        sample.is_complete = self.push(&mut pump, &batch)?.is_break();
+                    }
+                    if sample.is_complete {
+                        break;
+                    }
+                }
+            }
+            ranges => {
+                let (bytes_max, pause_at) = (BATCH_BYTES, Some(until));
+                let feeding = Feeding { decoder, pump, sieves, bytes_max, pause_at };
+                let after;
+                (pump, after) = self.feed_rows(rows, ranges, feeding)?;
+                (sample.examined, sample.is_complete) = (rows.read().rows, after.is_none());
+            }
+        }
+        let (passed, _charge) = pump.finish().map_err(refused)?;
+        let passed = passed.iter().map(|batch| batch.num_rows() as u64).sum();
+        Ok(Sample { counted: rows.read().rows, passed, ..sample })
+    }
+
+    fn decoder(&self, rows: &Rows<'_>, batch_limits: (usize, usize)) -> Decoder {
+        Decoder::new(&self.stage.scan, rows.form().cloned(), self.stage.scanned(), batch_limits)
+    }
+
+    /// Selects the stage's view of the rows, and returns the key ranges to read.
+    fn ranges(&self, rows: &mut Rows<'_>) -> Vec<KeyRange> {
+        rows.see(self.stage.scan.view.sight());
+        match self.stage.scan.has_plain_keys() {
+            true => self.stage.keys.and(&KeySet::of(&rows.keys())).ranges(),
+            false => vec![rows.keys()],
+        }
+    }
+
+    fn may_use_segments(&self) -> bool {
+        self.stage.scan.view != View::Versions && self.stage.scan.limit.is_none()
     }
 
     /// Feeds the plan whole segments, whose columns the shard caches.
     fn feed_columns(
         &self,
         rows: &mut Rows<'_>,
-        decoder: Decoder,
-        pump: &mut Pump,
-        bytes_wanted: usize,
-    ) -> Result<Option<Bytes>, ReduceError> {
-        let mut columns = Columns::new(rows, &self.stage.scan, self.stage.scanned(), decoder);
-        let batch_rows = self.config.batch_size();
+        Feeding { decoder, mut pump, sieves, bytes_max, pause_at }: Feeding<'_>,
+    ) -> Result<(Pump, Option<Bytes>), ReduceError> {
+        let mut columns = Columns::new(rows, &self.stage, decoder, sieves);
         while let Some((batch, last_key)) = columns.next(rows)? {
-            for start in (0..batch.num_rows()).step_by(batch_rows) {
-                let part = batch.slice(start, batch_rows.min(batch.num_rows() - start));
-                if pump.push(part).map_err(refused)?.is_break() {
-                    return Ok(None);
-                }
+            if self.push(&mut pump, &batch)?.is_break() {
+                break;
             }
-            if pump.bytes() >= bytes_wanted {
-                return Ok(Some(last_key));
+            if should_pause(&pump, bytes_max, pause_at) {
+                return Ok((pump, Some(last_key)));
             }
         }
-        Ok(None)
+        Ok((pump, None))
+    }
+
+    /// Pushes the rows of a segment in batches. Returns `Break` if the plan needs no more.
+    fn push(&self, pump: &mut Pump, segment: &RecordBatch) -> Result<ControlFlow<()>, ReduceError> {
+        let (rows, batch_rows) = (segment.num_rows(), self.config.batch_size());
+        for start in (0..rows).step_by(batch_rows) {
+            let batch = segment.slice(start, batch_rows.min(rows - start));
+            if pump.push(batch).map_err(refused)?.is_break() {
+                return Ok(ControlFlow::Break(()));
+            }
+        }
+        Ok(ControlFlow::Continue(()))
     }
 
     /// Feeds the plan the rows of some ranges, and can stop after any row.
     fn feed_rows(
         &self,
-        (rows, ranges): (&mut Rows<'_>, &[KeyRange]),
-        mut decoder: Decoder,
-        pump: &mut Pump,
-        bytes_wanted: usize,
-    ) -> Result<Option<Bytes>, ReduceError> {
+        rows: &mut Rows<'_>,
+        ranges: &[KeyRange],
+        Feeding { mut decoder, mut pump, sieves, bytes_max, pause_at }: Feeding<'_>,
+    ) -> Result<(Pump, Option<Bytes>), ReduceError> {
         let scan = &self.stage.scan;
         let (mut failed, mut taken, mut is_over, mut after) = (None, 0, false, None);
         let mut flush = |decoder: &mut Decoder| {
             let flow = decoder.finish().and_then(|batch| match batch {
-                Some(batch) => pump.push(batch),
+                Some(batch) => pump.push(sifted(batch, sieves)?),
                 None => Ok(ControlFlow::Continue(())),
             });
             let flow = flow.unwrap_or_else(|error| {
                 failed = Some(error);
                 ControlFlow::Break(())
             });
-            (flow.is_break(), pump.bytes() >= bytes_wanted)
+            (flow.is_break(), should_pause(&pump, bytes_max, pause_at))
         };
         // The versions of a row are never split across pages.
         let mut page_of: Option<Bytes> = None;
@@ -169,7 +270,7 @@ impl Prepared {
             // The last rows of the page, or of the shard.
             let _ = flush(&mut decoder);
         }
-        failed.map_or(Ok(after), |error| Err(refused(error)))
+        failed.map_or(Ok((pump, after)), |error| Err(refused(error)))
     }
 
     /// Combines the results of several shards.
@@ -197,7 +298,7 @@ impl Prepared {
                 )?)
             }
         };
-        let mut pump = self.start(&plan, feed, account, 0)?;
+        let mut pump = self.start(&plan, feed, account, (STAGE_MEMORY_BYTES, 0))?;
         for batch in parts {
             if pump.push(batch)?.is_break() {
                 break;

@@ -36,7 +36,7 @@ fn column(rows: &[(String, Value)], name: &str, column_type: ColumnType) -> Arra
             };
             Arc::new(TimestampMicrosecondArray::from_iter(cells.map(micros)))
         }
-        ColumnType::Text | ColumnType::Json => {
+        _ => {
             let text = |cell: &Value| match cell {
                 Value::Null => None,
                 Value::String(text) => Some(text.clone()),

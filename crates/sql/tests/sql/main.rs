@@ -11,7 +11,11 @@
 
 mod answers;
 mod cluster;
+mod decimals;
+mod disk_cache;
 mod equality;
+mod exact;
+mod joins;
 mod judged;
 mod keys;
 mod lambdas;
@@ -20,4 +24,5 @@ mod mixed;
 mod repeated;
 mod scalars;
 mod slow_readers;
+mod spills;
 mod support;

@@ -1,5 +1,6 @@
 //! A node with tables, and the same rows in DataFusion's own memory table.
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use breccia_functions::{Functions, Modules};
@@ -11,7 +12,7 @@ use breccia_types::{Column, ColumnType, Table, TableOptions};
 use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::util::pretty::pretty_format_batches;
-use futures::TryStreamExt;
+use futures::{StreamExt, TryStreamExt};
 use serde_json::{Value, json};
 
 pub(crate) const SHARDS: u32 = 8;
@@ -31,10 +32,49 @@ pub(crate) async fn node_with(modules: &Arc<Modules>) -> Node {
 /// A node on RocksDB, where queries leave their columns for later ones.
 pub(crate) async fn on_disk(shards: u32) -> (Node, tempfile::TempDir) {
     let data = tempfile::tempdir().expect("a folder");
-    let mut config = NodeConfig { shards: Some(shards), ..NodeConfig::new(data.path()) };
+    (Node::open(disk_config(data.path(), shards)).await.expect("opens"), data)
+}
+
+pub(crate) fn disk_config(data: &Path, shards: u32) -> NodeConfig {
+    let mut config = NodeConfig { shards: Some(shards), ..NodeConfig::new(data) };
     config.reduce.reductions = with_stages(Reductions::default(), Modules::new());
     config.fsync = breccia_node::FsyncPolicy::Never;
-    (Node::open(config).await.expect("opens"), data)
+    config
+}
+
+/// The temporary files of the node with this data directory.
+pub(crate) fn scratch_files(data: &Path) -> Vec<PathBuf> {
+    let entries = |path: PathBuf| std::fs::read_dir(path).into_iter().flatten().flatten();
+    entries(data.join("scratch")).flat_map(|run| entries(run.path())).map(|it| it.path()).collect()
+}
+
+/// Creates a table with these columns, such as `"a:integer b:text"`, and writes its rows
+/// concurrently. Their keys are their positions.
+pub(crate) async fn loaded(
+    node: &Node,
+    name: &str,
+    columns: &str,
+    values: impl IntoIterator<Item = impl ToString>,
+) -> Arc<Table> {
+    let columns = columns.split(' ').filter_map(|column| column.split_once(':'));
+    let columns = columns.map(|(name, of)| column(name, of.parse().expect("a type"))).collect();
+    let table = table(node, name, TableOptions { columns, ..TableOptions::default() }).await;
+    let writes =
+        values.into_iter().enumerate().map(|(row, value)| (format!("{row:06}"), value.to_string()));
+    let write = async |(key, value): (String, String)| put(node, &table, &key, value).await;
+    futures::stream::iter(writes).for_each_concurrent(256, write).await;
+    table
+}
+
+/// The rows of a query as CSV without its header, with spaces between the rows.
+pub(crate) async fn text(sql: &Sql, query: &str) -> Result<String, SqlError> {
+    let mut lines = Vec::new();
+    for batch in batches(sql, query).await? {
+        let csv = Encoder::new(Format::Csv, &batch.schema()).and_then(|mut it| it.encode(&batch));
+        let csv = String::from_utf8(csv.expect("encodes")).expect("text");
+        lines.extend(csv.lines().skip(1).map(str::to_owned));
+    }
+    Ok(lines.join(" "))
 }
 
 pub(crate) fn column(name: &str, column_type: ColumnType) -> Column {

@@ -347,6 +347,14 @@ impl Engine for RocksEngine {
         self.database.disable_manual_compaction();
     }
 
+    fn cache_segments_in(&self, scratch: &Arc<crate::Scratch>) {
+        self.tuning.segments.values.store_in(scratch);
+    }
+
+    fn trim_segment_cache(&self) {
+        self.tuning.segments.values.trim();
+    }
+
     fn memory(&self) -> MemoryUsage {
         self.tuning.memory()
     }

@@ -141,7 +141,7 @@ impl Tuning {
         let bytes = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
         MemoryUsage {
             cache: bytes(self.cache.get_usage())
-                .saturating_add(self.rows.bytes() + self.segments.bytes()),
+                .saturating_add(self.rows.bytes() + self.segments.values.memory_bytes()),
             write_buffers: bytes(self.write_buffers.get_usage()),
         }
     }

@@ -7,13 +7,16 @@ use std::sync::Arc;
 use breccia_types::Timestamp;
 use breccia_types::kv::Direction;
 use breccia_types::table::RowKind;
+use breccia_types::wire::{DecodeError, Reader, Writer};
 use bytes::Bytes;
 
 use super::{RowRef, ScanRange, TableReader};
 use crate::engine::Bounds;
 use crate::error::StoreError;
 use crate::key;
-use crate::segments::{CachedValue, NextSegment, SegmentVersion, Segments};
+use crate::segments::{
+    BLOCKS, CachedValue, Codec, NextSegment, SegmentVersion, Segments, Storable,
+};
 use tally::{Block, SegmentTally};
 use walk::SegmentCursor;
 
@@ -61,6 +64,39 @@ impl Segment {
             version,
             blocks: blocks.into(),
         }
+    }
+
+    /// Appends everything but the version, for a cache file.
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        let mut to = Writer::new(out);
+        to.put_varint(self.rows);
+        to.put_varint(self.bytes);
+        to.put_bytes(&self.last_key);
+        to.put_zigzag(self.valid.start.as_micros());
+        to.put_zigzag(self.valid.end.as_micros());
+        to.put_many(&self.blocks, |to, block| {
+            to.put_varint(block.rows.into());
+            to.put_varint(block.bytes.into());
+            let expiry = Some(block.until).filter(|until| *until != Timestamp::MAX);
+            to.put_option(expiry, |to, until| to.put_zigzag(until.as_micros()));
+        });
+    }
+
+    pub(crate) fn decode(bytes: Bytes, version: SegmentVersion) -> Result<Self, DecodeError> {
+        let from = &mut Reader::new(bytes);
+        let timestamp = |from: &mut Reader| from.take_zigzag().map(Timestamp::from_micros);
+        let block = |from: &mut Reader| {
+            let (rows, bytes) = (from.take_number()?, from.take_number()?);
+            Ok(Block { rows, bytes, until: from.take_option(timestamp)?.unwrap_or(Timestamp::MAX) })
+        };
+        Ok(Self {
+            rows: from.take_varint()?,
+            bytes: from.take_varint()?,
+            last_key: from.take_bytes()?,
+            valid: timestamp(from)?..timestamp(from)?,
+            version: Some(version),
+            blocks: from.take_many(3, block)?.into(),
+        })
     }
 }
 
@@ -136,6 +172,23 @@ impl SegmentScan<'_> {
         Some((segment, values))
     }
 
+    /// Skips the next segment if a value for its current rows is cached under each of these names,
+    /// and `is_irrelevant` accepts the one under `deciding`. The other values are not loaded.
+    pub fn skip_if<T: Any + Send + Sync>(
+        &mut self,
+        names: &[Arc<str>],
+        deciding: &Arc<str>,
+        is_irrelevant: impl FnOnce(&T) -> bool,
+    ) -> Option<Segment> {
+        let NextSegment { upper, version, .. } = self.ahead();
+        let (segments, version) = self.segments.zip(version)?;
+        let CachedValue { segment, value, .. } = segments.find(version, deciding)?;
+        let may_skip = segment.valid.contains(&self.table.now)
+            && is_irrelevant(value.downcast_ref()?)
+            && names.iter().all(|name| segments.contains(version, name));
+        may_skip.then_some(segment).inspect(|segment| self.pass(segment, upper))
+    }
+
     /// Calls `on_row` for each row of the next segment. If `on_row` breaks, the scan does not
     /// advance.
     ///
@@ -147,9 +200,10 @@ impl SegmentScan<'_> {
     ) -> Result<ControlFlow<B, Segment>, StoreError> {
         let NextSegment { upper, is_sized, starts, .. } = self.ahead();
         let was_divided = starts.is_some();
+        let blocks = self.segments.map_or(BLOCKS, Segments::blocks_wanted);
         let mut tally = SegmentTally::new(
             (self.table.table, self.table.kind),
-            (!was_divided).then_some(self.rows_wanted),
+            (!was_divided).then_some(self.rows_wanted / blocks),
         );
         let times = if is_sized { 2 } else { 1 };
         let (rows_max, bytes_max) = (times * self.rows_wanted, times * SEGMENT_BYTES);
@@ -203,12 +257,22 @@ impl SegmentScan<'_> {
         value: T,
         bytes: usize,
     ) {
-        if let Some(segments) = self.segments {
-            segments.keep(
-                name,
-                CachedValue { segment: segment.clone(), value: Arc::new(value), bytes },
-            );
-        }
+        let (segment, value) = (segment.clone(), Arc::new(value));
+        let cached = CachedValue { segment, value, bytes, codec: None };
+        self.segments.into_iter().for_each(|segments| segments.keep(name, cached.clone()));
+    }
+
+    /// Like [`keep`](Self::keep), for a value that moves to a file when memory is full.
+    pub fn keep_storable<T: Storable>(
+        &self,
+        segment: &Segment,
+        name: &Arc<str>,
+        value: T,
+        bytes: usize,
+    ) {
+        let (segment, value) = (segment.clone(), Arc::new(value));
+        let cached = CachedValue { segment, value, bytes, codec: Some(Codec::of::<T>()) };
+        self.segments.into_iter().for_each(|segments| segments.keep(name, cached.clone()));
     }
 
     fn ahead(&self) -> NextSegment {

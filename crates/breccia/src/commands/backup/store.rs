@@ -1,6 +1,5 @@
 //! The backup commands that read the store directly, and so need no cluster.
 
-use std::io::BufWriter;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -151,7 +150,7 @@ async fn write_table(
     let prefix = selection.prefix()?;
     let table = BackupTable::open(source, name, std::env::temp_dir()).await.map_err(failure)?;
     let options = table.description().options.clone();
-    let mut writer = RowWriter::new(BufWriter::new(std::io::stdout()), selection, &options)?;
+    let mut writer = RowWriter::new(selection, &options)?;
     match selection.versions(&options) {
         Versions::Latest => {
             let mut pages = table.rows(prefix);

@@ -1,7 +1,5 @@
 //! The formats of files that an import reads.
 
-use std::path::Path;
-
 use clap::ValueEnum;
 
 use crate::exit::Failure;
@@ -19,6 +17,10 @@ pub(crate) enum Format {
     Tsv,
     /// One JSON object per line.
     Ndjson,
+    /// Apache Parquet.
+    Parquet,
+    /// An Excel workbook.
+    Xlsx,
 }
 
 /// The decimal separator of the numbers in a file. The other one separates thousands.
@@ -32,14 +34,9 @@ pub(crate) enum Decimal {
 
 impl Format {
     /// Detects the format from the name of a file, or else from its first bytes.
-    pub(super) fn of(name: &Path, first: &[u8]) -> Result<Self, Failure> {
-        let name = name.to_string_lossy().to_ascii_lowercase();
-        let stem = [".gz", ".zst", ".xz", ".bz2"].iter().find_map(|end| name.strip_suffix(end));
-        let stem = stem.unwrap_or(&name);
-        match (stem.rsplit_once('.'), export_delimiter(first), first) {
-            (Some((_, "csv")), ..) => Ok(Self::Csv),
-            (Some((_, "tsv" | "tab")), ..) => Ok(Self::Tsv),
-            (Some((_, "ndjson" | "jsonl" | "json")), ..) => Ok(Self::Ndjson),
+    pub(super) fn of(name: &str, first: &[u8]) -> Result<Self, Failure> {
+        match (Self::named(name), export_delimiter(first), first) {
+            (Some(format), ..) => Ok(format),
             (_, Some(b'\t'), _) => Ok(Self::Tsv),
             (_, Some(_), _) => Ok(Self::Csv),
             // An empty file can be read in any format.
@@ -50,12 +47,17 @@ impl Format {
         }
     }
 
-    /// The default delimiter; `None` for NDJSON.
-    pub(super) const fn delimiter(self) -> Option<u8> {
-        match self {
-            Self::Csv => Some(b','),
-            Self::Tsv => Some(b'\t'),
-            Self::Ndjson => None,
+    /// The format that the extension of a name stands for.
+    pub(super) fn named(name: &str) -> Option<Self> {
+        let name = name.to_ascii_lowercase();
+        let stem = [".gz", ".zst", ".xz", ".bz2"].iter().find_map(|end| name.strip_suffix(end));
+        match stem.unwrap_or(&name).rsplit_once('.')?.1 {
+            "csv" => Some(Self::Csv),
+            "tsv" | "tab" => Some(Self::Tsv),
+            "ndjson" | "jsonl" | "json" => Some(Self::Ndjson),
+            "parquet" => Some(Self::Parquet),
+            "xlsx" | "xlsm" => Some(Self::Xlsx),
+            _ => None,
         }
     }
 }
@@ -77,7 +79,7 @@ mod tests {
         let (first, same) = source("any", text).text().expect("reads");
         let read = std::io::read_to_string(same).expect("reads");
         assert_eq!(read, text.trim_start_matches('\u{feff}'));
-        Format::of(Path::new(name), &first).ok()
+        Format::of(name, &first).ok()
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! `007` and a number with twenty digits stay text, because no number would reproduce them. Empty
 //! fields and `NA` are missing values and do not affect the type.
 
-use breccia_types::{Column, ColumnType, instant};
+use breccia_types::{Column, ColumnType, date, instant};
 use indexmap::IndexMap;
 use serde_json::{Map, Value};
 
@@ -26,7 +26,7 @@ pub(super) struct Evidence {
     /// How many values were seen.
     pub(super) present: u64,
     /// Whether a value is not of the declared type.
-    is_misfit: bool,
+    pub(super) is_misfit: bool,
     kinds: Kinds,
     /// The sum of the values, as long as they are numbers.
     sum: Readings,
@@ -57,6 +57,8 @@ bitflags::bitflags! {
         const DECIMAL = 1 << 10;
         /// Decimals that are not all zeros, or an exponent; beside what else the number is.
         const FRACTION = 1 << 11;
+        /// A date without a time.
+        const DATE = 1 << 12;
     }
 }
 
@@ -68,10 +70,12 @@ impl Evidence {
 
     /// Takes a field of CSV or TSV into account; `has_commas` where commas separate no fields.
     pub(super) fn observe_text(&mut self, text: &str, has_commas: bool) {
-        use ColumnType::{Boolean, Float, Integer, Text, Timestamp};
+        use ColumnType::{Boolean, Decimal, Float, Integer, Text, Timestamp};
         self.present += 1;
         self.is_misfit |= self.declared.is_some_and(|declared| match declared {
-            Integer | Float if has_commas => !fits(&with_point(text, Commas::Usual), declared),
+            Integer | Float | Decimal(_) if has_commas => {
+                !fits(&with_point(text, Commas::Usual), declared)
+            }
             _ => !fits(text, declared),
         });
         if !matches!(self.declared, Some(Boolean | Text | Timestamp)) && !self.has(Kinds::TEXT) {
@@ -112,7 +116,14 @@ impl Evidence {
 
     /// Whether all values are numbers, in any notation.
     pub(super) fn has_only_numbers(&self) -> bool {
-        !self.has(Kinds::BOOLEAN | Kinds::ZONED | Kinds::CIVIL | Kinds::TEXT | Kinds::NESTED)
+        !self.has(
+            Kinds::BOOLEAN
+                | Kinds::DATE
+                | Kinds::ZONED
+                | Kinds::CIVIL
+                | Kinds::TEXT
+                | Kinds::NESTED,
+        )
     }
 
     /// Whether the numbers are whole if their points stand between thousands.
@@ -127,6 +138,11 @@ impl Evidence {
         match self.declared {
             None | Some(ColumnType::Json) => self.shared().unwrap_or(ColumnType::Text),
             Some(ColumnType::Timestamp) if self.is_misfit => ColumnType::Text,
+            Some(ColumnType::Date) if self.is_misfit => {
+                self.shared().filter(|it| *it == ColumnType::Timestamp).unwrap_or(ColumnType::Text)
+            }
+            // The lines that do not fit are rejected, because widening would lose exactness.
+            Some(decimal @ ColumnType::Decimal(_)) => decimal,
             Some(_) if self.is_misfit => ColumnType::Json,
             Some(ColumnType::Integer) if has_point || self.has(Kinds::FRACTION) => {
                 ColumnType::Float
@@ -137,7 +153,7 @@ impl Evidence {
 
     /// The type of a column of JSON members: `Json` if they share nothing else.
     fn type_of_json(&self) -> ColumnType {
-        let is_text = self.has_only(Kinds::TEXT | Kinds::ZONED | Kinds::CIVIL);
+        let is_text = self.has_only(Kinds::TEXT | Kinds::DATE | Kinds::ZONED | Kinds::CIVIL);
         self.shared().unwrap_or(if is_text { ColumnType::Text } else { ColumnType::Json })
     }
 
@@ -156,8 +172,11 @@ impl Evidence {
             Some(ColumnType::Integer)
         } else if self.has_decimal_commas() || self.has_only(float) {
             Some(ColumnType::Float)
+        } else if self.has_only(Kinds::DATE) {
+            Some(ColumnType::Date)
         } else {
-            let is_time = self.has_only(Kinds::ZONED) || self.has_only(Kinds::CIVIL);
+            // Spreadsheets omit the time at midnight.
+            let is_time = self.has_only(Kinds::ZONED) || self.has_only(Kinds::CIVIL | Kinds::DATE);
             is_time.then_some(ColumnType::Timestamp)
         }
     }
@@ -255,8 +274,11 @@ const fn integer_kinds(value: i64) -> Kinds {
     if value.unsigned_abs() > EXACT_FLOAT_MAX { Kinds::WIDE } else { Kinds::INTEGER }
 }
 
-/// Tells dates with a time, with and without a zone, from other text.
+/// Distinguishes dates, and timestamps with and without a zone, from other text.
 fn text_kind(text: &str) -> Kinds {
+    if date::parse(text).is_some() {
+        return Kinds::DATE;
+    }
     // `2013-01-01T10:00` is the shortest form. Checking a few bytes avoids parsing most texts.
     let [_, _, _, _, b'-', _, _, b'-', _, _, b'T' | b't' | b' ', _, _, b':', _, _, ..] =
         text.as_bytes()

@@ -8,7 +8,9 @@ use crate::exported::csv::KEY;
 use crate::units::parse_instant;
 
 /// The name that stands for the line number in a template, unless the file has such a column.
-const LINE: &str = "_line";
+pub(super) const LINE: &str = "_line";
+/// The name that stands for the name of the file in a template.
+pub(super) const FILE: &str = "_file";
 
 /// How a row gets its key, and its version if it has one.
 #[derive(Debug, Clone)]
@@ -20,6 +22,8 @@ pub(super) struct Keys {
     pub(super) version: Option<String>,
     /// Whether the file has a column with the name of the line number.
     has_line_column: bool,
+    /// The names whose values are the same for all rows of the file.
+    constants: Vec<(String, Option<String>)>,
 }
 
 impl Keys {
@@ -50,12 +54,34 @@ impl Keys {
         if parts.is_empty() {
             return refuse("the template contains no column, so all rows would have the same key");
         }
-        Ok(Self { parts, end: text, version, has_line_column: false })
+        Ok(Self { parts, end: text, version, has_line_column: false, constants: Vec::new() })
+    }
+
+    /// Returns the keys for a file in which these names have fixed values.
+    pub(super) fn with_constants(&self, constants: Vec<(String, Option<String>)>) -> Self {
+        Self { constants, ..self.clone() }
+    }
+
+    /// Whether the template contains this name.
+    pub(super) fn contains(&self, name: &str) -> bool {
+        self.parts.iter().any(|(_, own)| own == name)
+    }
+
+    fn constant(&self, name: &str) -> Option<Option<&str>> {
+        self.constants.iter().find(|(own, _)| own == name).map(|(_, value)| value.as_deref())
+    }
+
+    /// The column of the file that holds the version.
+    pub(super) fn version_column(&self) -> Option<&String> {
+        self.version.as_ref().filter(|name| self.constant(name).is_none())
     }
 
     /// The columns of the key.
     pub(super) fn columns(&self) -> impl Iterator<Item = &String> {
-        self.parts.iter().map(|(_, name)| name).filter(|name| !self.is_line_number(name))
+        self.parts
+            .iter()
+            .map(|(_, name)| name)
+            .filter(|name| !self.is_line_number(name) && self.constant(name).is_none())
     }
 
     fn is_line_number(&self, name: &str) -> bool {
@@ -77,7 +103,7 @@ impl Keys {
                 )),
             });
         };
-        let of_version = keys.version.iter().map(|name| ("--version", name));
+        let of_version = keys.version_column().map(|name| ("--version", name));
         let mut named = keys.columns().map(|name| ("--key", name)).chain(of_version);
         match named.find(|(_, name)| !columns.contains(name)) {
             Some((option, name)) => Err(Failure::fix(format!(
@@ -85,8 +111,10 @@ impl Keys {
                  are {all}",
             ))),
             None => {
-                let has_line_column = columns.iter().any(|name| name == LINE);
-                Ok(Self { has_line_column, ..keys.clone() })
+                let mut keys = keys.clone();
+                keys.has_line_column = columns.iter().any(|name| name == LINE);
+                keys.constants.retain(|(name, _)| !columns.contains(name));
+                Ok(keys)
             }
         }
     }
@@ -97,10 +125,15 @@ impl Keys {
         line: u64,
         field: impl Fn(&str) -> Option<T>,
     ) -> Result<(Bytes, Option<Timestamp>), String> {
+        let text_of = |name: &str, use_text: &mut dyn FnMut(&str)| match self.constant(name) {
+            Some(constant) => constant.map(use_text),
+            None => field(name).map(|text| use_text(text.as_ref())),
+        };
         let version = self.version.as_ref().map(|name| {
-            let text =
-                field(name).ok_or_else(|| format!("the version column {name} has no value"))?;
-            parse_instant(text.as_ref()).map_err(|error| format!("version column {name}: {error}"))
+            let mut parsed = None;
+            text_of(name, &mut |text| parsed = Some(parse_instant(text)));
+            let parsed = parsed.ok_or_else(|| format!("the version column {name} has no value"))?;
+            parsed.map_err(|error| format!("version column {name}: {error}"))
         });
         let (mut key, version) = (String::new(), version.transpose()?);
         for (before, name) in &self.parts {
@@ -109,8 +142,9 @@ impl Keys {
                 key.extend([before.as_str(), &format!("{line:010}")]);
                 continue;
             }
-            let text = field(name).ok_or_else(|| format!("the key column {name} has no value"))?;
-            key.extend([before, text.as_ref()]);
+            key.push_str(before);
+            let found = text_of(name, &mut |text| key.push_str(text));
+            found.ok_or_else(|| format!("the key column {name} has no value"))?;
         }
         Ok(((key + &self.end).into(), version))
     }

@@ -1,15 +1,18 @@
-//! `import`: loads a CSV, TSV, NDJSON or JSON file or pipe into a table.
+//! `import`: loads files or a pipe into a table.
 //!
-//! A [`Source`] provides the text, the reader for its format (`csv`, `json`) turns it into
-//! [`Rows`], and `send` streams them to the node. The columns are declared last, so a table with
-//! columns is one whose import has completed.
+//! [`Files`] opens each file as a [`Source`](source::Source), the reader for its format (`csv`,
+//! `json`, `parquet`) turns it into [`Rows`], and `send` streams them to the node. The columns are
+//! declared last, so a table with columns is one whose import has completed.
 
 mod csv;
+mod files;
 mod format;
 mod inference;
 mod json;
 mod keys;
 mod lines;
+mod open;
+mod parquet;
 mod report;
 mod send;
 mod source;
@@ -23,22 +26,23 @@ use std::time::Instant;
 
 use anyhow::{Context, Result};
 use breccia_client::Column;
+use breccia_files::Input;
 use clap::Args;
 use encoding_rs::Encoding;
 
 #[cfg(test)]
 pub(crate) use self::csv::records_of;
+use self::files::Files;
 use self::format::{Decimal, Format};
 use self::inference::COLUMNS_MAX;
-use self::keys::Keys;
 use self::lines::Numbered;
 use self::report::Report;
 use self::send::Allowed;
-use self::source::Source;
 use self::table::RowForm;
 pub(crate) use self::table::existing;
 use crate::client::{Server, ServerArgs};
-use crate::exit::{Exit, Failure};
+use crate::commands::s3::S3Args;
+use crate::exit::Exit;
 use crate::exported::ExportedRow;
 use crate::output::write_line;
 use crate::progress;
@@ -58,7 +62,10 @@ Without --key, the file must come from `breccia export`, and its rows are restor
 values, versions and expiry times. Create the table first if it needs a time to live, a retention \
 policy or a partition rule.
 
-FILE can be - or a pipe, and can be compressed with gzip, zstd, xz or bzip2. CSV and TSV from a \
+FILE is a CSV, TSV, NDJSON, JSON, Parquet or Excel file. It can also be a directory, a pattern such \
+as 'logs/**/*.csv', a ZIP archive, or a URL such as s3://bucket/prefix, whose credentials and \
+endpoint come from the AWS_… environment variables. Text can be compressed with gzip, zstd, xz or \
+bzip2, and can come from - or a pipe. CSV and TSV from a \
 pipe are first stored in a temporary file (in TMPDIR, compressed, up to 16 GiB), because the types \
 depend on every row. NDJSON and exports are written as they arrive.
 
@@ -82,13 +89,14 @@ pub(crate) struct ImportArgs {
 struct Import {
     /// The table
     table: String,
-    /// The file; - reads from standard input
-    file: PathBuf,
+    /// The files; - reads from standard input
+    #[arg(value_name = "FILE", required = true)]
+    files: Vec<PathBuf>,
     /// The format of the file [default: detected from its name and first bytes]
     #[arg(long, value_enum)]
     format: Option<Format>,
     /// The template for keys, with column names in braces, such as '{carrier}/{flight}';
-    /// {_line} stands for the line number
+    /// {_line} stands for the line number, and {_file} for the name of the file
     #[arg(long, value_name = "TEMPLATE")]
     key: Option<String>,
     /// The column with the timestamp of each version: RFC 3339, a date, or microseconds since
@@ -126,6 +134,14 @@ struct Import {
     /// The member of a JSON object that holds the array of rows, such as items or result.rows
     #[arg(long, value_name = "PATH")]
     rows: Option<String>,
+    /// The sheet of an Excel workbook [default: the first]
+    #[arg(long, value_name = "NAME")]
+    sheet: Option<String>,
+    /// Accept files whose columns differ; a row has no value for a column that its file lacks
+    #[arg(long)]
+    allow_different_columns: bool,
+    #[command(flatten)]
+    s3: S3Args,
 }
 
 fn encoding_named(name: &str) -> Result<&'static Encoding, &'static str> {
@@ -144,12 +160,17 @@ trait Rows: Send {
     /// The columns that have values, once all rows are read; `None` if columns do not describe
     /// every row.
     fn columns(&self) -> Option<Vec<Column>>;
+
+    /// The names of all columns, in a format that lists them before the rows.
+    fn names(&self) -> Option<Vec<String>> {
+        None
+    }
 }
 
 /// Imports a file and prints a report.
 pub(crate) async fn run(ImportArgs { import, server }: ImportArgs) -> Result<Exit> {
-    let source = Source::open(&import.file, import.encoding)?;
-    let report = import.run(source, &server.connect().await?).await?;
+    let inputs = files::list(&import)?;
+    let report = import.run(inputs, &server.connect().await?).await?;
     write_line(&if server.json { serde_json::to_string(&report)? } else { report.to_string() })?;
     Ok(if report.is_complete() { Exit::Done } else { Exit::Fix })
 }
@@ -161,16 +182,16 @@ pub(crate) async fn with_key(
     file: &Path,
     key: &str,
 ) -> Result<Report> {
-    let import = Import { table: table.to_owned(), key: Some(key.to_owned()), ..Import::default() };
-    import.run(Source::open(file, None)?, server).await
+    let (table, files, key) = (table.to_owned(), vec![file.to_owned()], Some(key.to_owned()));
+    let import = Import { table, files, key, ..Import::default() };
+    let inputs = files::list(&import)?;
+    import.run(inputs, server).await
 }
 
 impl Import {
-    /// Imports the opened file. Fails before anything is written if the file, the key or the table
-    /// does not allow it.
-    async fn run(self, mut source: Source, server: &Server) -> Result<Report> {
-        let keys = self.key.as_ref().map(|key| Keys::parse(key, self.version.clone()));
-        let keys = keys.transpose()?;
+    /// Imports the files. Fails before anything is written if a file, the key or the table does not
+    /// allow it.
+    async fn run(self, inputs: Vec<Input>, server: &Server) -> Result<Report> {
         let (name, key, started) = (self.table.clone(), self.key.clone(), Instant::now());
         // An export must be restored completely.
         let future_versions = self.allow_future_versions || key.is_none();
@@ -178,12 +199,10 @@ impl Import {
         let existing = existing(server, &name).await?;
         let options = existing.clone().unwrap_or_default();
         let has_service = table::has_service(server, &name, &options).await?;
-        let (declared, bar) = (options.columns.clone(), source.bar.clone());
-        let opening = tokio::task::spawn_blocking(move || {
-            let rows = self.open(&mut source, keys, &declared)?;
-            progress::go_on(&source.bar, source.bytes(), &format!("importing {}", self.table));
-            anyhow::Ok(rows)
-        });
+        let (declared, bar) = (options.columns.clone(), progress::bytes(None, "reading columns"));
+        let shown = bar.clone();
+        let opening =
+            tokio::task::spawn_blocking(move || Files::open(self, inputs, declared, shown));
         let rows = opening.await.context(send::THREAD_FAILED)?.context(NOTHING)?;
         let new = table::to_create(&name, existing.as_ref(), rows.kind()).context(NOTHING)?;
         if let Some(new) = new {
@@ -209,55 +228,5 @@ impl Import {
             None => {}
         }
         Ok(report.after(started.elapsed()))
-    }
-
-    /// Reads as much as must be known before rows are written. Without keys it must be an export.
-    fn open(
-        &self,
-        source: &mut Source,
-        keys: Option<Keys>,
-        declared: &[Column],
-    ) -> Result<Box<dyn Rows>> {
-        let (first, text) = source.text()?;
-        let format = self.format.map_or_else(|| Format::of(&source.name, &first), Ok)?;
-        let is_export = keys.is_none();
-        let rows = match format.delimiter() {
-            None if let Some(option) = self.csv_option() => {
-                Err(Failure::usage(format!("{option} applies only to CSV and TSV")))?
-            }
-            None => json::open(&first, text, keys, self.rows.as_deref())?,
-            Some(_) if self.rows.is_some() => Err(Failure::usage("--rows applies only to JSON"))?,
-            Some(_) if is_export && let Some(delimiter) = format::export_delimiter(&first) => {
-                csv::open_export(text, delimiter, declared)?
-            }
-            Some(delimiter) => {
-                let has_header = !self.no_header && self.columns.is_empty();
-                let expected = csv::Expected {
-                    delimiter,
-                    above: self.skip_lines,
-                    names: (!has_header).then_some(&self.columns),
-                    keys,
-                    fields: csv::Fields { declared, decimal: self.decimal, nulls: &self.nulls },
-                };
-                csv::open(source, text, expected)?
-            }
-        };
-        if is_export && self.version.is_some() && rows.kind().is_some() {
-            let reason = "--version needs --key: the rows of an export contain their versions";
-            return Err(Failure::usage(reason).into());
-        }
-        Ok(rows)
-    }
-
-    /// An option that was given and applies only to CSV and TSV.
-    fn csv_option(&self) -> Option<&'static str> {
-        let options = [
-            ("--skip-lines", self.skip_lines > 0),
-            ("--no-header", self.no_header),
-            ("--columns", !self.columns.is_empty()),
-            ("--decimal", self.decimal.is_some()),
-            ("--null", !self.nulls.is_empty()),
-        ];
-        options.into_iter().find_map(|(option, is_given)| is_given.then_some(option))
     }
 }

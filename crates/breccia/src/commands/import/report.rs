@@ -7,6 +7,7 @@ use breccia_client::{ImportFailure, ImportSummary};
 use indicatif::ProgressBar;
 use serde::Serialize;
 
+use super::files::Names;
 use crate::payload::{self, Key};
 
 /// The maximum number of invalid lines, and of rejected rows, that are printed. The rest are only
@@ -17,6 +18,8 @@ const SHOWN_MAX: usize = 20;
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Report {
     table: String,
+    #[serde(rename = "files", serialize_with = "Names::serialize_count")]
+    pub(super) names: Names,
     /// Rows written.
     pub(super) rows: u64,
     pub(super) bad_lines: u64,
@@ -34,12 +37,16 @@ pub(crate) struct Report {
 
 #[derive(Debug, Serialize)]
 struct BadLine {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    file: Option<String>,
     line: u64,
     reason: String,
 }
 
 #[derive(Debug, Serialize)]
 struct RefusedRow {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    file: Option<String>,
     line: u64,
     #[serde(flatten)]
     key: Key,
@@ -48,12 +55,17 @@ struct RefusedRow {
 }
 
 impl Report {
+    pub(super) fn new(names: Names) -> Self {
+        Self { names, ..Self::default() }
+    }
+
     /// Counts an invalid line, and prints it if it is one of the first.
     pub(super) fn note(&mut self, line: u64, reason: String, bar: &ProgressBar) {
         self.bad_lines += 1;
         if self.first_bad_lines.len() < SHOWN_MAX {
-            bar.suspend(|| eprintln!("line {line}: {reason}"));
-            self.first_bad_lines.push(BadLine { line, reason });
+            bar.suspend(|| eprintln!("{}: {reason}", self.names.show(line)));
+            let (file, line) = self.names.locate(line);
+            self.first_bad_lines.push(BadLine { file, line, reason });
         }
     }
 
@@ -62,10 +74,11 @@ impl Report {
         say_more(self.bad_lines, self.first_bad_lines.len(), "invalid lines");
         for ImportFailure { line, key, code, message: reason, .. } in summary.failures {
             if self.first_refused_rows.len() < SHOWN_MAX {
-                eprintln!("line {line}: key {}: {reason}", payload::show(&key));
+                eprintln!("{}: key {}: {reason}", self.names.show(line), payload::show(&key));
             }
             let (key, code) = (Key::of(&key), code.as_str().to_owned());
-            self.first_refused_rows.push(RefusedRow { line, key, code, reason });
+            let (file, line) = self.names.locate(line);
+            self.first_refused_rows.push(RefusedRow { file, line, key, code, reason });
         }
         let (rows, refused_rows) = (summary.rows_written, summary.rows_failed);
         say_more(refused_rows, self.first_refused_rows.len().min(SHOWN_MAX), "rejected rows");
@@ -87,7 +100,12 @@ impl Report {
 impl fmt::Display for Report {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { rows, table, seconds, rows_per_second: rate, .. } = self;
-        write!(out, "imported {rows} rows into {table} in {seconds:.1} s ({rate:.0} rows/s)")?;
+        let files = Some(self.names.count()).filter(|files| *files > 1);
+        let from = files.map(|files| format!(" from {files} files")).unwrap_or_default();
+        write!(
+            out,
+            "imported {rows} rows{from} into {table} in {seconds:.1} s ({rate:.0} rows/s)"
+        )?;
         let counts = [
             (self.bad_lines, "invalid lines"),
             (self.refused_rows, "rows rejected"),

@@ -18,6 +18,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
 use super::Rows;
+use super::files::Files;
 use super::report::Report;
 use crate::client::{Server, set};
 use crate::exported::{Content, ExportedRow};
@@ -52,7 +53,7 @@ pub(super) struct Allowed {
 pub(super) async fn send(
     server: &Server,
     table: &str,
-    mut rows: Box<dyn Rows>,
+    mut rows: Files,
     bar: &ProgressBar,
     allowed: Allowed,
 ) -> Result<(Report, Option<Vec<Column>>)> {
@@ -60,8 +61,8 @@ pub(super) async fn send(
     let draft = Arc::<Mutex<Draft>>::default();
     let (messages, shown) = (messages(receiver, Arc::clone(&draft)), bar.clone());
     let reading = tokio::task::spawn_blocking(move || {
-        let mut report = Report::default();
-        let read = read(&mut *rows, &draft, &sender, &mut report, &shown);
+        let mut report = Report::new(rows.file_names());
+        let read = read(&mut rows, &draft, &sender, &mut report, &shown);
         let last = std::mem::take(&mut *draft.lock());
         // If the node has ended the import, it says why.
         let _ = sender.blocking_send(last.rows);
@@ -116,7 +117,9 @@ fn read(
         };
         if !has_warned && let Some(problem) = row.version.and_then(|at| too_far_ahead(at, now)) {
             has_warned = true;
-            bar.suspend(|| eprintln!("warning: line {line} (and possibly others): {problem}"));
+            bar.suspend(|| {
+                eprintln!("warning: {} (and possibly others): {problem}", report.names.show(line))
+            });
         }
         // Versions of a row share its key without replacing each other.
         if row.version.is_none() {

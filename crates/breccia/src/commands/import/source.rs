@@ -1,11 +1,9 @@
 //! Reads the text of a file or pipe, decompressing and decoding it as needed.
 
-use std::fs::File;
-use std::io::{self, BufRead, BufReader, Cursor, ErrorKind, Read, Seek, SeekFrom};
-use std::os::fd::AsFd;
-use std::path::{Path, PathBuf};
+use std::io::{self, BufRead, BufReader, Cursor, ErrorKind, Read};
 
 use anyhow::{Context, Result};
+use breccia_files::{Blob, Input, Opened};
 use encoding_rs::{Encoding, UTF_8};
 use encoding_rs_io::DecodeReaderBytesBuilder;
 use indicatif::ProgressBar;
@@ -13,7 +11,6 @@ use indicatif::ProgressBar;
 use super::format::export_delimiter;
 use super::spool::{SPOOL_BYTES_MAX, spool};
 use crate::exit::Failure;
-use crate::progress;
 
 /// Bytes that are read, or decompressed, at a time.
 const BUFFER_BYTES: usize = 256 << 10;
@@ -21,19 +18,28 @@ const BUFFER_BYTES: usize = 256 << 10;
 const SAMPLE_BYTES: u64 = 64 << 10;
 /// The number of bytes that identify the compression. A slow pipe may take long to deliver more.
 const MAGIC_BYTES: u64 = 10;
-/// The name that means standard input.
-const STANDARD_INPUT: &str = "-";
 
 /// The magic bytes of binary formats that can hold tables, each with its error message.
 const NO_TEXT: [(&[u8], &str); 6] = [
     (
         b"PK\x03\x04",
-        "the file is an Excel workbook or a ZIP archive: save the workbook as CSV, or unpack the \
-         archive",
+        "an Excel workbook or a ZIP archive cannot be read from a pipe or from within another \
+         compressed file: save or unpack it, and import that file",
     ),
-    (b"\xd0\xcf\x11\xe0", "the file is an Excel workbook: save it as CSV"),
-    (b"PAR1", "the file is in Parquet format: convert it to CSV, for example with DuckDB"),
-    (b"ARROW1", "the file is in Arrow format: convert it to CSV, for example with DuckDB"),
+    (
+        b"\xd0\xcf\x11\xe0",
+        "the file is an old or encrypted Excel workbook: save it as .xlsx without a password, or \
+         as CSV",
+    ),
+    (
+        b"PAR1\x15",
+        "Parquet cannot be read from a pipe or from within a compressed file: save or unpack it, \
+         and import that file",
+    ),
+    (
+        b"ARROW1",
+        "the file is in Arrow format: convert it to Parquet or CSV, for example with DuckDB",
+    ),
     (
         b"SQLite format 3\0",
         "the file is an SQLite database: export its tables as CSV with `sqlite3 -csv`",
@@ -46,74 +52,70 @@ pub(super) type Text = Box<dyn BufRead + Send>;
 
 /// A file or a pipe.
 pub(super) struct Source {
-    pub(super) name: PathBuf,
+    pub(super) name: String,
     /// Counts the bytes that are read, as they are stored.
     pub(super) bar: ProgressBar,
-    file: File,
-    /// Where a file starts; `None` for a pipe, which can be read only once.
-    start: Option<u64>,
+    stored: Opened,
     encoding: Option<&'static Encoding>,
 }
 
 impl Source {
-    /// Opens `path`, or standard input if it is `-`. Opening a pipe waits for its writer.
-    pub(super) fn open(path: &Path, encoding: Option<&'static Encoding>) -> Result<Self, Failure> {
-        let file = match path == Path::new(STANDARD_INPUT) {
-            true => io::stdin().as_fd().try_clone_to_owned().map(File::from),
-            false => File::open(path),
-        };
-        let cannot = |error| Failure::fix(format!("cannot read {}: {error}", shown(path)));
-        let mut file = file.map_err(cannot)?;
-        let metadata = file.metadata().map_err(cannot)?;
-        if metadata.is_dir() {
-            return Err(Failure::fix(format!("{} is a directory, not a file", path.display())));
+    /// Opens an input. Opening a pipe waits for its writer.
+    pub(super) fn open(
+        input: &Input,
+        encoding: Option<&'static Encoding>,
+        bar: &ProgressBar,
+    ) -> Result<Self, Failure> {
+        let stored = input.open().map_err(|error| unreadable(&input.name, &error))?;
+        Ok(Self { name: input.name.clone(), bar: bar.clone(), stored, encoding })
+    }
+
+    /// The file; `None` for a pipe.
+    pub(super) const fn blob(&self) -> Option<&Blob> {
+        match &self.stored {
+            Opened::Blob(blob) => Some(blob),
+            Opened::Pipe(_) => None,
         }
-        let start = metadata.is_file().then(|| file.stream_position());
-        let start = start.transpose().map_err(cannot)?;
-        let bar = progress::bytes(
-            start.map(|start| metadata.len().saturating_sub(start)),
-            "reading columns",
-        );
-        Ok(Self { name: path.to_owned(), bar, file, start, encoding })
     }
 
     /// The length of a file; `None` for a pipe.
     pub(super) fn bytes(&self) -> Option<u64> {
-        Some(self.file.metadata().ok()?.len().saturating_sub(self.start?))
+        self.blob().map(Blob::length)
+    }
+
+    /// Continues with a file of UTF-8 text, into which the original one has been converted.
+    pub(super) fn replace(&mut self, text: Blob) {
+        (self.stored, self.encoding) = (Opened::Blob(text), None);
     }
 
     /// Returns the first bytes of the text without leading whitespace, and a reader for the whole
-    /// text as UTF-8 with line feeds. A file is rewound, so an earlier reader must not be used
-    /// again.
+    /// text as UTF-8 with line feeds. A file is read from its start each time.
     pub(super) fn text(&self) -> Result<(Vec<u8>, Text)> {
         let read = || {
-            let mut file = self.file.try_clone()?;
-            if let Some(start) = self.start {
-                file.seek(SeekFrom::Start(start))?;
-            }
             self.bar.reset();
-            decoded(decompressed(buffered(self.bar.wrap_read(file)))?, self.encoding)
+            let stored = match &self.stored {
+                Opened::Blob(blob) => buffered(self.bar.wrap_read(blob.at(0))),
+                Opened::Pipe(pipe) => buffered(self.bar.wrap_read(pipe.try_clone()?)),
+            };
+            decoded(decompressed(stored)?, self.encoding)
         };
-        read().with_context(|| format!("cannot read {}", shown(&self.name)))
+        read().with_context(|| format!("cannot read {}", self.name))
     }
 
     /// Ensures that the text can be read again after it has been read to its end, by spooling a
     /// pipe.
     pub(super) fn keep(&mut self, text: Text) -> io::Result<Text> {
-        if self.start.is_some() {
+        if self.blob().is_some() {
             return Ok(text);
         }
         let (file, text) = spool(text, SPOOL_BYTES_MAX)?;
-        (self.file, self.start, self.encoding) = (file, Some(0), None);
+        self.replace(Blob::of_file(file, 0));
         Ok(buffered(text))
     }
 }
 
-fn shown(name: &Path) -> String {
-    match name.to_str() {
-        Some(STANDARD_INPUT) => "standard input".to_owned(),
-        _ => name.display().to_string(),
-    }
+pub(super) fn unreadable(name: &str, error: &io::Error) -> Failure {
+    Failure::fix(format!("cannot read {name}: {error}"))
 }
 
 fn decompressed(stored: Text) -> io::Result<Text> {
@@ -224,12 +226,10 @@ mod tests {
     use std::io::Write;
 
     use super::*;
+    use crate::commands::import::tests::source;
 
     fn text_of(bytes: &[u8]) -> String {
-        let dir = tempfile::tempdir().expect("dir");
-        let path = dir.path().join("any.name");
-        std::fs::write(&path, bytes).expect("write");
-        let source = Source::open(&path, None).expect("a file");
+        let source = source("any.name", bytes);
         let read = || {
             let mut text = String::new();
             let (_, mut reader) = source.text().expect("opens");
@@ -342,7 +342,7 @@ mod tests {
     fn what_is_no_text_is_named() {
         for (bytes, said) in [
             (&b"PK\x03\x04xl/workbook"[..], "workbook"),
-            (b"PAR1...", "Parquet"),
+            (b"PAR1\x15...", "Parquet"),
             (b"a\0,\0b\0", "--encoding utf-16le"),
             (b"\0a\0,\0b", "--encoding utf-16le"),
             (&utf16("_key,_value\na,b\n", u16::to_le_bytes), "--encoding utf-16le"),

@@ -5,7 +5,6 @@ use breccia_types::RequestError;
 
 use crate::client::Server;
 use crate::commands::access::signed_in_user;
-use crate::commands::table::type_name;
 use crate::exit::Failure;
 
 /// The properties of imported rows that determine the kind of table.
@@ -121,8 +120,19 @@ pub(super) async fn declare(
     found: &[Column],
     key: Option<String>,
 ) -> Result<(), Failure> {
-    let columns = merge_columns(&old.columns, found);
-    match server.set_columns(name, &columns, key.or(old.key_template)).await {
+    let (mut columns, key) = (merge_columns(&old.columns, found), key.or(old.key_template));
+    let mut declared = server.set_columns(name, &columns, key.clone()).await;
+    // A cluster whose upgrade is not finished cannot store the newer types.
+    let is_newer = |column: &Column| column.column_type != column.column_type.basic();
+    if let Err(error) = &declared
+        && error.code() == Some(Code::InvalidArgument)
+        && columns.iter().any(is_newer)
+    {
+        eprintln!("dates are declared as text, and decimals as float: {error}");
+        columns.iter_mut().for_each(|column| column.column_type = column.column_type.basic());
+        declared = server.set_columns(name, &columns, key).await;
+    }
+    match declared {
         Ok(_) => {}
         Err(error) if error.code() == Some(Code::NotPermitted) => {
             if let Some(command) = alter_command(name, &old.columns, &columns) {
@@ -137,7 +147,7 @@ pub(super) async fn declare(
     }
     for (Column { name, column_type, .. }, new) in old.columns.iter().zip(&columns) {
         if *column_type != new.column_type {
-            let (old, new) = (type_name(*column_type), type_name(new.column_type));
+            let (old, new) = (column_type, new.column_type);
             eprintln!(
                 "changed the type of column {name} to {new}, because it has values that are not \
                  {old}"
@@ -154,7 +164,7 @@ fn alter_command(table: &str, old: &[Column], new: &[Column]) -> Option<String> 
     };
     let options = new.iter().filter(|column| !is_declared(column)).map(|column| {
         let name = column.name.replace('\'', r"'\''");
-        format!(" --column='{name}:{}'", type_name(column.column_type))
+        format!(" --column='{name}:{}'", column.column_type)
     });
     let options: String = options.collect();
     (!options.is_empty()).then(|| format!("breccia table alter {table}{options}"))
@@ -162,6 +172,15 @@ fn alter_command(table: &str, old: &[Column], new: &[Column]) -> Option<String> 
 
 /// The columns of a table that has rows of both descriptions, the old ones first.
 fn merge_columns(old: &[Column], found: &[Column]) -> Vec<Column> {
+    merge_columns_with(old, found, merge_types)
+}
+
+/// Like [`merge_columns`], with another rule for the type of a column that both have.
+pub(super) fn merge_columns_with(
+    old: &[Column],
+    found: &[Column],
+    merge_types: fn(ColumnType, ColumnType) -> ColumnType,
+) -> Vec<Column> {
     let mut merged = old.to_vec();
     for column in &mut merged {
         let other = found.iter().find(|other| other.name == column.name);
@@ -176,15 +195,18 @@ fn merge_columns(old: &[Column], found: &[Column]) -> Vec<Column> {
     merged
 }
 
-/// The narrowest type that holds values of both.
-const fn merge_types(old: ColumnType, new: ColumnType) -> ColumnType {
-    use ColumnType::{Boolean, Float, Integer, Json, Text, Timestamp};
+/// The narrowest type that holds values of both. A declared decimal keeps its type, because the
+/// import rejects the values that do not fit.
+pub(super) const fn merge_types(old: ColumnType, new: ColumnType) -> ColumnType {
+    use ColumnType::{Boolean, Date, Decimal, Float, Integer, Json, Text, Timestamp};
     match (old, new) {
+        (Decimal(_), _) => old,
         (Boolean, Boolean) => Boolean,
         (Integer, Integer) => Integer,
-        (Integer | Float, Integer | Float) => Float,
-        (Timestamp, Timestamp) => Timestamp,
-        (Text | Timestamp, Text | Timestamp) => Text,
+        (Integer | Float, Integer | Float | Decimal(_)) => Float,
+        (Date, Date) => Date,
+        (Date | Timestamp, Date | Timestamp) => Timestamp,
+        (Text | Date | Timestamp, Text | Date | Timestamp) => Text,
         _ => Json,
     }
 }

@@ -1,5 +1,9 @@
 //! Opens texts as `import` opens files, for the tests of this module, and tests unusual exports.
 
+use indicatif::ProgressBar;
+
+use super::keys::Keys;
+use super::source::Source;
 use super::*;
 
 /// The options of an import, and what its table declares.
@@ -28,16 +32,17 @@ impl<'a> Asked<'a> {
     }
 
     pub(super) fn open(self, name: &str, text: &str) -> Result<Box<dyn Rows>> {
-        Import::default().open(&mut source(name, text), self.keys(), self.declared)
+        Import::default().open(&mut source(name, text), self.keys(), self.declared, Some(""))
     }
 }
 
 /// A file of this name and text.
-pub(super) fn source(name: &str, text: &str) -> Source {
+pub(super) fn source(name: &str, text: impl AsRef<[u8]>) -> Source {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join(name);
     std::fs::write(&path, text).expect("writes");
-    Source::open(&path, None).expect("a file")
+    let inputs = breccia_files::list(&path, Default::default()).expect("a file");
+    Source::open(&inputs[0], None, &ProgressBar::hidden()).expect("opens")
 }
 
 /// The keys and values of the remaining rows, and the bad lines between them.

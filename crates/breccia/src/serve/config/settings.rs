@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use breccia_node::FsyncPolicy;
-use breccia_types::limits::{REPLICAS_DEFAULT, SHARDS_DEFAULT};
+use breccia_types::limits::{QUERY_DISK_BYTES_DEFAULT, REPLICAS_DEFAULT, SHARDS_DEFAULT};
 use clap::Args;
 use serde::Deserialize;
 
@@ -145,6 +145,11 @@ settings! {
     /// The free disk space below which the node rejects writes, such as 1GiB
     #[arg(value_name = "SIZE")]
     disk_reserve: Option<String>, default_note = "2 % of the disk, from 128MiB to 2GiB";
+
+    /// The disk space for the cached columns and spilled rows of SQL queries; with 0, queries use
+    /// only memory
+    #[arg(value_name = "SIZE")]
+    query_disk: Option<String>, default = format!("{}GiB", QUERY_DISK_BYTES_DEFAULT >> 30);
 
     /// When writes are synced to disk: always (before they are acknowledged), interval:MS or never
     #[arg(value_name = "WHEN")]

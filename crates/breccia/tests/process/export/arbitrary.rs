@@ -7,7 +7,8 @@ use std::path::Path;
 use std::process::Command;
 
 use breccia_client::{
-    Client, Column, ColumnType, Expiry, ImportRow, Table, TableKind, TableOptions, Timestamp,
+    Client, Column, ColumnType, DecimalType, Expiry, ImportRow, Table, TableKind, TableOptions,
+    Timestamp,
 };
 use breccia_testkit::process::{Node, in_folder, program, run};
 use breccia_types::limits::KEY_BYTES_MAX;
@@ -36,13 +37,16 @@ const BINARY: [&[u8]; 5] = [b"\xff\xfe", b"\xfe\xff", b"\x1f\x8b", b"\x28\xb5\x2
 /// Valid JSON that not every parser can hold.
 const UNUSUAL_JSON: [&str; 4] =
     ["1e999", "123456789012345678901234567890", "[\"\\ud800\"]", "[1,\r\n {\"a\" : null}]"];
-const TYPES: [ColumnType; 6] = [
+/// The released versions have the first six of these.
+const TYPES: [ColumnType; 8] = [
     ColumnType::Text,
     ColumnType::Json,
     ColumnType::Integer,
     ColumnType::Float,
     ColumnType::Boolean,
     ColumnType::Timestamp,
+    ColumnType::Date,
+    ColumnType::Decimal(DecimalType::new(9, 3).expect("valid")),
 ];
 
 struct Generator {
@@ -55,6 +59,10 @@ struct Generator {
 impl Generator {
     fn pick<T: Copy>(&mut self, from: &[T]) -> T {
         *from.choose(&mut self.random).expect("a choice")
+    }
+
+    fn column_type(&mut self) -> ColumnType {
+        self.pick(if self.is_released { &TYPES[..6] } else { &TYPES })
     }
 
     fn text(&mut self) -> String {
@@ -81,12 +89,14 @@ impl Generator {
             ColumnType::Float => self.pick(&["1.50", "-0.0", "1e-7", "3", "1.250"]).to_owned(),
             ColumnType::Boolean => self.random.random::<bool>().to_string(),
             ColumnType::Timestamp => "\"2026-02-01T10:30:00Z\"".to_owned(),
+            ColumnType::Date => "\"2026-02-01\"".to_owned(),
+            ColumnType::Decimal(_) => self.pick(&["1.50", "-3", "1.250"]).to_owned(),
             ColumnType::Json => match self.random.random_range(0..8) {
                 0 => self.pick(&UNUSUAL_JSON).to_owned(),
                 1 => format!("{}{}", "[".repeat(200), "]".repeat(200)),
                 2 if !self.is_released => r#""\ud800""#.to_owned(),
                 _ => {
-                    let column_type = self.pick(&TYPES);
+                    let column_type = self.column_type();
                     self.json(column_type)
                 }
             },
@@ -100,7 +110,7 @@ impl Generator {
             let name = if self.is_released { format!("<{name}>") } else { name };
             // CSV reserves `_key`.
             if name != "_key" && columns.iter().all(|column| column.name != name) {
-                columns.push(Column { name, column_type: self.pick(&TYPES), nullable: true });
+                columns.push(Column { name, column_type: self.column_type(), nullable: true });
             }
         }
         columns

@@ -38,7 +38,7 @@ async fn query(
         asked: Asked {
             misfits: if request.strict { Misfits::Refuse } else { Misfits::Count },
             gaps: if request.allow_partial { Gaps::Allow } else { Gaps::Refuse },
-            within: reduction::within(deadline),
+            within: reduction::within(deadline.of_step()),
         },
         deadline,
         sql: request.sql,

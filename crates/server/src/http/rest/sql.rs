@@ -64,7 +64,7 @@ pub(super) async fn query(
         asked: Asked {
             misfits: if body.strict { Misfits::Refuse } else { Misfits::Count },
             gaps: if body.allow_partial { Gaps::Allow } else { Gaps::Refuse },
-            within: reduction::within(deadline),
+            within: reduction::within(deadline.of_step()),
         },
         deadline,
     };

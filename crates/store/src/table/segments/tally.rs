@@ -6,9 +6,6 @@ use breccia_types::{TableId, Timestamp};
 use crate::key;
 use crate::table::RowRef;
 
-/// The number of blocks in a full segment.
-const BLOCKS: u64 = 128;
-
 /// Statistics for the rows of a block.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Block {
@@ -47,10 +44,10 @@ impl Block {
 }
 
 impl SegmentTally {
-    /// Creates a tally that divides a segment of `segment_rows` rows into blocks. With `None`, the
-    /// caller ends each block.
-    pub(super) fn new(table: (TableId, RowKind), segment_rows: Option<u64>) -> Self {
-        let block_rows = segment_rows.map_or(u64::MAX, |rows| (rows / BLOCKS).max(2));
+    /// Creates a tally that ends a block after `block_rows` rows. With `None`, the caller ends each
+    /// block.
+    pub(super) fn new(table: (TableId, RowKind), block_rows: Option<u64>) -> Self {
+        let block_rows = block_rows.map_or(u64::MAX, |rows| rows.max(2));
         let (starts, blocks, last_key) = Default::default();
         Self { table, block_rows, starts, blocks, open: Block::EMPTY, rows: 0, bytes: 0, last_key }
     }

@@ -171,7 +171,8 @@ impl Surveyed {
     /// The evidence if commas separate thousands, provided that all fields are then numbers.
     fn with_thousands_commas(&self) -> Option<&Evidence> {
         let seen = self.without_commas.as_ref()?;
-        (is_numeric(seen.type_of_texts()) && !seen.has_decimal_commas()).then_some(seen)
+        (is_numeric(seen.type_of_texts()) && !seen.is_misfit && !seen.has_decimal_commas())
+            .then_some(seen)
     }
 
     /// Decides the type and how to read separators. Returns notes on what the user may not expect.
@@ -246,7 +247,7 @@ impl Surveyed {
 }
 
 const fn is_numeric(column_type: ColumnType) -> bool {
-    matches!(column_type, ColumnType::Integer | ColumnType::Float)
+    matches!(column_type, ColumnType::Integer | ColumnType::Float | ColumnType::Decimal(_))
 }
 
 /// Whether a column of this type cannot hold arbitrary text.

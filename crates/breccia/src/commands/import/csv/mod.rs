@@ -41,6 +41,8 @@ pub(super) struct Expected<'a> {
     pub(super) names: Option<&'a [String]>,
     pub(super) keys: Option<Keys>,
     pub(super) fields: Fields<'a>,
+    /// The text before each note; `None` if notes are not printed.
+    pub(super) notes: Option<&'a str>,
 }
 
 /// Surveys the text of a source, prints notes on skipped lines and ambiguous values, and rewinds
@@ -52,7 +54,7 @@ pub(super) fn open(source: &mut Source, text: Text, file: Expected<'_>) -> Resul
     }
     let first = lines.peek(DIALECT_LINES, DIALECT_BYTES)?;
     let wanted = match &file.keys {
-        Some(keys) => keys.columns().chain(&keys.version).cloned().collect(),
+        Some(keys) => keys.columns().chain(keys.version_column()).cloned().collect(),
         None => vec![KEY.to_owned()],
     };
     let found = match file.names {
@@ -74,11 +76,14 @@ pub(super) fn open(source: &mut Source, text: Text, file: Expected<'_>) -> Resul
         Failure::new(failure.exit(), format!("{failure}{advice}"))
     })?;
     let survey = survey(records, &names, &keys, file.fields)?;
-    if dialect.above > file.above {
-        eprintln!("skipped the lines above the header, up to line {}", dialect.above);
+    if let Some(prefix) = file.notes {
+        if dialect.above > file.above {
+            eprintln!("{prefix}skipped the lines above the header, up to line {}", dialect.above);
+        }
+        let left_out = survey.left_out.iter();
+        left_out.for_each(|(line, what)| eprintln!("{prefix}skipped line {line}: {what}"));
+        survey.doubts.iter().for_each(|doubt| eprintln!("{prefix}{doubt}"));
     }
-    survey.left_out.iter().for_each(|(line, what)| eprintln!("skipped line {line}: {what}"));
-    survey.doubts.iter().for_each(|doubt| eprintln!("{doubt}"));
     let (again, records) = open(Lines::new(source.text()?.1))?;
     if again != names {
         return Err(Failure::fix("the file changed while it was being read").into());

@@ -45,6 +45,10 @@ impl Rows for Table {
         let (all, rows) = (self.survey.columns.iter(), self.survey.rows);
         Some(all.filter_map(|own| own.evidence.column(&own.name, own.column_type, rows)).collect())
     }
+
+    fn names(&self) -> Option<Vec<String>> {
+        Some(self.survey.columns.iter().map(|column| column.name.clone()).collect())
+    }
 }
 
 impl Table {

@@ -1,0 +1,226 @@
+//! Writes the rows of an export in the chosen format, to standard output or to numbered files.
+
+use std::io::{self, BufWriter, IsTerminal, Stdout, Write};
+
+use anyhow::Result;
+use breccia_client::{Row, RowVersion, TableKind, TableOptions};
+use breccia_files::{Part, Target, parquet};
+use indicatif::ProgressBar;
+use serde_json::json;
+
+use super::{ExportFormat, Selection};
+use crate::exit::Failure;
+use crate::exported::csv::Header;
+use crate::exported::parquet::Layout;
+use crate::exported::{Content, ExportedRow};
+
+/// The size after which the next file is started.
+const PART_BYTES: usize = 256 << 20;
+
+/// Writes rows in one of the formats.
+pub(crate) struct RowWriter {
+    form: Form,
+    /// The place for the files, with its name; `None` for standard output.
+    target: Option<(Target, String)>,
+    /// `None` between two files.
+    file: Option<File>,
+    names: Vec<String>,
+    is_monoid: bool,
+    pub(crate) rows: u64,
+    /// The number of rows that the declared columns do not describe.
+    irregular_rows: u64,
+}
+
+enum Form {
+    Ndjson,
+    Csv(Header),
+    Parquet(Layout),
+}
+
+enum File {
+    Text(Output),
+    Parquet(Box<parquet::Writer<Output>>),
+}
+
+enum Output {
+    Standard(BufWriter<Stdout>),
+    Part { part: Part, bytes: usize, name: String },
+}
+
+impl RowWriter {
+    pub(crate) fn new(selection: &Selection, options: &TableOptions) -> Result<Self> {
+        let versions = selection.versions(options);
+        let form = match selection.format {
+            ExportFormat::Parquet if selection.to.is_none() && io::stdout().is_terminal() => Err(
+                Failure::usage("Parquet is binary: use --to, or redirect the output to a file"),
+            )?,
+            ExportFormat::Parquet => Form::Parquet(Layout::of(options, versions, selection.values)),
+            _ if selection.values => Err(Failure::usage("--values applies only to Parquet"))?,
+            ExportFormat::Ndjson => Form::Ndjson,
+            ExportFormat::Csv => Form::Csv(Header::of(options, versions)),
+        };
+        if let Form::Parquet(layout) = &form
+            && let Some((one, other)) = layout.names_alike()
+        {
+            eprintln!(
+                "warning: the columns {one:?} and {other:?} differ only in case, so Spark reads the \
+                 files only with spark.sql.caseSensitive=true"
+            );
+        }
+        let target = selection.to.as_ref().map(|place| {
+            let name = place.display().to_string();
+            match Target::open(place, selection.s3.credentials()) {
+                Ok(target) => Ok((target, name)),
+                Err(error) => Err(unwritable(&name, &error)),
+            }
+        });
+        let (target, is_monoid) =
+            (target.transpose()?, matches!(options.kind, TableKind::Monoid(_)));
+        let mut writer = Self {
+            form,
+            target,
+            file: None,
+            names: Vec::new(),
+            is_monoid,
+            rows: 0,
+            irregular_rows: 0,
+        };
+        // Even an empty export has a file, with its header or schema.
+        writer.file = Some(writer.start_file()?);
+        Ok(writer)
+    }
+
+    pub(crate) fn write_row(&mut self, row: Row) -> Result<()> {
+        let content = match self.is_monoid {
+            true => Content::State(row.value),
+            false => Content::Value(row.value),
+        };
+        let exported =
+            ExportedRow { key: row.key, content, version: row.version, expires_at: row.expires_at };
+        self.write(&exported, row.presented.as_deref())
+    }
+
+    pub(crate) fn write_version(&mut self, version: RowVersion) -> Result<()> {
+        let exported = ExportedRow {
+            key: version.key,
+            content: version.value.map_or(Content::Deleted, Content::Value),
+            version: Some(version.version),
+            expires_at: None,
+        };
+        self.write(&exported, None)
+    }
+
+    /// Completes the output, removes the progress bar, and reports what was written or omitted.
+    pub(crate) fn finish(mut self, bar: &ProgressBar) -> Result<()> {
+        self.finish_file()?;
+        bar.finish_and_clear();
+        match (&self.form, self.irregular_rows) {
+            (Form::Csv(_), rows @ 1..) => eprintln!(
+                "{rows} rows have fields that the table does not declare, which CSV omits; use \
+                 --format ndjson to keep them"
+            ),
+            (_, rows @ 1..) => eprintln!(
+                "{rows} rows do not match the declared columns, or have other fields; their whole \
+                 values are in _value"
+            ),
+            _ => {}
+        }
+        if let Some((target, name)) = &self.target {
+            let summary = json!({ "files": self.names, "rows": self.rows }).to_string() + "\n";
+            target.complete(summary.as_bytes()).map_err(|error| unwritable(name, &error))?;
+            let files = self.names.len();
+            let plural = if files == 1 { "" } else { "s" };
+            eprintln!("exported {} rows to {files} file{plural} in {name}", self.rows);
+        }
+        Ok(())
+    }
+
+    fn start_file(&mut self) -> Result<File> {
+        let extension = match self.form {
+            Form::Ndjson => "ndjson",
+            Form::Csv(_) => "csv",
+            Form::Parquet(_) => "parquet",
+        };
+        let mut out = match &self.target {
+            None => Output::Standard(BufWriter::new(io::stdout())),
+            Some((target, place)) => {
+                let name = format!("part-{:05}.{extension}", self.names.len());
+                self.names.push(name.clone());
+                Output::Part { part: target.part(&name), bytes: 0, name: place.clone() }
+            }
+        };
+        Ok(match &self.form {
+            Form::Ndjson => File::Text(out),
+            Form::Csv(header) => header.write(&mut out).map(|()| File::Text(out))?,
+            Form::Parquet(layout) => {
+                File::Parquet(parquet::Writer::new(out, &layout.columns)?.into())
+            }
+        })
+    }
+
+    fn write(&mut self, row: &ExportedRow, presented: Option<&str>) -> Result<()> {
+        if self.file.is_none() {
+            self.file = Some(self.start_file()?);
+        }
+        let (is_irregular, bytes) = match (&self.form, &mut self.file) {
+            (Form::Parquet(layout), Some(File::Parquet(file))) => {
+                let (cells, is_irregular) = layout.cells(row, presented);
+                file.write(&cells).map(|()| (is_irregular, file.bytes_written()))?
+            }
+            (Form::Csv(header), Some(File::Text(out))) => {
+                (header.write_row(out, row, presented)? > 0, out.bytes())
+            }
+            (_, Some(File::Text(out))) => row.write(&mut *out).map(|()| (false, out.bytes()))?,
+            _ => anyhow::bail!("the export has no open file"),
+        };
+        self.rows += 1;
+        self.irregular_rows += u64::from(is_irregular);
+        if self.target.is_some() && bytes >= PART_BYTES { self.finish_file() } else { Ok(()) }
+    }
+
+    fn finish_file(&mut self) -> Result<()> {
+        let out = match self.file.take() {
+            Some(File::Text(out)) => out,
+            Some(File::Parquet(file)) => file.finish()?,
+            None => return Ok(()),
+        };
+        match out {
+            Output::Standard(mut out) => Ok(out.flush()?),
+            Output::Part { mut part, name, .. } => {
+                Ok(part.finish().map_err(|it| unwritable(&name, &it))?)
+            }
+        }
+    }
+}
+
+fn unwritable(name: &str, error: &io::Error) -> Failure {
+    Failure::fix(format!("cannot export to {name}: {error}"))
+}
+
+impl Output {
+    const fn bytes(&self) -> usize {
+        match self {
+            Self::Standard(_) => 0,
+            Self::Part { bytes, .. } => *bytes,
+        }
+    }
+}
+
+impl Write for Output {
+    fn write(&mut self, buffer: &[u8]) -> io::Result<usize> {
+        match self {
+            Self::Standard(out) => out.write(buffer),
+            Self::Part { part, bytes, name } => {
+                let written = part.write(buffer).inspect(|count| *bytes += count);
+                written.map_err(|error| io::Error::other(unwritable(name, &error)))
+            }
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        match self {
+            Self::Standard(out) => out.flush(),
+            Self::Part { .. } => Ok(()),
+        }
+    }
+}

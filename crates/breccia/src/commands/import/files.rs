@@ -1,0 +1,360 @@
+//! Reads the files of an import one after another, as one sequence of rows.
+//!
+//! If there are several files, each is opened once before anything is written. That finds the
+//! problems which would reject a whole file, and gives each column one type for all files.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+use anyhow::{Context, Result};
+use breccia_client::{Column, ColumnType, DecimalType};
+use breccia_files::Input;
+use indexmap::IndexMap;
+use indicatif::ProgressBar;
+use serde::Serializer;
+use serde_json::value::RawValue;
+
+use super::format::Format;
+use super::inference::Evidence;
+use super::keys::{FILE, Keys, LINE};
+use super::lines::Numbered;
+use super::source::{Source, unreadable};
+use super::table::{RowForm, merge_columns_with, merge_types};
+use super::{Import, Rows};
+use crate::exit::Failure;
+use crate::exported::parquet::text_of;
+use crate::exported::{Content, ExportedRow};
+use crate::field::{write_declared, write_json};
+use crate::progress;
+
+/// A line number has the index of its file in the bits above these.
+const LINE_BITS: u32 = 40;
+
+/// The names of the files of an import, for messages.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Names(Arc<[String]>);
+
+/// The rows of all files.
+pub(super) struct Files {
+    import: Import,
+    inputs: Vec<Input>,
+    keys: Option<Keys>,
+    /// The columns that the table declares, and those that all files have agreed on.
+    declared: Vec<Column>,
+    /// The decimal columns that the table declares.
+    decimals: Vec<(String, DecimalType)>,
+    /// The columns that the names of directories stand for.
+    partitions: Vec<Column>,
+    kind: Option<RowForm>,
+    bar: ProgressBar,
+    current: Option<Current>,
+    next_index: usize,
+    /// The columns of the files that have been read; `Err` if columns do not describe every row.
+    found: Result<Option<Vec<Column>>, ()>,
+}
+
+struct Current {
+    rows: Box<dyn Rows>,
+    has_rows: bool,
+    /// The members for the partition columns, each followed by a comma.
+    members: Vec<u8>,
+}
+
+/// Expands the arguments of an import into its files.
+pub(super) fn list(import: &Import) -> Result<Vec<Input>, Failure> {
+    let mut all = Vec::new();
+    for argument in &import.files {
+        let listed = breccia_files::list(argument, import.s3.credentials());
+        let mut inputs = listed.map_err(|error| unreadable(&argument.to_string_lossy(), &error))?;
+        // Directories and archives often contain a description next to the data.
+        let is_data = |input: &Input| {
+            Format::named(&input.name)
+                .is_some_and(|it| import.format.is_none_or(|given| given == it))
+        };
+        if inputs.iter().any(is_data) {
+            for other in inputs.extract_if(.., |input| !is_data(input)) {
+                eprintln!("skipped {}, because of its extension", other.name);
+            }
+        }
+        let is_part =
+            |input: &Input| input.relative.as_ref().is_some_and(|it| it.starts_with("part-"));
+        if import.key.is_none() && inputs.iter().any(|it| is_part(it) && !it.is_marked_complete) {
+            let name = argument.display();
+            eprintln!("warning: {name} has no file _SUCCESS, so the export may be incomplete");
+        }
+        all.append(&mut inputs);
+    }
+    match all.iter().find(|input| all.len() > 1 && input.is_pipe()) {
+        Some(pipe) => {
+            Err(Failure::usage(format!("{} is a pipe, so it must be the only file", pipe.name)))
+        }
+        None => Ok(all),
+    }
+}
+
+impl Files {
+    /// Reads as much as must be known before rows are written.
+    pub(super) fn open(
+        import: Import,
+        inputs: Vec<Input>,
+        declared: Vec<Column>,
+        bar: ProgressBar,
+    ) -> Result<Self> {
+        let keys = import.key.as_ref().map(|key| Keys::parse(key, import.version.clone()));
+        let keys = keys.transpose()?;
+        // An export is restored as it is.
+        let decimals = declared.iter().filter_map(|column| match column.column_type {
+            ColumnType::Decimal(decimal) if keys.is_some() => Some((column.name.clone(), decimal)),
+            _ => None,
+        });
+        let (decimals, partitions) = (decimals.collect(), partition_columns(&inputs, &declared));
+        let (kind, current, next_index, found) = (None, None, 0, Ok(None));
+        let mut files = Self {
+            import,
+            inputs,
+            keys,
+            declared,
+            decimals,
+            partitions,
+            kind,
+            bar,
+            current,
+            next_index,
+            found,
+        };
+        if files.inputs.len() > 1 {
+            files.survey()?;
+        }
+        files.open_next()?;
+        files.kind = files.kind.or(files.current.as_ref().and_then(|it| it.rows.kind()));
+        Ok(files)
+    }
+
+    pub(super) fn file_names(&self) -> Names {
+        Names(self.inputs.iter().map(|input| input.name.clone()).collect())
+    }
+
+    /// Checks that all files can be opened and agree, and chooses the types of their columns.
+    fn survey(&mut self) -> Result<()> {
+        let (mut first, mut joint) = (None::<(&str, BTreeSet<String>)>, Vec::new());
+        for (index, Input { name, .. }) in self.inputs.iter().enumerate() {
+            let (_, rows) = self.rows_of(index, "reading columns", None)?;
+            let names = rows.names().map(BTreeSet::from_iter);
+            let has_line_column = names.as_ref().is_some_and(|names| names.contains(LINE));
+            if self.keys.as_ref().is_some_and(|it| it.contains(LINE) && !it.contains(FILE))
+                && !has_line_column
+            {
+                return Err(Failure::usage(format!(
+                    "the line numbers of several files repeat: use a key such as '{{{FILE}}}/{{{LINE}}}'"
+                )))?;
+            }
+            if let Some(names) = names.filter(|_| !self.import.allow_different_columns) {
+                let (other, expected) = first.get_or_insert_with(|| (name, names.clone()));
+                if let Some(column) = names.symmetric_difference(expected).next() {
+                    let (has, lacks) =
+                        if names.contains(column) { (&**name, *other) } else { (*other, &**name) };
+                    return Err(Failure::fix(format!(
+                        "the files have different columns: {has} has {column:?}, but {lacks} does \
+                         not; to import them anyway, use --allow-different-columns"
+                    )))?;
+                }
+            }
+            if self.kind.zip(rows.kind()).is_some_and(|(others, own)| others != own) {
+                return Err(Failure::fix(format!(
+                    "{name} was exported from another kind of table"
+                )))?;
+            }
+            self.kind = self.kind.or(rows.kind());
+            joint = merge_columns_with(&joint, &rows.columns().unwrap_or_default(), joint_type);
+        }
+        joint.retain(|column| self.declared.iter().all(|it| it.name != column.name));
+        // In CSV, a column with both numbers and other values is text.
+        let mixed = joint.iter_mut().filter(|column| column.column_type == ColumnType::Json);
+        mixed.for_each(|column| column.column_type = ColumnType::Text);
+        self.declared.append(&mut joint);
+        Ok(())
+    }
+
+    /// Opens a file. `notes` is the text before each note, or `None` to print none.
+    fn rows_of(
+        &self,
+        index: usize,
+        label: &str,
+        notes: Option<&str>,
+    ) -> Result<(Source, Box<dyn Rows>)> {
+        let input = self.inputs.get(index).context("there is no such file")?;
+        let mut source = Source::open(input, self.import.encoding, &self.bar)?;
+        progress::go_on(&self.bar, source.bytes(), &self.label(label, index));
+        let name = input.relative.as_ref().unwrap_or(&input.name);
+        let constants =
+            input.partition().into_iter().chain([(FILE.to_owned(), Some(name.clone()))]);
+        let keys = self.keys.as_ref().map(|keys| keys.with_constants(constants.collect()));
+        let rows = self.import.open(&mut source, keys, &self.declared, notes);
+        Ok((source, rows.map_err(|error| self.in_file(index, error))?))
+    }
+
+    /// Adds the name of a file to an error, if there are several files and the error lacks it.
+    fn in_file(&self, index: usize, error: anyhow::Error) -> anyhow::Error {
+        match self.inputs.get(index).filter(|_| self.inputs.len() > 1) {
+            Some(Input { name, .. }) if !error.to_string().contains(name) => {
+                error.context(name.clone())
+            }
+            _ => error,
+        }
+    }
+
+    fn label(&self, label: &str, index: usize) -> String {
+        match self.inputs.len() {
+            1 => label.to_owned(),
+            count => format!("{label} (file {} of {count})", index + 1),
+        }
+    }
+
+    /// Ends the current file, and opens the next one if there is one.
+    fn open_next(&mut self) -> Result<()> {
+        if let Some(Current { rows, .. }) = self.current.take().filter(|it| it.has_rows) {
+            let columns =
+                self.found.clone().and_then(|found| Ok((found, rows.columns().ok_or(())?)));
+            self.found = columns.map(|(found, own)| match found {
+                Some(found) => Some(merge_columns_with(&found, &own, joint_type)),
+                None => Some(own),
+            });
+        }
+        let index = self.next_index;
+        let Some(input) = self.inputs.get(index) else { return Ok(()) };
+        let prefix =
+            if self.inputs.len() > 1 { format!("{}: ", input.name) } else { String::new() };
+        let (source, rows) = self.rows_of(index, "reading columns", Some(&prefix))?;
+        let label = self.label(&format!("importing {}", self.import.table), index);
+        progress::go_on(&self.bar, source.bytes(), &label);
+        let own = rows.names().unwrap_or_default();
+        let mut members = Vec::new();
+        for (name, value) in input.partition().into_iter().filter(|(name, _)| !own.contains(name)) {
+            let column = self.partitions.iter().find(|column| column.name == name);
+            let column_type = column.map_or(ColumnType::Text, |column| column.column_type);
+            members.extend((serde_json::to_string(&name)? + ":").bytes());
+            match value {
+                Some(value) if write_declared(&mut members, column_type, &value) => {}
+                Some(value) => drop(write_json(&mut members, ColumnType::Json, &value)),
+                None => members.extend(b"null"),
+            }
+            members.push(b',');
+        }
+        (self.current, self.next_index) =
+            (Some(Current { rows, has_rows: false, members }), index + 1);
+        Ok(())
+    }
+}
+
+impl Rows for Files {
+    fn next(&mut self) -> Result<Option<Numbered<ExportedRow>>> {
+        while let Some(current) = &mut self.current {
+            let index = self.next_index - 1;
+            match current.rows.next() {
+                Err(error) => return Err(self.in_file(index, error)),
+                Ok(None) => self.open_next()?,
+                Ok(Some((line, row))) => {
+                    current.has_rows |= row.is_ok();
+                    let row = row.map(|row| with_members(row, &current.members));
+                    let row =
+                        row.and_then(|row| check_decimals(&row, &self.decimals).map(|()| row));
+                    return Ok(Some((line | (index as u64) << LINE_BITS, row)));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    fn kind(&self) -> Option<RowForm> {
+        self.kind
+    }
+
+    fn columns(&self) -> Option<Vec<Column>> {
+        let mut columns = self.found.clone().ok()??;
+        let is_new = |new: &&Column| columns.iter().all(|column| column.name != new.name);
+        let partitions: Vec<_> = self.partitions.iter().filter(is_new).cloned().collect();
+        columns.extend(partitions);
+        Some(columns)
+    }
+}
+
+/// The narrowest type that holds the values which two files have in a column.
+fn joint_type(left: ColumnType, right: ColumnType) -> ColumnType {
+    let as_decimal = |column_type| match column_type {
+        ColumnType::Decimal(decimal) => Some(decimal),
+        ColumnType::Integer => DecimalType::new(19, 0),
+        _ => None,
+    };
+    let union = || as_decimal(left)?.union(as_decimal(right)?).map(ColumnType::Decimal);
+    match left {
+        _ if left == right => left,
+        ColumnType::Decimal(_) => union().unwrap_or(merge_types(ColumnType::Float, right)),
+        _ => union().unwrap_or(merge_types(left, right)),
+    }
+}
+
+/// Infers the columns that directories such as `day=2026-01-01` stand for.
+fn partition_columns(inputs: &[Input], declared: &[Column]) -> Vec<Column> {
+    let mut seen = IndexMap::<String, Evidence>::new();
+    for (name, value) in inputs.iter().flat_map(Input::partition) {
+        let declared = declared.iter().find(|it| it.name == name).map(|it| it.column_type);
+        let evidence = seen.entry(name).or_insert_with(|| Evidence::of_column(declared));
+        value.iter().for_each(|value| evidence.observe_text(value, false));
+    }
+    let files = inputs.len() as u64;
+    seen.iter().filter_map(|(name, it)| it.column(name, it.type_of_texts(), files)).collect()
+}
+
+/// Inserts members, each of which ends with a comma, at the start of a row's object.
+fn with_members(mut row: ExportedRow, members: &[u8]) -> ExportedRow {
+    if let (Content::Value(value), Some((b',', members))) = (&mut row.content, members.split_last())
+        && let Some(rest) = value.strip_prefix(b"{")
+    {
+        let comma: &[u8] = if rest.trim_ascii_start().starts_with(b"}") { b"" } else { b"," };
+        *value = [b"{", members, comma, rest].concat().into();
+    }
+    row
+}
+
+/// Rejects a row with a value that a decimal column cannot hold exactly.
+fn check_decimals(row: &ExportedRow, decimals: &[(String, DecimalType)]) -> Result<(), String> {
+    if decimals.is_empty() {
+        return Ok(());
+    }
+    let members: HashMap<String, &RawValue> =
+        serde_json::from_slice(row.content.bytes()).map_err(|error| error.to_string())?;
+    for (name, decimal) in decimals {
+        let Some(json) = members.get(name).map(|it| it.get()).filter(|it| *it != "null") else {
+            continue;
+        };
+        if let Err(error) = decimal.parse(text_of(json.as_bytes()).as_deref().unwrap_or(json)) {
+            return Err(format!(
+                "{json:.60} {error}, so it does not fit column {name}, which is {decimal}"
+            ));
+        }
+    }
+    Ok(())
+}
+
+impl Names {
+    pub(super) fn count(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(super) fn serialize_count<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_u64(self.count() as u64)
+    }
+
+    /// Returns the file of a line, if there are several files, and its number within that file.
+    pub(super) fn locate(&self, line: u64) -> (Option<String>, u64) {
+        let name = usize::try_from(line >> LINE_BITS).ok().and_then(|index| self.0.get(index));
+        (name.filter(|_| self.count() > 1).cloned(), line & ((1 << LINE_BITS) - 1))
+    }
+
+    pub(super) fn show(&self, line: u64) -> String {
+        match self.locate(line) {
+            (Some(file), line) => format!("{file}: line {line}"),
+            (None, line) => format!("line {line}"),
+        }
+    }
+}

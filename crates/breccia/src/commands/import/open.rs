@@ -1,0 +1,125 @@
+//! Chooses the reader for a file.
+
+use anyhow::Result;
+use breccia_client::Column;
+use breccia_files::parquet::is_parquet;
+use breccia_files::workbook::{self, is_workbook};
+
+use super::format::{self, Format};
+use super::keys::Keys;
+use super::source::{Source, unreadable};
+use super::{Import, Rows, csv, json, parquet};
+use crate::exit::Failure;
+
+impl Import {
+    /// Reads as much as must be known before rows are written. Without keys the file must be an
+    /// export. `notes` is the text before each note, or `None` to print none.
+    pub(super) fn open(
+        &self,
+        source: &mut Source,
+        keys: Option<Keys>,
+        declared: &[Column],
+        notes: Option<&str>,
+    ) -> Result<Box<dyn Rows>> {
+        let is_export = keys.is_none();
+        let rows = match (self.binary_format(source)?, source.blob()) {
+            (Some(Format::Parquet), Some(blob)) => {
+                self.check_options(Format::Parquet)?;
+                parquet::open(source, blob, keys)?
+            }
+            (Some(Format::Xlsx), Some(blob)) => {
+                self.check_options(Format::Xlsx)?;
+                let sheet = workbook::sheet(blob, self.sheet.as_deref());
+                let sheet = sheet.map_err(|error| unreadable(&source.name, &error))?;
+                if let Some(prefix) =
+                    notes.filter(|_| self.sheet.is_none() && !sheet.others.is_empty())
+                {
+                    let (name, others) = (&sheet.name, sheet.others.join(", "));
+                    eprintln!(
+                        "{prefix}reading the sheet {name}; for the others, use --sheet: {others}"
+                    );
+                }
+                source.replace(sheet.csv);
+                self.open_text(source, keys, declared, (Some(Format::Xlsx), notes))?
+            }
+            _ => self.open_text(source, keys, declared, (None, notes))?,
+        };
+        if is_export && self.version.is_some() && rows.kind().is_some() {
+            let reason = "--version needs --key: the rows of an export contain their versions";
+            return Err(Failure::usage(reason).into());
+        }
+        Ok(rows)
+    }
+
+    /// Detects Parquet and Excel files by their contents, whatever their names are.
+    fn binary_format(&self, source: &Source) -> Result<Option<Format>, Failure> {
+        let Some(blob) = source.blob() else { return Ok(None) };
+        let detect = || match is_parquet(blob)? {
+            true => Ok(Some(Format::Parquet)),
+            false => Ok(is_workbook(blob)?.then_some(Format::Xlsx)),
+        };
+        detect().map_err(|error| unreadable(&source.name, &error))
+    }
+
+    /// Opens a file of text, or the text to which a file of the format `converted` was converted.
+    fn open_text(
+        &self,
+        source: &mut Source,
+        keys: Option<Keys>,
+        declared: &[Column],
+        (converted, notes): (Option<Format>, Option<&str>),
+    ) -> Result<Box<dyn Rows>> {
+        let (first, text) = source.text()?;
+        let given = converted.or(self.format);
+        let format = given.map_or_else(|| Format::of(&source.name, &first), Ok)?;
+        self.check_options(format)?;
+        let delimiter = match format {
+            Format::Ndjson => return json::open(&first, text, keys, self.rows.as_deref()),
+            Format::Tsv => b'\t',
+            Format::Csv => b',',
+            Format::Xlsx if converted.is_some() => b',',
+            Format::Parquet | Format::Xlsx => {
+                let name =
+                    if format == Format::Xlsx { "an Excel workbook" } else { "a Parquet file" };
+                let reason = format!("{} is not {name}; if it is text, use --format", source.name);
+                return Err(Failure::fix(reason).into());
+            }
+        };
+        if let Some(delimiter) = format::export_delimiter(&first).filter(|_| keys.is_none()) {
+            return csv::open_export(text, delimiter, declared);
+        }
+        let has_header = !self.no_header && self.columns.is_empty();
+        let expected = csv::Expected {
+            delimiter,
+            above: self.skip_lines,
+            names: (!has_header).then_some(&self.columns),
+            keys,
+            fields: csv::Fields { declared, decimal: self.decimal, nulls: &self.nulls },
+            notes,
+        };
+        csv::open(source, text, expected)
+    }
+
+    /// Rejects an option that does not apply to a format.
+    fn check_options(&self, format: Format) -> Result<(), Failure> {
+        let csv = (
+            matches!(format, Format::Csv | Format::Tsv | Format::Xlsx),
+            "CSV and TSV files and workbooks",
+        );
+        let options = [
+            ("--skip-lines", self.skip_lines > 0, csv),
+            ("--no-header", self.no_header, csv),
+            ("--columns", !self.columns.is_empty(), csv),
+            ("--decimal", self.decimal.is_some(), csv),
+            ("--null", !self.nulls.is_empty(), csv),
+            ("--rows", self.rows.is_some(), (format == Format::Ndjson, "JSON")),
+            ("--sheet", self.sheet.is_some(), (format == Format::Xlsx, "Excel workbooks")),
+        ];
+        match options.into_iter().find(|(_, is_given, (applies, _))| *is_given && !applies) {
+            Some((option, _, (_, formats))) => {
+                Err(Failure::usage(format!("{option} applies only to {formats}")))
+            }
+            None => Ok(()),
+        }
+    }
+}

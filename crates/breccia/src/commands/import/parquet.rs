@@ -1,0 +1,115 @@
+//! Rows of Parquet files. The types come from the file's footer, so the file is read once.
+
+use std::collections::HashSet;
+
+use anyhow::Result;
+use breccia_client::Column;
+use breccia_files::Blob;
+use breccia_files::parquet::Reader;
+use indicatif::ProgressBar;
+
+use super::Rows;
+use super::inference::COLUMNS_MAX;
+use super::keys::Keys;
+use super::lines::Numbered;
+use super::source::{Source, unreadable};
+use super::table::RowForm;
+use crate::exit::Failure;
+use crate::exported::parquet::{Layout, object, text_of};
+use crate::exported::{Content, ExportedRow};
+use crate::payload::to_field;
+
+/// The number of rows between two updates of the progress bar.
+const PROGRESS_ROWS: u64 = 4_096;
+
+struct Table {
+    reader: Reader,
+    name: String,
+    names: Vec<String>,
+    /// Each name as JSON, and a colon.
+    labels: Vec<String>,
+    form: Form,
+    /// The number of the last row that was read, which messages call its line.
+    line: u64,
+    bar: ProgressBar,
+    bytes: u64,
+}
+
+enum Form {
+    Keyed(Keys),
+    Export(Layout),
+}
+
+/// Opens a file. Without keys it must be an export.
+pub(super) fn open(source: &Source, blob: &Blob, keys: Option<Keys>) -> Result<Box<dyn Rows>> {
+    let reader = Reader::open(blob, to_field).map_err(|error| unreadable(&source.name, &error))?;
+    let (names, mut seen) = (reader.names(), HashSet::new());
+    if let Some(twice) = names.iter().find(|name| !seen.insert(*name)) {
+        return Err(Failure::fix(format!("the file contains the column {twice:?} twice")).into());
+    }
+    if names.len() > COLUMNS_MAX {
+        return Err(Failure::fix(format!("the file has more than {COLUMNS_MAX} columns")).into());
+    }
+    let form = match Layout::of_names(&names).filter(|_| keys.is_none()) {
+        Some(layout) => Form::Export(layout),
+        None => Form::Keyed(Keys::require(keys, &names)?),
+    };
+    let labels = names.iter().map(|name| Ok(serde_json::to_string(name)? + ":"));
+    let labels = labels.collect::<Result<_>>()?;
+    let (name, bar, bytes) = (source.name.clone(), source.bar.clone(), blob.length());
+    Ok(Box::new(Table { reader, name, names, labels, form, line: 0, bar, bytes }))
+}
+
+impl Rows for Table {
+    fn next(&mut self) -> Result<Option<Numbered<ExportedRow>>> {
+        if self.line.is_multiple_of(PROGRESS_ROWS) {
+            let done = u128::from(self.bytes) * u128::from(self.line)
+                / u128::from(self.reader.rows().max(1));
+            self.bar.set_position(done.try_into().unwrap_or(self.bytes));
+        }
+        let values = self.reader.next_row().map_err(|error| unreadable(&self.name, &error))?;
+        let Some(values) = values else {
+            for (column, count) in self.reader.not_finite() {
+                let name = &self.name;
+                self.bar.suspend(|| {
+                    eprintln!("{name}: NaN or infinity in column {column} is read as null ({count} in total)");
+                });
+            }
+            return Ok(None);
+        };
+        self.line += 1;
+        let row = match &self.form {
+            Form::Export(layout) => layout.row_of(&self.labels, &values),
+            Form::Keyed(keys) => {
+                let field =
+                    |name: &str| text_of(values.get(self.names.iter().position(|it| it == name)?)?);
+                keys.of(self.line, field).map(|(key, version)| {
+                    let content = Content::Value(object(self.labels.iter().zip(&values)));
+                    ExportedRow { key, content, version, expires_at: None }
+                })
+            }
+        };
+        Ok(Some((self.line, row)))
+    }
+
+    fn kind(&self) -> Option<RowForm> {
+        Some(match &self.form {
+            Form::Keyed(keys) => {
+                RowForm { has_versions: keys.version.is_some(), has_states: false }
+            }
+            Form::Export(layout) => {
+                RowForm { has_versions: layout.has_versions(), has_states: layout.has_states() }
+            }
+        })
+    }
+
+    fn columns(&self) -> Option<Vec<Column>> {
+        let is_export = matches!(self.form, Form::Export(_));
+        let columns = self.reader.columns().filter(|it| !is_export || Layout::is_member(&it.name));
+        Some(columns.cloned().collect::<Vec<_>>()).filter(|columns| !columns.is_empty())
+    }
+
+    fn names(&self) -> Option<Vec<String>> {
+        Some(self.names.clone())
+    }
+}

@@ -1,0 +1,66 @@
+//! Lists and extracts the entries of ZIP archives.
+
+use std::io::{self, BufWriter, Read};
+
+use zip::ZipArchive;
+use zip::result::ZipError;
+
+use crate::Blob;
+
+const MAGIC: &[u8] = b"PK\x03\x04";
+/// The entry that identifies an Office document, such as a workbook.
+const OFFICE_ENTRY: &str = "[Content_Types].xml";
+/// The maximum size of an entry, which is extracted into a temporary file.
+const ENTRY_BYTES_MAX: u64 = 64 << 30;
+
+/// An archive whose directory has been read.
+#[derive(Debug, Clone)]
+pub(crate) struct Archive(ZipArchive<Blob>);
+
+impl Archive {
+    /// Returns `None` if the file is not an archive.
+    pub(crate) fn open(blob: &Blob) -> io::Result<Option<Self>> {
+        if !blob.has_at(0, MAGIC)? {
+            return Ok(None);
+        }
+        let damaged = |error| {
+            io::Error::other(format!(
+                "the ZIP archive or workbook is damaged or truncated: {error}"
+            ))
+        };
+        ZipArchive::new(blob.at(0)).map(|archive| Some(Self(archive))).map_err(damaged)
+    }
+
+    pub(crate) fn is_office_document(&self) -> bool {
+        self.0.index_for_name(OFFICE_ENTRY).is_some()
+    }
+
+    /// Returns the name and the index of each file.
+    pub(crate) fn files(&self) -> io::Result<Vec<(String, usize)>> {
+        let names = self.0.file_names().map(|name| Ok(name?.into_owned()));
+        let names = names.collect::<io::Result<Vec<_>>>()?.into_iter().zip(0..);
+        Ok(names.filter(|(name, _)| !name.ends_with('/')).collect())
+    }
+
+    /// Extracts an entry into a file without a name, which disappears however the process exits.
+    pub(crate) fn extract(&self, index: usize) -> io::Result<Blob> {
+        let mut archive = self.0.clone();
+        let entry = archive.by_index(index).map_err(|error| match error {
+            ZipError::Io(error) => error,
+            error => io::Error::other(format!("{error}; unpack the archive, and import its files")),
+        })?;
+        let bytes = entry.size();
+        if bytes > ENTRY_BYTES_MAX {
+            let limit = ENTRY_BYTES_MAX >> 30;
+            return Err(io::Error::other(format!(
+                "it is larger than {limit} GiB; unpack the archive"
+            )));
+        }
+        let mut file = BufWriter::new(tempfile::tempfile()?);
+        // Reading to the end verifies the checksum.
+        if io::copy(&mut entry.take(bytes + 1), &mut file)? != bytes {
+            return Err(io::Error::other("the ZIP archive is damaged"));
+        }
+        Ok(Blob::of_file(file.into_inner()?, 0))
+    }
+}

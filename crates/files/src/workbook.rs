@@ -1,0 +1,169 @@
+//! Converts a sheet of an Excel workbook to CSV, so that it is imported like the CSV file that
+//! Excel would save, but with unformatted numbers and ISO dates.
+
+use std::io::{self, BufReader, BufWriter, Write};
+
+use calamine::{DataRef, ExcelDateTime, Reader, SheetType, SheetVisible, Xlsx};
+
+use crate::Blob;
+use crate::archive::Archive;
+
+/// The maximum number of columns of a sheet that has values.
+const COLUMNS_MAX: u32 = 4_096;
+/// The number of rows that a sheet can have.
+const ROWS_MAX: u32 = 1 << 20;
+/// The maximum size of the CSV text, which is stored in a temporary file.
+const TEXT_BYTES_MAX: u64 = 16 << 30;
+const DAY_MILLIS: f64 = 86_400_000.0;
+
+/// A sheet as CSV.
+#[derive(Debug)]
+pub struct Sheet {
+    /// The name of the sheet.
+    pub name: String,
+    /// The names of the other visible sheets.
+    pub others: Vec<String>,
+    /// The text, with one record for each row of the sheet.
+    pub csv: Blob,
+}
+
+/// Whether a file is an Office document, such as a workbook.
+///
+/// # Errors
+/// If the file starts like one but is damaged.
+pub fn is_workbook(blob: &Blob) -> io::Result<bool> {
+    Ok(Archive::open(blob)?.is_some_and(|archive| archive.is_office_document()))
+}
+
+/// Converts the sheet with this name, or else the first visible one.
+///
+/// # Errors
+/// If the file is not a valid workbook, or has no such sheet.
+pub fn sheet(blob: &Blob, name: Option<&str>) -> io::Result<Sheet> {
+    let mut workbook = Xlsx::new(BufReader::new(blob.at(0))).map_err(invalid)?;
+    let sheets = workbook.sheets_metadata().iter().filter(|it| it.typ == SheetType::WorkSheet);
+    let sheets = sheets.filter(|it| it.visible == SheetVisible::Visible || name == Some(&it.name));
+    let mut others: Vec<_> = sheets.map(|sheet| sheet.name.clone()).collect();
+    let Some(at) = others.iter().position(|own| name.is_none_or(|name| own == name)) else {
+        let (name, all) = (name.unwrap_or_default(), others.join(", "));
+        return Err(io::Error::other(format!(
+            "the workbook has no sheet {name:?}; its sheets are {all}"
+        )));
+    };
+    let name = others.remove(at);
+    // The dimensions that a sheet declares often include cells that are only formatted.
+    let (mut first, mut last) = (u32::MAX, 0);
+    visit(&mut workbook, &name, |(_, column), _| {
+        (first, last) = (first.min(column), last.max(column));
+        Ok(())
+    })?;
+    if last.saturating_sub(first) >= COLUMNS_MAX {
+        return Err(io::Error::other(format!("the sheet has more than {COLUMNS_MAX} columns")));
+    }
+    let out = BufWriter::new(tempfile::tempfile()?);
+    let mut csv = Csv { out, first, last, row: 0, column: None, bytes: 0 };
+    visit(&mut workbook, &name, |position, text| csv.write(position, text))?;
+    csv.end_row()?;
+    Ok(Sheet { name, others, csv: Blob::of_file(csv.out.into_inner()?, 0) })
+}
+
+/// Calls `on_cell` with the row, the column and the field of each cell that has a value.
+fn visit(
+    workbook: &mut Xlsx<BufReader<Blob>>,
+    name: &str,
+    mut on_cell: impl FnMut((u32, u32), &str) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut cells = workbook.worksheet_cells_reader(name).map_err(invalid)?;
+    while let Some(cell) = cells.next_cell().map_err(invalid)? {
+        if let Some(field) = field(cell.get_value()) {
+            on_cell(cell.get_position(), &field)?;
+        }
+    }
+    Ok(())
+}
+
+fn invalid(error: impl std::fmt::Display) -> io::Error {
+    io::Error::other(format!("the file is not a valid .xlsx workbook ({error}): save it as CSV"))
+}
+
+fn field(value: &DataRef<'_>) -> Option<String> {
+    let quoted =
+        |text: &str| (!text.is_empty()).then(|| format!("\"{}\"", text.replace('"', "\"\"")));
+    match value {
+        DataRef::Empty => None,
+        DataRef::Int(number) => Some(number.to_string()),
+        DataRef::Float(number) if number.fract() == 0.0 && number.abs() < 1e18 => {
+            Some(number.to_string())
+        }
+        // Excel shows 15 digits, so that 0.1 + 0.2 is 0.3.
+        DataRef::Float(number) => {
+            Some(format!("{:?}", format!("{number:.14e}").parse::<f64>().ok()?))
+        }
+        DataRef::Bool(boolean) => Some(boolean.to_string()),
+        DataRef::DateTime(time) => Some(iso(time)),
+        DataRef::Error(error) => quoted(&error.to_string()),
+        DataRef::SharedString(text) => quoted(text),
+        DataRef::String(text) | DataRef::DateTimeIso(text) | DataRef::DurationIso(text) => {
+            quoted(text)
+        }
+    }
+}
+
+/// Formats a date, a time, both, or a duration.
+fn iso(time: &ExcelDateTime) -> String {
+    let days = time.as_f64();
+    if time.is_duration() || days < 1.0 {
+        let seconds = ((days.abs() * DAY_MILLIS).round() / 1e3).floor();
+        let (hours, minutes) = ((seconds / 3_600.0).floor(), (seconds / 60.0).floor() % 60.0);
+        let sign = if days < 0.0 { "-" } else { "" };
+        return format!("{sign}{hours:02}:{minutes:02}:{:02}", seconds % 60.0);
+    }
+    let (year, month, day, hour, minute, second, millis) = time.to_ymd_hms_milli();
+    let date = format!("{year:04}-{month:02}-{day:02}");
+    match (hour, minute, second, millis) {
+        (0, 0, 0, 0) => date,
+        (.., 0) => format!("{date} {hour:02}:{minute:02}:{second:02}"),
+        _ => format!("{date} {hour:02}:{minute:02}:{second:02}.{millis:03}"),
+    }
+}
+
+/// Writes cells, which arrive row by row, as records with the columns from `first` to `last`.
+struct Csv<W> {
+    out: W,
+    first: u32,
+    last: u32,
+    row: u32,
+    /// The column of the last cell in this row.
+    column: Option<u32>,
+    bytes: u64,
+}
+
+impl<W: Write> Csv<W> {
+    fn write(&mut self, (row, column): (u32, u32), field: &str) -> io::Result<()> {
+        if row >= ROWS_MAX || (row, Some(column)) <= (self.row, self.column) {
+            return Err(invalid("its cells are out of order"));
+        }
+        while self.row < row {
+            self.end_row()?;
+        }
+        self.advance(column)?;
+        self.bytes += field.len() as u64;
+        if self.bytes > TEXT_BYTES_MAX {
+            return Err(io::Error::other("the sheet has more than 16 GiB of text"));
+        }
+        self.out.write_all(field.as_bytes())
+    }
+
+    fn advance(&mut self, column: u32) -> io::Result<()> {
+        let from = self.column.replace(column).unwrap_or(self.first);
+        (from..column).try_for_each(|_| self.out.write_all(b","))
+    }
+
+    fn end_row(&mut self) -> io::Result<()> {
+        if self.column.is_some() {
+            self.advance(self.last)?;
+        }
+        (self.row, self.column) = (self.row + 1, None);
+        self.out.write_all(b"\n")
+    }
+}

@@ -1,0 +1,54 @@
+//! Exact statistics of distinct values.
+
+use std::collections::HashSet;
+
+use datafusion::arrow::array::{Array, ArrayRef, AsArray};
+use datafusion::common::float_semantics::normalize_floats;
+use datafusion::common::{Result, ScalarValue};
+use datafusion::logical_expr::Accumulator;
+
+use super::sums::Sums;
+
+/// Adds each value to the sums when it is first seen. The state is the list of the values.
+#[derive(Debug)]
+pub(super) struct Distinct {
+    seen: HashSet<ScalarValue>,
+    sums: Sums,
+}
+
+impl Distinct {
+    pub(super) fn new(sums: Sums) -> Self {
+        Self { seen: HashSet::new(), sums: sums.with_one_group() }
+    }
+}
+
+impl Accumulator for Distinct {
+    fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
+        for values in values.iter().map(normalize_floats) {
+            for row in (0..values.len()).filter(|row| values.is_valid(*row)) {
+                if self.seen.insert(ScalarValue::try_from_array(&values, row)?) {
+                    self.sums.update_batch(&[values.slice(row, 1)])?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn merge_batch(&mut self, states: &[ArrayRef]) -> Result<()> {
+        let lists = states.iter().flat_map(|lists| lists.as_list::<i32>().iter().flatten());
+        self.update_batch(&lists.collect::<Vec<_>>())
+    }
+
+    fn state(&mut self) -> Result<Vec<ScalarValue>> {
+        let values = self.seen.iter().cloned();
+        Ok(vec![ScalarValue::List(ScalarValue::new_list_from_iter(values, &self.sums.input, true))])
+    }
+
+    fn evaluate(&mut self) -> Result<ScalarValue> {
+        self.sums.evaluate()
+    }
+
+    fn size(&self) -> usize {
+        self.seen.capacity() * size_of::<ScalarValue>() + self.sums.size()
+    }
+}

@@ -1,0 +1,129 @@
+//! Divides an input of a join among files by the hash of its keys. Matching rows of the two inputs
+//! end up in corresponding files, which can then be joined pair by pair.
+
+use std::io::{BufReader, BufWriter};
+use std::sync::Arc;
+
+use datafusion::arrow::array::{Array, AsArray, RecordBatch, UInt32Array};
+use datafusion::arrow::buffer::NullBuffer;
+use datafusion::arrow::compute::take_record_batch;
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::arrow::ipc::reader::StreamReader;
+use datafusion::arrow::ipc::writer::StreamWriter;
+use datafusion::common::Result;
+use datafusion::physical_plan::SendableRecordBatchStream;
+use datafusion::physical_plan::coop::make_cooperative;
+use datafusion::physical_plan::stream::{EmptyRecordBatchStream, RecordBatchStreamAdapter};
+use futures::stream;
+
+use super::build::{HASH_ENTRY_BYTES, JoinKeys, evaluate, hashes};
+use crate::spill::{Disk, Spill};
+
+/// The bits of the hash that select a file.
+const BITS: u32 = 4;
+const FILES: usize = 1 << BITS;
+/// How many times the rows may be divided. Rows with the same key can never be separated.
+pub(super) const DEPTH_MAX: u32 = 3;
+
+/// The files of one input while they are written.
+pub(super) struct Partitions<'a> {
+    files: Vec<(Partition, Option<StreamWriter<BufWriter<Spill>>>)>,
+    keys: &'a JoinKeys,
+    /// How many times these rows have been divided before.
+    depth: u32,
+    /// Whether rows with a null key match nothing, so that they can go to any file.
+    spreads_nulls: bool,
+}
+
+/// The rows of one file.
+pub(super) struct Partition {
+    schema: SchemaRef,
+    file: Spill,
+    rows: usize,
+}
+
+impl<'a> Partitions<'a> {
+    pub(super) fn new(
+        disk: &Disk,
+        schema: &SchemaRef,
+        keys: &'a JoinKeys,
+        depth: u32,
+        spreads_nulls: bool,
+    ) -> Self {
+        let empty =
+            |_| (Partition { schema: Arc::clone(schema), file: disk.file(), rows: 0 }, None);
+        Self { files: (0..FILES).map(empty).collect(), keys, depth, spreads_nulls }
+    }
+
+    pub(super) fn add(&mut self, batch: &RecordBatch) -> Result<()> {
+        let keys = evaluate(self.keys, batch)?;
+        let nulls = keys.iter().filter(|_| self.spreads_nulls).map(Array::logical_nulls);
+        let nulls = nulls.fold(None, |all, own| NullBuffer::union(all.as_ref(), own.as_ref()));
+        let mut rows = vec![Vec::new(); FILES];
+        for (row, hash) in (0_u32..).zip(hashes(&keys)?) {
+            let mixed = hash.wrapping_mul(0x9e37_79b9_7f4a_7c15) << (BITS * self.depth);
+            let is_null = nulls.as_ref().is_some_and(|nulls| nulls.is_null(row as usize));
+            let file = if is_null { row.into() } else { mixed >> (u64::BITS - BITS) };
+            rows.get_mut(usize::try_from(file).unwrap_or(0) % FILES)
+                .into_iter()
+                .for_each(|it| it.push(row));
+        }
+        for ((partition, writer), rows) in self.files.iter_mut().zip(rows) {
+            if rows.is_empty() {
+                continue;
+            }
+            partition.rows += rows.len();
+            let writer = match writer {
+                Some(writer) => writer,
+                none => {
+                    none.insert(StreamWriter::try_new(partition.file.writer(), &partition.schema)?)
+                }
+            };
+            writer.write(&compact(take_record_batch(batch, &UInt32Array::from(rows))?)?)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn finish(self) -> Result<Vec<Partition>> {
+        let finish = |(partition, writer): (Partition, Option<StreamWriter<_>>)| {
+            writer.map(|mut writer| writer.finish()).transpose()?;
+            Ok(partition)
+        };
+        self.files.into_iter().map(finish).collect()
+    }
+}
+
+/// Drops the text that string views no longer refer to, which would be written to every file.
+fn compact(batch: RecordBatch) -> Result<RecordBatch> {
+    let (schema, columns, _) = batch.into_parts();
+    let columns = columns.into_iter().map(|column| match column.as_string_view_opt() {
+        Some(views) => Arc::new(views.gc()),
+        None => column,
+    });
+    Ok(RecordBatch::try_new(schema, columns.collect())?)
+}
+
+impl Partition {
+    pub(super) fn file_bytes(&self) -> usize {
+        usize::try_from(self.file.bytes()).unwrap_or(usize::MAX)
+    }
+
+    /// Returns about how much memory these rows need as the build side.
+    pub(super) fn build_bytes(&self) -> usize {
+        self.file_bytes().saturating_add(self.rows * HASH_ENTRY_BYTES)
+    }
+
+    /// Reads the rows. The file is removed when the stream is dropped.
+    pub(super) fn into_stream(self) -> Result<SendableRecordBatchStream> {
+        let Self { schema, file, rows } = self;
+        if rows == 0 {
+            return Ok(Box::pin(EmptyRecordBatchStream::new(schema)));
+        }
+        let batches =
+            StreamReader::try_new(BufReader::new(file.open()?), None)?.map(move |batch| {
+                let _held = &file;
+                Ok(batch?)
+            });
+        Ok(make_cooperative(Box::pin(RecordBatchStreamAdapter::new(schema, stream::iter(batches)))))
+    }
+}

@@ -1,0 +1,83 @@
+//! Queries that exceed their memory, their disk space, or the default deadline.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use breccia_node::{Node, NodeConfig};
+use breccia_sql::{Asked, Limits, Sql};
+use breccia_testkit::waiting::wait_until;
+use futures::TryStreamExt;
+use serde_json::json;
+
+use crate::support::{
+    as_json, disk_config, loaded, on_disk, rows, scratch_files, sql, sql_with, text,
+};
+
+const LIMITS: Limits = Limits { memory_bytes: 4 << 20, queries_at_once: 4 };
+const SORT: &str = "select sum(rank * (value % 7)) from (select value, row_number() over \
+                    (order by value * 7919 % 300007) as rank from range(300000))";
+const GROUPS: &str = "select count(*), sum(total) from (select value % 150000 as g, \
+                      sum(value * 0.5) as total from range(300000) group by g)";
+const JOIN: &str =
+    "select count(*) from range(300000) a join range(300000) b on a.value = b.value * 2";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sorts_groups_and_joins_spill_within_the_disk_budget_and_fail_clearly_beyond_it() {
+    let data = tempfile::tempdir().unwrap();
+    for query_disk_bytes in [1 << 30, 256 << 10] {
+        let config = NodeConfig { query_disk_bytes, ..disk_config(data.path(), 1) };
+        let node = Node::open(config).await.unwrap();
+        let (short, ample) = (sql_with(&node, LIMITS), sql(&node));
+        for query in [SORT, GROUPS, JOIN] {
+            let (found, expected) = tokio::join!(text(&short, query), text(&ample, query));
+            let expected = expected.expect("another query is not harmed");
+            match found {
+                Ok(found) => assert!(found == expected && query_disk_bytes == 1 << 30, "{query}"),
+                Err(error) => {
+                    let is_clear = error.to_string().contains("more --query-disk");
+                    assert!(is_clear && query_disk_bytes == 256 << 10, "{query}: {error}");
+                }
+            }
+        }
+        wait_until("the files are removed", async || scratch_files(data.path()).is_empty()).await;
+        node.shutdown().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_aggregation_with_too_many_groups_for_one_response_is_read_in_pages() {
+    let (node, _data) = on_disk(2).await;
+    let row = |n: usize| json!({ "name": format!("{:04}", n % 5_000).repeat(1_000), "n": n });
+    loaded(&node, "t", "name:text n:integer", (0..6_000).map(row)).await;
+    let query = "select count(*), sum(rows), max(rows), sum(total) \
+                 from (select count(*) as rows, sum(n) as total from t group by name)";
+    assert_eq!(text(&sql(&node), query).await.as_deref(), Ok("5000,6000,2,17997000"));
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_query_without_a_deadline_runs_for_as_long_as_it_makes_progress() {
+    let (node, _data) = on_disk(1).await;
+    loaded(&node, "t", "n:integer", (0..60).map(|n| json!({ "n": n, "pad": "x".repeat(1 << 20) })))
+        .await;
+    // A segment has two of these rows, and this takes a few milliseconds for each.
+    let slow = |rounds: u32| format!("levenshtein(repeat('a', {rounds} + n), repeat('b', 300))");
+    let within = Duration::from_secs(2);
+    let run = async |sql: &Sql, query: &str| {
+        let answer =
+            sql.query(query, &Asked { within, ..Asked::default() }, &Arc::default()).await?;
+        answer.batches.try_collect::<Vec<_>>().await.map(|batches| as_json(&batches))
+    };
+    // Finds a query that takes longer than the timeout on this machine.
+    let (mut length, sql) = (1_000, sql(&node));
+    rows(&sql, "select sum(n) from t").await;
+    while run(&sql, &format!("select sum({}) from t", slow(length))).await.is_ok() {
+        length *= 2;
+    }
+    let (sql, slow) = (sql.without_deadline(), slow(length));
+    let sum = run(&sql, &format!("select sum({slow}) as a from t")).await;
+    assert_eq!(sum, Ok(vec![json!({ "a": 60 * length + 1_770 })]));
+    let top = run(&sql, &format!("select n from t order by {slow} desc limit 2")).await;
+    assert_eq!(top, Ok(vec![json!({ "n": 59 }), json!({ "n": 58 })]));
+    node.shutdown().await;
+}
