@@ -17,7 +17,7 @@ BUILD = cargo build $(if $(filter quick,$(PROFILE)),$(BUILD_QUICK),--profile $(P
 # Builds two targets in parallel. make's job server limits their jobs to the number of processors.
 SIDE_BY_SIDE := $(MAKE) --no-print-directory -j$(shell nproc)
 
-.PHONY: help setup build run cluster install package test-install test format lint prove bench bench-cluster bench-backup bench-tls bench-service bench-first-build bench-examples bench-questions example-wallet redis-suite clean
+.PHONY: help setup build run cluster install package test-install test-spark test format lint prove bench bench-cluster bench-backup bench-tls bench-service bench-first-build bench-examples bench-questions bench-tpch bench-columns example-wallet redis-suite clean
 
 help: ## List the targets
 	@grep -hE '^[a-z%-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 16
@@ -69,6 +69,10 @@ test-install: build ## Test every installation method in the manual
 	@tools/setup.sh dpkg-dev:dpkg-shlibdeps debootstrap:debootstrap qemu-user:qemu-x86_64 curl:curl
 	@tools/test-install.sh
 
+test-spark: build ## Exchange Parquet files with PySpark in both directions
+	@tools/setup.sh python3-venv default-jre-headless:java
+	@tools/test-spark.sh
+
 format: ## Check the formatting
 	@cargo fmt --all --check
 
@@ -81,6 +85,7 @@ test: format packages headers ## Run every test: unit, property, conformance, wi
 	  libstd-rust-dev-wasm32 nodejs:node npm:npm python3-venv
 	@tools/test-clients.sh
 	@tools/moto.sh
+	@tools/interop.sh lint
 	@$(if $(CHROMIUM),,tools/setup.sh chromium:chromium || true) # without it, the web page tests explain what to do
 	@+$(SIDE_BY_SIDE) rocksdb lint
 	@$(ENV) cargo test --workspace --exclude breccia-bench --locked --no-fail-fast
@@ -147,6 +152,14 @@ bench-examples: build ## Compare the example systems with DuckDB and SQLite; opt
 bench-questions: build ## Compare queries with exporting the rows, RocksDB's iterator, DataFusion and DuckDB
 	@tools/setup.sh python3-venv
 	@$(ENV) tools/bench-questions.sh
+
+bench-tpch: build ## Compare the TPC-H queries with DuckDB, on one node and on three; option: SCALE (1)
+	@tools/setup.sh python3-venv
+	@$(ENV) tools/bench-tpch.sh
+
+bench-columns: build ## Compare sums over columns that exceed memory with DuckDB; measure their cost to writes
+	@tools/setup.sh python3-venv redis-tools:redis-benchmark
+	@$(ENV) tools/bench-columns.sh
 
 redis-suite: build ## Run the applicable units of Redis's own test suite
 	@tools/redis-suite.sh

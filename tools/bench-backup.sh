@@ -28,40 +28,17 @@ start() { # STORE BANDWIDTH
   start_cluster "$binary" node "$base" --memory 1GiB --threads "$threads" \
     --backup-url "$1" --backup-key "$work/key" --backup-bandwidth "$2"
 }
-stop_nodes() {
-  kill "${pids[@]}"
-  wait "${pids[@]}"
-  pids=()
-}
 bench() {
   "$binary" bench --target "resp+cluster://$(addresses $((base + 4)))" --value-bytes 1000 --json "$@"
 }
 back_up() { "$binary" backup now --json --server "127.0.0.1:$((base + 1))" >"$work/backup.json"; }
 
-# Waits until no node's tables have changed for ten seconds.
-settle() {
-  local before='' tables
-  for _ in $(seq 360); do
-    # A compaction may remove a file while it is being listed.
-    tables=$(find "$work"/node-?/db -name '*.sst' -printf '%p %s\n' 2>/dev/null | sort || true)
-    if [ "$tables" = "$before" ]; then sync && return; fi
-    before=$tables
-    sleep 10
-  done
-  echo "compactions did not settle within an hour" >&2
-  exit 1
-}
 show_rate() { # LABEL BYTES SECONDS
   calculate "'$1: %.0f MB in %.1f s, %.0f MB/s, %.2f times the rate of cp' \
     % ($2 / 1e6, $3, $2 / 1e6 / ($3), $2 / ($3) / ($copy_rate))"
 }
 show_held() { echo "  writes were held for $(field writes_held_millis "$work/backup.json") ms"; }
 reset_peaks() { for pid in "${pids[@]}"; do echo 5 >"/proc/$pid/clear_refs"; done; }
-show_peaks() {
-  printf '  peak resident memory in MiB:'
-  for pid in "${pids[@]}"; do awk '/^VmHWM/ { printf " %d", $2 / 1024 }' "/proc/$pid/status"; done
-  echo
-}
 compaction_ticks() {
   for pid in "${pids[@]:0:3}"; do cat "/proc/$pid/task/"*/stat 2>/dev/null || true; done |
     awk '/rocksdb:(low|bottom)/ { ticks += $14 + $15 } END { print ticks + 0 }'

@@ -39,6 +39,47 @@ sys.exit(not (whole and len(counts) == 3 and max(counts) - min(counts) <= 1))' 2
   exit 1
 }
 
+# start_node BINARY NAME PORT FLAG...: starts a single node with the ports of start_cluster's first
+# node, and returns when it is ready.
+start_node() {
+  local binary=$1 name=$2 port=$3
+  "$binary" serve --data "$work/$name" --http "127.0.0.1:$((port + 1))" \
+    --resp "127.0.0.1:$((port + 4))" --peer "127.0.0.1:$((port + 7))" "${@:4}" >"$work/$name.log" 2>&1 &
+  pids+=($!)
+  for _ in $(seq 600); do
+    sleep 0.1
+    if grep -qsx ready "$work/$name.log"; then return; fi
+  done
+  tail -n 5 "$work/$name.log" >&2
+  exit 1
+}
+
+stop_nodes() {
+  kill "${pids[@]}"
+  wait "${pids[@]}"
+  pids=()
+}
+
+# Waits until no node's tables have changed for ten seconds.
+settle() {
+  local before='' tables
+  for _ in $(seq 360); do
+    # A compaction may remove a file while it is being listed.
+    tables=$(find "$work"/*/db -name '*.sst' -printf '%p %s\n' 2>/dev/null | sort || true)
+    if [ "$tables" = "$before" ]; then sync && return; fi
+    before=$tables
+    sleep 10
+  done
+  echo "compactions did not settle within an hour" >&2
+  exit 1
+}
+
+show_peaks() {
+  printf '  peak resident memory in MiB:'
+  for pid in "${pids[@]}"; do awk '/^VmHWM/ { printf " %d", $2 / 1024 }' "/proc/$pid/status"; done
+  echo
+}
+
 addresses() { # FIRST PORT
   printf '127.0.0.1:%d,127.0.0.1:%d,127.0.0.1:%d' "$1" $(($1 + 1)) $(($1 + 2))
 }

@@ -1,0 +1,201 @@
+"""Exchanges files with pyarrow, DuckDB and openpyxl, in the current directory.
+
+tools/interop.sh files.py [unittest's arguments]
+"""
+
+import datetime as dt
+import json
+import unittest
+import zipfile
+from decimal import Decimal
+from pathlib import Path
+from typing import Any
+
+import openpyxl
+import pyarrow as pa
+import pyarrow.parquet as pq
+from pyarrow.parquet import encryption
+
+from node import open_duckdb, query, rows_of, run, types_of, values_of
+
+LAST_MOMENT = dt.datetime(9999, 12, 31, 23, 59, 59, tzinfo=dt.UTC)
+LARGE = Decimal("123456789012345678901234567890.12345678")
+# For each column: its Arrow type, its value, the type that an import declares, and the stored JSON.
+COLUMNS: dict[str, tuple[Any, Any, str, Any]] = {
+    "small": (pa.int8(), -7, "integer", -7),
+    "huge": (pa.uint64(), 2**64 - 1, "decimal(20,0)", 2**64 - 1),
+    "single": (pa.float32(), 0.1, "float", "0.1"),
+    "flag": (pa.bool_(), True, "boolean", True),
+    "price": (pa.decimal128(9, 2), Decimal("-0.50"), "decimal(9,2)", "-0.50"),
+    "large": (pa.decimal128(38, 8), LARGE, "decimal(38,8)", str(LARGE)),
+    "day": (pa.date32(), dt.date(2024, 2, 29), "date", "2024-02-29"),
+    "until": (pa.timestamp("us", "UTC"), LAST_MOMENT, "timestamp", "9999-12-31T23:59:59Z"),
+    "clock": (pa.time64("us"), dt.time(9, 30), "text", "09:30:00"),
+    "name": (pa.large_string(), 'Zoë "Z"\n', "text", 'Zoë "Z"\n'),
+    "kind": (pa.dictionary(pa.int8(), pa.string()), "a", "text", "a"),
+    "bytes": (pa.binary(), b"\xff", "text", "base64:/w=="),
+    "tags": (pa.list_(pa.string()), ["x", None], "json", ["x", None]),
+    "counts": (pa.map_(pa.int32(), pa.int64()), [(1, 2)], "json", {"1": 2}),
+    "place": (pa.struct({"lat": pa.float64()}), {"lat": 1.5}, "json", {"lat": "1.5"}),
+}
+
+
+def sample() -> Any:
+    """Returns a table with a row of values and a row of nulls."""
+    columns = {name: pa.array([value, None], kind) for name, (kind, value, _, _) in COLUMNS.items()}
+    return pa.table({"id": [1, 2], **columns})
+
+
+def rejected(*arguments: str) -> str:
+    """Returns the message of an import that must fail and leave no table."""
+    message = run("import", "rejected", *arguments, "--key", "{id}", code=4).stderr
+    run("table", "describe", "rejected", code=4)
+    return message
+
+
+class Parquet(unittest.TestCase):
+    def test_all_types_and_compressions_are_imported(self) -> None:
+        values = {name: stored for name, (_, _, _, stored) in COLUMNS.items()}
+        types = {name: declared for name, (_, _, declared, _) in COLUMNS.items()}
+        for codec in ["none", "snappy", "gzip", "zstd", "lz4"]:
+            # Spark writes INT96 timestamps, which have no zone.
+            is_int96 = codec == "snappy"
+            options = {"compression": codec, "use_deprecated_int96_timestamps": is_int96}
+            pq.write_table(sample(), codec, row_group_size=1, **options)
+            run("import", codec, codec, "--key", "{id}")
+            until = {"until": "9999-12-31T23:59:59"} if is_int96 else {}
+            expected = [{"id": 1, **values, **until}, {"id": 2, **dict.fromkeys(COLUMNS)}]
+            self.assertEqual(values_of(codec), expected)
+            self.assertEqual(types_of(codec), {"id": "integer", **types})
+
+    def test_pyarrow_and_duckdb_read_an_export_and_an_import_restores_it(self) -> None:
+        pq.write_table(sample(), "sample.parquet")
+        run("import", "sample", "sample.parquet", "--key", "{id}")
+        run("put", "sample", "3", '{"id":3,"price":"free","other":1}')
+        run("put", "sample", "4", "no JSON")
+        exported = run("export", "sample", "--format", "parquet", "--to", "out")
+        self.assertIn("2 rows do not match", exported.stderr)
+        self.assertEqual(json.loads(Path("out/_SUCCESS").read_text())["rows"], 4)
+        names = ["huge", "flag", "price", "large", "day", "until", "name"]
+        expected = rows_of(sample().select(names))
+        self.assertEqual(rows_of(pq.read_table("out").select(names))[:2], expected)
+        selected = open_duckdb().sql("from 'out/*.parquet' order by _key limit 2").to_arrow_table()
+        self.assertEqual(rows_of(selected.select(names)), expected)
+        run("import", "restored", "out")
+        self.assertEqual(values_of("restored"), values_of("sample"))
+        self.assertEqual(types_of("restored"), types_of("sample"))
+        again = run("export", "sample", "--format", "parquet", "--to", "out", code=4)
+        self.assertIn("choose an empty directory", again.stderr)
+
+    def test_versions_expiry_times_and_states_are_restored_byte_for_byte(self) -> None:
+        for table, options in [
+            ("history", ["--kind", "versioned", "--column", "n:float"]),
+            ("expiring", []),
+            ("counts", ["--monoid", "sum:i64"]),
+        ]:
+            run("table", "create", table, *options)
+            run("table", "create", f"{table}-copy", *options)
+        run("put", "history", "k", '{ "n": 1.50 }', "--version", "2026-01-01")
+        run("del", "history", "k")
+        run("put", "expiring", "base64:k", "v", "--ttl", "1d")
+        run("merge", "counts", "k", "5")
+        for table in ["history", "expiring", "counts"]:
+            run("export", table, "--versions", "--values", "--format", "parquet", "--to", table)
+            run("import", f"{table}-copy", table)
+            original = run("export", table, "--versions").stdout
+            self.assertEqual(run("export", f"{table}-copy", "--versions").stdout, original)
+            self.assertEqual(pq.read_table(table).num_rows, len(original.splitlines()))
+
+    def test_the_partitions_that_duckdb_writes_become_columns(self) -> None:
+        peer = open_duckdb()
+        peer.execute(
+            "create table sales as select i as id, date '2026-01-01' + (i % 3)::int as day, "
+            "(i / 7)::decimal(12, 2) as price, if(i = 5, 'nan'::double, i) as weight, "
+            "'{\"a\": 1}'::json as more, uuid '01234567-89ab-cdef-0123-456789abcdef' as token "
+            "from range(100) rows(i)"
+        )
+        peer.execute("copy sales to 'lake' (format parquet, partition_by day)")
+        imported = run("import", "sales", "lake", "--key", "{id}", "--version", "day")
+        self.assertIn("100 rows from 3 files", imported.stdout)
+        self.assertIn("weight is read as null (1 in total)", imported.stderr)
+        sql = "select day, sum(price), count(*), max(token::text) from sales group by 1 order by 1"
+        self.assertEqual(query(sql), peer.execute(sql).fetchall())
+        self.assertEqual(values_of("sales")[0]["more"], {"a": 1})
+
+    def test_a_bad_file_is_named_and_nothing_is_written(self) -> None:
+        Path("several").mkdir()
+        pq.write_table(sample(), "several/a.parquet")
+        whole = Path("several/a.parquet").read_bytes()
+        Path("several/b.parquet").write_bytes(whole[:-20])
+        self.assertIn("several/b.parquet: the Parquet file is truncated", rejected("several"))
+        pq.write_table(sample().drop_columns("day"), "several/b.parquet")
+        self.assertIn('several/a.parquet has "day"', rejected("several/*.parquet"))
+        run("import", "different", "several", "--key", "{_file}/{id}", "--allow-different-columns")
+        self.assertEqual(query("select count(*), count(day) from different"), [(4, 1)])
+        pq.write_table(sample(), "brotli.parquet", compression="brotli")
+        self.assertIn("compressed with Brotli", rejected("brotli.parquet"))
+
+    def test_an_encrypted_file_is_rejected(self) -> None:
+        for is_footer_plain in [False, True]:
+            properties = encryption.create_encryption_properties(
+                footer_key=b"0123456789abcdef", plaintext_footer=is_footer_plain
+            )
+            pq.write_table(sample(), "secret.parquet", encryption_properties=properties)
+            self.assertIn("the Parquet file is encrypted", rejected("secret.parquet"))
+
+
+class Workbooks(unittest.TestCase):
+    def test_a_sheet_is_read_like_its_csv_with_exact_dates_and_numbers(self) -> None:
+        book = openpyxl.Workbook()
+        sheet = book.active
+        sheet.title = "Orders"
+        for row in [
+            [None, "Orders, by day"],
+            [],
+            [None, "id", "zip", "day", "at", "price", "paid", "note"],
+            [None, 1, "01234", dt.date(2024, 2, 29), dt.datetime(2024, 3, 1), 0.1 + 0.2, True],
+            [None, 2, "10001", dt.date(1999, 1, 1), dt.datetime(2024, 3, 1, 9, 30), 1234.5, False],
+            [None, "Total", None, None, None, 1234.8],
+        ]:
+            sheet.append(row)
+        sheet["H5"] = 'a, "b"\nc'
+        sheet["F5"].number_format = "#,##0.00 €"
+        sheet["XFD100000"].number_format = "0.00"
+        book.create_sheet("Other").append(["id"])
+        book["Other"].append([9])
+        book.save("book.xlsx")
+        imported = run("import", "orders", "book.xlsx", "--key", "{id}")
+        self.assertIn("use --sheet: Other", imported.stderr)
+        types = ["integer", "text", "date", "timestamp", "float", "boolean", "text"]
+        self.assertEqual(list(types_of("orders").values()), types)
+        self.assertEqual(
+            [list(value.values()) for value in values_of("orders")],
+            [
+                [1, "01234", "2024-02-29", "2024-03-01", "0.3", True, None],
+                [2, "10001", "1999-01-01", "2024-03-01 09:30:00", "1234.5", False, 'a, "b"\nc'],
+            ],
+        )
+        run("import", "other", "book.xlsx", "--key", "{id}", "--sheet", "Other")
+        self.assertEqual(values_of("other"), [{"id": 9}])
+        self.assertIn("its sheets are Orders, Other", rejected("book.xlsx", "--sheet", "None"))
+
+
+class Archives(unittest.TestCase):
+    def test_the_data_files_of_an_archive_are_imported_and_checked(self) -> None:
+        for method, name in [(zipfile.ZIP_DEFLATED, "packed"), (zipfile.ZIP_STORED, "stored")]:
+            with zipfile.ZipFile(f"{name}.zip", "w", method) as archive:
+                archive.writestr("data/a.csv", "id,n\n1,first\n")
+                archive.writestr("data/b.csv", "n;id\nsecond;2\n")
+                archive.writestr("README.txt", "About the data")
+                archive.writestr("__MACOSX/data/._a.csv", b"\0\5")
+            self.assertIn("README.txt", run("import", name, f"{name}.zip", "--key", "{id}").stderr)
+            self.assertEqual(query(f"select n from {name} order by id"), [("first",), ("second",)])
+        stored = Path("stored.zip").read_bytes()
+        Path("changed.zip").write_bytes(stored.replace(b"second", b"fourth"))
+        self.assertIn("changed.zip/data/b.csv", rejected("changed.zip"))
+        Path("cut.zip").write_bytes(stored[:-30])
+        self.assertIn("damaged or truncated", rejected("cut.zip"))
+
+
+if __name__ == "__main__":
+    unittest.main()
