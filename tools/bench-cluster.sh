@@ -57,7 +57,7 @@ for _ in $(seq 300); do
 done
 
 breccia=resp+cluster://$(addresses $((base + 24)))
-breccia_grpc=grpc://$(addresses $((base + 21)))
+breccia_grpc=grpc+unary://$(addresses $((base + 21)))
 etcd=etcd://$(addresses $((base + 1)))
 redis=resp+wait://127.0.0.1:$((base + 41))
 

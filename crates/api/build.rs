@@ -3,8 +3,9 @@
 use std::error::Error;
 use std::path::PathBuf;
 
-const FILES: [&str; 11] = [
+const FILES: [&str; 12] = [
     "breccia/v1/key_value.proto",
+    "breccia/v1/multiplex.proto",
     "breccia/v1/tables.proto",
     "breccia/v1/import.proto",
     "breccia/v1/admin.proto",

@@ -6,6 +6,7 @@
 
 mod convert;
 mod json;
+pub mod multiplex;
 
 /// Package `breccia.v1`, as generated from the `.proto` files.
 pub mod v1 {

@@ -158,9 +158,8 @@ impl Operation for Batch {
 
     async fn run(self, caller: Caller) -> Result<Vec<Reply>, Error> {
         let message = |request_id| v1::BatchRequest { request_id, ..self.message };
-        let response = caller.write(self.slot, message, |node, request| async move {
-            node.key_value().batch(request).await
-        });
+        let response =
+            caller.write::<_, v1::BatchResponse>(self.slot, "/breccia.v1.KeyValue/Batch", message);
         response.await?.replies.into_iter().map(Reply::of).collect()
     }
 }

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_api::CONSISTENCY_METADATA;
+use breccia_api::{CONSISTENCY_METADATA, v1};
+use bytes::Bytes;
+use prost::Message;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Request, Response, Status};
@@ -12,6 +14,7 @@ use crate::cluster::Cluster;
 use crate::code::Code;
 use crate::error::Error;
 use crate::failure::Failure;
+use crate::multiplex;
 use crate::node::Node;
 use crate::retry::{Repetition, Tries, broken_off};
 use crate::topology::{Address, Target};
@@ -34,6 +37,21 @@ impl Call {
             request.metadata_mut().insert(*name, value.clone());
         }
         request
+    }
+
+    fn multiplexed(&self, path: &str, request: Bytes, timeout: Duration) -> v1::MultiplexedCall {
+        let metadata = self.metadata.iter().map(|(name, value)| v1::MetadataEntry {
+            name: (*name).to_owned(),
+            value: value.to_str().unwrap_or_default().to_owned(),
+        });
+        v1::MultiplexedCall {
+            id: 0,
+            method: path.to_owned(),
+            request,
+            // A timeout of zero would select the default.
+            timeout_micros: u64::try_from(timeout.as_micros()).unwrap_or(u64::MAX).max(1),
+            metadata: metadata.collect(),
+        }
     }
 
     fn is_stale_read(&self) -> bool {
@@ -61,6 +79,45 @@ where
         request.set_timeout(attempts.left());
         match attempts.within(&node, send(node.clone(), request)).await {
             Ok(response) => return Ok(response.into_inner()),
+            Err(failure) => attempts.failed(&node, failure).await?,
+        }
+    }
+}
+
+/// Like [`send_until_answered`], for a method that nodes also accept on a stream of calls.
+pub(crate) async fn send_multiplexed<Q, A>(
+    cluster: &Arc<Cluster>,
+    call: &Call,
+    path: &'static str,
+    message: Q,
+) -> Result<A, Error>
+where
+    Q: Message + Clone + 'static,
+    A: Message + Default + 'static,
+{
+    let is_small = message.encoded_len() <= multiplex::REQUEST_BYTES_MAX;
+    let encoded = is_small.then(|| Bytes::from(message.encode_to_vec()));
+    let mut attempts = Attempts::new(cluster, call);
+    loop {
+        let node = attempts.node()?;
+        let attempt = async {
+            if let Some(encoded) = &encoded
+                && let multiplexed = call.multiplexed(path, encoded.clone(), attempts.left())
+                && let Some(response) = node.multiplexer.call(multiplexed).await
+            {
+                return A::decode(response?).map_err(|error| Status::internal(error.to_string()));
+            }
+            let mut request = call.request(message.clone());
+            request.set_timeout(attempts.left());
+            // Boxed, so that calls on the stream do not carry its large state.
+            let response = Box::pin(node.unary(path, request)).await?;
+            if is_small {
+                node.multiplexer.on_unary_call();
+            }
+            Ok(response.into_inner())
+        };
+        match attempts.within(&node, attempt).await {
+            Ok(response) => return Ok(response),
             Err(failure) => attempts.failed(&node, failure).await?,
         }
     }

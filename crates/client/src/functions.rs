@@ -4,6 +4,7 @@ use breccia_api::v1;
 use breccia_types::{Function, FunctionLimits, Slot};
 use bytes::Bytes;
 
+use crate::call::send_until_answered;
 use crate::client::Client;
 use crate::error::Error;
 use crate::request::{Caller, Operation, ReadOperation, Request, WriteOperation};
@@ -126,10 +127,13 @@ impl Operation for CallFunction {
     type Answer = Bytes;
 
     async fn run(self, caller: Caller) -> Result<Bytes, Error> {
-        let message = |request_id| v1::CallFunctionRequest { request_id, ..self.message };
-        let response = caller.write(self.slot, message, |node, request| async move {
-            node.functions().call(request).await
-        });
+        let (id, call) = caller.writing(self.slot);
+        let request_id = Bytes::copy_from_slice(id.as_bytes());
+        let message = v1::CallFunctionRequest { request_id, ..self.message };
+        let response =
+            send_until_answered(&caller.cluster, &call, message, |node, request| async move {
+                node.functions().call(request).await
+            });
         response.await.map(|response| response.reply)
     }
 }

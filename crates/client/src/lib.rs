@@ -77,6 +77,10 @@
 //! [`request_id`](Request::request_id). Some requests have further options, such as
 //! [`ttl`](Request::ttl).
 //!
+//! Clones of a client share their connections. Small requests for single keys, from any number of
+//! tasks, are sent together on one stream for each node, which is several times faster than a gRPC
+//! call for each. Dropping such a request does not cancel it on the node.
+//!
 //! # Retries
 //!
 //! The client retries a failed request until its deadline, with exponential backoff and jitter, if
@@ -121,6 +125,7 @@ mod cluster;
 mod config;
 mod events;
 mod failure;
+mod multiplex;
 mod node;
 mod retry;
 mod tls;

@@ -12,15 +12,19 @@ use breccia_api::v1::sql_client::SqlClient;
 use breccia_api::v1::tables_client::TablesClient;
 use breccia_types::limits::HTTP_BODY_BYTES_MAX;
 use parking_lot::Mutex;
+use prost::Message;
 use tonic::client::Grpc;
+use tonic::codegen::http::uri::PathAndQuery;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Request, Status};
+use tonic::{Request, Response, Status};
+use tonic_prost::ProstCodec;
 
 use crate::config::Config;
 use crate::error::Error;
+use crate::multiplex::Multiplexer;
 use crate::topology::Address;
 
 /// The keepalive interval and timeout of a connection that is waiting for a response. A node that
@@ -48,8 +52,10 @@ struct Probes {
 #[derive(Debug, Clone)]
 pub(crate) struct Node {
     pub(crate) address: Address,
-    connection: Connection,
+    /// Shared, because a node is cloned for each attempt, and a channel is expensive to clone.
+    connection: Arc<Connection>,
     watches: Arc<WatchConnections>,
+    pub(crate) multiplexer: Arc<Multiplexer>,
 }
 
 /// The connections that carry watches. Watches have no end, so they would otherwise use up the
@@ -65,7 +71,7 @@ struct WatchConnections {
 pub(crate) struct WatchPlace(Arc<Connection>);
 
 /// A connection that adds credentials to each request.
-type Connection = InterceptedService<Channel, Credentials>;
+pub(crate) type Connection = InterceptedService<Channel, Credentials>;
 
 /// The header `authorization`, if there is one.
 #[derive(Clone, Default)]
@@ -120,40 +126,55 @@ impl Node {
             .initial_stream_window_size(WATCH_WINDOW_BYTES)
             .initial_connection_window_size(WATCH_WINDOW_BYTES * (WATCHES_PER_CONNECTION_MAX + 1));
         let watches = Arc::new(WatchConnections { endpoint, credentials, open: Mutex::default() });
-        Self { address, connection, watches }
+        let multiplexer = Multiplexer::new(connection.clone());
+        Self { address, connection: Arc::new(connection), watches, multiplexer }
+    }
+
+    fn connection(&self) -> Connection {
+        Connection::clone(&self.connection)
     }
 
     pub(crate) fn key_value(&self) -> KeyValueClient<Connection> {
-        KeyValueClient::new(self.connection.clone())
+        KeyValueClient::new(self.connection())
             .max_decoding_message_size(HTTP_BODY_BYTES_MAX)
             .max_encoding_message_size(HTTP_BODY_BYTES_MAX)
     }
 
     pub(crate) fn tables(&self) -> TablesClient<Connection> {
-        TablesClient::new(self.connection.clone()).max_decoding_message_size(HTTP_BODY_BYTES_MAX)
+        TablesClient::new(self.connection()).max_decoding_message_size(HTTP_BODY_BYTES_MAX)
     }
 
     pub(crate) fn admin(&self) -> AdminClient<Connection> {
-        AdminClient::new(self.connection.clone()).max_decoding_message_size(HTTP_BODY_BYTES_MAX)
+        AdminClient::new(self.connection()).max_decoding_message_size(HTTP_BODY_BYTES_MAX)
     }
 
     pub(crate) fn sql(&self) -> SqlClient<Connection> {
-        SqlClient::new(self.connection.clone()).max_decoding_message_size(HTTP_BODY_BYTES_MAX)
+        SqlClient::new(self.connection()).max_decoding_message_size(HTTP_BODY_BYTES_MAX)
     }
 
     pub(crate) fn import(&self) -> ImportClient<Connection> {
-        ImportClient::new(self.connection.clone()).max_encoding_message_size(HTTP_BODY_BYTES_MAX)
+        ImportClient::new(self.connection()).max_encoding_message_size(HTTP_BODY_BYTES_MAX)
     }
 
     pub(crate) fn functions(&self) -> FunctionsClient<Connection> {
-        FunctionsClient::new(self.connection.clone())
+        FunctionsClient::new(self.connection())
             .max_decoding_message_size(HTTP_BODY_BYTES_MAX)
             .max_encoding_message_size(HTTP_BODY_BYTES_MAX)
     }
 
     /// Returns a generic gRPC client that can call any method.
     pub(crate) async fn any(&self) -> Result<Grpc<Connection>, Status> {
-        ready(self.connection.clone()).await
+        ready(self.connection()).await
+    }
+
+    /// Makes a unary call to the method with this path.
+    pub(crate) async fn unary<Q: Message + 'static, A: Message + Default + 'static>(
+        &self,
+        path: &'static str,
+        request: Request<Q>,
+    ) -> Result<Response<A>, Status> {
+        let codec = ProstCodec::<Q, A>::default();
+        self.any().await?.unary(request, PathAndQuery::from_static(path), codec).await
     }
 
     /// Returns a generic gRPC client for one watch, which must keep the place until it ends.

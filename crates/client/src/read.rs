@@ -3,6 +3,7 @@
 use breccia_api::v1;
 use breccia_types::{Slot, Timestamp};
 
+use crate::call::send_multiplexed;
 use crate::error::Error;
 use crate::request::{Caller, Operation, ReadOperation, Request};
 use crate::row::{Row, VersionPage};
@@ -20,10 +21,10 @@ impl Operation for Get {
     type Answer = Option<Row>;
 
     async fn run(self, caller: Caller) -> Result<Option<Row>, Error> {
-        let response = caller.read(Some(self.slot), self.message, |node, request| async move {
-            node.key_value().get(request).await
-        });
-        Ok(response.await?.row.map(Row::from))
+        let (call, path) = (caller.reading(Some(self.slot)), "/breccia.v1.KeyValue/Get");
+        let response: v1::GetResponse =
+            send_multiplexed(&caller.cluster, &call, path, self.message).await?;
+        Ok(response.row.map(Row::from))
     }
 }
 

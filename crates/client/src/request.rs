@@ -8,10 +8,11 @@ use breccia_api::{CONSISTENCY_METADATA, FUTURE_VERSIONS_METADATA, REQUEST_ID_MET
 use breccia_types::{RequestId, Slot};
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use prost::Message;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Response, Status};
 
-use crate::call::{Call, send_until_answered};
+use crate::call::{Call, send_multiplexed, send_until_answered};
 use crate::cluster::Cluster;
 use crate::consistency::Consistency;
 use crate::error::Error;
@@ -150,20 +151,17 @@ impl Caller {
         send_until_answered(&self.cluster, &self.reading(slot), message, send).await
     }
 
-    /// Sends a write for a slot. `message` builds the message from the bytes of the request id.
-    pub(crate) async fn write<M, T, F>(
+    /// Sends a write for a slot to the method with this path. `message` builds the message from the
+    /// bytes of the request id.
+    pub(crate) async fn write<Q: Message + Clone + 'static, A: Message + Default + 'static>(
         &self,
         slot: Option<Slot>,
-        message: impl FnOnce(Bytes) -> M,
-        send: impl Fn(Node, tonic::Request<M>) -> F,
-    ) -> Result<T, Error>
-    where
-        M: Clone,
-        F: Future<Output = Result<Response<T>, Status>>,
-    {
+        path: &'static str,
+        message: impl FnOnce(Bytes) -> Q,
+    ) -> Result<A, Error> {
         let (id, call) = self.writing(slot);
         let message = message(Bytes::copy_from_slice(id.as_bytes()));
-        send_until_answered(&self.cluster, &call, message, send).await
+        send_multiplexed(&self.cluster, &call, path, message).await
     }
 
     /// The options for calling a service function that writes. The request id is sent as metadata.
@@ -174,7 +172,7 @@ impl Caller {
     }
 
     /// The request id and the options for writing the rows of one slot, or of several.
-    fn writing(&self, slot: Option<Slot>) -> (RequestId, Call) {
+    pub(crate) fn writing(&self, slot: Option<Slot>) -> (RequestId, Call) {
         let id = self.request_id.unwrap_or_else(|| RequestId::new(rand::random()));
         let target = slot.map_or(Target::Anyone, Target::Leader);
         (id, self.call(target, Repetition::Recognised { request_id: Some(id) }))

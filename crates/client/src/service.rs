@@ -10,7 +10,7 @@ use prost::Message;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic_prost::ProstCodec;
 
-use crate::call::{Attempts, Call as Sending, send_until_answered};
+use crate::call::{Attempts, Call as Sending, send_multiplexed, send_until_answered};
 use crate::client::Client;
 use crate::error::Error;
 use crate::node::Node;
@@ -138,10 +138,11 @@ where
     async fn run(self, caller: Caller) -> Result<A, Error> {
         let path = self.path;
         let sending = K::sending(&caller, self.slot);
-        let send = |node: Node, request| async move {
-            let codec = ProstCodec::<Q, A>::default();
-            node.any().await?.unary(request, PathAndQuery::from_static(path), codec).await
-        };
+        // Methods without a key can run for a long time, and only a unary call can be canceled.
+        if self.slot.is_some() {
+            return send_multiplexed(&caller.cluster, &sending, path, self.request).await;
+        }
+        let send = |node: Node, request| async move { node.unary(path, request).await };
         send_until_answered(&caller.cluster, &sending, self.request, send).await
     }
 }

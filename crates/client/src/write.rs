@@ -25,9 +25,11 @@ impl Operation for Put {
 
     async fn run(self, caller: Caller) -> Result<Timestamp, Error> {
         let message = |request_id| v1::PutRequest { request_id, ..self.message };
-        let response = caller.write(Some(self.slot), message, |node, request| async move {
-            node.key_value().put(request).await
-        });
+        let response = caller.write::<_, v1::PutResponse>(
+            Some(self.slot),
+            "/breccia.v1.KeyValue/Put",
+            message,
+        );
         response.await.map(|response| Timestamp::from_micros(response.version_micros))
     }
 }
@@ -67,9 +69,11 @@ impl Operation for Delete {
 
     async fn run(self, caller: Caller) -> Result<bool, Error> {
         let message = |request_id| v1::DeleteRequest { request_id, ..self.message };
-        let response = caller.write(Some(self.slot), message, |node, request| async move {
-            node.key_value().delete(request).await
-        });
+        let response = caller.write::<_, v1::DeleteResponse>(
+            Some(self.slot),
+            "/breccia.v1.KeyValue/Delete",
+            message,
+        );
         response.await.map(|response| response.existed)
     }
 }
@@ -97,9 +101,11 @@ impl Operation for CompareAndSet {
 
     async fn run(self, caller: Caller) -> Result<Swap, Error> {
         let message = |request_id| v1::CompareAndSetRequest { request_id, ..self.message };
-        let response = caller.write(Some(self.slot), message, |node, request| async move {
-            node.key_value().compare_and_set(request).await
-        });
+        let response = caller.write::<_, v1::CompareAndSetResponse>(
+            Some(self.slot),
+            "/breccia.v1.KeyValue/CompareAndSet",
+            message,
+        );
         response.await.map(Swap::from)
     }
 }
@@ -132,9 +138,11 @@ impl Operation for Merge {
 
     async fn run(self, caller: Caller) -> Result<Timestamp, Error> {
         let message = |request_id| v1::MergeRequest { request_id, ..self.message };
-        let response = caller.write(Some(self.slot), message, |node, request| async move {
-            node.key_value().merge(request).await
-        });
+        let response = caller.write::<_, v1::MergeResponse>(
+            Some(self.slot),
+            "/breccia.v1.KeyValue/Merge",
+            message,
+        );
         response.await.map(|response| Timestamp::from_micros(response.version_micros))
     }
 }

@@ -7,9 +7,10 @@ mod fake;
 use std::time::Duration;
 
 use breccia_api::v1;
-use breccia_client::{Client, Code, Consistency, Error, RequestId, Table, TableOptions};
+use breccia_client::{Client, Code, Consistency, Error, RequestId, Table, TableOptions, Timestamp};
 use fake::{Fake, refused};
 use futures::TryStreamExt;
+use futures::future::try_join_all;
 use tonic::Status;
 
 async fn start() -> (Fake, Client, Table) {
@@ -114,4 +115,65 @@ async fn a_scan_goes_on_behind_the_last_page_that_came() {
     let asked = fake.seen();
     let asked: Vec<_> = asked.scans.iter().map(|scan| (&scan.cursor[..], scan.limit)).collect();
     assert_eq!(asked, [(&b""[..], 9), (b"behind b", 7), (b"behind b", 7)]);
+}
+
+/// Connects to a new node, and writes until the client uses a stream of calls.
+async fn multiplexing(tries_max: u32) -> (Fake, Table) {
+    let fake = Fake::start().await;
+    fake.accept_streams();
+    let client = Client::builder().tries_max(tries_max).connect([fake.address()]).await;
+    let table = client.expect("connects").table("t").await.expect("opens");
+    for _ in 0..1_000 {
+        table.put("k", "v").await.expect("puts");
+        if !fake.seen().multiplexed.is_empty() {
+            return (fake, table);
+        }
+    }
+    panic!("no stream was opened");
+}
+
+#[tokio::test]
+async fn concurrent_calls_share_a_message_and_get_their_own_results() {
+    let (fake, table) = multiplexing(1).await;
+    let versions: Vec<_> = (1..=50).map(Timestamp::from_micros).collect();
+    let puts = versions.iter().map(|version| table.put("k", "v").version(*version).into_future());
+    assert_eq!(try_join_all(puts).await.expect("puts"), versions);
+    assert!(fake.seen().multiplexed.iter().any(|calls| *calls > 1), "{:?}", fake.seen());
+
+    fake.fail([refused("key-too-long", "fix")]);
+    assert_eq!(table.put("k", "v").await.expect_err("rejected").code(), Some(Code::KeyTooLong));
+}
+
+#[tokio::test]
+async fn a_write_on_a_broken_stream_is_retried_with_its_id_or_has_an_unknown_outcome() {
+    let (fake, table) = multiplexing(2).await;
+    let before = fake.seen().request_ids.len();
+    fake.end_stream(broken());
+    table.put("k", "v").await.expect("the second attempt");
+    let seen = fake.seen();
+    assert!(matches!(&seen.request_ids[before..], [first, second] if first == second), "{seen:?}");
+
+    // From a unary call, this status would mean that nothing was written.
+    let (fake, table) = multiplexing(1).await;
+    fake.end_stream(Status::out_of_range("too long"));
+    let error = table.put("k", "v").await.expect_err("broken");
+    assert!(matches!(error, Error::OutcomeUnknown { .. }), "{error}");
+}
+
+#[tokio::test]
+async fn a_call_that_the_node_did_not_start_becomes_unary_within_the_same_attempt() {
+    let (fake, table) = multiplexing(1).await;
+    let unary = fake.seen().timeouts.len();
+    fake.end_stream(refused("shutting-down", "retry"));
+    table.put("k", "v").await.expect("puts");
+    assert_eq!(fake.seen().timeouts.len(), unary + 1);
+}
+
+#[tokio::test]
+async fn an_older_node_is_asked_for_a_stream_once_and_gets_unary_calls() {
+    let (fake, _, table) = start().await;
+    for _ in 0..50 {
+        table.put("k", "v").await.expect("puts");
+    }
+    assert_eq!((fake.seen().openings, fake.seen().timeouts.len()), (1, 50));
 }

@@ -19,6 +19,7 @@ mod progress;
 #[path = "../../breccia/src/table_view.rs"]
 mod table_view;
 
+mod client;
 mod driver;
 mod etcd;
 mod grpc;
@@ -199,8 +200,9 @@ async fn prepare(
     values: &Values,
 ) -> Result<Bench> {
     let mut connections = Vec::with_capacity(args.connections);
+    let mut clients = client::Clients::default();
     for number in 0..args.connections {
-        connections.push(Connection::open(target, number, node).await?);
+        connections.push(Connection::open(target, number, node, &mut clients).await?);
     }
     let mut server = String::new();
     if let Some(first) = connections.first_mut() {

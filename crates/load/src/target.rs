@@ -7,6 +7,7 @@ use anyhow::{Context, Result};
 use futures::future::join_all;
 
 use crate::args::Target;
+use crate::client::{ClientCaller, Clients};
 use crate::etcd::EtcdConnection;
 use crate::exit::{Exit, Failure};
 use crate::grpc::GrpcConnection;
@@ -85,7 +86,9 @@ pub(crate) enum Connection {
     Resp(RespConnection),
     /// To all nodes of a cluster that speaks it.
     RespCluster(RespClusterConnection),
-    /// To a node over gRPC.
+    /// To a node, through a shared Rust client.
+    Client(ClientCaller),
+    /// To a node, with unary gRPC calls.
     Grpc(GrpcConnection),
     /// To etcd.
     Etcd(EtcdConnection),
@@ -103,6 +106,7 @@ impl Connection {
         target: &Target,
         number: usize,
         node: Option<&InProcess>,
+        clients: &mut Clients,
     ) -> Result<Self> {
         let unreachable = || Failure::new(Exit::Unreachable, format!("cannot connect to {target}"));
         match target {
@@ -119,6 +123,10 @@ impl Connection {
                 Ok(Self::RespCluster(connection.with_context(unreachable)?))
             }
             Target::Grpc(addresses) => {
+                let caller = clients.caller(addresses.of(number)).await;
+                Ok(Self::Client(caller.with_context(unreachable)?))
+            }
+            Target::GrpcUnary(addresses) => {
                 let connection = GrpcConnection::connect(addresses.of(number)).await;
                 Ok(Self::Grpc(connection.with_context(unreachable)?))
             }
@@ -145,6 +153,7 @@ impl Connection {
         match self {
             Self::Resp(connection) => connection.execute(batch, done).await,
             Self::RespCluster(connection) => connection.execute(batch, done).await,
+            Self::Client(server) => call(server, batch, done).await,
             Self::Grpc(server) => call(server, batch, done).await,
             Self::Etcd(server) => call(server, batch, done).await,
             Self::InProcess(server) => call(server, batch, done).await,
@@ -157,7 +166,7 @@ impl Connection {
             Self::Resp(connection) => connection.describe().await.unwrap_or_default(),
             Self::RespCluster(connection) => connection.describe().await.unwrap_or_default(),
             Self::Etcd(_) => "etcd".to_owned(),
-            Self::Grpc(_) | Self::InProcess(_) => {
+            Self::Client(_) | Self::Grpc(_) | Self::InProcess(_) => {
                 format!("breccia_version:{}", env!("CARGO_PKG_VERSION"))
             }
         }

@@ -43,6 +43,20 @@ fn every_target_answers_and_two_are_compared() {
 }
 
 #[test]
+fn both_kinds_of_grpc_clients_scan_and_insert() {
+    let (dir, node) = Node::alone();
+    let [shared, unary] = ["grpc", "grpc+unary"].map(|kind| format!("{kind}://{}", node.http));
+    let args = ["bench", "--workload", "e", "--target", &shared, "--target", &unary];
+    let args: Vec<&str> = args.into_iter().chain(SMALL).collect();
+    let report = report(&run_with(dir.path(), &args, b"").ok());
+    for target in report["targets"].as_array().expect("targets") {
+        let round = &target["rounds"][0];
+        assert_eq!(round["failed"], 0, "{round}");
+        assert!(round["operations"]["scan"]["count"].as_u64() > Some(0), "{round}");
+    }
+}
+
+#[test]
 fn workloads_run_in_process() {
     let dir = tempfile::tempdir().expect("dir");
     for (workload, operation) in [("d", "insert"), ("e", "scan"), ("f", "read-modify-write")] {

@@ -1,5 +1,7 @@
 //! A node that answers as its script says, and notes what it was asked.
 
+mod multiplex;
+
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
@@ -7,6 +9,7 @@ use std::time::Duration;
 
 use breccia_api::v1::admin_server::{Admin, AdminServer};
 use breccia_api::v1::key_value_server::{KeyValue, KeyValueServer};
+use breccia_api::v1::multiplex_server::MultiplexServer;
 use breccia_api::v1::tables_server::{Tables, TablesServer};
 use breccia_api::{ACTOR_METADATA, CODE_METADATA, CONSISTENCY_METADATA, v1};
 use bytes::Bytes;
@@ -24,6 +27,10 @@ pub(crate) struct Seen {
     pub(crate) timeouts: Vec<Duration>,
     pub(crate) consistencies: Vec<Option<String>>,
     pub(crate) scans: Vec<v1::ScanRequest>,
+    /// The number of calls in each message of a stream of calls.
+    pub(crate) multiplexed: Vec<usize>,
+    /// The number of attempts to open a stream of calls.
+    pub(crate) openings: usize,
 }
 
 #[derive(Default)]
@@ -36,6 +43,10 @@ struct State {
     fails_for_ever: bool,
     /// What each scan streams.
     scans: VecDeque<Vec<Result<v1::ScanPage, Status>>>,
+    /// Whether the node accepts streams of calls, which older versions do not.
+    multiplexes: bool,
+    /// How the stream of calls ends when its next message arrives.
+    stream_end: Option<Status>,
     seen: Seen,
 }
 
@@ -50,6 +61,7 @@ impl Fake {
         fake.state(|state| state.address = listener.local_addr().expect("bound").to_string());
         let server = tonic::transport::Server::builder()
             .add_service(AdminServer::new(fake.clone()))
+            .add_service(MultiplexServer::new(fake.clone()))
             .add_service(TablesServer::new(fake.clone()))
             .add_service(KeyValueServer::new(fake.clone()));
         tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));

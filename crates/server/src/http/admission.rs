@@ -93,6 +93,18 @@ impl Admission {
         permit.map(ReductionPermit).map_err(|_| Overload::Reductions)
     }
 
+    /// Reserves memory for a call of `bytes` that arrived on a stream of calls.
+    pub(crate) async fn admit_call(
+        &self,
+        account: &Account,
+        bytes: usize,
+    ) -> Result<Reservation, Overload> {
+        let reservation = account.reservation();
+        let held = u32::try_from(bytes).unwrap_or(u32::MAX).saturating_add(BODILESS_BYTES);
+        self.grow(&reservation, REQUEST_BYTES + bytes * REQUEST_COPIES, held).await?;
+        Ok(reservation)
+    }
+
     /// Grows a reservation. A request that waits for memory holds up to `unread_bytes` of input
     /// outside the pool, so only a limited number may wait.
     async fn grow(

@@ -67,6 +67,11 @@ impl Deadline {
         self.or_after(self.page_timeout)
     }
 
+    /// Returns the deadline of a call that arrived on a stream of calls, with this metadata.
+    pub(crate) fn of_call(metadata: &HeaderMap, timeout: Duration) -> Result<Self, RequestError> {
+        Ok(Self { context: context(metadata)?, page_timeout: None }.or_after(Some(timeout)))
+    }
+
     /// Returns the deadline that [`enforce`] stored in a request's extensions.
     pub(crate) fn of(extensions: &axum::http::Extensions) -> Self {
         extensions.get().copied().unwrap_or_default()
@@ -103,18 +108,18 @@ fn asked_by(request: &Request, is_grpc: bool) -> Result<Deadline, RequestError> 
         true => (from_header(headers)?, page_timeout(headers)?),
         false => (from_query(request.uri())?, None),
     };
-    let context = match headers.get(FUTURE_VERSIONS_METADATA) {
-        None => RequestContext::default(),
-        Some(value) if value == "allow" => RequestContext::default().allowing_future_versions(),
-        Some(_) => {
-            let reason = "the only valid value is `allow`".to_owned();
-            return Err(RequestError::InvalidArgument {
-                argument: FUTURE_VERSIONS_METADATA,
-                reason,
-            });
-        }
-    };
-    Ok(Deadline { context, page_timeout }.or_after(timeout))
+    Ok(Deadline { context: context(headers)?, page_timeout }.or_after(timeout))
+}
+
+fn context(headers: &HeaderMap) -> Result<RequestContext, RequestError> {
+    match headers.get(FUTURE_VERSIONS_METADATA) {
+        None => Ok(RequestContext::default()),
+        Some(value) if value == "allow" => Ok(RequestContext::default().allowing_future_versions()),
+        Some(_) => Err(RequestError::InvalidArgument {
+            argument: FUTURE_VERSIONS_METADATA,
+            reason: "the only valid value is `allow`".to_owned(),
+        }),
+    }
 }
 
 fn from_query(uri: &Uri) -> Result<Option<Duration>, RequestError> {

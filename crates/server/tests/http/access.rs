@@ -39,12 +39,13 @@ const FOR_ALL_USERS: [&str; 6] = [
 ];
 /// What a user with any permission needs in order to find leaders.
 const FOR_ROUTING: [&str; 2] = ["GET /v1/nodes", "GET /v1/shards"];
-const METHODS_FOR_ALL_USERS: [&str; 6] = [
+const METHODS_FOR_ALL_USERS: [&str; 7] = [
     "/breccia.v1.Access/Authority",
     "/breccia.v1.Access/WhoAmI",
     "/breccia.v1.Admin/Nodes",
     "/breccia.v1.Admin/Shards",
     "/breccia.v1.Functions/List",
+    "/breccia.v1.Multiplex/Calls",
     "/breccia.v1.Tables/List",
 ];
 const COMMANDS_FOR_STRANGERS: &str = "auth quit reset";

@@ -21,7 +21,8 @@ receives fewer requests and the stall is barely visible. With --rate, operations
 rate regardless of the server, and latency is measured from the intended start time (corrected for \
 coordinated omission).")]
 pub(crate) struct BenchArgs {
-    /// The server to measure: resp://HOST:PORT (Breccia or Redis), grpc://HOST:PORT,
+    /// The server to measure: resp://HOST:PORT (Breccia or Redis), grpc://HOST:PORT (one Rust
+    /// client that all callers share), grpc+unary://HOST:PORT (unary calls, as from other languages),
     /// etcd://HOST:PORT, or inproc for a node in this process. To spread the connections over
     /// several addresses, separate them with commas. Repeat the option to compare two servers in
     /// alternating rounds
@@ -149,8 +150,10 @@ pub(crate) enum Target {
     RespWait(Addresses),
     /// `resp+cluster://HOST:PORT`: all nodes of a cluster, each key at the node that leads it.
     RespCluster(Addresses),
-    /// `grpc://HOST:PORT,...`: Breccia's gRPC front end.
+    /// `grpc://HOST:PORT,...`: Breccia's gRPC front end, through one Rust client for each address.
     Grpc(Addresses),
+    /// `grpc+unary://HOST:PORT,...`: the same, with a connection for each caller and unary calls.
+    GrpcUnary(Addresses),
     /// `etcd://HOST:PORT,...`: etcd's v3 API.
     Etcd(Addresses),
     /// `inproc`: a node in this process, without any network.
@@ -181,6 +184,7 @@ impl fmt::Display for Target {
             Self::RespWait(address) => write!(f, "resp+wait://{address}"),
             Self::RespCluster(address) => write!(f, "resp+cluster://{address}"),
             Self::Grpc(address) => write!(f, "grpc://{address}"),
+            Self::GrpcUnary(address) => write!(f, "grpc+unary://{address}"),
             Self::Etcd(address) => write!(f, "etcd://{address}"),
             Self::InProcess => f.write_str("inproc"),
         }
@@ -196,8 +200,8 @@ impl FromStr for Target {
         }
         let wrong = || {
             "use resp://HOST:PORT, resp+cluster://HOST:PORT, resp+wait://HOST:PORT, \
-             grpc://HOST:PORT, etcd://HOST:PORT or inproc; several addresses are separated by \
-             commas"
+             grpc://HOST:PORT, grpc+unary://HOST:PORT, etcd://HOST:PORT or inproc; several \
+             addresses are separated by commas"
                 .to_owned()
         };
         let (protocol, addresses) = text.split_once("://").ok_or_else(wrong)?;
@@ -211,6 +215,7 @@ impl FromStr for Target {
             "resp+wait" => Ok(Self::RespWait(addresses)),
             "resp+cluster" => Ok(Self::RespCluster(addresses)),
             "grpc" | "http" => Ok(Self::Grpc(addresses)),
+            "grpc+unary" => Ok(Self::GrpcUnary(addresses)),
             "etcd" => Ok(Self::Etcd(addresses)),
             _ => Err(wrong()),
         }
@@ -228,6 +233,7 @@ mod tests {
             "resp+wait://127.0.0.1:6379",
             "resp+cluster://h:1,h:2",
             "grpc://[::1]:7400,h:1",
+            "grpc+unary://h:1",
             "etcd://h:2",
             "inproc",
         ] {

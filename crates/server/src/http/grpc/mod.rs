@@ -38,6 +38,7 @@ mod functions;
 mod health;
 mod import;
 mod key_value;
+mod multiplex;
 mod reflection;
 mod service_admin;
 mod services;
@@ -132,7 +133,8 @@ pub(crate) fn router(app: &App) -> Router {
     routes.add_service(bounded!(FunctionsServer::new(app.clone())));
     #[cfg(feature = "sql")]
     routes.add_service(bounded!(SqlServer::new(app.clone())));
-    routes.routes().into_axum_router().reset_fallback().merge(reflection::router(app))
+    let generated = routes.routes().into_axum_router().reset_fallback();
+    generated.merge(multiplex::router(app)).merge(reflection::router(app))
 }
 
 /// Lists every method as `package.Service/Method`.

@@ -9,7 +9,7 @@ use bytes::{Buf, BufMut, Bytes};
 use futures::future::{BoxFuture, Ready, ready};
 use futures::stream::{self, BoxStream, StreamExt};
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
-use tonic::metadata::MetadataMap;
+use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::server::{Grpc, ServerStreamingService, StreamingService, UnaryService};
 use tonic::{Code, Status, Streaming};
 
@@ -53,16 +53,33 @@ struct ServiceCall {
     held: HeldBody,
 }
 
-impl ServiceCall {
-    /// Reads the request id and the consistency from a request's metadata.
-    fn caller(&self, metadata: &MetadataMap) -> Result<Caller, Status> {
-        let said = |name| metadata.get(name).map(|value| value.as_bytes().to_vec());
-        let id = said(REQUEST_ID_METADATA).and_then(|name| request_id(&name));
-        let asked = said(consistency::HEADER);
-        let consistency = asked.map(|asked| consistency::parse(&asked)).transpose();
-        let consistency = consistency.map_err(|error| status_of(&error))?;
-        Ok(Caller { id, within: self.deadline.time_left(), consistency })
-    }
+/// Whether the method is unary, or belongs to no service. In that case, [`call`] reports the error.
+pub(super) fn may_be_unary(app: &App, method: (&str, &str)) -> bool {
+    let shape = app.services.shape(method);
+    !shape.takes_stream && !shape.gives_stream
+}
+
+/// Handles one unary call that arrived on a stream of calls.
+pub(super) fn call<'a>(
+    app: &'a App,
+    method: (&'a str, &'a str),
+    deadline: Deadline,
+    request: tonic::Request<Bytes>,
+) -> BoxFuture<'a, Result<Bytes, Status>> {
+    Box::pin(async move {
+        check(app, method).map_err(|error| status_of(&error))?;
+        let caller = caller(request.metadata(), deadline)?;
+        app.services.call(method, request.into_inner(), caller).await.map_err(status_of_call)
+    })
+}
+
+/// Reads the request id and the consistency from a request's metadata.
+fn caller(metadata: &MetadataMap, deadline: Deadline) -> Result<Caller, Status> {
+    let entry = |name| metadata.get(name).map(AsciiMetadataValue::as_bytes);
+    let id = entry(REQUEST_ID_METADATA).and_then(request_id);
+    let consistency = entry(consistency::HEADER).map(consistency::parse).transpose();
+    let consistency = consistency.map_err(|error| status_of(&error))?;
+    Ok(Caller { id, within: deadline.time_left(), consistency })
 }
 
 impl StreamingService<Bytes> for ServiceCall {
@@ -71,7 +88,7 @@ impl StreamingService<Bytes> for ServiceCall {
     type Future = Ready<Result<tonic::Response<Self::ResponseStream>, Status>>;
 
     fn call(&mut self, request: tonic::Request<Streaming<Bytes>>) -> Self::Future {
-        let caller = match self.caller(request.metadata()) {
+        let caller = match caller(request.metadata(), self.deadline) {
             Ok(caller) => caller,
             Err(status) => return ready(Err(status)),
         };
@@ -103,7 +120,8 @@ impl ServerStreamingService<Bytes> for ServiceCall {
     type Future = BoxFuture<'static, Result<tonic::Response<Self::ResponseStream>, Status>>;
 
     fn call(&mut self, request: tonic::Request<Bytes>) -> Self::Future {
-        let (services, caller) = (self.app.services.clone(), self.caller(request.metadata()));
+        let (services, caller) =
+            (self.app.services.clone(), caller(request.metadata(), self.deadline));
         let (service, method) = (self.service.clone(), self.method.clone());
         let (app, deadline) = (self.app.clone(), self.deadline);
         Box::pin(async move {
@@ -121,7 +139,8 @@ impl UnaryService<Bytes> for ServiceCall {
     type Future = BoxFuture<'static, Result<tonic::Response<Bytes>, Status>>;
 
     fn call(&mut self, request: tonic::Request<Bytes>) -> Self::Future {
-        let (services, caller) = (self.app.services.clone(), self.caller(request.metadata()));
+        let (services, caller) =
+            (self.app.services.clone(), caller(request.metadata(), self.deadline));
         let (service, method) = (self.service.clone(), self.method.clone());
         Box::pin(async move {
             let reply = services.call((&service, &method), request.into_inner(), caller?).await;

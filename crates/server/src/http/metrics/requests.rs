@@ -1,6 +1,7 @@
 //! Counts and times requests.
 
 use std::collections::HashSet;
+use std::mem::take;
 use std::time::Instant;
 
 use axum::extract::{MatchedPath, Request, State};
@@ -12,7 +13,9 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
+use tonic::Code;
 
+use super::Metrics;
 use crate::http::app::App;
 use crate::http::grpc;
 
@@ -39,7 +42,7 @@ struct Method {
 struct Outcome {
     protocol: Protocol,
     method: String,
-    status: String,
+    status: u16,
 }
 
 /// The metrics of requests.
@@ -81,58 +84,72 @@ impl Requests {
     }
 }
 
-/// Counts a request as in flight until it is dropped, so that a request whose client disconnects
-/// does not stay counted.
-struct InFlight(Gauge);
+/// A request that is being timed. It counts as in flight until it is dropped, so that a request
+/// whose client disconnects does not stay counted.
+pub(crate) struct Measurement<'a> {
+    requests: &'a Requests,
+    method: Method,
+    started: Instant,
+}
 
-impl InFlight {
-    fn new(gauge: &Gauge) -> Self {
-        gauge.inc();
-        Self(gauge.clone())
+impl Metrics {
+    /// Starts to measure a gRPC call of the method with this path.
+    pub(crate) fn start_call(&self, path: &str) -> Measurement<'_> {
+        let known = self.requests.grpc_methods.get(path.trim_start_matches('/'));
+        self.start(Protocol::grpc, known.cloned())
+    }
+
+    fn start(&self, protocol: Protocol, method: Option<String>) -> Measurement<'_> {
+        self.requests.in_flight.inc();
+        let method = Method { protocol, method: method.unwrap_or_else(|| "unknown".to_owned()) };
+        Measurement { requests: &self.requests, method, started: Instant::now() }
     }
 }
 
-impl Drop for InFlight {
+impl Measurement<'_> {
+    /// Counts a gRPC call with its status code.
+    pub(crate) fn finish_call(self, code: Code) {
+        self.finish(code as u16);
+    }
+
+    fn finish(mut self, status: u16) {
+        let seconds = self.started.elapsed().as_secs_f64();
+        self.requests.seconds.get_or_create(&self.method).observe(seconds);
+        let (protocol, method) = (self.method.protocol, take(&mut self.method.method));
+        self.requests.total.get_or_create(&Outcome { protocol, method, status }).inc();
+    }
+}
+
+impl Drop for Measurement<'_> {
     fn drop(&mut self) {
-        self.0.dec();
+        self.requests.in_flight.dec();
     }
 }
 
 /// Counts and times one request.
 pub(crate) async fn measure(State(app): State<App>, request: Request, next: Next) -> Response {
-    let requests = &app.metrics.requests;
-    let protocol = match grpc::is_grpc(request.headers()) {
-        true => Protocol::grpc,
-        false => Protocol::rest,
-    };
+    if grpc::is_grpc(request.headers()) {
+        let measurement = app.metrics.start_call(request.uri().path());
+        let response = next.run(request).await;
+        measurement.finish_call(grpc_status(&response));
+        return response;
+    }
     let route = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
-    let method = match (protocol, request.method().as_str(), route) {
-        (Protocol::grpc, ..) => {
-            requests.grpc_methods.get(request.uri().path().trim_start_matches('/')).cloned()
-        }
-        (_, verb @ ("GET" | "HEAD" | "PUT" | "POST" | "DELETE"), Some(route)) => {
+    let method = match (request.method().as_str(), route) {
+        (verb @ ("GET" | "HEAD" | "PUT" | "POST" | "DELETE"), Some(route)) => {
             Some(format!("{verb} {route}"))
         }
         _ => None,
     };
-    let method = method.unwrap_or_else(|| "unknown".to_owned());
-    let started = Instant::now();
-    let in_flight = InFlight::new(&requests.in_flight);
+    let measurement = app.metrics.start(Protocol::rest, method);
     let response = next.run(request).await;
-    drop(in_flight);
-    let status = match protocol {
-        Protocol::grpc => grpc_status(&response),
-        Protocol::rest => response.status().as_str().to_owned(),
-    };
-    let label = Method { protocol, method: method.clone() };
-    requests.seconds.get_or_create(&label).observe(started.elapsed().as_secs_f64());
-    requests.total.get_or_create(&Outcome { protocol, method, status }).inc();
+    measurement.finish(response.status().as_u16());
     response
 }
 
 /// A call that failed immediately has its status in the headers. Any other call counts as
 /// successful.
-fn grpc_status(response: &Response) -> String {
-    let status = response.headers().get("grpc-status").and_then(|value| value.to_str().ok());
-    status.unwrap_or("0").to_owned()
+fn grpc_status(response: &Response) -> Code {
+    let status = response.headers().get("grpc-status");
+    status.map_or(Code::Ok, |status| Code::from_bytes(status.as_bytes()))
 }
