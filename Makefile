@@ -17,7 +17,7 @@ BUILD = cargo build $(if $(filter quick,$(PROFILE)),$(BUILD_QUICK),--profile $(P
 # Builds two targets in parallel. make's job server limits their jobs to the number of processors.
 SIDE_BY_SIDE := $(MAKE) --no-print-directory -j$(shell nproc)
 
-.PHONY: help setup build run cluster install package test-install test-spark test format lint prove bench bench-cluster bench-backup bench-tls bench-service bench-first-build bench-examples bench-questions bench-tpch bench-columns example-wallet redis-suite clean
+.PHONY: help setup build run cluster install package test-install test-spark test format lint prove bench bench-grpc bench-cluster bench-backup bench-tls bench-service bench-first-build bench-examples bench-questions bench-tpch bench-columns example-wallet redis-suite clean
 
 help: ## List the targets
 	@grep -hE '^[a-z%-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 16
@@ -108,6 +108,9 @@ prove: build ## Inject faults into a cluster under load for SECONDS (1800); opti
 bench: build ## Compare the store with raw RocksDB, and the node with redis-server
 	@tools/setup.sh redis-server:redis-server redis-tools:redis-benchmark
 	@$(ENV) tools/bench.sh
+
+bench-grpc: build ## Compare the Rust client and unary gRPC calls with the Redis protocol
+	@$(ENV) tools/bench-grpc.sh
 
 bench-cluster: build ## Compare three nodes with a three-node etcd cluster, and with Redis with replicas
 	@tools/setup.sh etcd-server:etcd redis-server:redis-server redis-tools:redis-cli
