@@ -305,7 +305,7 @@ mod tests {
 
     #[test]
     fn a_type_must_hold_every_value_without_loss() {
-        use ColumnType::{Boolean, Float, Integer, Text, Timestamp};
+        use ColumnType::{Boolean, Date, Float, Integer, Text, Timestamp};
         for (texts, want) in [
             (&["1", "-2", "0", "NA", ""][..], Integer),
             (&["9223372036854775807"], Integer),
@@ -326,7 +326,8 @@ mod tests {
             (&["2013-01-01T10:00:00Z", "9999-12-31T23:59:59Z"], Timestamp),
             (&["2013-01-01 10:00:00", "9999-12-31 23:59:59"], Timestamp),
             (&["2013-13-01T10:00:00Z"], Text),
-            (&["2013-01-01"], Text),
+            (&["2013-01-01"], Date),
+            (&["2013-02-30"], Text),
             (&["1", "2013-01-01T10:00:00Z"], Text),
             (&["NA", ""], Text),
             (&[" 1"], Text),

@@ -270,12 +270,12 @@ mod tests {
 
     #[test]
     fn rows_without_a_version_tell_no_types() {
-        use ColumnType::{Integer, Text};
+        use ColumnType::{Date, Integer};
         let text = "id,at,n,more\n1,2026-01-01,1,1\n2,never,2,x\n3,2026-01-03,3,3\n4,,4,w\n";
         let (name, column_type) = ("n".to_owned(), ColumnType::Integer);
         let declared = [Column { name, column_type, nullable: false }];
         let survey = surveyed(text, Asked::key("{id}").version("at"), &declared).expect("valid");
-        assert_eq!(types(&survey), [Integer, Text, Integer, Integer]);
+        assert_eq!(types(&survey), [Integer, Date, Integer, Integer]);
     }
 
     #[test]
