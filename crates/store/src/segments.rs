@@ -250,7 +250,8 @@ impl Segments<'_> {
             && (lower, upper) == (&range.lower, &range.upper)
             && cut.blocks.is_none()
         {
-            cut.blocks = Blocks::new(starts, cut.version.written, &self.shard.cache.for_blocks);
+            cut.blocks =
+                Blocks::new(range, starts, cut.version.written, &self.shard.cache.for_blocks);
         }
     }
 
@@ -268,7 +269,7 @@ impl Segments<'_> {
         let since = versions.map(|version| version.written).fold(self.ended, u64::min);
         let state = self.shard.state.lock();
         let blocks = state.cuts.get(lower).filter(|cut| cut.version.id == id)?.blocks.as_ref()?;
-        Some((kept, blocks.written.iter().map(|written| *written > since).collect()))
+        Some((kept, blocks.written_since(since)))
     }
 
     /// Removes the boundaries within a range.
