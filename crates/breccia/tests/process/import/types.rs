@@ -57,3 +57,16 @@ fn a_decimal_column_keeps_every_digit_and_rejects_what_it_cannot_hold() {
         assert_eq!(sum, "4,12345678901234567891.00");
     }
 }
+
+#[test]
+fn dates_in_other_forms_stay_text_with_advice_that_works() {
+    let (_dir, node) = Node::alone();
+    let text = "id,day,either,version\n1,15 Jan 2026,1/2/2026,1.2.3\n2,1 Feb 2026,3/4/2026,2.1.7\n";
+    let said = import(&node, "t", text, &KEY);
+    assert_eq!(types_of(&node, "t")[1..], ["text"; 3]);
+    let notes: Vec<_> = said.err.lines().filter(|line| line.contains("to_date")).collect();
+    let [day, either] = notes[..] else { panic!("{said:?}") };
+    assert!(day.contains("column day") && day.ends_with("format '%d %b %Y'"), "{day}");
+    assert!(either.ends_with("format '%d/%m/%Y' or '%m/%d/%Y'"), "{either}");
+    assert_eq!(sql(&node, "select min(to_date(day, '%d %b %Y')) from t"), "2026-01-15");
+}

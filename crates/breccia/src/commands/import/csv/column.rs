@@ -3,6 +3,7 @@
 use anyhow::Result;
 use breccia_types::ColumnType;
 
+use super::dates::DateFormats;
 use crate::commands::import::format::Decimal;
 use crate::commands::import::inference::Evidence;
 use crate::field::{Commas, has_thousands_commas, number, with_point};
@@ -42,6 +43,7 @@ pub(super) struct Surveyed {
     /// The fields that are not numbers, and the number of those that are.
     texts: Tally,
     numbers: u64,
+    dates: DateFormats,
 }
 
 /// What the other columns and the delimiter indicate about ambiguous separators.
@@ -104,6 +106,7 @@ impl Surveyed {
             placeholders: Tally::default(),
             texts: Tally::default(),
             numbers: 0,
+            dates: DateFormats::default(),
         })
     }
 
@@ -112,6 +115,7 @@ impl Surveyed {
         if self.is_placeholder(text) {
             return self.placeholders.add(line, text);
         }
+        self.dates.observe(text);
         let is_grouped = self.decimal != Some(Decimal::Comma) && has_thousands_commas(text);
         if is_grouped && self.without_commas.is_none() {
             self.without_commas = Some(self.evidence.clone());
@@ -209,6 +213,7 @@ impl Surveyed {
                  stands for a missing value, drop the table and import the file with --null"
             ));
         }
+        notes.extend(self.dates.note(name).filter(|_| is_inferred_text));
         notes
     }
 

@@ -4,6 +4,7 @@
 //! and `rows` converts the records. An export encodes its own types and is read once.
 
 mod column;
+mod dates;
 mod dialect;
 mod records;
 mod rows;
