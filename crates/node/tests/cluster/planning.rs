@@ -15,6 +15,9 @@ async fn a_drain_ends_in_the_placement_that_was_planned_for_it() {
         node.plan(PlanOptions::default()).await.is_ok_and(|plan| plan.moves.is_empty())
     })
     .await;
+    // The plan comes from the meta shard's leader, which may know of a move before this node does.
+    // Each request for a plan first brings the node up to date.
+    assert!(node.plan(PlanOptions::default()).await.expect("a plan").moves.is_empty());
     let replicas = || -> BTreeSet<_> {
         let placement = node.placement();
         let of = |(shard, _)| placement.replicas(shard).iter().map(move |it| (shard, it.node));
