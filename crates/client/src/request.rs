@@ -2,7 +2,7 @@
 
 use std::future::IntoFuture;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use breccia_api::{CONSISTENCY_METADATA, FUTURE_VERSIONS_METADATA, REQUEST_ID_METADATA};
 use breccia_types::{RequestId, Slot};
@@ -173,7 +173,7 @@ impl Caller {
 
     /// The request id and the options for writing the rows of one slot, or of several.
     pub(crate) fn writing(&self, slot: Option<Slot>) -> (RequestId, Call) {
-        let id = self.request_id.unwrap_or_else(|| RequestId::new(rand::random()));
+        let id = self.request_id.unwrap_or_else(new_request_id);
         let target = slot.map_or(Target::Anyone, Target::Leader);
         (id, self.call(target, Repetition::Recognised { request_id: Some(id) }))
     }
@@ -204,4 +204,13 @@ impl Caller {
         let metadata = metadata.or_else(|| self.allows_future_versions.then(allow));
         Call { target, repetition, deadline, metadata }
     }
+}
+
+/// Returns the current time in milliseconds, followed by 80 random bits. Shards store ids in key
+/// order, and inserting adjacent keys is cheaper than inserting scattered ones.
+fn new_request_id() -> RequestId {
+    const RANDOM_BITS: u32 = 80;
+    let millis = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
+    let random = rand::random::<u128>() >> (u128::BITS - RANDOM_BITS);
+    RequestId::new((millis << RANDOM_BITS | random).to_be_bytes())
 }
