@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use breccia_api::multiplex;
 use breccia_monoid as monoid;
 use breccia_resources::memory;
 use breccia_server::http::limits as http;
@@ -78,6 +79,8 @@ fn every_limit_is_the_one_of_the_code() {
         ("default page length of a scan or history", rows_of(all::PAGE_ROWS_DEFAULT)),
         ("maximum page length of a scan or history", rows_of(all::PAGE_ROWS_MAX)),
         ("page size", size(all::PAGE_BYTES_MAX)),
+        ("message size in `Multiplex/Calls`", size(multiplex::REQUEST_BYTES_MAX)),
+        ("calls per message in `Multiplex/Calls`", grouped(multiplex::CALLS_MAX)),
         ("REST request body or gRPC message size", size(all::HTTP_BODY_BYTES_MAX)),
         ("default request timeout", time(all::REQUEST_DEADLINE_DEFAULT)),
         ("request ids stored per shard", grouped(all::REQUEST_IDS_PER_SHARD_MAX)),
