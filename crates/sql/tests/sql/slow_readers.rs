@@ -83,5 +83,14 @@ async fn an_unread_buffer_is_cancelled_when_its_memory_is_needed() {
         unread.push(buffer.into_stream());
     }
     assert_eq!(unread.pop().unwrap().try_collect::<Vec<_>>().await.map(|it| it.len()), Ok(30));
-    assert_eq!(unread.remove(0).try_collect::<Vec<_>>().await.map(drop), Err(SqlError::Cancelled));
+    // A buffer counts as unread once its task has started, and tasks start in any order. The
+    // ledger's own tests check that the oldest result is chosen.
+    let read = unread.into_iter().map(|chunks| chunks.try_collect::<Vec<_>>());
+    let lengths: Vec<_> =
+        join_all(read).await.into_iter().map(|it| it.map(|it| it.len())).collect();
+    assert!(lengths.contains(&Err(SqlError::Cancelled)), "{lengths:?}");
+    assert!(
+        lengths.iter().all(|it| matches!(it, Ok(30) | Err(SqlError::Cancelled))),
+        "{lengths:?}"
+    );
 }
