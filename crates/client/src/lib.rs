@@ -77,9 +77,9 @@
 //! [`request_id`](Request::request_id). Some requests have further options, such as
 //! [`ttl`](Request::ttl).
 //!
-//! Clones of a client share their connections. Small requests for single keys, from any number of
-//! tasks, are sent together on one stream for each node, which is several times faster than a gRPC
-//! call for each. Dropping such a request does not cancel it on the node.
+//! Clones of a client share their connections. Small gets, writes and service calls with a key are
+//! sent together on one stream for each node, which is faster than a gRPC call for each. Dropping
+//! such a request does not cancel it on the node.
 //!
 //! # Retries
 //!
