@@ -1,11 +1,17 @@
-//! Compiles the one piece of C++ that the store needs, against the headers of the linked RocksDB.
+//! Compiles the store's extensions to RocksDB, against the headers of the linked library.
 
+use std::env;
 use std::error::Error;
+use std::path::Path;
 
-const SOURCE: &str = "src/rocks/resumable.cc";
+const SOURCES: [&str; 2] = ["src/rocks/memtable.cc", "src/rocks/resumable.cc"];
 
 fn main() -> Result<(), Box<dyn Error>> {
-    println!("cargo::rerun-if-changed={SOURCE}");
+    for source in SOURCES {
+        println!("cargo::rerun-if-changed={source}");
+    }
+    // The public headers only declare the arena that a write buffer allocates from.
+    let internal = Path::new(&env::var("DEP_ROCKSDB_CARGO_MANIFEST_DIR")?).join("rocksdb");
     cc::Build::new()
         .cpp(true)
         .std("c++20")
@@ -13,10 +19,12 @@ fn main() -> Result<(), Box<dyn Error>> {
         .flag("-fno-rtti")
         .define("NDEBUG", "1")
         .flag("-isystem")
-        .flag(std::env::var("DEP_ROCKSDB_INCLUDE")?)
+        .flag(env::var("DEP_ROCKSDB_INCLUDE")?)
+        .flag("-isystem")
+        .flag(internal)
         .opt_level(2)
         .debug(false)
-        .file(SOURCE)
-        .try_compile("breccia_resumable")?;
+        .files(SOURCES)
+        .try_compile("breccia_rocksdb")?;
     Ok(())
 }

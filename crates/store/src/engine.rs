@@ -286,6 +286,10 @@ pub trait Engine: Send + Sync + 'static {
         durability: Durability,
     ) -> Result<(), StoreError>;
 
+    /// Hints that these rows, given by shard and raw key, are about to be read with
+    /// [`ShardEngine::get_cached`]. Never waits for the disk.
+    fn prefetch(&self, _rows: &[(ShardId, Vec<u8>)]) {}
+
     /// Makes all earlier writes survive a power failure.
     ///
     /// # Errors

@@ -12,7 +12,7 @@ use breccia_types::{ShardId, TableId, Timestamp};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use bed::{Bed, SHARD, range, raw};
+use bed::{Bed, SHARD, contents, range, raw};
 
 const LONG: usize = 100_000;
 const ROWS: u32 = 80;
@@ -117,6 +117,46 @@ fn a_shard_takes_little_more_than_what_is_alive_whatever_became_of_the_rest() {
         let most = alive * 13 / 10 + SPARE_BYTES;
         assert!(taken <= most, "{what}: {taken} bytes are taken, and {alive} are alive");
     }
+}
+
+/// The number of large rows whose size makes a shard collect more files.
+const LARGE_ROWS: u32 = 200;
+
+/// Returns a shard of large rows, a tenth of which were overwritten in each of ten further files.
+fn uncompacted_large_rows() -> Bed {
+    let bed = Bed::rocks();
+    let shard = bed.shard(SHARD);
+    put(&bed, 0..LARGE_ROWS, LONG, None);
+    shard.flush().expect("flushes");
+    for _ in 0..10 {
+        put(&bed, 0..LARGE_ROWS / 10, LONG, None);
+        shard.flush().expect("flushes");
+    }
+    bed
+}
+
+#[test]
+fn a_shard_of_large_rows_collects_files_and_can_be_exported_with_them() {
+    let bed = uncompacted_large_rows();
+    let export = bed.export(SHARD);
+    assert!(export.files().len() > 11, "{:?}", export.files());
+    let (other, rows) = (bed.another(), contents(bed.shard(SHARD).as_ref()));
+    assert_eq!(rows.len(), LARGE_ROWS as usize);
+    assert!(contents(other.import(&export).as_ref()) == rows);
+    assert!(contents(bed.reopen().shard(SHARD).as_ref()) == rows);
+}
+
+#[test]
+fn overwritten_large_rows_are_reclaimed_while_writes_continue() {
+    let bed = uncompacted_large_rows();
+    let shard = bed.shard(SHARD);
+    assert_eq!(shard.reclaimable(EXPIRY), [], "the shard is busy");
+    put(&bed, 0..LARGE_ROWS / 10, LONG, None);
+    let ranges = shard.reclaimable(EXPIRY);
+    shard.flush().expect("flushes");
+    ranges.iter().for_each(|range| shard.compact(range));
+    let taken = usize::try_from(shard.usage().disk_bytes).expect("small");
+    assert!(taken <= LARGE_ROWS as usize * LONG * 13 / 10, "{taken} bytes");
 }
 
 /// Of these, one in 2,500 is long.

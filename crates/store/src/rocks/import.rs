@@ -174,7 +174,7 @@ impl RocksEngine {
         create: impl FnOnce(&str, &rocksdb::Options) -> Result<(), rocksdb::Error>,
     ) -> Result<RocksShard, StoreError> {
         let horizon = Arc::new(Horizon::default());
-        let options = self.tuning.shard_family(Arc::clone(&self.rules), Arc::clone(&horizon));
+        let options = self.tuning.shard_family(Arc::clone(&self.rules), Arc::clone(&horizon))?;
         create(&family.to_string(), &options)
             .map_err(|error| StoreError::from_rocks(&error, "creating a shard", family.shard))?;
         self.shard_of(family, horizon)

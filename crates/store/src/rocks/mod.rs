@@ -28,7 +28,9 @@ mod flush;
 mod generation;
 mod hidden;
 mod import;
+mod large_rows;
 mod levels;
+mod memtable;
 mod old_versions;
 mod open_files;
 mod options;
@@ -170,7 +172,7 @@ impl RocksEngine {
                 Some(family) => {
                     let horizon = Arc::new(Horizon::default());
                     horizons.insert(family, Arc::clone(&horizon));
-                    tuning.shard_family(Arc::clone(&rules), horizon)
+                    tuning.shard_family(Arc::clone(&rules), horizon)?
                 }
                 None => tuning.plain_family(),
             };
@@ -213,7 +215,8 @@ impl RocksEngine {
         batches: &[(ShardId, ShardBatch)],
         shards: &BTreeMap<ShardId, Arc<RocksShard>>,
     ) -> Result<WriteBatch, StoreError> {
-        let mut filled = WriteBatch::default();
+        let bytes = batches.iter().flat_map(|(_, batch)| batch.rows()).map(framed_bytes).sum();
+        let mut filled = WriteBatch::with_capacity_bytes(bytes);
         for (shard, batch) in batches {
             let opened = shards.get(shard).ok_or(StoreError::NoSuchShard { shard: *shard })?;
             let family = opened.family();
@@ -236,7 +239,7 @@ impl RocksEngine {
                     }
                 }
             }
-            opened.note_written(filled.size_in_bytes() - before);
+            opened.note_written(batch.len(), filled.size_in_bytes() - before);
         }
         Ok(filled)
     }
@@ -308,7 +311,18 @@ impl Engine for RocksEngine {
         if durability == Durability::Volatile {
             opened().for_each(|(shard, _)| shard.note_volatile());
         }
+        if written.is_ok() {
+            opened().for_each(|(shard, _)| shard.adapt_compaction());
+        }
         written
+    }
+
+    fn prefetch(&self, rows: &[(ShardId, Vec<u8>)]) {
+        let Some(shards) = self.shards.try_read() else { return };
+        let mut located = Vec::with_capacity(rows.len());
+        located
+            .extend(rows.iter().filter_map(|(id, key)| Some(shards.get(id)?.rows().locate(key))));
+        self.tuning.rows().prefetch(&located);
     }
 
     fn sync(&self) -> Result<(), StoreError> {
@@ -389,6 +403,12 @@ impl Drop for RocksEngine {
         }
         self.database.cancel_all_background_work(true);
     }
+}
+
+/// Estimates the size of a change in a RocksDB write.
+fn framed_bytes((key, pending): (&[u8], &Pending)) -> usize {
+    const FRAMING_BYTES: usize = 24;
+    FRAMING_BYTES + key.len() + if let Pending::Put(value) = pending { value.len() } else { 0 }
 }
 
 /// Rejects a directory whose database is required but missing, or is incomplete. RocksDB would

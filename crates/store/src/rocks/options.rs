@@ -10,11 +10,14 @@ use rocksdb::{
 };
 
 use crate::engine::MemoryUsage;
+use crate::error::StoreError;
 use crate::retention::{Horizon, RetentionRules};
 use crate::row;
 use crate::segments::SegmentCache;
 
 use super::filter::ExpiryFilterFactory;
+use super::large_rows;
+use super::memtable::btree_options;
 use super::open_files::DatabaseRole;
 use super::row_cache::RowCache;
 use super::wal::replay_buffer_bytes;
@@ -171,8 +174,10 @@ impl Tuning {
         &self,
         rules: Arc<RetentionRules>,
         horizon: Arc<Horizon>,
-    ) -> Options {
-        let mut options = self.plain_family();
+    ) -> Result<Options, StoreError> {
+        let mut options = self.family(btree_options()?);
+        options.set_level_zero_slowdown_writes_trigger(large_rows::SLOWDOWN_FILES);
+        options.set_level_zero_stop_writes_trigger(large_rows::STOP_FILES);
         options.set_merge_operator_associative("breccia.monoid.v1", |_key, present, operands| {
             row::merge_states(present.into_iter().chain(operands.iter()))
         });
@@ -186,7 +191,7 @@ impl Tuning {
             DELETION_TRIGGER,
             DELETION_RATIO,
         );
-        options
+        Ok(options)
     }
 
     /// Returns the fraction of its write buffer that the next shard's filter takes. The final
@@ -199,8 +204,13 @@ impl Tuning {
         bytes as f64 / self.write_buffer_bytes as f64
     }
 
-    /// The options of any family.
+    /// The options of a family without a shard's rows.
     pub(crate) fn plain_family(&self) -> Options {
+        self.family(Options::default())
+    }
+
+    /// Adds the options that all families have.
+    fn family(&self, mut options: Options) -> Options {
         let mut table = BlockBasedOptions::default();
         table.set_block_cache(&self.cache);
         table.set_block_size(BLOCK_BYTES);
@@ -210,7 +220,6 @@ impl Tuning {
         table.set_optimize_filters_for_memory(true);
         table.set_format_version(6);
 
-        let mut options = Options::default();
         options.set_block_based_table_factory(&table);
         options.set_write_buffer_size(self.write_buffer_bytes);
         options.set_arena_block_size(ARENA_BLOCK_BYTES);

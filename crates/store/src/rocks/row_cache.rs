@@ -1,42 +1,36 @@
-//! A cache of frequently read rows, in front of RocksDB. A hit takes one hash lookup, whereas a
-//! search in a write buffer takes twenty steps that each miss the CPU caches. The absence of a row
-//! is cached too.
+//! A cache of frequently read rows, in front of RocksDB. A hit takes one hash lookup, whereas
+//! RocksDB searches the write buffers and several files. The absence of a row is cached too.
 //!
 //! A read never returns an older row than an earlier read did. While a shard is being written,
 //! reads bypass the cache, because the new row may already be visible in the database. A read that
-//! misses inserts a placeholder for the value that it then reads from the database. A write removes
-//! the placeholders of its rows, because their readers may have read the database before the write.
+//! misses caches the value from the database only if no write to the shard has begun since the miss.
 
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
-use bytes::{Buf, Bytes};
-use quick_cache::sync::{Cache, DefaultLifecycle, GuardResult, PlaceholderGuard};
-use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
+use bytes::Bytes;
+use parking_lot::Mutex;
 
 use crate::batch::{Pending, ShardBatch};
 use crate::error::StoreError;
 
+use self::table::{RowKey, RowTable, Stored};
+
+mod table;
 #[cfg(test)]
 mod tests;
 
-/// The approximate fixed overhead of a cached row, in bytes.
-const OVERHEAD_BYTES: usize = 96;
-/// A row's size divided by this is added to its weight, to account for the allocator's size
-/// classes.
-const OVERHEAD_DIVISOR: usize = 8;
-/// The capacity that shares one lock. Such a partition is cleaned up as a whole while readers wait.
-const LOCKED_BYTES: usize = 1 << 20;
-/// The largest cached value. For larger values, the lookup is a small part of the cost of a read.
-const VALUE_BYTES_MAX: usize = 16 << 10;
+/// The capacity that shares one lock. Readers of a partition wait while its table grows.
+const PARTITION_BYTES: usize = 1 << 20;
+/// The number of written rows that are prefetched together.
+const PREFETCHED_ROWS: usize = 32;
 
 /// The cached rows of all shards of a node, within one size limit.
 pub(super) struct RowCache {
-    /// The rows by hash. Two rows with the same hash cannot be cached at the same time.
-    rows: Cache<u64, CachedRow, RowWeighter>,
+    /// At least one partition.
+    partitions: Box<[Mutex<RowTable>]>,
     hasher: RandomState,
     eras: AtomicU64,
 }
@@ -66,10 +60,11 @@ pub(super) enum RowLookup<'a> {
     Nothing,
 }
 
-/// A placeholder for a row, which is valid until the row is written.
+/// Permission to cache a row, which is valid until the shard is written.
 pub(super) struct Placeholder<'a> {
-    guard: PlaceholderGuard<'a, u64, CachedRow, RowWeighter, DefaultHashBuilder, Lifecycle>,
-    era: u64,
+    rows: &'a ShardRowCache,
+    /// The shard's write counter at the time of the miss.
+    writes: u64,
 }
 
 /// A write in progress. If it is dropped without a call to `end`, the shard's reads bypass the
@@ -82,48 +77,43 @@ pub(super) struct RowCacheWrite<'a> {
     writes: u64,
 }
 
-#[derive(Clone)]
-struct CachedRow {
-    era: u64,
-    key_bytes: u32,
-    is_absent: bool,
-    /// The raw key, then the value.
-    bytes: Arc<[u8]>,
+/// A row's key, and the partition that may cache it.
+pub(super) struct LocatedRow<'a> {
+    partition: &'a Mutex<RowTable>,
+    key: RowKey<'a>,
 }
-
-#[derive(Clone)]
-struct RowWeighter;
-
-type Lifecycle = DefaultLifecycle<u64, CachedRow>;
 
 impl RowCache {
     /// Creates a cache with a capacity of `bytes`.
-    #[expect(clippy::expect_used, reason = "building cannot fail once the capacity is set")]
     pub(super) fn new(bytes: usize) -> Self {
-        let options = OptionsBuilder::new()
-            .shards(bytes / LOCKED_BYTES)
-            .weight_capacity(u64::try_from(bytes).unwrap_or(u64::MAX))
-            .build()
-            .expect("a capacity");
-        let (hasher, lifecycle) = (DefaultHashBuilder::default(), Lifecycle::default());
-        Self {
-            rows: Cache::with_options(options, RowWeighter, hasher, lifecycle),
-            hasher: RandomState::new(),
-            eras: AtomicU64::default(),
-        }
+        let count = (bytes / PARTITION_BYTES).max(1);
+        let partitions = (0..count).map(|_| Mutex::new(RowTable::new(bytes / count))).collect();
+        Self { partitions, hasher: RandomState::new(), eras: AtomicU64::default() }
     }
 
     /// Returns the size of the cached rows, in bytes.
     pub(super) fn bytes(&self) -> u64 {
-        self.rows.weight()
+        self.partitions.iter().map(|rows| rows.lock().bytes() as u64).sum()
     }
 
     fn next_era(&self) -> u64 {
         self.eras.fetch_add(1, Ordering::Relaxed)
     }
 
-    fn hash(&self, era: u64, key: &[u8]) -> u64 {
-        self.hasher.hash_one((era, key))
+    /// Starts loading rows into the CPU caches, so that their lookups wait for memory together
+    /// rather than one after another.
+    pub(super) fn prefetch(&self, rows: &[LocatedRow<'_>]) {
+        rows.iter().for_each(|row| row.partition.lock().prefetch_slots(row.key.hash));
+        rows.iter().for_each(|row| row.partition.lock().prefetch_row(row.key.hash));
+    }
+
+    #[expect(clippy::indexing_slicing, reason = "the index is scaled to the length")]
+    #[expect(clippy::cast_possible_truncation, reason = "each half of the hash has its own use")]
+    fn locate<'a>(&'a self, era: u64, raw: &'a [u8]) -> LocatedRow<'a> {
+        let hash = self.hasher.hash_one((era, raw));
+        let partition = ((hash >> 32) * self.partitions.len() as u64) >> 32;
+        let key = RowKey { era, raw, hash: hash as u32 };
+        LocatedRow { partition: &self.partitions[partition as usize], key }
     }
 }
 
@@ -138,16 +128,20 @@ impl ShardRowCache {
 
     /// Looks up a row by its raw key. Never waits for another reader or writer of the database.
     pub(super) fn find(&self, key: &[u8]) -> RowLookup<'_> {
-        if under_way(self.writes.load(Ordering::Acquire)) > 0 {
+        let writes = self.writes.load(Ordering::Acquire);
+        if under_way(writes) > 0 {
             return RowLookup::Nothing;
         }
-        let era = self.era.load(Ordering::Acquire);
-        let hash = self.cache.hash(era, key);
-        match self.cache.rows.get_value_or_guard(&hash, Some(Duration::ZERO)) {
-            GuardResult::Value(row) => row.into_found(era, key),
-            GuardResult::Guard(guard) => RowLookup::Placeholder(Placeholder { guard, era }),
-            GuardResult::Timeout => RowLookup::Nothing,
+        let LocatedRow { partition, key } = self.locate(key);
+        match partition.lock().get(key) {
+            Some(Stored::Value(value)) => RowLookup::Value(Bytes::copy_from_slice(value)),
+            Some(Stored::Absent) => RowLookup::Absent,
+            None => RowLookup::Placeholder(Placeholder { rows: self, writes }),
         }
+    }
+
+    pub(super) fn locate<'a>(&'a self, key: &'a [u8]) -> LocatedRow<'a> {
+        self.cache.locate(self.era.load(Ordering::Acquire), key)
     }
 
     /// Starts a write. Must be called before any part of the write is visible in the database.
@@ -158,26 +152,22 @@ impl ShardRowCache {
 
     /// Updates the cached rows of a batch, and removes those whose new value cannot be cached.
     fn replace(&self, batch: &ShardBatch) {
-        let RowCache { rows, .. } = self.cache.as_ref();
-        let era = self.era.load(Ordering::Acquire);
-        for (key, pending) in batch.rows() {
-            let hash = self.cache.hash(era, key);
-            let row = match pending {
-                Pending::Put(value) if rows.contains_key(&hash) => {
-                    CachedRow::new(era, key, Some(value))
+        let located: Vec<_> = batch.rows().map(|(key, _)| self.locate(key)).collect();
+        let mut changes = batch.rows().map(|(_, pending)| pending);
+        for rows in located.chunks(PREFETCHED_ROWS) {
+            self.cache.prefetch(rows);
+            for (LocatedRow { partition, key }, pending) in rows.iter().zip(&mut changes) {
+                match pending {
+                    Pending::Put(value) => partition.lock().update(*key, value),
+                    Pending::Delete | Pending::Merge(_) => partition.lock().remove(*key),
                 }
-                _ => None,
-            };
-            if row.is_none_or(|row| rows.replace(hash, row, true).is_err()) {
-                rows.remove(&hash);
             }
         }
     }
 
     fn remove(&self, batch: &ShardBatch) {
-        let era = self.era.load(Ordering::Acquire);
-        for (key, _) in batch.rows() {
-            self.cache.rows.remove(&self.cache.hash(era, key));
+        for LocatedRow { partition, key } in batch.rows().map(|(key, _)| self.locate(key)) {
+            partition.lock().remove(key);
         }
     }
 }
@@ -207,42 +197,13 @@ const fn under_way(writes: u64) -> u64 {
 }
 
 impl Placeholder<'_> {
-    /// Caches the value read from the database, unless a write has removed the placeholder.
+    /// Caches the value read from the database, unless a write has begun since the miss.
     pub(super) fn fill(self, key: &[u8], value: Option<&[u8]>) {
-        if let Some(row) = CachedRow::new(self.era, key, value) {
-            let _ = self.guard.insert(row);
+        let LocatedRow { partition, key } = self.rows.locate(key);
+        let mut partition = partition.lock();
+        // A write that begins after this check needs the lock to end, so it finds the row.
+        if self.rows.writes.load(Ordering::Acquire) == self.writes {
+            partition.insert(key, value);
         }
-    }
-}
-
-impl CachedRow {
-    fn new(era: u64, key: &[u8], value: Option<&[u8]>) -> Option<Self> {
-        let (is_absent, value) = (value.is_none(), value.unwrap_or_default());
-        let key_bytes = u32::try_from(key.len()).ok()?;
-        let is_kept = value.len() <= VALUE_BYTES_MAX;
-        is_kept.then(|| Self { era, key_bytes, is_absent, bytes: [key, value].concat().into() })
-    }
-
-    /// Converts the entry to a lookup result, which is a miss if it belongs to another row with the
-    /// same hash.
-    fn into_found(self, era: u64, key: &[u8]) -> RowLookup<'static> {
-        let start = self.key_bytes as usize;
-        let is_it = self.era == era && self.bytes.get(..start) == Some(key);
-        match (is_it, self.is_absent) {
-            (false, _) => RowLookup::Nothing,
-            (true, true) => RowLookup::Absent,
-            (true, false) => {
-                let mut value = Bytes::from_owner(self.bytes);
-                value.advance(start);
-                RowLookup::Value(value)
-            }
-        }
-    }
-}
-
-impl Weighter<u64, CachedRow> for RowWeighter {
-    fn weight(&self, _hash: &u64, row: &CachedRow) -> u64 {
-        let bytes = row.bytes.len();
-        u64::try_from(bytes + bytes / OVERHEAD_DIVISOR + OVERHEAD_BYTES).unwrap_or(u64::MAX)
     }
 }

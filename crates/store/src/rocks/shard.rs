@@ -21,6 +21,7 @@ use super::cursor::RocksCursor;
 use super::export::{LEVELS, count_of};
 use super::generation::Family;
 use super::hidden::HiddenBytes;
+use super::large_rows::RecentRows;
 use super::levels::Levels;
 use super::old_versions::OldVersions;
 use super::options::Tuning;
@@ -65,6 +66,7 @@ pub struct RocksShard {
     is_surveyed: AtomicBool,
     /// The bytes written since the last call of `reclaimable`.
     written: AtomicU64,
+    recent: Mutex<RecentRows>,
     /// Whether the last check found the shard idle and nothing to reclaim.
     is_tidy: AtomicBool,
     has_deletions: AtomicBool,
@@ -111,6 +113,7 @@ impl RocksShard {
             expiries: Mutex::default(),
             is_surveyed: AtomicBool::default(),
             written: AtomicU64::default(),
+            recent: Mutex::default(),
             is_tidy: AtomicBool::default(),
             has_deletions: AtomicBool::default(),
             deleted: Mutex::default(),
@@ -161,8 +164,16 @@ impl RocksShard {
     }
 
     /// Records the size of a write that is about to be made.
-    pub(super) fn note_written(&self, bytes: usize) {
+    pub(super) fn note_written(&self, rows: usize, bytes: usize) {
         self.written.fetch_add(u64::try_from(bytes).unwrap_or(u64::MAX), Ordering::Relaxed);
+        self.recent.lock().note(rows, bytes);
+    }
+
+    /// Changes the compaction options if the size of the written rows has changed.
+    pub(super) fn adapt_compaction(&self) {
+        if let Some(size) = self.recent.lock().take_change() {
+            size.apply(self);
+        }
     }
 
     /// Records the rows that a batch is about to delete or overwrite.
@@ -367,7 +378,9 @@ impl ShardEngine for RocksShard {
         let levels = Levels::of(self);
         let is_busy = written > RECLAIM_BYTES_MIN.max(held / BUSY_DIVISOR);
         let hidden = self.hidden.lock().look(levels.average_bytes());
-        let may_hide_much = levels.may_hide_much(is_at_rest, if is_busy { 0 } else { hidden });
+        // RocksDB would not compact a shard of large rows for a long time, unless it is busy.
+        let is_left_alone = is_at_rest || !is_busy && self.recent.lock().are_large();
+        let may_hide_much = levels.may_hide_much(is_left_alone, if is_busy { 0 } else { hidden });
         self.is_tidy.store(is_at_rest && !may_hide_much, Ordering::Relaxed);
         if may_hide_much { vec![Bounds::all()] } else { Vec::new() }
     }

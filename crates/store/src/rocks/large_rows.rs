@@ -1,0 +1,104 @@
+//! Compacts a shard less eagerly while it receives large rows.
+//!
+//! The shards share the write buffers, so each flush writes a small file, and RocksDB rewrites a
+//! whole level to merge every four of them. That keeps scans of small rows fast. With large rows,
+//! rewriting the values is the main cost, whereas a file has so few keys that searching more files
+//! costs little. Such a shard therefore collects many files before it merges them.
+
+use super::shard::RocksShard;
+
+/// The average size of the written rows is evaluated whenever this many bytes have been written.
+const WINDOW_BYTES: usize = 16 << 20;
+/// The average row size from which rows are large, and the one below which they are small again.
+/// The averages include the small records that accompany each write.
+const LARGE_FROM_BYTES: usize = 4 << 10;
+const SMALL_BELOW_BYTES: usize = 1 << 10;
+
+/// The numbers of files in level 0 at which RocksDB slows writes down and stops them. They apply to
+/// every shard, because a shard of large rows is opened with the options for small ones.
+pub(super) const SLOWDOWN_FILES: i32 = 48;
+pub(super) const STOP_FILES: i32 = 64;
+
+/// The kind of rows that a shard's compactions are tuned for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(super) enum RowSize {
+    #[default]
+    Small,
+    Large,
+}
+
+/// The sizes of the rows that were recently written to a shard.
+#[derive(Debug, Default)]
+pub(super) struct RecentRows {
+    rows: usize,
+    bytes: usize,
+    size: RowSize,
+}
+
+impl RecentRows {
+    pub(super) const fn note(&mut self, rows: usize, bytes: usize) {
+        self.rows += rows;
+        self.bytes += bytes;
+    }
+
+    pub(super) fn are_large(&self) -> bool {
+        self.size == RowSize::Large
+    }
+
+    /// Returns the new row size, if a window is complete and the size has changed.
+    pub(super) fn take_change(&mut self) -> Option<RowSize> {
+        if self.bytes < WINDOW_BYTES {
+            return None;
+        }
+        let size = match self.bytes / self.rows.max(1) {
+            ..SMALL_BELOW_BYTES => RowSize::Small,
+            LARGE_FROM_BYTES.. => RowSize::Large,
+            _ => self.size,
+        };
+        let before = std::mem::replace(self, Self { rows: 0, bytes: 0, size });
+        (size != before.size).then_some(size)
+    }
+}
+
+impl RowSize {
+    /// Changes the options of a shard. Those for small rows are RocksDB's defaults.
+    pub(super) fn apply(self, shard: &RocksShard) {
+        let (files, base_bytes, index) = match self {
+            Self::Small => ("4", "256M", "{index_type=kBinarySearch}"),
+            // With the first key of each block in the index, a seek reads only the block that it
+            // returns, rather than one large block from each file.
+            Self::Large => ("32", "1G", "{index_type=kBinarySearchWithFirstKey}"),
+        };
+        let options = [
+            ("level0_file_num_compaction_trigger", files),
+            ("max_bytes_for_level_base", base_bytes),
+            ("block_based_table_factory", index),
+        ];
+        if let Err(error) = shard.database().set_options_cf(shard.family(), &options) {
+            let shard = shard.family_name().shard;
+            tracing::warn!(%shard, %error, "cannot adapt compaction to the size of the rows");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_row_size_changes_after_a_window_of_clearly_different_rows() {
+        let mut recent = RecentRows::default();
+        recent.note(1, WINDOW_BYTES - 1);
+        assert_eq!(recent.take_change(), None);
+        for (average, change) in [
+            (50_000, Some(RowSize::Large)),
+            (50_000, None),
+            (2_000, None),
+            (100, Some(RowSize::Small)),
+            (2_000, None),
+        ] {
+            recent.note(WINDOW_BYTES / average, WINDOW_BYTES);
+            assert_eq!(recent.take_change(), change, "{average}");
+        }
+    }
+}

@@ -1,0 +1,354 @@
+// A B+ tree that indexes the entries of a write buffer. See memtable.rs.
+
+#include <algorithm>
+#include <cstddef>
+#include <cstdint>
+#include <cstring>
+#include <memory>
+#include <mutex>
+#include <new>
+#include <shared_mutex>
+#include <string>
+
+#include "memory/arena.h"
+#include "rocksdb/memtablerep.h"
+#include "rocksdb/utilities/object_registry.h"
+
+namespace {
+
+using rocksdb::MemTableRep;
+using rocksdb::Slice;
+
+// An encoded key and value in the write buffer's arena. Entries are never changed or removed.
+using Entry = const char*;
+
+constexpr int kSlots = 32;
+// The sequence number and type that follow the user's key in an internal key.
+constexpr size_t kTrailerBytes = 8;
+
+// Returns the internal key of an entry, which follows its length as a varint.
+Slice KeyOf(Entry entry) {
+  size_t bytes = 0;
+  for (int shift = 0;; shift += 7) {
+    const auto byte = static_cast<unsigned char>(*entry++);
+    bytes |= size_t{byte & 0x7fu} << shift;
+    if (byte < 0x80) return {entry, bytes};
+  }
+}
+
+Slice UserKeyOf(Slice key) { return {key.data(), key.size() - kTrailerBytes}; }
+
+// Returns the sequence number and type. Of two entries for one user's key, the one with the larger
+// trailer comes first.
+uint64_t TrailerOf(Slice key) {
+  uint64_t trailer = 0;
+  for (size_t at = 1; at <= kTrailerBytes; ++at) {
+    trailer = trailer << 8 | static_cast<unsigned char>(key[key.size() - at]);
+  }
+  return trailer;
+}
+
+// A head consists of the seven bytes that follow `prefix_bytes` in the user's key, padded with
+// zeros, and of their number, or `kTruncated` if the key has more. If two keys have the same prefix
+// and different heads, they are ordered like their heads.
+constexpr size_t kTruncated = 8;
+
+uint64_t HeadOf(Slice key, size_t prefix_bytes) {
+  const size_t rest = key.size() - kTrailerBytes - prefix_bytes;
+  uint64_t head = 0;
+  for (size_t at = 0; at < kTruncated - 1; ++at) {
+    head = head << 8 | (at < rest ? static_cast<unsigned char>(key[prefix_bytes + at]) : 0);
+  }
+  return head << 8 | std::min(rest, kTruncated);
+}
+
+bool Precedes(Slice a, Slice b) {
+  const int order = UserKeyOf(a).compare(UserKeyOf(b));
+  return order != 0 ? order < 0 : TrailerOf(a) > TrailerOf(b);
+}
+
+// The separators on both sides of a node. Null means that the node is at the edge of the tree.
+struct Fences {
+  Entry lower = nullptr;
+  Entry upper = nullptr;
+};
+
+// The sorted entries of a leaf, or the separators of a branch. Child `i` of a branch begins with
+// separator `i - 1`. A split moves entries only to a new node on the right.
+struct Node {
+  int count = 0;
+  // The length of the prefix that all keys between the node's fences share.
+  uint32_t prefix_bytes = 0;
+  // For a leaf, the next leaf.
+  Node* next = nullptr;
+  uint64_t heads[kSlots];
+  Entry entries[kSlots];
+
+  void InsertAt(int at, Entry entry) {
+    std::copy_backward(heads + at, heads + count, heads + count + 1);
+    std::copy_backward(entries + at, entries + count, entries + count + 1);
+    heads[at] = HeadOf(KeyOf(entry), prefix_bytes);
+    entries[at] = entry;
+    ++count;
+  }
+
+  // Lengthens the prefix after a split has brought the fences closer.
+  void Narrow(Fences fences) {
+    if (fences.lower == nullptr || fences.upper == nullptr) return;
+    const size_t shared =
+        UserKeyOf(KeyOf(fences.lower)).difference_offset(UserKeyOf(KeyOf(fences.upper)));
+    if (shared == prefix_bytes) return;
+    prefix_bytes = static_cast<uint32_t>(shared);
+    for (int at = 0; at < count; ++at) __builtin_prefetch(entries[at]);
+    for (int at = 0; at < count; ++at) heads[at] = HeadOf(KeyOf(entries[at]), prefix_bytes);
+  }
+};
+
+struct Branch : Node {
+  Node* children[kSlots + 1];
+};
+
+class BTree final : public MemTableRep {
+ public:
+  explicit BTree(rocksdb::Allocator* allocator)
+      : MemTableRep(allocator), root_(New<Node>()), first_(root_) {}
+
+  void Insert(rocksdb::KeyHandle handle) override {
+    const auto entry = static_cast<Entry>(handle);
+    const Slice key = KeyOf(entry);
+    const std::unique_lock lock(mutex_);
+    if (root_->count == kSlots) {
+      Branch* root = New<Branch>();
+      root->children[0] = root_;
+      root_ = root;
+      ++height_;
+    }
+    // Full nodes are split on the way down, so a parent always has a free slot.
+    Node* node = root_;
+    Fences fences;
+    for (int height = height_; height > 0; --height) {
+      auto& parent = static_cast<Branch&>(*node);
+      int at = CountBefore(parent, key);
+      Prefetch(parent.children[at]);
+      if (parent.children[at]->count == kSlots) {
+        Split(parent, at, FencesOf(parent, at, fences), height > 1);
+        at = CountBefore(parent, key);
+      }
+      fences = FencesOf(parent, at, fences);
+      node = parent.children[at];
+    }
+    node->InsertAt(CountBefore(*node, key), entry);
+    ++size_;
+    trailer_max_ = std::max(trailer_max_, TrailerOf(key));
+  }
+
+  void InsertConcurrently(rocksdb::KeyHandle handle) override { Insert(handle); }
+
+  bool Contains(Entry entry) const override {
+    Cursor cursor(*this);
+    cursor.Seek(KeyOf(entry), entry);
+    return cursor.Valid() && KeyOf(cursor.key()) == KeyOf(entry);
+  }
+
+  uint64_t ApproximateNumEntries(const Slice& start, const Slice& end) override {
+    const std::shared_lock lock(mutex_);
+    return static_cast<uint64_t>(std::max(0.0, ShareBefore(end) - ShareBefore(start)) * size_);
+  }
+
+  // The nodes are in the arena, which RocksDB counts itself.
+  size_t ApproximateMemoryUsage() override { return 0; }
+
+  Iterator* GetIterator(rocksdb::Arena* arena) override {
+    if (arena == nullptr) return new Cursor(*this);
+    return new (arena->AllocateAligned(sizeof(Cursor))) Cursor(*this);
+  }
+
+ private:
+  // Iterates over a copy of one leaf at a time, so the lock is held only while a leaf is copied. It
+  // may miss entries that are inserted in the meantime, which are newer than the reader's snapshot.
+  class Cursor final : public Iterator {
+   public:
+    explicit Cursor(const BTree& tree) : tree_(tree) {}
+
+    bool Valid() const override { return at_ >= 0 && at_ < count_; }
+    Entry key() const override { return entries_[at_]; }
+
+    void Next() override {
+      if (++at_ + kReadAhead < count_) __builtin_prefetch(entries_[at_ + kReadAhead]);
+      if (at_ < count_ || next_ == nullptr) return;
+      const std::shared_lock lock(tree_.mutex_);
+      Copy(*next_, 0);
+      for (int at = 0; at <= kReadAhead && at < count_; ++at) __builtin_prefetch(entries_[at]);
+    }
+
+    void Prev() override {
+      if (--at_ >= 0) return;
+      const Slice key = KeyOf(entries_[0]);
+      const std::shared_lock lock(tree_.mutex_);
+      const Node& leaf = tree_.LeafBefore(key);
+      Copy(leaf, tree_.CountBefore(leaf, key) - 1);
+    }
+
+    void Seek(const Slice& key, const char* /* encoded */) override {
+      const std::shared_lock lock(tree_.mutex_);
+      const Node& leaf = tree_.LeafBefore(key);
+      const int at = tree_.CountBefore(leaf, key);
+      at == leaf.count && leaf.next != nullptr ? Copy(*leaf.next, 0) : Copy(leaf, at);
+    }
+
+    void SeekForPrev(const Slice& key, const char* encoded) override {
+      Seek(key, encoded);
+      if (!Valid()) SeekToLast();
+      while (Valid() && Precedes(key, KeyOf(entries_[at_]))) Prev();
+    }
+
+    void SeekToFirst() override {
+      const std::shared_lock lock(tree_.mutex_);
+      Copy(*tree_.first_, 0);
+    }
+
+    void SeekToLast() override {
+      const std::shared_lock lock(tree_.mutex_);
+      const Node* node = tree_.root_;
+      for (int height = tree_.height_; height > 0; --height) {
+        node = static_cast<const Branch*>(node)->children[node->count];
+      }
+      Copy(*node, node->count - 1);
+    }
+
+   private:
+    static constexpr int kReadAhead = 6;
+
+    void Copy(const Node& leaf, int at) {
+      std::copy_n(leaf.entries, leaf.count, entries_);
+      count_ = leaf.count;
+      next_ = leaf.next;
+      at_ = at;
+    }
+
+    const BTree& tree_;
+    Entry entries_[kSlots];
+    int count_ = 0;
+    int at_ = 0;
+    const Node* next_ = nullptr;
+  };
+
+  template <typename T>
+  T* New() {
+    return new (allocator_->AllocateAligned(sizeof(T))) T;
+  }
+
+  // Requests all cache lines of a node together, so that a search waits for memory only once.
+  static void Prefetch(const Node* node) {
+    for (size_t at = 0; at < sizeof(Node); at += 64) {
+      __builtin_prefetch(reinterpret_cast<const char*>(node) + at);
+    }
+  }
+
+  static Fences FencesOf(const Branch& parent, int child, Fences outer) {
+    return {child > 0 ? parent.entries[child - 1] : outer.lower,
+            child < parent.count ? parent.entries[child] : outer.upper};
+  }
+
+  // Returns the number of the node's entries that precede a key between the node's fences. Only
+  // entries with the same head are read.
+  int CountBefore(const Node& node, Slice key) const {
+    const uint64_t head = HeadOf(key, node.prefix_bytes);
+    int below = 0, up_to = 0;
+    for (int at = 0; at < node.count; ++at) {
+      below += node.heads[at] < head;
+      up_to += node.heads[at] <= head;
+    }
+    // The entries with this head are older versions of the same key.
+    if ((head & 0xff) != kTruncated && TrailerOf(key) >= trailer_max_) return below;
+    const auto precedes = [&](Entry entry) { return Precedes(KeyOf(entry), key); };
+    const Entry* found = std::partition_point(node.entries + below, node.entries + up_to, precedes);
+    return static_cast<int>(found - node.entries);
+  }
+
+  // Returns the leaf with the last entry that precedes a key, or else the first leaf.
+  const Node& LeafBefore(Slice key) const {
+    const Node* node = root_;
+    for (int height = height_; height > 0; --height) {
+      node = static_cast<const Branch*>(node)->children[CountBefore(*node, key)];
+      Prefetch(node);
+    }
+    return *node;
+  }
+
+  // Estimates the fraction of all entries that precede a key.
+  double ShareBefore(Slice key) const {
+    const Node* node = root_;
+    double before = 0, share = 1;
+    for (int height = height_; height > 0; --height) {
+      const int at = CountBefore(*node, key);
+      share /= node->count + 1;
+      before += share * at;
+      node = static_cast<const Branch*>(node)->children[at];
+    }
+    return before + share * CountBefore(*node, key) / std::max(node->count, 1);
+  }
+
+  // Moves the upper half of a full child to a new node.
+  void Split(Branch& parent, int at, Fences fences, bool is_branch) {
+    constexpr int kKept = kSlots / 2;
+    Node& left = *parent.children[at];
+    Node& right = is_branch ? *New<Branch>() : *New<Node>();
+    // A branch passes the separator up, whereas a leaf also keeps it as an entry.
+    const Entry separator = left.entries[kKept];
+    const int moved_from = is_branch ? kKept + 1 : kKept;
+    right.count = kSlots - moved_from;
+    right.prefix_bytes = left.prefix_bytes;
+    std::copy_n(left.heads + moved_from, right.count, right.heads);
+    std::copy_n(left.entries + moved_from, right.count, right.entries);
+    if (is_branch) {
+      std::copy_n(static_cast<Branch&>(left).children + moved_from, right.count + 1,
+                  static_cast<Branch&>(right).children);
+    } else {
+      right.next = left.next;
+      left.next = &right;
+    }
+    left.count = kKept;
+    left.Narrow({fences.lower, separator});
+    right.Narrow({separator, fences.upper});
+    Node** children = parent.children;
+    std::copy_backward(children + at + 1, children + parent.count + 1, children + parent.count + 2);
+    children[at + 1] = &right;
+    parent.InsertAt(at, separator);
+  }
+
+  mutable std::shared_mutex mutex_;
+  Node* root_;
+  const Node* const first_;
+  // The number of levels of branches.
+  int height_ = 0;
+  size_t size_ = 0;
+  uint64_t trailer_max_ = 0;
+};
+
+class Factory final : public rocksdb::MemTableRepFactory {
+ public:
+  static constexpr char kName[] = "BrecciaBTree";
+
+  using MemTableRepFactory::CreateMemTableRep;
+  MemTableRep* CreateMemTableRep(const MemTableRep::KeyComparator&,
+                                 rocksdb::Allocator* allocator, const rocksdb::SliceTransform*,
+                                 rocksdb::Logger*) override {
+    return new BTree(allocator);
+  }
+
+  const char* Name() const override { return kName; }
+  bool IsInsertConcurrentlySupported() const override { return true; }
+};
+
+}  // namespace
+
+// Makes the tree available to the option `memtable_factory`.
+extern "C" void breccia_register_memtable() {
+  rocksdb::ObjectLibrary::Default()->AddFactory<rocksdb::MemTableRepFactory>(
+      Factory::kName, [](const std::string&, std::unique_ptr<rocksdb::MemTableRepFactory>* owner,
+                         std::string*) {
+        *owner = std::make_unique<Factory>();
+        return owner->get();
+      });
+}
