@@ -164,7 +164,9 @@ impl StoreError {
             Some(_) => Self::Transient { operation, detail },
             _ if error.kind() == rocksdb::ErrorKind::Corruption => Self::CorruptLog { detail },
             _ if detail.contains("NoSpace") => Self::DiskFull { detail },
-            _ if detail.contains("No such file") && detail.contains(".sst") => {
+            _ if detail.contains("No such file")
+                && [".sst", ".blob"].iter().any(|end| detail.contains(end)) =>
+            {
                 Self::CorruptLog { detail }
             }
             _ => Self::Io { operation, detail },

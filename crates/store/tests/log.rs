@@ -232,3 +232,26 @@ fn damage_before_the_tail_is_refused() {
     fs::write(&wal, bytes).expect("writes");
     assert!(matches!(open(directory.path()).err(), Some(StoreError::CorruptLog { .. })));
 }
+
+#[test]
+fn a_few_entries_of_a_quiet_group_do_not_keep_the_purged_entries_of_a_busy_one() {
+    // The second call of `tidy` finds the log idle.
+    for (calls, write_buffer_bytes) in [(1, 1 << 20), (2, 64 << 20)] {
+        let directory = tempfile::tempdir().expect("a directory");
+        let options = RocksLogOptions { write_buffer_bytes, ..RocksLogOptions::default() };
+        let log = RocksLog::open(directory.path(), &options).expect("opens");
+        let (short, long) = ("q".repeat(1_000), "b".repeat(1 << 20));
+        for number in 0..40 {
+            let ops =
+                [put(&format!("quiet{number}"), &short), put(&format!("busy{number}"), &long)];
+            log.write(&ops, Durability::Buffered).expect("writes");
+        }
+        log.flush().expect("flushes");
+        assert!(log.range_bytes(&bounds("a", "z")).expect("estimates") > 20 << 20);
+        log.write(&[LogOp::DeleteRange(bounds("b", "c"))], Durability::Synced).expect("writes");
+        (0..calls).for_each(|_| log.tidy(40_000).expect("tidies"));
+        assert!(log.usage().disk_bytes < 1 << 20, "{:?} after {calls} calls", log.usage());
+        let kept = log.scan(&bounds("a", "z"), ALL).expect("reads");
+        assert!(kept.len() == 40 && kept.iter().all(|row| row.value == short));
+    }
+}

@@ -35,6 +35,10 @@ const WRITE_BUFFERS_MERGED: i32 = 2;
 /// A generous estimate of the overhead of each change in a write, in bytes.
 const FRAMING_BYTES: usize = 64;
 const BLOCK_BYTES: usize = 32 << 10;
+/// The size from which a record is stored in a blob file.
+const BLOB_BYTES_MIN: u64 = 512;
+/// `BlobGarbageCollectionPolicy::kForce`.
+const FORCE_BLOB_COLLECTION: i32 = 0;
 /// Once this many bytes are unflushed and [`TIDY_AFTER`] has passed, the write buffers are flushed
 /// even if they are not full, so that the write-ahead files can be removed.
 const UNFLUSHED_BYTES_MAX: u64 = 16 * MEBIBYTE as u64;
@@ -42,6 +46,10 @@ const TIDY_AFTER: Duration = Duration::from_secs(60);
 /// The files are compacted when they exceed twice the live bytes by this much and the log is nearly
 /// idle.
 const FILE_BYTES_MAX: u64 = 16 * MEBIBYTE as u64;
+/// The number of write buffers that RocksDB flushes between two compactions. A busy log may exceed
+/// the limit above by their size. It still needs a limit, because a blob file stays until its last
+/// entry is purged, so one quiet shard could keep all of them.
+const BUFFERS_PER_COMPACTION: u64 = 8;
 
 /// The configuration of the log's database.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -104,6 +112,7 @@ pub struct RocksLog {
     reserve: Reserve,
     /// The bytes written since the log was opened.
     written: AtomicU64,
+    write_buffer_bytes: u64,
     tidied: Mutex<TidyState>,
     _files: FileShare,
 }
@@ -151,6 +160,7 @@ impl RocksLog {
             end,
             reserve,
             written: AtomicU64::new(0),
+            write_buffer_bytes: options.write_buffer_bytes as u64,
             tidied: Mutex::new(tidied),
         };
         log.end.lock().version = log.version();
@@ -282,8 +292,9 @@ impl LogStore for RocksLog {
     }
 
     fn range_bytes(&self, bounds: &Bounds) -> Result<u64, StoreError> {
-        let counted =
-            SizeApproximationFlags::INCLUDE_MEMTABLE | SizeApproximationFlags::INCLUDE_FILES;
+        let counted = SizeApproximationFlags::INCLUDE_MEMTABLE
+            | SizeApproximationFlags::INCLUDE_FILES
+            | SizeApproximationFlags::INCLUDE_BLOB_FILES;
         let ranges = [Range::new(&bounds.lower, &bounds.upper)];
         self.database
             .get_approximate_sizes_cf_with_flags(&self.family()?, counted, &ranges)
@@ -313,7 +324,8 @@ impl LogStore for RocksLog {
     fn usage(&self) -> Usage {
         Usage {
             keys_estimate: self.property("rocksdb.estimate-num-keys"),
-            disk_bytes: self.property("rocksdb.total-sst-files-size"),
+            disk_bytes: self.property("rocksdb.total-sst-files-size")
+                + self.property("rocksdb.total-blob-file-size"),
             memory_bytes: self.property("rocksdb.size-all-mem-tables"),
         }
     }
@@ -328,10 +340,13 @@ impl LogStore for RocksLog {
             tidied.flushed = (written, Instant::now());
             self.flush()?;
         }
-        let worth = live_bytes.saturating_mul(2).saturating_add(FILE_BYTES_MAX);
-        if is_at_rest && self.usage().disk_bytes > worth {
+        let uncompacted = BUFFERS_PER_COMPACTION * self.write_buffer_bytes;
+        let excess_max = FILE_BYTES_MAX + if is_at_rest { 0 } else { uncompacted };
+        if self.usage().disk_bytes > live_bytes.saturating_mul(2).saturating_add(excess_max) {
             let everything: Option<&[u8]> = None;
-            let options = full_compaction();
+            let mut options = full_compaction();
+            options.set_blob_garbage_collection_policy(FORCE_BLOB_COLLECTION);
+            options.set_blob_garbage_collection_age_cutoff(1.0);
             self.database.compact_range_cf_opt(&self.family()?, everything, everything, &options);
         }
         Ok(())
@@ -392,6 +407,9 @@ fn family_options(chosen: &RocksLogOptions) -> Options {
     // Entries that reach a file are purged soon, and without compression the size of the files
     // matches the size that the log reports.
     options.set_compression_type(DBCompressionType::None);
+    // Compactions then rewrite only keys, and a blob file is removed when its entries are purged.
+    options.set_enable_blob_files(true);
+    options.set_min_blob_size(BLOB_BYTES_MIN);
     options
 }
 
