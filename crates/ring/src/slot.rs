@@ -45,27 +45,34 @@ fn hash_tag(key: &[u8]) -> Option<&[u8]> {
 /// CRC-16/XMODEM: polynomial 0x1021, initial value 0, not reflected.
 #[must_use]
 pub fn crc16(bytes: &[u8]) -> u16 {
-    bytes.iter().fold(0, |crc: u16, byte| {
+    // The four lookups of a step do not depend on each other, so they run in parallel.
+    let (words, rest) = bytes.as_chunks();
+    let crc = words.iter().fold(0, |crc: u16, [a, b, c, d]| {
+        let [high, low] = crc.to_be_bytes();
+        entry::<3>(high ^ a) ^ entry::<2>(low ^ b) ^ entry::<1>(*c) ^ entry::<0>(*d)
+    });
+    rest.iter().fold(crc, |crc, byte| {
         let [high, _] = crc.to_be_bytes();
-        (crc << 8) ^ entry(high ^ byte)
+        (crc << 8) ^ entry::<0>(high ^ byte)
     })
 }
 
+/// Returns the checksum of a byte that is followed by `ZEROS` zero bytes.
 #[allow(clippy::indexing_slicing, reason = "a byte indexes a table of 256")]
-fn entry(byte: u8) -> u16 {
-    TABLE[usize::from(byte)]
+fn entry<const ZEROS: usize>(byte: u8) -> u16 {
+    TABLES[ZEROS][usize::from(byte)]
 }
 
-static TABLE: [u16; 256] = table();
+static TABLES: [[u16; 256]; 4] = [table(0), table(1), table(2), table(3)];
 
 #[allow(clippy::indexing_slicing, reason = "evaluated at compile time")]
-const fn table() -> [u16; 256] {
+const fn table(zeros: u8) -> [u16; 256] {
     let mut table = [0; 256];
     let mut byte: u16 = 0;
     while byte < 256 {
         let mut crc = byte << 8;
         let mut bit = 0;
-        while bit < 8 {
+        while bit < 8 * (zeros + 1) {
             crc = if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ 0x1021 };
             bit += 1;
         }

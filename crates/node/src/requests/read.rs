@@ -4,6 +4,7 @@
 use breccia_resources::memory::read_within_current;
 use breccia_router::{Consistency, LocalError, ShardRead};
 use breccia_service::kv;
+use breccia_store::key;
 use breccia_types::access::Keys;
 use breccia_types::kv::{History, Row, Version};
 use breccia_types::read::{KvRead, KvReadReply, ReadOperation};
@@ -46,6 +47,14 @@ impl Node {
         }
         let shard = self.shard_of(self.slot(table, key));
         self.inner.requests.local.get_at_once(shard, table.view(), key)
+    }
+
+    /// Hints that these keys are about to be read with [`Node::get_at_once`], so that the lookups
+    /// wait for memory together.
+    pub fn prefetch(&self, table: &Table, keys: &[&[u8]]) {
+        let placement = self.placement();
+        let row = |key| (placement.shard_of(self.slot(table, key)), key::row(table.id, key));
+        self.inner.storage.engine.prefetch(&keys.iter().copied().map(row).collect::<Vec<_>>());
     }
 
     /// Returns the row as it was at the timestamp `as_of`.

@@ -38,6 +38,8 @@ pub trait Backend: Send + Sync {
     fn write(&self, writes: Vec<StringWrite>) -> Box<dyn InFlight>;
     /// Reads a row like [`get`](Self::get), but returns `None` if the read would have to wait.
     fn get_at_once(&self, key: &Bytes) -> Result<Option<Option<Row>>, RequestError>;
+    /// Hints that these keys are about to be read.
+    fn prefetch(&self, _keys: &[&[u8]]) {}
     /// Reads the row of a key.
     fn get<'a>(&'a self, key: &'a [u8]) -> Pending<'a, Option<Row>>;
     /// Reads the rows of the leading keys: as many as fit in one reply, and at least one.

@@ -136,7 +136,11 @@ impl Pipeline {
         socket: &mut Socket,
     ) -> io::Result<()> {
         self.calls.since = Instant::now();
-        for arguments in batch.commands() {
+        let mut ahead = batch.commands();
+        for (at, arguments) in batch.commands().enumerate() {
+            if at.is_multiple_of(read::PREFETCHED_COMMANDS) && at + 1 < batch.command_count() {
+                read::prefetch(&*self.reader, &mut ahead);
+            }
             self.step(arguments, socket).await?;
             if self.ends {
                 break;

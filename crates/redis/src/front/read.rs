@@ -12,6 +12,7 @@ use bytes::Bytes;
 use futures::poll;
 use tokio::time::timeout;
 
+use crate::arguments::Arguments;
 use crate::command::ReadMany;
 use crate::encoder::Encoder;
 use crate::error::ReplyError;
@@ -22,6 +23,19 @@ use crate::strings::lcs::Lcs;
 
 /// A value up to this many bytes is not charged until it is part of a reply.
 const UNCHARGED_BYTES_MAX: usize = 16 << 10;
+
+/// The number of pipelined commands whose rows are prefetched together.
+pub(crate) const PREFETCHED_COMMANDS: usize = 16;
+
+/// Prefetches the rows that the GETs among the next commands will read.
+pub(crate) fn prefetch<'a>(node: &dyn Backend, commands: impl Iterator<Item = Arguments<'a>>) {
+    let mut keys: [&[u8]; PREFETCHED_COMMANDS] = Default::default();
+    let gets = commands.take(PREFETCHED_COMMANDS).filter(|command| command.is(0, "GET"));
+    let count = gets.zip(&mut keys).map(|(get, key)| *key = get.get(1)).count();
+    if let Some(keys @ [_, _, ..]) = keys.get(..count) {
+        node.prefetch(keys);
+    }
+}
 
 /// Executes a read of several rows. MGET is handled by the pipeline instead, because its reply may
 /// not fit in memory.

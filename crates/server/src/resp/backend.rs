@@ -69,6 +69,10 @@ impl Backend for NodeBackend {
         self.node.get_at_once(self.table(), key)
     }
 
+    fn prefetch(&self, keys: &[&[u8]]) {
+        self.node.prefetch(self.table(), keys);
+    }
+
     fn get<'a>(&'a self, key: &'a [u8]) -> Pending<'a, Option<Row>> {
         Box::pin(self.node.get(self.table(), key))
     }
