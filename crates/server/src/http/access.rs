@@ -54,7 +54,11 @@ impl FromRequestParts<Self> for App {
 
 /// Authenticates a request. If users must sign in, a request without credentials is rejected. In an
 /// open cluster, the `authorization` header is ignored.
-pub(crate) async fn sign_in(State(app): State<App>, mut request: Request, next: Next) -> Response {
+pub(crate) async fn sign_in<F: Future<Output = Response>>(
+    app: &App,
+    mut request: Request,
+    next: impl FnOnce(Request) -> F,
+) -> Response {
     if origin::is_foreign_form(&request) {
         return Problem::cross_origin().into_response();
     }
@@ -65,7 +69,7 @@ pub(crate) async fn sign_in(State(app): State<App>, mut request: Request, next: 
         || mode == AccessMode::Open
         || FOR_ANYBODY.iter().any(|open| path.starts_with(open))
     {
-        return next.run(request).await;
+        return next(request).await;
     }
     let from = request.extensions().get().map(|ConnectInfo(ClientAddress(from))| *from);
     let signed_in = match credentials(request.headers()) {
@@ -80,7 +84,7 @@ pub(crate) async fn sign_in(State(app): State<App>, mut request: Request, next: 
         Ok(None) => {}
         Err(error) => return refuse(&request, error),
     }
-    next.run(request).await
+    next(request).await
 }
 
 /// Rejects a user who does not have the route's permission on any table or service.

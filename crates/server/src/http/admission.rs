@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::body::{Body, HttpBody};
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::http::{Extensions, Version};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -186,7 +186,7 @@ impl HeldBody {
 
 /// Reserves memory for a request, and for its body as that arrives. Responds with `busy` if none
 /// becomes available.
-pub(crate) async fn admit(State(app): State<App>, request: Request, next: Next) -> Response {
+pub(crate) async fn admit(app: &App, request: Request, next: Next) -> Response {
     let Some(memory) = request.extensions().get::<RequestMemory>().cloned() else {
         return next.run(request).await;
     };

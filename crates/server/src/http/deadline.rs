@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use axum::extract::{MatchedPath, Request};
 use axum::http::{HeaderMap, Uri};
-use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use breccia_api::{FUTURE_VERSIONS_METADATA, PAGE_TIMEOUT_METADATA};
 use breccia_node::RequestContext;
@@ -81,7 +80,10 @@ impl Deadline {
 /// Responds by the deadline, even if the handler has not finished. A response body that is streamed
 /// afterward is limited only if the client set a deadline; handlers enforce that with
 /// [`Deadline::limit`].
-pub(crate) async fn enforce(mut request: Request, next: Next) -> Response {
+pub(crate) async fn enforce<F: Future<Output = Response>>(
+    mut request: Request,
+    next: impl FnOnce(Request) -> F,
+) -> Response {
     let is_grpc = grpc::is_grpc(request.headers());
     let refuse = |error: RequestError| match is_grpc {
         true => grpc::status_of(&error).into_http(),
@@ -96,7 +98,7 @@ pub(crate) async fn enforce(mut request: Request, next: Next) -> Response {
     let default = (!route.map(MatchedPath::as_str).is_some_and(is_open_ended))
         .then_some(REQUEST_DEADLINE_DEFAULT);
     request.extensions_mut().insert(asked);
-    match asked.or_after(asked.page_timeout.or(default)).limit(next.run(request)).await {
+    match asked.or_after(asked.page_timeout.or(default)).limit(next(request)).await {
         Ok(response) => response,
         Err(error) => refuse(error),
     }
@@ -176,7 +178,13 @@ fn parse_grpc_timeout(text: &str) -> Option<Duration> {
 
 #[cfg(test)]
 mod tests {
+    use axum::middleware::{Next, from_fn};
+
     use super::*;
+
+    async fn enforcing(request: Request, next: Next) -> Response {
+        enforce(request, |request| next.run(request)).await
+    }
 
     #[tokio::test(start_paused = true)]
     async fn an_import_and_a_query_have_no_default_deadline_but_a_row_named_import_has() {
@@ -186,7 +194,7 @@ mod tests {
             .route("/t/import", slow.clone())
             .route(QUERY_ROUTE, slow.clone())
             .route("/rows/{key}", slow);
-        let mut routes = routes.layer(axum::middleware::from_fn(enforce));
+        let mut routes = routes.layer(from_fn(enforcing));
         for (path, status) in
             [("/t/import", 200), (QUERY_ROUTE, 200), ("/rows/import", 504), ("/rows/a", 504)]
         {
@@ -210,7 +218,7 @@ mod tests {
             axum::Json((in_handler, streamed.expect("in time")))
         });
         let routes = axum::Router::new().route("/", handler);
-        let mut routes = routes.layer(axum::middleware::from_fn(enforce));
+        let mut routes = routes.layer(from_fn(enforcing));
         let grpc = |name, value| {
             Request::get("/").header("content-type", "application/grpc").header(name, value)
         };

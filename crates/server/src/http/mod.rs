@@ -30,6 +30,7 @@ mod versions;
 
 mod grpc;
 mod metrics;
+mod middleware;
 mod rest;
 
 pub use backups::backup_list;

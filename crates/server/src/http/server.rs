@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::middleware::{from_fn, from_fn_with_state};
+use axum::middleware::from_fn_with_state;
 use breccia_node::{Identity, Node};
 use breccia_types::limits::{CONNECTIONS_MAX, SHUTDOWN_GRACE};
 use futures::future::BoxFuture;
@@ -16,8 +16,8 @@ use tokio_util::sync::CancellationToken;
 use super::app::{App, AppState};
 use super::connection::ConnectionContext;
 use super::listener::{TOO_MANY_CONNECTIONS, serve_admin_socket, serve_port};
-use super::metrics::{Connections, Metrics, measure};
-use super::{access, admission, deadline, grpc, rest, services};
+use super::metrics::{Connections, Metrics};
+use super::{grpc, middleware, rest, services};
 use crate::sockets::Port;
 use crate::stream::Tls;
 use crate::{Certificate, Extensions};
@@ -169,11 +169,7 @@ impl Server {
 fn router(app: &App) -> Router {
     let routes = grpc::router(app).merge(services::router(app)).merge(rest::router(app.clone()));
     routes
-        .layer(from_fn_with_state(app.clone(), admission::admit))
-        .layer(from_fn_with_state(app.clone(), access::sign_in))
-        .layer(from_fn(deadline::enforce))
-        .layer(from_fn(rest::render_problems))
-        .layer(from_fn_with_state(app.clone(), measure))
+        .layer(from_fn_with_state(app.clone(), middleware::handle))
         // Builds the handlers' services once, rather than for each request.
         .with_state(())
 }

@@ -4,8 +4,7 @@ use std::collections::HashSet;
 use std::mem::take;
 use std::time::Instant;
 
-use axum::extract::{MatchedPath, Request, State};
-use axum::middleware::Next;
+use axum::extract::{MatchedPath, Request};
 use axum::response::Response;
 use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue};
 use prometheus_client::metrics::counter::Counter;
@@ -127,10 +126,14 @@ impl Drop for Measurement<'_> {
 }
 
 /// Counts and times one request.
-pub(crate) async fn measure(State(app): State<App>, request: Request, next: Next) -> Response {
+pub(crate) async fn measure<F: Future<Output = Response>>(
+    app: &App,
+    request: Request,
+    next: impl FnOnce(Request) -> F,
+) -> Response {
     if grpc::is_grpc(request.headers()) {
         let measurement = app.metrics.start_call(request.uri().path());
-        let response = next.run(request).await;
+        let response = next(request).await;
         measurement.finish_call(grpc_status(&response));
         return response;
     }
@@ -142,7 +145,7 @@ pub(crate) async fn measure(State(app): State<App>, request: Request, next: Next
         _ => None,
     };
     let measurement = app.metrics.start(Protocol::rest, method);
-    let response = next.run(request).await;
+    let response = next(request).await;
     measurement.finish(response.status().as_u16());
     response
 }

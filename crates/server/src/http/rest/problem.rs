@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use axum::Json;
 use axum::extract::Request;
 use axum::http::{HeaderValue, StatusCode, header};
-use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use breccia_types::{Actor, RequestError};
 use serde::Serialize;
@@ -227,11 +226,14 @@ impl OnlyOnce {
 }
 
 /// Writes the bodies of problems.
-pub(crate) async fn render_problems(mut request: Request, next: Next) -> Response {
-    let instance = request.uri().path().to_owned();
+pub(crate) async fn render_problems<F: Future<Output = Response>>(
+    mut request: Request,
+    next: impl FnOnce(Request) -> F,
+) -> Response {
+    let uri = request.uri().clone();
     let once = OnlyOnce::default();
     request.extensions_mut().insert(once.clone());
-    let mut response = next.run(request).await;
+    let mut response = next(request).await;
     let Some(problem) = response.extensions_mut().remove::<Problem>() else {
         return response;
     };
@@ -240,7 +242,7 @@ pub(crate) async fn render_problems(mut request: Request, next: Next) -> Respons
     parts.headers.remove(header::CONTENT_LENGTH);
     parts.status = problem.status;
     let is_retry = problem.actor == Actor::Retry;
-    let mut rendered = (parts, Json(problem.into_body(instance))).into_response();
+    let mut rendered = (parts, Json(problem.into_body(uri.path().to_owned()))).into_response();
     rendered.headers_mut().insert(header::CONTENT_TYPE, MEDIA_TYPE);
     if is_retry {
         rendered.headers_mut().insert(header::RETRY_AFTER, RETRY_AFTER_SECONDS);
