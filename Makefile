@@ -17,7 +17,7 @@ BUILD = cargo build $(if $(filter quick,$(PROFILE)),$(BUILD_QUICK),--profile $(P
 # Builds two targets in parallel. make's job server limits their jobs to the number of processors.
 SIDE_BY_SIDE := $(MAKE) --no-print-directory -j$(shell nproc)
 
-.PHONY: help setup build run cluster install package test-install test-spark test format lint prove bench bench-grpc bench-cluster bench-backup bench-tls bench-service bench-first-build bench-examples bench-questions bench-tpch bench-columns example-wallet redis-suite clean
+.PHONY: help setup build run cluster install package test-install test-spark test format lint prove bench bench-large bench-builds bench-grpc bench-cluster bench-backup bench-tls bench-service bench-first-build bench-examples bench-questions bench-tpch bench-columns example-wallet redis-suite clean
 
 help: ## List the targets
 	@grep -hE '^[a-z%-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 16
@@ -105,9 +105,17 @@ prove: build ## Inject faults into a cluster under load for SECONDS (1800); opti
 	@$(if $(filter wallet,$(SERVICES)),$(ENV) cargo build --release --locked -p wallet --bin wallet; \
 	  $(PROVE)/wallet --wallet)
 
-bench: build ## Compare the store with raw RocksDB, and the node with redis-server
-	@tools/setup.sh redis-server:redis-server redis-tools:redis-benchmark
+bench: build ## Compare one node with Valkey and Kvrocks
+	@tools/setup.sh python3-venv redis-tools:redis-benchmark
 	@$(ENV) tools/bench.sh
+
+bench-large: build ## Compare one node with Kvrocks on values of 50 kB
+	@tools/setup.sh python3-venv redis-tools:redis-cli
+	@$(ENV) tools/bench-large.sh
+
+bench-builds: build ## Compare this build with the binary OLD, both under load at the same time
+	@tools/setup.sh python3-venv jq:jq
+	@$(ENV) tools/bench-builds.sh $(OLD)
 
 bench-grpc: build ## Compare the Rust client and unary gRPC calls with the Redis protocol
 	@$(ENV) tools/bench-grpc.sh

@@ -80,6 +80,12 @@ show_peaks() {
   echo
 }
 
+# Prints one line for interop/ratios.py: the test, the server, the rate and the p99 latency.
+redis_benchmark() { # SERVER PORT TEST PIPELINE REQUESTS
+  redis-benchmark -h 127.0.0.1 -p "$2" -t "$3" -P "$4" -n "$5" -c 50 -d 100 -r 1000000 --csv 2>/dev/null |
+    awk -F'","' -v name="${3^^} with $4 in flight,$1" 'END { print name "," $2 "," $7 }'
+}
+
 addresses() { # FIRST PORT
   printf '127.0.0.1:%d,127.0.0.1:%d,127.0.0.1:%d' "$1" $(($1 + 1)) $(($1 + 2))
 }

@@ -1,62 +1,34 @@
 #!/usr/bin/env bash
-# Compares Breccia with redis-server. redis-benchmark drives both in alternating rounds, and the
-# medians and ratios are printed. Both acknowledge a write after an fsync.
+# Compares one node with Valkey and Kvrocks. redis-benchmark drives them in alternating rounds, and
+# the medians of the rates and of the ratios are printed. All acknowledge a write after an fsync.
 #
-#   tools/bench.sh [rounds]      default: 3; about one minute a round
+#   tools/bench.sh [rounds]      default: 7; about twenty seconds a round, after a minute of loading
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . tools/env.sh
 . tools/bench-nodes.sh
+. tools/bench-peers.sh
 
-rounds=${1:-3}
-binary=$(realpath "${CARGO_TARGET_DIR:-target}/release/breccia")
+declare -A ports=([breccia]=$((base + 4)) [valkey]=$((base + 10)) [kvrocks]=$((base + 11)))
+start_node "$(realpath "${CARGO_TARGET_DIR:-target}/release/breccia")" breccia "$base"
+start_valkey "${ports[valkey]}"
+start_kvrocks "${ports[kvrocks]}"
 
-redis_port=$base
-mkdir -p "$work/redis"
-redis-server --port "$redis_port" --bind 127.0.0.1 --dir "$work/redis" --save "" --appendonly yes \
-  --appendfsync always --auto-aof-rewrite-percentage 0 >"$work/redis.log" 2>&1 &
-pids+=($!)
-"$binary" serve --data "$work/breccia" --http 127.0.0.1:0 --resp 127.0.0.1:0 --peer 127.0.0.1:0 >"$work/breccia.log" 2>&1 &
-pids+=($!)
-for _ in $(seq 100); do
-  grep -q '^ready' "$work/breccia.log" && redis-cli -p "$redis_port" ping >/dev/null 2>&1 && break
-  sleep 0.1
+# Rounds differ less once nearly every key has been written and read. Kvrocks syncs each command of
+# a pipeline separately, so it is loaded with MSET.
+read -ra pairs <<<"$(printf 'key:__rand_int__ %0100d ' $(seq 50))"
+redis-benchmark -p "${ports[kvrocks]}" -n 60000 -r 1000000 mset "${pairs[@]}" >/dev/null 2>&1
+for server in breccia valkey kvrocks; do
+  [ $server = kvrocks ] || redis_benchmark $server "${ports[$server]}" set 64 3000000 >/dev/null
+  redis_benchmark $server "${ports[$server]}" get 64 3000000 >/dev/null
 done
-port=$(sed -n 's/^resp .*:\([0-9]*\)$/\1/p' "$work/breccia.log")
-[ -n "$port" ] || { cat "$work/breccia.log" >&2; exit 1; }
 
-measure() { # NAME PORT TEST PIPELINE REQUESTS
-  local line
-  line=$(redis-benchmark -h 127.0.0.1 -p "$2" -t "$3" -n "$5" -c 50 -P "$4" -d 100 -r 1000000 --csv 2>/dev/null | tail -1)
-  # "test","rps","avg","min","p50","p95","p99","max"
-  printf '%s\t%s P%s\t%s\n' "$1" "$3" "$4" "$(tr -d '"' <<<"$line" | cut -d, -f2,5,7)" >>"$work/results"
-}
-
-# Rounds differ less once nearly every key has been written and read.
-for name in set get; do
-  measure redis "$redis_port" "$name" 64 3000000
-  measure breccia "$port" "$name" 64 3000000
-done
-rm "$work/results"
-
-for _ in $(seq "$rounds"); do
-  for test in "set 1 200000" "get 1 300000" "set 16 600000" "get 16 1500000"; do
-    read -r name pipeline requests <<<"$test"
-    measure redis "$redis_port" "$name" "$pipeline" "$requests"
-    measure breccia "$port" "$name" "$pipeline" "$requests"
+for _ in $(seq "${1:-7}"); do
+  # The command, the number in flight, and the numbers of requests for the others and for Kvrocks.
+  for test in "set 1 40000 15000" "get 1 80000 50000" "set 16 200000 15000" "get 16 800000 200000"; do
+    read -r command pipeline requests fewer <<<"$test"
+    redis_benchmark breccia "${ports[breccia]}" "$command" "$pipeline" "$requests"
+    redis_benchmark valkey "${ports[valkey]}" "$command" "$pipeline" "$requests"
+    redis_benchmark kvrocks "${ports[kvrocks]}" "$command" "$pipeline" "$fewer"
   done
-done
-
-python3 - "$work/results" <<'PYTHON'
-import statistics, sys
-runs = {}
-for line in open(sys.argv[1]):
-    who, test, figures = line.rstrip("\n").split("\t")
-    runs.setdefault((test, who), []).append([float(f) for f in figures.split(",")])
-print(f"{'test':10} {'redis /s':>10} {'p99 ms':>7} {'breccia /s':>11} {'p99 ms':>7} {'ratio':>6}")
-for test in dict.fromkeys(test for test, _ in runs):
-    median = {who: [statistics.median(column) for column in zip(*runs[test, who])]
-              for who in ("redis", "breccia")}
-    (redis, _, redis_p99), (breccia, _, breccia_p99) = median["redis"], median["breccia"]
-    print(f"{test:10} {redis:10.0f} {redis_p99:7.2f} {breccia:11.0f} {breccia_p99:7.2f} {breccia / redis:6.2f}")
-PYTHON
+done | tools/interop.sh ratios.py

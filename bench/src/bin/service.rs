@@ -2,8 +2,9 @@
 //! an application-defined service with the key-value service, on nodes that run `examples/stock`.
 //!
 //! Each round runs every kind of call for the same time, with the same callers. Each caller has its
-//! own connection, and sends its next call when the previous one completes. Prints the medians over
-//! all rounds of calls per second, latencies and ratios.
+//! own connection for unary calls, or shares one generated client with the others, and sends its
+//! next call when the previous one completes. Prints the medians over all rounds of calls per
+//! second, latencies and ratios.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
@@ -13,6 +14,7 @@ use anyhow::{Context, Result};
 use breccia_api::v1::key_value_client::KeyValueClient;
 use breccia_api::v1::tables_client::TablesClient;
 use breccia_api::v1::{CreateTableRequest, GetRequest, PutRequest, TableOptions, put_request};
+use breccia_client::Client;
 use clap::Parser;
 use hdrhistogram::Histogram;
 use prost::Message;
@@ -23,6 +25,8 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 use tonic_prost::ProstCodec;
+
+use shop::{Article, Delivery, Level, StockClient};
 
 /// The table that the key-value service writes and reads.
 const TABLE: &str = "service-bench";
@@ -39,10 +43,12 @@ const PROBE_DEADLINE: Duration = Duration::from_secs(20);
 /// Significant decimal digits of recorded latencies.
 const LATENCY_DIGITS: u8 = 3;
 /// What is compared, each with what it stands beside.
-const RATIOS: [(Load, Load); 3] = [
+const RATIOS: [(Load, Load); 5] = [
     (Load::StockReceive, Load::KeyValuePut),
     (Load::StockGet, Load::KeyValueGet),
     (Load::StockReceiveOne, Load::StockReceive),
+    (Load::ClientReceive, Load::StockReceive),
+    (Load::ClientGet, Load::StockGet),
 ];
 
 /// Compares an application-defined service with the key-value service, on running nodes of
@@ -88,16 +94,22 @@ enum Load {
     StockGet,
     /// All write the same row, by the stock's service.
     StockReceiveOne,
+    /// Writes rows through the generated client.
+    ClientReceive,
+    /// Reads rows through the generated client.
+    ClientGet,
 }
 
 impl Load {
     /// All of them.
-    const ALL: [Self; 5] = [
+    const ALL: [Self; 7] = [
         Self::KeyValuePut,
         Self::StockReceive,
         Self::KeyValueGet,
         Self::StockGet,
         Self::StockReceiveOne,
+        Self::ClientReceive,
+        Self::ClientGet,
     ];
 
     /// Its name.
@@ -108,35 +120,15 @@ impl Load {
             Self::KeyValueGet => "KeyValue/Get",
             Self::StockGet => "Stock/Get",
             Self::StockReceiveOne => "Stock/Receive of one key",
+            Self::ClientReceive => "StockClient::receive",
+            Self::ClientGet => "StockClient::get",
         }
     }
 }
 
-/// `shop.v1.Delivery`.
-#[derive(Clone, PartialEq, Message)]
-struct Delivery {
-    /// What is delivered.
-    #[prost(string, tag = "1")]
-    article: String,
-    /// How many.
-    #[prost(uint64, tag = "2")]
-    pieces: u64,
-}
-
-/// `shop.v1.Article`.
-#[derive(Clone, PartialEq, Message)]
-struct Article {
-    /// Its name.
-    #[prost(string, tag = "1")]
-    article: String,
-}
-
-/// `shop.v1.Level`.
-#[derive(Clone, PartialEq, Message)]
-struct Level {
-    /// Pieces that are free.
-    #[prost(uint64, tag = "1")]
-    free: u64,
+/// The messages and the client of `examples/stock`.
+mod shop {
+    breccia_client::include_proto!("shop.v1");
 }
 
 /// What was measured of each load, round by round.
@@ -153,9 +145,12 @@ fn main() -> Result<()> {
 /// # Errors
 /// If a node does not answer at the start.
 async fn measure(arguments: &Arguments) -> Result<()> {
+    let addresses = arguments.server.iter().map(|endpoint| endpoint.uri().to_string());
+    let shared = Client::builder().tries_max(1).connect(addresses).await?;
     let mut callers = Vec::new();
     for (number, endpoint) in (0..arguments.clients).zip(arguments.server.iter().cycle()) {
-        callers.push(Caller::connect(endpoint, Keys::new(number, arguments.keys)).await?);
+        let keys = Keys::new(number, arguments.keys);
+        callers.push(Caller::connect(endpoint, StockClient(shared.clone()), keys).await?);
     }
     let length = Duration::from_secs(arguments.seconds);
     let mut rounds = Rounds::new();
@@ -209,6 +204,8 @@ struct Caller {
     key_value: KeyValueClient<Channel>,
     /// The program's own.
     stock: Grpc<Channel>,
+    /// The generated client that all callers share.
+    client: StockClient,
     /// What it asks for.
     keys: Keys,
 }
@@ -219,7 +216,7 @@ impl Caller {
     ///
     /// # Errors
     /// If no node answers there, or it refuses a call.
-    async fn connect(endpoint: &Endpoint, keys: Keys) -> Result<Self> {
+    async fn connect(endpoint: &Endpoint, client: StockClient, keys: Keys) -> Result<Self> {
         let endpoint = endpoint
             .clone()
             .connect_timeout(CONNECT_DEADLINE)
@@ -235,7 +232,7 @@ impl Caller {
             Err(status) => return Err(status).context("cannot create the table"),
         }
         let key_value = KeyValueClient::new(channel.clone());
-        let mut caller = Self { key_value, stock: Grpc::new(channel), keys };
+        let mut caller = Self { key_value, stock: Grpc::new(channel), client, keys };
         for load in Load::ALL {
             let called = caller.call(load).await;
             called.with_context(|| {
@@ -301,6 +298,14 @@ impl Caller {
             Load::StockGet => {
                 self.ask_stock("/shop.v1.Stock/Get", Article { article: key }).await?;
             }
+            Load::ClientReceive => {
+                let called = self.client.receive(Delivery { article: key, pieces: 1 }).await;
+                called.map_err(|error| Status::unknown(error.to_string()))?;
+            }
+            Load::ClientGet => {
+                let called = self.client.get(Article { article: key }).await;
+                called.map_err(|error| Status::unknown(error.to_string()))?;
+            }
         }
         Ok(())
     }
@@ -345,8 +350,8 @@ impl Keys {
     fn next(&mut self, load: Load) -> String {
         let written = match load {
             Load::KeyValuePut => take(&mut self.puts),
-            Load::StockReceive => take(&mut self.receives),
-            Load::KeyValueGet | Load::StockGet => {
+            Load::StockReceive | Load::ClientReceive => take(&mut self.receives),
+            Load::KeyValueGet | Load::StockGet | Load::ClientGet => {
                 scatter(take(&mut self.gets)) % self.puts.min(self.receives).max(1)
             }
             Load::StockReceiveOne => return format!("{:016}", self.end),
