@@ -54,7 +54,9 @@ impl Node {
     pub fn prefetch(&self, table: &Table, keys: &[&[u8]]) {
         let placement = self.placement();
         let row = |key| (placement.shard_of(self.slot(table, key)), key::row(table.id, key));
-        self.inner.storage.engine.prefetch(&keys.iter().copied().map(row).collect::<Vec<_>>());
+        // An oversized key is rejected later, and must not be copied here.
+        let valid = keys.iter().copied().filter(|key| check_key(key).is_ok());
+        self.inner.storage.engine.prefetch(&valid.map(row).collect::<Vec<_>>());
     }
 
     /// Returns the row as it was at the timestamp `as_of`.
