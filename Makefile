@@ -14,10 +14,12 @@ ENV := . tools/env.sh;
 QUICK := $${CARGO_TARGET_DIR:-target}/quick
 BUILD_QUICK := --manifest-path tools/quick/Cargo.toml --target-dir $(QUICK)/cargo -p breccia-quick
 BUILD = cargo build $(if $(filter quick,$(PROFILE)),$(BUILD_QUICK),--profile $(PROFILE) --locked)
+# Targets that accept BINARY=path need no build when it is given.
+BUILD_UNLESS_GIVEN = $(if $(BINARY),,build)
 # Builds two targets in parallel. make's job server limits their jobs to the number of processors.
 SIDE_BY_SIDE := $(MAKE) --no-print-directory -j$(shell nproc)
 
-.PHONY: help setup build run cluster install package test-install test-spark test format lint prove bench bench-large bench-builds bench-grpc bench-cluster bench-backup bench-tls bench-service bench-first-build bench-examples bench-questions bench-tpch bench-columns example-wallet redis-suite clean
+.PHONY: help setup build run cluster install package test-install test-spark test format lint prove bench bench-large bench-builds bench-grpc bench-cluster bench-backup bench-tls bench-service bench-first-build bench-examples bench-questions bench-tpch bench-columns bench-collections example-wallet redis-suite redis-compare redis-libraries clean
 
 help: ## List the targets
 	@grep -hE '^[a-z%-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 16
@@ -86,6 +88,7 @@ test: format packages headers ## Run every test: unit, property, conformance, wi
 	@tools/test-clients.sh
 	@tools/moto.sh
 	@tools/interop.sh lint
+	@tools/redis-libraries.sh lint
 	@$(if $(CHROMIUM),,tools/setup.sh chromium:chromium || true) # without it, the web page tests explain what to do
 	@+$(SIDE_BY_SIDE) rocksdb lint
 	@$(ENV) cargo test --workspace --exclude breccia-bench --locked --no-fail-fast
@@ -108,6 +111,9 @@ prove: build ## Inject faults into a cluster under load for SECONDS (1800); opti
 bench: build ## Compare one node with Valkey and Kvrocks
 	@tools/setup.sh python3-venv redis-tools:redis-benchmark
 	@$(ENV) tools/bench.sh
+
+bench-collections: $(BUILD_UNLESS_GIVEN) ## Compare collections with Valkey and Kvrocks; MODE=sizes compares small with large ones
+	@tools/bench-collections.sh $(MODE) $(ONLY)
 
 bench-large: build ## Compare one node with Kvrocks on values of 50 kB
 	@tools/setup.sh python3-venv redis-tools:redis-cli
@@ -174,6 +180,13 @@ bench-columns: build ## Compare sums over columns that exceed memory with DuckDB
 
 redis-suite: build ## Run the applicable units of Redis's own test suite
 	@tools/redis-suite.sh
+
+redis-compare: $(BUILD_UNLESS_GIVEN) ## Compare the replies to random commands with Redis's; options: NODES=1, SEED, STEPS, ONLY
+	@NODES=$(NODES) tools/redis-compare.sh $(ONLY)
+
+redis-libraries: $(BUILD_UNLESS_GIVEN) ## Run Celery, RQ, BullMQ and Sidekiq while leaders are killed; options: JOBS, ONLY
+	@tools/setup.sh python3-venv nodejs:node npm:npm
+	@tools/redis-libraries.sh $(ONLY)
 
 clean: ## Remove the target directory, but keep the cache
 	@rm -rf target
