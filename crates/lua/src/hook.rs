@@ -1,0 +1,167 @@
+//! Inspects each VM instruction before it runs, to charge for it and to enforce the limits.
+
+use rilua::vm::instructions::{Instruction, OpCode, index_k, is_k};
+use rilua::vm::proto::Proto;
+use rilua::vm::state::{LuaState, MASK_COUNT};
+use rilua::{LuaResult, Val, runtime_error};
+
+use crate::meter::{self, COPIED_PER_UNIT, Meter, SCANNED_PER_UNIT};
+use crate::{frame, hashing, tables};
+
+pub(crate) fn install(lua: &mut LuaState) {
+    meter::disable_automatic_collection(lua);
+    lua.hook.hook_func = frame::function(lua, before_instruction, Vec::new());
+    lua.hook.hook_mask = MASK_COUNT;
+    lua.hook.base_hook_count = 1;
+    lua.hook.hook_count = 1;
+}
+
+fn before_instruction(lua: &mut LuaState) -> LuaResult<u32> {
+    meter::with(|meter| {
+        if let Some((slot, power)) = meter.power.take() {
+            lua.stack_set(slot, Val::Num(power));
+        }
+        if let Some((slot, strings_before)) = meter.concatenation.take()
+            && let Val::Str(text) = lua.stack_get(slot)
+        {
+            hashing::charge_interning(lua, text, strings_before)?;
+        }
+        let step = Step::next(lua).ok_or_else(|| runtime_error("no instruction to run"))?;
+        meter.charge(1 + step.extra_cost())?;
+        let Step { instruction, base, .. } = step;
+        let target = base + instruction.a() as usize;
+        let mut bytes = 0;
+        match instruction.opcode() {
+            OpCode::SetGlobal => return Err(runtime_error(tables::READ_ONLY)),
+            OpCode::SetTable => {
+                if let Val::Table(table) = lua.stack_get(target) {
+                    if meter.read_only.borrow().contains(&table) {
+                        return Err(runtime_error(tables::READ_ONLY));
+                    }
+                    hashing::charge_insertion(lua, table, step.operand(instruction.b()))?;
+                }
+            }
+            OpCode::Pow => {
+                let operands = step.operands();
+                prepare_power(lua, meter, target, operands);
+            }
+            OpCode::Concat => bytes = prepare_concat(lua, base, instruction)?,
+            _ => {}
+        }
+        meter.make_room(lua, bytes)?;
+        if bytes >= hashing::SAMPLED_BYTES_MIN {
+            meter.concatenation.set(Some((target, lua.gc.string_arena.len())));
+        }
+        Ok(0)
+    })
+}
+
+/// The instruction that is about to run, and its frame.
+struct Step<'a> {
+    lua: &'a LuaState,
+    proto: &'a Proto,
+    instruction: Instruction,
+    base: usize,
+}
+
+impl<'a> Step<'a> {
+    fn next(lua: &'a LuaState) -> Option<Self> {
+        let level = lua.ci.checked_sub(1)?;
+        let info = lua.call_stack.get(level)?;
+        let proto = frame::proto(lua, level)?;
+        let instruction = Instruction::from_raw(*proto.code.get(info.saved_pc.checked_sub(1)?)?);
+        Some(Self { lua, proto, instruction, base: info.base })
+    }
+
+    /// Returns the cost of the work that depends on the instruction's operands.
+    fn extra_cost(&self) -> usize {
+        let (a, b) = (self.instruction.a(), self.instruction.b());
+        match self.instruction.opcode() {
+            OpCode::Add | OpCode::Sub | OpCode::Mul | OpCode::Div | OpCode::Mod | OpCode::Pow => {
+                let (left, right) = self.operands();
+                (self.text(left).len() + self.text(right).len()) / SCANNED_PER_UNIT
+            }
+            OpCode::Unm => self.text(self.operand(b)).len() / SCANNED_PER_UNIT,
+            OpCode::ForPrep => {
+                let bounds = (a..a + 3).map(|register| self.text(self.operand(register)).len());
+                bounds.sum::<usize>() / SCANNED_PER_UNIT
+            }
+            OpCode::Lt | OpCode::Le => match self.operands() {
+                (left @ Val::Str(_), right @ Val::Str(_)) => {
+                    // The interpreter allocates for each run of bytes between two zeros.
+                    let (left, right) = (self.text(left), self.text(right));
+                    let zeros = left.iter().zip(right).filter(|(byte, _)| **byte == 0).count();
+                    1 + zeros + (left.len() + right.len()) / COPIED_PER_UNIT
+                }
+                _ => 0,
+            },
+            OpCode::Call | OpCode::TailCall | OpCode::Return | OpCode::SetList => {
+                // The hook's own frame starts where a list of unknown length ends.
+                let first = self.base + a as usize;
+                (if b == 0 { self.lua.base.saturating_sub(first) } else { b as usize }) / 4
+            }
+            OpCode::VarArg => {
+                let info = self.lua.call_stack.get(self.lua.ci - 1);
+                let count = info.map_or(0, |info| self.base.saturating_sub(info.func));
+                (if b == 0 { count } else { b as usize }) / SCANNED_PER_UNIT
+            }
+            OpCode::Closure => {
+                // Opening and closing an upvalue both shift the list of open upvalues.
+                let child = self.proto.protos.get(self.instruction.bx() as usize);
+                let upvalues = child.map_or(0, |child| usize::from(child.num_upvalues));
+                1 + upvalues * (1 + self.lua.open_upvalues.len() / COPIED_PER_UNIT)
+            }
+            OpCode::NewTable => 1,
+            _ => 0,
+        }
+    }
+
+    fn operands(&self) -> (Val, Val) {
+        (self.operand(self.instruction.b()), self.operand(self.instruction.c()))
+    }
+
+    fn operand(&self, field: u32) -> Val {
+        if is_k(field) {
+            self.proto.constants.get(index_k(field) as usize).copied().unwrap_or(Val::Nil)
+        } else {
+            self.lua.stack_get(self.base + field as usize)
+        }
+    }
+
+    fn text(&self, value: Val) -> &'a [u8] {
+        if let Val::Str(text) = value { frame::bytes(self.lua, text) } else { &[] }
+    }
+}
+
+/// The interpreter calls the system's `pow`, whose last bit differs between platforms, so the next
+/// hook overwrites its result.
+fn prepare_power(lua: &mut LuaState, meter: &Meter, target: usize, operands: (Val, Val)) {
+    if let Some(base) = frame::to_number(lua, operands.0)
+        && let Some(exponent) = frame::to_number(lua, operands.1)
+    {
+        meter.power.set(Some((target, libm::pow(base, exponent))));
+    }
+}
+
+/// Charges for a concatenation and returns the size of its result.
+fn prepare_concat(lua: &mut LuaState, base: usize, instruction: Instruction) -> LuaResult<usize> {
+    let slots = base + instruction.b() as usize..=base + instruction.c() as usize;
+    let is_plain =
+        slots.clone().all(|slot| matches!(lua.stack_get(slot), Val::Str(_) | Val::Num(_)));
+    let mut bytes = 0;
+    for slot in slots {
+        match lua.stack_get(slot) {
+            Val::Str(text) => bytes += frame::bytes(lua, text).len(),
+            // The operands are temporaries. Converting them here avoids the interpreter's own
+            // formatting, which calls the system's `log10`.
+            Val::Num(_) if is_plain => {
+                let text = frame::convert_to_string(lua, slot)?;
+                bytes += frame::bytes(lua, text).len();
+            }
+            _ => meter::charge(4)?,
+        }
+    }
+    meter::check_size(bytes)?;
+    meter::charge_copy(bytes)?;
+    Ok(bytes)
+}
