@@ -3,17 +3,25 @@
 # downloaded from Debian's source package into the cache, and is not part of this repository.
 # `tools/redis-suite.skip` lists the skipped tests and the reasons.
 #
-#   [NODES=3] tools/redis-suite.sh [unit ...]     default: all units that must pass
+#   [NODES=3] [BINARY=path] tools/redis-suite.sh [unit ...]     default: all units that must pass
 #
+# The units run in database 9, as they do on a single Redis server. By default, the units on strings
+# and keys then run again in database 0, as they do on Redis Cluster.
 # With NODES above 1, the nodes form a cluster of processes, and the suite connects to the last one.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . tools/env.sh
 
 units=("$@")
-[ "${#units[@]}" -gt 0 ] || units=(unit/type/string unit/type/incr unit/keyspace unit/expire
-  unit/scan unit/hyperloglog unit/protocol unit/bitops unit/dump)
-binary=${CARGO_TARGET_DIR:-target}/release/breccia
+spread_units=()
+if [ "${#units[@]}" -eq 0 ]; then
+  spread_units=(unit/type/string unit/type/incr unit/keyspace unit/expire unit/scan
+    unit/hyperloglog unit/protocol unit/bitops unit/dump unit/type/hash)
+  units=("${spread_units[@]}" unit/type/set unit/type/list unit/type/list-2 unit/type/list-3
+    unit/type/zset unit/type/stream unit/type/stream-cgroups unit/sort unit/multi unit/pubsub
+    unit/pubsubshard unit/scripting)
+fi
+binary=${BINARY:-${CARGO_TARGET_DIR:-target}/release/breccia}
 [ -x "$binary" ] || { echo "redis-suite: build first: make build" >&2; exit 1; }
 binary=$(realpath "$binary")
 
@@ -60,12 +68,20 @@ for node in $(seq "${NODES:-1}"); do
 done
 port=$(sed -n 's/^resp .*:\([0-9]*\)$/\1/p' "$log")
 
-skip=$(mktemp)
-grep -vE '^(#|$)' tools/redis-suite.skip >"$skip"
-arguments=()
-for unit in "${units[@]}"; do arguments+=(--single "$unit"); done
-cd "$suite"
-./runtest --host 127.0.0.1 --port "$port" --singledb --cluster-mode --ignore-encoding \
-  --ignore-digest --skipfile "$skip" \
-  --tags "-slow -needs:debug -needs:repl -needs:config-maxmemory -needs:save -needs:reset -needs:config-resetstat -needs:pfdebug" \
-  "${arguments[@]}"
+grep -vE '^(#|$)' tools/redis-suite.skip >"$data/skip"
+# The unit on scripts runs each test twice, the second time as a Lua library of FUNCTION LOAD, which
+# Breccia does not have. A copy of the suite runs them only with EVAL.
+cp -r "$suite" "$data/suite"
+cd "$data/suite"
+sed -i 's/^foreach is_eval {0 1} {$/foreach is_eval {1} {/' tests/unit/scripting.tcl
+
+run() { # OPTIONS UNIT...
+  local arguments=($1)
+  for unit in "${@:2}"; do arguments+=(--single "$unit"); done
+  ./runtest --host 127.0.0.1 --port "$port" --ignore-encoding --ignore-digest --durable \
+    --skipfile "$data/skip" ${SUITE_OPTIONS:-} \
+    --tags "-slow -needs:debug -needs:repl -needs:config-maxmemory -needs:save -needs:reset -needs:config-resetstat -needs:pfdebug" \
+    "${arguments[@]}"
+}
+run "" "${units[@]}"
+[ "${#spread_units[@]}" -eq 0 ] || run "--singledb --cluster-mode" "${spread_units[@]}"

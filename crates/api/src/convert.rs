@@ -85,6 +85,9 @@ impl From<&Table> for v1::Table {
         if table.options.partition == Partition::SECOND_COMPONENT {
             options.partition = Partition::Before(0).to_string();
         }
+        if let Partition::Slot(_) = table.options.partition {
+            options.partition = Partition::HashTag.to_string();
+        }
         Self { id: table.id.get(), name: table.name.clone(), options: Some(options) }
     }
 }

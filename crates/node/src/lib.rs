@@ -50,6 +50,7 @@ mod cluster;
 mod cut;
 mod health;
 mod recovery;
+mod redis;
 mod reexports;
 mod report;
 mod requests;

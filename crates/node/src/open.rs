@@ -64,6 +64,7 @@ impl Node {
         routing.set(WeakNode::new(&self.inner));
         tasks.spawn(routing.watch(Arc::clone(shards), tasks.stop.clone()));
         cluster::run(&self.inner);
+        crate::redis::upkeep::run(&self.inner);
     }
 
     /// Waits until every shard that can have a leader has one, but no longer than

@@ -20,7 +20,7 @@ pub mod types {
         DecimalType, Function, FunctionKind, FunctionLimits, Grant, Level, Member, MemberStatus,
         ModuleDigest, NodeClock, NodeId, Partition, RequestError, RequestId, Retention, Right,
         ShardId, Slot, Table, TableId, TableKind, TableOptions, TableView, Timestamp, User,
-        UserChange, monoid, strings, wire,
+        UserChange, monoid, redis, strings, wire,
     };
 }
 

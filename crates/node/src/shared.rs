@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 use crate::cluster::alone::Alone;
 use crate::cluster::view::ClusterView;
 use crate::health::NodeHealth;
+use crate::redis::messenger::Messenger;
 use crate::storage::replicas::ShardMap;
 
 /// The state that `storage`, `requests` and `cluster` all use.
@@ -27,6 +28,8 @@ pub(crate) struct NodeShared {
     /// The TCP transport; `None` for a standalone node.
     pub(crate) network: Option<TcpTransport>,
     pub(crate) tasks: Tasks,
+    /// The subscribers and blocked clients of the Redis protocol, and the way to those of others.
+    pub(crate) messenger: Arc<Messenger>,
     /// The memory for the requests and responses of clients.
     pub(crate) request_memory: MemoryPool,
 }
@@ -54,6 +57,7 @@ impl NodeShared {
             transport,
             network,
             tasks,
+            messenger: Arc::default(),
             request_memory,
         }
     }

@@ -4,8 +4,10 @@
 //! last bit of a floating-point sum and the last byte of a sketch.
 
 use breccia_store::{StoreError, Transaction};
+use breccia_types::Level;
 use breccia_types::strings::{StringRefusal, StringReply, StringWrite};
 
+use crate::batch::{Batch, Conditions};
 use crate::bits::{self, combine, field};
 use crate::hyperloglog;
 use crate::keys::{self, expire, rename};
@@ -21,14 +23,24 @@ pub fn apply(
     transaction: &mut Transaction<'_>,
     command: &StringWrite,
 ) -> Result<StringReply, StoreError> {
+    if let StringWrite::Commands(list) = command {
+        let (list, conditions) = (list.clone(), Conditions::default());
+        let batch = Batch { list, conditions, level: Level::REDIS_COLLECTIONS };
+        return batch.apply(transaction).map(|(reply, _)| reply);
+    }
     match run(&mut Rows::new(transaction), command) {
         Ok(reply) => Ok(reply),
         Err(ApplyError::Refused(refusal)) => Ok(StringReply::Refused(refusal)),
         Err(ApplyError::Store(error)) => Err(error),
+        // Only a key that is too long gets here, and the node rejects that before the log.
+        Err(ApplyError::Reply(_) | ApplyError::Limit(_)) => {
+            Ok(StringReply::Refused(StringRefusal::TooLong))
+        }
     }
 }
 
-fn run(rows: &mut Rows<'_, '_>, command: &StringWrite) -> ApplyResult {
+/// Applies a string command to a database.
+pub(crate) fn run(rows: &mut Rows<'_, '_>, command: &StringWrite) -> ApplyResult {
     match command {
         StringWrite::Set { key, value, condition, expiry, return_previous } => {
             let (condition, expiry, return_previous) = (*condition, *expiry, *return_previous);
@@ -74,5 +86,6 @@ fn run(rows: &mut Rows<'_, '_>, command: &StringWrite) -> ApplyResult {
             // Unreachable in practice, because decoding rejects unknown commands.
             None => Err(StringRefusal::Syntax.into()),
         },
+        StringWrite::Commands(_) => Err(StringRefusal::Syntax.into()),
     }
 }

@@ -49,7 +49,7 @@ impl<'a> Arguments<'a> {
     }
 
     /// The arguments from a position on.
-    pub(crate) fn from(&self, first: usize) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    pub(crate) fn from(&self, first: usize) -> impl ExactSizeIterator<Item = &'a [u8]> + use<'a> {
         let all = *self;
         (first..self.len()).map(move |at| all.get(at))
     }
@@ -60,22 +60,26 @@ impl<'a> Arguments<'a> {
         (first..self.len()).map(move |at| all.bytes(at))
     }
 
+    /// The total size of the arguments, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        self.places.iter().map(|place| place.end - place.start).sum()
+    }
+
     /// Whether the argument at a position is this word, in any case.
     pub(crate) fn is(&self, at: usize, word: &str) -> bool {
         self.get(at).eq_ignore_ascii_case(word.as_bytes())
     }
 }
 
-/// Arguments made of words, as tests have them.
-#[cfg(test)]
+/// Arguments that own their bytes.
+#[derive(Debug)]
 pub(crate) struct Words {
     chunk: Bytes,
     places: Vec<ArgumentRange>,
 }
 
-#[cfg(test)]
 impl Words {
-    /// Those of these words, the name first.
+    /// Copies words, the first of which is the command's name.
     pub(crate) fn new<W: AsRef<[u8]>>(words: &[W]) -> Self {
         let mut chunk = Vec::new();
         let mut places = Vec::new();

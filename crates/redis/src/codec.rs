@@ -13,12 +13,13 @@ use breccia_types::wire::{DecodeError, Reader, Writer};
 use breccia_types::{Level, Timestamp};
 use bytes::Bytes;
 
+use crate::batch::{self, Batch, Conditions};
 use crate::table;
 use crate::table::flags::DENY_OOM;
 
 pub use reply::{decode_reply, encode_reply};
 
-const VERSION: u8 = 1;
+pub(crate) const VERSION: u8 = 1;
 /// The approximate size of the numbers and flags in a command or a reply, in bytes.
 const FIELDS_BYTES: usize = 32;
 /// The typical size of an encoded length, in bytes.
@@ -48,10 +49,15 @@ const EXPIRE_AFTER: u8 = 18;
 const COMBINE_BITS: u8 = 19;
 const BIT_FIELDS: u8 = 20;
 const RUN: u8 = 21;
+/// A [command list](crate::batch).
+pub(crate) const COMMANDS: u8 = 22;
 
 /// Encodes a command.
 #[must_use]
 pub fn encode_write(command: &StringWrite) -> Bytes {
+    if let StringWrite::Commands(list) = command {
+        return batch::encode(list, &Conditions::default());
+    }
     let mut out = Vec::with_capacity(bytes_of(command).saturating_add(FIELDS_BYTES));
     let mut to = Writer::new(&mut out);
     to.put_u8(VERSION);
@@ -65,6 +71,7 @@ pub fn encode_write(command: &StringWrite) -> Bytes {
 pub fn level_of(command: &Bytes) -> Level {
     match command.get(1) {
         Some(&(COMBINE_BITS | BIT_FIELDS)) => Level::BIT_OPERATIONS,
+        Some(&COMMANDS) => Batch::decode(command.clone()).map_or(Level::KNOWN, |it| it.level),
         Some(&RUN) => match decode_write(command.clone()) {
             Ok(StringWrite::Run { command, .. }) => {
                 table::applied(&command).map_or(Level::KNOWN, |(since, _)| since)
@@ -78,6 +85,9 @@ pub fn level_of(command: &Bytes) -> Level {
 /// Whether a command may be executed on a full disk.
 #[must_use]
 pub fn frees_space(command: &Bytes) -> bool {
+    if batch::is_list(command) {
+        return Batch::decode(command.clone()).is_ok_and(|batch| batch.frees_space());
+    }
     match decode_write(command.clone()) {
         Ok(StringWrite::Delete { .. } | StringWrite::GetDelete { .. } | StringWrite::Flush) => true,
         Ok(StringWrite::Run { command, .. }) => {
@@ -92,6 +102,9 @@ pub fn frees_space(command: &Bytes) -> bool {
 /// # Errors
 /// [`DecodeError`] if the bytes are not a command in a version that this build can read.
 pub fn decode_write(bytes: Bytes) -> Result<StringWrite, DecodeError> {
+    if batch::is_list(&bytes) {
+        return Batch::decode(bytes).map(|batch| StringWrite::Commands(batch.list));
+    }
     let mut from = Reader::versioned(bytes, VERSION)?;
     let command = match from.take_u8()? {
         operation @ SET..=GET_EXPIRE => take_value_command(&mut from, operation)?,
@@ -148,6 +161,7 @@ const fn operation_of(command: &StringWrite) -> u8 {
         StringWrite::CombineBits { .. } => COMBINE_BITS,
         StringWrite::BitFields { .. } => BIT_FIELDS,
         StringWrite::Run { .. } => RUN,
+        StringWrite::Commands(_) => COMMANDS,
     }
 }
 
@@ -174,7 +188,8 @@ const fn first_key(command: &StringWrite) -> Option<&Bytes> {
         StringWrite::SetMany { .. }
         | StringWrite::Delete { .. }
         | StringWrite::Flush
-        | StringWrite::Run { .. } => None,
+        | StringWrite::Run { .. }
+        | StringWrite::Commands(_) => None,
     }
 }
 
@@ -235,7 +250,10 @@ fn put_fields(to: &mut Writer<'_>, command: &StringWrite) {
             put_keys(to, keys);
             put_keys(to, others);
         }
-        StringWrite::GetDelete { .. } | StringWrite::Persist { .. } | StringWrite::Flush => {}
+        StringWrite::GetDelete { .. }
+        | StringWrite::Persist { .. }
+        | StringWrite::Flush
+        | StringWrite::Commands(_) => {}
     }
 }
 

@@ -1,23 +1,52 @@
 //! Parsed commands. Every command becomes one of these values before it is executed.
 
-use breccia_types::NodeClock;
+use breccia_store::collection::{Kind, json};
 use breccia_types::kv::Row;
-use breccia_types::strings::StringWrite;
+use breccia_types::strings::{StringRefusal, StringWrite};
+use breccia_types::{NodeClock, Right, Timestamp};
 use bytes::Bytes;
 
 use crate::connection::ConnectionCommand;
+use crate::connection::transaction::TransactionCommand;
 use crate::encoder::Encoder;
 use crate::error::ReplyError;
 use crate::keys::keyspace::KeyspaceQuery;
+use crate::messages::MessageCommand;
 use crate::server::ServerCommand;
 use crate::strings::lcs::LcsShown;
+use crate::table::Spec;
 use crate::tables::TableCommand;
 
 /// A parsed command, or the error from parsing it.
 pub(crate) type Parsed = Result<Command, ReplyError>;
 
+/// The time as a command sees it: the node's clock, or the timestamp of a command in the log.
+pub(crate) trait Now {
+    fn now(&self) -> Timestamp;
+}
+
+impl Now for NodeClock {
+    fn now(&self) -> Timestamp {
+        Self::now(self)
+    }
+}
+
+impl Now for Timestamp {
+    fn now(&self) -> Timestamp {
+        *self
+    }
+}
+
 /// A command whose arguments have been validated.
 pub(crate) enum Command {
+    /// Runs in its keys' shard, where its arguments are validated.
+    InShard,
+    /// Deletes the keys of all databases.
+    FlushAll,
+    /// Begins, ends or guards a transaction.
+    Transaction(TransactionCommand),
+    /// Sends messages, or concerns subscriptions.
+    Messages(MessageCommand),
     /// Writes rows of one slot.
     Write(StringWrite, WriteReply),
     /// Writes rows of several slots, atomically only within each slot. The replies are summed.
@@ -38,23 +67,65 @@ pub(crate) enum Command {
     Answer(Answer),
 }
 
+impl Command {
+    /// The permissions that a client must have on the keys of this command of `spec`.
+    pub(crate) fn key_rights(&self, spec: &Spec) -> &'static [Right] {
+        match self {
+            Self::Write(write, _) if !write.tells_values() => &[Right::Write],
+            Self::WriteScattered(_) => &[Right::Write],
+            _ => spec.key_rights(),
+        }
+    }
+}
+
 /// Encodes the reply to a read from the row, which may not exist.
 pub(crate) type Show =
-    Box<dyn FnOnce(Option<&Row>, &NodeClock, &mut Encoder) -> Result<(), ReplyError> + Send>;
+    Box<dyn FnOnce(Option<&Row>, &dyn Now, &mut Encoder) -> Result<(), ReplyError> + Send>;
 
 /// Encodes a reply that depends on no state.
 pub(crate) type Answer = Box<dyn FnOnce(&mut Encoder) + Send>;
 
-/// Creates a command that reads a row, which may not exist, and encodes a reply from it.
+/// Creates a command that reads a string, which may not exist, and encodes a reply from it.
 pub(crate) fn read(
     key: Bytes,
-    show: impl FnOnce(Option<&Row>, &NodeClock, &mut Encoder) + Send + 'static,
+    show: impl FnOnce(Option<&Row>, &dyn Now, &mut Encoder) + Send + 'static,
 ) -> Parsed {
-    let show = |row: Option<&Row>, clock: &NodeClock, reply: &mut Encoder| {
+    let show = |row: Option<&Row>, clock: &dyn Now, reply: &mut Encoder| {
+        check_string(row)?;
         show(row, clock, reply);
         Ok(())
     };
     Ok(Command::Read(key, Box::new(show)))
+}
+
+/// Like [`read`], for a key of any type.
+pub(crate) fn read_any(
+    key: Bytes,
+    show: impl FnOnce(Option<&Row>, &dyn Now, &mut Encoder) + Send + 'static,
+) -> Parsed {
+    let show = |row: Option<&Row>, clock: &dyn Now, reply: &mut Encoder| {
+        show(row, clock, reply);
+        Ok(())
+    };
+    Ok(Command::Read(key, Box::new(show)))
+}
+
+/// The kind of the collection in a row, or `None` if the row is a string.
+pub(crate) fn kind_of(row: &Row) -> Option<Kind> {
+    row.version.and_then(|_| json::kind_of(&row.value))
+}
+
+/// The name of the type of a row, as TYPE reports it.
+pub(crate) fn type_name(row: &Row) -> &'static str {
+    kind_of(row).map_or("string", Kind::name)
+}
+
+/// Rejects a row that is a collection.
+pub(crate) fn check_string(row: Option<&Row>) -> Result<(), ReplyError> {
+    match row.and_then(kind_of) {
+        Some(_) => Err(StringRefusal::WrongType.into()),
+        None => Ok(()),
+    }
 }
 
 /// Creates a command whose reply depends on no state.

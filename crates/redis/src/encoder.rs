@@ -2,7 +2,9 @@
 
 use std::fmt::{self, Write};
 
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
+
+use crate::number::format_double;
 
 /// The version of the protocol that a client uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -33,6 +35,16 @@ pub(crate) struct Encoder {
 }
 
 impl Encoder {
+    /// Creates an empty encoder.
+    pub(crate) fn new(protocol: Protocol) -> Self {
+        Self { bytes: BytesMut::new(), protocol }
+    }
+
+    /// Returns the encoded replies.
+    pub(crate) fn finish(self) -> Bytes {
+        self.bytes.freeze()
+    }
+
     /// The encoded replies.
     pub(crate) const fn bytes(&self) -> &BytesMut {
         &self.bytes
@@ -124,6 +136,55 @@ impl Encoder {
             Protocol::Resp2 => self.raw(b"$-1\r\n"),
             Protocol::Resp3 => self.raw(b"_\r\n"),
         }
+    }
+
+    /// A value, or a null reply.
+    pub(crate) fn optional(&mut self, value: Option<&[u8]>) {
+        match value {
+            Some(value) => self.bulk(value),
+            None => self.null(),
+        }
+    }
+
+    /// A null reply in place of an array.
+    pub(crate) fn null_array(&mut self) {
+        match self.protocol {
+            Protocol::Resp2 => self.raw(b"*-1\r\n"),
+            Protocol::Resp3 => self.raw(b"_\r\n"),
+        }
+    }
+
+    /// A floating-point number, such as a score.
+    pub(crate) fn double(&mut self, number: f64) {
+        let text = format_double(number);
+        match self.protocol {
+            Protocol::Resp2 => self.bulk(text.as_bytes()),
+            Protocol::Resp3 => [b",", text.as_bytes(), b"\r\n"].iter().for_each(|it| self.raw(it)),
+        }
+    }
+
+    /// An array of values.
+    pub(crate) fn bulks<V: AsRef<[u8]>>(&mut self, values: impl ExactSizeIterator<Item = V>) {
+        self.array(values.len());
+        values.for_each(|value| self.bulk(value.as_ref()));
+    }
+
+    /// The header of a list of pairs, which is flat in RESP2. Each pair starts with
+    /// [`Encoder::pair`].
+    pub(crate) fn pairs(&mut self, count: usize) {
+        self.array(if self.protocol == Protocol::Resp2 { count.saturating_mul(2) } else { count });
+    }
+
+    /// The header of one pair in a list of [pairs](Encoder::pairs).
+    pub(crate) fn pair(&mut self) {
+        if self.protocol == Protocol::Resp3 {
+            self.array(2);
+        }
+    }
+
+    /// The header of a message that the client did not request. `length` replies must follow.
+    pub(crate) fn push(&mut self, length: usize) {
+        self.sized(if self.protocol == Protocol::Resp2 { b'*' } else { b'>' }, length);
     }
 
     /// The header of an array. `length` replies must follow.

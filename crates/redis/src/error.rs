@@ -1,4 +1,4 @@
-//! Error replies. This is the only place where errors get their RESP texts.
+//! Error replies and their RESP texts. A text that only one command uses can stay with that command.
 //!
 //! If Redis has an equivalent error, the text is the same, because clients match on it. The first
 //! word is the code: `BUSY`, `TIMEOUT` and `CLUSTERDOWN` call for a retry, `MISCONF` and
@@ -20,8 +20,12 @@ pub(crate) enum ReplyError {
     UnknownCommand { name: String, arguments: String },
     #[error("ERR unknown subcommand '{name}'. Try {container} HELP.")]
     UnknownSubcommand { name: String, container: String },
-    #[error("ERR command not executed: it follows MULTI, and transactions are not supported")]
-    InTransaction,
+    /// A fixed text that starts with its code.
+    #[error("{0}")]
+    Text(&'static str),
+    /// A text that starts with its code.
+    #[error("{0}")]
+    Message(String),
     #[error("EXECABORT Transaction discarded because of previous errors.")]
     TransactionAborted,
     #[error("ERR syntax error")]
@@ -69,7 +73,7 @@ pub(crate) enum ReplyError {
     DecrementOverflow,
     #[error("ERR source and destination objects are the same")]
     SameObject,
-    #[error("ERR {what} is not allowed in cluster mode")]
+    #[error("ERR {what} is not allowed in cluster mode: databases are in different shards")]
     NotInClusterMode { what: &'static str },
     #[error("ERR Bad number of keys provided")]
     BadKeyCount,
@@ -95,7 +99,10 @@ pub(crate) enum ReplyError {
     LcsTooLarge,
     #[error("MOVED {slot} {address}")]
     Moved { slot: u16, address: String },
-    #[error("CROSSSLOT Keys in request don't hash to the same slot")]
+    #[error(
+        "CROSSSLOT Keys in request don't hash to the same slot. Give the keys a common {{hash tag}}, \
+         or SELECT a database from 1 to 15, where a command can use any keys"
+    )]
     CrossSlot,
     #[error("NOPROTO unsupported protocol version")]
     UnsupportedProtocol,
@@ -122,6 +129,8 @@ pub(crate) enum ReplyError {
     NotPermitted { command: &'static str },
     #[error("NOPERM this user has no permissions to access one of the keys used as arguments")]
     KeyNotPermitted,
+    #[error("NOPERM this user has no permissions to access one of the channels used as arguments")]
+    ChannelNotPermitted,
     #[error("ERR Unknown category '{name}'")]
     UnknownCategory { name: String },
     #[error("ERR Error in ACL SETUSER modifier '{rule}': {reason}")]
@@ -234,6 +243,9 @@ const fn refusal_text(refusal: StringRefusal) -> &'static str {
         StringRefusal::NotASketch => "WRONGTYPE Key is not a valid HyperLogLog string value.",
         StringRefusal::CorruptSketch => "INVALIDOBJ Corrupted HLL object detected",
         StringRefusal::Syntax => "ERR syntax error",
+        StringRefusal::WrongType => {
+            "WRONGTYPE Operation against a key holding the wrong kind of value"
+        }
     }
 }
 

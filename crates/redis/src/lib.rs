@@ -1,39 +1,39 @@
 //! The Redis protocol, RESP2 and RESP3: connections, commands, their effects on rows and their
-//! replies. A Redis key is a row of the table `redis`.
+//! replies. A Redis key is a row of the table of its database, such as `redis`.
 //!
-//! Each directory is a family of commands. Each of its files starts with its part of the command
-//! table, followed by the implementation. `parse` turns the arguments that a client sent into a
-//! `Command`, which either encodes rows that were read, or goes through the log of a shard and is
-//! executed on every replica ([`apply`]).
+//! Each family of commands has a module, whose files start with their part of the command table,
+//! followed by the implementation. There are two ways from a client's arguments to the rows:
+//!
+//! * A command on strings or keys is parsed into a `Command`, which either encodes rows that were
+//!   read, or goes through the log of a shard in an encoding of its own ([`apply`]).
+//! * Any command can travel to a shard as words, in a [command list](batch), and is parsed there.
+//!   Collections, transactions, scripts and the databases 1 to 15 all work this way.
 //!
 //! [`front`] handles the connections. It accesses the node through a trait, because the node
-//! depends on this crate to apply commands. Reads and deletes may span slots; a write that must be
-//! atomic may not.
+//! depends on this crate to apply commands. In database 0, reads and deletes of strings may span
+//! slots; a command that must be atomic may not.
 //!
 //! This crate is internal to Breccia. Items that were added after version 0.1.0 can change in any
 //! release, unless a supported crate re-exports them. See "API stability" in `docs/rust.md`.
 //!
 //! # A new command
 //!
-//! Add a line to the table of the command's family (with the version `""` if Redis does not have
-//! the command), and a function:
+//! Add a line with `execute(f)` to the table of the command's family (with the version `""` if Redis
+//! does not have the command). `f` receives the rows and the arguments, and encodes the reply.
+//! `hashes.rs` has small examples.
 //!
-//! * `parse(f)` for a read: `f` validates the arguments, and determines the reply for a row.
-//!   `STRLEN`, in `strings/get.rs`, is a small example.
-//! * `logged(level, f)` for a write: `f` receives the rows, the keys and the other arguments, and
-//!   runs on every replica. `DELIFEQ`, in `keys/mod.rs`, is a small example.
-//!   - `f` must be deterministic, so the command's timestamp is its only clock.
-//!   - A rejection undoes nothing, so `f` must check everything before it writes.
-//!   - The command needs [a new feature level](breccia_types::Level#adding-a-level), and is
-//!     rejected until all nodes support that level.
-//!   - The client needs permission to read and write the keys. Without the flag `DENY_OOM`, the
-//!     command is accepted even if the disk is full.
+//! * A command with the flag `READ` runs on one state of a shard. Any other runs on every replica,
+//!   and so does a read in a transaction or a script. `f` must therefore be deterministic: the
+//!   command's timestamp is its only clock, and `Rows::random` its only source of chance.
+//! * If `f` returns an error, its writes are undone.
+//! * Scripts can store replies, so a new command, and any change to a reply or to the work that a
+//!   command is charged, needs [a new feature level](breccia_types::Level#adding-a-level). A command
+//!   list carries the level whose rules it follows.
+//! * The client needs permission to read and write the keys of a write, or only to write them if
+//!   the command has the flag `BLIND`. Without the flag `DENY_OOM`, a write is accepted even if the
+//!   disk is full.
 //!
-//! Writes such as SET and INCRBY have their own variant of `StringWrite` and their own encoding in
-//! the log. A new write command needs neither.
-//!
-//! List the command in `docs/redis.md`, and test it with a table of commands and replies in
-//! `crates/server/tests/resp.rs`.
+//! List the command in `docs/redis.md`, and add a conversation with Redis to `testdata`.
 
 pub mod front;
 pub mod limits;
@@ -49,16 +49,33 @@ mod slots;
 mod table;
 
 mod bits;
+mod blocking;
 mod connection;
+mod hashes;
 pub mod hyperloglog;
 mod keys;
+mod lists;
+pub mod messages;
+mod sampling;
+mod scripts;
 mod server;
+mod sets;
+mod sorted_sets;
+mod streams;
 mod strings;
 mod tables;
 
 mod apply;
+pub mod batch;
 pub mod codec;
+pub mod reply;
+mod run;
+
+mod collection;
+mod expiries;
 mod rows;
+pub mod transfer;
+pub mod upkeep;
 
 mod float;
 mod glob;
@@ -68,6 +85,8 @@ pub use apply::apply;
 use command::{Command, Parsed};
 use error::ReplyError;
 
+#[cfg(test)]
+mod list_tests;
 #[cfg(test)]
 mod parse_tests;
 #[cfg(test)]

@@ -41,6 +41,33 @@ pub const CLIENT_NAME_BYTES_MAX: usize = 1_024;
 /// The maximum length of client input that an error quotes, in bytes.
 pub const ECHOED_BYTES_MAX: usize = 128;
 
+/// The maximum number of members that a collection stores in a single row.
+pub const SMALL_MEMBERS_MAX: usize = 128;
+/// The maximum size of the members that a collection stores in a single row, in bytes. A single
+/// member may be longer.
+pub const SMALL_BYTES_MAX: usize = 2 << 10;
+/// The number of rows that a command, a transaction or a script may read and write in total.
+pub const WORK_MAX: usize = 3_000_000;
+/// A row counts toward [`WORK_MAX`] once more for each this many bytes.
+pub const BYTES_PER_WORK: usize = 64;
+/// The number of rows that a read may access on a thread that serves connections.
+pub const WORK_AT_ONCE_MAX: usize = 2_000;
+/// The maximum size of the reply to a command on collections, a transaction or a script, in bytes.
+pub const REPLY_BYTES_MAX: usize = 64 << 20;
+/// The total size of the scripts that a shard keeps, in bytes. The oldest are evicted first.
+pub const SCRIPT_BYTES_PER_SHARD_MAX: usize = 16 << 20;
+/// The size of a subscriber's unread messages at which its connection is closed, in bytes.
+pub const SUBSCRIBER_BACKLOG_BYTES_MAX: usize = 32 << 20;
+/// The size of all unread messages on a node at which the subscribers that are furthest behind are
+/// disconnected, in bytes.
+pub const BACKLOG_BYTES_MAX: usize = 128 << 20;
+/// The maximum size of a message together with its channel, in bytes.
+pub const MESSAGE_BYTES_MAX: usize = 16 << 20;
+/// The maximum number of subscriptions on a node, and of keys that its blocked clients wait for.
+pub const SUBSCRIPTIONS_MAX: usize = 1_000_000;
+/// The maximum total size of the channels and patterns of a node's subscriptions, in bytes.
+pub const SUBSCRIPTION_BYTES_MAX: usize = 128 << 20;
+
 const _: () = assert!(QUERY_BYTES_MAX > breccia_types::limits::RESP_BULK_BYTES_MAX);
 
 /// The maximum staleness of reads on a connection that has sent READONLY.

@@ -7,6 +7,9 @@ use rustc_apfloat::ieee::X87DoubleExtended;
 use crate::error::ReplyError;
 use crate::float;
 
+/// The error for a count that must not be negative.
+pub(crate) const NEGATIVE_COUNT: &str = "ERR value is out of range, must be positive";
+
 /// The longest text of a 64-bit number, in bytes: a sign and nineteen digits.
 const INTEGER_BYTES_MAX: usize = 20;
 
@@ -36,6 +39,49 @@ pub fn parse_integer(text: &[u8]) -> Option<i64> {
 /// A whole number among the arguments of a command.
 pub(crate) fn integer(text: &[u8]) -> Result<i64, ReplyError> {
     parse_integer(text).ok_or(ReplyError::NotAnInteger)
+}
+
+/// A count among the arguments of a command, which must be at least `least`. Any other argument is
+/// rejected with the text `error`.
+pub(crate) fn count(text: &[u8], least: usize, error: &'static str) -> Result<usize, ReplyError> {
+    let count = parse_integer(text).and_then(|count| usize::try_from(count).ok());
+    count.filter(|count| *count >= least).ok_or(ReplyError::Text(error))
+}
+
+/// Converts an inclusive range of indexes, where negative ones count from the end, to a range
+/// within a collection of `length` members.
+pub(crate) fn index_range(start: i64, stop: i64, length: usize) -> std::ops::Range<usize> {
+    let distance = |index: i64| usize::try_from(index.unsigned_abs()).unwrap_or(usize::MAX);
+    let start = if start < 0 { length.saturating_sub(distance(start)) } else { distance(start) };
+    let end = if stop < 0 { length.saturating_sub(distance(stop) - 1) } else { distance(stop) + 1 };
+    if start < end.min(length) { start..end.min(length) } else { 0..0 }
+}
+
+/// Parses a floating-point number such as a score. Infinity is accepted if it is spelled out; NaN
+/// and numbers beyond the range of a double are not.
+pub(crate) fn parse_double(text: &[u8]) -> Option<f64> {
+    let number = std::str::from_utf8(text).ok()?.parse::<f64>().ok()?;
+    let mut mantissa = text.iter().take_while(|byte| !matches!(byte, b'e' | b'E'));
+    let is_out_of_range =
+        (number.is_infinite() || number == 0.0) && mantissa.any(|byte| matches!(byte, b'1'..=b'9'));
+    (!number.is_nan() && !is_out_of_range).then_some(number)
+}
+
+/// Formats a floating-point number as C's `%.17g` does.
+pub(crate) fn format_double(number: f64) -> String {
+    if !number.is_finite() || number.fract() == 0.0 && number.abs() < 1e15 {
+        return number.to_string();
+    }
+    let trimmed = |text: &str| match text.contains('.') {
+        true => text.trim_end_matches('0').trim_end_matches('.').to_owned(),
+        false => text.to_owned(),
+    };
+    let scientific = format!("{number:.16e}");
+    let (mantissa, exponent) = scientific.split_once('e').unwrap_or_default();
+    match exponent.parse::<isize>().unwrap_or_default() {
+        exponent @ -4..17 => trimmed(&format!("{number:.*}", exponent.abs_diff(16))),
+        exponent => format!("{}e{exponent:+03}", trimmed(mantissa)),
+    }
 }
 
 /// A whole number plus another; no value counts as 0.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use breccia_types::kv::{Expiry, Row};
+use breccia_types::redis::Database;
 use breccia_types::strings::{ExpireCondition, ExpiryChange, SetCondition, StringWrite};
 use breccia_types::time::ManualClock;
 use breccia_types::{NodeClock, Timestamp};
@@ -16,7 +17,7 @@ use crate::connection::client::{Kill, ReplyMode};
 use crate::encoder::{Encoder, Protocol};
 use crate::keys::keyspace::{KeyspaceQuery, ScanPage};
 use crate::strings::lcs::LcsShown;
-use crate::table;
+use crate::{slots, table};
 
 const NOW_MS: i64 = 1_000_000;
 
@@ -41,7 +42,9 @@ fn clock() -> NodeClock {
 
 fn command(words: &Words) -> Parsed {
     let (_, spec) = table::find(words.arguments().get(0)).expect("a command");
-    spec.called(words.arguments())?.parse(words.arguments(), &clock())
+    let spec = spec.called(words.arguments())?;
+    let command = spec.parse(words.arguments(), Database::SPREAD, &clock())?;
+    slots::check(&command).map(|()| command)
 }
 
 fn parse(line: &str) -> Result<Read, String> {
@@ -67,7 +70,7 @@ fn parse(line: &str) -> Result<Read, String> {
             answer(&mut encoder);
             Read::Answer(encoded(&encoder))
         }
-        Command::Server(_) | Command::Tables(_) => Read::Other,
+        _ => Read::Other,
     })
 }
 
@@ -147,9 +150,9 @@ fn expiries_of_keys_are_counted_from_when_they_are_applied_or_from_1970() {
 #[test]
 fn reads_and_visits_name_what_they_want() {
     let one = |shown: &str| Ok(Read::Row(bytes("k"), shown.to_owned()));
-    let scan = |cursor, pattern: Option<&str>, count, strings| {
-        let pattern = pattern.map(bytes);
-        Ok(Read::Keyspace(KeyspaceQuery::Scan(ScanPage { cursor, pattern, count, strings })))
+    let scan = |cursor, pattern: Option<&str>, count, kind: Option<&str>| {
+        let (pattern, kind) = (pattern.map(bytes), kind.map(bytes));
+        Ok(Read::Keyspace(KeyspaceQuery::Scan(ScanPage { cursor, pattern, count, kind })))
     };
     for (line, expected) in [
         ("GET k", one("$5\r\nHello\r\n")),
@@ -160,9 +163,9 @@ fn reads_and_visits_name_what_they_want() {
         ("BITCOUNT k 2 -1 bit", one(":19\r\n")),
         ("BITPOS k 1 2", one(":17\r\n")),
         ("OBJECT encoding k", one("$6\r\nembstr\r\n")),
-        ("SCAN 0", scan(0, None, 10, true)),
-        ("SCAN 18446744073709551615 MATCH a*", scan(u64::MAX, Some("a*"), 10, true)),
-        ("SCAN 1 MATCH * COUNT 5 TYPE list", scan(1, None, 5, false)),
+        ("SCAN 0", scan(0, None, 10, None)),
+        ("SCAN 18446744073709551615 MATCH a*", scan(u64::MAX, Some("a*"), 10, None)),
+        ("SCAN 1 MATCH * COUNT 5 TYPE list", scan(1, None, 5, Some("list"))),
         ("GETEX k", one("$5\r\nHello\r\n")),
         (
             "LCS {k}1 {k}2 IDX MINMATCHLEN 4",

@@ -7,19 +7,35 @@ use breccia_ring::slot_of;
 use breccia_types::{Partition, Slot};
 use bytes::Bytes;
 
+use crate::command::{Command, ReadMany};
 use crate::error::ReplyError;
+use crate::tables::TableCommand;
 
 /// The slot of a key.
 pub(crate) fn of(key: &[u8]) -> Slot {
     slot_of(Partition::HashTag, key)
 }
 
-/// Checks that the keys of a command that is atomic share a slot.
-pub(crate) fn check_one<'k>(keys: impl Iterator<Item = &'k [u8]>) -> Result<(), ReplyError> {
-    let mut slots = keys.map(of);
+/// Checks that the keys of a command that is atomic share a slot of database 0.
+pub(crate) fn check(command: &Command) -> Result<(), ReplyError> {
+    match command {
+        Command::Write(write, _) if write.keys().nth(1).is_some() => shared(write.keys()).map(drop),
+        Command::ReadMany(read @ ReadMany::CommonSubsequence { .. }) => {
+            shared(read.keys()).map(drop)
+        }
+        Command::Tables(TableCommand::Call(call)) => shared(call.keys.iter()).map(drop),
+        _ => Ok(()),
+    }
+}
+
+/// The slot of keys in database 0, if there are any keys. They must all be in that slot.
+pub(crate) fn shared(
+    keys: impl Iterator<Item = impl AsRef<[u8]>>,
+) -> Result<Option<Slot>, ReplyError> {
+    let mut slots = keys.map(|key| of(key.as_ref()));
     let first = slots.next();
     match slots.all(|slot| Some(slot) == first) {
-        true => Ok(()),
+        true => Ok(first),
         false => Err(ReplyError::CrossSlot),
     }
 }

@@ -1,19 +1,19 @@
 //! Commands beyond the table `redis`: function calls, and access to other tables, which Redis does
 //! not have.
 
-use breccia_types::{Function, FunctionKind, NodeClock, RequestId};
+use breccia_types::{Function, FunctionKind, RequestId};
 use bytes::Bytes;
 
 use crate::arguments::Arguments;
-use crate::command::{Command, Parsed};
+use crate::command::{Command, Now, Parsed};
 use crate::encoder::Encoder;
 use crate::error::ReplyError;
 use crate::front::read::in_time;
 use crate::front::{Backend, Call, Merge};
+use crate::glob;
 use crate::number::integer;
 use crate::server::help;
 use crate::table::{Spec, commands, contain, parse};
-use crate::{glob, slots};
 
 /// These commands report no key positions to clients, because other tables have their own partition
 /// rules. Any node forwards them.
@@ -70,13 +70,12 @@ fn call(arguments: Arguments<'_>, reads: bool) -> Parsed {
     }
     let function = String::from_utf8_lossy(arguments.get(1)).into_owned();
     let keys: Vec<_> = arguments.bytes_from(3).take(count).collect();
-    slots::check_one(keys.iter().map(AsRef::as_ref))?;
     let args = arguments.bytes_from(3 + count).collect();
     Ok(Command::Tables(TableCommand::Call(Call { function, reads, keys, args })))
 }
 
 /// `FUNCTION FLUSH [ASYNC | SYNC]`. Functions are not deleted all at once.
-fn function_flush(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn function_flush(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     match arguments.len() {
         2 => {}
         3 if arguments.is(2, "SYNC") || arguments.is(2, "ASYNC") => {}
@@ -86,7 +85,7 @@ fn function_flush(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
 }
 
 /// `FUNCTION LIST [LIBRARYNAME pattern] [WITHCODE]`. Code is not shown: it is a module.
-fn function_list(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn function_list(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let mut pattern = None;
     let mut at = 2;
     while at < arguments.len() {
@@ -105,7 +104,7 @@ fn function_list(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
 const REQUEST: &str = "REQUEST";
 
 /// `BRECCIA.MERGE table key operand [REQUEST id]`.
-fn merge(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn merge(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let request_id = match arguments.len() {
         4 => None,
         6 if arguments.is(4, REQUEST) => Some(RequestId::named(arguments.get(5))),
@@ -120,7 +119,7 @@ fn merge(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
 }
 
 /// `BRECCIA.GET table key`.
-fn get(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn get(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let table = String::from_utf8_lossy(arguments.get(1)).into_owned();
     Ok(Command::Tables(TableCommand::Get { table, key: arguments.bytes(2) }))
 }

@@ -213,7 +213,7 @@ fn show(reply: &StringReply) -> String {
             });
             format!("\"{}\"", shown.collect::<String>())
         }
-        StringReply::Numbers(numbers) => format!("{numbers:?}"),
+        StringReply::Numbers(_) | StringReply::Encoded { .. } => format!("{reply:?}"),
         StringReply::Refused(refusal) => match refusal {
             StringRefusal::NotAnInteger => "ERR value is not an integer or out of range",
             StringRefusal::NotAFloat => "ERR value is not a valid float",
@@ -226,6 +226,7 @@ fn show(reply: &StringReply) -> String {
             StringRefusal::NotASketch => "WRONGTYPE Key is not a valid HyperLogLog string value.",
             StringRefusal::CorruptSketch => "INVALIDOBJ Corrupted HLL object detected",
             StringRefusal::Syntax => "ERR syntax error",
+            StringRefusal::WrongType => "WRONGTYPE",
         }
         .to_owned(),
     }

@@ -5,7 +5,10 @@ use breccia_types::{Partition, Slot};
 /// Returns the slot of a key under a table's partition rule.
 #[must_use]
 pub fn slot_of(partition: Partition, key: &[u8]) -> Slot {
-    Slot::from_crc(crc16(partition_key(partition, key)))
+    match partition {
+        Partition::Slot(slot) => slot,
+        _ => Slot::from_crc(crc16(partition_key(partition, key))),
+    }
 }
 
 /// Returns the slot of all keys with this prefix, if the prefix determines it.
@@ -17,6 +20,7 @@ pub fn slot_of_prefix(partition: Partition, prefix: &[u8]) -> Option<Slot> {
         Partition::SECOND_COMPONENT => prefix.split(|byte| *byte == 0).nth(2).is_some(),
         Partition::FirstBytes(count) => prefix.len() >= usize::from(count),
         Partition::HashTag => hash_tag(prefix).is_some(),
+        Partition::Slot(_) => true,
     };
     is_decided.then(|| slot_of(partition, prefix))
 }
@@ -30,6 +34,7 @@ pub fn partition_key(partition: Partition, key: &[u8]) -> &[u8] {
         Partition::SECOND_COMPONENT => key.split(|byte| *byte == 0).nth(1).unwrap_or(key),
         Partition::FirstBytes(count) => key.get(..usize::from(count)).unwrap_or(key),
         Partition::HashTag => hash_tag(key).unwrap_or(key),
+        Partition::Slot(_) => &[],
     }
 }
 

@@ -1,19 +1,21 @@
-//! The string service: Redis's strings and keys as deterministic write commands.
+//! The string service: Redis's commands, on strings and on all other types.
 //!
-//! `breccia-redis` implements the commands. Reads such as GET and PFCOUNT are not commands of this
-//! service, because front ends read the rows directly.
+//! `breccia-redis` implements the commands. The service's reads are command lists; for reads
+//! such as GET and PFCOUNT, front ends read the rows directly.
 
+use breccia_redis::batch::{self, Batch};
 pub use breccia_redis::hyperloglog::sketch;
 pub use breccia_redis::{apply, codec, number};
-use breccia_types::{Level, ServiceId};
+use breccia_store::Reader;
+use breccia_types::{Level, ServiceId, Timestamp};
 use bytes::Bytes;
 
-use crate::service::{Service, ServiceContext, WriteError};
+use crate::service::{ReadError, Service, ServiceContext, WriteError};
 
 /// The id of this service in log entries.
 pub const SERVICE_ID: ServiceId = ServiceId::new(2);
 
-/// Redis's write commands on strings and keys.
+/// Redis's commands.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct StringService;
 
@@ -27,6 +29,11 @@ impl Service for StringService {
         context: &mut ServiceContext<'_, '_>,
         command: Bytes,
     ) -> Result<Bytes, WriteError> {
+        if batch::is_list(&command) {
+            let (reply, fuel) = Batch::decode(command)?.apply(context.transaction)?;
+            *context.fuel_used += fuel;
+            return Ok(codec::encode_reply(&reply));
+        }
         let command = codec::decode_write(command)?;
         let reply = apply(context.transaction, &command)?;
         Ok(codec::encode_reply(&reply))
@@ -42,6 +49,10 @@ impl Service for StringService {
 
     fn frees_space(&self, command: &Bytes) -> bool {
         codec::frees_space(command)
+    }
+
+    fn read(&self, shard: &dyn Reader, now: Timestamp, request: Bytes) -> Result<Bytes, ReadError> {
+        Ok(codec::encode_reply(&Batch::decode(request)?.read(shard, now)?))
     }
 }
 

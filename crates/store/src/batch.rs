@@ -28,6 +28,16 @@ pub struct ShardBatch {
     deleted: Vec<Bounds>,
     rows: BTreeMap<Vec<u8>, Pending>,
     long_rows_deleted: Vec<u64>,
+    /// The pending change that each write replaced, oldest first, while writes can be undone.
+    journal: Option<Vec<(Vec<u8>, Option<Pending>)>>,
+}
+
+/// A state of a batch to which it can be rolled back.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct BatchMark {
+    journal: usize,
+    deleted: usize,
+    long_rows_deleted: usize,
 }
 
 impl ShardBatch {
@@ -39,12 +49,12 @@ impl ShardBatch {
 
     /// Sets a raw key.
     pub fn put(&mut self, key: Vec<u8>, value: Vec<u8>) {
-        self.rows.insert(key, Pending::Put(value));
+        self.set(key, Pending::Put(value));
     }
 
     /// Removes a raw key.
     pub fn delete(&mut self, key: Vec<u8>) {
-        self.rows.insert(key, Pending::Delete);
+        self.set(key, Pending::Delete);
     }
 
     /// Records the size of a deleted row, which the engine does not know.
@@ -62,7 +72,37 @@ impl ShardBatch {
 
     /// Sets the pending change to a raw key.
     pub fn set(&mut self, key: Vec<u8>, pending: Pending) {
-        self.rows.insert(key, pending);
+        match &mut self.journal {
+            Some(journal) => journal.push((key.clone(), self.rows.insert(key, pending))),
+            None => drop(self.rows.insert(key, pending)),
+        }
+    }
+
+    /// Returns the current state, and starts recording what is needed to return to it.
+    pub(crate) fn mark(&mut self) -> BatchMark {
+        BatchMark {
+            journal: self.journal.get_or_insert_default().len(),
+            deleted: self.deleted.len(),
+            long_rows_deleted: self.long_rows_deleted.len(),
+        }
+    }
+
+    /// Undoes all writes since a mark.
+    pub(crate) fn roll_back(&mut self, to: BatchMark) {
+        let Some(journal) = &mut self.journal else { return };
+        for (key, replaced) in journal.drain(to.journal.min(journal.len())..).rev() {
+            match replaced {
+                Some(pending) => self.rows.insert(key, pending),
+                None => self.rows.remove(&key),
+            };
+        }
+        self.deleted.truncate(to.deleted);
+        self.long_rows_deleted.truncate(to.long_rows_deleted);
+    }
+
+    /// Invalidates all marks, and stops recording.
+    pub(crate) fn release_marks(&mut self) {
+        self.journal = None;
     }
 
     /// Removes a range of raw keys.
@@ -72,7 +112,10 @@ impl ShardBatch {
             let gone: Vec<_> =
                 self.rows.range::<Vec<u8>, _>(within).map(|(k, _)| k.clone()).collect();
             for key in gone {
-                self.rows.remove(&key);
+                let replaced = self.rows.remove(&key);
+                if let Some(journal) = &mut self.journal {
+                    journal.push((key, replaced));
+                }
             }
             self.deleted.push(bounds);
         }
@@ -112,6 +155,15 @@ impl ShardBatch {
         self.rows
             .range::<[u8], _>((Bound::Included(lower), Bound::Unbounded))
             .map(|(key, pending)| (key.as_slice(), pending))
+    }
+
+    /// The rows to write in a range that is not empty, in key order.
+    pub(crate) fn rows_within(
+        &self,
+        bounds: &Bounds,
+    ) -> impl DoubleEndedIterator<Item = (&Vec<u8>, &Pending)> + use<'_> {
+        let within = (Bound::Included(&bounds.lower), Bound::Excluded(&bounds.upper));
+        self.rows.range::<Vec<u8>, _>(within)
     }
 
     /// Returns the number of rows to write.

@@ -187,6 +187,12 @@ pub trait ShardEngine: Reader + Send + Sync {
         self.cursor(bounds)
     }
 
+    /// Creates a cursor like [`Reader::cursor`] that ends with an error instead of waiting for the
+    /// disk or skipping many deleted rows.
+    fn cached_cursor(&self, bounds: Bounds) -> Box<dyn Cursor + '_> {
+        self.cursor(bounds)
+    }
+
     /// Returns the estimated size of the shard.
     fn usage(&self) -> Usage;
 

@@ -85,7 +85,7 @@ impl Reader for LazySnapshot<'_> {
 }
 
 /// A cursor that only reports the error that prevented the read.
-struct FailedCursor(StoreError);
+pub(crate) struct FailedCursor(pub(crate) StoreError);
 
 impl Cursor for FailedCursor {
     fn seek(&mut self, _: &[u8]) {}

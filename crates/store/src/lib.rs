@@ -14,6 +14,7 @@
 pub mod engine;
 pub mod error;
 
+pub mod collection;
 pub mod key;
 pub mod row;
 
@@ -22,6 +23,7 @@ pub mod export;
 pub mod table;
 pub mod transaction;
 
+mod cached;
 mod claim;
 mod lazy;
 mod scratch;
@@ -34,6 +36,7 @@ pub mod retention;
 pub mod rocks;
 
 pub use batch::{Pending, ShardBatch};
+pub use cached::CachedView;
 pub use engine::{
     Applied, Bounds, Cursor, Durability, Engine, Lookup, MemoryUsage, Reader, ShardEngine, Usage,
     WriteStall,
@@ -51,5 +54,5 @@ pub use segments::{Segments, Storable};
 pub use table::{
     Patch, Piece, RowIter, RowRef, ScanRange, Segment, SegmentScan, TableReader, VersionRef,
 };
-pub use transaction::{NewVersion, Transaction};
+pub use transaction::{NewVersion, Savepoint, Transaction};
 pub use transient::transient_remedy;

@@ -4,21 +4,26 @@
 //! head u8 [| expiry i64 BE, microseconds since 1970] | value
 //! ```
 //!
-//! The upper four bits of the head are the format, which is 1. Bit 0 is set if an expiry follows.
-//! Bit 1 is set if this version is a deletion (versioned tables only). An empty value therefore
-//! takes one byte, and differs from a missing row. In a monoid table, the value is an encoded
-//! state, which has its own format version.
+//! The upper four bits of the head are the format, which is 2 for a Redis
+//! [collection](crate::collection) and 1 for any other row. Bit 0 is set if an expiry follows. Bit
+//! 1 is set if this version is a deletion (versioned tables only). An empty value therefore takes
+//! one byte, and differs from a missing row. In a monoid table, the value is an encoded state,
+//! which has its own format version.
 
 use breccia_types::Timestamp;
+use breccia_types::kv::Row;
 use bytes::{Buf, Bytes};
 
+use crate::collection;
 use crate::error::StoreError;
 
 const FORMAT: u8 = 0x10;
+const COLLECTION: u8 = 0x20;
 const FORMAT_MASK: u8 = 0xf0;
 const HAS_EXPIRY: u8 = 0x01;
 const DELETED: u8 = 0x02;
 const EXPIRY_BYTES: usize = 8;
+const COLLECTION_BYTES_TYPICAL: usize = 96;
 
 /// A row's value and expiry.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,21 +56,36 @@ impl Head {
 /// Encodes a value for storage.
 #[must_use]
 pub fn encode(value: &[u8], expires_at: Option<Timestamp>) -> Vec<u8> {
-    encode_head(value, expires_at, 0)
+    encode_head(value, expires_at, FORMAT)
 }
 
 /// Encodes a deletion marker for storage.
 #[must_use]
 pub fn encode_deleted(expires_at: Option<Timestamp>) -> Vec<u8> {
-    encode_head(&[], expires_at, DELETED)
+    encode_head(&[], expires_at, FORMAT | DELETED)
+}
+
+/// Encodes the head of a collection for storage.
+#[must_use]
+pub fn encode_collection(head: &collection::Head, expires_at: Option<Timestamp>) -> Vec<u8> {
+    let mut stored = encode_head(&[], expires_at, COLLECTION);
+    stored.reserve(COLLECTION_BYTES_TYPICAL);
+    head.encode(&mut stored);
+    stored
+}
+
+/// Whether a stored value is the head of a collection.
+#[must_use]
+pub fn is_collection(stored: &[u8]) -> bool {
+    stored.first().is_some_and(|first| first & FORMAT_MASK == COLLECTION)
 }
 
 fn encode_head(value: &[u8], expires_at: Option<Timestamp>, flags: u8) -> Vec<u8> {
     let mut stored = Vec::with_capacity(1 + EXPIRY_BYTES + value.len());
     match expires_at {
-        None => stored.push(FORMAT | flags),
+        None => stored.push(flags),
         Some(at) => {
-            stored.push(FORMAT | flags | HAS_EXPIRY);
+            stored.push(flags | HAS_EXPIRY);
             stored.extend_from_slice(&at.as_micros().to_be_bytes());
         }
     }
@@ -80,7 +100,7 @@ fn encode_head(value: &[u8], expires_at: Option<Timestamp>, flags: u8) -> Vec<u8
 pub fn decode_head(stored: &[u8]) -> Result<Head, StoreError> {
     let unknown = |found| StoreError::UnknownFormat { what: "a row", found, known: FORMAT };
     let (&first, rest) = stored.split_first().ok_or_else(|| unknown(0))?;
-    if first & FORMAT_MASK != FORMAT {
+    if !matches!(first & FORMAT_MASK, FORMAT | COLLECTION) {
         return Err(unknown(first));
     }
     let deleted = first & DELETED != 0;
@@ -95,17 +115,38 @@ pub fn decode_head(stored: &[u8]) -> Result<Head, StoreError> {
     })
 }
 
-/// Decodes a stored value. Returns `None` if it is a deletion or has expired by `now`.
+/// Decodes a stored value. Returns `None` if it is a deletion or has expired by `now`. The value of
+/// a collection is its [JSON form](collection::json).
 ///
 /// # Errors
 /// [`StoreError::UnknownFormat`].
-pub fn decode(mut stored: Bytes, now: Timestamp) -> Result<Option<StoredRow>, StoreError> {
+pub fn decode(stored: Bytes, now: Timestamp) -> Result<Option<StoredRow>, StoreError> {
+    let row = decode_row(Bytes::new(), stored, now)?;
+    Ok(row.map(|Row { value, expires_at, .. }| StoredRow { value, expires_at }))
+}
+
+/// Like [`decode`], for the row with this key. Only a collection gets a version.
+///
+/// # Errors
+/// [`StoreError::UnknownFormat`].
+pub fn decode_row(
+    key: Bytes,
+    mut stored: Bytes,
+    now: Timestamp,
+) -> Result<Option<Row>, StoreError> {
     let head = decode_head(&stored)?;
     if head.deleted || head.is_expired(now) {
         return Ok(None);
     }
+    let is_collection = is_collection(&stored);
     stored.advance(head.bytes);
-    Ok(Some(StoredRow { value: stored, expires_at: head.expires_at }))
+    let mut row = Row { key, value: stored, expires_at: head.expires_at, version: None };
+    if is_collection {
+        let collection = collection::Head::decode(row.value)?;
+        row.value = collection::json::of_head(&collection).into();
+        row.version = Some(collection.revision);
+    }
+    Ok(Some(row))
 }
 
 /// Merges stored states of a monoid, oldest first. `None` if one of them cannot be read.

@@ -15,8 +15,7 @@ use bytes::Bytes;
 
 use crate::engine::{Bounds, Reader};
 use crate::error::StoreError;
-use crate::key;
-use crate::row::{self, StoredRow};
+use crate::{key, row};
 
 pub use all_versions::VersionRef;
 pub use iter::RowIter;
@@ -301,13 +300,5 @@ fn decode_row(
     stored: Option<Bytes>,
     now: Timestamp,
 ) -> Result<Option<Row>, StoreError> {
-    let Some(stored) = stored else {
-        return Ok(None);
-    };
-    Ok(row::decode(stored, now)?.map(|StoredRow { value, expires_at }| Row {
-        key,
-        value,
-        expires_at,
-        version: None,
-    }))
+    stored.map_or(Ok(None), |stored| row::decode_row(key, stored, now))
 }

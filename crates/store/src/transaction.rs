@@ -1,9 +1,11 @@
 //! A write command's view of its shard while the command is applied.
 
+mod raw;
+
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use breccia_types::kv::Expiry;
+use breccia_types::kv::{Direction, Expiry};
 use breccia_types::table::{RowKind, TableRef};
 use breccia_types::{TableId, Timestamp};
 use bytes::Bytes;
@@ -13,6 +15,8 @@ use crate::engine::{Bounds, Reader};
 use crate::error::StoreError;
 use crate::key;
 use crate::row::{self, StoredRow};
+
+pub use self::raw::Savepoint;
 
 /// A shard as the commands of an entry see it: its current state, plus the writes of earlier
 /// commands. The writes become visible to readers only when the whole batch is written.
@@ -156,14 +160,20 @@ impl<'a> Transaction<'a> {
     /// See [`Reader::get`].
     pub fn delete(&mut self, table: TableRef, key: &[u8]) -> Result<bool, StoreError> {
         let Some(row) = self.get(table, key)? else { return Ok(false) };
+        self.delete_found(table, key, row.value.len());
+        Ok(true)
+    }
+
+    /// Deletes a row that is known to exist, and whose value has this many bytes.
+    #[doc(hidden)]
+    pub fn delete_found(&mut self, table: TableRef, key: &[u8], bytes: usize) {
         let raw = key::row(table.id, key);
         // A pending row is not in any file yet, so there is no space to reclaim.
         if self.batch.pending(&raw).is_none() {
-            self.batch.note_deleted(row.value.len());
+            self.batch.note_deleted(bytes);
         }
         self.bytes_written += key.len();
         self.batch.delete(raw);
-        Ok(true)
     }
 
     /// Deletes all rows with `from <= key < to`, including all their versions.
@@ -286,46 +296,8 @@ impl<'a> Transaction<'a> {
         bounds: &Bounds,
         mut on_raw: impl FnMut(&[u8], Bytes) -> Result<ControlFlow<()>, StoreError>,
     ) -> Result<(), StoreError> {
-        let pending = self.batch.rows_from(&bounds.lower);
-        let mut pending = pending.take_while(|(raw, _)| *raw < bounds.upper.as_slice()).peekable();
-        let mut cursor = self.shard.cursor(bounds.clone());
-        cursor.seek_to_first();
-        loop {
-            let stored = cursor.item();
-            if stored.is_none() {
-                // Check for errors, so that pending rows are not returned in place of unreadable
-                // ones.
-                cursor.status()?;
-            }
-            let flow = match (pending.peek(), stored) {
-                (Some((raw, _)), stored) if stored.is_none_or(|(other, _)| *raw <= other) => {
-                    let raw = *raw;
-                    pending.next();
-                    if stored.is_some_and(|(other, _)| raw == other) {
-                        cursor.next();
-                    }
-                    match self.get_raw(raw)? {
-                        Some(found) => on_raw(raw, found)?,
-                        None => ControlFlow::Continue(()),
-                    }
-                }
-                (_, Some((raw, _))) if self.batch.in_deleted_range(raw) => {
-                    cursor.next();
-                    ControlFlow::Continue(())
-                }
-                (_, Some((raw, stored))) => {
-                    let flow = on_raw(raw, Bytes::copy_from_slice(stored))?;
-                    if flow.is_continue() {
-                        cursor.next();
-                    }
-                    flow
-                }
-                (_, None) => return Ok(()),
-            };
-            if flow.is_break() {
-                return Ok(());
-            }
-        }
+        let on_row = |raw: &[u8], stored: &[u8]| on_raw(raw, Bytes::copy_from_slice(stored));
+        self.scan_raw(bounds, Direction::Forward, on_row)
     }
 
     /// Reads one of the shard's own records.
@@ -385,19 +357,6 @@ impl<'a> Transaction<'a> {
             })?;
         }
         Ok(found)
-    }
-
-    fn get_raw(&self, raw: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        match self.batch.pending(raw) {
-            None => self.shard.get(raw),
-            Some(Pending::Delete) => Ok(None),
-            Some(Pending::Put(stored)) => Ok(Some(Bytes::copy_from_slice(stored))),
-            Some(Pending::Merge(operands)) => {
-                let base = self.shard.get(raw)?;
-                let operands = operands.iter().map(Vec::as_slice);
-                Ok(Some(merged(base.as_deref().into_iter().chain(operands))?.into()))
-            }
-        }
     }
 
     /// Returns the first raw key in a range and its value, including pending writes.

@@ -11,7 +11,9 @@ pub use self::denial::Denial;
 use crate::digest::SecretDigest;
 use crate::error::RequestError;
 use crate::limits::{GRANTS_MAX, TOKENS_MAX, USER_NAME_BYTES_MAX};
+use crate::redis::Database;
 use crate::reduce::KeyRange;
+use crate::table::REDIS_TABLE;
 use crate::time::Timestamp;
 
 /// A permission that can be granted to a user.
@@ -284,9 +286,15 @@ impl Grant {
         Ok(())
     }
 
+    /// Whether the grant applies to a table. A grant on `redis` applies to all Redis databases.
+    fn applies_to(&self, table: &str) -> bool {
+        let applies = |own| own == table || own == REDIS_TABLE && Database::named(table).is_some();
+        self.on.as_deref().is_none_or(applies)
+    }
+
     fn covers(&self, right: Right, table: &str, keys: Keys<'_>) -> bool {
         self.right.implies(right)
-            && self.on.as_deref().is_none_or(|own| own == table)
+            && self.applies_to(table)
             && self.prefix.as_deref().is_none_or(|prefix| keys.begin_with(prefix.as_bytes()))
     }
 }
@@ -316,6 +324,15 @@ impl User {
         self.grants.iter().any(|grant| grant.covers(right, table, keys))
     }
 
+    /// Returns the prefixes of the keys of the table for which the user has the permission. The
+    /// empty prefix covers all keys.
+    #[must_use]
+    pub fn prefixes(&self, right: Right, table: &str) -> Vec<&str> {
+        let grants = self.grants.iter();
+        let covering = grants.filter(|grant| grant.right.implies(right) && grant.applies_to(table));
+        covering.map(|grant| grant.prefix.as_deref().unwrap_or_default()).collect()
+    }
+
     /// Whether the user has the permission in any scope.
     #[must_use]
     pub fn has(&self, right: Right) -> bool {
@@ -326,8 +343,7 @@ impl User {
     #[must_use]
     pub fn sees(&self, table: &str) -> bool {
         let is_it = |grant: &Grant| {
-            (grant.right.is_of_tables() || grant.right == Right::Admin)
-                && grant.on.as_deref().is_none_or(|own| own == table)
+            (grant.right.is_of_tables() || grant.right == Right::Admin) && grant.applies_to(table)
         };
         self.grants.iter().any(is_it)
     }

@@ -178,7 +178,7 @@ impl fmt::Display for ClusterId {
 }
 
 /// A hash slot, `0..16384`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Slot(u16);
 
 impl Slot {

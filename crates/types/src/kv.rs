@@ -239,7 +239,8 @@ pub struct Row {
     pub value: Bytes,
     /// When the row expires, or `None` if it never does.
     pub expires_at: Option<Timestamp>,
-    /// The timestamp of this version, if the table is versioned.
+    /// The timestamp of this version, if the table is versioned. In a Redis database, only a
+    /// collection has a version: the time of its last change. Its value is then a JSON object.
     pub version: Option<Timestamp>,
 }
 

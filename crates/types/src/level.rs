@@ -42,8 +42,11 @@ impl Level {
     /// Level 9: columns can be dates and decimals, and the shards add floats exactly and estimate
     /// the inputs of joins.
     pub const EXACT_QUERIES: Self = Self(9);
+    /// Level 10: Redis clients can use databases 1 to 15, collections, transactions, scripts,
+    /// messages and keyspace notifications.
+    pub const REDIS_COLLECTIONS: Self = Self(10);
     /// The highest level that this build supports.
-    pub const KNOWN: Self = Self::EXACT_QUERIES;
+    pub const KNOWN: Self = Self::REDIS_COLLECTIONS;
 
     /// Creates a level from its number.
     #[must_use]

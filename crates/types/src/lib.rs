@@ -27,6 +27,7 @@ pub mod error;
 pub mod function;
 pub mod kv;
 pub mod read;
+pub mod redis;
 pub mod reduce;
 pub mod strings;
 pub mod wire;

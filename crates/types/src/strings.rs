@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::kv::Expiry;
+use crate::redis::CommandList;
 use crate::time::Timestamp;
 
 /// The effect of a write on a row's expiry.
@@ -278,10 +279,13 @@ pub enum StringWrite {
         /// The other arguments.
         others: Vec<Bytes>,
     },
+    /// Any commands, in any database: one command, a transaction or a script. Replies `Encoded`.
+    /// The keys are known only when the commands run, and permissions are checked then.
+    Commands(CommandList),
 }
 
 impl StringWrite {
-    /// Returns the command's keys. A flush has none.
+    /// Returns the command's keys. A flush has none, and those of a command list are unknown.
     pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
         let (one, many, pairs): (_, &[Bytes], &[(Bytes, Bytes)]) = match self {
             Self::Set { key, .. }
@@ -306,7 +310,7 @@ impl StringWrite {
             }
             Self::Delete { keys } | Self::Run { keys, .. } => ([None, None], keys, &[]),
             Self::SetMany { pairs, .. } => ([None, None], &[], pairs),
-            Self::Flush => ([None, None], &[], &[]),
+            Self::Flush | Self::Commands(_) => ([None, None], &[], &[]),
         };
         one.into_iter().flatten().chain(many).chain(pairs.iter().map(|(key, _)| key))
     }
@@ -342,7 +346,8 @@ impl StringWrite {
             | Self::SketchMerge { .. }
             | Self::CombineBits { .. }
             | Self::BitFields { .. }
-            | Self::Run { .. } => true,
+            | Self::Run { .. }
+            | Self::Commands(_) => true,
         }
     }
 
@@ -363,6 +368,7 @@ impl StringWrite {
             Self::SketchAdd { elements, .. } | Self::Run { others: elements, .. } => {
                 elements.iter().map(Bytes::len).sum()
             }
+            Self::Commands(list) => list.encoded.len(),
             Self::BitFields { steps, .. } => size_of_val(steps.as_slice()),
             _ => 0,
         }
@@ -382,6 +388,13 @@ pub enum StringReply {
     Bulk(Bytes),
     /// A list of numbers, some of which may be nil.
     Numbers(Vec<Option<i64>>),
+    /// The result of a command list.
+    Encoded {
+        /// The reply in the Redis protocol.
+        reply: Bytes,
+        /// The messages and wake-ups that the commands caused, as `breccia-redis` encodes them.
+        signals: Bytes,
+    },
     /// The command was rejected, and nothing was written.
     Refused(StringRefusal),
 }
@@ -407,4 +420,6 @@ pub enum StringRefusal {
     CorruptSketch,
     /// `ERR syntax error`
     Syntax,
+    /// `WRONGTYPE Operation against a key holding the wrong kind of value`
+    WrongType,
 }

@@ -10,7 +10,7 @@ use thiserror::Error;
 
 use crate::RequestError;
 pub use crate::column::{Column, ColumnType};
-use crate::id::TableId;
+use crate::id::{Slot, TableId};
 use crate::limits::{KEY_BYTES_MAX, TABLE_NAME_BYTES_MAX};
 use crate::wire::{DecodeError, Reader, Writer};
 
@@ -20,6 +20,10 @@ pub const REDIS_TABLE: &str = "redis";
 pub const REDIS_TABLE_ID: TableId = TableId::new(1);
 /// The id of the unnamed table in which each shard remembers the service calls that it has seen.
 pub const CALLS_TABLE_ID: TableId = TableId::new(2);
+/// The id of the unnamed table that stores the members of large Redis collections.
+pub const MEMBERS_TABLE_ID: TableId = TableId::new(3);
+/// The id of the unnamed table that lists the Redis keys whose expiry causes a notification.
+pub const EXPIRIES_TABLE_ID: TableId = TableId::new(4);
 /// The lowest id of a user-created table.
 pub const FIRST_USER_TABLE_ID: TableId = TableId::new(16);
 
@@ -212,6 +216,8 @@ pub enum Partition {
     /// Redis's rule: the part between the first `{` and the next `}` if it is not empty, and the
     /// whole key otherwise.
     HashTag,
+    /// All keys are in this slot. Only the tables of the Redis databases 1 to 15 have this rule.
+    Slot(Slot),
 }
 
 impl Partition {
@@ -324,6 +330,9 @@ impl TableOptions {
         if is_zero(self.retention.keep_for) {
             return zero("the time for which versions are kept");
         }
+        if let Partition::Slot(_) = self.partition {
+            return Err(TableError::Partition { text: self.partition.to_string() });
+        }
         if self.partition == Partition::FirstBytes(0) {
             return zero("the number of bytes in the partition rule first:");
         }
@@ -371,6 +380,7 @@ impl fmt::Display for Partition {
             Self::SECOND_COMPONENT => f.write_str("second"),
             Self::FirstBytes(count) => write!(f, "first:{count}"),
             Self::HashTag => f.write_str("tag"),
+            Self::Slot(slot) => write!(f, "slot:{}", slot.get()),
         }
     }
 }
@@ -394,6 +404,9 @@ impl FromStr for Partition {
                 Ok(count) if count > 0 => Ok(Self::FirstBytes(count)),
                 _ => Err(refuse()),
             };
+        }
+        if let Some(slot) = text.strip_prefix("slot:") {
+            return slot.parse().ok().and_then(Slot::new).map(Self::Slot).ok_or_else(refuse);
         }
         match text {
             "key" => Ok(Self::WholeKey),

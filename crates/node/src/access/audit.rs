@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use breccia_redis::messages::events::KeyspaceEvents;
 use breccia_service::meta::backups::BackupChange;
 use breccia_service::meta::{MetaReply, MetaWrite};
 use breccia_types::{Actor, MemberStatus, RequestError, UserChange};
@@ -221,6 +222,10 @@ fn action(write: &MetaWrite) -> String {
             format!("create table {name}")
         }
         MetaWrite::DescribeColumns { name, .. } => format!("set the columns of table {name}"),
+        MetaWrite::OpenDatabase { number } => format!("create the table redis:{number}"),
+        MetaWrite::SetKeyspaceEvents { events } => {
+            format!("set notify-keyspace-events to \"{}\"", KeyspaceEvents(*events))
+        }
         MetaWrite::RecordSchema { schema } => format!("record the schema of {}", schema.service),
         MetaWrite::BeginDrop { name } => format!("drop table {name}"),
         MetaWrite::FinishDrop { table } => format!("forget table {table}"),

@@ -11,8 +11,10 @@ use std::sync::Arc;
 use breccia_service::meta::ClusterState;
 use breccia_types::access::{Denial, Keys, PasswordHash, TokenId};
 use breccia_types::kv::KvWrite;
+use breccia_types::redis::{Database, KeyPrefixes};
 use breccia_types::strings::StringWrite;
 use breccia_types::{AccessMode, RequestError, Right, ShardId, Table, Timestamp, User};
+use bytes::Bytes;
 
 use crate::access::audit::Author;
 use crate::node::Node;
@@ -166,6 +168,9 @@ impl Node {
         if matches!(self.identity, Identity::Internal) {
             return Ok(());
         }
+        if let StringWrite::Commands(list) = write {
+            return self.key_prefixes(list.database).map(drop);
+        }
         let table = self.redis_table();
         let rights: &[Right] =
             if write.tells_values() { &[Right::Write, Right::Read] } else { &[Right::Write] };
@@ -184,6 +189,63 @@ impl Node {
     /// As [`Node::check_right`].
     pub fn check_string(&self, key: &[u8]) -> Result<(), RequestError> {
         self.check_keys(Right::Read, self.redis_table(), Keys::One(key))
+    }
+
+    /// Checks that the caller has a permission on one key of a Redis database, or on all its keys.
+    ///
+    /// # Errors
+    /// As [`Node::check_right_on`].
+    #[doc(hidden)]
+    pub fn check_redis_key(
+        &self,
+        right: Right,
+        database: Database,
+        key: Option<&[u8]>,
+    ) -> Result<(), RequestError> {
+        self.judge(&[right], Some((database.name(), key.map_or(Keys::ALL, Keys::One))))
+    }
+
+    /// Returns the keys of a Redis database that the caller may access, or `None` if it may access
+    /// all of them. Command lists carry these prefixes, because scripts choose keys as they run.
+    ///
+    /// # Errors
+    /// As [`Node::check_right_on`], if the caller may access no key of the database.
+    #[doc(hidden)]
+    pub fn key_prefixes(&self, database: Database) -> Result<Option<KeyPrefixes>, RequestError> {
+        let state = self.inner.shared.view.present();
+        let user = match (&self.identity, state.as_ref()) {
+            (Identity::User(signed_in), Some(state))
+                if state.access != AccessMode::Open
+                    && !self.inner.shared.view.is_outdated(state) =>
+            {
+                signed_in.user_in(state, self.inner.shared.clock.now())
+            }
+            _ => None,
+        };
+        let prefixes = user.map(|user| {
+            let of = |right, database: Database| -> Vec<Bytes> {
+                let prefixes = user.prefixes(right, database.name()).into_iter();
+                prefixes.map(|prefix| Bytes::copy_from_slice(prefix.as_bytes())).collect()
+            };
+            let publish = of(Right::Write, Database::SPREAD);
+            KeyPrefixes {
+                read: of(Right::Read, database),
+                write: of(Right::Write, database),
+                publish,
+            }
+        });
+        match prefixes {
+            Some(prefixes) if !prefixes.read.is_empty() || !prefixes.write.is_empty() => {
+                let KeyPrefixes { read, write, publish } = &prefixes;
+                let cover_all =
+                    [read, write, publish].iter().all(|it| it.iter().any(Bytes::is_empty));
+                Ok((!cover_all).then_some(prefixes))
+            }
+            // The caller is not subject to permissions, or is rejected.
+            _ => self
+                .judge(&[Right::Read, Right::Write], Some((database.name(), Keys::ALL)))
+                .map(|()| None),
+        }
     }
 
     /// Whether the caller may know that a table exists.

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use breccia_service::meta::MetaWrite;
 use breccia_store::{Bounds, Reader, StoreError, key};
+use breccia_types::redis::Database;
 use breccia_types::table::FIRST_USER_TABLE_ID;
 use breccia_types::{NodeId, RequestError, Table, TableId, TableOptions};
 use serde::{Deserialize, Serialize};
@@ -85,7 +86,8 @@ fn tables_with_rows(shard: &dyn Reader) -> Result<BTreeSet<TableId>, StoreError>
     let mut tables = BTreeSet::new();
     cursor.seek_to_first();
     while let Some(table) = cursor.item().and_then(|(raw, _)| key::table_of(raw)) {
-        tables.insert(table);
+        // The tables of Redis databases have the same ids in every catalog.
+        tables.extend(Database::of_table(table).is_none().then_some(table));
         cursor.seek(&key::row(TableId::new(table.get().saturating_add(1)), &[]));
     }
     cursor.status().map(|()| tables)

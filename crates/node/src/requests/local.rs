@@ -10,7 +10,7 @@ use breccia_router::{
 };
 use breccia_service::ReadError as ServiceError;
 use breccia_service::{RowFormats, Services, kv, meta};
-use breccia_store::{LazySnapshot, Lookup, StoredRow, key, row};
+use breccia_store::{CachedView, LazySnapshot, Lookup, Reader, key, row};
 use breccia_types::kv::Row;
 use breccia_types::read::{KvRead, KvReadReply, ReadOperation};
 use breccia_types::table::RowKind;
@@ -263,14 +263,32 @@ impl LocalExecutor {
         key: &Bytes,
     ) -> Result<Option<Option<Row>>, RequestError> {
         let shards = self.shards.load();
-        let found = shards
-            .get(&shard)
-            .filter(|found| found.data.health.quarantined().is_none() && found.group.may_read())
-            .filter(|_| self.clock.is_settled());
+        let found = shards.get(&shard).filter(|found| self.may_read_at_once(found));
         let Some(found) = found else { return Ok(None) };
         let row = self.get_cached(found, table, key)?;
         found.data.check_table(table.id)?;
         Ok(row)
+    }
+
+    /// Calls `read` with the cached state of a shard and the time, if the shard can be read without
+    /// waiting. Returns whether `read` succeeded and saw a consistent state.
+    pub(crate) fn read_at_once(
+        &self,
+        shard: ShardId,
+        read: &mut dyn FnMut(&dyn Reader, Timestamp) -> bool,
+    ) -> bool {
+        let shards = self.shards.load();
+        shards.get(&shard).filter(|found| self.may_read_at_once(found)).is_some_and(|found| {
+            let engine = found.data.engine();
+            let view = CachedView::new(engine.as_ref());
+            read(&view, self.clock.now()) && view.is_consistent()
+        })
+    }
+
+    fn may_read_at_once(&self, shard: &LocalShard) -> bool {
+        shard.data.health.quarantined().is_none()
+            && shard.group.may_read()
+            && self.clock.is_settled()
     }
 
     /// Looks up a row in memory. The outer `None` means that the disk must be read.
@@ -291,15 +309,9 @@ impl LocalExecutor {
             Lookup::Found(stored) => {
                 // All threads share the clock, and most rows never expire.
                 let lasts = row::decode_head(&stored).is_ok_and(|head| head.expires_at.is_none());
-                let row =
-                    row::decode(stored, if lasts { Timestamp::MIN } else { self.clock.now() });
-                let row = row.map_err(|error| shard.on_read_error(&error))?;
-                Ok(Some(row.map(|StoredRow { value, expires_at }| Row {
-                    key: key.clone(),
-                    value,
-                    expires_at,
-                    version: None,
-                })))
+                let now = if lasts { Timestamp::MIN } else { self.clock.now() };
+                let row = row::decode_row(key.clone(), stored, now);
+                row.map(Some).map_err(|error| shard.on_read_error(&error))
             }
         }
     }

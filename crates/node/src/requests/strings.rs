@@ -1,17 +1,17 @@
-//! Redis string writes: routed to their shards in batches, with replies in command order.
+//! Redis writes: routed to their shards in batches, with replies in command order.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::vec;
 
-use breccia_redis::codec;
+use breccia_redis::{batch, codec};
 use breccia_ring::slot_of;
 use breccia_router::Followed;
 use breccia_service::strings;
 use breccia_types::limits::{BATCH_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use breccia_types::strings::{StringReply, StringWrite};
-use breccia_types::{Command, Level, Outcome, RequestError, ShardId, join_parts};
+use breccia_types::{Command, Level, Outcome, RequestError, RequestId, ShardId, join_parts};
 use futures::future::{BoxFuture, FutureExt, join_all};
 
 use crate::node::Node;
@@ -31,13 +31,27 @@ impl Node {
         let expected = writes.iter().map(add).collect();
         let followed = Followed::not_yet();
         let mut is_queued = true;
-        let waiting = by_shard.into_iter().map(|(shard, commands)| {
+        let waiting = by_shard.into_iter().map(|(shard, mut commands): (_, Vec<Command>)| {
+            self.identify(&mut commands);
             let written = self.write_in_order(shard, commands, followed.clone());
             is_queued &= written.is_queued;
             written.outcomes.map(move |outcomes| (shard, outcomes.map(Vec::into_iter)))
         });
         let replies = join_all(waiting).map(|shards| replies_of(expected, shards)).boxed();
         StringsInFlight { is_queued, followed, replies }
+    }
+
+    /// Gives the commands for a shard request ids if one of them is a command list and the cluster
+    /// has other nodes. They are then retried across a change of leader, and applied only once.
+    fn identify(&self, commands: &mut [Command]) {
+        if commands.iter().any(|command| batch::is_list(&command.payload)) && !self.stands_alone() {
+            // Ids that grow with time keep the shard's records of them close together.
+            let micros = u128::from(self.clock().now().as_micros().cast_unsigned());
+            for command in commands {
+                let id = micros << 72 | rand::random::<u128>() >> 56;
+                command.request_id = Some(RequestId::new(id.to_be_bytes()));
+            }
+        }
     }
 
     /// Checks a command, and adds it to the batch for its shard, or to those for all shards.
@@ -47,13 +61,18 @@ impl Node {
         by_shard: &mut BTreeMap<ShardId, Vec<Command>>,
     ) -> Result<ReplySource, RequestError> {
         check_limits(write)?;
+        if let StringWrite::Commands(list) = write {
+            let (shard, payload) = (self.shard_of(list.slot), self.encode_commands(list)?);
+            let command = Command { service: strings::SERVICE_ID, request_id: None, payload };
+            by_shard.entry(shard).or_default().push(command);
+            return Ok(ReplySource::From(shard));
+        }
         self.check_strings(write)?;
         let payload = codec::encode_write(write);
         let command = Command { service: strings::SERVICE_ID, request_id: None, payload };
         let level = self.inner.requests.local.services.level(&command);
-        if level > Level::INITIAL && self.cluster_level() < level {
-            let reason = "the cluster's upgrade is not finished; see `breccia upgrade`".to_owned();
-            return Err(RequestError::InvalidArgument { argument: "the command", reason });
+        if level > Level::INITIAL {
+            self.check_redis_level(level)?;
         }
         match write.first_key() {
             Some(key) => {
@@ -162,7 +181,7 @@ fn check_limits(write: &StringWrite) -> Result<(), RequestError> {
     let bytes = write.value_bytes();
     let (commands, is_batch) = match write {
         StringWrite::SetMany { pairs, .. } => (pairs.len(), true),
-        StringWrite::SketchAdd { .. } => (1, true),
+        StringWrite::SketchAdd { .. } | StringWrite::Commands(_) => (1, true),
         _ => (1, false),
     };
     if is_batch && bytes > BATCH_BYTES_MAX {

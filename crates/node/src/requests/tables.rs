@@ -7,6 +7,7 @@ use breccia_router::{Consistency, LocalShards};
 use breccia_service::meta::{MetaRefusal, MetaReply, MetaWrite};
 use breccia_types::kv::KvWrite;
 use breccia_types::limits::TABLES_MAX;
+use breccia_types::redis::Database;
 use breccia_types::table::check_name;
 use breccia_types::{Column, Level, Partition, RequestError, Right, ShardId, Table, TableOptions};
 use futures::future::BoxFuture;
@@ -56,6 +57,9 @@ impl Node {
         Box::pin(async move {
             self.refresh_for_read().await?;
             self.check_sees(name)?;
+            if let Some(database) = Database::named(name) {
+                return self.open_database(database).await;
+            }
             let table = self.inner.shared.view.table(name)?;
             self.fence_predecessors(name).await?;
             Ok(table)

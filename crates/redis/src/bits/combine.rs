@@ -1,14 +1,12 @@
 //! BITOP.
 
-use breccia_types::NodeClock;
 use breccia_types::strings::{BitOperator, StringRefusal, StringWrite};
 use bytes::Bytes;
 
 use crate::arguments::Arguments;
-use crate::command::{Parsed, write};
+use crate::command::{Now, Parsed, write};
 use crate::error::ReplyError;
 use crate::rows::{ApplyResult, Rows, length_reply};
-use crate::slots;
 use crate::table::{Spec, commands, parse};
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Bitmap
@@ -19,7 +17,7 @@ pub(crate) const COMMANDS: &[Spec] = commands! { Bitmap
 /// Bytes of the values that one BITOP may combine: every replica reads them while the shard waits.
 const COMBINED_BYTES_MAX: usize = 512 << 20;
 
-fn bitop(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn bitop(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let operators = [
         ("AND", BitOperator::And),
         ("OR", BitOperator::Or),
@@ -31,7 +29,6 @@ fn bitop(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
     if operator == BitOperator::Not && arguments.len() != 4 {
         return Err(ReplyError::NotOfSeveral);
     }
-    slots::check_one(arguments.from(2))?;
     let (destination, sources) = (arguments.bytes(2), arguments.bytes_from(3).collect());
     write(StringWrite::CombineBits { operator, destination, sources })
 }
@@ -72,9 +69,9 @@ pub(crate) fn apply(
         combined.iter_mut().for_each(|byte| *byte = !*byte);
     }
     if combined.is_empty() {
-        rows.delete(destination)?;
+        rows.remove(destination)?;
     } else {
-        rows.put(destination, &combined, None)?;
+        rows.put_as("set", destination, &combined, None)?;
     }
     Ok(length_reply(combined.len()))
 }

@@ -1,13 +1,12 @@
 //! BITFIELD: numbers in the bits of a value.
 
-use breccia_types::NodeClock;
 use breccia_types::strings::{
     BitField, BitFieldAction, BitFieldStep, BitOverflow, StringReply, StringWrite,
 };
 
 use super::{bit_offset, inside};
 use crate::arguments::Arguments;
-use crate::command::{Parsed, read, write};
+use crate::command::{Now, Parsed, read, write};
 use crate::error::ReplyError;
 use crate::number::integer;
 use crate::rows::{ApplyResult, Rows, checked_length, widened};
@@ -20,7 +19,7 @@ pub(crate) const COMMANDS: &[Spec] = commands! { Bitmap
         "6.0.0" "O(1)" "Reads integer bit fields in a value.";
 };
 
-fn bitfield(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn bitfield(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let steps = steps(arguments)?;
     if steps.iter().all(|step| step.action == BitFieldAction::Get) {
         return read_fields(arguments, steps);
@@ -28,7 +27,7 @@ fn bitfield(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
     write(StringWrite::BitFields { key: arguments.bytes(1), steps })
 }
 
-fn bitfield_ro(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn bitfield_ro(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let steps = steps(arguments)?;
     if steps.iter().any(|step| step.action != BitFieldAction::Get) {
         return Err(ReplyError::BitFieldReads);
@@ -111,7 +110,7 @@ pub(crate) fn apply(rows: &mut Rows<'_, '_>, key: &[u8], steps: &[BitFieldStep])
     let mut bytes = widened(&value, length);
     let replies = steps.iter().map(|step| run_step(&mut bytes, step)).collect();
     if length > 0 {
-        rows.put(key, &bytes, expires_at)?;
+        rows.put_as("setbit", key, &bytes, expires_at)?;
     }
     Ok(StringReply::Numbers(replies))
 }

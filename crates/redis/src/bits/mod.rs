@@ -5,12 +5,11 @@ pub(crate) mod field;
 
 use std::ops::Range;
 
-use breccia_types::NodeClock;
 use breccia_types::limits::RESP_BULK_BYTES_MAX;
 use breccia_types::strings::{StringRefusal, StringReply, StringWrite};
 
 use crate::arguments::Arguments;
-use crate::command::{Parsed, read, write};
+use crate::command::{Now, Parsed, read, write};
 use crate::error::ReplyError;
 use crate::number::integer;
 use crate::rows::{ApplyResult, Rows, checked_length, widened};
@@ -26,7 +25,7 @@ pub(crate) const COMMANDS: &[Spec] = commands! { Bitmap
         "2.8.7" "O(N)" "Finds the first set or clear bit in a value.";
 };
 
-fn setbit(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn setbit(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let offset = bit_offset(arguments.get(2))?;
     let bit = match integer(arguments.get(3)) {
         Ok(0) => false,
@@ -52,11 +51,11 @@ pub(crate) fn apply_setbit(
         before = *byte & mask != 0;
         *byte = if bit { *byte | mask } else { *byte & !mask };
     }
-    rows.put(key, &bytes, expires_at)?;
+    rows.put_as("setbit", key, &bytes, expires_at)?;
     Ok(StringReply::Integer(i64::from(before)))
 }
 
-fn getbit(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn getbit(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let offset = bit_offset(arguments.get(2))?;
     read(arguments.bytes(1), move |row, _, reply| {
         reply.integer(row.map_or(0, |row| i64::from(bit(&row.value, offset))));
@@ -79,7 +78,7 @@ pub(crate) fn inside(offset: i64) -> Result<u64, ReplyError> {
     u64::try_from(offset).ok().filter(is_inside).ok_or(ReplyError::BitOffset)
 }
 
-fn bitcount(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn bitcount(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let range = match arguments.len() {
         2 => BitRange::default(),
         4 | 5 => BitRange::parse(arguments, 2)?,
@@ -93,7 +92,7 @@ fn bitcount(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
 /// What BITPOS answers if there is no such bit.
 const NO_BIT: i64 = -1;
 
-fn bitpos(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn bitpos(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let is_set = match integer(arguments.get(2))? {
         0 => false,
         1 => true,

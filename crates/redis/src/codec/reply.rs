@@ -12,6 +12,7 @@ const INTEGER: u8 = 3;
 const BULK: u8 = 4;
 pub(super) const REFUSED: u8 = 5;
 const NUMBERS: u8 = 6;
+const ENCODED: u8 = 7;
 
 /// Encodes a reply.
 #[must_use]
@@ -19,7 +20,10 @@ pub fn encode_reply(reply: &StringReply) -> Bytes {
     if *reply == StringReply::Ok {
         return Bytes::from_static(&[VERSION, OK]);
     }
-    let value_bytes = if let StringReply::Bulk(value) = reply { value.len() } else { 0 };
+    let value_bytes = match reply {
+        StringReply::Bulk(value) | StringReply::Encoded { reply: value, .. } => value.len(),
+        _ => 0,
+    };
     let mut out = Vec::with_capacity(value_bytes.saturating_add(FIELDS_BYTES));
     let mut to = Writer::new(&mut out);
     to.put_u8(VERSION);
@@ -40,6 +44,11 @@ pub fn encode_reply(reply: &StringReply) -> Bytes {
                 to.put_bool(number.is_some());
                 to.put_zigzag(number.unwrap_or_default());
             });
+        }
+        StringReply::Encoded { reply, signals } => {
+            to.put_u8(ENCODED);
+            to.put_bytes(reply);
+            to.put_bytes(signals);
         }
         StringReply::Refused(refusal) => {
             to.put_u8(REFUSED);
@@ -65,6 +74,7 @@ pub fn decode_reply(bytes: Bytes) -> Result<StringReply, DecodeError> {
             let number = from.take_zigzag()?;
             Ok(is_some.then_some(number))
         })?),
+        ENCODED => StringReply::Encoded { reply: from.take_bytes()?, signals: from.take_bytes()? },
         REFUSED => StringReply::Refused(take_refusal(&mut from)?),
         reply => return Err(from.unknown("reply", reply)),
     };
@@ -83,6 +93,7 @@ fn put_refusal(to: &mut Writer<'_>, refusal: StringRefusal) {
         StringRefusal::NotASketch => 7,
         StringRefusal::CorruptSketch => 8,
         StringRefusal::Syntax => 9,
+        StringRefusal::WrongType => 10,
     });
 }
 
@@ -97,6 +108,7 @@ fn take_refusal(from: &mut Reader) -> Result<StringRefusal, DecodeError> {
         7 => Ok(StringRefusal::NotASketch),
         8 => Ok(StringRefusal::CorruptSketch),
         9 => Ok(StringRefusal::Syntax),
+        10 => Ok(StringRefusal::WrongType),
         refusal => Err(from.unknown("refusal", refusal)),
     }
 }

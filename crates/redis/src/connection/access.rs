@@ -3,12 +3,12 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use breccia_types::{NodeClock, RequestError};
+use breccia_types::RequestError;
 use bytes::Bytes;
 
 use super::{ConnectionCommand, connection};
 use crate::arguments::Arguments;
-use crate::command::{Command, Parsed};
+use crate::command::{Command, Now, Parsed};
 use crate::error::ReplyError;
 use crate::front::Backend;
 use crate::limits::VALUES_READ_TOGETHER_MAX;
@@ -35,7 +35,7 @@ impl std::fmt::Debug for Credentials {
     }
 }
 
-fn auth(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn auth(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let credentials = match arguments.len() {
         2 => Credentials { user: None, secret: arguments.bytes(1) },
         3 => Credentials { user: Some(arguments.bytes(1)), secret: arguments.bytes(2) },

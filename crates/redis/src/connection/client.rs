@@ -1,13 +1,12 @@
 //! CLIENT, which inspects and manages connections.
 
-use breccia_types::NodeClock;
 use bytes::Bytes;
 
 use super::access::DEFAULT_USER;
 use super::clients::Client;
 use super::{ConnectionCommand, Next, connection};
 use crate::arguments::Arguments;
-use crate::command::{Parsed, answer};
+use crate::command::{Now, Parsed, answer};
 use crate::encoder::Encoder;
 use crate::error::{ReplyError, shown};
 use crate::front::Front;
@@ -43,7 +42,7 @@ const SUBCOMMANDS: &[Spec] = commands! { Connection
     "client|no-touch" 3 [NO_SCRIPT LOADING STALE] NO_KEYS parse(on_or_off),
         "7.2.0" "O(1)" "Does nothing: access times are not tracked.";
     "client|unblock" -3 [ADMIN NO_SCRIPT LOADING STALE] NO_KEYS parse(unblock),
-        "5.0.0" "O(N)" "Returns 0: no connection is ever blocked.";
+        "5.0.0" "O(N)" "Ends the wait of a client that is blocked on this node.";
     "client|unpause" 2 [ADMIN NO_SCRIPT LOADING STALE] NO_KEYS parse(|_, _| answer(Encoder::ok)),
         "6.2.0" "O(N)" "Does nothing: connections are never paused.";
     "client|getredir" 2 [NO_SCRIPT LOADING STALE] NO_KEYS parse(|_, _| answer(|reply| reply.integer(-1))),
@@ -59,6 +58,8 @@ pub(crate) enum ClientList {
     All,
     /// No clients, because none has the requested type.
     Nobody,
+    /// The clients that have subscriptions, or those that have none.
+    Subscribers(bool),
     /// Those with these ids.
     Ids(Vec<u64>),
 }
@@ -74,6 +75,8 @@ pub(crate) struct Kill {
     pub(crate) local_address: Option<Bytes>,
     /// Those that are signed in as this user.
     pub(crate) user: Option<Bytes>,
+    /// Those that have subscriptions, or those that have none.
+    pub(crate) subscribers: Option<bool>,
     /// No client is of the type asked for.
     pub(crate) nobody: bool,
     /// The client that asks is spared.
@@ -103,7 +106,7 @@ pub(crate) enum ReplyMode {
     SkipNext,
 }
 
-fn setname(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn setname(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     connection(ConnectionCommand::SetName(checked_name(arguments.bytes(2))?))
 }
 
@@ -119,7 +122,7 @@ pub(super) fn checked_name(name: Bytes) -> Result<Bytes, ReplyError> {
     }
 }
 
-fn setinfo(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn setinfo(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let (attribute, name) = if arguments.is(2, "LIB-NAME") {
         (LibraryAttribute::Name, "lib-name")
     } else if arguments.is(2, "LIB-VER") {
@@ -132,7 +135,7 @@ fn setinfo(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
     connection(ConnectionCommand::SetLibrary { attribute, value })
 }
 
-fn reply(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn reply(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let mode = if arguments.is(2, "ON") {
         ReplyMode::On
     } else if arguments.is(2, "OFF") {
@@ -146,33 +149,29 @@ fn reply(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
 }
 
 /// NO-EVICT and NO-TOUCH: clients are not evicted here, and reads leave no traces.
-fn on_or_off(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn on_or_off(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     match arguments.is(2, "ON") || arguments.is(2, "OFF") {
         true => answer(Encoder::ok),
         false => Err(ReplyError::Syntax),
     }
 }
 
-/// Clients are never blocked, so there is nothing to unblock.
-fn unblock(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn unblock(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     match arguments.len() {
         3 => {}
         4 if arguments.is(3, "TIMEOUT") || arguments.is(3, "ERROR") => {}
         4 => return Err(ReplyError::UnblockReason),
         _ => return Err(ReplyError::Syntax),
     }
-    integer(arguments.get(2))?;
-    answer(|reply| reply.integer(0))
+    let id = u64::try_from(integer(arguments.get(2))?).unwrap_or(0);
+    connection(ConnectionCommand::Unblock { id, is_error: arguments.is(3, "ERROR") })
 }
 
-fn list(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn list(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let list = if arguments.len() == 2 {
         ClientList::All
     } else if arguments.len() == 4 && arguments.is(2, "TYPE") {
-        match is_normal(arguments.get(3))? {
-            true => ClientList::All,
-            false => ClientList::Nobody,
-        }
+        are_subscribers(arguments.get(3))?.map_or(ClientList::Nobody, ClientList::Subscribers)
     } else if arguments.len() > 3 && arguments.is(2, "ID") {
         let id = |text| {
             let id = integer(text).map_err(|_| ReplyError::InvalidClientId)?;
@@ -185,16 +184,18 @@ fn list(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
     connection(ConnectionCommand::List(list))
 }
 
-fn is_normal(name: &[u8]) -> Result<bool, ReplyError> {
+/// Whether the clients of a type are the subscribers or the others; `None` if no client has it.
+fn are_subscribers(name: &[u8]) -> Result<Option<bool>, ReplyError> {
     let lower = name.to_ascii_lowercase();
     match lower.as_slice() {
-        b"normal" => Ok(true),
-        b"slave" | b"replica" | b"pubsub" | b"master" => Ok(false),
+        b"normal" => Ok(Some(false)),
+        b"pubsub" => Ok(Some(true)),
+        b"slave" | b"replica" | b"master" => Ok(None),
         _ => Err(ReplyError::UnknownClientType { name: shown(name) }),
     }
 }
 
-fn kill(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn kill(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     if arguments.len() == 3 {
         let address = Some(arguments.bytes(2));
         let kill = Kill { address, old_style: true, ..Kill::default() };
@@ -212,7 +213,8 @@ fn kill(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
             let id = id.filter(|id| *id > 0);
             kill.id = Some(id.ok_or(ReplyError::ClientIdRange)?);
         } else if arguments.is(at, "TYPE") {
-            kill.nobody |= !is_normal(value)?;
+            kill.subscribers = are_subscribers(value)?;
+            kill.nobody |= kill.subscribers.is_none();
         } else if arguments.is(at, "ADDR") {
             kill.address = Some(arguments.bytes(value_at));
         } else if arguments.is(at, "LADDR") {
@@ -235,6 +237,10 @@ pub(super) fn lines(front: &Front, list: &ClientList) -> String {
     let clients = match list {
         ClientList::All => front.shared.clients.all(),
         ClientList::Nobody => Vec::new(),
+        ClientList::Subscribers(wanted) => {
+            let all = front.shared.clients.all().into_iter();
+            all.filter(|client| client.is_subscriber() == *wanted).collect()
+        }
         ClientList::Ids(ids) => ids.iter().filter_map(|id| front.shared.clients.get(*id)).collect(),
     };
     let now = front.node.clock().now();

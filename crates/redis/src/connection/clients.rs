@@ -7,8 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 
 use breccia_types::Timestamp;
+use breccia_types::redis::Database;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use crate::connection::access::DEFAULT_USER;
@@ -41,6 +43,8 @@ pub(crate) struct Client {
     /// Whether the client has requested the slot map, and therefore expects MOVED redirects.
     follows_slots: AtomicBool,
     labels: Mutex<Labels>,
+    /// Ends the wait of a blocked client, and says whether it receives an error.
+    unblock: Mutex<Option<oneshot::Sender<bool>>>,
 }
 
 /// The attributes that a client has set for itself.
@@ -51,6 +55,9 @@ pub(crate) struct Labels {
     pub(crate) library_version: Bytes,
     /// The user that it signed in as.
     pub(crate) user: Option<String>,
+    pub(crate) database: Database,
+    /// The numbers of its channels, patterns and shard channels.
+    pub(crate) subscriptions: [usize; 3],
 }
 
 /// Takes a client off the list when its connection ends.
@@ -85,6 +92,7 @@ impl Clients {
             protocol: AtomicI64::new(Protocol::default().number()),
             follows_slots: AtomicBool::new(false),
             labels: Mutex::default(),
+            unblock: Mutex::default(),
         });
         self.connected.lock().insert(client.id, Arc::clone(&client));
         Registration { clients: Arc::clone(self), client }
@@ -111,6 +119,7 @@ impl Clients {
             };
             let user = || client.labels().user.unwrap_or_else(|| DEFAULT_USER.to_owned());
             !kill.nobody
+                && kill.subscribers.is_none_or(|wanted| wanted == client.is_subscriber())
                 && kill.user.as_ref().is_none_or(|asked| *asked == user())
                 && kill.id.is_none_or(|id| id == client.id)
                 && is(client.address, &kill.address)
@@ -133,6 +142,33 @@ impl Client {
     /// Records that the client has requested the slot map.
     pub(crate) fn set_follows_slots(&self) {
         self.follows_slots.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the client's keys are spread over slots, as in Redis Cluster.
+    pub(crate) fn is_in_cluster_mode(&self) -> bool {
+        self.labels.lock().database == Database::SPREAD
+    }
+
+    /// The kind of server that HELLO and INFO report to the client.
+    pub(crate) fn mode(&self) -> &'static str {
+        if self.is_in_cluster_mode() { "cluster" } else { "standalone" }
+    }
+
+    pub(crate) fn is_subscriber(&self) -> bool {
+        self.labels.lock().subscriptions != [0; 3]
+    }
+
+    /// Marks the client as blocked until the result is dropped. The result yields whether the
+    /// client receives an error if another client ends the wait.
+    pub(crate) fn block(&self) -> oneshot::Receiver<bool> {
+        let (sender, receiver) = oneshot::channel();
+        *self.unblock.lock() = Some(sender);
+        receiver
+    }
+
+    /// Ends the client's wait, and returns whether it was blocked.
+    pub(crate) fn unblock(&self, is_error: bool) -> bool {
+        self.unblock.lock().take().is_some_and(|sender| sender.send(is_error).is_ok())
     }
 
     pub(crate) fn labels(&self) -> Labels {
@@ -159,11 +195,22 @@ impl Client {
         let labels = self.labels();
         let text = |label: &Bytes| String::from_utf8_lossy(label).into_owned();
         let command = table::name_at(self.command.load(Ordering::Relaxed)).unwrap_or("NULL");
+        let is_blocked = self.unblock.lock().as_ref().is_some_and(|sender| !sender.is_closed());
+        let flags = if is_blocked {
+            "b"
+        } else if self.is_subscriber() {
+            "P"
+        } else {
+            "N"
+        };
+        let (database, [channels, patterns, shard_channels]) =
+            (labels.database.get(), labels.subscriptions);
         let mut line = String::new();
         // Writing to memory does not fail.
         let _ = writeln!(
             line,
-            "id={} addr={} laddr={} fd=0 name={} age={} idle={} flags=N db=0 sub=0 psub=0 ssub=0 \
+            "id={} addr={} laddr={} fd=0 name={} age={} idle={} flags={flags} db={database} \
+             sub={channels} psub={patterns} ssub={shard_channels} \
              multi=-1 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 \
              tot-mem=0 events=r cmd={} user={} redir=-1 resp={} lib-name={} lib-ver={}",
             self.id,

@@ -7,7 +7,7 @@ pub(crate) mod transaction;
 
 use std::sync::Arc;
 
-use breccia_types::NodeClock;
+use breccia_types::redis::Database;
 use bytes::Bytes;
 
 use self::access::{Credentials, DEFAULT_USER};
@@ -16,7 +16,7 @@ use self::client::{
 };
 use self::clients::{Client, Labels};
 use crate::arguments::Arguments;
-use crate::command::{Command, Parsed, answer};
+use crate::command::{Command, Now, Parsed, answer};
 use crate::encoder::{Encoder, Protocol};
 use crate::error::{ReplyError, shown};
 use crate::front::Front;
@@ -30,7 +30,7 @@ pub(crate) const COMMANDS: &[Spec] = commands! { Connection
     "hello" -1 [NO_SCRIPT LOADING STALE FAST NO_AUTH ALLOW_BUSY] NO_KEYS parse(hello),
         "6.0.0" "O(1)" "Selects the protocol version and describes the server.";
     "select" 2 [LOADING STALE FAST] NO_KEYS parse(select),
-        "1.0.0" "O(1)" "Selects database 0, the only one.";
+        "1.0.0" "O(1)" "Selects a database.";
     "quit" -1 [NO_SCRIPT LOADING STALE FAST NO_AUTH ALLOW_BUSY] NO_KEYS parse(|_, _| connection(ConnectionCommand::Quit)),
         "1.0.0" "O(1)" "Closes the connection.";
     "reset" 1 [NO_SCRIPT LOADING STALE FAST NO_AUTH ALLOW_BUSY] NO_KEYS parse(|_, _| connection(ConnectionCommand::Reset)),
@@ -58,6 +58,15 @@ pub(crate) enum ConnectionCommand {
         credentials: Option<Credentials>,
         /// The connection's name from now on, if it changes.
         name: Option<Bytes>,
+    },
+    /// Selects a database.
+    Select(Database),
+    /// Ends the wait of the client with this id, with an error or as if it had timed out.
+    Unblock {
+        /// The id of the client.
+        id: u64,
+        /// Whether the client receives an error.
+        is_error: bool,
     },
     /// Signs in.
     Auth(Credentials),
@@ -105,7 +114,7 @@ const fn connection(command: ConnectionCommand) -> Parsed {
     Ok(Command::Connection(command))
 }
 
-fn ping(arguments: Arguments<'_>, clock: &NodeClock) -> Parsed {
+fn ping(arguments: Arguments<'_>, clock: &dyn Now) -> Parsed {
     match arguments.len() {
         1 => answer(|reply| reply.simple("PONG")),
         2 => echo(arguments, clock),
@@ -113,12 +122,12 @@ fn ping(arguments: Arguments<'_>, clock: &NodeClock) -> Parsed {
     }
 }
 
-fn echo(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn echo(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let text = arguments.bytes(1);
     answer(move |reply| reply.bulk(&text))
 }
 
-fn hello(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn hello(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let protocol = match arguments.len() {
         1 => None,
         _ => match integer(arguments.get(1)) {
@@ -147,11 +156,10 @@ fn hello(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
     connection(ConnectionCommand::Hello { protocol, credentials, name })
 }
 
-fn select(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
-    match integer(arguments.get(1))? {
-        0 => answer(Encoder::ok),
-        _ => Err(ReplyError::NotInClusterMode { what: "SELECT" }),
-    }
+fn select(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
+    let database = u8::try_from(integer(arguments.get(1))?).ok().and_then(Database::new);
+    let database = database.ok_or(ReplyError::Text("ERR DB index is out of range"))?;
+    connection(ConnectionCommand::Select(database))
 }
 
 /// What becomes of the connection.
@@ -191,7 +199,13 @@ pub(crate) async fn execute(
             encoder.simple("RESET");
             return Ok(Next::Replies(ReplyMode::On));
         }
-        ConnectionCommand::ReadFrom(_) | ConnectionCommand::Auth(_) => encoder.ok(),
+        ConnectionCommand::ReadFrom(_)
+        | ConnectionCommand::Auth(_)
+        | ConnectionCommand::Select(_) => encoder.ok(),
+        ConnectionCommand::Unblock { id, is_error } => {
+            let other = front.shared.clients.get(*id);
+            encoder.count(other.is_some_and(|other| other.unblock(*is_error)).into());
+        }
         ConnectionCommand::WhoAmI => {
             encoder.bulk(front.node.user().unwrap_or(DEFAULT_USER).as_bytes());
         }
@@ -245,7 +259,7 @@ fn encode_hello(client: &Client, encoder: &mut Encoder) {
     encoder.integer(encoder.protocol.number());
     encoder.bulk(b"id");
     encoder.integer(i64::try_from(client.id).unwrap_or(i64::MAX));
-    for (name, value) in [("mode", "cluster"), ("role", "master")] {
+    for (name, value) in [("mode", client.mode()), ("role", "master")] {
         encoder.bulk(name.as_bytes());
         encoder.bulk(value.as_bytes());
     }

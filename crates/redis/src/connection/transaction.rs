@@ -1,90 +1,117 @@
-//! Transactions are not supported yet. Every command between MULTI and EXEC is rejected, because
-//! libraries send them all at once, and they would otherwise be executed although MULTI failed.
+//! MULTI, EXEC and WATCH: the commands that a connection has queued, and the keys that it watches.
 //!
-//! Some clients stop when MULTI is rejected, and continue with unrelated commands. These cannot be
-//! distinguished from the transaction, so they are rejected too. The connection is then closed, and
-//! the client opens a new one.
+//! A transaction is one [command list](crate::batch), so it is applied whole, with nothing in
+//! between. WATCH remembers a digest of a key's row, and EXEC sends it along as a guard. A string
+//! that was changed and changed back therefore counts as unchanged.
 
-use std::time::{Duration, Instant};
+use breccia_types::Slot;
+use breccia_types::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
+use breccia_types::redis::Database;
+use bytes::Bytes;
+use sha2::{Digest, Sha256};
 
-use crate::ReplyError;
-use crate::arguments::Arguments;
+use crate::arguments::{Arguments, Words};
+use crate::batch::Guard;
+use crate::command::{Command, Parsed};
+use crate::encoder::Encoder;
+use crate::error::ReplyError;
+use crate::rows::{Outcome, Rows};
+use crate::table::{Spec, commands, execute, parse};
 
-/// After MULTI, the connection is closed if the client is idle for this long between commands.
-const SILENCE_MAX: Duration = Duration::from_secs(1);
-/// The connection is closed at the first command that arrives this long after MULTI.
-const LENGTH_MAX: Duration = Duration::from_secs(10);
+pub(crate) const COMMANDS: &[Spec] = commands! { Transactions
+    "multi" 1 [NO_SCRIPT LOADING STALE FAST ALLOW_BUSY] NO_KEYS
+        parse(|_, _| transaction(TransactionCommand::Begin)),
+        "1.2.0" "O(1)" "Begins a transaction.";
+    "exec" 1 [NO_SCRIPT LOADING STALE] NO_KEYS parse(|_, _| transaction(TransactionCommand::Execute)),
+        "1.2.0" "Depends on the commands." "Executes the commands of a transaction atomically.";
+    "discard" 1 [NO_SCRIPT LOADING STALE FAST ALLOW_BUSY] NO_KEYS
+        parse(|_, _| transaction(TransactionCommand::Discard)),
+        "2.0.0" "O(N)" "Discards a transaction.";
+    "watch" -2 [NO_SCRIPT LOADING STALE FAST ALLOW_BUSY] ALL
+        parse(|_, _| transaction(TransactionCommand::Watch)),
+        "2.2.0" "O(N)" "Makes the next transaction fail if keys change.";
+    "unwatch" 1 [NO_SCRIPT LOADING STALE FAST ALLOW_BUSY] NO_KEYS
+        parse(|_, _| transaction(TransactionCommand::Unwatch)),
+        "2.2.0" "O(1)" "Stops watching all keys.";
+};
 
-/// The arrival time of a MULTI that the client has not ended yet, if there is one.
-#[derive(Debug, Default)]
-pub(crate) struct Transaction(Option<Instant>);
+/// This command is internal: clients cannot call it.
+pub(crate) const INTERNAL: &[Spec] = commands! { Transactions
+    "digests" -2 [READ] ALL execute(digests), "" "O(N)" "Returns the digests of the rows of keys.";
+};
+
+/// The memory that an argument of a queued command takes apart from its content, in bytes.
+const ARGUMENT_BYTES: usize = 32;
+
+/// A command that controls a transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TransactionCommand {
+    Begin,
+    Execute,
+    Discard,
+    Watch,
+    Unwatch,
+}
+
+const fn transaction(command: TransactionCommand) -> Parsed {
+    Ok(Command::Transaction(command))
+}
+
+/// The state of a connection's transaction.
+#[derive(Default)]
+pub(crate) struct Transaction {
+    /// The commands since MULTI; `None` outside a transaction.
+    pub(crate) queue: Option<Vec<Queued>>,
+    /// Whether a command was rejected when it was queued.
+    pub(crate) is_aborted: bool,
+    /// The watched keys.
+    pub(crate) guards: Vec<Guard>,
+    /// The places of the watched keys. A transaction can be executed only if there is at most one.
+    pub(crate) watched_in: Vec<(Database, Slot)>,
+    /// The size of the commands and the watched keys.
+    bytes: usize,
+    arguments: usize,
+}
+
+/// A command of a transaction.
+pub(crate) struct Queued {
+    pub(crate) spec: &'static Spec,
+    pub(crate) words: Words,
+    /// Whether the command runs in the shard. Any other runs on the client's node afterward.
+    pub(crate) is_in_shard: bool,
+}
 
 impl Transaction {
-    /// Returns the error for a command that belongs to a transaction.
-    pub(crate) fn refuse(&mut self, arguments: Arguments<'_>) -> Option<ReplyError> {
-        if arguments.is(0, "MULTI") {
-            self.0.get_or_insert_with(Instant::now);
-            return Some(ReplyError::unknown_command(arguments));
-        }
-        let begun = self.0.take()?;
-        if arguments.is(0, "RESET") || arguments.is(0, "QUIT") {
-            return None;
-        }
-        if arguments.is(0, "EXEC") {
-            return Some(ReplyError::TransactionAborted);
-        }
-        self.0 = (!arguments.is(0, "DISCARD")).then_some(begun);
-        Some(ReplyError::InTransaction)
+    /// Whether the client has sent MULTI.
+    pub(crate) const fn is_open(&self) -> bool {
+        self.queue.is_some()
     }
 
-    /// The idle time after which the connection is closed, if there is a limit.
-    pub(crate) fn silence_max(&self) -> Option<Duration> {
-        self.0.map(|_| SILENCE_MAX)
-    }
-
-    /// Whether the transaction has lasted so long that the connection must be closed.
-    pub(crate) fn is_too_long(&self) -> bool {
-        self.0.is_some_and(|begun| begun.elapsed() > LENGTH_MAX)
+    /// Counts the arguments of a command that is queued, or of WATCH, toward the limits. Returns
+    /// the memory that the transaction then takes.
+    pub(crate) fn grow(&mut self, arguments: Arguments<'_>) -> Result<usize, ReplyError> {
+        let (bytes, count) = (self.bytes + arguments.size(), self.arguments + arguments.len());
+        let commands = self.queue.as_ref().map_or(0, Vec::len).max(self.guards.len());
+        // Each argument is stored with its length.
+        if bytes + 4 * count > BATCH_BYTES_MAX || commands >= BATCH_COMMANDS_MAX {
+            return Err(ReplyError::Message(format!(
+                "ERR a transaction can have at most {BATCH_COMMANDS_MAX} commands, as many watched \
+                 keys, and {BATCH_BYTES_MAX} bytes"
+            )));
+        }
+        (self.bytes, self.arguments) = (bytes, count);
+        Ok(bytes + count * ARGUMENT_BYTES)
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::arguments::Words;
+/// `digests key...`
+fn digests(rows: &mut Rows<'_, '_>, arguments: Arguments<'_>, reply: &mut Encoder) -> Outcome {
+    reply.array(arguments.len() - 1);
+    arguments.from(1).try_for_each(|key| digest_of(rows, key).map(|digest| reply.bulk(&digest)))
+}
 
-    fn refused(transaction: &mut Transaction, command: &str) -> Option<ReplyError> {
-        let words: Vec<_> = command.split(' ').collect();
-        transaction.refuse(Words::new(&words).arguments())
-    }
-
-    #[test]
-    fn nothing_between_multi_and_exec_is_done_and_everything_after_it_is() {
-        for end in ["EXEC", "discard", "RESET", "quit"] {
-            let mut transaction = Transaction::default();
-            assert_eq!(refused(&mut transaction, "SET a 1"), None);
-            assert_eq!(transaction.silence_max(), None);
-            let unknown = refused(&mut transaction, "multi");
-            assert!(matches!(unknown, Some(ReplyError::UnknownCommand { .. })), "{unknown:?}");
-            for command in ["SET a 1", "GET a", "MULTI", "DEL a"] {
-                assert!(refused(&mut transaction, command).is_some(), "{command}");
-                assert_eq!(transaction.silence_max(), Some(SILENCE_MAX));
-            }
-            refused(&mut transaction, end);
-            assert_eq!(refused(&mut transaction, "SET a 1"), None, "after {end}");
-            assert_eq!(transaction.silence_max(), None);
-        }
-    }
-
-    #[test]
-    fn a_transaction_that_lasts_too_long_ends_the_connection_and_is_not_done_either() {
-        let begun = Instant::now().checked_sub(LENGTH_MAX * 2);
-        let mut transaction = Transaction(Some(begun.expect("the machine runs for longer")));
-        for command in ["SET a 1", "MULTI", "SET a 1"] {
-            assert!(refused(&mut transaction, command).is_some(), "{command}");
-            assert!(transaction.is_too_long(), "{command}");
-        }
-        assert_eq!(refused(&mut transaction, "EXEC"), Some(ReplyError::TransactionAborted));
-        assert!(!transaction.is_too_long(), "it has ended");
-    }
+/// The SHA-256 of a key's row, which is empty if the key does not exist. The row of a collection
+/// changes with each of its members.
+pub(crate) fn digest_of(rows: &Rows<'_, '_>, key: &[u8]) -> Outcome<Bytes> {
+    Ok(rows.stored(key)?.map(|row| Sha256::digest(row).to_vec().into()).unwrap_or_default())
 }

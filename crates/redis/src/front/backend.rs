@@ -8,30 +8,39 @@ use std::time::Duration;
 
 use breccia_resources::memory::MemoryPool;
 use breccia_ring::Placement;
+use breccia_store::Reader;
 use breccia_types::access::PasswordHash;
 use breccia_types::kv::{Page, Row, Scan};
 use breccia_types::limits::MEMORY_BYTES_DEFAULT;
+use breccia_types::redis::{CommandList, Database};
 use breccia_types::strings::{StringReply, StringWrite};
 use breccia_types::{
-    Function, Member, NodeClock, NodeId, RequestError, RequestId, Right, ShardId, Slot, User,
-    UserChange,
+    Function, Member, NodeClock, NodeId, RequestError, RequestId, Right, ShardId, Slot, Timestamp,
+    User, UserChange,
 };
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
 use super::KeysOf;
+use crate::messages::events::KeyspaceEvents;
+use crate::messages::{Hub, Peers};
 
 /// A request that the node is working on.
 pub type Pending<'a, T> = BoxFuture<'a, Result<T, RequestError>>;
 
 /// A handle to the node for one client. Every request checks that client's permissions. Keys belong
-/// to the table `redis` unless another table is named.
+/// to the selected database unless another table is named.
 pub trait Backend: Send + Sync {
     /// The node's clock.
     fn clock(&self) -> &NodeClock;
     /// The node's memory for requests and replies. The front end calls this once.
     fn request_memory(&self) -> MemoryPool {
         MemoryPool::for_budget(MEMORY_BYTES_DEFAULT)
+    }
+
+    /// The node's support for everything beyond the strings of database 0, if it has any.
+    fn databases(&self) -> Option<&dyn Databases> {
+        None
     }
 
     /// Queues writes in the given order.
@@ -110,6 +119,42 @@ pub trait Backend: Send + Sync {
     /// Hashes a password for storage. Returns the existing hash if the user already has this
     /// password.
     fn hash_password<'a>(&'a self, name: &'a str, password: String) -> Pending<'a, PasswordHash>;
+}
+
+/// The part of a node handle that serves databases, collections, transactions, scripts and messages.
+pub trait Databases: Send + Sync {
+    /// Returns a handle for the same client with this database selected.
+    fn select(&self, database: Database) -> Pending<'_, Arc<dyn Backend>>;
+    /// The databases from 1 to 15 that have ever been used.
+    fn used(&self) -> Pending<'_, Vec<Database>>;
+    /// Runs commands on one state of their shard, and discards their writes.
+    fn read(&self, list: CommandList) -> Pending<'_, StringReply>;
+    /// Calls `read` with the current state of a slot's shard and the time, if this node may serve
+    /// the read without waiting. Returns whether `read` succeeded and saw a consistent state. No
+    /// permission is checked.
+    fn read_at_once(
+        &self,
+        slot: Slot,
+        read: &mut dyn FnMut(&dyn Reader, Timestamp) -> bool,
+    ) -> bool;
+    /// Rejects a client that lacks a permission on a key of a database, or on all of its keys.
+    fn check_key(
+        &self,
+        right: Right,
+        database: Database,
+        key: Option<&[u8]>,
+    ) -> Result<(), RequestError>;
+    /// Whether the client may read all keys of database 0, and therefore of all databases.
+    fn reads_everything(&self) -> bool;
+
+    /// The keyspace notifications that are enabled in the cluster.
+    fn keyspace_events(&self) -> KeyspaceEvents;
+    /// Changes the keyspace notifications of the cluster.
+    fn set_keyspace_events(&self, events: KeyspaceEvents) -> Pending<'_, ()>;
+    /// The subscribers and blocked clients of the node.
+    fn hub(&self) -> Arc<Hub>;
+    /// The other nodes.
+    fn peers(&self) -> &dyn Peers;
 }
 
 /// Writes in flight. Awaiting this future yields their replies, in order.

@@ -109,21 +109,20 @@ impl Connection {
     async fn receive(&mut self) -> io::Result<usize> {
         let is_stranger = self.pipeline.is_stranger();
         self.socket.limit_queue(is_stranger);
-        let silence_max = if is_stranger {
+        if is_stranger {
             let now = Instant::now();
             let deadline = *self.sign_in_deadline.get_or_insert(now + STRANGER_SILENCE_MAX);
             if deadline <= now {
                 return Ok(0);
             }
-            Some(deadline - now)
-        } else {
-            self.sign_in_deadline = None;
-            // A client in the middle of a command does not count as idle, however long the rest
-            // takes.
-            self.pipeline.silence_max().filter(|_| self.buffer.is_empty())
-        };
-        if let Some(silence_max) = silence_max {
-            return timeout(silence_max, self.socket.read(&mut self.buffer)).await.unwrap_or(Ok(0));
+            return timeout(deadline - now, self.socket.read(&mut self.buffer))
+                .await
+                .unwrap_or(Ok(0));
+        }
+        self.sign_in_deadline = None;
+        if self.pipeline.is_subscribed() {
+            return Box::pin(self.pipeline.relay_messages(&mut self.socket, &mut self.buffer))
+                .await;
         }
         if self.has_grown && self.buffer.is_empty() {
             match timeout(BUFFERS_KEPT_FOR, self.socket.read(&mut self.buffer)).await {

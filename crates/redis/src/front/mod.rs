@@ -9,7 +9,7 @@ mod connection;
 pub mod metrics;
 mod pipeline;
 pub(crate) mod read;
-mod replies;
+pub(crate) mod replies;
 mod socket;
 
 use std::net::SocketAddr;
@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use breccia_resources::memory::MemoryPool;
 use breccia_types::limits::RESP_CURSORS_MAX;
+use breccia_types::redis::Database;
 use futures::future::BoxFuture;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -24,11 +25,14 @@ use tokio_util::sync::CancellationToken;
 use self::connection::Connection;
 use self::metrics::Metrics;
 use crate::connection::clients::Clients;
+use crate::error::ReplyError;
 use crate::keys::cursors::Cursors;
+use crate::messages::Hub;
+use crate::messages::events::KeyspaceEvents;
 use crate::server::key_count::KeyCount;
 use crate::server::settings::Settings;
 
-pub use self::backend::{Backend, Call, InFlight, Merge, Pending, Status, Topology};
+pub use self::backend::{Backend, Call, Databases, InFlight, Merge, Pending, Status, Topology};
 pub use self::socket::Stream;
 
 /// The settings of a front end.
@@ -65,7 +69,9 @@ pub(crate) struct FrontState {
     pub(crate) options: Options,
     pub(crate) clients: Arc<Clients>,
     pub(crate) cursors: Cursors,
-    pub(crate) key_count: KeyCount,
+    /// The cached number of keys of each database.
+    pub(crate) key_counts: [KeyCount; Database::COUNT as usize],
+    pub(crate) hub: Arc<Hub>,
     pub(crate) metrics: Metrics,
     pub(crate) settings: Settings,
     /// Allows only one LCS to run at a time.
@@ -81,7 +87,8 @@ impl Front {
         let shared = Arc::new(FrontState {
             clients: Arc::default(),
             cursors: Cursors::new(RESP_CURSORS_MAX),
-            key_count: KeyCount::default(),
+            key_counts: Default::default(),
+            hub: node.databases().map(Databases::hub).unwrap_or_default(),
             metrics: Metrics::default(),
             settings: Settings::new(&options.fsync),
             lcs: Semaphore::new(1),
@@ -103,6 +110,16 @@ impl Front {
         let now = self.node.clock().now();
         let registration = self.shared.clients.register(addresses, now, stop.child_token());
         Box::pin(Connection::new(self.clone(), stream, registration).run())
+    }
+
+    /// The node's support for everything beyond the strings of database 0.
+    pub(crate) fn databases(&self) -> Result<&dyn Databases, ReplyError> {
+        self.node.databases().ok_or(ReplyError::Text("ERR this server supports only strings"))
+    }
+
+    /// The keyspace notifications that are enabled in the cluster.
+    pub(crate) fn keyspace_events(&self) -> KeyspaceEvents {
+        self.node.databases().map(Databases::keyspace_events).unwrap_or_default()
     }
 
     /// The front end's counters.

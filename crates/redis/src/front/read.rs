@@ -13,7 +13,7 @@ use futures::poll;
 use tokio::time::timeout;
 
 use crate::arguments::Arguments;
-use crate::command::ReadMany;
+use crate::command::{ReadMany, check_string};
 use crate::encoder::Encoder;
 use crate::error::ReplyError;
 use crate::front::{Backend, Front};
@@ -84,6 +84,12 @@ pub(crate) async fn get(node: &dyn Backend, key: &Bytes) -> Result<Option<Row>, 
     in_time(node.get(key)).await
 }
 
+/// Reads the value of a key that must not be a collection.
+async fn string(node: &dyn Backend, key: &Bytes) -> Result<Option<Bytes>, ReplyError> {
+    let row = get(node, key).await?;
+    check_string(row.as_ref()).map(|()| row.map(|row| row.value))
+}
+
 /// Applies the default deadline to a request, unless the request completes immediately.
 pub(crate) async fn in_time<T>(
     request: impl Future<Output = Result<T, RequestError>>,
@@ -104,7 +110,7 @@ async fn distinct(node: &dyn Backend, keys: &[Bytes]) -> Result<u64, ReplyError>
     for some in keys.chunks(SKETCHES_TOGETHER_MAX) {
         let mut values = Vec::with_capacity(some.len());
         for key in some {
-            values.extend(get(node, key).await?.map(|row| row.value));
+            values.extend(string(node, key).await?);
         }
         let values: Vec<&[u8]> = values.iter().map(AsRef::as_ref).collect();
         if keys.len() <= SKETCHES_TOGETHER_MAX {
@@ -122,9 +128,8 @@ async fn common_subsequence(
     first: &Bytes,
     second: &Bytes,
 ) -> Result<Lcs, ReplyError> {
-    let value = |row: Option<Row>| row.map(|row| row.value).unwrap_or_default();
-    let first = value(get(node, first).await?);
-    let second = value(get(node, second).await?);
+    let first = string(node, first).await?.unwrap_or_default();
+    let second = string(node, second).await?.unwrap_or_default();
     let shut_down = |_| ReplyError::from(RequestError::ShuttingDown);
     let _permit = front.shared.lcs.acquire().await.map_err(shut_down)?;
     let found = tokio::task::spawn_blocking(move || Lcs::find(&first, &second)).await;

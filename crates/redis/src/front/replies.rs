@@ -5,8 +5,9 @@ use breccia_types::{RequestError, ShardId, join_parts};
 
 use super::metrics::Metrics;
 use crate::command::WriteReply;
-use crate::encoder::Encoder;
+use crate::encoder::{Encoder, Protocol};
 use crate::error::ReplyError;
+use crate::reply::Reply;
 
 /// The outcome of one write.
 type WriteResult = Result<StringReply, RequestError>;
@@ -69,6 +70,23 @@ impl Replies {
         self.encode(|encoder| encoder.error(error));
     }
 
+    /// Appends a reply that is already encoded.
+    pub(crate) fn encoded(&mut self, reply: &[u8]) {
+        self.count_if_error(reply);
+        self.encode(|encoder| encoder.raw(reply));
+    }
+
+    fn count_if_error(&self, reply: &[u8]) {
+        if reply.starts_with(b"-") {
+            self.metrics.on_error();
+        }
+    }
+
+    /// The version of the protocol that the client uses.
+    pub(crate) const fn protocol(&self) -> Protocol {
+        self.out.protocol
+    }
+
     /// Reserves a place for the reply to the next write.
     pub(crate) fn expect(&mut self, shown: WriteReply) {
         self.order.push(ReplyPart::Write(shown));
@@ -103,7 +121,12 @@ impl Replies {
                 }
                 ReplyPart::Write(shown) => {
                     let outcome = outcomes.next().unwrap_or_else(|| Err(no_outcome()));
-                    encode_reply(&mut self.out, outcome, shown)
+                    if let Ok(StringReply::Encoded { reply, .. }) = &outcome {
+                        self.count_if_error(reply);
+                    }
+                    outcome
+                        .map_err(Into::into)
+                        .and_then(|it| encode_reply(&mut self.out, it, shown))
                 }
                 ReplyPart::Sum(count) => encode_sum(&mut self.out, outcomes.by_ref().take(count)),
                 ReplyPart::Silent(count) => {
@@ -154,13 +177,14 @@ impl Replies {
 /// Encodes the reply to a write.
 ///
 /// # Errors
-/// The error from the node, or the reason why the write was rejected.
-fn encode_reply(
+/// The reason why the write was rejected.
+pub(crate) fn encode_reply(
     encoder: &mut Encoder,
-    outcome: WriteResult,
+    outcome: StringReply,
     shown: WriteReply,
 ) -> Result<(), ReplyError> {
-    match (outcome?, shown) {
+    match (outcome, shown) {
+        (StringReply::Encoded { reply, .. }, _) => encoder.raw(&reply),
         (StringReply::Refused(refusal), _) => return Err(refusal.into()),
         (_, WriteReply::Ok) => encoder.ok(),
         (StringReply::Nil, WriteReply::Restored) => return Err(ReplyError::KeyTaken),
@@ -194,7 +218,13 @@ fn encode_sum(
 ) -> Result<(), ReplyError> {
     let parts = outcomes.map(|outcome| match outcome {
         Ok(StringReply::Integer(number)) => (ShardId::default(), Ok(number)),
-        Ok(_) => (ShardId::default(), Ok(0)),
+        Ok(reply) => match Reply::of(&reply) {
+            Some(Reply::Integer(number)) => (ShardId::default(), Ok(number)),
+            Some(Reply::Error(reason)) => {
+                (ShardId::default(), Err(RequestError::Internal { reason }))
+            }
+            _ => (ShardId::default(), Ok(0)),
+        },
         Err(error) => (shard_of(&error), Err(error)),
     });
     encoder.integer(join_parts(parts, i64::saturating_add).unwrap_or(Ok(0))?);

@@ -28,6 +28,9 @@ const LAST_REPLIES_GRACE: Duration = Duration::from_secs(1);
 /// reads slowly is held back by TCP instead, and can send any amount.
 const QUEUED_EAGERLY_BYTES: usize = 4 << 20;
 
+/// The size of one read from a client that is blocked, in bytes.
+const RECEIVED_WHILE_BLOCKED_BYTES: usize = 1 << 10;
+
 /// The byte stream of a connection, with or without TLS.
 pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + Sync {
     /// Sends as many bytes as possible without waiting, which may be none.
@@ -41,6 +44,8 @@ pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + Sync {
 pub(crate) struct Socket {
     stream: Box<dyn Stream>,
     queued: QueuedInput,
+    /// Input that arrived while the client was blocked, and that waits for memory to be queued.
+    received: BytesMut,
     /// Ticks while the node waits for a client that holds memory.
     checks: Option<Interval>,
     stop: CancellationToken,
@@ -76,7 +81,7 @@ impl Socket {
             is_at_end: false,
             overflow: None,
         };
-        Self { stream, queued, checks: None, stop, stopped }
+        Self { stream, queued, received: BytesMut::new(), checks: None, stop, stopped }
     }
 
     /// Sets how much input may be queued: very little for a client that must still sign in.
@@ -98,6 +103,11 @@ impl Socket {
             buffer.extend_from_slice(&chunk);
             return Ok(chunk.len());
         }
+        if !self.received.is_empty() {
+            let received = std::mem::take(&mut self.received);
+            buffer.extend_from_slice(&received);
+            return Ok(received.len());
+        }
         if self.queued.is_at_end {
             return Ok(0);
         }
@@ -108,6 +118,23 @@ impl Socket {
             biased;
             read = self.stream.read_buf(buffer) => read,
             () = self.stopped.as_mut() => Ok(0),
+        }
+    }
+
+    /// Queues what the client sends, until the connection ends from either side. A client that sends
+    /// more than can be queued is treated as gone. Cancel-safe.
+    pub(crate) async fn closed(&mut self) {
+        while !self.queued.is_at_end && self.queued.overflow.is_none() {
+            if self.received.is_empty() {
+                self.received.reserve(RECEIVED_WHILE_BLOCKED_BYTES);
+                tokio::select! {
+                    read = self.stream.read_buf(&mut self.received) => drop(read),
+                    () = self.stopped.as_mut() => return,
+                }
+            }
+            // A failed read queues nothing, which marks the end of the connection.
+            self.queued.push(&self.received).await;
+            self.received.clear();
         }
     }
 
@@ -202,7 +229,7 @@ impl Socket {
         if poll_check(&mut self.checks, context).is_ready() {
             return Poll::Ready(Ok(SocketEvent::Check));
         }
-        if self.queued.is_at_end || !may_queue {
+        if self.queued.is_at_end || !may_queue || !self.received.is_empty() {
             return Poll::Pending;
         }
         let mut bytes = [0; 16 << 10];

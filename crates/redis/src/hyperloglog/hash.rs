@@ -28,7 +28,7 @@ impl Trace {
 }
 
 /// MurmurHash64A by Austin Appleby, on little-endian words.
-fn murmur(data: &[u8], seed: u64) -> u64 {
+pub(crate) fn murmur(data: &[u8], seed: u64) -> u64 {
     const MULTIPLIER: u64 = 0xc6a4_a793_5bd1_e995;
     const SHIFT: u32 = 47;
     let length = u64::try_from(data.len()).unwrap_or(u64::MAX);

@@ -2,18 +2,16 @@
 
 mod dense;
 mod estimate;
-mod hash;
+pub(crate) mod hash;
 pub mod sketch;
 mod sparse;
 
-use breccia_types::NodeClock;
 use breccia_types::strings::{StringReply, StringWrite};
 use bytes::Bytes;
 
 use crate::arguments::Arguments;
-use crate::command::{Command, Parsed, ReadMany, write};
+use crate::command::{Command, Now, Parsed, ReadMany, write};
 use crate::rows::{ApplyResult, Rows};
-use crate::slots;
 use crate::table::{Spec, commands, parse};
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Hyperloglog
@@ -25,7 +23,7 @@ pub(crate) const COMMANDS: &[Spec] = commands! { Hyperloglog
         "2.8.9" "O(N)" "Merges HyperLogLogs that are in the same slot.";
 };
 
-fn pfadd(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn pfadd(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let (key, elements) = (arguments.bytes(1), arguments.bytes_from(2).collect());
     write(StringWrite::SketchAdd { key, elements })
 }
@@ -36,16 +34,15 @@ pub(crate) fn apply_pfadd(rows: &mut Rows<'_, '_>, key: &[u8], elements: &[Bytes
     let Some(changed) = sketch::add(existing, elements)? else {
         return Ok(StringReply::Integer(0));
     };
-    rows.put(key, &changed, row.and_then(|row| row.expires_at))?;
+    rows.put_as("pfadd", key, &changed, row.and_then(|row| row.expires_at))?;
     Ok(StringReply::Integer(1))
 }
 
-fn pfcount(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn pfcount(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     Ok(Command::ReadMany(ReadMany::Distinct { keys: arguments.bytes_from(1).collect() }))
 }
 
-fn pfmerge(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
-    slots::check_one(arguments.from(1))?;
+fn pfmerge(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let (destination, sources) = (arguments.bytes(1), arguments.bytes_from(2).collect());
     write(StringWrite::SketchMerge { destination, sources })
 }
@@ -64,6 +61,6 @@ pub(crate) fn apply_pfmerge(
         }
     }
     let union = merger.finish()?;
-    rows.put(destination, &union, row.and_then(|row| row.expires_at))?;
+    rows.put_as("pfadd", destination, &union, row.and_then(|row| row.expires_at))?;
     Ok(StringReply::Ok)
 }

@@ -1,7 +1,6 @@
 //! DUMP and RESTORE, and the payload in which they move a value between servers, including Redis: a
 //! type, the value in Redis's RDB encoding, a version and a checksum.
 
-use breccia_types::NodeClock;
 use breccia_types::kv::Expiry;
 use breccia_types::limits::VALUE_BYTES_MAX;
 use breccia_types::strings::{ExpiryChange, SetCondition, StringRefusal, StringWrite};
@@ -10,7 +9,7 @@ use crc::{CRC_64_REDIS, Crc, Table};
 
 use super::expire::Moment;
 use crate::arguments::Arguments;
-use crate::command::{self, Command, Parsed, WriteReply};
+use crate::command::{self, Command, Now, Parsed, WriteReply};
 use crate::error::ReplyError;
 use crate::number::integer;
 use crate::table::{Spec, commands, parse};
@@ -22,14 +21,17 @@ pub(crate) const COMMANDS: &[Spec] = commands! { Generic
         "2.6.0" "O(N)" "Writes a value that DUMP serialized, in Breccia or in Redis.";
 };
 
-fn dump(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
-    command::read(arguments.bytes(1), |row, _, reply| match row {
+fn dump(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
+    command::read_any(arguments.bytes(1), |row, _, reply| match row {
+        Some(row) if command::kind_of(row).is_some() => {
+            reply.error(&"ERR only strings can be dumped; use `breccia export` for other types");
+        }
         Some(row) => reply.bulk(&write(&row.value)),
         None => reply.null(),
     })
 }
 
-fn restore(arguments: Arguments<'_>, clock: &NodeClock) -> Parsed {
+fn restore(arguments: Arguments<'_>, clock: &dyn Now) -> Parsed {
     let (mut replaces, mut is_instant) = (false, false);
     let mut at = 4;
     while at < arguments.len() {

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use breccia_types::Timestamp;
 use breccia_types::kv::Expiry;
 use breccia_types::strings::{ExpireCondition, StringReply, StringWrite};
-use breccia_types::{NodeClock, Timestamp};
 
 use crate::arguments::Arguments;
-use crate::command::{Parsed, read, write};
+use crate::command::{Now, Parsed, read_any, write};
 use crate::error::{ReplyError, shown};
 use crate::number::integer;
 use crate::rows::{ApplyResult, Rows};
@@ -50,7 +50,7 @@ impl Moment {
     pub(crate) fn resolve(
         self,
         command: &'static str,
-        clock: &NodeClock,
+        clock: &dyn Now,
     ) -> Result<Expiry, ReplyError> {
         let (number, thousands, from_now) = match self {
             Self::SecondsFromNow(number) => (number, 1_000, true),
@@ -71,7 +71,7 @@ impl Moment {
 }
 
 /// A duration of `millis` from now, if its end fits in 64 bits of milliseconds.
-fn after(millis: i64, command: &'static str, clock: &NodeClock) -> Result<Duration, ReplyError> {
+fn after(millis: i64, command: &'static str, clock: &dyn Now) -> Result<Duration, ReplyError> {
     let is_in_range = clock.now().as_millis().checked_add(millis).is_some();
     let millis = u64::try_from(millis).ok().filter(|_| is_in_range);
     millis.map(Duration::from_millis).ok_or(ReplyError::InvalidExpiry { command })
@@ -83,26 +83,26 @@ fn instant(millis: i64) -> Timestamp {
     Timestamp::from_millis(millis).unwrap_or(end)
 }
 
-fn expire(arguments: Arguments<'_>, clock: &NodeClock) -> Parsed {
+fn expire(arguments: Arguments<'_>, clock: &dyn Now) -> Parsed {
     expire_after(arguments, (1_000, "expire"), clock)
 }
 
-fn pexpire(arguments: Arguments<'_>, clock: &NodeClock) -> Parsed {
+fn pexpire(arguments: Arguments<'_>, clock: &dyn Now) -> Parsed {
     expire_after(arguments, (1, "pexpire"), clock)
 }
 
-fn expireat(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn expireat(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     expire_at(arguments, (1_000, "expireat"))
 }
 
-fn pexpireat(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn pexpireat(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     expire_at(arguments, (1, "pexpireat"))
 }
 
 fn expire_after(
     arguments: Arguments<'_>,
     (unit_millis, command): (i64, &'static str),
-    clock: &NodeClock,
+    clock: &dyn Now,
 ) -> Parsed {
     let (millis, condition) = expiry_millis(arguments, (unit_millis, command))?;
     let key = arguments.bytes(1);
@@ -161,13 +161,13 @@ pub(crate) fn apply(
     at: Timestamp,
     condition: ExpireCondition,
 ) -> ApplyResult {
-    let Some(row) = rows.get(key)? else {
+    let Some(row) = rows.entry(key)? else {
         return Ok(StringReply::Integer(0));
     };
     if !holds(condition, row.expires_at, at) {
         return Ok(StringReply::Integer(0));
     }
-    rows.put(key, &row.value, Some(at))?;
+    rows.set_expiry(key, row.value, Some(at))?;
     Ok(StringReply::Integer(1))
 }
 
@@ -180,25 +180,25 @@ fn holds(condition: ExpireCondition, present: Option<Timestamp>, at: Timestamp) 
         && (!if_earlier || present.is_none_or(|present| at < present))
 }
 
-fn persist(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn persist(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     write(StringWrite::Persist { key: arguments.bytes(1) })
 }
 
 pub(crate) fn apply_persist(rows: &mut Rows<'_, '_>, key: &[u8]) -> ApplyResult {
-    match rows.get(key)? {
+    match rows.entry(key)? {
         Some(row) if row.expires_at.is_some() => {
-            rows.put(key, &row.value, None)?;
+            rows.set_expiry(key, row.value, None)?;
             Ok(StringReply::Integer(1))
         }
         _ => Ok(StringReply::Integer(0)),
     }
 }
 
-fn ttl(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn ttl(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     time_to_live(arguments, Unit::Seconds)
 }
 
-fn pttl(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn pttl(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     time_to_live(arguments, Unit::Milliseconds)
 }
 
@@ -209,19 +209,19 @@ fn time_to_live(arguments: Arguments<'_>, unit: Unit) -> Parsed {
     })
 }
 
-fn expiretime(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn expiretime(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     show_expiry(arguments, |at, _| Unit::Seconds.of(at.as_millis()))
 }
 
-fn pexpiretime(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn pexpiretime(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     show_expiry(arguments, |at, _| at.as_millis())
 }
 
 fn show_expiry(
     arguments: Arguments<'_>,
-    show: impl FnOnce(Timestamp, &NodeClock) -> i64 + Send + 'static,
+    show: impl FnOnce(Timestamp, &dyn Now) -> i64 + Send + 'static,
 ) -> Parsed {
-    read(arguments.bytes(1), |row, clock, reply| {
+    read_any(arguments.bytes(1), |row, clock, reply| {
         reply.integer(match row.map(|row| row.expires_at) {
             None => NO_KEY,
             Some(None) => NO_EXPIRY,
@@ -254,7 +254,9 @@ impl Unit {
 
 #[cfg(test)]
 mod tests {
+    use breccia_types::NodeClock;
     use breccia_types::kv::Row;
+    use breccia_types::redis::Database;
     use breccia_types::time::ManualClock;
     use bytes::Bytes;
 
@@ -275,7 +277,7 @@ mod tests {
         let now = Timestamp::from_millis(10_000).expect("in range");
         let clock = NodeClock::new(Box::new(ManualClock::new(now)), Timestamp::MIN);
         let (_, spec) = table::find(command.as_bytes()).expect("a command");
-        let parsed = spec.parse(Words::new(&[command, "k"]).arguments(), &clock);
+        let parsed = spec.parse(Words::new(&[command, "k"]).arguments(), Database::SPREAD, &clock);
         let Ok(Command::Read(_, show)) = parsed else { panic!("{command} reads a row") };
         show(Some(&row), &clock, &mut encoder).expect("shown");
         String::from_utf8_lossy(encoder.bytes()).into_owned()

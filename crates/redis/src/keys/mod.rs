@@ -6,13 +6,14 @@ pub(crate) mod expire;
 pub(crate) mod keyspace;
 pub(crate) mod object;
 pub(crate) mod rename;
+pub(crate) mod sort;
 
+use breccia_types::Level;
 use breccia_types::strings::{StringRefusal, StringReply, StringWrite};
-use breccia_types::{Level, NodeClock};
 use bytes::Bytes;
 
 use crate::arguments::Arguments;
-use crate::command::{Command, Parsed, ReadMany, read, write};
+use crate::command::{Command, Now, Parsed, ReadMany, read_any, type_name, write};
 use crate::rows::{ApplyResult, Rows};
 use crate::slots;
 use crate::table::{Operands, Spec, commands, logged, parse};
@@ -30,7 +31,7 @@ pub(crate) const COMMANDS: &[Spec] = commands! { Generic
         "1.0.0" "O(1)" "Returns the type of a value.";
 };
 
-fn del(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn del(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let mut writes: Vec<_> = slots::grouped(arguments.bytes_from(1))
         .into_values()
         .map(|keys| StringWrite::Delete { keys })
@@ -48,7 +49,7 @@ pub(crate) fn apply_del(rows: &mut Rows<'_, '_>, keys: &[Bytes]) -> ApplyResult 
     let mut existed = 0;
     // A key given twice is gone the second time, and so counts once.
     for key in keys {
-        existed += i64::from(rows.delete(key)?);
+        existed += i64::from(rows.remove(key)?);
     }
     Ok(StringReply::Integer(existed))
 }
@@ -60,17 +61,15 @@ fn apply_delifeq(rows: &mut Rows<'_, '_>, operands: &Operands<'_>) -> ApplyResul
     };
     let is_equal = rows.get(key)?.is_some_and(|row| row.value == value);
     if is_equal {
-        rows.delete(key)?;
+        rows.remove(key)?;
     }
     Ok(StringReply::Integer(i64::from(is_equal)))
 }
 
-fn exists(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn exists(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     Ok(Command::ReadMany(ReadMany::Existing { keys: arguments.bytes_from(1).collect() }))
 }
 
-fn type_of(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
-    read(arguments.bytes(1), |row, _, reply| {
-        reply.simple(if row.is_some() { "string" } else { "none" });
-    })
+fn type_of(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
+    read_any(arguments.bytes(1), |row, _, reply| reply.simple(row.map_or("none", type_name)))
 }

@@ -1,9 +1,10 @@
 //! OBJECT: how a value is stored.
 
-use breccia_types::NodeClock;
+use breccia_store::collection::{Kind, json};
+use breccia_types::kv::Row;
 
 use crate::arguments::Arguments;
-use crate::command::{Command, Parsed, read};
+use crate::command::{Command, Now, Parsed, kind_of, read_any};
 use crate::encoder::Encoder;
 use crate::error::ReplyError;
 use crate::number::parse_integer;
@@ -29,15 +30,25 @@ const SUBCOMMANDS: &[Spec] = commands! { Generic
 };
 
 /// Creates a read that replies with `show` for an existing value, and with null otherwise.
-fn object(arguments: Arguments<'_>, show: fn(&[u8], &mut Encoder)) -> Parsed {
-    read(arguments.bytes(2), move |row, _, reply| match row {
-        Some(row) => show(&row.value, reply),
+fn object(arguments: Arguments<'_>, show: fn(&Row, &mut Encoder)) -> Parsed {
+    read_any(arguments.bytes(2), move |row, _, reply| match row {
+        Some(row) => show(row, reply),
         None => reply.null(),
     })
 }
 
-fn encoding(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
-    object(arguments, |value, reply| reply.bulk(encoding_of(value).as_bytes()))
+fn encoding(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
+    object(arguments, |row, reply| {
+        let encoding = match (kind_of(row), json::has_members(&row.value)) {
+            (None, _) => encoding_of(&row.value),
+            (Some(Kind::List), _) => "quicklist",
+            (Some(Kind::Stream), _) => "stream",
+            (Some(Kind::Hash | Kind::SortedSet), true) => "listpack",
+            (Some(Kind::SortedSet), false) => "skiplist",
+            (Some(Kind::Hash | Kind::Set), _) => "hashtable",
+        };
+        reply.bulk(encoding.as_bytes());
+    })
 }
 
 /// Up to this length Redis keeps a value together with its header.
@@ -53,16 +64,16 @@ fn encoding_of(value: &[u8]) -> &'static str {
     }
 }
 
-fn references(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn references(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     object(arguments, |_, reply| reply.integer(1))
 }
 
-fn idle_time(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn idle_time(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     object(arguments, |_, reply| reply.integer(0))
 }
 
-fn frequency(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
-    let show = |row: Option<&_>, _: &NodeClock, reply: &mut Encoder| match row {
+fn frequency(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
+    let show = |row: Option<&_>, _: &dyn Now, reply: &mut Encoder| match row {
         Some(_) => Err(ReplyError::NoFrequency),
         None => {
             reply.null();

@@ -1,14 +1,15 @@
 //! RENAME, COPY and MOVE.
 
-use breccia_types::NodeClock;
+use breccia_types::redis::Database;
 use breccia_types::strings::{StringRefusal, StringReply, StringWrite};
 
 use crate::arguments::Arguments;
-use crate::command::{Command, Parsed, WriteReply, write};
+use crate::collection;
+use crate::command::{Command, Now, Parsed, WriteReply, write};
 use crate::error::ReplyError;
+use crate::messages::events::EventClass;
 use crate::number::integer;
-use crate::rows::{ApplyResult, Rows};
-use crate::slots;
+use crate::rows::{ApplyResult, Entry, Outcome, Rows, Value};
 use crate::table::{Spec, commands, parse};
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Generic
@@ -19,19 +20,21 @@ pub(crate) const COMMANDS: &[Spec] = commands! { Generic
     "copy" -3 [WRITE DENY_OOM KEYSPACE] FIRST_TWO parse(copy),
         "6.2.0" "O(N)" "Copies a value to another key in the same slot.";
     "move" 3 [WRITE FAST KEYSPACE] FIRST parse(move_key),
-        "1.0.0" "O(1)" "Not supported: there is only one database.";
+        "1.0.0" "O(1)" "Not supported: databases are in different shards.";
+    "swapdb" 3 [WRITE FAST KEYSPACE DANGEROUS] NO_KEYS
+        parse(|_, _| Err(ReplyError::NotInClusterMode { what: "SWAPDB" })),
+        "4.0.0" "O(1)" "Not supported: databases are in different shards.";
 };
 
-fn rename(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn rename(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     write(to_write(arguments, false)?)
 }
 
-fn renamenx(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn renamenx(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     Ok(Command::Write(to_write(arguments, true)?, WriteReply::OneOrZero))
 }
 
 fn to_write(arguments: Arguments<'_>, only_if_absent: bool) -> Result<StringWrite, ReplyError> {
-    slots::check_one([arguments.get(1), arguments.get(2)].into_iter())?;
     Ok(StringWrite::Rename { from: arguments.bytes(1), to: arguments.bytes(2), only_if_absent })
 }
 
@@ -41,34 +44,32 @@ pub(crate) fn apply(
     to: &[u8],
     only_if_absent: bool,
 ) -> ApplyResult {
-    let row = rows.get(from)?.ok_or(StringRefusal::NoSuchKey)?;
+    let entry = rows.entry(from)?.ok_or(StringRefusal::NoSuchKey)?;
     if only_if_absent && rows.exists(to)? {
         return Ok(StringReply::Integer(0));
     }
     if from != to {
-        rows.delete(from)?;
-        rows.put(to, &row.value, row.expires_at)?;
+        rows.unlink(from, &entry)?;
+        overwrite(rows, to, entry, false)?;
+        rows.notify(EventClass::Generic, "rename_from", from);
+        rows.notify(EventClass::Generic, "rename_to", to);
     }
     Ok(if only_if_absent { StringReply::Integer(1) } else { StringReply::Ok })
 }
 
-fn copy(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
-    slots::check_one([arguments.get(1), arguments.get(2)].into_iter())?;
-    let (mut replace, mut database) = (false, 0);
+fn copy(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
+    let mut replace = false;
     let mut at = 3;
     while at < arguments.len() {
         if arguments.is(at, "REPLACE") {
             replace = true;
         } else if arguments.is(at, "DB") && at + 1 < arguments.len() {
             at += 1;
-            database = integer(arguments.get(at))?;
+            integer(arguments.get(at))?;
         } else {
             return Err(ReplyError::Syntax);
         }
         at += 1;
-    }
-    if database != 0 {
-        return Err(ReplyError::NotInClusterMode { what: "Copying to another database" });
     }
     let (from, to) = (arguments.bytes(1), arguments.bytes(2));
     if from == to {
@@ -77,22 +78,45 @@ fn copy(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
     write(StringWrite::Copy { from, to, replace })
 }
 
+/// Rejects a COPY whose option DB names a database other than the selected one.
+pub(crate) fn check_database(
+    arguments: Arguments<'_>,
+    selected: Database,
+) -> Result<(), ReplyError> {
+    let is_other =
+        |at: usize| integer(arguments.get(at)).is_ok_and(|it| it != i64::from(selected.get()));
+    match (3..arguments.len()).any(|at| arguments.is(at, "DB") && is_other(at + 1)) {
+        true => Err(ReplyError::NotInClusterMode { what: "Copying to another database" }),
+        false => Ok(()),
+    }
+}
+
 pub(crate) fn apply_copy(
     rows: &mut Rows<'_, '_>,
     from: &[u8],
     to: &[u8],
     replace: bool,
 ) -> ApplyResult {
-    let Some(row) = rows.get(from)? else {
+    let Some(entry) = rows.entry(from)? else {
         return Ok(StringReply::Integer(0));
     };
     if !replace && rows.exists(to)? {
         return Ok(StringReply::Integer(0));
     }
-    rows.put(to, &row.value, row.expires_at)?;
+    overwrite(rows, to, entry, true)?;
+    rows.notify(EventClass::Generic, "copy_to", to);
     Ok(StringReply::Integer(1))
 }
 
-fn move_key(_: Arguments<'_>, _: &NodeClock) -> Parsed {
+/// Gives a key the entry of another key, which keeps it only if `is_copy`.
+fn overwrite(rows: &mut Rows<'_, '_>, key: &[u8], mut entry: Entry, is_copy: bool) -> Outcome {
+    if let Value::Collection(head) = &mut entry.value {
+        rows.delete(key)?;
+        collection::adopt(rows, key, head, is_copy)?;
+    }
+    rows.put_entry(key, &entry)
+}
+
+fn move_key(_: Arguments<'_>, _: &dyn Now) -> Parsed {
     Err(ReplyError::NotInClusterMode { what: "MOVE" })
 }

@@ -4,11 +4,11 @@
 //! therefore rejected, because gRPC and REST have different commands.
 
 use breccia_types::table::REDIS_TABLE;
-use breccia_types::{Grant, NodeClock, Right, User, UserChange};
+use breccia_types::{Grant, Right, User, UserChange};
 
 use super::{ServerCommand, help, server};
 use crate::arguments::Arguments;
-use crate::command::{Command, Parsed, answer};
+use crate::command::{Command, Now, Parsed, answer};
 use crate::connection::ConnectionCommand;
 use crate::encoder::Encoder;
 use crate::error::{ReplyError, shown};
@@ -270,7 +270,7 @@ fn text(word: &[u8]) -> String {
     String::from_utf8_lossy(word).into_owned()
 }
 
-fn setuser(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn setuser(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let mut rules = Rules::default();
     for rule in arguments.from(3) {
         let taken = str::from_utf8(rule)
@@ -283,7 +283,7 @@ fn setuser(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
     acl(AclCommand::Set(text(arguments.get(2)), rules))
 }
 
-fn genpass(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn genpass(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let bits = match arguments.len() {
         2 => 256,
         3 => integer(arguments.get(2))?,
@@ -293,7 +293,7 @@ fn genpass(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
     acl(AclCommand::NewPassword(bits.ok_or(ReplyError::PasswordBits)?.div_ceil(4)))
 }
 
-fn cat(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn cat(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let listed: Vec<_> = match arguments.len() {
         2 => {
             let mut all: Vec<_> = table::all().flat_map(Spec::categories).collect();

@@ -9,12 +9,12 @@ use std::sync::Arc;
 
 use breccia_ring::Placement;
 use breccia_types::id::SLOT_COUNT;
-use breccia_types::{Member, NodeClock, NodeId, ShardId};
+use breccia_types::{Member, NodeId, ShardId};
 use bytes::Bytes;
 
 use super::{ServerCommand, help, server};
 use crate::arguments::Arguments;
-use crate::command::{Command, Parsed, answer};
+use crate::command::{Command, Now, Parsed, answer};
 use crate::connection::clients::Client;
 use crate::encoder::Encoder;
 use crate::error::{ReplyError, shown};
@@ -77,21 +77,21 @@ const fn cluster(query: ClusterQuery) -> Parsed {
     server(ServerCommand::Cluster(query))
 }
 
-fn replicas(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn replicas(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     cluster(ClusterQuery::Replicas { node: arguments.bytes(2) })
 }
 
-fn keyslot(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn keyslot(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let slot = slots::of(arguments.get(2)).get();
     answer(move |reply| reply.integer(i64::from(slot)))
 }
 
-fn countkeysinslot(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn countkeysinslot(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let slot = slot(arguments.get(2))?;
     Ok(Command::Keyspace(KeyspaceQuery::CountInSlot { slot }))
 }
 
-fn getkeysinslot(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn getkeysinslot(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let slot = slot(arguments.get(2))?;
     let most = integer(arguments.get(3))?;
     let most = usize::try_from(most).map_err(|_| ReplyError::SlotOrCount)?;

@@ -1,11 +1,10 @@
 //! COMMAND, which reports the command table to clients.
 
-use breccia_types::NodeClock;
 use bytes::Bytes;
 
 use super::help;
-use crate::arguments::Arguments;
-use crate::command::{Parsed, answer};
+use crate::arguments::{Arguments, Words};
+use crate::command::{Now, Parsed, answer};
 use crate::encoder::Encoder;
 use crate::error::ReplyError;
 use crate::glob;
@@ -32,14 +31,14 @@ const SUBCOMMANDS: &[Spec] = commands! { Server
         "5.0.0" "O(1)" "Lists the subcommands.";
 };
 
-fn all(_: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn all(_: Arguments<'_>, _: &dyn Now) -> Parsed {
     answer(|reply| {
         reply.array(table::all().count());
         table::all().for_each(|spec| encode_info(reply, spec));
     })
 }
 
-fn info(arguments: Arguments<'_>, clock: &NodeClock) -> Parsed {
+fn info(arguments: Arguments<'_>, clock: &dyn Now) -> Parsed {
     if arguments.len() == 2 {
         return all(arguments, clock);
     }
@@ -53,7 +52,7 @@ fn info(arguments: Arguments<'_>, clock: &NodeClock) -> Parsed {
     })
 }
 
-fn docs(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn docs(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let specs: Vec<_> = match arguments.len() {
         2 => table::all().collect(),
         _ => arguments.from(2).filter_map(named).collect(),
@@ -61,7 +60,7 @@ fn docs(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
     answer(move |reply| encode_docs(reply, specs.len(), specs.into_iter()))
 }
 
-fn list(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn list(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let all = table::all().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands()));
     let wanted = arguments.get(4);
     let is_filter = |kind| arguments.is(2, "FILTERBY") && arguments.is(3, kind);
@@ -83,7 +82,7 @@ fn list(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
     })
 }
 
-fn getkeys(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn getkeys(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let words: Vec<_> = arguments.bytes_from(2).collect();
     let keys = keys_of(&words)?;
     answer(move |reply| {
@@ -122,7 +121,7 @@ fn encode_info(encoder: &mut Encoder, spec: &Spec) {
     spec.subcommands().iter().for_each(|sub| encode_info(encoder, sub));
 }
 
-/// Where the keys are, in the words of Redis 7: one range from the first key on.
+/// Encodes the positions of the keys as Redis 7's key specifications.
 fn encode_key_specification(encoder: &mut Encoder, spec: &Spec) {
     let keys = spec.keys;
     if !keys.may_have() {
@@ -130,25 +129,37 @@ fn encode_key_specification(encoder: &mut Encoder, spec: &Spec) {
     }
     let position = |at: usize| i64::try_from(at).unwrap_or(0);
     let first = position(keys.first);
-    let last = if keys.last < 0 { keys.last } else { keys.last - first };
-    encoder.array(1);
-    encoder.map(3);
-    encoder.bulk(b"flags");
-    let shown: &[&str] =
-        if spec.flags.has(flags::READ) { &["RO", "access"] } else { &["RW", "access", "update"] };
-    encoder.set(shown.len());
-    shown.iter().for_each(|flag| encoder.simple(flag));
-    encoder.bulk(b"begin_search");
+    let start = |encoder: &mut Encoder| {
+        encoder.map(3);
+        encoder.bulk(b"flags");
+        let is_read = spec.flags.has(flags::READ);
+        let shown: &[&str] = if is_read { &["RO", "access"] } else { &["RW", "access", "update"] };
+        encoder.set(shown.len());
+        shown.iter().for_each(|flag| encoder.simple(flag));
+        encoder.bulk(b"begin_search");
+    };
+    let has_further = keys.count_at > 0 || keys.keyword.is_some();
+    encoder.array(usize::from(first > 0) + usize::from(has_further));
+    if first > 0 {
+        start(encoder);
+        encode_search(encoder, "index", &[("index", first)]);
+        encoder.bulk(b"find_keys");
+        let last = if keys.last < 0 { keys.last } else { keys.last - first };
+        let step = position(keys.step);
+        encode_search(encoder, "range", &[("lastkey", last), ("keystep", step), ("limit", 0)]);
+    }
     if keys.count_at > 0 {
+        start(encoder);
         encode_search(encoder, "index", &[("index", position(keys.count_at))]);
         encoder.bulk(b"find_keys");
-        let numbers = [("keynumidx", 0), ("firstkey", 1), ("keystep", 1)];
-        return encode_search(encoder, "keynum", &numbers);
+        encode_search(encoder, "keynum", &[("keynumidx", 0), ("firstkey", 1), ("keystep", 1)]);
+    } else if has_further {
+        // A client finds such keys with COMMAND GETKEYS.
+        start(encoder);
+        encode_search(encoder, "unknown", &[]);
+        encoder.bulk(b"find_keys");
+        encode_search(encoder, "unknown", &[]);
     }
-    encode_search(encoder, "index", &[("index", first)]);
-    encoder.bulk(b"find_keys");
-    let step = position(keys.step);
-    encode_search(encoder, "range", &[("lastkey", last), ("keystep", step), ("limit", 0)]);
 }
 
 fn encode_search(encoder: &mut Encoder, kind: &str, numbers: &[(&str, i64)]) {
@@ -200,6 +211,7 @@ fn keys_of(words: &[Bytes]) -> Result<Vec<Bytes>, ReplyError> {
     if !spec.takes(words.len()) {
         return Err(ReplyError::InvalidArgumentCount);
     }
-    let positions = spec.keys.positions(words).ok_or(ReplyError::InvalidArguments)?;
+    let positions =
+        spec.keys.positions(Words::new(words).arguments()).ok_or(ReplyError::InvalidArguments)?;
     Ok(positions.filter_map(|at| words.get(at).cloned()).collect())
 }

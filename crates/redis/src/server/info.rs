@@ -48,7 +48,10 @@ pub(crate) async fn text(
     let chosen: Vec<_> = chosen.collect();
     // The count covers all keys, so only clients that may read all keys see it.
     let keys = match chosen.contains(&"keyspace") && front.node.may_read_all() {
-        true => front.shared.key_count.of(&front.node).await,
+        true => match front.shared.key_counts.get(usize::from(client.labels().database.get())) {
+            Some(count) => count.of(&front.node).await,
+            None => None,
+        },
         false => None,
     };
     let sections: Vec<_> =
@@ -71,8 +74,11 @@ fn section(
         "stats" => ("Stats", stats(front)),
         "replication" => ("Replication", replication()),
         "cpu" => ("CPU", Vec::new()),
-        "cluster" => ("Cluster", vec![("cluster_enabled", "1".to_owned())]),
-        "keyspace" => ("Keyspace", keyspace(keys)),
+        "cluster" => (
+            "Cluster",
+            vec![("cluster_enabled", u8::from(client.is_in_cluster_mode()).to_string())],
+        ),
+        "keyspace" => return keyspace(client, keys),
         "commandstats" => return commandstats(front),
         _ => ("Errorstats", Vec::new()),
     };
@@ -89,7 +95,7 @@ type Fields = Vec<(&'static str, String)>;
 fn server(front: &Front, client: &Client, status: &Status) -> Fields {
     vec![
         ("redis_version", REDIS_VERSION.to_owned()),
-        ("redis_mode", "cluster".to_owned()),
+        ("redis_mode", client.mode().to_owned()),
         ("breccia_version", status.version.clone()),
         ("os", std::env::consts::OS.to_owned()),
         ("arch_bits", usize::BITS.to_string()),
@@ -107,7 +113,7 @@ fn clients(front: &Front) -> Fields {
         ("connected_clients", front.shared.clients.count().to_string()),
         ("cluster_connections", "0".to_owned()),
         ("maxclients", connections_max(CONNECTIONS_MAX).to_string()),
-        ("blocked_clients", "0".to_owned()),
+        ("blocked_clients", front.shared.hub.waiters.count().to_string()),
     ]
 }
 
@@ -151,12 +157,11 @@ fn replication() -> Fields {
     vec![("role", "master".to_owned()), ("connected_slaves", "0".to_owned())]
 }
 
-/// How many of the keys expire is not counted.
-fn keyspace(keys: Option<u64>) -> Fields {
-    match keys {
-        None | Some(0) => Vec::new(),
-        Some(keys) => vec![("db0", format!("keys={keys},expires=0,avg_ttl=0"))],
-    }
+/// Only the selected database is shown, and how many of its keys expire is not counted.
+fn keyspace(client: &Client, keys: Option<u64>) -> String {
+    let database = client.labels().database.get();
+    let line = |keys| format!("db{database}:keys={keys},expires=0,avg_ttl=0\r\n");
+    format!("# Keyspace\r\n{}", keys.filter(|keys| *keys > 0).map(line).unwrap_or_default())
 }
 
 fn commandstats(front: &Front) -> String {

@@ -5,19 +5,23 @@ pub(crate) mod cluster;
 pub(crate) mod command;
 pub(crate) mod info;
 pub(crate) mod key_count;
+pub(crate) mod sentinel;
 pub(crate) mod settings;
 
 use breccia_ring::Role;
-use breccia_types::NodeClock;
+use breccia_types::Timestamp;
 use bytes::Bytes;
 
 use self::cluster::ClusterQuery;
+use self::settings::EVENTS;
 use crate::arguments::Arguments;
-use crate::command::{Command, Parsed, answer};
+use crate::command::{Command, Now, Parsed, answer};
 use crate::connection::clients::Client;
 use crate::encoder::Encoder;
 use crate::error::ReplyError;
 use crate::front::Front;
+use crate::front::read::in_time;
+use crate::messages::events::KeyspaceEvents;
 use crate::number::integer;
 use crate::table::{self, Spec, commands, contain, parse};
 
@@ -72,6 +76,8 @@ pub(crate) enum ServerCommand {
     },
     /// Resets the statistics.
     ResetStatistics,
+    /// Where the master is.
+    Sentinel(sentinel::SentinelQuery),
     /// Where slots are.
     Cluster(ClusterQuery),
     /// How many other nodes hold what was written.
@@ -82,17 +88,17 @@ const fn server(command: ServerCommand) -> Parsed {
     Ok(Command::Server(command))
 }
 
-fn info(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn info(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let lower = |word: &[u8]| String::from_utf8_lossy(word).to_ascii_lowercase();
     server(ServerCommand::Info { sections: arguments.from(1).map(lower).collect() })
 }
 
-fn config_get(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn config_get(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let lower = |word: &[u8]| Bytes::from(word.to_ascii_lowercase());
     server(ServerCommand::GetSettings { patterns: arguments.from(2).map(lower).collect() })
 }
 
-fn config_set(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn config_set(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     if arguments.len() % 2 == 1 {
         return Err(ReplyError::Arity { command: "config|set" });
     }
@@ -103,7 +109,7 @@ fn config_set(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
 }
 
 /// WAIT never blocks, because acknowledged writes are already replicated.
-fn wait(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn wait(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     integer(arguments.get(1))?;
     match integer(arguments.get(2)) {
         Err(_) => Err(ReplyError::TimeoutNotAnInteger),
@@ -113,7 +119,7 @@ fn wait(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
 }
 
 /// HELP of the container that is the first word.
-pub(crate) fn help(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+pub(crate) fn help(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let container = table::find(arguments.get(0)).map(|(_, spec)| spec);
     let container = container.ok_or_else(|| ReplyError::unknown_command(arguments))?;
     answer(|reply| {
@@ -141,17 +147,18 @@ pub(crate) async fn execute(
         ServerCommand::Acl(command) => {
             return Box::pin(acl::execute(&*front.node, command, encoder)).await;
         }
-        ServerCommand::Time => {
-            let micros = front.node.clock().now().as_micros();
-            encoder.array(2);
-            encoder.bulk(micros.div_euclid(1_000_000).to_string().as_bytes());
-            encoder.bulk(micros.rem_euclid(1_000_000).to_string().as_bytes());
+        ServerCommand::Time => encode_time(encoder, front.node.clock().now()),
+        ServerCommand::Sentinel(query) => {
+            return sentinel::execute(front, client, query, encoder).await;
         }
         ServerCommand::Info { sections } => {
             encoder.verbatim(&info::text(front, client, sections).await?);
         }
         ServerCommand::GetSettings { patterns } => {
-            let settings = front.shared.settings.get(patterns);
+            let mut settings = front.shared.settings.get(patterns);
+            if let Some((_, value)) = settings.iter_mut().find(|(name, _)| *name == EVENTS) {
+                *value = front.keyspace_events().to_string();
+            }
             encoder.map(settings.len());
             for (name, value) in settings {
                 encoder.bulk(name.as_bytes());
@@ -159,7 +166,7 @@ pub(crate) async fn execute(
             }
         }
         ServerCommand::ChangeSettings { changes } => {
-            front.shared.settings.change(changes)?;
+            change_settings(front, changes).await?;
             encoder.ok();
         }
         ServerCommand::ResetStatistics => {
@@ -170,6 +177,30 @@ pub(crate) async fn execute(
         ServerCommand::Cluster(query) => {
             return cluster::execute(front, client, query, encoder).await;
         }
+    }
+    Ok(())
+}
+
+/// Encodes the reply to TIME.
+pub(crate) fn encode_time(encoder: &mut Encoder, now: Timestamp) {
+    let micros = now.as_micros();
+    let parts = [micros.div_euclid(1_000_000), micros.rem_euclid(1_000_000)];
+    encoder.bulks(parts.iter().map(i64::to_string));
+}
+
+/// Changes settings. The keyspace notifications are a setting of the whole cluster.
+async fn change_settings(front: &Front, changes: &[(Bytes, Bytes)]) -> Result<(), ReplyError> {
+    let (of_cluster, of_node): (Vec<_>, Vec<_>) =
+        changes.iter().cloned().partition(|(name, _)| name == EVENTS);
+    let events = of_cluster.last().map(|(_, letters)| {
+        let reason = "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.";
+        KeyspaceEvents::parse(letters)
+            .ok_or_else(|| ReplyError::SettingRefused { name: EVENTS.to_owned(), reason })
+    });
+    let events = events.transpose()?.filter(|events| *events != front.keyspace_events());
+    front.shared.settings.change(&of_node)?;
+    if let Some(events) = events {
+        in_time(front.databases()?.set_keyspace_events(events)).await?;
     }
     Ok(())
 }

@@ -39,34 +39,48 @@ enum Change {
     Fixed,
 }
 
+/// The setting that enables keyspace notifications. Its value is stored in the cluster, not here.
+pub(crate) const EVENTS: &str = "notify-keyspace-events";
+
 /// Settings that depend on nothing.
-const CONSTANT: [(&str, &str, Change); 26] = [
+const CONSTANT: [(&str, &str, Change); 37] = [
     ("activedefrag", "no", Change::Text),
     ("active-expire-effort", "1", Change::Number),
     ("appendonly", "yes", Change::Fixed),
+    ("busy-reply-threshold", "5000", Change::Number),
     ("cluster-enabled", "yes", Change::Fixed),
-    ("databases", "1", Change::Fixed),
+    ("databases", "16", Change::Fixed),
     ("hash-max-listpack-entries", "128", Change::Number),
+    ("hash-max-listpack-value", "64", Change::Bytes),
     ("hash-max-ziplist-entries", "128", Change::Number),
+    ("hash-max-ziplist-value", "64", Change::Bytes),
     ("hll-sparse-max-bytes", "3000", Change::Bytes),
     ("hz", "10", Change::Number),
     ("latency-monitor-threshold", "0", Change::Number),
     ("lazyfree-lazy-expire", "no", Change::Text),
     ("lazyfree-lazy-user-del", "no", Change::Text),
     ("lazyfree-lazy-user-flush", "no", Change::Text),
+    ("list-compress-depth", "0", Change::Number),
     ("list-max-listpack-size", "-2", Change::Number),
+    ("list-max-ziplist-size", "-2", Change::Number),
     ("loglevel", "notice", Change::Text),
+    ("lua-time-limit", "5000", Change::Number),
     ("maxmemory-policy", "noeviction", Change::Fixed),
     ("maxmemory-samples", "5", Change::Number),
     ("min-replicas-to-write", "0", Change::Fixed),
-    ("notify-keyspace-events", "", Change::Fixed),
+    (EVENTS, "", Change::Fixed),
     ("requirepass", "", Change::Fixed),
     ("save", "", Change::Text),
     ("set-max-intset-entries", "512", Change::Number),
     ("slowlog-log-slower-than", "-1", Change::Number),
     ("slowlog-max-len", "0", Change::Number),
+    ("stream-node-max-bytes", "4096", Change::Bytes),
+    ("stream-node-max-entries", "100", Change::Number),
     ("timeout", "0", Change::Fixed),
+    ("zset-max-listpack-entries", "128", Change::Number),
+    ("zset-max-listpack-value", "64", Change::Bytes),
     ("zset-max-ziplist-entries", "128", Change::Number),
+    ("zset-max-ziplist-value", "64", Change::Bytes),
 ];
 
 impl Settings {

@@ -1,10 +1,9 @@
 //! APPEND and SETRANGE.
 
-use breccia_types::NodeClock;
 use breccia_types::strings::{StringRefusal, StringWrite};
 
 use crate::arguments::Arguments;
-use crate::command::{Parsed, write};
+use crate::command::{Now, Parsed, write};
 use crate::error::ReplyError;
 use crate::number::integer;
 use crate::rows::{ApplyResult, Rows, checked_length, length_reply, widened};
@@ -17,7 +16,7 @@ pub(crate) const COMMANDS: &[Spec] = commands! { String
         "2.2.0" "O(1)" "Overwrites part of a value.";
 };
 
-fn append(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn append(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     write(StringWrite::Append { key: arguments.bytes(1), value: arguments.bytes(2) })
 }
 
@@ -27,11 +26,11 @@ pub(crate) fn apply_append(rows: &mut Rows<'_, '_>, key: &[u8], tail: &[u8]) -> 
     let mut joined = Vec::with_capacity(length);
     joined.extend_from_slice(&value);
     joined.extend_from_slice(tail);
-    rows.put(key, &joined, expires_at)?;
+    rows.put_as("append", key, &joined, expires_at)?;
     Ok(length_reply(length))
 }
 
-fn setrange(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn setrange(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let offset = u64::try_from(integer(arguments.get(2))?);
     let offset = offset.map_err(|_| ReplyError::OffsetOutOfRange)?;
     write(StringWrite::SetRange { key: arguments.bytes(1), offset, value: arguments.bytes(3) })
@@ -53,6 +52,6 @@ pub(crate) fn apply_setrange(
     if let Some(place) = bytes.get_mut(offset..end) {
         place.copy_from_slice(patch);
     }
-    rows.put(key, &bytes, expires_at)?;
+    rows.put_as("setrange", key, &bytes, expires_at)?;
     Ok(length_reply(bytes.len()))
 }

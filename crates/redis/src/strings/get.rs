@@ -1,14 +1,13 @@
 //! GET and related commands, which return all or part of a value.
 
 use breccia_store::StoredRow;
-use breccia_types::NodeClock;
 use breccia_types::strings::{ExpiryChange, StringReply, StringWrite};
 
 use super::set::SetOptions;
 use crate::arguments::Arguments;
-use crate::command::{Command, Parsed, ReadMany, read, write};
+use crate::command::{Command, Now, Parsed, ReadMany, read, write};
 use crate::number::integer;
-use crate::rows::{ApplyResult, Rows};
+use crate::rows::{ApplyResult, Rows, Value};
 use crate::table::{Spec, commands, parse};
 
 pub(crate) const COMMANDS: &[Spec] = commands! { String
@@ -23,22 +22,22 @@ pub(crate) const COMMANDS: &[Spec] = commands! { String
         "6.2.0" "O(1)" "Returns the value of a key and changes its expiry.";
 };
 
-fn get(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn get(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     read(arguments.bytes(1), |row, _, reply| match row {
         Some(row) => reply.bulk(&row.value),
         None => reply.null(),
     })
 }
 
-fn mget(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn mget(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     Ok(Command::ReadMany(ReadMany::Values { keys: arguments.bytes_from(1).collect() }))
 }
 
-fn strlen(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn strlen(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     read(arguments.bytes(1), |row, _, reply| reply.count(row.map_or(0, |row| row.value.len())))
 }
 
-fn getrange(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn getrange(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let (start, end) = (integer(arguments.get(2))?, integer(arguments.get(3))?);
     read(arguments.bytes(1), move |row, _, reply| {
         reply.bulk(row.map_or(&[], |row| range(&row.value, start, end)));
@@ -59,19 +58,19 @@ fn range(value: &[u8], start: i64, end: i64) -> &[u8] {
     value.get(from_start(start)..end).unwrap_or_default()
 }
 
-fn getdel(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn getdel(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     write(StringWrite::GetDelete { key: arguments.bytes(1) })
 }
 
 pub(crate) fn apply_getdel(rows: &mut Rows<'_, '_>, key: &[u8]) -> ApplyResult {
     let row = rows.get(key)?;
     if row.is_some() {
-        rows.delete(key)?;
+        rows.remove(key)?;
     }
     Ok(value_or_nil(row))
 }
 
-fn getex(arguments: Arguments<'_>, clock: &NodeClock) -> Parsed {
+fn getex(arguments: Arguments<'_>, clock: &dyn Now) -> Parsed {
     let options = SetOptions::parse(arguments, 2, false)?;
     let expiry = match options.expiry {
         Some(moment) => ExpiryChange::To(moment.resolve("getex", clock)?),
@@ -91,12 +90,12 @@ pub(crate) fn apply_getex(
     };
     let expires_at = rows.expiry(expiry, row.expires_at);
     if expires_at != row.expires_at {
-        rows.put(key, &row.value, expires_at)?;
+        rows.set_expiry(key, Value::String(row.value.clone()), expires_at)?;
     }
     Ok(StringReply::Bulk(row.value))
 }
 
-pub(super) fn value_or_nil(row: Option<StoredRow>) -> StringReply {
+fn value_or_nil(row: Option<StoredRow>) -> StringReply {
     row.map_or(StringReply::Nil, |row| StringReply::Bulk(row.value))
 }
 

@@ -1,11 +1,10 @@
 //! INCR, DECR and related commands.
 
-use breccia_types::NodeClock;
 use breccia_types::strings::{StringReply, StringWrite};
 use bytes::Bytes;
 
 use crate::arguments::Arguments;
-use crate::command::{Parsed, write};
+use crate::command::{Now, Parsed, write};
 use crate::error::ReplyError;
 use crate::number::{self, integer};
 use crate::rows::{ApplyResult, Rows};
@@ -22,19 +21,19 @@ pub(crate) const COMMANDS: &[Spec] = commands! { String
         "2.6.0" "O(1)" "Adds to a decimal number.";
 };
 
-fn incr(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn incr(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     increment(arguments.bytes(1), 1)
 }
 
-fn decr(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn decr(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     increment(arguments.bytes(1), -1)
 }
 
-fn incrby(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn incrby(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     increment(arguments.bytes(1), integer(arguments.get(2))?)
 }
 
-fn decrby(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn decrby(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let by = integer(arguments.get(2))?;
     increment(arguments.bytes(1), by.checked_neg().ok_or(ReplyError::DecrementOverflow)?)
 }
@@ -46,17 +45,17 @@ fn increment(key: Bytes, by: i64) -> Parsed {
 pub(crate) fn apply(rows: &mut Rows<'_, '_>, key: &[u8], by: i64) -> ApplyResult {
     let row = rows.get(key)?;
     let sum = number::add_integers(row.as_ref().map(|row| row.value.as_ref()), by)?;
-    rows.put(key, sum.to_string().as_bytes(), row.and_then(|row| row.expires_at))?;
+    rows.put_as("incrby", key, sum.to_string().as_bytes(), row.and_then(|row| row.expires_at))?;
     Ok(StringReply::Integer(sum))
 }
 
-fn incrbyfloat(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn incrbyfloat(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     write(StringWrite::IncrementFloat { key: arguments.bytes(1), by: arguments.bytes(2) })
 }
 
 pub(crate) fn apply_float(rows: &mut Rows<'_, '_>, key: &[u8], by: &[u8]) -> ApplyResult {
     let row = rows.get(key)?;
     let sum = number::add_floats(row.as_ref().map(|row| row.value.as_ref()), by)?;
-    rows.put(key, sum.as_bytes(), row.and_then(|row| row.expires_at))?;
+    rows.put_as("incrbyfloat", key, sum.as_bytes(), row.and_then(|row| row.expires_at))?;
     Ok(StringReply::Bulk(sum.into()))
 }

@@ -1,15 +1,12 @@
 //! LCS: the longest common subsequence of two values, computed with the usual table of lengths for
 //! all pairs of prefixes.
 
-use breccia_types::NodeClock;
-
 use crate::arguments::Arguments;
-use crate::command::{Command, Parsed, ReadMany};
+use crate::command::{Command, Now, Parsed, ReadMany};
 use crate::encoder::Encoder;
 use crate::error::ReplyError;
 use crate::limits::LCS_BYTES_MAX;
 use crate::number::integer;
-use crate::slots;
 use crate::table::{Spec, commands, parse};
 
 pub(crate) const COMMANDS: &[Spec] = commands! { String
@@ -33,8 +30,7 @@ pub(crate) enum LcsShown {
     },
 }
 
-fn lcs(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
-    slots::check_one([arguments.get(1), arguments.get(2)].into_iter())?;
+fn lcs(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let (mut length, mut indexes, mut with_length, mut length_min) = (false, false, false, 0);
     let mut at = 3;
     while at < arguments.len() {

@@ -1,17 +1,15 @@
 //! SET and related commands, and the options that SET shares with GETEX.
 
-use breccia_types::NodeClock;
-use breccia_types::strings::{ExpiryChange, SetCondition, StringReply, StringWrite};
+use breccia_types::strings::{ExpiryChange, SetCondition, StringRefusal, StringReply, StringWrite};
 use bytes::Bytes;
 
-use super::get::value_or_nil;
 use crate::arguments::Arguments;
-use crate::command::{Command, Parsed, WriteReply, write};
+use crate::command::{Command, Now, Parsed, WriteReply, write};
 use crate::error::ReplyError;
 use crate::keys::expire::Moment;
+use crate::messages::events::EventClass;
 use crate::number::integer;
-use crate::rows::{ApplyResult, Rows};
-use crate::slots;
+use crate::rows::{ApplyResult, Rows, Value};
 use crate::table::{Spec, commands, parse};
 
 pub(crate) const COMMANDS: &[Spec] = commands! { String
@@ -31,7 +29,7 @@ pub(crate) const COMMANDS: &[Spec] = commands! { String
         "1.0.1" "O(N)" "Sets the values of several keys in one slot if none of them exists.";
 };
 
-fn set(arguments: Arguments<'_>, clock: &NodeClock) -> Parsed {
+fn set(arguments: Arguments<'_>, clock: &dyn Now) -> Parsed {
     if arguments.len() == 3 {
         return write(always(arguments, 2, ExpiryChange::default()));
     }
@@ -60,7 +58,7 @@ fn always(arguments: Arguments<'_>, value_at: usize, expiry: ExpiryChange) -> St
     }
 }
 
-fn setnx(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn setnx(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     let write = StringWrite::Set {
         key: arguments.bytes(1),
         value: arguments.bytes(2),
@@ -71,17 +69,17 @@ fn setnx(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
     Ok(Command::Write(write, WriteReply::OneOrZero))
 }
 
-fn setex(arguments: Arguments<'_>, clock: &NodeClock) -> Parsed {
+fn setex(arguments: Arguments<'_>, clock: &dyn Now) -> Parsed {
     let expiry = Moment::SecondsFromNow(integer(arguments.get(2))?).resolve("setex", clock)?;
     write(always(arguments, 3, ExpiryChange::To(expiry)))
 }
 
-fn psetex(arguments: Arguments<'_>, clock: &NodeClock) -> Parsed {
+fn psetex(arguments: Arguments<'_>, clock: &dyn Now) -> Parsed {
     let expiry = Moment::MillisecondsFromNow(integer(arguments.get(2))?);
     write(always(arguments, 3, ExpiryChange::To(expiry.resolve("psetex", clock)?)))
 }
 
-fn getset(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn getset(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     write(StringWrite::Set {
         key: arguments.bytes(1),
         value: arguments.bytes(2),
@@ -113,7 +111,14 @@ pub(crate) fn apply(
     mode: &SetMode,
 ) -> ApplyResult {
     // Most SETs do not depend on the previous row, so they skip the read.
-    let previous = if mode.needs_previous() { rows.get(key)? } else { None };
+    let previous = if mode.needs_previous() { rows.entry(key)? } else { None };
+    let reply = match previous.as_ref().map(|entry| &entry.value) {
+        Some(Value::Collection(_)) if mode.return_previous => {
+            return Err(StringRefusal::WrongType.into());
+        }
+        Some(Value::String(value)) => StringReply::Bulk(value.clone()),
+        _ => StringReply::Nil,
+    };
     let holds = match mode.condition {
         SetCondition::Always => true,
         SetCondition::IfAbsent => previous.is_none(),
@@ -122,20 +127,23 @@ pub(crate) fn apply(
     if holds {
         let present = previous.as_ref().and_then(|row| row.expires_at);
         let expires_at = rows.expiry(mode.expiry, present);
-        rows.put(key, value, expires_at)?;
+        rows.put_as("set", key, value, expires_at)?;
+        if expires_at.is_some() && mode.expiry != ExpiryChange::Keep {
+            rows.notify(EventClass::Generic, "expire", key);
+        }
     }
     Ok(match (mode.return_previous, holds) {
-        (true, _) => value_or_nil(previous),
+        (true, _) => reply,
         (false, true) => StringReply::Ok,
         (false, false) => StringReply::Nil,
     })
 }
 
-fn mset(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn mset(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     Ok(Command::Write(many(arguments, "mset", false)?, WriteReply::Ok))
 }
 
-fn msetnx(arguments: Arguments<'_>, _: &NodeClock) -> Parsed {
+fn msetnx(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     write(many(arguments, "msetnx", true)?)
 }
 
@@ -145,7 +153,6 @@ fn many(
     only_if_none_exists: bool,
 ) -> Result<StringWrite, ReplyError> {
     let keys = (1..arguments.len()).step_by(2);
-    slots::check_one(keys.clone().map(|at| arguments.get(at)))?;
     if arguments.len().is_multiple_of(2) {
         return Err(ReplyError::Arity { command });
     }
@@ -166,7 +173,7 @@ pub(crate) fn apply_many(
         }
     }
     for (key, value) in pairs {
-        rows.put(key, value, None)?;
+        rows.put_as("set", key, value, None)?;
     }
     Ok(StringReply::Integer(1))
 }

@@ -29,17 +29,25 @@ pub(crate) const NO_AUTH: Bits = 1 << 8;
 pub(crate) const ALLOW_BUSY: Bits = 1 << 9;
 /// The key positions depend on the arguments.
 pub(crate) const MOVABLE_KEYS: Bits = 1 << 12;
+/// May block the client.
+pub(crate) const BLOCKING: Bits = 1 << 13;
+/// Sends or receives messages.
+pub(crate) const PUBSUB: Bits = 1 << 14;
+/// Reveals no stored value, so the permission to write is enough. Not reported as a flag.
+pub(crate) const BLIND: Bits = 1 << 15;
 /// In the ACL category `keyspace`. Not reported as a flag.
 pub(crate) const KEYSPACE: Bits = 1 << 10;
 /// In the ACL category `dangerous`, which includes all admin commands. Not reported as a flag.
 pub(crate) const DANGEROUS: Bits = 1 << 11;
 
-const NAMES: [(Bits, &str); 11] = [
+const NAMES: [(Bits, &str); 13] = [
     (WRITE, "write"),
     (READ, "readonly"),
     (DENY_OOM, "denyoom"),
     (ADMIN, "admin"),
+    (PUBSUB, "pubsub"),
     (NO_SCRIPT, "noscript"),
+    (BLOCKING, "blocking"),
     (LOADING, "loading"),
     (STALE, "stale"),
     (FAST, "fast"),

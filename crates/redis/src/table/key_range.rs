@@ -1,6 +1,7 @@
 //! The positions of a command's keys among its arguments.
 
-use bytes::Bytes;
+use crate::arguments::Arguments;
+use crate::number::parse_integer;
 
 /// The positions of the keys: from `first` to `last`, in increments of `step`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -11,9 +12,20 @@ pub(crate) struct KeyRange {
     pub(crate) last: i64,
     /// How far each is from the one before.
     pub(crate) step: usize,
-    /// The position of the argument that gives the number of keys following it, which replaces the
-    /// range; 0 if there is none.
+    /// The position of the argument that gives the number of keys following it, in addition to
+    /// the range; 0 if there is none.
     pub(crate) count_at: usize,
+    /// The keyword that further keys follow, if there is one.
+    pub(crate) keyword: Option<Keyword>,
+}
+
+/// A keyword that precedes keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Keyword {
+    /// `STREAMS`, which is followed by keys and then by as many ids.
+    Streams,
+    /// `STORE` in SORT, which is followed by one key.
+    Store,
 }
 
 /// None.
@@ -32,28 +44,67 @@ pub(crate) const ALL: KeyRange = range(1, -1, 1);
 pub(crate) const EVERY_OTHER: KeyRange = range(1, -1, 2);
 /// The keys follow the second argument, which gives their number.
 pub(crate) const COUNTED: KeyRange = KeyRange { count_at: 2, ..NO_KEYS };
+/// The keys follow the first argument, which gives their number.
+pub(crate) const COUNTED_FIRST: KeyRange = KeyRange { count_at: 1, ..NO_KEYS };
+/// The first argument, and the keys that follow the second, which gives their number.
+pub(crate) const FIRST_AND_COUNTED: KeyRange = KeyRange { count_at: 2, ..FIRST };
+/// All arguments but the last.
+pub(crate) const ALL_BUT_LAST: KeyRange = range(1, -2, 1);
+/// The first half of the arguments after `STREAMS`.
+pub(crate) const STREAMS: KeyRange = KeyRange { keyword: Some(Keyword::Streams), ..NO_KEYS };
+/// The first argument, and the one after `STORE`.
+pub(crate) const FIRST_AND_STORE: KeyRange = KeyRange { keyword: Some(Keyword::Store), ..FIRST };
 
 const fn range(first: usize, last: i64, step: usize) -> KeyRange {
-    KeyRange { first, last, step, count_at: 0 }
+    KeyRange { first, last, step, count_at: 0, keyword: None }
 }
 
 impl KeyRange {
     /// Whether there may be keys.
     pub(crate) const fn may_have(self) -> bool {
-        self.first > 0 || self.count_at > 0
+        self.first > 0 || self.count_at > 0 || self.keyword.is_some()
     }
 
     /// The key positions in a command, whose name is at position 0. Returns `None` if the number of
     /// keys is invalid or exceeds the number of arguments.
-    pub(crate) fn positions(self, words: &[Bytes]) -> Option<impl Iterator<Item = usize>> {
-        let (first, end) = if self.count_at > 0 {
-            let count = std::str::from_utf8(words.get(self.count_at)?).ok()?;
-            let first = self.count_at + 1;
-            (first, first.checked_add(count.parse().ok()?).filter(|end| *end <= words.len())?)
-        } else {
-            let end = usize::try_from(self.last).map_or(words.len(), |last| last + 1);
-            (self.first, end.min(words.len()))
+    pub(crate) fn positions(
+        self,
+        arguments: Arguments<'_>,
+    ) -> Option<impl Iterator<Item = usize> + use<>> {
+        let count = arguments.len();
+        let end = match usize::try_from(self.last) {
+            _ if self.first == 0 => 0,
+            Ok(last) => count.min(last + 1),
+            Err(_) => (count + 1).saturating_sub(usize::try_from(-self.last).ok()?),
         };
-        Some((first..end).step_by(self.step.max(1)))
+        let further = match self.keyword {
+            Some(keyword) => keyword.keys(arguments)?,
+            None if self.count_at == 0 => 0..0,
+            None => {
+                let keys = usize::try_from(parse_integer(arguments.get(self.count_at))?).ok()?;
+                let first = self.count_at + 1;
+                first..first.checked_add(keys).filter(|end| *end <= count)?
+            }
+        };
+        Some((self.first..end).step_by(self.step.max(1)).chain(further))
+    }
+}
+
+impl Keyword {
+    /// The positions of the keys after the keyword.
+    fn keys(self, arguments: Arguments<'_>) -> Option<std::ops::Range<usize>> {
+        let (mut at, mut found) = if self == Self::Store { (2, Some(0..0)) } else { (1, None) };
+        while at + 1 < arguments.len() {
+            let is = |word| arguments.is(at, word);
+            if self == Self::Streams && is("STREAMS") {
+                return Some(at + 1..at + 1 + (arguments.len() - at - 1) / 2);
+            } else if self == Self::Store && is("STORE") {
+                found = Some(at + 1..at + 2);
+            }
+            // The value of an option can be any word, including the keyword.
+            let has_one = ["COUNT", "BLOCK", "BY", "GET", "STORE"].into_iter().any(is);
+            at += if is("GROUP") || is("LIMIT") { 3 } else { 1 + usize::from(has_one) };
+        }
+        found
     }
 }

@@ -3,7 +3,10 @@
 use std::sync::LazyLock;
 
 use super::Spec;
-use crate::{bits, connection, hyperloglog, keys, server, strings, tables};
+use crate::{
+    bits, connection, hashes, hyperloglog, keys, lists, messages, scripts, server, sets,
+    sorted_sets, streams, strings, tables, transfer, upkeep,
+};
 
 /// The parts of the table, in the order in which COMMAND reports them.
 const PARTS: &[&[Spec]] = &[
@@ -16,7 +19,17 @@ const PARTS: &[&[Spec]] = &[
     bits::combine::COMMANDS,
     bits::field::COMMANDS,
     hyperloglog::COMMANDS,
+    hashes::COMMANDS,
+    lists::COMMANDS,
+    lists::pop::COMMANDS,
+    sets::COMMANDS,
+    sorted_sets::COMMANDS,
+    sorted_sets::range::COMMANDS,
+    sorted_sets::pop::COMMANDS,
+    sorted_sets::combine::COMMANDS,
+    streams::COMMANDS,
     keys::COMMANDS,
+    keys::sort::COMMANDS,
     keys::rename::COMMANDS,
     keys::dump::COMMANDS,
     keys::object::COMMANDS,
@@ -32,9 +45,22 @@ const PARTS: &[&[Spec]] = &[
     server::WAIT,
     server::command::COMMANDS,
     server::cluster::COMMANDS,
+    server::sentinel::COMMANDS,
+    connection::transaction::COMMANDS,
+    messages::COMMANDS,
+    scripts::COMMANDS,
     tables::FUNCTIONS,
     tables::COMMANDS,
 ];
+
+/// The commands that only nodes send to shards.
+const INTERNAL: &[&[Spec]] =
+    &[upkeep::COMMANDS, transfer::COMMANDS, connection::transaction::INTERNAL];
+
+/// The internal command of this name.
+pub(crate) fn find_internal(name: &[u8]) -> Option<&'static Spec> {
+    INTERNAL.iter().copied().flatten().find(|spec| spec.name.as_bytes().eq_ignore_ascii_case(name))
+}
 
 /// All commands, in the order in which COMMAND reports them.
 pub(crate) fn all() -> impl Iterator<Item = &'static Spec> {
@@ -59,7 +85,7 @@ pub(crate) fn name_at(position: usize) -> Option<&'static str> {
     all().nth(position).map(|spec| spec.name)
 }
 
-const BUCKET_COUNT: usize = 512;
+const BUCKET_COUNT: usize = 1_024;
 
 struct Bucket {
     position: usize,

@@ -7,24 +7,29 @@ pub(crate) mod flags;
 pub(crate) mod key_range;
 mod lookup;
 
+use breccia_types::redis::Database;
 use breccia_types::strings::{StringReply, StringWrite};
-use breccia_types::{Level, NodeClock, Right};
+use breccia_types::{Level, Right};
 use bytes::Bytes;
 
 use self::flags::Flags;
 use self::key_range::KeyRange;
 use crate::arguments::Arguments;
-use crate::command::{Command, Parsed, WriteReply};
+use crate::command::{Command, Now, Parsed, WriteReply};
+use crate::encoder::Encoder;
 use crate::error::{ReplyError, shown};
-use crate::rows::{ApplyError, Rows};
-use crate::slots;
+use crate::keys::rename;
+use crate::rows::{ApplyError, Outcome, Rows};
 
-pub(crate) use self::lookup::{all, find, name_at};
+pub(crate) use self::lookup::{all, find, find_internal, name_at};
 
 /// Parses the arguments of a command.
-pub(crate) type Parse = fn(Arguments<'_>, &NodeClock) -> Parsed;
+pub(crate) type Parse = fn(Arguments<'_>, &dyn Now) -> Parsed;
 /// Executes a command, on every replica.
 pub(crate) type Apply = fn(&mut Rows<'_, '_>, &Operands<'_>) -> Result<StringReply, ApplyError>;
+
+/// Executes a command and encodes its reply: on every replica, or on a snapshot if it only reads.
+pub(crate) type Execute = fn(&mut Rows<'_, '_>, Arguments<'_>, &mut Encoder) -> Outcome;
 
 /// The arguments of a command after its name.
 pub(crate) struct Operands<'w> {
@@ -59,6 +64,8 @@ pub(crate) enum Run {
     Parse(Parse),
     /// The command goes through the log of its keys' shard. It requires this feature level.
     Apply(Level, Apply),
+    /// The command runs in its keys' shard, as part of a command list.
+    Execute(Execute),
     /// A subcommand is executed, or the command itself if no subcommand is named.
     Contain(Parse, &'static [Spec]),
 }
@@ -69,6 +76,10 @@ pub(crate) const fn parse(parse: Parse) -> Run {
 
 pub(crate) const fn logged(since: Level, apply: Apply) -> Run {
     Run::Apply(since, apply)
+}
+
+pub(crate) const fn execute(execute: Execute) -> Run {
+    Run::Execute(execute)
 }
 
 /// The arity of such a command demands a subcommand.
@@ -123,8 +134,22 @@ pub(crate) enum Group {
     Server,
     /// The cluster.
     Cluster,
-    /// Functions.
+    /// Scripts and functions.
     Scripting,
+    /// Hashes.
+    Hash,
+    /// Lists.
+    List,
+    /// Sets.
+    Set,
+    /// Sorted sets.
+    SortedSet,
+    /// Streams.
+    Stream,
+    /// Messages.
+    Pubsub,
+    /// Transactions.
+    Transactions,
 }
 
 impl Group {
@@ -139,6 +164,13 @@ impl Group {
             Self::Server => "server",
             Self::Cluster => "cluster",
             Self::Scripting => "scripting",
+            Self::Hash => "hash",
+            Self::List => "list",
+            Self::Set => "set",
+            Self::SortedSet => "sorted-set",
+            Self::Stream => "stream",
+            Self::Pubsub => "pubsub",
+            Self::Transactions => "transactions",
         }
     }
 }
@@ -148,25 +180,61 @@ impl Spec {
     ///
     /// # Errors
     /// The error that Redis returns for the same invalid arguments.
-    pub(crate) fn parse(&self, arguments: Arguments<'_>, clock: &NodeClock) -> Parsed {
+    pub(crate) fn parse(
+        &self,
+        arguments: Arguments<'_>,
+        database: Database,
+        clock: &dyn Now,
+    ) -> Parsed {
+        if self.name == "copy" {
+            rename::check_database(arguments, database)?;
+        }
         match &self.run {
             Run::Parse(parse) | Run::Contain(parse, _) => parse(arguments, clock),
             Run::Apply(..) => self.to_the_log(arguments),
+            Run::Execute(_) => Ok(Command::InShard),
         }
     }
 
     /// Builds the write for a command whose arguments are parsed when it is applied.
     fn to_the_log(&self, arguments: Arguments<'_>) -> Parsed {
-        let words: Vec<_> = arguments.bytes_from(0).collect();
-        let at = self.keys.positions(&words).ok_or(ReplyError::InvalidArguments)?;
+        let at = self.keys.positions(arguments).ok_or(ReplyError::InvalidArguments)?;
         let at: Vec<_> = at.collect();
         let (mut keys, mut others) = (Vec::new(), Vec::new());
-        for (position, word) in words.into_iter().enumerate().skip(1) {
+        for (position, word) in arguments.bytes_from(0).enumerate().skip(1) {
             if at.contains(&position) { keys.push(word) } else { others.push(word) }
         }
-        slots::check_one(keys.iter().map(AsRef::as_ref))?;
         let command = Bytes::from_static(self.name.as_bytes());
         Ok(Command::Write(StringWrite::Run { command, keys, others }, WriteReply::Plain))
+    }
+
+    /// The positions of the keys among the arguments. Invalid arguments have none.
+    pub(crate) fn key_positions(
+        &self,
+        arguments: Arguments<'_>,
+    ) -> impl Iterator<Item = usize> + use<> {
+        self.keys.positions(arguments).into_iter().flatten()
+    }
+
+    /// Whether the command must be rejected when the disk is full.
+    pub(crate) fn needs_space(&self) -> bool {
+        self.flags.has(flags::DENY_OOM) || self.group == Group::Scripting && !self.is_read()
+    }
+
+    /// Whether the command can run on a snapshot, outside the log.
+    pub(crate) fn is_read(&self) -> bool {
+        self.flags.has(flags::READ)
+            || !self.flags.has(flags::WRITE) && self.group != Group::Scripting
+    }
+
+    /// The permissions that a client must have on each key of a command that runs in a shard.
+    pub(crate) const fn key_rights(&self) -> &'static [Right] {
+        match (self.flags.has(flags::WRITE), self.flags.has(flags::READ)) {
+            (true, _) if self.flags.has(flags::BLIND) => &[Right::Write],
+            (true, _) => &[Right::Write, Right::Read],
+            (false, true) => &[Right::Read],
+            (false, false) => &[],
+        }
     }
 
     /// The permission that a client must have on at least one key or table; `None` if signing in is
@@ -235,14 +303,22 @@ impl Spec {
             (is(flags::KEYSPACE), "@keyspace"),
             (is(flags::READ), "@read"),
             (is(flags::WRITE), "@write"),
+            (of(Group::Set), "@set"),
+            (of(Group::SortedSet), "@sortedset"),
+            (of(Group::List), "@list"),
+            (of(Group::Hash), "@hash"),
             (of(Group::String), "@string"),
             (of(Group::Bitmap), "@bitmap"),
             (of(Group::Hyperloglog), "@hyperloglog"),
+            (of(Group::Stream), "@stream"),
+            (of(Group::Pubsub), "@pubsub"),
             (is(flags::ADMIN), "@admin"),
             (is(flags::FAST), "@fast"),
             (!is(flags::FAST), "@slow"),
+            (is(flags::BLOCKING), "@blocking"),
             (is(flags::ADMIN) || is(flags::DANGEROUS), "@dangerous"),
             (of(Group::Connection), "@connection"),
+            (of(Group::Transactions), "@transaction"),
             (of(Group::Scripting), "@scripting"),
         ]
         .into_iter()

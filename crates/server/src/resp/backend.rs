@@ -4,14 +4,22 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_node::service::Reader;
 use breccia_node::{Consistency, Credentials, Identity, Named, Node, Placement};
-use breccia_redis::front::{Backend, Call, InFlight, KeysOf, Merge, Pending, Status, Topology};
+use breccia_redis::front::{
+    Backend, Call, Databases, InFlight, KeysOf, Merge, Pending, Status, Topology,
+};
+use breccia_redis::messages::events::KeyspaceEvents;
+use breccia_redis::messages::{Hub, Peers};
 use breccia_resources::memory::MemoryPool;
 use breccia_types::access::PasswordHash;
 use breccia_types::kv::{Page, Row, Scan};
-use breccia_types::strings::StringWrite;
+use breccia_types::redis::{CommandList, Database, KeyPrefixes};
+use breccia_types::strings::{StringReply, StringWrite};
+use breccia_types::table::REDIS_TABLE_ID;
 use breccia_types::{
-    AccessMode, Function, NodeClock, RequestError, Right, Slot, Table, TableKind, User, UserChange,
+    AccessMode, Function, NodeClock, RequestError, Right, Slot, Table, TableKind, Timestamp, User,
+    UserChange,
 };
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -23,6 +31,8 @@ use breccia_functions::{Asked, Functions};
 
 pub(super) struct NodeBackend {
     node: Node,
+    /// The table of the selected database.
+    table: Arc<Table>,
     #[cfg(feature = "functions")]
     functions: Functions,
 }
@@ -34,21 +44,88 @@ impl NodeBackend {
         let own = Self {
             #[cfg(feature = "functions")]
             functions: extensions.functions(node.clone()),
+            table: Arc::clone(node.redis_table()),
             node,
         };
         own.signed_out()
     }
 
     fn at(&self, node: Node) -> Arc<dyn Backend> {
+        self.with(node, Arc::clone(&self.table))
+    }
+
+    fn with(&self, node: Node, table: Arc<Table>) -> Arc<dyn Backend> {
         Arc::new(Self {
             #[cfg(feature = "functions")]
             functions: self.functions.at(node.clone()),
+            table,
             node,
         })
     }
 
-    fn table(&self) -> &Arc<Table> {
-        self.node.redis_table()
+    const fn table(&self) -> &Arc<Table> {
+        &self.table
+    }
+
+    /// A database that behaves as one server always reports all its keys.
+    fn covered(&self, of: KeysOf) -> KeysOf {
+        if self.table.id == REDIS_TABLE_ID { of } else { KeysOf::Cluster }
+    }
+}
+
+impl Databases for NodeBackend {
+    fn select(&self, database: Database) -> Pending<'_, Arc<dyn Backend>> {
+        Box::pin(async move {
+            Ok(self.with(self.node.clone(), self.node.open_database(database).await?))
+        })
+    }
+
+    fn used(&self) -> Pending<'_, Vec<Database>> {
+        self.node.used_databases()
+    }
+
+    fn read(&self, list: CommandList) -> Pending<'_, StringReply> {
+        self.node.read_commands(list)
+    }
+
+    fn read_at_once(
+        &self,
+        slot: Slot,
+        read: &mut dyn FnMut(&dyn Reader, Timestamp) -> bool,
+    ) -> bool {
+        self.node.read_at_once(slot, read)
+    }
+
+    fn check_key(
+        &self,
+        right: Right,
+        database: Database,
+        key: Option<&[u8]>,
+    ) -> Result<(), RequestError> {
+        self.node.check_redis_key(right, database, key)
+    }
+
+    fn reads_everything(&self) -> bool {
+        let covers_all = |prefixes: KeyPrefixes| prefixes.read.iter().any(Bytes::is_empty);
+        self.node
+            .key_prefixes(Database::SPREAD)
+            .is_ok_and(|prefixes| prefixes.is_none_or(covers_all))
+    }
+
+    fn keyspace_events(&self) -> KeyspaceEvents {
+        self.node.keyspace_events()
+    }
+
+    fn set_keyspace_events(&self, events: KeyspaceEvents) -> Pending<'_, ()> {
+        self.node.set_keyspace_events(events)
+    }
+
+    fn hub(&self) -> Arc<Hub> {
+        self.node.redis_hub()
+    }
+
+    fn peers(&self) -> &dyn Peers {
+        &self.node
     }
 }
 
@@ -59,6 +136,10 @@ impl Backend for NodeBackend {
 
     fn request_memory(&self) -> MemoryPool {
         self.node.request_memory().clone()
+    }
+
+    fn databases(&self) -> Option<&dyn Databases> {
+        Some(self)
     }
 
     fn write(&self, writes: Vec<StringWrite>) -> Box<dyn InFlight> {
@@ -83,7 +164,7 @@ impl Backend for NodeBackend {
 
     fn scan(&self, scan: Scan, of: KeysOf) -> Pending<'_, Page> {
         let (node, table) = (&self.node, self.table());
-        match of {
+        match self.covered(of) {
             KeysOf::Cluster => node.scan(table, scan),
             KeysOf::Node => Box::pin(async { node.scan_in(table, scan, &node.led_shards()).await }),
         }
@@ -91,7 +172,7 @@ impl Backend for NodeBackend {
 
     fn count(&self, of: KeysOf) -> Pending<'_, u64> {
         let (node, table) = (&self.node, self.table());
-        match of {
+        match self.covered(of) {
             KeysOf::Cluster => node.count(table),
             KeysOf::Node => Box::pin(async { node.count_in(table, &node.led_shards()).await }),
         }

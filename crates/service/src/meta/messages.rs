@@ -152,6 +152,16 @@ pub enum MetaWrite {
         /// The schema.
         schema: StoredSchema,
     },
+    /// Adds the table of a Redis database to the catalog, unless it is there.
+    OpenDatabase {
+        /// The number of the database.
+        number: u8,
+    },
+    /// Sets the keyspace notifications that Redis commands send.
+    SetKeyspaceEvents {
+        /// The enabled notifications, one bit each.
+        events: u16,
+    },
 }
 
 impl MetaWrite {

@@ -8,10 +8,10 @@
 use breccia_ring::{Placement, Role};
 use breccia_store::{Reader, Transaction};
 use breccia_types::limits::{FUNCTIONS_MAX, TABLES_MAX};
-use breccia_types::table::REDIS_TABLE_ID;
+use breccia_types::redis::Database;
 use breccia_types::{
-    Function, FunctionKind, FunctionLimits, Level, LogIndex, Member, MemberStatus, ModuleDigest,
-    NodeId, Partition, ServiceId, Table, TableId, TableOptions, Timestamp,
+    Column, Function, FunctionKind, FunctionLimits, Level, LogIndex, Member, MemberStatus,
+    ModuleDigest, NodeId, Partition, ServiceId, Table, TableId, TableOptions, Timestamp,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -92,6 +92,9 @@ impl Service for MetaService {
                 | MetaWrite::SetAccess { .. }
                 | MetaWrite::SetAuthorities { .. },
             ) => Level::ACCESS_CONTROL,
+            Ok(MetaWrite::OpenDatabase { .. } | MetaWrite::SetKeyspaceEvents { .. }) => {
+                Level::REDIS_COLLECTIONS
+            }
             Ok(MetaWrite::Ban { .. } | MetaWrite::Backup { .. }) => Level::RECOVERY,
             _ => Level::INITIAL,
         }
@@ -180,13 +183,7 @@ fn apply(transaction: &mut Transaction<'_>, write: MetaWrite) -> Result<MetaRepl
             return Ok(reply);
         }
         MetaWrite::DescribeColumns { name, columns, key_template } => {
-            let Some(mut table) = records.table(&name)? else {
-                return Ok(refused(MetaRefusal::UnknownTable));
-            };
-            table.options.columns = columns;
-            table.options.key_template = key_template;
-            records.put_table(&table);
-            return Ok(MetaReply::Table { table });
+            return describe_columns(&mut records, &name, columns, key_template);
         }
         MetaWrite::BeginDrop { name } => return begin_drop(&mut records, &name),
         MetaWrite::DeployFunction { name, kind, digest, limits, module } => {
@@ -206,6 +203,11 @@ fn apply(transaction: &mut Transaction<'_>, write: MetaWrite) -> Result<MetaRepl
             return backups::change(&mut records, change, transaction_timestamp);
         }
         MetaWrite::RecordSchema { schema } => schemas::record(&mut records, &schema)?,
+        MetaWrite::OpenDatabase { number } => return open_database(&mut records, number),
+        MetaWrite::SetKeyspaceEvents { events } => {
+            records.put_keyspace_events(events);
+            None
+        }
         MetaWrite::FinishDrop { table } => {
             records.delete_dropping(table);
             None
@@ -332,6 +334,31 @@ fn create(
     Ok(MetaReply::Table { table })
 }
 
+fn describe_columns(
+    records: &mut Records<'_, '_>,
+    name: &str,
+    columns: Vec<Column>,
+    key_template: Option<String>,
+) -> Result<MetaReply, MetaError> {
+    let Some(mut table) = records.table(name)? else {
+        return Ok(refused(MetaRefusal::UnknownTable));
+    };
+    table.options.columns = columns;
+    table.options.key_template = key_template;
+    records.put_table(&table);
+    Ok(MetaReply::Table { table })
+}
+
+/// The table of a database has a fixed id, and does not count toward the limit on tables.
+fn open_database(records: &mut Records<'_, '_>, number: u8) -> Result<MetaReply, MetaError> {
+    let Some(new) = Database::new(number).map(Database::table) else {
+        return Ok(refused(MetaRefusal::UnknownTable));
+    };
+    let table = records.table(&new.name)?.unwrap_or(new);
+    records.put_table(&table);
+    Ok(MetaReply::Table { table })
+}
+
 /// A function that is to be deployed.
 struct NewFunction {
     name: String,
@@ -379,7 +406,7 @@ fn begin_drop(records: &mut Records<'_, '_>, name: &str) -> Result<MetaReply, Me
     let Some(table) = records.table(name)? else {
         return Ok(refused(MetaRefusal::UnknownTable));
     };
-    if table.id == REDIS_TABLE_ID {
+    if Database::of_table(table.id).is_some() {
         return Ok(refused(MetaRefusal::TableProtected));
     }
     let mut cluster = records.cluster()?;

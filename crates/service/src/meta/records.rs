@@ -12,6 +12,7 @@
 //! mw | function name | 0 | version, u64 BE  -> its module, as it was deployed
 //! mu | user name                            -> a user
 //! ms          -> whether users must sign in
+//! me          -> the keyspace notifications that Redis commands send
 //! mk          -> the CAs that authenticate nodes, without their private keys
 //! mB          -> the schedule of backups, and the latest backups and drills
 //! mp          -> the placement of the shards, as `breccia-ring` encodes it
@@ -41,6 +42,7 @@ pub(super) const SCHEMAS: &[u8] = b"mS";
 pub(super) const FUNCTIONS: &[u8] = b"mf";
 pub(super) const USERS: &[u8] = b"mu";
 pub(super) const ACCESS: &[u8] = b"ms";
+pub(super) const KEYSPACE_EVENTS: &[u8] = b"me";
 pub(super) const AUTHORITIES: &[u8] = b"mk";
 pub(super) const BACKUPS: &[u8] = b"mB";
 pub(super) const MODULES: &[u8] = b"mw";
@@ -180,6 +182,10 @@ impl<'r, 't> Records<'r, 't> {
 
     pub(super) fn put_access(&mut self, mode: AccessMode) {
         self.put(ACCESS, &mode);
+    }
+
+    pub(super) fn put_keyspace_events(&mut self, events: u16) {
+        self.put(KEYSPACE_EVENTS, &events);
     }
 
     pub(super) fn authorities(&self) -> Result<Option<Authorities>, MetaError> {

@@ -53,6 +53,8 @@ pub struct ClusterState {
     pub functions: BTreeMap<String, Arc<Function>>,
     /// Whether users must sign in.
     pub access: AccessMode,
+    /// The keyspace notifications that Redis commands send, one bit each.
+    pub keyspace_events: u16,
     /// The users, by name.
     pub users: BTreeMap<String, Arc<User>>,
     /// The CAs that authenticate nodes, if the cluster uses certificates.
@@ -200,6 +202,7 @@ impl ClusterState {
             ids.into_iter().map(move |id| (id, Arc::clone(&user)))
         };
         let access = shard.get(&key::own(records::ACCESS))?;
+        let events = shard.get(&key::own(records::KEYSPACE_EVENTS))?;
         let authorities = shard.get(&key::own(records::AUTHORITIES))?;
         let backups = shard.get(&key::own(records::BACKUPS))?;
         Ok(Some(Self {
@@ -215,6 +218,7 @@ impl ClusterState {
             owners: load_owners(shard)?,
             schemas: schemas.into_iter().map(|s| (s.service.clone(), Arc::new(s))).collect(),
             access: access.map(|stored| decode(&stored)).transpose()?.unwrap_or_default(),
+            keyspace_events: events.map(|stored| decode(&stored)).transpose()?.unwrap_or_default(),
             authorities: authorities.map(|stored| decode(&stored)).transpose()?,
             tokens: users.iter().flat_map(of_user).collect(),
             users: users.into_iter().map(|user| (user.name.clone(), user)).collect(),

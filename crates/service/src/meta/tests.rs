@@ -5,6 +5,7 @@ use breccia_store::{Durability, Engine, MemoryEngine, ShardEngine};
 use breccia_types::access::{Grant, Right, Token, TokenId, UserChange};
 use breccia_types::digest::SecretDigest;
 use breccia_types::table::FIRST_USER_TABLE_ID;
+use breccia_types::table::REDIS_TABLE_ID;
 use breccia_types::{
     AccessMode, Authorities, AuthorityId, ClusterId, Command, Entry, Epoch, LogIndex, MemberStatus,
     ReplicaId, RequestId, ShardId, Timestamp,

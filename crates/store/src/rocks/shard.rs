@@ -43,6 +43,8 @@ const REST_DIVISOR: u64 = 64;
 /// A shard is busy if the bytes written between two checks exceed its size divided by this. RocksDB
 /// then soon compacts the shard on its own.
 const BUSY_DIVISOR: u64 = 16;
+/// The number of deleted or overwritten rows that a cursor may skip on a thread that must not block.
+const SKIPPED_AT_ONCE_MAX: u64 = 2_000;
 
 /// A shard's column family and its in-memory state.
 pub struct RocksShard {
@@ -329,6 +331,13 @@ impl ShardEngine for RocksShard {
     fn uncached_cursor(&self, bounds: Bounds) -> Box<dyn Cursor + '_> {
         let mut options = ReadOptions::default();
         options.fill_cache(false);
+        Box::new(RocksCursor::new(self.name.shard, &self.database, &self.family, options, bounds))
+    }
+
+    fn cached_cursor(&self, bounds: Bounds) -> Box<dyn Cursor + '_> {
+        let mut options = ReadOptions::default();
+        options.set_read_tier(ReadTier::BlockCache);
+        options.set_max_skippable_internal_keys(SKIPPED_AT_ONCE_MAX);
         Box::new(RocksCursor::new(self.name.shard, &self.database, &self.family, options, bounds))
     }
 

@@ -58,7 +58,14 @@ impl RowIter<'_> {
             if !head.is_expired(self.now) {
                 let key = key::key_of_row(raw).unwrap_or_default();
                 let value = stored.get(head.bytes..).unwrap_or_default();
-                let row = RowRef { key, value, version: None };
+                let collection = match row::is_collection(stored) {
+                    true => row::decode_row(Bytes::new(), stored.to_vec().into(), self.now)?,
+                    false => None,
+                };
+                let row = match &collection {
+                    Some(Row { value, version, .. }) => RowRef { key, value, version: *version },
+                    None => RowRef { key, value, version: None },
+                };
                 if let ControlFlow::Break(end) = on_row(row, head.expires_at) {
                     return Ok(Some(end));
                 }
@@ -88,14 +95,10 @@ impl RowIter<'_> {
                 self.advance();
                 continue;
             }
-            let row = Row {
-                key: Bytes::copy_from_slice(key::key_of_row(raw).unwrap_or_default()),
-                value: Bytes::copy_from_slice(stored.get(head.bytes..).unwrap_or_default()),
-                expires_at: head.expires_at,
-                version: None,
-            };
+            let key = Bytes::copy_from_slice(key::key_of_row(raw).unwrap_or_default());
+            let row = row::decode_row(key, Bytes::copy_from_slice(stored), self.now)?;
             self.advance();
-            return Ok(Some(row));
+            return Ok(row);
         }
         self.cursor.status()?;
         Ok(None)

@@ -19,6 +19,7 @@ use crate::cluster::missed::{is_known, watch_while_alone};
 use crate::cluster::{join, members};
 use crate::config::Peering;
 use crate::recovery::bans;
+use crate::redis::messenger::{METHOD as HUB, Messenger};
 use crate::requests;
 use crate::shared::NodeShared;
 use crate::storage::replicas::LocalReplicas;
@@ -45,6 +46,7 @@ impl Starting {
             .serve(Replicas::METHODS, Access::Members, replicas.groups.handler())?
             .serve(FORWARDED.0..=FORWARDED.0, Access::Members, Arc::new(requests.router.clone()))?
             .serve(REDUCE.0..=REDUCE.0, Access::Members, Arc::new(requests.reducer.clone()))?
+            .serve(HUB.0..=HUB.0, Access::Members, Arc::<Messenger>::clone(&shared.messenger))?
             .serve(JOIN.0..=JOIN.0, Access::Anyone, Arc::new(control.clone()))?
             .serve(ASK.0..=ASK.0, Access::Members, Arc::new(control.clone()))?
             .serve(ENTER.0..=ENTER.0, Access::Guests, Arc::new(control.clone()))?;

@@ -256,6 +256,10 @@ fn put_partition(to: &mut Writer<'_>, partition: Partition) {
             to.put_varint(u64::from(bytes));
         }
         Partition::HashTag => to.put_u8(3),
+        Partition::Slot(slot) => {
+            to.put_u8(5);
+            to.put_varint(u64::from(slot.get()));
+        }
     }
 }
 
@@ -266,6 +270,7 @@ fn take_partition(from: &mut Reader) -> Result<Partition, DecodeError> {
         2 => Ok(Partition::FirstBytes(from.take_number()?)),
         3 => Ok(Partition::HashTag),
         4 => Ok(Partition::SECOND_COMPONENT),
+        5 => Ok(Partition::Slot(Slot::from_crc(from.take_number()?))),
         rule => Err(from.unknown("partition rule", rule)),
     }
 }

@@ -1,0 +1,147 @@
+//! The node's part in Redis databases, command lists and messages. Writes are in
+//! `requests/strings.rs`.
+
+pub(crate) mod messenger;
+pub(crate) mod upkeep;
+
+use std::sync::Arc;
+
+use breccia_redis::batch::{self, Conditions};
+use breccia_redis::codec;
+use breccia_redis::messages::Hub;
+use breccia_redis::messages::events::KeyspaceEvents;
+use breccia_resources::memory::read_within_current;
+use breccia_router::{Consistency, ShardRead};
+use breccia_service::meta::{MetaReply, MetaWrite};
+use breccia_service::strings;
+use breccia_store::Reader;
+use breccia_types::redis::{CommandList, Database};
+use breccia_types::strings::StringReply;
+use breccia_types::{Level, RequestError, Right, Slot, Table, Timestamp};
+use bytes::Bytes;
+use futures::future::BoxFuture;
+
+use crate::cluster::meta::unexpected;
+use crate::node::Node;
+use crate::requests::context;
+
+/// These methods serve the Redis front end, and are not part of the supported API.
+#[doc(hidden)]
+impl Node {
+    /// Returns the table of a Redis database, and adds it to the catalog when it is first used.
+    ///
+    /// # Errors
+    /// [`RequestError::InvalidArgument`] until the cluster's upgrade is finished, or any error of
+    /// writing to the meta shard.
+    pub fn open_database(
+        &self,
+        database: Database,
+    ) -> BoxFuture<'_, Result<Arc<Table>, RequestError>> {
+        Box::pin(async move {
+            if let Ok(table) = self.inner.shared.view.table(database.name()) {
+                return Ok(table);
+            }
+            self.key_prefixes(database)?;
+            self.refresh().await?;
+            self.check_redis_level(Level::REDIS_COLLECTIONS)?;
+            let write = MetaWrite::OpenDatabase { number: database.get() };
+            match self.inner.cluster.meta.change(&write).await? {
+                MetaReply::Table { table } => Ok(Arc::new(table)),
+                other => Err(unexpected(&other)),
+            }
+        })
+    }
+
+    /// Returns the databases from 1 to 15 that have ever been used.
+    ///
+    /// # Errors
+    /// Any error of reading the meta shard.
+    pub fn used_databases(&self) -> BoxFuture<'_, Result<Vec<Database>, RequestError>> {
+        Box::pin(async move {
+            self.refresh().await?;
+            let is_used =
+                |database: &Database| self.inner.shared.view.table(database.name()).is_ok();
+            Ok(Database::all().skip(1).filter(is_used).collect())
+        })
+    }
+
+    /// Runs Redis commands on one state of their shard, and discards their writes.
+    ///
+    /// # Errors
+    /// [`RequestError::InvalidArgument`] until the cluster's upgrade is finished, or any error of
+    /// reading the shard. The errors of the commands are part of the reply.
+    pub fn read_commands(
+        &self,
+        list: CommandList,
+    ) -> BoxFuture<'_, Result<StringReply, RequestError>> {
+        Box::pin(async move {
+            let (shard, request) = (self.shard_of(list.slot), self.encode_commands(&list)?);
+            self.check_in_service(shard)?;
+            let read =
+                ShardRead { service: strings::SERVICE_ID, request, consistency: self.consistency };
+            let reading =
+                || self.inner.requests.router.read(shard, read.clone(), context::deadline());
+            let reply = read_within_current(reading, Bytes::len).await;
+            codec::decode_reply(reply.or(Err(RequestError::Busy { shard }))??)
+                .map_err(RequestError::internal)
+        })
+    }
+
+    /// Calls `read` with the current state of a slot's shard and the time, if this node is certain
+    /// that it leads the shard. Returns whether `read` succeeded and saw a consistent state. No
+    /// permission is checked.
+    pub fn read_at_once(
+        &self,
+        slot: Slot,
+        read: &mut dyn FnMut(&dyn Reader, Timestamp) -> bool,
+    ) -> bool {
+        self.consistency != Consistency::Strict
+            && self.inner.requests.local.read_at_once(self.shard_of(slot), read)
+    }
+
+    /// Returns the keyspace notifications that are enabled in the cluster.
+    #[must_use]
+    pub fn keyspace_events(&self) -> KeyspaceEvents {
+        let state = self.inner.shared.view.present();
+        KeyspaceEvents(state.as_ref().map_or(0, |state| state.keyspace_events))
+    }
+
+    /// Changes the keyspace notifications of the cluster.
+    ///
+    /// # Errors
+    /// As [`Node::open_database`], or [`RequestError::NotPermitted`] without the `operate`
+    /// permission.
+    pub fn set_keyspace_events(
+        &self,
+        events: KeyspaceEvents,
+    ) -> BoxFuture<'_, Result<(), RequestError>> {
+        Box::pin(async move {
+            self.check_right(Right::Operate)?;
+            self.check_redis_level(Level::REDIS_COLLECTIONS)?;
+            self.change_audited(&MetaWrite::SetKeyspaceEvents { events: events.0 }).await?;
+            self.refresh().await
+        })
+    }
+
+    /// Returns the subscribers and blocked clients of this node.
+    #[must_use]
+    pub fn redis_hub(&self) -> Arc<Hub> {
+        Arc::clone(&self.inner.shared.messenger.hub)
+    }
+
+    /// Encodes a command list together with the caller's permissions.
+    pub(crate) fn encode_commands(&self, list: &CommandList) -> Result<Bytes, RequestError> {
+        let prefixes = self.key_prefixes(list.database)?;
+        self.check_redis_level(Level::REDIS_COLLECTIONS)?;
+        Ok(batch::encode(list, &Conditions { events: self.keyspace_events(), prefixes }))
+    }
+
+    /// Rejects a command that needs a feature level which the cluster has not reached.
+    pub(crate) fn check_redis_level(&self, level: Level) -> Result<(), RequestError> {
+        if self.inner.shared.view.present().as_ref().is_some_and(|state| state.level >= level) {
+            return Ok(());
+        }
+        let reason = "the cluster's upgrade is not finished; see `breccia upgrade`".to_owned();
+        Err(RequestError::InvalidArgument { argument: "the command", reason })
+    }
+}

@@ -1,0 +1,161 @@
+//! Runs the background work on Redis keys that [`breccia_redis::upkeep`] defines. A node sweeps and
+//! looks for expired keys in the shards that it leads.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use breccia_redis::upkeep::{self, Sweep};
+use breccia_store::{Reader, StoreError};
+use breccia_types::redis::{CommandList, Database};
+use breccia_types::strings::{StringReply, StringWrite};
+use breccia_types::{Level, RequestError, ShardId, Slot, Timestamp};
+use bytes::Bytes;
+use tokio::time::{Instant, sleep};
+
+use crate::node::{LocalShard, Node, NodeInner, WeakNode};
+
+/// How often a node looks for collections to sweep.
+const SWEEP_EVERY: Duration = Duration::from_secs(2);
+/// The number of large collections of a shard that are checked each time.
+const CHECKED_PER_SWEEP: usize = 5_000;
+/// How often a node looks for expired keys while their notifications are enabled.
+const EXPIRE_EVERY: Duration = Duration::from_millis(100);
+/// How long after its expiry a key may still be applied to a shard, and must then be found.
+const EXPIRY_LOOKBACK: Duration = Duration::from_secs(10);
+/// The number of rank indexes that a node builds at a time.
+const RANK_BUILDS_MAX: usize = 16;
+
+/// Starts the background tasks. They stop with the node's other tasks.
+pub(crate) fn run(inner: &Arc<NodeInner>) {
+    let (tasks, node) = (&inner.shared.tasks, WeakNode::new(inner));
+    let sweeping = tasks.stop.clone().run_until_cancelled_owned(keep_sweeping(node.clone()));
+    let expiring = tasks.stop.clone().run_until_cancelled_owned(keep_expiring(node));
+    tasks.spawn(async {
+        tokio::join!(sweeping, expiring);
+    });
+}
+
+async fn keep_sweeping(node: WeakNode) {
+    let mut positions = BTreeMap::<ShardId, Vec<u8>>::new();
+    loop {
+        sleep(SWEEP_EVERY).await;
+        let Some(node) = node.upgrade().map(Node::of) else { return };
+        for shard in led_shards(&node) {
+            let (id, mut position) =
+                (shard.id(), positions.remove(&shard.id()).unwrap_or_default());
+            let finding = read(&node, shard, move |shard, now| {
+                Sweep::find(shard, now, &mut position, CHECKED_PER_SWEEP).map(|it| (it, position))
+            });
+            let Ok((sweeps, position)) = finding.await else { continue };
+            positions.insert(id, position);
+            if let Err(error) = sweep(&node, sweeps).await {
+                tracing::debug!(shard = %id, %error, "cannot sweep a collection; will retry");
+            }
+        }
+    }
+}
+
+/// Runs sweeps, a few at a time so that many small ones share their log entries.
+async fn sweep(node: &Node, mut sweeps: Vec<Sweep>) -> Result<(), RequestError> {
+    const TOGETHER: usize = 4;
+    while !sweeps.is_empty() {
+        let some = sweeps.split_off(sweeps.len().saturating_sub(TOGETHER));
+        let replies = step(node, some.iter().map(Sweep::step)).await?;
+        sweeps.extend(some.into_iter().zip(replies).filter_map(|(it, reply)| it.after(&reply)));
+    }
+    Ok(())
+}
+
+async fn keep_expiring(node: WeakNode) {
+    // No key before these times is left to be notified of.
+    let mut done = BTreeMap::<(ShardId, Database), Timestamp>::new();
+    loop {
+        sleep(EXPIRE_EVERY).await;
+        let Some(node) = node.upgrade().map(Node::of) else { return };
+        if !node.keyspace_events().include_expiry() {
+            continue;
+        }
+        let placement = node.placement();
+        for shard in led_shards(&node) {
+            let Some((id, slots)) = placement.shards().find(|(id, _)| *id == shard.id()) else {
+                continue;
+            };
+            let is_here =
+                |it: &Database| it.slot().is_none_or(|slot| placement.shard_of(slot) == id);
+            for database in Database::all().filter(is_here) {
+                let since = done.get(&(id, database)).copied().unwrap_or(Timestamp::MIN);
+                let slot = database.slot().unwrap_or(Slot::from_crc(*slots.start()));
+                let find = move |shard: &dyn Reader, now| {
+                    Ok((upkeep::find_expired((shard, slot), database, since, now)?, now))
+                };
+                while let Ok((list, now)) = read(&node, shard.clone(), find).await {
+                    let Some(list) = list else {
+                        done.insert((id, database), now.saturating_sub(EXPIRY_LOOKBACK));
+                        break;
+                    };
+                    if step(&node, [list]).await.is_err() || !node.leads(id) {
+                        break;
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Builds the rank index of a sorted set in the background, unless this node is already doing so.
+pub(super) fn build_ranks(node: &Node, database: Database, key: Bytes) {
+    let messenger = Arc::clone(&node.inner.shared.messenger);
+    let mut ranking = messenger.ranking.lock();
+    if ranking.len() >= RANK_BUILDS_MAX || !ranking.insert((database, key.clone())) {
+        return;
+    }
+    drop(ranking);
+    let node = WeakNode::new(&node.inner);
+    tokio::spawn(async move {
+        // After a failure, the next command that counts many members starts the build again.
+        while let Some(node) = node.upgrade().map(Node::of)
+            && let Ok(replies) = step(&node, [upkeep::rank_step(database, &key)]).await
+            && replies.iter().any(upkeep::needs_rank_step)
+        {}
+        messenger.ranking.lock().remove(&(database, key));
+    });
+}
+
+/// Applies steps of background work, and then pauses for as long as they took, so that they use at
+/// most half of a shard's time.
+async fn step(
+    node: &Node,
+    lists: impl IntoIterator<Item = CommandList>,
+) -> Result<Vec<StringReply>, RequestError> {
+    let began = Instant::now();
+    let writes = lists.into_iter().map(StringWrite::Commands).collect();
+    let replies = node.write_strings(writes).await.into_iter().collect::<Result<Vec<_>, _>>()?;
+    for reply in &replies {
+        if let StringReply::Encoded { signals, .. } = reply {
+            node.redis_hub().signal(signals.clone(), node);
+        }
+    }
+    sleep(began.elapsed().min(EXPIRE_EVERY)).await;
+    Ok(replies)
+}
+
+fn led_shards(node: &Node) -> Vec<LocalShard> {
+    let is_due =
+        |it: &LocalShard| it.led_in().is_some() && it.data.level() >= Level::REDIS_COLLECTIONS;
+    node.shards().into_iter().filter(is_due).collect()
+}
+
+/// Reads a replica on a thread that may block.
+async fn read<T: Send + 'static>(
+    node: &Node,
+    shard: LocalShard,
+    read: impl FnOnce(&dyn Reader, Timestamp) -> Result<T, StoreError> + Send + 'static,
+) -> Result<T, RequestError> {
+    let now = node.clock().now();
+    let reading = move || {
+        shard.data.health.check(shard.id())?;
+        read(shard.data.engine().as_ref(), now).map_err(|error| shard.on_read_error(&error))
+    };
+    tokio::task::spawn_blocking(reading).await.map_err(RequestError::internal)?
+}

@@ -1,0 +1,227 @@
+//! A client's subscriptions, the messages that it receives, and those that it publishes.
+//!
+//! For permissions, a channel counts as a key of database 0, and a pattern as its literal prefix.
+
+use std::io;
+use std::sync::Arc;
+
+use breccia_types::redis::Database;
+use breccia_types::{RequestError, Right};
+use bytes::{Bytes, BytesMut};
+
+use super::Pipeline;
+use crate::arguments::Arguments;
+use crate::encoder::{Encoder, Protocol};
+use crate::front::socket::Socket;
+use crate::messages::MessageCommand;
+use crate::messages::mailbox::Delivery;
+use crate::messages::signal::{Audience, Signal};
+use crate::messages::subscriptions::{Subscriber, Topic};
+use crate::table::Spec;
+use crate::{ReplyError, glob};
+
+impl Pipeline {
+    /// Whether the client has subscriptions.
+    pub(crate) const fn is_subscribed(&self) -> bool {
+        self.subscriber.is_some()
+    }
+
+    /// Sends messages to the client until it sends something, and then reads like [`Socket::read`].
+    pub(crate) async fn relay_messages(
+        &mut self,
+        socket: &mut Socket,
+        buffer: &mut BytesMut,
+    ) -> io::Result<usize> {
+        while let Some(subscriber) = &self.subscriber {
+            let mailbox = Arc::clone(&subscriber.mailbox);
+            tokio::select! {
+                received = socket.read(buffer) => return received,
+                () = mailbox.filled() => {}
+            }
+            self.encode_messages(socket).await?;
+            self.send(socket).await?;
+        }
+        socket.read(buffer).await
+    }
+
+    /// Appends the messages that have arrived to the replies. No write may be in flight.
+    ///
+    /// # Errors
+    /// If writing to the client fails, or it has lost the permission to read a channel.
+    async fn encode_messages(&mut self, socket: &mut Socket) -> io::Result<()> {
+        let Some(mailbox) = self.subscriber.as_ref().map(|it| Arc::clone(&it.mailbox)) else {
+            return Ok(());
+        };
+        let reads_everything = self.front.databases().is_ok_and(|it| it.reads_everything());
+        for Delivery { message, pattern, .. } in (0..mailbox.len()).map_while(|_| mailbox.pop()) {
+            match message.audience {
+                _ if reads_everything => {}
+                Audience::Readers => continue,
+                _ => self.check_channel(Right::Read, &message.channel).map_err(io::Error::other)?,
+            }
+            let name: &[u8] = match (message.audience, &pattern) {
+                (Audience::Shard, _) => b"smessage",
+                (_, Some(_)) => b"pmessage",
+                (_, None) => b"message",
+            };
+            self.replies.encode(|encoder| {
+                encoder.push(3 + usize::from(pattern.is_some()));
+                encoder.bulk(name);
+                let parts = pattern.iter().chain([&message.channel, &message.payload]);
+                parts.for_each(|part| encoder.bulk(part));
+            });
+            if self.must_send() {
+                self.send(socket).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Replies to a command that has another meaning, or none, while a RESP2 client has
+    /// subscriptions. Returns whether it did.
+    pub(super) fn intercept(&mut self, spec: &Spec, arguments: Arguments<'_>) -> bool {
+        let is_allowed = spec.name.ends_with("subscribe") || matches!(spec.name, "quit" | "reset");
+        if is_allowed || self.replies.protocol() == Protocol::Resp3 {
+            return false;
+        }
+        let mut pong = Encoder::default();
+        pong.bulks([b"pong", arguments.get(1)].into_iter());
+        self.reply(match spec.name {
+            "ping" if arguments.len() <= 2 => Ok(pong.bytes()),
+            "ping" => Err(ReplyError::Arity { command: "ping" }),
+            name => Err(ReplyError::Message(format!(
+                "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / \
+                 RESET are allowed in this context"
+            ))),
+        });
+        true
+    }
+
+    /// Executes a command on messages, after all earlier writes have completed.
+    pub(super) async fn messages(
+        &mut self,
+        command: MessageCommand,
+        socket: &mut Socket,
+    ) -> io::Result<()> {
+        self.settle().await;
+        match command {
+            MessageCommand::Subscribe(topic, names) => {
+                if let Err(error) = self.subscribe(topic, &names) {
+                    self.reply(Err(error));
+                }
+            }
+            MessageCommand::Unsubscribe(topic, names) => {
+                self.unsubscribe(topic, names, socket).await?
+            }
+            command => {
+                let mut encoder = Encoder::new(self.replies.protocol());
+                let result = self.ask_hub(command, &mut encoder).await;
+                self.reply(result.map(|()| encoder.bytes().as_ref()));
+                return Ok(());
+            }
+        }
+        let counts = Topic::ALL.map(|topic| self.subscriptions(topic));
+        self.client.label(|labels| labels.subscriptions = counts);
+        if counts == [0; 3] {
+            self.subscriber = None;
+        }
+        Ok(())
+    }
+
+    fn subscribe(&mut self, topic: Topic, names: &[Bytes]) -> Result<(), ReplyError> {
+        for name in names {
+            let covered = if topic == Topic::Pattern { glob::literal_prefix(name) } else { name };
+            self.check_channel(Right::Read, covered)?;
+        }
+        for name in names {
+            let new =
+                || Subscriber::new(Arc::clone(&self.front.shared.hub), self.client.stop.clone());
+            self.subscriber.get_or_insert_with(new).add(topic, name)?;
+            self.confirm(topic, "subscribe", Some(name));
+        }
+        Ok(())
+    }
+
+    async fn unsubscribe(
+        &mut self,
+        topic: Topic,
+        mut names: Vec<Bytes>,
+        socket: &mut Socket,
+    ) -> io::Result<()> {
+        if names.is_empty() {
+            names.extend(self.subscriber.iter().flat_map(|it| it.names(topic)).cloned());
+        }
+        if names.is_empty() {
+            self.confirm(topic, "unsubscribe", None);
+        }
+        for name in names {
+            if let Some(subscriber) = &mut self.subscriber {
+                subscriber.remove(topic, &name);
+            }
+            // No message of a channel may follow the confirmation.
+            self.encode_messages(socket).await?;
+            self.confirm(topic, "unsubscribe", Some(&name));
+        }
+        Ok(())
+    }
+
+    fn subscriptions(&self, topic: Topic) -> usize {
+        self.subscriber.as_ref().map_or(0, |subscriber| subscriber.count(topic))
+    }
+
+    /// Confirms a change of the subscriptions. This is a message, so it is never suppressed.
+    fn confirm(&mut self, topic: Topic, change: &str, name: Option<&[u8]>) {
+        let count = match topic {
+            Topic::ShardChannel => self.subscriptions(topic),
+            _ => self.subscriptions(Topic::Channel) + self.subscriptions(Topic::Pattern),
+        };
+        self.replies.encode(|encoder| {
+            encoder.push(3);
+            encoder.bulk([topic.prefix(), change].concat().as_bytes());
+            encoder.optional(name);
+            encoder.count(count);
+        });
+    }
+
+    /// Executes PUBLISH or PUBSUB, on all nodes.
+    async fn ask_hub(
+        &mut self,
+        command: MessageCommand,
+        encoder: &mut Encoder,
+    ) -> Result<(), ReplyError> {
+        let (hub, peers) = (&self.front.shared.hub, self.front.databases()?.peers());
+        match command {
+            MessageCommand::Publish { audience, channel, payload } => {
+                self.check_channel(Right::Write, &channel)?;
+                encoder.count(
+                    hub.publish(Signal::Message { audience, channel, payload }, peers).await,
+                );
+            }
+            MessageCommand::List(topic, pattern) => {
+                self.check_channel(Right::Read, glob::literal_prefix(&pattern))?;
+                encoder.bulks(hub.census(topic, Some(&pattern), &[], peers).await.into_keys());
+            }
+            MessageCommand::Count(topic, names) => {
+                names.iter().try_for_each(|name| self.check_channel(Right::Read, name))?;
+                let counts = hub.census(topic, None, &names, peers).await;
+                encoder.array(2 * names.len());
+                for name in &names {
+                    encoder.bulk(name);
+                    encoder.count(counts.get(name).copied().unwrap_or_default());
+                }
+            }
+            _ => encoder.count(hub.census(Topic::Pattern, Some(b"*"), &[], peers).await.len()),
+        }
+        Ok(())
+    }
+
+    fn check_channel(&self, right: Right, channel: &[u8]) -> Result<(), ReplyError> {
+        let checked = self.front.databases()?.check_key(right, Database::SPREAD, Some(channel));
+        checked.map_err(|error| match error {
+            RequestError::NotPermitted { .. } | RequestError::KeysNotPermitted(_) => {
+                ReplyError::ChannelNotPermitted
+            }
+            error => error.into(),
+        })
+    }
+}

@@ -1,0 +1,387 @@
+//! Command lists against a shard in memory: recorded conversations, a model, and upkeep.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use breccia_store::{Bounds, Durability, Engine, MemoryEngine, ShardEngine, Transaction, key};
+use breccia_types::redis::{CommandList, Database, KeyPrefixes};
+use breccia_types::strings::StringReply;
+use breccia_types::table::{MEMBERS_TABLE_ID, RowKind};
+use breccia_types::{ShardId, Timestamp};
+use bytes::Bytes;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
+use crate::batch::{self, Batch, Conditions, ListBuilder, Mode};
+use crate::encoder::Protocol;
+use crate::messages::events::KeyspaceEvents;
+use crate::messages::signal::{self, Signal};
+use crate::reply::Reply;
+use crate::upkeep::{self, Sweep};
+
+const SHARD: ShardId = ShardId::new(0);
+const DATABASE: Database = Database::new(9).unwrap();
+
+struct Shard {
+    engine: MemoryEngine,
+    shard: Arc<dyn ShardEngine>,
+    now: Timestamp,
+    conditions: Conditions,
+}
+
+impl Shard {
+    fn new() -> Self {
+        let engine = MemoryEngine::default();
+        let shard = engine.open_shard(SHARD).unwrap();
+        let now = Timestamp::from_micros(1_700_000_000_000_000);
+        Self { engine, shard, now, conditions: Conditions::default() }
+    }
+
+    /// Applies lists in one write to the engine.
+    fn apply_all(&mut self, lists: &[CommandList]) -> Vec<StringReply> {
+        let mut transaction = Transaction::new(&*self.shard);
+        let mut replies = Vec::new();
+        for list in lists {
+            self.now = self.now.next();
+            transaction.begin(self.now);
+            let batch = Batch::decode(batch::encode(list, &self.conditions)).unwrap();
+            replies.push(batch.apply(&mut transaction).unwrap().0);
+        }
+        self.engine.write(&[(SHARD, transaction.into_batch())], Durability::Buffered).unwrap();
+        replies
+    }
+
+    fn apply(&mut self, list: CommandList) -> StringReply {
+        self.apply_all(&[list]).remove(0)
+    }
+
+    /// The RESP2 reply to a line, with a space in place of each line break.
+    fn say(&mut self, line: &str) -> String {
+        shown(&self.apply(single(line)))
+    }
+
+    fn eval(&mut self, script: &str) -> String {
+        shown(&self.apply(list(Mode::Single, &[vec!["EVAL", script, "0"]])))
+    }
+
+    fn texts(&mut self, line: &str) -> Vec<String> {
+        let Some(Reply::Array(items)) = Reply::of(&self.apply(single(line))) else {
+            panic!("{line}")
+        };
+        let text = |item| match item {
+            Reply::Text(text) => String::from_utf8(text.to_vec()).unwrap(),
+            other => panic!("{other:?}"),
+        };
+        items.into_iter().map(text).collect()
+    }
+
+    fn rows(&self, bounds: Bounds) -> Vec<(Vec<u8>, Vec<u8>)> {
+        let (mut cursor, mut rows) = (self.shard.cursor(bounds), Vec::new());
+        cursor.seek_to_first();
+        while let Some((raw, stored)) = cursor.item() {
+            rows.push((raw.to_vec(), stored.to_vec()));
+            cursor.next();
+        }
+        rows
+    }
+
+    fn member_rows(&self) -> usize {
+        self.rows(key::bounds_of_prefix(MEMBERS_TABLE_ID, RowKind::Plain, &[])).len()
+    }
+
+    fn find_sweeps(&self) -> Vec<Sweep> {
+        Sweep::find(&*self.shard, self.now, &mut Vec::new(), usize::MAX).unwrap()
+    }
+
+    fn sweep(&mut self, mut sweeps: Vec<Sweep>) {
+        while let Some(sweep) = sweeps.pop() {
+            let reply = self.apply(sweep.step());
+            sweeps.extend(sweep.after(&reply));
+        }
+    }
+}
+
+fn list(mode: Mode, commands: &[Vec<&str>]) -> CommandList {
+    let mut list = ListBuilder::new(mode, Protocol::Resp2, &[], 0);
+    commands.iter().for_each(|words| list.push(words.iter().map(|word| word.as_bytes()), true));
+    list.finish(DATABASE, DATABASE.slot().unwrap())
+}
+
+fn words(line: &str) -> Vec<&str> {
+    line.split(' ').map(|word| if word == "\"\"" { "" } else { word }).collect()
+}
+
+fn single(line: &str) -> CommandList {
+    list(Mode::Single, &[words(line)])
+}
+
+fn shown(reply: &StringReply) -> String {
+    let StringReply::Encoded { reply, .. } = reply else { panic!("{reply:?}") };
+    String::from_utf8_lossy(reply.strip_suffix(b"\r\n").unwrap()).replace("\r\n", " ")
+}
+
+fn signals(reply: &StringReply) -> Vec<Signal> {
+    let StringReply::Encoded { signals, .. } = reply else { panic!("{reply:?}") };
+    signal::decode(signals.clone()).collect()
+}
+
+fn numbered(count: usize, word: impl Fn(usize) -> String) -> String {
+    (0..count).map(word).collect::<Vec<_>>().join(" ")
+}
+
+/// The files have the replies of Redis 7.0. An empty line starts over with no keys.
+#[test]
+fn replies_equal_those_of_redis() {
+    for recorded in [
+        include_str!("../testdata/collections.txt"),
+        include_str!("../testdata/streams.txt"),
+        include_str!("../testdata/sort.txt"),
+    ] {
+        for section in recorded.split("\n\n") {
+            let mut shard = Shard::new();
+            for line in section.lines().filter(|line| !line.starts_with('#')) {
+                let (command, expected) = line.split_once(" => ").unwrap();
+                assert_eq!(shard.say(command).trim_end(), expected.trim_end(), "{command}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_large_list_with_holes_behaves_like_a_deque() {
+    let (mut shard, mut model, mut random) =
+        (Shard::new(), VecDeque::new(), StdRng::seed_from_u64(1));
+    for step in 0..1_500 {
+        let value = random.random_range(0..40).to_string();
+        let found = model.iter().position(|other| *other == value);
+        let line = match random.random_range(0..8) {
+            0 | 1 => {
+                model.push_front(value.clone());
+                format!("LPUSH l {value}")
+            }
+            _ if step < 200 => {
+                model.push_back(value.clone());
+                format!("RPUSH l {value}")
+            }
+            2 => model.pop_front().map_or("PING", |_| "LPOP l").to_owned(),
+            3 => model.pop_back().map_or("PING", |_| "RPOP l").to_owned(),
+            4 | 5 => {
+                found.map(|at| model.remove(at));
+                format!("LREM l 1 {value}")
+            }
+            side => {
+                found.inspect(|at| model.insert(at + side - 6, step.to_string()));
+                format!("LINSERT l {} {value} {step}", ["BEFORE", "AFTER"][side - 6])
+            }
+        };
+        shard.say(&line);
+        let start = random.random_range(0..model.len());
+        let expected: Vec<_> = model.iter().skip(start).take(5).cloned().collect();
+        assert_eq!(shard.texts(&format!("LRANGE l {start} {}", start + 4)), expected, "{line}");
+    }
+    assert!(shard.member_rows() > 100);
+    assert_eq!(shard.texts("LRANGE l 0 -1"), Vec::from(model));
+}
+
+#[test]
+fn ranks_are_exact_before_during_and_after_building_their_index() {
+    const MEMBERS: usize = 20_000;
+    let (mut shard, mut random) = (Shard::new(), StdRng::seed_from_u64(2));
+    shard.say(&format!("ZADD z {}", numbered(MEMBERS, |at| format!("{} m{at}", at * 10))));
+    let mut model: BTreeMap<_, _> = (0..MEMBERS).map(|at| (at * 10, format!("m{at}"))).collect();
+    let deep = shard.apply(single("ZRANK z m10000"));
+    assert_eq!(signals(&deep), [Signal::Ranks { database: DATABASE, key: "z".into() }]);
+    let mut is_built = false;
+    for step in 0..40 {
+        is_built =
+            is_built || !upkeep::needs_rank_step(&shard.apply(upkeep::rank_step(DATABASE, b"z")));
+        // Dense insertions split buckets, and removals of ranges empty some.
+        let base = random.random_range(0..MEMBERS * 10);
+        let added: Vec<_> = (base..base + 700).filter(|score| !model.contains_key(score)).collect();
+        model.extend(added.iter().map(|score| (*score, format!("n{step}-{score}"))));
+        shard.say(&format!(
+            "ZADD z {}",
+            numbered(added.len(), |at| format!("{0} n{step}-{0}", added[at]))
+        ));
+        let from = random.random_range(0..MEMBERS * 10) * (step % 4).min(1);
+        model.retain(|score, _| !(from..=from + 6_000).contains(score));
+        shard.say(&format!("ZREMRANGEBYSCORE z {from} {}", from + 6_000));
+
+        let rank = random.random_range(0..model.len());
+        let (score, name) = model.iter().nth(rank).unwrap();
+        let ranked = shard.apply(single(&format!("ZRANK z {name}")));
+        assert_eq!(shown(&ranked), format!(":{rank}"));
+        assert!(!is_built || signals(&ranked).is_empty());
+        assert_eq!(shard.say(&format!("ZCOUNT z -inf ({score}")), format!(":{rank}"));
+        assert_eq!(shard.texts(&format!("ZRANGE z {rank} {rank}")), [name.clone()]);
+        let from_top = model.len() - 1 - rank;
+        assert_eq!(shard.texts(&format!("ZREVRANGE z {from_top} {from_top}")), [name.clone()]);
+    }
+    assert!(is_built);
+    shard.say("ZPOPMIN z 100000");
+    assert_eq!(shard.member_rows(), 0);
+}
+
+#[test]
+fn the_rows_of_a_collection_are_swept_however_its_key_went_away() {
+    for removal in ["DEL h", "SET h text", "PEXPIRE h 1", "RENAME other h", "SUNIONSTORE h none"] {
+        let mut shard = Shard::new();
+        shard.say("SET other text");
+        shard.say(&format!("SADD kept {}", numbered(200, |at| format!("m{at}"))));
+        shard.say("RENAME kept renamed");
+        shard.say(&format!("HSET h {}", numbered(2_500, |at| format!("f{at} v"))));
+        assert!(shard.find_sweeps().is_empty());
+        shard.say(removal);
+        shard.now = shard.now.saturating_add(Duration::from_secs(1));
+        shard.sweep(shard.find_sweeps());
+        assert_eq!(
+            (shard.member_rows(), shard.say("SCARD renamed")),
+            (201, ":200".into()),
+            "{removal}"
+        );
+    }
+}
+
+#[test]
+fn a_sweep_by_a_node_whose_clock_is_ahead_leaves_a_live_collection_alone() {
+    let mut shard = Shard::new();
+    shard.say(&format!("SADD s {}", numbered(200, |at| format!("m{at}"))));
+    shard.say("EXPIRE s 10");
+    let later = shard.now.saturating_add(Duration::from_secs(60));
+    let sweeps = Sweep::find(&*shard.shard, later, &mut Vec::new(), usize::MAX).unwrap();
+    assert_eq!(sweeps.len(), 1);
+    shard.sweep(sweeps);
+    assert_eq!(shard.texts("SMEMBERS s").len(), 200);
+}
+
+#[test]
+fn the_rows_do_not_depend_on_which_commands_are_written_together() {
+    let mut random = StdRng::seed_from_u64(3);
+    let script = "redis.call('sadd','s',math.random(1e6)) return redis.call('srandmember','s',2)";
+    let mut lists = Vec::new();
+    for _ in 0..1_500 {
+        let (n, long) = (random.random_range(0..300), "x".repeat(random.random_range(0..1_500)));
+        let lines = [
+            format!("SADD s m{n} {long}{n}"),
+            "SPOP s".to_owned(),
+            format!("ZADD z {n} {long}{n}"),
+            "ZPOPMAX z".to_owned(),
+            format!("ZINCRBY z 1 m{n}"),
+            format!("RPUSH l {n} {long}"),
+            format!("LREM l -1 {n}"),
+            "LMOVE l m LEFT RIGHT".to_owned(),
+            "XADD x MAXLEN 50 * f v".to_owned(),
+            if n < 10 { "COPY z y REPLACE" } else { "ZRANGE z 0 3" }.to_owned(),
+        ];
+        lists.push(match lines.get(random.random_range(0..=lines.len())) {
+            Some(line) => single(line),
+            None => list(Mode::Single, &[vec!["EVAL", script, "0"]]),
+        });
+    }
+    let [alone, together] = [1, 97].map(|size| {
+        let mut shard = Shard::new();
+        let replies: Vec<_> = lists.chunks(size).flat_map(|some| shard.apply_all(some)).collect();
+        (replies, shard.rows(Bounds::all()))
+    });
+    assert!(alone == together);
+}
+
+#[test]
+fn a_rejected_command_is_undone_and_the_rest_of_its_transaction_is_not() {
+    let mut shard = Shard::new();
+    shard.say("ZADD z inf m");
+    let commands = ["RPUSH l a", "ZINCRBY z -inf m", "LMOVE l z LEFT LEFT", "LLEN l"];
+    let reply = shown(&shard.apply(list(Mode::Transaction, &commands.map(words))));
+    assert_eq!(
+        reply,
+        "*4 :1 -ERR resulting score is not a number (NaN) -WRONGTYPE Operation against a key \
+         holding the wrong kind of value :1"
+    );
+}
+
+#[test]
+fn a_script_keeps_its_writes_after_its_own_error_but_not_at_a_limit() {
+    let mut shard = Shard::new();
+    assert!(shard.eval("redis.call('set','a','1') error('no')").starts_with("-ERR"));
+    assert_eq!(shard.say("GET a"), "$1 1");
+    let before = shard.rows(Bounds::all());
+    for (body, error) in [
+        ("local s = 'x' while true do s = s .. s end", "64 MiB of memory"),
+        ("pcall(redis.call, 'srandmember', 's', -4000000)", "too many members"),
+    ] {
+        let reply = shard.eval(&format!("redis.call('flushdb') redis.call('sadd','s','m') {body}"));
+        assert!(reply.contains(error) && reply.contains("nothing was changed"), "{reply}");
+        assert_eq!(shard.rows(Bounds::all()), before);
+    }
+}
+
+#[test]
+fn a_script_cannot_leave_the_prefixes_of_its_caller() {
+    let mut shard = Shard::new();
+    shard.say("MSET mine:a 1 shared:a 2 theirs:a 3");
+    let prefixes = |all: &[&'static str]| all.iter().copied().map(Bytes::from).collect();
+    let (read, write) = (prefixes(&["mine:", "shared:"]), prefixes(&["mine:"]));
+    shard.conditions.prefixes = Some(KeyPrefixes { read, write, publish: Vec::new() });
+    assert_eq!(
+        shard.eval("return redis.call('incrby','mine:a',redis.call('get','shared:a'))"),
+        ":3"
+    );
+    for call in [
+        "'get','theirs:a'",
+        "'set','shared:a','x'",
+        "'copy','theirs:a','mine:b'",
+        "'zunionstore','mine:b',1,'theirs:z'",
+        "'keys','*'",
+        "'flushdb'",
+        "'publish','mine:c','x'",
+    ] {
+        let reply = shard.eval(&format!("return redis.call({call})"));
+        assert!(reply.starts_with("-NOPERM"), "{call}: {reply}");
+    }
+    assert!(shard.eval("return redis.call('sort','mine:l','get','theirs:*')").contains("denied"));
+}
+
+#[test]
+fn only_a_key_that_really_expires_is_notified_of_and_only_once() {
+    let mut shard = Shard::new();
+    shard.conditions.events = KeyspaceEvents::parse(b"Ex").unwrap();
+    for key in ["expires", "deleted", "persisted", "overwritten", "extended", "moved"] {
+        shard.say(&format!("SET {key} v PX 5"));
+    }
+    for line in [
+        "DEL deleted",
+        "PERSIST persisted",
+        "SET overwritten w",
+        "EXPIRE extended 99",
+        "RENAME moved new",
+    ] {
+        shard.say(line);
+    }
+    shard.now = shard.now.saturating_add(Duration::from_secs(1));
+    let find = |shard: &Shard| {
+        let place = (&*shard.shard as &dyn breccia_store::Reader, DATABASE.slot().unwrap());
+        upkeep::find_expired(place, DATABASE, Timestamp::MIN, shard.now).unwrap()
+    };
+    let reply = shard.apply(find(&shard).unwrap());
+    let key_of = |signal| match signal {
+        Signal::Message { channel, payload, .. } if channel == "__keyevent@9__:expired" => payload,
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(signals(&reply).into_iter().map(key_of).collect::<Vec<_>>(), ["expires", "new"]);
+    assert_eq!(find(&shard), None);
+}
+
+#[test]
+fn a_command_list_keeps_its_encoding() {
+    let prefixes = KeyPrefixes { read: vec!["r".into()], ..KeyPrefixes::default() };
+    let conditions = Conditions { events: KeyspaceEvents(5), prefixes: Some(prefixes) };
+    let encoded = batch::encode(&single("LPOP k"), &conditions);
+    assert_eq!(
+        encoded,
+        &b"\x01\x16\x0a\x09\x80\x48\x05\x01\x01\x01r\x00\x00\x00\x02\x00\x02\x04LPOP\x01k"[..]
+    );
+    let mut newer = encoded.to_vec();
+    newer[2] = 0x7f;
+    assert!(Batch::decode(newer.into()).is_err());
+}

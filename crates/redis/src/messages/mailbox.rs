@@ -1,0 +1,143 @@
+//! The messages that a subscriber has not been sent yet.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+use super::signal::Audience;
+use crate::limits::{BACKLOG_BYTES_MAX, SUBSCRIBER_BACKLOG_BYTES_MAX};
+
+/// The memory that a message takes in a mailbox apart from its content, in bytes.
+const DELIVERY_BYTES: usize = 128;
+/// A subscriber with less than this many bytes of unread messages is not to blame if the node has
+/// too many.
+const BLAMELESS_BYTES_MAX: usize = 256 << 10;
+
+/// The size of the unread messages of a node. A message counts once, however many have to read it.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Backlog(Arc<AtomicUsize>);
+
+/// A part of the backlog, which is released when this is dropped.
+#[derive(Debug)]
+struct BacklogShare(Backlog, usize);
+
+impl Backlog {
+    fn share(&self, bytes: usize) -> BacklogShare {
+        self.0.fetch_add(bytes, Ordering::Relaxed);
+        BacklogShare(self.clone(), bytes)
+    }
+}
+
+impl Drop for BacklogShare {
+    fn drop(&mut self) {
+        self.0.0.fetch_sub(self.1, Ordering::Relaxed);
+    }
+}
+
+/// A published message, which all its receivers share.
+#[derive(Debug)]
+pub(crate) struct Message {
+    pub(crate) audience: Audience,
+    pub(crate) channel: Bytes,
+    pub(crate) payload: Bytes,
+    share: BacklogShare,
+}
+
+impl Message {
+    /// Copies a message, so that it keeps no larger buffer alive.
+    pub(crate) fn new(
+        audience: Audience,
+        channel: &[u8],
+        payload: &[u8],
+        backlog: &Backlog,
+    ) -> Self {
+        let share = backlog.share(channel.len() + payload.len());
+        let [channel, payload] = [channel, payload].map(Bytes::copy_from_slice);
+        Self { audience, channel, payload, share }
+    }
+}
+
+/// A message for one subscription.
+#[derive(Debug)]
+pub(crate) struct Delivery {
+    pub(crate) message: Arc<Message>,
+    /// The pattern of the subscription, if it has one.
+    pub(crate) pattern: Option<Bytes>,
+    _share: BacklogShare,
+}
+
+impl Delivery {
+    fn bytes(&self) -> usize {
+        DELIVERY_BYTES + self.message.share.1
+    }
+}
+
+/// The unread messages of one connection.
+#[derive(Debug)]
+pub(crate) struct Mailbox {
+    queue: Mutex<Queue>,
+    arrived: Notify,
+    /// Closes the connection.
+    stop: CancellationToken,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    deliveries: VecDeque<Delivery>,
+    bytes: usize,
+}
+
+impl Mailbox {
+    pub(crate) fn new(stop: CancellationToken) -> Self {
+        Self { queue: Mutex::default(), arrived: Notify::new(), stop }
+    }
+
+    /// Adds a message. If the subscriber is too far behind, its connection is closed instead.
+    pub(crate) fn push(&self, message: &Arc<Message>, pattern: Option<&Bytes>) {
+        let backlog = &message.share.0;
+        let is_node_full = backlog.0.load(Ordering::Relaxed) > BACKLOG_BYTES_MAX;
+        let most = if is_node_full { BLAMELESS_BYTES_MAX } else { SUBSCRIBER_BACKLOG_BYTES_MAX };
+        let mut queue = self.queue.lock();
+        if queue.bytes > most {
+            tracing::warn!(
+                bytes = queue.bytes,
+                "closing a subscriber that does not read its messages"
+            );
+            self.stop.cancel();
+        }
+        if self.stop.is_cancelled() {
+            *queue = Queue::default();
+            return;
+        }
+        let (message, pattern) = (Arc::clone(message), pattern.cloned());
+        let delivery = Delivery { message, pattern, _share: backlog.share(DELIVERY_BYTES) };
+        queue.bytes += delivery.bytes();
+        queue.deliveries.push_back(delivery);
+        self.arrived.notify_one();
+    }
+
+    /// Removes the oldest message.
+    pub(crate) fn pop(&self) -> Option<Delivery> {
+        let mut queue = self.queue.lock();
+        let delivery = queue.deliveries.pop_front()?;
+        queue.bytes -= delivery.bytes();
+        Some(delivery)
+    }
+
+    /// The number of unread messages.
+    pub(crate) fn len(&self) -> usize {
+        self.queue.lock().deliveries.len()
+    }
+
+    /// Waits until there is a message. Cancel-safe.
+    pub(crate) async fn filled(&self) {
+        while self.len() == 0 {
+            self.arrived.notified().await;
+        }
+    }
+}

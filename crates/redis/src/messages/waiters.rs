@@ -1,0 +1,131 @@
+//! The clients of a node that are blocked, in the order in which they began to wait for each key.
+//!
+//! When a list or a sorted set appears, only its first waiter is woken. A waiter that leaves wakes
+//! the next one, so elements are handed out in order until none is left. All waiters of a stream
+//! are woken at once, because each can read the same entry.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use breccia_store::collection::Kind;
+use breccia_types::redis::Database;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::Hub;
+use crate::error::ReplyError;
+use crate::limits::SUBSCRIPTIONS_MAX;
+
+/// A key that clients wait for, and the kind of collection that they expect.
+pub(crate) type Awaited = (Database, Kind, Bytes);
+
+/// Passes from waiter to waiter while the effects of one write are handed out. The writer's next
+/// command waits until all clones are gone, and so sees the state that it would see in Redis.
+#[derive(Debug, Clone)]
+pub(crate) struct Baton {
+    _guard: Arc<DropGuard>,
+}
+
+impl Baton {
+    /// Creates a baton, and the token that is canceled when all its clones are gone.
+    pub(crate) fn new() -> (Self, CancellationToken) {
+        let served = CancellationToken::new();
+        (Self { _guard: Arc::new(served.clone().drop_guard()) }, served)
+    }
+}
+
+/// The blocked clients of a node.
+#[derive(Debug, Default)]
+pub(crate) struct Waiters(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    queues: HashMap<Awaited, BTreeMap<u64, Arc<Alarm>>>,
+    last_ticket: u64,
+    clients: usize,
+    keys: usize,
+}
+
+/// Wakes one blocked client.
+#[derive(Debug, Default)]
+struct Alarm {
+    batons: Mutex<Vec<Baton>>,
+    rung: Notify,
+}
+
+impl Waiters {
+    /// The number of blocked clients.
+    pub(crate) fn count(&self) -> usize {
+        self.0.lock().clients
+    }
+
+    /// Wakes the clients whose turn it is for a key. `batons` is called only if there are any.
+    pub(super) fn wake(&self, key: &Awaited, mut batons: impl FnMut() -> Vec<Baton>) {
+        let state = self.0.lock();
+        let woken = if key.1 == Kind::Stream { usize::MAX } else { 1 };
+        for alarm in state.queues.get(key).into_iter().flat_map(BTreeMap::values).take(woken) {
+            alarm.batons.lock().extend(batons());
+            alarm.rung.notify_one();
+        }
+    }
+}
+
+/// A blocked client's place in the queues of its keys, which it leaves when this is dropped.
+#[derive(Debug)]
+pub(crate) struct Waiter {
+    hub: Arc<Hub>,
+    keys: Vec<Awaited>,
+    ticket: u64,
+    alarm: Arc<Alarm>,
+    /// The batons of the wake-ups that the client is acting on.
+    pub(crate) batons: Vec<Baton>,
+}
+
+impl Waiter {
+    /// Joins the queues of keys.
+    pub(crate) fn new(hub: Arc<Hub>, keys: Vec<Awaited>) -> Result<Self, ReplyError> {
+        let mut state = hub.waiters.0.lock();
+        if state.keys + keys.len() > SUBSCRIPTIONS_MAX {
+            return Err(ReplyError::Text(
+                "ERR the blocked clients of this node wait for too many keys; use another node",
+            ));
+        }
+        state.last_ticket += 1;
+        (state.clients, state.keys) = (state.clients + 1, state.keys + keys.len());
+        let (ticket, alarm) = (state.last_ticket, Arc::<Alarm>::default());
+        for key in &keys {
+            state.queues.entry(key.clone()).or_default().insert(ticket, Arc::clone(&alarm));
+        }
+        drop(state);
+        Ok(Self { hub, keys, ticket, alarm, batons: Vec::new() })
+    }
+
+    /// Releases the earlier batons, and waits until the client is woken. Cancel-safe.
+    pub(crate) async fn woken(&mut self) {
+        self.batons.clear();
+        self.alarm.rung.notified().await;
+        self.batons = std::mem::take(&mut self.alarm.batons.lock());
+    }
+}
+
+impl Drop for Waiter {
+    fn drop(&mut self) {
+        let mut state = self.hub.waiters.0.lock();
+        (state.clients, state.keys) = (state.clients - 1, state.keys - self.keys.len());
+        for key in &self.keys {
+            if let Some(queue) = state.queues.get_mut(key) {
+                queue.remove(&self.ticket);
+                if queue.is_empty() {
+                    state.queues.remove(key);
+                }
+            }
+        }
+        drop(state);
+        self.batons.append(&mut self.alarm.batons.lock());
+        for key in self.keys.iter().filter(|(_, kind, _)| *kind != Kind::Stream) {
+            self.hub.waiters.wake(key, || self.batons.clone());
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! The background work on a shard's Redis keys: sweeping the rows of deleted collections, sending
+//! the notifications of expired keys, and building rank indexes.
+//!
+//! A node finds the work by reading, and proposes it in small steps. Each step checks again, when
+//! it is applied, that it is still needed.
+
+use breccia_store::collection::{Body, Head, Kind};
+use breccia_store::{Reader, StoreError, Transaction, key};
+use breccia_types::kv::Direction;
+use breccia_types::redis::{CommandList, Database};
+use breccia_types::strings::StringReply;
+use breccia_types::{Slot, Timestamp};
+use bytes::Bytes;
+
+use crate::arguments::Arguments;
+use crate::collection::layout::{self, Place};
+use crate::collection::{continue_if, ranks, remove_rows};
+use crate::encoder::Encoder;
+use crate::error::ReplyError;
+use crate::reply::Reply;
+use crate::rows::{ApplyError, Entry, Outcome, Rows, Scope, Value};
+use crate::table::{Spec, commands, execute};
+use crate::{batch, expiries};
+
+/// These commands are internal: clients cannot call them.
+pub(crate) const COMMANDS: &[Spec] = commands! { Generic
+    "sweep" 4 [WRITE] NO_KEYS execute(sweep), "" "O(1)" "Removes rows of a deleted collection.";
+    "expire" 2 [WRITE] NO_KEYS execute(expire), "" "O(1)" "Notifies of keys that have expired.";
+    "rank" 2 [WRITE DENY_OOM] FIRST execute(rank), "" "O(1)" "Builds part of a rank index.";
+};
+
+/// The number of rows that one step of a sweep removes.
+const SWEPT_PER_STEP: usize = 1_000;
+/// After this many steps, the rest of a collection is removed as a range. A range deletion empties
+/// the shard's row cache and causes a compaction, so it is worthwhile only for many rows.
+const STEPS_BEFORE_RANGE: u32 = 200;
+/// The number of expired keys that one command notifies of.
+const EXPIRED_PER_STEP: usize = 1_000;
+
+/// The removal of the rows of a collection that no key owns.
+#[derive(Debug)]
+pub struct Sweep {
+    place: Place,
+    /// The raw key of the next row.
+    next: Bytes,
+    steps: u32,
+}
+
+impl Sweep {
+    /// Checks up to `most` large collections from `position` on, and returns the sweeps for those
+    /// that were deleted, overwritten or have expired. `position` is empty at the start, and again
+    /// after the last collection.
+    ///
+    /// # Errors
+    /// Any error from reading the shard.
+    pub fn find(
+        shard: &dyn Reader,
+        now: Timestamp,
+        position: &mut Vec<u8>,
+        most: usize,
+    ) -> Result<Vec<Self>, StoreError> {
+        let mut bounds = layout::all_owners();
+        bounds.lower = bounds.lower.max(std::mem::take(position));
+        let mut owners = Vec::new();
+        read(shard, now, Database::SPREAD, |rows| {
+            rows.scan_member_rows(&bounds, Direction::Forward, |raw, key| {
+                if owners.len() == most {
+                    *position = raw.to_vec();
+                    return Ok(continue_if(false));
+                }
+                owners.extend(Place::of_owner(raw).map(|place| (place, key.to_vec())));
+                Ok(continue_if(true))
+            })
+        })?;
+        let mut sweeps = Vec::new();
+        for (place, key) in owners {
+            if !read(shard, now, place.database, |rows| is_owner(rows, &key, place))? {
+                sweeps.push(Self { place, next: Bytes::new(), steps: 0 });
+            }
+        }
+        Ok(sweeps)
+    }
+
+    /// Returns the command for the next step.
+    #[must_use]
+    pub fn step(&self) -> CommandList {
+        let Place { database, id } = self.place;
+        let slot = Slot::from_crc(u16::try_from(id >> 48).unwrap_or_default());
+        let extent: &[u8] = if self.steps < STEPS_BEFORE_RANGE { b"some" } else { b"all" };
+        batch::internal_in(database, slot, &[b"sweep", &id.to_be_bytes(), &self.next, extent])
+    }
+
+    /// Returns the rest of the sweep after a step has had this reply, if there is a rest.
+    #[must_use]
+    pub fn after(self, reply: &StringReply) -> Option<Self> {
+        let Reply::Text(next) = Reply::of(reply)? else { return None };
+        Some(Self { next, steps: self.steps + 1, ..self })
+    }
+}
+
+/// `sweep id next extent`. Replies with the raw key of the next row, or null if none is left.
+fn sweep(rows: &mut Rows<'_, '_>, arguments: Arguments<'_>, reply: &mut Encoder) -> Outcome {
+    let id = arguments.get(1).try_into().map_err(|_| ReplyError::Syntax)?;
+    let place = Place { database: rows.scope.database, id: u64::from_be_bytes(id) };
+    let key = match rows.get_member_row(&place.owner())? {
+        Some(key) if !is_owner(rows, &key, place)? => key,
+        _ => {
+            reply.null();
+            return Ok(());
+        }
+    };
+    if !rows.exists(&key)? {
+        // A reader whose clock is behind must not find an expired head without its members.
+        rows.delete_member_row(key::row(rows.table().id, &key), 0)?;
+    }
+    let mut bounds = place.all();
+    bounds.lower = bounds.lower.max(arguments.get(2).to_vec());
+    if arguments.is(3, "all") {
+        rows.transaction.delete_raw_range(bounds);
+        reply.null();
+        return rows.delete_member_row(place.owner(), 0);
+    }
+    remove_rows(rows, place, bounds, SWEPT_PER_STEP).map(|next| reply.optional(next.as_deref()))
+}
+
+/// Whether the collection of a key is the one in this place.
+fn is_owner(rows: &Rows<'_, '_>, key: &[u8], place: Place) -> Outcome<bool> {
+    Ok(matches!(
+        rows.entry(key)?,
+        Some(Entry { value: Value::Collection(Head { body: Body::Large(large), .. }), .. })
+            if large.id == place.id
+    ))
+}
+
+/// Returns the command that notifies of the keys of a database that have expired in a shard since
+/// the given time, if there are any. `slot` is any slot of the shard.
+///
+/// # Errors
+/// Any error from reading the shard.
+pub fn find_expired(
+    (shard, slot): (&dyn Reader, Slot),
+    database: Database,
+    since: Timestamp,
+    now: Timestamp,
+) -> Result<Option<CommandList>, StoreError> {
+    let has_any =
+        read(shard, now, database, |rows| Ok(!expiries::due(rows, since, 1)?.is_empty()))?;
+    let since = since.as_micros().to_be_bytes();
+    Ok(has_any.then(|| batch::internal_in(database, slot, &[b"expire", &since])))
+}
+
+/// `expire since`.
+fn expire(rows: &mut Rows<'_, '_>, arguments: Arguments<'_>, reply: &mut Encoder) -> Outcome {
+    let since = arguments.get(1).try_into().map_err(|_| ReplyError::Syntax)?;
+    let due =
+        expiries::due(rows, Timestamp::from_micros(i64::from_be_bytes(since)), EXPIRED_PER_STEP)?;
+    reply.count(due.len());
+    due.into_iter().try_for_each(|raw| expiries::fire(rows, raw))
+}
+
+/// Returns the command for a step of building the rank index of a sorted set.
+#[must_use]
+pub fn rank_step(database: Database, key: &[u8]) -> CommandList {
+    batch::internal(database, key, &[b"rank", key])
+}
+
+/// Whether a rank index needs another step after one has had this reply.
+#[must_use]
+pub fn needs_rank_step(reply: &StringReply) -> bool {
+    Reply::of(reply) == Some(Reply::Integer(0))
+}
+
+/// `rank key`. Replies 1 if the index is complete or not needed.
+fn rank(rows: &mut Rows<'_, '_>, arguments: Arguments<'_>, reply: &mut Encoder) -> Outcome {
+    let mut set = rows.open(arguments.bytes(1), Kind::SortedSet)?;
+    let Body::Large(large) = &mut set.head.body else {
+        reply.integer(1);
+        return Ok(());
+    };
+    reply.count(ranks::build(rows, large)?.into());
+    set.is_changed = true;
+    rows.save(set, "")
+}
+
+/// Reads a database without a limit on the work.
+fn read<T: Default>(
+    shard: &dyn Reader,
+    now: Timestamp,
+    database: Database,
+    read: impl FnOnce(&Rows<'_, '_>) -> Outcome<T>,
+) -> Result<T, StoreError> {
+    let mut transaction = Transaction::new(shard);
+    transaction.begin(now);
+    let scope = Scope { database, is_read: true, ..Scope::default() };
+    match read(&Rows::within(&mut transaction, scope, usize::MAX)) {
+        Err(ApplyError::Store(error)) => Err(error),
+        found => Ok(found.unwrap_or_default()),
+    }
+}

@@ -1,0 +1,133 @@
+//! Access to a transaction by raw keys and stored values, and savepoints. Redis collections are
+//! built on these methods, which are not part of the supported API.
+
+use std::ops::ControlFlow;
+
+use breccia_types::kv::Direction;
+use bytes::Bytes;
+
+use super::{Transaction, merged};
+use crate::batch::{BatchMark, Pending};
+use crate::engine::Bounds;
+use crate::error::StoreError;
+
+/// A state of a transaction to which it can be rolled back.
+#[derive(Debug, Clone, Copy)]
+pub struct Savepoint {
+    batch: BatchMark,
+    bytes_written: usize,
+}
+
+#[doc(hidden)]
+impl Transaction<'_> {
+    /// Returns the stored value of a raw key, including pending writes. The row may have expired.
+    ///
+    /// # Errors
+    /// Any error from reading the shard.
+    pub fn get_raw(&self, raw: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        match self.batch.pending(raw) {
+            None => self.shard.get(raw),
+            Some(Pending::Delete) => Ok(None),
+            Some(Pending::Put(stored)) => Ok(Some(Bytes::copy_from_slice(stored))),
+            Some(Pending::Merge(operands)) => {
+                let base = self.shard.get(raw)?;
+                let operands = operands.iter().map(Vec::as_slice);
+                Ok(Some(merged(base.as_deref().into_iter().chain(operands))?.into()))
+            }
+        }
+    }
+
+    /// Sets the stored value of a raw key.
+    pub fn put_raw(&mut self, raw: Vec<u8>, stored: Vec<u8>) {
+        self.bytes_written += raw.len() + stored.len();
+        self.batch.put(raw, stored);
+    }
+
+    /// Deletes a raw key. `bytes` is the size of its value, or 0 if that is unknown.
+    pub fn delete_raw(&mut self, raw: Vec<u8>, bytes: usize) {
+        if bytes > 0 && self.batch.pending(&raw).is_none() {
+            self.batch.note_deleted(bytes);
+        }
+        self.bytes_written += raw.len();
+        self.batch.delete(raw);
+    }
+
+    /// Deletes a range of raw keys.
+    pub fn delete_raw_range(&mut self, bounds: Bounds) {
+        self.batch.delete_range(bounds);
+    }
+
+    /// Calls `on_row` with each raw key and stored value in a range, including pending writes,
+    /// until it breaks.
+    ///
+    /// # Errors
+    /// Any error from reading the shard, or from `on_row`.
+    pub fn scan_raw<E: From<StoreError>>(
+        &self,
+        bounds: &Bounds,
+        direction: Direction,
+        mut on_row: impl FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>, E>,
+    ) -> Result<(), E> {
+        if bounds.lower >= bounds.upper {
+            return Ok(());
+        }
+        let is_forward = direction == Direction::Forward;
+        let mut changes = self.batch.rows_within(bounds);
+        let mut next_change = || if is_forward { changes.next() } else { changes.next_back() };
+        let mut change = next_change();
+        let mut cursor = self.shard.cursor(bounds.clone());
+        if is_forward {
+            cursor.seek_to_first()
+        } else {
+            cursor.seek_to_last()
+        }
+        loop {
+            let stored = cursor.item();
+            if stored.is_none() {
+                // Pending rows must not be returned in place of unreadable ones.
+                cursor.status()?;
+            }
+            let comes_first = |raw: &[u8]| {
+                stored.is_none_or(|(other, _)| if is_forward { raw <= other } else { raw >= other })
+            };
+            let (flow, advances) = match (change, stored) {
+                (Some((raw, pending)), _) if comes_first(raw) => {
+                    change = next_change();
+                    let flow = match pending {
+                        Pending::Delete => ControlFlow::Continue(()),
+                        Pending::Put(value) => on_row(raw, value)?,
+                        Pending::Merge(_) => on_row(raw, &self.get_raw(raw)?.unwrap_or_default())?,
+                    };
+                    (flow, stored.is_some_and(|(other, _)| raw == other))
+                }
+                (_, Some((raw, _))) if self.batch.in_deleted_range(raw) => {
+                    (ControlFlow::Continue(()), true)
+                }
+                (_, Some((raw, value))) => (on_row(raw, value)?, true),
+                (_, None) => return Ok(()),
+            };
+            match (flow.is_break(), advances, is_forward) {
+                (true, ..) => return Ok(()),
+                (_, true, true) => cursor.next(),
+                (_, true, false) => cursor.prev(),
+                (_, false, _) => {}
+            }
+        }
+    }
+
+    /// Returns the current state. Writes can be undone until [`Transaction::release_savepoints`].
+    pub fn savepoint(&mut self) -> Savepoint {
+        Savepoint { batch: self.batch.mark(), bytes_written: self.bytes_written }
+    }
+
+    /// Undoes all writes since a savepoint.
+    pub fn roll_back(&mut self, to: Savepoint) {
+        self.batch.roll_back(to.batch);
+        self.bytes_written = to.bytes_written;
+    }
+
+    /// Invalidates all savepoints.
+    pub fn release_savepoints(&mut self) {
+        self.batch.release_marks();
+    }
+}

@@ -1,0 +1,168 @@
+//! The databases of the Redis protocol, and batches of Redis commands.
+
+use std::fmt;
+
+use bytes::Bytes;
+
+use crate::id::{Slot, TableId};
+use crate::table::{Partition, REDIS_TABLE, REDIS_TABLE_ID, Table, TableOptions};
+
+/// The ids of the tables `redis:1` to `redis:15` are this number plus that of the database. They
+/// are above the ids of all user tables.
+const DATABASE_TABLES_BASE: u32 = 0xffff_ff00;
+/// The distance between the slots of two consecutive databases.
+const SLOTS_APART: u16 = 1_024;
+
+const NAMES: [&str; Database::COUNT as usize] = [
+    REDIS_TABLE,
+    "redis:1",
+    "redis:2",
+    "redis:3",
+    "redis:4",
+    "redis:5",
+    "redis:6",
+    "redis:7",
+    "redis:8",
+    "redis:9",
+    "redis:10",
+    "redis:11",
+    "redis:12",
+    "redis:13",
+    "redis:14",
+    "redis:15",
+];
+
+/// One of the sixteen databases that a Redis client can select.
+///
+/// Database 0 is the table `redis`, whose keys are spread over all slots. Database N is the table
+/// `redis:N`, whose keys are all in one slot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+pub struct Database(u8);
+
+impl Database {
+    /// The number of databases.
+    pub const COUNT: u8 = 16;
+    /// Database 0, whose keys are spread over all slots.
+    pub const SPREAD: Self = Self(0);
+
+    /// Returns the database with this number, if there is one.
+    #[must_use]
+    pub const fn new(number: u8) -> Option<Self> {
+        if number < Self::COUNT { Some(Self(number)) } else { None }
+    }
+
+    /// Returns all databases, in order.
+    pub fn all() -> impl Iterator<Item = Self> {
+        (0..Self::COUNT).map(Self)
+    }
+
+    /// Returns the database that a table stores, if it stores one.
+    #[must_use]
+    pub fn of_table(table: TableId) -> Option<Self> {
+        if table == REDIS_TABLE_ID {
+            return Some(Self::SPREAD);
+        }
+        let number = u8::try_from(table.get().checked_sub(DATABASE_TABLES_BASE)?).ok()?;
+        Self::new(number).filter(|database| *database != Self::SPREAD)
+    }
+
+    /// Returns the database whose table has this name, such as `redis` or `redis:3`.
+    #[must_use]
+    pub fn named(table: &str) -> Option<Self> {
+        table.starts_with(REDIS_TABLE).then(|| Self::all().find(|it| it.name() == table))?
+    }
+
+    /// Returns the name of the database's table.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        NAMES.get(usize::from(self.0)).unwrap_or(&REDIS_TABLE)
+    }
+
+    /// Returns the number by which clients select the database.
+    #[must_use]
+    pub const fn get(self) -> u8 {
+        self.0
+    }
+
+    /// Returns the slot of all keys of the database, or `None` for database 0.
+    #[must_use]
+    pub const fn slot(self) -> Option<Slot> {
+        if self.0 == 0 { None } else { Slot::new(self.0 as u16 * SLOTS_APART) }
+    }
+
+    /// Returns the partition rule of the database's table.
+    #[must_use]
+    pub const fn partition(self) -> Partition {
+        match self.slot() {
+            Some(slot) => Partition::Slot(slot),
+            None => Partition::HashTag,
+        }
+    }
+
+    /// Returns the id of the database's table, which is the same in every cluster.
+    #[must_use]
+    pub const fn table_id(self) -> TableId {
+        match self.0 {
+            0 => REDIS_TABLE_ID,
+            number => TableId::new(DATABASE_TABLES_BASE + number as u32),
+        }
+    }
+
+    /// Returns the description of the database's table, as it is first created.
+    #[must_use]
+    pub fn table(self) -> Table {
+        let options = TableOptions { partition: self.partition(), ..TableOptions::default() };
+        Table { id: self.table_id(), name: self.to_string(), options }
+    }
+}
+
+/// Formats the name of the database's table.
+impl fmt::Display for Database {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+/// Redis commands that run together in one slot, and that are parsed only when they run.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CommandList {
+    /// The database.
+    pub database: Database,
+    /// The slot. The commands cannot access keys of other slots.
+    pub slot: Slot,
+    /// The commands, as `breccia-redis` encodes them.
+    pub encoded: Bytes,
+}
+
+/// The keys of a database that a user with limited permissions may access. The empty prefix covers
+/// all keys.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct KeyPrefixes {
+    /// The prefixes of the keys that the user may read.
+    pub read: Vec<Bytes>,
+    /// The prefixes of the keys that the user may write.
+    pub write: Vec<Bytes>,
+    /// The prefixes of the channels on which the user may publish.
+    pub publish: Vec<Bytes>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::table::FIRST_USER_TABLE_ID;
+
+    #[test]
+    fn a_database_is_found_by_the_name_and_the_id_of_its_table() {
+        for database in Database::all() {
+            let table = database.table();
+            assert_eq!(Database::named(&table.name), Some(database));
+            assert_eq!(Database::of_table(table.id), Some(database));
+        }
+        for name in ["redis:0", "redis:16", "redis:01", "redis:+1", "redis:", "redis1", "red"] {
+            assert_eq!(Database::named(name), None, "{name}");
+        }
+        for id in [FIRST_USER_TABLE_ID.get(), DATABASE_TABLES_BASE, DATABASE_TABLES_BASE + 16] {
+            assert_eq!(Database::of_table(TableId::new(id)), None);
+        }
+    }
+}
