@@ -4,7 +4,8 @@
 //! is a JSON string, and any other value is base64 in the member `value_base64`. The merged state
 //! of a row in a monoid table is base64 in `state_base64`. A deletion has `"deleted":true` instead
 //! of a value. Keys are strings, or base64 in `key_base64`. `version` and `expires_at` are
-//! microseconds since 1970.
+//! microseconds since 1970. In a Redis database, a row with a version is a collection, or one of
+//! its parts.
 
 pub(crate) mod csv;
 pub(crate) mod parquet;
@@ -27,7 +28,7 @@ pub(crate) struct ExportedRow {
     pub(crate) key: Bytes,
     /// The value, state or deletion.
     pub(crate) content: Content,
-    /// The timestamp of the version, in versioned tables.
+    /// The timestamp of the version, in a versioned table or of a Redis collection.
     pub(crate) version: Option<Timestamp>,
     /// The expiry time, if the row has one.
     pub(crate) expires_at: Option<Timestamp>,

@@ -9,6 +9,7 @@ mod args;
 mod exit;
 mod program;
 
+mod collection;
 mod commands;
 mod serve;
 

@@ -11,7 +11,8 @@ pub struct Row {
     pub key: Bytes,
     /// The value, at most 64 MiB. For a monoid table, this is the encoded state.
     pub value: Bytes,
-    /// The timestamp of this version. Versioned tables only.
+    /// The timestamp of this version, in a versioned table. In a Redis database, only a collection
+    /// has a version, and its value is a JSON object.
     pub version: Option<Timestamp>,
     /// The time at which the row expires, if it has an expiry.
     pub expires_at: Option<Timestamp>,

@@ -13,6 +13,7 @@ use crate::batch::{Batch, Command};
 use crate::cluster::Cluster;
 use crate::functions::CallFunction;
 use crate::import::{Import, ImportRow};
+use crate::members::Members;
 use crate::multi_get::MultiGet;
 use crate::read::{Count, Get, History};
 use crate::reduce::Reduce;
@@ -103,6 +104,26 @@ impl Table {
         let (slot, key) = self.slot_and_key(key);
         let message = v1::HistoryRequest { table: self.name(), key, ..Default::default() };
         self.request(History { slot, message })
+    }
+
+    /// Reads one page of the members of a collection in a Redis database. Returns `None` if the key
+    /// does not exist, or if its type has changed since the first page.
+    ///
+    /// ```no_run
+    /// # async fn example(redis: breccia_client::Table) -> Result<(), breccia_client::Error> {
+    /// let mut next = redis.members("jobs").await?;
+    /// while let Some(page) = next {
+    ///     println!("{:?}", page.part);
+    ///     let Some(cursor) = page.cursor else { break };
+    ///     next = redis.members("jobs").after(cursor).await?;
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn members(&self, key: impl AsRef<[u8]>) -> Request<Members> {
+        let (slot, key) = self.slot_and_key(key);
+        let message = v1::MembersRequest { table: self.name(), key, ..Default::default() };
+        self.request(Members { slot, message })
     }
 
     /// Reads rows in key order across all shards.

@@ -85,6 +85,7 @@ pub use report::overview::{ClusterOverview, NodeOverview, ReplicaOverview, Shard
 pub use report::status::{NodeMetrics, NodeStatus, ShardRole, ShardStatus};
 pub use requests::context::RequestContext;
 pub use requests::functions::{ModuleStore, NewFunction};
+pub use requests::members::{ImportedPart, MemberPage};
 pub use requests::named::Named;
 pub use requests::reduce::{ReduceMetrics, Reduction};
 pub use requests::route::{Lead, LeadError, Routes};

@@ -8,6 +8,8 @@
 //! All parts of one pass over a collection have the version that the collection had at its start.
 //! An import keeps that version as the revision of the head, and so recognizes the other parts.
 
+use std::collections::BTreeMap;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use breccia_store::collection::{Body, Item, Kind, encode_score, json};
@@ -18,6 +20,7 @@ use breccia_types::strings::StringRefusal;
 use breccia_types::wire::{DecodeError, Reader, Writer};
 use bytes::Bytes;
 use serde_json::Value as Json;
+use serde_json::value::RawValue;
 
 use crate::arguments::Arguments;
 use crate::collection::elements::{self, End, FIRST_POSITION, position_of};
@@ -224,17 +227,35 @@ impl Part {
         let kind = Kind::ALL.into_iter().find(|kind| Some(kind.name()) == name);
         let kind =
             kind.ok_or_else(|| invalid("\"type\" must be hash, list, set, zset or stream"))?;
-        let Some(Json::Array(members)) = part.get_mut("members").map(Json::take) else {
+        let Some(Json::Array(mut members)) = part.get_mut("members").map(Json::take) else {
             return Err(invalid(
                 "\"members\" must be an array. A scan omits the members of large collections; \
                  an export includes them",
             ));
         };
+        if kind == Kind::SortedSet {
+            keep_scores_as_text(text, &mut members)
+                .ok_or_else(|| invalid("each member must be a JSON object"))?;
+        }
         let is_whole = kind != Kind::Stream
             && part.get("count").and_then(Json::as_u64) == Some(members.len() as u64)
             && members.iter().all(|member| member.get("index").is_none());
         Ok(Self { kind, members, is_whole })
     }
+}
+
+/// Replaces each numeric score with its text in the part, because `serde_json` does not always
+/// parse a number to the nearest float.
+fn keep_scores_as_text(part: &[u8], members: &mut [Json]) -> Option<()> {
+    type Object<'p> = BTreeMap<String, &'p RawValue>;
+    let part: Object<'_> = serde_json::from_slice(part).ok()?;
+    let originals: Vec<Object<'_>> = serde_json::from_str(part.get("members")?.get()).ok()?;
+    for (member, original) in members.iter_mut().zip(originals) {
+        if let Some(score @ Json::Number(_)) = member.get_mut("score") {
+            *score = original.get("score")?.get().into();
+        }
+    }
+    Some(())
 }
 
 /// `import key part version expiry`, with times in microseconds. The expiry may be empty.
@@ -331,11 +352,8 @@ fn item_of(kind: Kind, member: &Json) -> Outcome<Item> {
     let value = match kind {
         Kind::Hash => field(member, "value")?,
         Kind::SortedSet => {
-            let score = member.get("score").and_then(|score| match score {
-                Json::String(text) => parse_double(text.as_bytes()),
-                number => number.as_f64(),
-            });
-            let score = score.filter(|score| !score.is_nan());
+            let score = member.get("score").and_then(Json::as_str);
+            let score = score.and_then(|text| parse_double(text.as_bytes()));
             let score =
                 score.ok_or_else(|| invalid("\"score\" must be a number, \"inf\" or \"-inf\""))?;
             Bytes::copy_from_slice(&encode_score(score))

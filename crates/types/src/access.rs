@@ -287,7 +287,8 @@ impl Grant {
     }
 
     /// Whether the grant applies to a table. A grant on `redis` applies to all Redis databases.
-    fn applies_to(&self, table: &str) -> bool {
+    #[must_use]
+    pub fn applies_to(&self, table: &str) -> bool {
         let applies = |own| own == table || own == REDIS_TABLE && Database::named(table).is_some();
         self.on.as_deref().is_none_or(applies)
     }

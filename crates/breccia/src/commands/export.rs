@@ -5,12 +5,13 @@ mod writer;
 use std::path::PathBuf;
 
 use anyhow::Result;
-use breccia_client::{TableKind, TableOptions};
+use breccia_client::{Code, Members, Request, Row, Table, TableKind, TableOptions};
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 
 pub(crate) use self::writer::RowWriter;
-use crate::client::ServerArgs;
+use crate::client::{Server, ServerArgs, set};
+use crate::collection::omits_members;
 use crate::commands::s3::S3Args;
 use crate::commands::scan::readable::{Range, ReadablePages};
 use crate::exit::Exit;
@@ -44,6 +45,9 @@ the credentials and the endpoint come from the AWS_… environment variables.
 
 A monoid table is exported as states that can be merged again. If its rows expire, their time to \
 live restarts when they are imported.
+
+A Redis collection is exported as JSON with all its members, in several rows if it is large. The \
+CSV form of a Redis database has _version and _expires_at too, unless the table declares columns.
 
 A service's table is exported with keys as text and values as JSON. A key or value that its text \
 would not restore exactly is written as its stored bytes.
@@ -125,7 +129,7 @@ pub(crate) async fn run(args: ExportArgs) -> Result<Exit> {
     };
     // The scan starts first, so that an export which is denied writes nothing.
     let begin = || {
-        let writer = RowWriter::new(&args.selection, options)?;
+        let writer = RowWriter::new(&args.selection, &args.table, options)?;
         anyhow::Ok((writer, progress::spinner(&format!("exporting {}", args.table))))
     };
     let progress = |rows, what| format!("exporting {}: {rows} {what}", args.table);
@@ -135,7 +139,12 @@ pub(crate) async fn run(args: ExportArgs) -> Result<Exit> {
             let mut pages = ReadablePages::start(&server, &args.table, &range, open).await?;
             let (mut writer, bar) = begin()?;
             while let Some(page) = pages.next().await? {
-                page.rows.into_iter().try_for_each(|row| writer.write_row(row))?;
+                for row in page.rows {
+                    match omits_members(&args.table, &row) {
+                        true => write_collection(&server, &table, &row, &mut writer).await?,
+                        false => writer.write_row(row)?,
+                    }
+                }
                 bar.set_message(progress(writer.rows, "rows"));
             }
             (writer, bar)
@@ -153,4 +162,45 @@ pub(crate) async fn run(args: ExportArgs) -> Result<Exit> {
     };
     writer.finish(&bar)?;
     Ok(Exit::Done)
+}
+
+/// Writes the parts of a large Redis collection.
+async fn write_collection(
+    server: &Server,
+    table: &Table,
+    row: &Row,
+    writer: &mut RowWriter,
+) -> Result<()> {
+    let mut cursor = None;
+    loop {
+        let is_first = cursor.is_none();
+        let error = match set(table.members(&row.key), cursor, Request::<Members>::after).await {
+            Ok(Some(page)) => {
+                writer.write_part(row, page.part)?;
+                cursor = page.cursor;
+                match cursor {
+                    Some(_) => continue,
+                    None => return Ok(()),
+                }
+            }
+            Ok(None) => None,
+            // The key may have become a string.
+            Err(error) if error.code() == Some(Code::InvalidArgument) => Some(error),
+            Err(error) => return Err(server.failed(error).into()),
+        };
+        // A row with the key's new value replaces the parts so far when it is imported.
+        match (server.ask(table.get(&row.key)).await?, error) {
+            (Some(new), _) if !omits_members(&table.description().name, &new) => {
+                writer.write_row(new)?;
+            }
+            (Some(_), Some(error)) => return Err(server.failed(error).into()),
+            (None, _) if is_first => {}
+            _ => eprintln!(
+                "warning: the collection {} was deleted or replaced during the export, which has \
+                 only some of its members",
+                payload::show(&row.key)
+            ),
+        }
+        return Ok(());
+    }
 }

@@ -4,14 +4,15 @@ use std::io::{Read, Write};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use breccia_client::{Delete, Get, Put, Request, Row, Swap, Timestamp};
+use breccia_client::{Delete, Get, Members, Put, Request, Row, Swap, Timestamp};
 use breccia_types::time::{Clock, SystemClock};
 use breccia_types::version::too_far_ahead;
 use bytes::Bytes;
 use clap::Args;
 use serde_json::{Map, Value, json};
 
-use crate::client::{ServerArgs, StalenessArgs, set};
+use crate::client::{Server, ServerArgs, StalenessArgs, set};
+use crate::collection::{Part, omits_members};
 use crate::exit::{Exit, Failure};
 use crate::once::OnceArgs;
 use crate::output::write_line;
@@ -73,6 +74,9 @@ pub(crate) struct GetArgs {
     /// Print only the bytes of the value
     #[arg(long, conflicts_with = "json")]
     raw: bool,
+    /// Print all members of a Redis collection, as one JSON document per line
+    #[arg(long, conflicts_with_all = ["raw", "as_of"])]
+    members: bool,
     #[command(flatten)]
     staleness: StalenessArgs,
     #[command(flatten)]
@@ -171,6 +175,9 @@ pub(crate) async fn put(args: PutArgs) -> Result<Exit> {
 pub(crate) async fn get(args: GetArgs) -> Result<Exit> {
     let key = args.row.bytes()?;
     let server = args.server.connect().await?;
+    if args.members {
+        return write_members(&args, &server, &key).await;
+    }
     let get = set(server.rows_of(&args.row.table).get(key), args.as_of, Request::<Get>::as_of);
     match server.ask(args.staleness.of(get)).await? {
         None if args.server.json => {
@@ -186,7 +193,28 @@ pub(crate) async fn get(args: GetArgs) -> Result<Exit> {
             } else {
                 write_line(&shown_value(&row))?;
             }
+            if omits_members(&args.row.table, &row) {
+                eprintln!("the members are omitted: use --members to list them");
+            }
             Ok(Exit::Done)
+        }
+    }
+}
+
+async fn write_members(args: &GetArgs, server: &Server, key: &[u8]) -> Result<Exit> {
+    let (table, mut cursor) = (server.rows_of(&args.row.table), None);
+    loop {
+        let is_first = cursor.is_none();
+        let request = set(table.members(key), cursor, Request::<Members>::after);
+        let page = match server.ask(args.staleness.of(request)).await? {
+            Some(page) => page,
+            None if is_first => return Ok(say_no("there is no such row")),
+            None => return Ok(say_no("the collection was deleted while it was being read")),
+        };
+        Part::read(&page.part)?.members.iter().try_for_each(|member| write_line(member.get()))?;
+        cursor = page.cursor;
+        if cursor.is_none() {
+            return Ok(Exit::Done);
         }
     }
 }

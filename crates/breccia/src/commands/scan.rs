@@ -16,6 +16,7 @@ use serde_json::{Map, Value};
 
 use self::readable::{Range, ReadablePages};
 use crate::client::{ServerArgs, StalenessArgs, set};
+use crate::collection::is_redis;
 use crate::commands::rows::{document, shown_value};
 use crate::exit::{Exit, Failure};
 use crate::payload;
@@ -121,7 +122,7 @@ pub(crate) async fn scan(args: ScanArgs) -> Result<Exit> {
         (usize::try_from(args.limit).unwrap_or(usize::MAX), Bytes::new());
     while let Some(page) = pages.next().await? {
         let (shown, beyond_limit) = page.rows.split_at(left.min(page.rows.len()));
-        write_rows(shown, args.server.json)?;
+        write_rows(&args.table, shown, args.server.json)?;
         left -= shown.len();
         last_key = shown.last().map_or(last_key, |row| row.key.clone());
         let cursor = match page.cursor {
@@ -141,7 +142,7 @@ pub(crate) async fn scan(args: ScanArgs) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-fn write_rows(rows: &[Row], json: bool) -> Result<()> {
+fn write_rows(table: &str, rows: &[Row], json: bool) -> Result<()> {
     let mut out = std::io::stdout().lock();
     for row in rows {
         if json {
@@ -149,7 +150,8 @@ fn write_rows(rows: &[Row], json: bool) -> Result<()> {
             continue;
         }
         write!(out, "{}\t", payload::show(&row.key))?;
-        if let Some(version) = row.version {
+        // In a Redis database, only some rows have a version, which their values also contain.
+        if let Some(version) = row.version.filter(|_| !is_redis(table)) {
             write!(out, "{}\t", show_instant(version))?;
         }
         writeln!(out, "{}", shown_value(row))?;

@@ -5,7 +5,7 @@
 //! member's field is read as JSON if it is valid JSON, as null if it is empty, and as text
 //! otherwise. Ambiguous text is quoted: a quoted field is text unless it is an array, an object or
 //! a JSON string. Programs that save an export again do not preserve the quotes, so a type that the
-//! table declares takes precedence.
+//! table declares takes precedence. The export of a Redis database also has `_expires_at`.
 
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
@@ -26,6 +26,7 @@ use crate::units::{parse_instant, show_instant};
 pub(crate) const KEY: &str = "_key";
 pub(super) const VERSION: &str = "_version";
 pub(super) const DELETED: &str = "_deleted";
+pub(super) const EXPIRES_AT: &str = "_expires_at";
 pub(super) const VALUE: &str = "_value";
 pub(super) const STATE: &str = "_state";
 /// The column of a service's table whose values are scalars.
@@ -46,6 +47,8 @@ pub(crate) struct Header {
 enum Column {
     Key,
     Version,
+    /// The expiry time. This name is reserved only next to the whole value.
+    ExpiresAt,
     /// `true` if the version is a deletion.
     Deleted,
     /// The whole value or, next to a state, the readable form of that state.
@@ -91,6 +94,15 @@ impl Header {
         Self { may_have_scalars, ..Self::with(columns) }
     }
 
+    /// Adds the columns that the collections of a Redis database need, unless the values are split
+    /// into declared columns.
+    pub(crate) fn with_collections(mut self) -> Self {
+        if self.columns.contains(&Column::Value) {
+            self.columns.extend([Column::Version, Column::ExpiresAt]);
+        }
+        self
+    }
+
     const fn with(columns: Vec<Column>) -> Self {
         Self { columns, commas: Commas::Never, may_have_scalars: false }
     }
@@ -104,7 +116,12 @@ impl Header {
         if names.first().is_none_or(|name| name != KEY) {
             return Err(Failure::fix(format!("the header of an export must start with {KEY}")));
         }
-        let columns: Vec<_> = names.iter().map(|name| Column::named(name)).collect();
+        let has_value = names.iter().any(|name| name == VALUE);
+        let column = |name: &String| match name.as_str() {
+            EXPIRES_AT if has_value => Column::ExpiresAt,
+            name => Column::named(name),
+        };
+        let columns: Vec<_> = names.iter().map(column).collect();
         let is_whole = columns.iter().any(|column| matches!(column, Column::Value | Column::State));
         if is_whole && columns.iter().any(|column| matches!(column, Column::Member(_))) {
             return Err(Failure::fix(format!(
@@ -129,8 +146,8 @@ impl Header {
     /// the value that have no column.
     ///
     /// # Errors
-    /// If the header has member columns but the value is not a JSON object, or the output cannot be
-    /// written.
+    /// If the header has member columns but the value is not a JSON object or is a Redis
+    /// collection, or if the output cannot be written.
     pub(crate) fn write_row(
         &self,
         out: &mut impl Write,
@@ -138,6 +155,13 @@ impl Header {
         presented: Option<&str>,
     ) -> Result<usize> {
         let has_members = self.columns.iter().any(|column| matches!(column, Column::Member(_)));
+        if row.version.is_some() && !self.has_versions() {
+            Err(Failure::fix(format!(
+                "key {} is a Redis collection, which the CSV form of a table with declared columns \
+                 cannot hold: use --format ndjson or parquet",
+                show(&row.key)
+            )))?;
+        }
         let mut members = match &row.content {
             Content::Value(value)
                 if self.may_have_scalars
@@ -156,6 +180,9 @@ impl Header {
                 (Column::Key, _) => (to_field(&row.key), row.key.is_empty()),
                 (Column::Version, _) => {
                     (row.version.map_or_else(String::new, show_instant).into(), false)
+                }
+                (Column::ExpiresAt, _) => {
+                    (row.expires_at.map_or_else(String::new, show_instant).into(), false)
                 }
                 (Column::Deleted, Content::Deleted) => ("true".into(), false),
                 (Column::Value, Content::Value(value)) => (to_field(value), false),
@@ -182,16 +209,20 @@ impl Header {
         fields: impl Iterator<Item = Field<'r>>,
     ) -> Result<ExportedRow, String> {
         let (mut key, mut version, mut whole) = (Bytes::new(), None, None);
-        let (mut state, mut is_deleted) = (None, false);
+        let (mut state, mut is_deleted, mut expires_at) = (None, false, None);
         let mut members = Vec::new();
         let said = |failure: Failure| failure.to_string();
         for (column, field) in self.columns.iter().zip(fields) {
             match column {
                 Column::Key => key = from_field(field.text).map_err(said)?,
-                Column::Version if field.text.is_empty() => {}
+                Column::Version | Column::ExpiresAt if field.text.is_empty() => {}
                 Column::Version => {
                     let instant = parse_instant(field.text);
                     version = Some(instant.map_err(|error| format!("{VERSION}: {error}"))?);
+                }
+                Column::ExpiresAt => {
+                    let instant = parse_instant(field.text);
+                    expires_at = Some(instant.map_err(|error| format!("{EXPIRES_AT}: {error}"))?);
                 }
                 Column::Deleted => is_deleted = is_true(field.text)?,
                 Column::Value => whole = Some(field.text),
@@ -211,7 +242,7 @@ impl Header {
                 Content::Value(members.into())
             }
         };
-        Ok(ExportedRow { key, content, version, expires_at: None })
+        Ok(ExportedRow { key, content, version, expires_at })
     }
 
     /// Applies the column types that a table declares. `has_commas` means that the delimiter is not
@@ -270,6 +301,7 @@ impl Column {
         match self {
             Self::Key => KEY,
             Self::Version => VERSION,
+            Self::ExpiresAt => EXPIRES_AT,
             Self::Deleted => DELETED,
             Self::Value => VALUE,
             Self::State => STATE,
@@ -513,9 +545,20 @@ mod tests {
     #[test]
     fn members_that_are_no_columns_are_counted_and_values_without_members_refused() {
         let header = Header::of(&options("plain", &["a", "_value"]), Versions::Latest);
-        let write = |text| header.write_row(&mut Vec::new(), &row(b"k", value(text)), None);
+        let plain = |text| ExportedRow { version: None, ..row(b"k", value(text)) };
+        let write = |text| header.write_row(&mut Vec::new(), &plain(text), None);
         assert_eq!(write(b"{\"a\":1,\"b\":2,\"c\":3,\"d\":null}").expect("an object"), 2);
         assert!(write(b"5").is_err() && write(b"text").is_err());
+    }
+
+    #[test]
+    fn a_collection_keeps_its_version_and_expiry_unless_the_table_declares_columns() {
+        let expires_at = Some(Timestamp::from_micros(2_000_000));
+        let rows = [ExportedRow { expires_at, ..row(b"k", value(b"{}")) }];
+        let header = |columns| Header::of(&options("plain", columns), Versions::Latest);
+        assert_eq!(read(&written(&header(&[]).with_collections(), &rows)), rows);
+        let refused = header(&["a"]).with_collections().write_row(&mut Vec::new(), &rows[0], None);
+        assert!(refused.expect_err("a collection").to_string().contains("--format ndjson"));
     }
 
     #[test]

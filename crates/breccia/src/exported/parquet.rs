@@ -12,12 +12,11 @@ use breccia_types::{ColumnType, TableKind, TableOptions, Timestamp};
 use bytes::Bytes;
 use serde_json::value::RawValue;
 
-use super::csv::{DELETED, KEY, STATE, VALUE, VERSION, Versions};
+use super::csv::{DELETED, EXPIRES_AT, KEY, STATE, VALUE, VERSION, Versions};
 use super::{Content, ExportedRow};
 use crate::payload::{from_base64, from_field, to_base64, to_field};
 use crate::units::parse_instant;
 
-const EXPIRES_AT: &str = "_expires_at";
 const RESERVED: [&str; 6] = [KEY, VERSION, DELETED, EXPIRES_AT, VALUE, STATE];
 
 /// The columns of an export.
@@ -27,6 +26,8 @@ pub(crate) struct Layout {
     pub(crate) columns: Vec<FieldType>,
     /// Whether every row has `_value`.
     has_all_values: bool,
+    /// Whether a row with a version is a Redis collection, which columns do not describe.
+    has_collections: bool,
 }
 
 impl Layout {
@@ -45,13 +46,20 @@ impl Layout {
         let declared: Vec<_> = declared.map(|it| own(&it.name, it.column_type)).collect();
         let has_all_values = has_all_values || declared.is_empty();
         columns.extend(declared.into_iter().chain([own(VALUE, ColumnType::Text)]));
-        Self { columns, has_all_values }
+        Self { columns, has_all_values, has_collections: false }
+    }
+
+    /// Adds the column that distinguishes the collections of a Redis database from its strings.
+    pub(crate) fn with_collections(mut self) -> Self {
+        self.columns.insert(1, (VERSION.to_owned(), ColumnType::Timestamp));
+        Self { has_collections: true, ..self }
     }
 
     /// Returns the layout of a file with these columns, unless it is not an export.
     pub(crate) fn of_names(names: &[String]) -> Option<Self> {
         let columns = names.iter().map(|name| (name.clone(), ColumnType::Json)).collect();
-        names.iter().any(|name| name == KEY).then_some(Self { columns, has_all_values: false })
+        let layout = Self { columns, has_all_values: false, has_collections: false };
+        names.iter().any(|name| name == KEY).then_some(layout)
     }
 
     /// Whether a column holds a member of the values.
@@ -82,6 +90,7 @@ impl Layout {
         presented: Option<&'r str>,
     ) -> (Vec<Cell<'r>>, bool) {
         let mut members = match &row.content {
+            Content::Value(_) if self.has_collections && row.version.is_some() => None,
             Content::Value(value) => {
                 serde_json::from_slice::<HashMap<String, &RawValue>>(value).ok()
             }

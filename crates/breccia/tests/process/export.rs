@@ -1,6 +1,7 @@
 //! What an export writes, an import makes the same table of.
 
 mod arbitrary;
+mod collections;
 
 use std::io::Read;
 use std::process::Stdio;

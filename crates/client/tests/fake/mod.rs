@@ -270,6 +270,10 @@ impl KeyValue for Fake {
         unused()
     }
 
+    async fn members(&self, _: Request<v1::MembersRequest>) -> Answer<v1::MembersResponse> {
+        unused()
+    }
+
     async fn scan_versions(
         &self,
         _: Request<v1::ScanVersionsRequest>,

@@ -4,6 +4,7 @@ pub(crate) mod check;
 pub(crate) mod context;
 pub(crate) mod functions;
 pub(crate) mod local;
+pub(crate) mod members;
 pub(crate) mod memory;
 mod multi_get;
 pub(crate) mod named;

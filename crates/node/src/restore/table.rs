@@ -5,10 +5,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use breccia_backup::Summary;
+use breccia_redis::batch;
+use breccia_redis::transfer::{PART_MEMBERS_MAX, export_command};
 use breccia_service::kv;
 use breccia_store::Engine;
 use breccia_types::kv::{Page, Row, RowVersion, Scan};
 use breccia_types::read::{KvRead, KvReadReply, ReadOperation};
+use breccia_types::redis::Database;
 use breccia_types::{ShardId, Table, TableKind};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -17,6 +20,7 @@ use super::blocking::Blocking;
 use super::error::RestoreError;
 use super::scratch::Scratch;
 use super::source::{BackupSource, Fetcher};
+use crate::requests::members::MemberPage;
 
 /// The maximum number of rows in a page. The usual limit on the bytes of a page also applies.
 const PAGE_ROWS: usize = 5_000;
@@ -48,7 +52,10 @@ impl BackupTable {
             let (backup, shards) = (fetcher.summary().number, fetcher.data_shards());
             let scratch = Blocking::with_room_for(scratch_dir, &fetcher, &shards, Some(0)).await?;
             let found = scratch.load_state(&mut fetcher).await.and_then(|mut state| {
-                state.tables.remove(&name).ok_or(RestoreError::UnknownTable { backup, name })
+                // Every Redis database exists, even before its table is first used.
+                let database = || Database::named(&name).map(|database| database.table().into());
+                let table = state.tables.remove(&name).or_else(database);
+                table.ok_or(RestoreError::UnknownTable { backup, name })
             });
             match found {
                 Ok(table) => Ok(Self { fetcher, scratch, table }),
@@ -109,7 +116,7 @@ impl BackupTable {
         let Self { fetcher, scratch, table } = self;
         BackupPages {
             shards: fetcher.data_shards().into(),
-            is_loaded: false,
+            loaded: None,
             scan: Scan { prefix, limit: PAGE_ROWS, ..Scan::default() },
             scratch: Some(scratch),
             fetcher,
@@ -131,9 +138,9 @@ pub struct BackupPages<R> {
     table: Arc<Table>,
     /// The shards that have not been read completely.
     shards: VecDeque<ShardId>,
-    /// Whether the first of those shards is in the scratch database.
-    is_loaded: bool,
-    /// The scan, with its position in that shard.
+    /// The shard in the scratch database, from which the last page was read.
+    loaded: Option<ShardId>,
+    /// The scan, with its position in the first of `shards`.
     scan: Scan,
     operation: fn(Scan) -> ReadOperation,
     page_of: fn(KvReadReply) -> Option<Page<R>>,
@@ -148,9 +155,10 @@ impl<R: Send + 'static> BackupPages<R> {
     pub fn next_page(&mut self) -> BoxFuture<'_, Result<Option<Vec<R>>, RestoreError>> {
         Box::pin(async move {
             while let (Some(&shard), Some(scratch)) = (self.shards.front(), &self.scratch) {
-                if !self.is_loaded {
+                if self.loaded != Some(shard) {
+                    self.loaded = None;
                     scratch.load(&mut self.fetcher, shard).await?;
-                    self.is_loaded = true;
+                    self.loaded = Some(shard);
                 }
                 let operation = (self.operation)(self.scan.clone());
                 let read = KvRead { table: self.table.view(), operation };
@@ -164,7 +172,6 @@ impl<R: Send + 'static> BackupPages<R> {
                 self.scan.cursor = page.cursor;
                 if self.scan.cursor.is_none() {
                     self.shards.pop_front();
-                    self.is_loaded = false;
                 }
                 if !page.rows.is_empty() {
                     return Ok(Some(page.rows));
@@ -174,6 +181,35 @@ impl<R: Send + 'static> BackupPages<R> {
                 scratch.close().await;
             }
             Ok(None)
+        })
+    }
+}
+
+impl BackupPages<Row> {
+    /// Reads members of a Redis collection whose row is on the last page, as
+    /// [`Node::collection_members`](crate::Node::collection_members) would have returned them at
+    /// the time of the backup. Returns `None` if the shard of that page has no such key.
+    ///
+    /// # Errors
+    /// A [`RestoreError`] if the shard cannot be read, or if the key holds a string.
+    pub fn members<'a>(
+        &'a mut self,
+        key: &'a [u8],
+        cursor: &'a [u8],
+    ) -> BoxFuture<'a, Result<Option<MemberPage>, RestoreError>> {
+        Box::pin(async move {
+            let (Some(database), Some(shard), Some(scratch)) =
+                (Database::of_table(self.table.id), self.loaded, &self.scratch)
+            else {
+                return Ok(None);
+            };
+            let command = export_command(database, key, cursor, PART_MEMBERS_MAX);
+            let (of, at) = (self.fetcher.shard(shard), self.fetcher.summary().taken_at);
+            let reading = scratch.run(move |scratch| {
+                let data = scratch.engine.open_shard(shard)?;
+                batch::read(data.as_ref(), at, &command).map_err(|error| of.store_error(error))
+            });
+            MemberPage::of(&reading.await?).map_err(|error| of.unreadable(error))
         })
     }
 }

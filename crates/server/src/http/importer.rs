@@ -1,5 +1,7 @@
 //! Writes the rows of an import in bounded batches as they arrive, and counts the outcomes.
 
+mod redis;
+
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,6 +9,7 @@ use std::time::Duration;
 use breccia_node::Node;
 use breccia_toolkit::{ImportedRow, ServiceImport};
 use breccia_types::kv::KvWrite;
+use breccia_types::redis::Database;
 use breccia_types::table::RowKind;
 use breccia_types::{Actor, RequestError, Right, Table};
 use bytes::Bytes;
@@ -237,6 +240,10 @@ impl Importer {
                 self.node.check_right(Right::Admin)?;
                 let calls = rows.iter().filter_map(|row| row.call.clone()).collect();
                 service.write(calls).await
+            }
+            None if Database::of_table(self.table.id).is_some() => {
+                let writes = rows.iter().map(|row| row.write.clone()).collect();
+                redis::write(&self.node, &self.table, writes).await
             }
             None => {
                 let writes = rows.iter().map(|row| row.write.clone()).collect();

@@ -58,10 +58,11 @@ const COMMANDS_FOR_ALL_USERS: &str = "\
 /// What the right to read adds to these.
 const FOR_READERS: &str = "\
     GET /v1/tables/{table}, GET /v1/tables/{table}/count, GET /v1/tables/{table}/rows, \
-    GET /v1/tables/{table}/rows/{key}, GET /v1/tables/{table}/rows/{key}/history, POST /v1/sql, \
+    GET /v1/tables/{table}/rows/{key}, GET /v1/tables/{table}/rows/{key}/history, \
+    GET /v1/tables/{table}/rows/{key}/members, POST /v1/sql, \
     POST /v1/tables/{table}/call/{function}, POST /v1/tables/{table}/multi-get, POST /v1/tables/{table}/reduce";
 const METHODS_FOR_READERS: &str =
-    "Call Count Describe Get History MultiGet Query Reduce Scan ScanVersions";
+    "Call Count Describe Get History Members MultiGet Query Reduce Scan ScanVersions";
 
 /// A server whose users must sign in, and the headers of some.
 struct Secured {
@@ -202,6 +203,7 @@ async fn each_way_to_a_row_asks_for_a_right_on_its_key() {
             ("POST /rows/{key}/cas", json!({ "new": "1" })),
             ("POST /rows/{key}/merge", json!({ "operand": "1" })),
             ("GET /rows/{key}/history", json!({})),
+            ("GET /rows/{key}/members", json!({})),
             ("POST /multi-get", json!({ "keys": ["a/0", key] })),
             ("POST /batch", json!({ "commands": [{ "op": "put", "key": key, "value": "1" }] })),
             ("POST /reduce", json!({ "reduction": "count", "prefix": key })),
@@ -214,15 +216,15 @@ async fn each_way_to_a_row_asks_for_a_right_on_its_key() {
         (method.to_owned(), format!("/v1/tables/{table}{}", path.replace("{key}", &key)))
     };
     let mut asked_for = BTreeSet::new();
-    for (table, key, may) in
-        [("orders", "a/1", true), ("orders", "b/1", false), ("other", "a/1", false)]
-    {
+    let cases = [("orders", "a/1", true), ("orders", "b/1", false), ("other", "a/1", false)];
+    for (table, key, may) in cases {
         for (route, body) in of_key(key) {
             // Each of a kind that knows what is asked.
             let table = match route.rsplit('/').next() {
                 _ if !may && table == "other" => table,
                 Some("merge") => "sums",
                 Some("history") => "prices",
+                Some("members") => "redis",
                 _ => table,
             };
             let (method, path) = path_of(route, table, key);
@@ -267,6 +269,20 @@ async fn each_way_to_a_row_asks_for_a_right_on_its_key() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn importing_a_collection_requires_the_permission_to_write_its_key() {
+    let secured = Secured::start().await;
+    let part = json!({ "type": "set", "members": [{ "member": "m" }] }).to_string();
+    for table in ["redis", "redis:2"] {
+        for (key, expected) in [("a/1", ""), ("b/1", "not-permitted")] {
+            let row = json!({ "key": key, "value": part, "version_micros": 1 });
+            let path = format!("/v1/tables/{table}/import");
+            let (_, code) = secured.ask("POST", &path, Some(&secured.shop), &row).await;
+            assert_eq!(code, expected, "{table} {key}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn every_method_asks_for_a_user_and_for_a_right() {
     let secured = Secured::start().await;
     let channel = secured.server.channel().await;
@@ -303,6 +319,7 @@ async fn each_method_about_rows_asks_for_a_right_on_their_table_and_key() {
         let table = match method.name() {
             "Merge" => "sums",
             "History" | "ScanVersions" => "prices",
+            "Members" => "redis",
             _ => "orders",
         };
         let is_of_all = method.name() == "Count";

@@ -10,6 +10,7 @@ mod functions;
 mod grpc;
 mod import;
 mod maintenance;
+mod members;
 mod multiplex;
 mod openapi;
 mod rest;

@@ -3,20 +3,23 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use breccia_client::backup::ListBackupsResponse;
 use breccia_client::{Row, RowVersion};
 use breccia_node::backup::BackupError;
 use breccia_node::restore::{
-    self, BackupSource, BackupTable, FetchProgress, OnProgress, Repository, RestoreError,
-    VerifyOptions,
+    self, BackupPages, BackupSource, BackupTable, FetchProgress, OnProgress, Repository,
+    RestoreError, VerifyOptions,
 };
 use breccia_server::http::backup_list;
+use breccia_types::kv;
+use bytes::Bytes;
 use clap::Args;
 use indicatif::ProgressBar;
 use serde_json::json;
 
 use super::{print, report};
+use crate::collection::omits_members;
 use crate::commands::export::{RowWriter, Selection};
 use crate::exit::{Exit, Failure};
 use crate::exported::csv::Versions;
@@ -150,7 +153,7 @@ async fn write_table(
     let prefix = selection.prefix()?;
     let table = BackupTable::open(source, name, std::env::temp_dir()).await.map_err(failure)?;
     let options = table.description().options.clone();
-    let mut writer = RowWriter::new(selection, &options)?;
+    let mut writer = RowWriter::new(selection, name, &options)?;
     match selection.versions(&options) {
         Versions::Latest => {
             let mut pages = table.rows(prefix);
@@ -159,7 +162,11 @@ async fn write_table(
                     let presented = options.kind.presented(&row.value)?.map(|it| it.to_string());
                     let (version, expires_at) = (row.version, row.expires_at);
                     let (key, value) = (row.key, row.value);
-                    writer.write_row(Row { key, value, version, expires_at, presented })?;
+                    let row = Row { key, value, version, expires_at, presented };
+                    match omits_members(name, &row) {
+                        true => write_collection(&mut pages, &row, &mut writer).await?,
+                        false => writer.write_row(row)?,
+                    }
                 }
                 bar.set_message(format!("exporting {name}: {} rows", writer.rows));
             }
@@ -176,6 +183,22 @@ async fn write_table(
         }
     }
     writer.finish(bar)
+}
+
+/// Writes the parts of a large Redis collection whose row is on the last page.
+async fn write_collection(
+    pages: &mut BackupPages<kv::Row>,
+    row: &Row,
+    writer: &mut RowWriter,
+) -> Result<()> {
+    let mut next = Some(Bytes::new());
+    while let Some(cursor) = next {
+        let page = pages.members(&row.key, &cursor).await.map_err(failure)?;
+        let page = page.context("the backup has a collection without members")?;
+        writer.write_part(row, page.part)?;
+        next = page.cursor;
+    }
+    Ok(())
 }
 
 /// Cancels `work` at a signal. The signal would otherwise end the process and leave decrypted rows

@@ -3,12 +3,14 @@
 use std::io::{self, BufWriter, IsTerminal, Stdout, Write};
 
 use anyhow::Result;
-use breccia_client::{Row, RowVersion, TableKind, TableOptions};
+use breccia_client::{Row, RowVersion, TableKind, TableOptions, Timestamp};
 use breccia_files::{Part, Target, parquet};
+use bytes::Bytes;
 use indicatif::ProgressBar;
 use serde_json::json;
 
 use super::{ExportFormat, Selection};
+use crate::collection::{self, is_redis};
 use crate::exit::Failure;
 use crate::exported::csv::Header;
 use crate::exported::parquet::Layout;
@@ -48,16 +50,22 @@ enum Output {
 }
 
 impl RowWriter {
-    pub(crate) fn new(selection: &Selection, options: &TableOptions) -> Result<Self> {
+    pub(crate) fn new(selection: &Selection, table: &str, options: &TableOptions) -> Result<Self> {
         let versions = selection.versions(options);
         let form = match selection.format {
             ExportFormat::Parquet if selection.to.is_none() && io::stdout().is_terminal() => Err(
                 Failure::usage("Parquet is binary: use --to, or redirect the output to a file"),
             )?,
-            ExportFormat::Parquet => Form::Parquet(Layout::of(options, versions, selection.values)),
+            ExportFormat::Parquet => {
+                let layout = Layout::of(options, versions, selection.values);
+                Form::Parquet(if is_redis(table) { layout.with_collections() } else { layout })
+            }
             _ if selection.values => Err(Failure::usage("--values applies only to Parquet"))?,
             ExportFormat::Ndjson => Form::Ndjson,
-            ExportFormat::Csv => Form::Csv(Header::of(options, versions)),
+            ExportFormat::Csv => {
+                let header = Header::of(options, versions);
+                Form::Csv(if is_redis(table) { header.with_collections() } else { header })
+            }
         };
         if let Form::Parquet(layout) = &form
             && let Some((one, other)) = layout.names_alike()
@@ -98,6 +106,13 @@ impl RowWriter {
         let exported =
             ExportedRow { key: row.key, content, version: row.version, expires_at: row.expires_at };
         self.write(&exported, row.presented.as_deref())
+    }
+
+    /// Writes a page of the members of the Redis collection in `row`.
+    pub(crate) fn write_part(&mut self, row: &Row, part: Bytes) -> Result<()> {
+        let version = Some(Timestamp::from_micros(collection::Part::read(&part)?.version));
+        let (key, expires_at) = (row.key.clone(), row.expires_at);
+        self.write(&ExportedRow { key, content: Content::Value(part), version, expires_at }, None)
     }
 
     pub(crate) fn write_version(&mut self, version: RowVersion) -> Result<()> {

@@ -21,6 +21,7 @@ use super::lines::Numbered;
 use super::source::{Source, unreadable};
 use super::table::{RowForm, merge_columns_with, merge_types};
 use super::{Import, Rows};
+use crate::collection::{is_part, is_redis};
 use crate::exit::Failure;
 use crate::exported::parquet::text_of;
 use crate::exported::{Content, ExportedRow};
@@ -126,7 +127,7 @@ impl Files {
             files.survey()?;
         }
         files.open_next()?;
-        files.kind = files.kind.or(files.current.as_ref().and_then(|it| it.rows.kind()));
+        files.kind = files.kind.or(files.current.as_ref().and_then(|it| files.kind_of(&*it.rows)));
         Ok(files)
     }
 
@@ -159,12 +160,13 @@ impl Files {
                     )))?;
                 }
             }
-            if self.kind.zip(rows.kind()).is_some_and(|(others, own)| others != own) {
+            let kind = self.kind_of(&*rows);
+            if self.kind.zip(kind).is_some_and(|(others, own)| others != own) {
                 return Err(Failure::fix(format!(
                     "{name} was exported from another kind of table"
                 )))?;
             }
-            self.kind = self.kind.or(rows.kind());
+            self.kind = self.kind.or(kind);
             joint = merge_columns_with(&joint, &rows.columns().unwrap_or_default(), joint_type);
         }
         joint.retain(|column| self.declared.iter().all(|it| it.name != column.name));
@@ -173,6 +175,29 @@ impl Files {
         mixed.for_each(|column| column.column_type = ColumnType::Text);
         self.declared.append(&mut joint);
         Ok(())
+    }
+
+    /// What the table must be able to hold for the rows of one file. In the export of a Redis
+    /// database, a version marks a collection and does not require a versioned table.
+    fn kind_of(&self, rows: &dyn Rows) -> Option<RowForm> {
+        let has_collections = self.keys.is_none() && is_redis(&self.import.table);
+        rows.kind().map(|it| RowForm { has_versions: it.has_versions && !has_collections, ..it })
+    }
+
+    /// Rejects a part of a Redis collection unless the table is a Redis database. In any other
+    /// table, the parts of a collection would replace each other.
+    fn check_collection(&mut self, row: ExportedRow) -> Result<ExportedRow, String> {
+        match row.version {
+            // The fields of a collection's JSON form are not columns of the table.
+            Some(_) if is_redis(&self.import.table) => self.found = Err(()),
+            Some(version) if is_part(row.content.bytes(), version) => {
+                return Err("the row is a part of a Redis collection: import it into one of the \
+                            tables redis and redis:1 to redis:15"
+                    .to_owned());
+            }
+            _ => {}
+        }
+        Ok(row)
     }
 
     /// Opens a file. `notes` is the text before each note, or `None` to print none.
@@ -256,6 +281,7 @@ impl Rows for Files {
                 Ok(Some((line, row))) => {
                     current.has_rows |= row.is_ok();
                     let row = row.map(|row| with_members(row, &current.members));
+                    let row = row.and_then(|row| self.check_collection(row));
                     let row =
                         row.and_then(|row| check_decimals(&row, &self.decimals).map(|()| row));
                     return Ok(Some((line | (index as u64) << LINE_BITS, row)));

@@ -21,6 +21,7 @@ use super::Rows;
 use super::files::Files;
 use super::report::Report;
 use crate::client::{Server, set};
+use crate::collection::is_redis;
 use crate::exported::{Content, ExportedRow};
 
 /// The maximum number of rows in a message.
@@ -60,9 +61,10 @@ pub(super) async fn send(
     let (sender, receiver) = mpsc::channel(MESSAGES_WAITING_MAX);
     let draft = Arc::<Mutex<Draft>>::default();
     let (messages, shown) = (messages(receiver, Arc::clone(&draft)), bar.clone());
+    let is_redis = is_redis(table);
     let reading = tokio::task::spawn_blocking(move || {
         let mut report = Report::new(rows.file_names());
-        let read = read(&mut rows, &draft, &sender, &mut report, &shown);
+        let read = read(&mut rows, is_redis, (&draft, &sender), &mut report, &shown);
         let last = std::mem::take(&mut *draft.lock());
         // If the node has ended the import, it says why.
         let _ = sender.blocking_send(last.rows);
@@ -100,8 +102,8 @@ struct Draft {
 /// dropped.
 fn read(
     rows: &mut dyn Rows,
-    draft: &Mutex<Draft>,
-    sender: &mpsc::Sender<Vec<ImportRow>>,
+    is_redis: bool,
+    (draft, sender): (&Mutex<Draft>, &mpsc::Sender<Vec<ImportRow>>),
     report: &mut Report,
     bar: &ProgressBar,
 ) -> Result<()> {
@@ -130,7 +132,7 @@ fn read(
         }
         let mut open = draft.lock();
         open.bytes += row.key.len() + row.content.bytes().len();
-        open.rows.push(to_import(row).line(line));
+        open.rows.push(to_import(row, is_redis).line(line));
         if open.rows.len() >= MESSAGE_ROWS_MAX || open.bytes >= MESSAGE_BYTES {
             let full = std::mem::take(&mut *open);
             drop(open);
@@ -150,10 +152,11 @@ fn within_limits(row: ExportedRow) -> Result<ExportedRow, String> {
     Ok(row)
 }
 
-fn to_import(ExportedRow { key, content, version, expires_at }: ExportedRow) -> ImportRow {
+fn to_import(row: ExportedRow, is_redis: bool) -> ImportRow {
+    let ExportedRow { key, content, version, expires_at } = row;
     let (import, has_expiry) = match content {
-        // Versions and states expire as their table says, and not by themselves.
-        Content::Value(value) => (ImportRow::put(key, value), version.is_none()),
+        // Versions and states expire as their table says. A Redis collection has its own expiry.
+        Content::Value(value) => (ImportRow::put(key, value), version.is_none() || is_redis),
         Content::State(state) => (ImportRow::put_state(key, state), false),
         Content::Deleted => (ImportRow::delete(key), false),
     };

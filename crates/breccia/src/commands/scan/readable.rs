@@ -55,7 +55,7 @@ impl<'a, R> ReadablePages<'a, R> {
                 let grants = signed_in_user(server).await.into_iter().flat_map(|user| user.grants);
                 let granted = grants
                     .filter(|grant| grant.right == Right::Read)
-                    .filter(|grant| grant.on.as_deref() == Some(table))
+                    .filter(|grant| grant.applies_to(table))
                     .filter_map(|grant| grant.prefix);
                 let permitted = range.prefixes_among(granted.collect());
                 remaining = permitted.iter().rev().cloned().map(Bytes::from).collect();

@@ -41,6 +41,7 @@ impl KeyValue for App {
         scan_versions [Read]: v1::ScanVersionsRequest => Messages<v1::ScanVersionsPage>,
         reduce [Read]: v1::ReduceRequest => Messages<v1::ReduceResponse>,
         history [Read]: v1::HistoryRequest => v1::HistoryResponse,
+        members [Read]: v1::MembersRequest => v1::MembersResponse,
         delete_range [Write]: v1::DeleteRangeRequest => v1::DeleteRangeResponse,
         count [Read]: v1::CountRequest => v1::CountResponse,
     }
@@ -184,6 +185,16 @@ async fn history(app: App, request: Request<v1::HistoryRequest>) -> Result<v1::H
         versions: page.versions.into_iter().map(wire::version).collect(),
         next_to_micros: page.next_to.map(Timestamp::as_micros),
     })
+}
+
+async fn members(app: App, request: Request<v1::MembersRequest>) -> Result<v1::MembersResponse> {
+    let (node, asked) = (&app.node, request.get_ref());
+    let limit = usize::try_from(asked.limit).unwrap_or(usize::MAX);
+    let reading = node.on_table(&asked.table, async |on: Named| {
+        node.collection_members(&on.table, &asked.key, &asked.cursor, limit).await
+    });
+    let (part, cursor) = reading.await?.map(|page| (page.part, page.cursor)).unzip();
+    Ok(v1::MembersResponse { part, cursor: cursor.flatten().unwrap_or_default() })
 }
 
 async fn delete_range(

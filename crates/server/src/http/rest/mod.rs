@@ -12,6 +12,7 @@ mod functions;
 mod history;
 mod import;
 mod lines;
+mod members;
 mod octets;
 mod pages;
 mod problem;

@@ -14,7 +14,8 @@ use super::functions;
 #[cfg(feature = "sql")]
 use super::sql;
 use super::{
-    admin, backups, batch, history, import, pages, reduce, rows, scan, service_admin, tables,
+    admin, backups, batch, history, import, members, pages, reduce, rows, scan, service_admin,
+    tables,
 };
 use crate::http::access::{Rights, permit};
 use crate::http::app::App;
@@ -78,6 +79,7 @@ fn routes() -> Vec<Route> {
         Route::at("/v1/tables/{table}/rows/{key}/cas").post(Write, rows::compare_and_set),
         Route::at("/v1/tables/{table}/rows/{key}/merge").post(Write, rows::merge),
         Route::at("/v1/tables/{table}/rows/{key}/history").get(Read, history::history),
+        Route::at("/v1/tables/{table}/rows/{key}/members").get(Read, members::members),
         Route::at("/v1/tables/{table}/multi-get").post(Read, batch::multi_get),
         Route::at("/v1/tables/{table}/batch").post(Write, batch::batch),
         Route::at("/v1/tables/{table}/reduce").post(Read, reduce::reduce),

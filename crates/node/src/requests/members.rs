@@ -1,0 +1,127 @@
+//! The members of Redis collections, read and imported in JSON parts.
+
+use breccia_redis::reply::Reply;
+use breccia_redis::transfer::{PART_MEMBERS_MAX, export_command, import_command};
+use breccia_types::access::Keys;
+use breccia_types::redis::Database;
+use breccia_types::strings::{StringReply, StringWrite};
+use breccia_types::{RequestError, Right, Table, Timestamp};
+use bytes::Bytes;
+use futures::future::BoxFuture;
+
+use crate::node::Node;
+use crate::requests::check::check_key;
+use crate::requests::write::no_reply;
+
+/// One page of the members of a Redis collection.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MemberPage {
+    /// A JSON object with `type`, `version` and `members`. Every page has the version that the
+    /// collection had when the first page was read.
+    pub part: Bytes,
+    /// The cursor of the next page, or `None` on the last page.
+    pub cursor: Option<Bytes>,
+}
+
+/// A part of a Redis collection that is to be imported.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ImportedPart {
+    /// The key of the collection.
+    pub key: Bytes,
+    /// A [`MemberPage::part`], or the value of a small collection's row.
+    pub part: Bytes,
+    /// The version, which all parts of one collection must share.
+    pub version: Timestamp,
+    /// When the collection expires.
+    pub expires_at: Option<Timestamp>,
+}
+
+impl Node {
+    /// Reads about `limit` members of a collection in a Redis database, from a cursor on. The empty
+    /// cursor is the start. A page has at most 1,000 members, which is also the limit if `limit` is
+    /// 0, and about 1 MiB. Returns `None` if the key does not exist, or if its type has changed
+    /// since the first page.
+    ///
+    /// # Errors
+    /// [`RequestError::InvalidArgument`] if the table is not a Redis database or the key holds a
+    /// string, [`RequestError::InvalidCursor`], or as [`Node::get`].
+    pub fn collection_members<'a>(
+        &'a self,
+        table: &'a Table,
+        key: &'a [u8],
+        cursor: &'a [u8],
+        limit: usize,
+    ) -> BoxFuture<'a, Result<Option<MemberPage>, RequestError>> {
+        Box::pin(async move {
+            check_key(key)?;
+            self.check_keys(Right::Read, table, Keys::One(key))?;
+            let count = if limit == 0 { PART_MEMBERS_MAX } else { limit };
+            let command = export_command(database_of(table)?, key, cursor, count);
+            MemberPage::of(&self.read_commands(command).await?)
+        })
+    }
+
+    /// Stores parts of collections in a Redis database, and returns the outcome of each. A part
+    /// adds its members to a collection of the same type and version, and replaces any other value.
+    /// The parts of a collection can therefore arrive in any order, and more than once.
+    pub fn import_parts<'a>(
+        &'a self,
+        table: &'a Table,
+        parts: &'a [ImportedPart],
+    ) -> BoxFuture<'a, Vec<Result<(), RequestError>>> {
+        Box::pin(async move {
+            let mut writes = Vec::new();
+            let add = |ImportedPart { key, part, version, expires_at }: &ImportedPart| {
+                check_key(key)?;
+                self.check_keys(Right::Write, table, Keys::One(key))?;
+                let command = import_command(database_of(table)?, key, part, *version, *expires_at);
+                writes.push(StringWrite::Commands(command));
+                Ok(())
+            };
+            let checks: Vec<Result<(), RequestError>> = parts.iter().map(add).collect();
+            let mut replies = self.write_strings(writes).await.into_iter();
+            let mut outcome = || match Reply::of(&replies.next().ok_or_else(no_reply)??) {
+                Some(Reply::Text(_)) => Ok(()),
+                Some(Reply::Error(text)) => Err(rejection("value", &text)),
+                _ => Err(no_reply()),
+            };
+            checks.into_iter().map(|check| check.and_then(|()| outcome())).collect()
+        })
+    }
+}
+
+impl MemberPage {
+    /// Decodes the reply to an [`export_command`].
+    pub(crate) fn of(reply: &StringReply) -> Result<Option<Self>, RequestError> {
+        match Reply::of(reply) {
+            Some(Reply::Null) => Ok(None),
+            Some(Reply::Array(pair)) => match <[Reply; 2]>::try_from(pair) {
+                Ok([Reply::Text(part), Reply::Null]) => Ok(Some(Self { part, cursor: None })),
+                Ok([Reply::Text(part), Reply::Text(cursor)]) => {
+                    Ok(Some(Self { part, cursor: Some(cursor) }))
+                }
+                _ => Err(no_reply()),
+            },
+            Some(Reply::Error(text)) => Err(rejection("key", &text)),
+            _ => Err(no_reply()),
+        }
+    }
+}
+
+fn database_of(table: &Table) -> Result<Database, RequestError> {
+    Database::of_table(table.id).ok_or_else(|| RequestError::InvalidArgument {
+        argument: "table",
+        reason: "only the tables redis and redis:1 to redis:15 have collections".to_owned(),
+    })
+}
+
+/// Converts an error of the Redis protocol, which starts with its code.
+fn rejection(argument: &'static str, text: &str) -> RequestError {
+    let reason = match text.split_once(' ') {
+        Some(("ERR", "invalid cursor")) => return RequestError::InvalidCursor,
+        Some(("ERR", reason)) => reason,
+        Some(("WRONGTYPE", _)) => "it holds a string, which has no members",
+        _ => text,
+    };
+    RequestError::InvalidArgument { argument, reason: reason.to_owned() }
+}
