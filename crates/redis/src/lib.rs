@@ -79,6 +79,7 @@ pub mod upkeep;
 
 mod float;
 mod glob;
+pub mod members_scan;
 pub mod number;
 
 pub use apply::apply;

@@ -20,12 +20,13 @@ use bytes::Bytes;
 use thiserror::Error;
 
 pub use aggregate::encode_aggregate;
+pub use breccia_redis::members_scan::Member as CollectionMember;
 pub use count::Count;
 pub use field::find;
 pub use merge::MergeStates;
 pub use operands::Operands;
 pub use registry::{AnyReduce, Reductions, decode_partial, encode_request, unversioned};
-pub use rows::{Misfit, Rows, Sight, Stop};
+pub use rows::{Misfit, Pause, Rows, Sight, Stop};
 
 /// A reduction of a table's rows. A value of the type is a request with all its parameters.
 ///

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use breccia_monoid::Monoid;
 use breccia_service::json::{Layout, Malformed, Scanner, Text, Value, explain};
-use breccia_service::reduce::Misfit;
+use breccia_service::reduce::{CollectionMember, Misfit};
 use breccia_service::row_format::{RowFormat, SCALAR_COLUMN, shown};
 use breccia_store::RowRef;
+use breccia_store::collection::{Kind, json::kind_of};
 use breccia_types::decimal::DecimalError;
 use breccia_types::{ColumnType, DecimalType, TableKind, date, instant};
 use datafusion::arrow::array::{
@@ -47,6 +48,9 @@ enum Place {
     Value,
     State,
     Member(usize),
+    Type,
+    Name,
+    Score,
 }
 
 struct Member {
@@ -96,7 +100,10 @@ impl Decoder {
         let mut place = |source: &Source| match source {
             Source::Key => (Place::Key, Builder::new(ColumnType::Text)),
             Source::Version => (Place::Version, Builder::new(ColumnType::Timestamp)),
-            Source::Value => (Place::Value, Builder::new(ColumnType::Text)),
+            Source::Type => (Place::Type, Builder::new(ColumnType::Text)),
+            Source::Name => (Place::Name, Builder::new(ColumnType::Text)),
+            Source::Score => (Place::Score, Builder::new(ColumnType::Float)),
+            Source::Value | Source::Content => (Place::Value, Builder::new(ColumnType::Text)),
             Source::State => (Place::State, Builder::Bytes(BinaryBuilder::new())),
             Source::Member(column) => {
                 let (name, column_type) = (column.name.clone(), column.column_type);
@@ -169,6 +176,12 @@ impl Decoder {
                     builder.append_text(presented.as_deref().unwrap_or_else(|| text(row.value)));
                 }
                 Place::State => builder.append_bytes(row.value),
+                Place::Type => {
+                    // Only a collection has a version; a string may look like its JSON form.
+                    let kind = row.version.and_then(|_| kind_of(row.value));
+                    builder.append_text(kind.map_or("string", Kind::name));
+                }
+                Place::Name | Place::Score => builder.append(Cell::Null, &[]),
                 Place::Version => {
                     let version = row.version.map(breccia_types::Timestamp::as_micros);
                     builder.append(version.map_or(Cell::Null, Cell::Instant), &[]);
@@ -181,6 +194,38 @@ impl Decoder {
         }
         self.rows += 1;
         self.bytes += row.key.len() + row.value.len();
+        Ok(())
+    }
+
+    /// Adds a member of the Redis collection with this key to the batch.
+    ///
+    /// # Errors
+    /// [`Misfit`] if a required part is not valid UTF-8, in which case the member is not added.
+    pub(crate) fn push_collection_member(
+        &mut self,
+        key: &[u8],
+        CollectionMember { kind, name, value, score }: &CollectionMember,
+    ) -> Result<(), Misfit> {
+        let text_of = |place: &Place| {
+            let (bytes, what) = match (place, value) {
+                (Place::Key, _) => (key, "the key is not valid UTF-8"),
+                (Place::Name, _) => (name.as_ref(), "a member is not valid UTF-8"),
+                (Place::Value, Some(value)) => (value.as_ref(), "a value is not valid UTF-8"),
+                (Place::Type, _) => return Ok(Some(kind.name())),
+                _ => return Ok(None),
+            };
+            std::str::from_utf8(bytes).map(Some).map_err(|_| Misfit(what.into()))
+        };
+        self.columns.iter().try_for_each(|(place, _)| text_of(place).map(drop))?;
+        for (place, builder) in &mut self.columns {
+            match (text_of(place)?, place, score) {
+                (Some(text), ..) => builder.append_text(text),
+                (None, Place::Score, Some(score)) => builder.append(Cell::Float(*score), &[]),
+                (None, ..) => builder.append(Cell::Null, &[]),
+            }
+        }
+        self.rows += 1;
+        self.bytes += key.len() + name.len() + value.as_ref().map_or(0, |value| value.len());
         Ok(())
     }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use breccia_node::Node;
+use breccia_service::reduce::Pause;
 use breccia_types::reduce::{Coverage, Gaps, KeyRange, Meter, Scope};
 use breccia_types::{RequestError, ShardId};
 use bytes::Bytes;
@@ -73,6 +74,8 @@ struct Cursor {
     target: Target,
     /// The size of the last page, if it was far larger than requested.
     oversized: usize,
+    /// Where the last page ended, if that was within a Redis collection.
+    resumed: Option<Pause>,
 }
 
 /// The encoded rows of a page, and the charge for them.
@@ -204,7 +207,7 @@ impl Gatherer {
                     Ok(Some(((part, charge), next)))
                 }
             };
-            stream::try_unfold(Some(Cursor { target, oversized: 0 }), next).boxed()
+            stream::try_unfold(Some(Cursor { target, oversized: 0, resumed: None }), next).boxed()
         };
         let targets = stream::iter(targets.into_iter().map(of_target));
         Ok(targets.flatten_unordered(SHARDS_PAGED_AT_ONCE).boxed())
@@ -220,8 +223,8 @@ impl Gatherer {
         let (page, charge) = loop {
             let wanted = account.page_bytes();
             let mut charge = account.reserve(wanted.max(cursor.oversized)).await?;
-            let (page, coverage) =
-                self.reduce(&stage.with_page_bytes(wanted), &cursor.target).await?;
+            let request = stage.with_page_bytes(wanted).resuming(cursor.resumed.clone());
+            let (page, coverage) = self.reduce(&request, &cursor.target).await?;
             let bytes = page.as_ref().map_or(0, Bytes::len);
             // A page that is larger than expected is read again once there is memory for it.
             let fits = charge.try_resize(bytes);
@@ -236,7 +239,10 @@ impl Gatherer {
             return Ok((None, charge, None));
         };
         let next = after.map(|last| {
-            cursor.target.keys.from = Some([&last[..], &[0]].concat().into());
+            let is_within = last.cursor.is_some();
+            let suffix: &[u8] = if is_within { &[] } else { &[0] };
+            cursor.target.keys.from = Some([&last.key, suffix].concat().into());
+            cursor.resumed = is_within.then_some(last);
             cursor
         });
         Ok((Some(part), charge, next))

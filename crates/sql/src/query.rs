@@ -295,12 +295,13 @@ impl Sql {
         turn: Turn,
     ) -> Result<(Planned, Option<Explain>), DataFusionError> {
         let (at, level) = (self.node.clock().now(), self.node.cluster_level());
-        let relations = tables.iter().map(|table| Arc::new(Relation::new(Arc::clone(table))));
+        let relations =
+            tables.iter().map(|table| Arc::new(Relation::new(Arc::clone(table), level)));
         let functions = self.functions.reduce_functions();
         let aggregates = functions.iter().map(|f| aggregate(f, self.functions.modules())).collect();
         let by_name = tables.iter().map(|table| (table.name.clone(), Arc::clone(table)));
         let used = Used::default();
-        let views = view::functions(&Arc::new(by_name.collect()), &used);
+        let views = view::functions(&Arc::new(by_name.collect()), &used, level);
         let mut state = session::open(relations, (aggregates, views), at, level)?;
         let (sql, statement, explain) = match session::parse(&state, &request.sql)? {
             Statement::Explain(explain) => {

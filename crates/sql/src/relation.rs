@@ -2,15 +2,17 @@
 //!
 //! Every table has `_key` and `_value`, which hold its key and value as text. In a monoid table,
 //! `_value` is the readable form of the state. A versioned table also has `_version`, the timestamp
-//! of the latest version. The declared columns come before `_value`.
+//! of the latest version. The declared columns come before `_value`. The table of a Redis database
+//! ends with `_type`.
 
 use std::fmt;
 use std::future::ready;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use breccia_types::redis::Database;
 use breccia_types::reduce::KeyRange;
-use breccia_types::{Column, ColumnType, DecimalType, Table, TableKind};
+use breccia_types::{Column, ColumnType, DecimalType, Level, Table, TableKind};
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use datafusion::catalog::{Session, TableProvider};
 use datafusion::common::{Result, internal_err};
@@ -32,6 +34,12 @@ pub(crate) const VERSION: &str = "_version";
 pub(crate) const VALUE: &str = "_value";
 /// The column of raw states, which only `states()` has.
 const STATE: &str = "_state";
+/// The column of the types of Redis keys.
+const TYPE: &str = "_type";
+/// The column of the names of members, which only `members()` has.
+const MEMBER: &str = "_member";
+/// The column of scores, which only `members()` has.
+const SCORE: &str = "_score";
 
 /// A table as a relation.
 #[derive(Debug)]
@@ -55,16 +63,34 @@ pub(crate) enum Source {
     State,
     /// A member of the JSON value.
     Member(Column),
+    /// The type of a Redis key.
+    Type,
+    /// The name of a member of a Redis collection.
+    Name,
+    /// The value of a member of a Redis collection, if it has one.
+    Content,
+    /// The score of a member of a sorted set.
+    Score,
 }
 
 impl Relation {
-    /// The current rows of a table.
-    pub(crate) fn new(table: Arc<Table>) -> Self {
-        Self::seen(table, View::Present)
+    /// The current rows of a table, in a cluster with this feature level.
+    pub(crate) fn new(table: Arc<Table>, level: Level) -> Self {
+        let Self { table, view, mut sources, .. } = Self::seen(table, View::Present);
+        // Older nodes would plan the query without the column.
+        let has_types = level >= Level::REDIS_COLLECTIONS && Database::of_table(table.id).is_some();
+        if has_types && sources.iter().all(|source| source.name() != TYPE) {
+            sources.push(Source::Type);
+        }
+        Self::of(table, view, sources)
     }
 
     /// The rows of a table in the given view.
     pub(crate) fn seen(table: Arc<Table>, view: View) -> Self {
+        if let View::Members(_) = view {
+            let sources = [Source::Key, Source::Type, Source::Name, Source::Content, Source::Score];
+            return Self::of(table, view, sources.into());
+        }
         let options = &table.options;
         let mut sources = vec![Source::Key];
         if options.kind == TableKind::Versioned {
@@ -76,6 +102,10 @@ impl Relation {
         if view == View::States {
             sources.push(Source::State);
         }
+        Self::of(table, view, sources)
+    }
+
+    fn of(table: Arc<Table>, view: View, sources: Vec<Source>) -> Self {
         let fields: Vec<_> = sources.iter().map(Source::field).collect();
         Self { table, view, schema: Arc::new(Schema::new(fields)), sources }
     }
@@ -103,8 +133,11 @@ impl Source {
         match self {
             Self::Key => KEY,
             Self::Version => VERSION,
-            Self::Value => VALUE,
+            Self::Value | Self::Content => VALUE,
             Self::State => STATE,
+            Self::Type => TYPE,
+            Self::Name => MEMBER,
+            Self::Score => SCORE,
             Self::Member(column) => &column.name,
         }
     }
@@ -116,6 +149,9 @@ impl Source {
             Self::Version => Field::new(VERSION, instant, false),
             Self::Value => Field::new(VALUE, DataType::Utf8, false),
             Self::State => Field::new(STATE, DataType::Binary, false),
+            Self::Type | Self::Name => Field::new(self.name(), DataType::Utf8, false),
+            Self::Content => Field::new(VALUE, DataType::Utf8, true),
+            Self::Score => Field::new(SCORE, DataType::Float64, true),
             Self::Member(column) => {
                 let data_type = match column.column_type {
                     ColumnType::Boolean => DataType::Boolean,

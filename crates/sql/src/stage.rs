@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use breccia_functions::{FunctionVersion, Modules};
-use breccia_service::reduce::{Reduce, ReduceError, Reductions, Rows, unversioned};
+use breccia_service::reduce::{Pause, Reduce, ReduceError, Reductions, Rows, unversioned};
 use breccia_types::limits::REDUCE_STATE_BYTES_MAX;
 use breccia_types::wire::{DecodeError, Reader, Writer};
 use breccia_types::{Level, ReductionId, Table, Timestamp};
@@ -79,6 +79,9 @@ struct Request {
     /// Whether a shard returns a [`Sample`](crate::estimate::Sample) instead of a result.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_sample: bool,
+    /// Where the previous page ended, if that was within a Redis collection.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    resumed: Option<Pause>,
 }
 
 /// A query, and what its plan depends on.
@@ -145,6 +148,7 @@ impl Stage {
                 pause_margin: None,
                 sieves: Vec::new(),
                 is_sample: false,
+                resumed: None,
             };
             stages.push(stage.clone());
             let schema = stage.plan.schema();
@@ -177,6 +181,12 @@ impl Stage {
         let mut stage = self.clone();
         stage.request.page_bytes = Some(bytes);
         stage
+    }
+
+    /// The same stage, which continues within a Redis collection.
+    pub(crate) fn resuming(mut self, resumed: Option<Pause>) -> Self {
+        self.request.resumed = resumed;
+        self
     }
 
     /// The same stage, gathered in pages.
@@ -219,19 +229,20 @@ impl Stage {
 
     fn run(&self, rows: &mut Rows<'_>, account: &Arc<Account>) -> Result<Bytes, ReduceError> {
         let prepared = self.prepared(account).map_err(refused)?;
-        let Request { page_bytes, pause_margin, sieves, is_sample, .. } = &self.request;
+        let Request { page_bytes, pause_margin, sieves, is_sample, resumed, .. } = &self.request;
         let sieves = [sieves.as_slice(), &prepared.stage.sieves].concat();
         if *is_sample {
             return Ok(encode(&prepared.sample(rows, &sieves, account)?).into());
         }
         let page_bytes = page_bytes.unwrap_or(PAGE_BYTES).clamp(PAGE_BYTES_MIN, PAGE_BYTES);
         let pause_at = pause_margin.and_then(|margin| rows.stop().deadline.checked_sub(margin));
-        let wanted = Wanted { page_bytes: self.is_paged().then_some(page_bytes), pause_at, sieves };
+        let page_bytes = self.is_paged().then_some(page_bytes);
+        let wanted = Wanted { page_bytes, pause_at, sieves, resumed: resumed.clone() };
         let (batches, after) = prepared.partial(rows, &wanted, account)?;
         if !self.is_paged() && after.is_some() {
             return Err(ReduceError::Refused { reason: NEEDS_PAGES.to_owned() });
         }
-        let header = if self.is_paged() { Page::header(after.as_deref()) } else { Vec::new() };
+        let header = if self.is_paged() { Page::header(after.as_ref()) } else { Vec::new() };
         let part = to_ipc(header, &prepared.stage.plan.schema(), batches).map_err(refused)?;
         if self.is_paged() && part.len() > REDUCE_STATE_BYTES_MAX {
             // The node would reject it too, with advice that is meant for reductions.
@@ -287,11 +298,12 @@ fn prepare(
 impl QueryPlan {
     fn new(query: &Query, modules: &Arc<Modules>) -> Result<Self> {
         let Query { sql, at_micros, tables, functions, level } = query;
-        let relations = tables.iter().map(|table| Arc::new(Relation::new(Arc::new(table.clone()))));
+        let relation = |table: &Table| Arc::new(Relation::new(Arc::new(table.clone()), *level));
+        let relations = tables.iter().map(relation);
         let at = Timestamp::from_micros(*at_micros);
         let functions = functions.iter().map(|function| aggregate(function, modules)).collect();
         let by_name = tables.iter().map(|table| (table.name.clone(), Arc::new(table.clone())));
-        let views = view::functions(&Arc::new(by_name.collect()), &Used::default());
+        let views = view::functions(&Arc::new(by_name.collect()), &Used::default(), *level);
         let mut state = session::open(relations, (functions, views), at, *level)?;
         let statement = session::parse(&state, sql)?;
         let plan = session::plan(&mut state, statement)?;
@@ -365,24 +377,26 @@ impl Reduce for Stage {
 /// ```text
 /// 0 | Arrow IPC stream                  the last ones
 /// 1 | key with its length | the same    those up to this key
+/// 2 | key | cursor | the same           those up to a member of this key's Redis collection
 /// ```
 pub(crate) struct Page {
     /// An Arrow IPC stream.
     pub(crate) part: Bytes,
-    /// The key after which the next page begins.
-    pub(crate) after: Option<Bytes>,
+    /// The position after which the next page begins.
+    pub(crate) after: Option<Pause>,
 }
 
 impl Page {
     /// The bytes that precede the Arrow IPC stream.
-    fn header(after: Option<&[u8]>) -> Vec<u8> {
+    fn header(after: Option<&Pause>) -> Vec<u8> {
         let mut out = Vec::new();
         let mut to = Writer::new(&mut out);
         match after {
             None => to.put_u8(0),
-            Some(key) => {
-                to.put_u8(1);
+            Some(Pause { key, cursor }) => {
+                to.put_u8(if cursor.is_some() { 2 } else { 1 });
                 to.put_bytes(key);
+                cursor.iter().for_each(|cursor| to.put_bytes(cursor));
             }
         }
         out
@@ -392,7 +406,11 @@ impl Page {
         let mut from = Reader::new(bytes.clone());
         let after = match from.take_u8()? {
             0 => None,
-            1 => Some(from.take_bytes()?),
+            1 => Some(Pause { key: from.take_bytes()?.into(), cursor: None }),
+            2 => {
+                let key = from.take_bytes()?.into();
+                Some(Pause { key, cursor: Some(from.take_bytes()?.into()) })
+            }
             tag => return Err(from.unknown("page", tag)),
         };
         let part = bytes.slice(from.position()..);

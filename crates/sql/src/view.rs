@@ -1,12 +1,13 @@
-//! The table functions `versions('t')`, `as_of('t', timestamp)` and `states('t')`, which provide
-//! views of a table other than its current rows.
+//! The table functions `versions('t')`, `as_of('t', timestamp)`, `states('t')` and `members('t')`,
+//! which provide views of a table other than its current rows.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
 use breccia_service::reduce::Sight;
-use breccia_types::{Table, TableKind, Timestamp, instant};
+use breccia_types::redis::Database;
+use breccia_types::{Level, Table, TableKind, Timestamp, instant};
 use datafusion::catalog::{TableFunction, TableFunctionArgs, TableFunctionImpl, TableProvider};
 use datafusion::common::{Result, ScalarValue, plan_err};
 use datafusion::logical_expr::Expr;
@@ -26,13 +27,15 @@ pub(crate) enum View {
     Versions,
     /// The current rows, with their raw states.
     States,
+    /// The members of the collections in a Redis database.
+    Members(Database),
 }
 
 impl View {
     /// The rows that a shard reads for this view.
     pub(crate) const fn sight(self) -> Sight {
         match self {
-            Self::Present | Self::States => Sight::Present,
+            Self::Present | Self::States | Self::Members(_) => Sight::Present,
             Self::AsOf(instant) => Sight::AsOf(instant),
             Self::Versions => Sight::Versions,
         }
@@ -46,6 +49,7 @@ impl fmt::Display for View {
             Self::AsOf(instant) => write!(f, ", as_of={}us", instant.as_micros()),
             Self::Versions => f.write_str(", versions"),
             Self::States => f.write_str(", states"),
+            Self::Members(_) => f.write_str(", members"),
         }
     }
 }
@@ -57,11 +61,13 @@ pub(crate) type Used = Arc<Mutex<BTreeMap<String, Arc<Table>>>>;
 pub(crate) fn functions(
     tables: &Arc<BTreeMap<String, Arc<Table>>>,
     used: &Used,
+    level: Level,
 ) -> Vec<TableFunction> {
-    let all = [Sort::Versions, Sort::AsOf, Sort::States];
+    let all = [Sort::Versions, Sort::AsOf, Sort::States, Sort::Members];
     let made = all.into_iter().map(|sort| {
         let (tables, used) = (Arc::clone(tables), Arc::clone(used));
-        TableFunction::new(sort.name().to_owned(), Arc::new(ViewFunction { sort, tables, used }))
+        let function = ViewFunction { sort, tables, used, level };
+        TableFunction::new(sort.name().to_owned(), Arc::new(function))
     });
     made.collect()
 }
@@ -71,6 +77,7 @@ enum Sort {
     Versions,
     AsOf,
     States,
+    Members,
 }
 
 impl Sort {
@@ -79,6 +86,7 @@ impl Sort {
             Self::Versions => "versions",
             Self::AsOf => "as_of",
             Self::States => "states",
+            Self::Members => "members",
         }
     }
 }
@@ -88,6 +96,7 @@ struct ViewFunction {
     sort: Sort,
     tables: Arc<BTreeMap<String, Arc<Table>>>,
     used: Used,
+    level: Level,
 }
 
 impl TableFunctionImpl for ViewFunction {
@@ -96,6 +105,8 @@ impl TableFunctionImpl for ViewFunction {
             (Sort::Versions, [table]) => (View::Versions, text(table)),
             (Sort::AsOf, [table, instant]) => (View::AsOf(self.instant(instant)?), text(table)),
             (Sort::States, [table]) => (View::States, text(table)),
+            (Sort::Members, [table]) => (View::Members(self.database(table)?), text(table)),
+            (Sort::Members, _) => return plan_err!("members takes a table: members('redis')"),
             (Sort::AsOf, _) => {
                 return plan_err!(
                     "as_of takes a table and a timestamp: as_of('prices', '2026-01-31T12:00:00Z')"
@@ -111,10 +122,15 @@ impl TableFunctionImpl for ViewFunction {
         };
         let fits = match view {
             View::States => matches!(table.options.kind, TableKind::Monoid(_)),
+            View::Members(database) => table.id == database.table_id(),
             _ => table.options.kind == TableKind::Versioned,
         };
         if !fits {
-            let needed = if view == View::States { "monoid" } else { "versioned" };
+            let needed = match view {
+                View::States => "monoid",
+                View::Members(_) => "Redis",
+                _ => "versioned",
+            };
             let kind = table.options.kind.name();
             return plan_err!(
                 "{} needs a {needed} table, but {name:?} is a {kind} table",
@@ -127,6 +143,21 @@ impl TableFunctionImpl for ViewFunction {
 }
 
 impl ViewFunction {
+    fn database(&self, argument: &Expr) -> Result<Database> {
+        if self.level < Level::REDIS_COLLECTIONS {
+            return plan_err!(
+                "members requires feature level {}: finish upgrading the cluster",
+                Level::REDIS_COLLECTIONS.get()
+            );
+        }
+        match text(argument).and_then(Database::named) {
+            Some(database) => Ok(database),
+            None => plan_err!(
+                "members takes the table of a Redis database: 'redis', or 'redis:1' to 'redis:15'"
+            ),
+        }
+    }
+
     fn instant(&self, argument: &Expr) -> Result<Timestamp> {
         let micros = match argument {
             Expr::Literal(value, _) => match value {

@@ -1,5 +1,7 @@
 //! The rows of one shard as a reduction sees them.
 
+mod members;
+
 use std::any::Any;
 use std::borrow::Cow;
 use std::ops::ControlFlow;
@@ -12,6 +14,7 @@ use breccia_types::Timestamp;
 use breccia_types::reduce::{KeyRange, Meter, Misfits, Progress, Read};
 use bytes::Bytes;
 
+pub use self::members::Pause;
 use super::ReduceError;
 use crate::row_format::{RowFormat, shown};
 

@@ -4,7 +4,8 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Instant;
 
-use breccia_service::reduce::{ReduceError, Rows};
+use breccia_service::reduce::{Pause, ReduceError, Rows};
+use breccia_types::redis::Database;
 use breccia_types::reduce::KeyRange;
 use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
@@ -47,6 +48,8 @@ pub(super) struct Wanted {
     /// The time at which to stop reading, even if the page is not full.
     pub(super) pause_at: Option<Instant>,
     pub(super) sieves: Vec<Sieve>,
+    /// Where the previous page ended, if that was within a Redis collection.
+    pub(super) resumed: Option<Pause>,
 }
 
 /// The rows of a shard on their way into a plan.
@@ -57,10 +60,23 @@ struct Feeding<'a> {
     /// The size of the results at which reading stops.
     bytes_max: usize,
     pause_at: Option<Instant>,
+    resumed: Option<&'a Pause>,
 }
 
 /// The groups of a page may take this many times its size while they are collected.
 const GROUPS_PER_PAGE: usize = 3;
+
+fn after_key(key: Bytes) -> Pause {
+    Pause { key: key.into(), cursor: None }
+}
+
+/// Pushes the rows that a decoder has collected. Returns `Break` if the plan needs no more.
+fn flush(decoder: &mut Decoder, pump: &mut Pump, sieves: &[Sieve]) -> Result<ControlFlow<()>> {
+    match decoder.finish()? {
+        Some(batch) => pump.push(sifted(batch, sieves)?),
+        None => Ok(ControlFlow::Continue(())),
+    }
+}
 
 fn should_pause(pump: &Pump, bytes_max: usize, pause_at: Option<Instant>) -> bool {
     pump.bytes() >= bytes_max || pause_at.is_some_and(|at| Instant::now() >= at)
@@ -82,13 +98,13 @@ impl Prepared {
     }
 
     /// Runs the stage over the rows of a shard. If it stops before the last row, it also returns
-    /// the key after which to continue.
+    /// the position after which to continue.
     pub(super) fn partial(
         &self,
         rows: &mut Rows<'_>,
         wanted: &Wanted,
         account: &Arc<Account>,
-    ) -> Result<(Batches, Option<Bytes>), ReduceError> {
+    ) -> Result<(Batches, Option<Pause>), ReduceError> {
         let feed = Feed::default();
         let leaf = Leaf::of(feed.clone(), self.stage.scanned(), 1);
         let is_rows = matches!(self.stage.kind, Kind::Rows { .. });
@@ -107,8 +123,9 @@ impl Prepared {
         let plan = self.stage.over(&leaf, batch_rows).map_err(refused)?;
         let pump = self.start(&plan, feed, account, (limit, batch_bytes)).map_err(refused)?;
         let decoder = self.decoder(rows, (batch_rows, batch_bytes));
-        let Wanted { pause_at, sieves, .. } = wanted;
-        let feeding = Feeding { decoder, pump, sieves, bytes_max, pause_at: *pause_at };
+        let (sieves, pause_at, resumed) =
+            (&wanted.sieves, wanted.pause_at, wanted.resumed.as_ref());
+        let feeding = Feeding { decoder, pump, sieves, bytes_max, pause_at, resumed };
         let needs_rows = is_wide || page_bytes < SEGMENTED_PAGE_BYTES_MIN;
         let (pump, after) = match self.ranges(rows).as_slice() {
             [range] if self.may_use_segments() && !needs_rows => {
@@ -156,7 +173,7 @@ impl Prepared {
             }
             ranges => {
                 let (bytes_max, pause_at) = (BATCH_BYTES, Some(until));
-                let feeding = Feeding { decoder, pump, sieves, bytes_max, pause_at };
+                let feeding = Feeding { decoder, pump, sieves, bytes_max, pause_at, resumed: None };
                 let after;
                 (pump, after) = self.feed_rows(rows, ranges, feeding)?;
                 (sample.examined, sample.is_complete) = (rows.read().rows, after.is_none());
@@ -181,22 +198,23 @@ impl Prepared {
     }
 
     fn may_use_segments(&self) -> bool {
-        self.stage.scan.view != View::Versions && self.stage.scan.limit.is_none()
+        let scan = &self.stage.scan;
+        !matches!(scan.view, View::Versions | View::Members(_)) && scan.limit.is_none()
     }
 
     /// Feeds the plan whole segments, whose columns the shard caches.
     fn feed_columns(
         &self,
         rows: &mut Rows<'_>,
-        Feeding { decoder, mut pump, sieves, bytes_max, pause_at }: Feeding<'_>,
-    ) -> Result<(Pump, Option<Bytes>), ReduceError> {
+        Feeding { decoder, mut pump, sieves, bytes_max, pause_at, .. }: Feeding<'_>,
+    ) -> Result<(Pump, Option<Pause>), ReduceError> {
         let mut columns = Columns::new(rows, &self.stage, decoder, sieves);
         while let Some((batch, last_key)) = columns.next(rows)? {
             if self.push(&mut pump, &batch)?.is_break() {
                 break;
             }
             if should_pause(&pump, bytes_max, pause_at) {
-                return Ok((pump, Some(last_key)));
+                return Ok((pump, Some(after_key(last_key))));
             }
         }
         Ok((pump, None))
@@ -219,16 +237,16 @@ impl Prepared {
         &self,
         rows: &mut Rows<'_>,
         ranges: &[KeyRange],
-        Feeding { mut decoder, mut pump, sieves, bytes_max, pause_at }: Feeding<'_>,
-    ) -> Result<(Pump, Option<Bytes>), ReduceError> {
+        feeding: Feeding<'_>,
+    ) -> Result<(Pump, Option<Pause>), ReduceError> {
         let scan = &self.stage.scan;
+        if let View::Members(database) = scan.view {
+            return self.feed_members(rows, database, ranges, feeding);
+        }
+        let Feeding { mut decoder, mut pump, sieves, bytes_max, pause_at, .. } = feeding;
         let (mut failed, mut taken, mut is_over, mut after) = (None, 0, false, None);
         let mut flush = |decoder: &mut Decoder| {
-            let flow = decoder.finish().and_then(|batch| match batch {
-                Some(batch) => pump.push(sifted(batch, sieves)?),
-                None => Ok(ControlFlow::Continue(())),
-            });
-            let flow = flow.unwrap_or_else(|error| {
+            let flow = flush(decoder, &mut pump, sieves).unwrap_or_else(|error| {
                 failed = Some(error);
                 ControlFlow::Break(())
             });
@@ -270,7 +288,43 @@ impl Prepared {
             // The last rows of the page, or of the shard.
             let _ = flush(&mut decoder);
         }
-        failed.map_or(Ok((pump, after)), |error| Err(refused(error)))
+        failed.map_or(Ok((pump, after.map(after_key))), |error| Err(refused(error)))
+    }
+
+    /// Feeds the plan the members of the Redis collections in some ranges, and can stop within a
+    /// collection.
+    fn feed_members(
+        &self,
+        rows: &mut Rows<'_>,
+        database: Database,
+        ranges: &[KeyRange],
+        Feeding { mut decoder, mut pump, sieves, bytes_max, pause_at, resumed }: Feeding<'_>,
+    ) -> Result<(Pump, Option<Pause>), ReduceError> {
+        let mut left = self.stage.scan.limit.unwrap_or(usize::MAX);
+        let (mut flow, mut after) = (Ok(ControlFlow::Continue(())), None);
+        let wants_more = |flow: &Result<_>| matches!(flow, Ok(ControlFlow::Continue(())));
+        for range in ranges {
+            rows.set_keys(range);
+            after = rows.visit_members(database, resumed, pause_at, |key, member| {
+                if left > 0 && wants_more(&flow) {
+                    decoder.push_collection_member(key, member)?;
+                    left -= 1;
+                    if decoder.is_full() {
+                        flow = flush(&mut decoder, &mut pump, sieves);
+                    }
+                }
+                let goes_on = left > 0 && wants_more(&flow) && pump.bytes() < bytes_max;
+                Ok(if goes_on { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+            })?;
+            if after.is_some() {
+                break;
+            }
+        }
+        if wants_more(&flow) {
+            flow = flush(&mut decoder, &mut pump, sieves);
+        }
+        let is_over = flow.map_err(refused)?.is_break() || left == 0;
+        Ok((pump, after.filter(|_| !is_over)))
     }
 
     /// Combines the results of several shards.

@@ -21,6 +21,7 @@ mod keys;
 mod lambdas;
 mod memory;
 mod mixed;
+mod redis;
 mod repeated;
 mod scalars;
 mod slow_readers;
