@@ -84,7 +84,7 @@ lint: packages headers ## Run clippy and rustdoc, treating warnings as errors
 
 test: format packages headers ## Run every test: unit, property, conformance, wire, process
 	@tools/setup.sh curl:curl iproute2:ip redis-tools:redis-cli python3-redis lld:wasm-ld rustc:/usr/bin/rustc \
-	  libstd-rust-dev-wasm32 nodejs:node npm:npm python3-venv
+	  libstd-rust-dev-wasm32 nodejs:node npm:npm python3-venv redis-server:redis-server
 	@tools/test-clients.sh
 	@tools/moto.sh
 	@tools/interop.sh lint

@@ -2,7 +2,8 @@
 //!
 //! [`Files`] opens each file as a [`Source`](source::Source), the reader for its format (`csv`,
 //! `json`, `parquet`) turns it into [`Rows`], and `send` streams them to the node. The columns are
-//! declared last, so a table with columns is one whose import has completed.
+//! declared last, so a table with columns is one whose import has completed. The module
+//! `redis` imports from a Redis server instead.
 
 mod csv;
 mod files;
@@ -13,6 +14,7 @@ mod keys;
 mod lines;
 mod open;
 mod parquet;
+mod redis;
 mod report;
 mod send;
 mod source;
@@ -69,6 +71,12 @@ bzip2, and can come from - or a pipe. CSV and TSV from a \
 pipe are first stored in a temporary file (in TMPDIR, compressed, up to 16 GiB), because the types \
 depend on every row. NDJSON and exports are written as they arrive.
 
+FILE can also be the URL of a running Redis or Valkey server: \
+redis://[[USER]:PASSWORD@]HOST[:PORT][/DB], or rediss://… for TLS. The password can also come from \
+REDISCLI_AUTH. The table must be empty, and must be redis or one of redis:1 to redis:15. The import \
+copies all keys with their expiry times, and then compares the table with the source. If keys were \
+left out or differ, the exit code is 4.
+
 Creating a table and declaring columns require the permission manage. Without it, the import \
 writes the rows into an existing table and prints the command that declares their columns.
 
@@ -89,7 +97,7 @@ pub(crate) struct ImportArgs {
 struct Import {
     /// The table
     table: String,
-    /// The files; - reads from standard input
+    /// The files, or the URL of a Redis server; - reads from standard input
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
     /// The format of the file [default: detected from its name and first bytes]
@@ -140,6 +148,10 @@ struct Import {
     /// Accept files whose columns differ; a row has no value for a column that its file lacks
     #[arg(long)]
     allow_different_columns: bool,
+    /// Keep copying the keys that change on the Redis server, until Enter is pressed or standard
+    /// input ends
+    #[arg(long)]
+    follow: bool,
     #[command(flatten)]
     s3: S3Args,
 }
@@ -169,6 +181,9 @@ trait Rows: Send {
 
 /// Imports a file and prints a report.
 pub(crate) async fn run(ImportArgs { import, server }: ImportArgs) -> Result<Exit> {
+    if let Some(url) = redis::url_of(&import)? {
+        return redis::run(&import, url, &server).await;
+    }
     let inputs = files::list(&import)?;
     let report = import.run(inputs, &server.connect().await?).await?;
     write_line(&if server.json { serde_json::to_string(&report)? } else { report.to_string() })?;

@@ -1,0 +1,220 @@
+//! Compares the table with the source: the numbers of keys, and the contents of a sample.
+
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
+use std::time::Duration;
+
+use anyhow::Result;
+use breccia_client::Row;
+use breccia_store::collection::{Kind, json};
+use breccia_types::Timestamp;
+use breccia_types::limits::KEY_BYTES_MAX;
+use breccia_types::time::{Clock, SystemClock};
+use bytes::Bytes;
+use serde_json::value::RawValue;
+
+use super::Source;
+use super::connection::Connection;
+use super::copy::Copier;
+use super::keys::{self, Content, Entry, KEYS_TOGETHER_MAX};
+use super::report::{Comparison, shown};
+use crate::client::Server;
+use crate::collection::Part;
+
+/// The maximum number of random keys whose contents are compared, and of keys that changed late.
+const SAMPLE_KEYS_MAX: usize = 10_000;
+/// The maximum number of differing keys that the report names.
+const SHOWN_MAX: usize = 20;
+/// How far two expiry times may be apart. Each includes the latency of reading a time to live.
+const EXPIRY_TOLERANCE: Duration = Duration::from_secs(2);
+
+/// Compares a table with its source.
+pub(super) struct Comparer<'a> {
+    server: &'a Server,
+    table: &'a str,
+    copier: &'a Copier<'a>,
+    hasher: RandomState,
+    outcome: Comparison,
+}
+
+/// Summarizes a collection, regardless of the order of its members unless it is a list.
+#[derive(PartialEq, Eq)]
+struct Digest {
+    kind: Option<Kind>,
+    members: u64,
+    sum: u64,
+}
+
+impl<'a> Comparer<'a> {
+    pub(super) fn new(server: &'a Server, table: &'a str, copier: &'a Copier<'a>) -> Self {
+        Self { server, table, copier, hasher: RandomState::new(), outcome: Comparison::default() }
+    }
+
+    pub(super) async fn run(mut self, sources: &mut [Source]) -> Result<Comparison> {
+        let before = self.count_table().await?;
+        let sample_max = SAMPLE_KEYS_MAX / sources.len().max(1);
+        for source in sources {
+            let (count, sample) = count_and_sample(&mut source.connection, sample_max).await?;
+            self.outcome.source_keys += count;
+            self.compare_keys(&mut source.connection, &sample).await?;
+            // A program that is still writing makes the copy stale, even if the sample is equal.
+            source.collect_changes().await?;
+            let late = source.changed.drain().filter(|key| sample.binary_search(key).is_err());
+            let late: Vec<_> = late.take(sample_max).collect();
+            self.compare_keys(&mut source.connection, &late).await?;
+        }
+        let left_out: u64 = self.copier.left_out().iter().map(|reason| reason.keys).sum();
+        let expected = self.outcome.source_keys.saturating_sub(left_out);
+        // Keys keep expiring on both sides, so the source was counted between two counts of the
+        // table, and a copy may expire a little later than its original.
+        let mut after = self.count_table().await?;
+        if after > expected {
+            tokio::time::sleep(EXPIRY_TOLERANCE).await;
+            after = self.count_table().await?;
+        }
+        let counts_match = (after..=before).contains(&expected);
+        Ok(Comparison { table_keys: after, counts_match, ..self.outcome })
+    }
+
+    async fn count_table(&self) -> Result<u64> {
+        Ok(self.server.ask(self.server.rows_of(self.table).count()).await?)
+    }
+
+    async fn compare_keys(&mut self, connection: &mut Connection, keys: &[Bytes]) -> Result<()> {
+        for keys in keys.chunks(KEYS_TOGETHER_MAX) {
+            let mut described = keys::describe(connection, keys).await?;
+            described
+                .retain(|it| it.key.len() <= KEY_BYTES_MAX && !self.copier.is_left_out(&it.key));
+            while !described.is_empty() {
+                let entries = keys::read_some(connection, &mut described).await?;
+                let names = entries.iter().map(|entry| &entry.key);
+                let rows =
+                    self.server.ask(self.server.rows_of(self.table).multi_get(names)).await?;
+                for (entry, row) in entries.into_iter().zip(rows) {
+                    let key = entry.key.clone();
+                    let is_equal = self.is_equal(connection, entry, row).await?;
+                    self.outcome.compared += 1;
+                    self.outcome.different += u64::from(!is_equal);
+                    if !is_equal && self.outcome.first_different.len() < SHOWN_MAX {
+                        self.outcome.first_different.push(shown(&key));
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn is_equal(
+        &self,
+        connection: &mut Connection,
+        entry: Entry,
+        row: Option<Row>,
+    ) -> Result<bool> {
+        let expiries = [entry.expires_at, row.as_ref().and_then(|row| row.expires_at)];
+        let has_same_content = match (entry.content, row) {
+            (Content::Missing, None) => true,
+            (Content::String(value), Some(row)) => row.version.is_none() && row.value == value,
+            (Content::Collection(mut members), Some(row)) if row.version.is_some() => {
+                let mut digest = Digest::of(Some(members.kind));
+                while let Some(page) = members.next(connection).await? {
+                    page.iter().try_for_each(|member| digest.add(&self.hasher, member))?;
+                }
+                digest == self.digest_of(&row).await?
+            }
+            _ => false,
+        };
+        Ok(is_match(has_same_content, expiries, SystemClock.wall()))
+    }
+
+    async fn digest_of(&self, row: &Row) -> Result<Digest> {
+        let mut digest = Digest::of(json::kind_of(&row.value));
+        if json::has_members(&row.value) {
+            return digest.add_part(&self.hasher, &row.value).map(|()| digest);
+        }
+        let table = self.server.rows_of(self.table);
+        let mut next = self.server.ask(table.members(&row.key)).await?;
+        while let Some(page) = next {
+            digest.add_part(&self.hasher, &page.part)?;
+            let Some(cursor) = page.cursor else { break };
+            next = self.server.ask(table.members(&row.key).after(cursor)).await?;
+        }
+        Ok(digest)
+    }
+}
+
+impl Digest {
+    const fn of(kind: Option<Kind>) -> Self {
+        Self { kind, members: 0, sum: 0 }
+    }
+
+    fn add_part(&mut self, hasher: &RandomState, part: &[u8]) -> Result<()> {
+        let members = Part::read(part)?.members;
+        members.iter().try_for_each(|member| self.add(hasher, member.get().as_bytes()))
+    }
+
+    fn add(&mut self, hasher: &RandomState, member: &[u8]) -> Result<()> {
+        // Both sides use the same encoder, so equal values have equal text.
+        let mut fields: BTreeMap<&str, &RawValue> = serde_json::from_slice(member)?;
+        // The source reports the two times as idle times, which differ with each reading.
+        fields.retain(|name, _| !["index", "seen_at", "delivered_at"].contains(name));
+        let texts: Vec<_> = fields.into_iter().map(|(name, value)| (name, value.get())).collect();
+        let position = (self.kind == Some(Kind::List)).then_some(self.members);
+        self.sum = self.sum.wrapping_add(hasher.hash_one((position, texts)));
+        self.members += 1;
+        Ok(())
+    }
+}
+
+/// Counts the keys that have not expired, and returns up to `most` random ones, sorted.
+async fn count_and_sample(connection: &mut Connection, most: usize) -> Result<(u64, Vec<Bytes>)> {
+    let (mut cursor, mut count, mut sample) = (Some(Bytes::from_static(b"0")), 0, Vec::new());
+    while let Some(keys) = connection.scan(&mut cursor, None).await? {
+        for key in keys {
+            count += 1;
+            if sample.len() < most {
+                sample.push(key);
+            } else if let Some(replaced) = sample.get_mut(rand::random_range(0..count)) {
+                *replaced = key;
+            }
+        }
+    }
+    sample.sort_unstable();
+    // SCAN may return a key twice, and DBSIZE includes keys that have expired.
+    let size = connection.ask(&[b"DBSIZE"]).await?.parse().unwrap_or(u64::MAX);
+    Ok((size.min(count as u64), sample))
+}
+
+/// Whether a key counts as equal. A key that is expiring may be gone on one side only.
+fn is_match(has_same_content: bool, expiries: [Option<Timestamp>; 2], now: Timestamp) -> bool {
+    let is_near =
+        |a: Timestamp, b: Timestamp| a.max(b) <= a.min(b).saturating_add(EXPIRY_TOLERANCE);
+    let is_expiring = |at: Timestamp| at <= now.saturating_add(EXPIRY_TOLERANCE);
+    match expiries {
+        [None, None] => has_same_content,
+        [Some(a), Some(b)] => is_near(a, b) && (has_same_content || is_expiring(a)),
+        [Some(at), None] | [None, Some(at)] => !has_same_content && is_expiring(at),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_key_that_is_expiring_may_differ() {
+        for (has_same_content, expiries, want) in [
+            (true, [None, None], true),
+            (false, [None, None], false),
+            (true, [Some(60), Some(61)], true),
+            (true, [Some(60), Some(70)], false),
+            (false, [Some(60), Some(60)], false),
+            (true, [Some(1), None], false),
+            (false, [Some(1), None], true),
+            (false, [None, Some(60)], false),
+        ] {
+            let at = |seconds: i64| Timestamp::from_micros(seconds * 1_000_000);
+            let is_equal = is_match(has_same_content, expiries.map(|it| it.map(at)), at(0));
+            assert_eq!(is_equal, want, "{has_same_content} {expiries:?}");
+        }
+    }
+}
