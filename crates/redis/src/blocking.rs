@@ -30,11 +30,11 @@ pub(crate) fn timeout_ms(rows: &Rows<'_, '_>, text: &[u8]) -> Outcome<u64> {
     }
 }
 
-/// Makes the client wait for a collection of this kind, unless the command is part of a transaction
+/// Makes the client wait, unless the command is part of a transaction
 /// or a script. `retry` is the command to try later, or empty for the same command.
-pub(crate) fn block(rows: &mut Rows<'_, '_>, kind: Kind, timeout_ms: u64, retry: Vec<Bytes>) {
+pub(crate) fn block(rows: &mut Rows<'_, '_>, timeout_ms: u64, retry: Vec<Bytes>) {
     if matches!(rows.scope.caller, Caller::Client | Caller::BlockedClient) {
-        rows.signal(Signal::Blocked { kind, timeout_ms, retry });
+        rows.signal(Signal::Blocked { timeout_ms, retry });
     }
 }
 

@@ -73,7 +73,7 @@ pub(crate) enum ReplyError {
     DecrementOverflow,
     #[error("ERR source and destination objects are the same")]
     SameObject,
-    #[error("ERR {what} is not allowed in cluster mode: databases are in different shards")]
+    #[error("ERR {what} is not allowed in cluster mode")]
     NotInClusterMode { what: &'static str },
     #[error("ERR Bad number of keys provided")]
     BadKeyCount,

@@ -214,9 +214,9 @@ fn ranks_are_exact_before_during_and_after_building_their_index() {
         assert_eq!(shown(&ranked), format!(":{rank}"));
         assert!(!is_built || signals(&ranked).is_empty());
         assert_eq!(shard.say(&format!("ZCOUNT z -inf ({score}")), format!(":{rank}"));
-        assert_eq!(shard.texts(&format!("ZRANGE z {rank} {rank}")), [name.clone()]);
+        assert_eq!(shard.texts(&format!("ZRANGE z {rank} {rank}")), [name.as_str()]);
         let from_top = model.len() - 1 - rank;
-        assert_eq!(shard.texts(&format!("ZREVRANGE z {from_top} {from_top}")), [name.clone()]);
+        assert_eq!(shard.texts(&format!("ZREVRANGE z {from_top} {from_top}")), [name.as_str()]);
     }
     assert!(is_built);
     shard.say("ZPOPMIN z 100000");

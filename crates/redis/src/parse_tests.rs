@@ -234,7 +234,8 @@ fn connection_commands_carry_their_options() {
 const WIDTHS: &str = "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not \
                       supported but i64 is.";
 
-const CROSSING: &str = "CROSSSLOT Keys in request don't hash to the same slot";
+const CROSSING: &str = "CROSSSLOT Keys in request don't hash to the same slot. Give the keys a \
+    common {hash tag}, or SELECT a database from 1 to 15, where a command can use any keys";
 const INTEGER: &str = "ERR value is not an integer or out of range";
 const SYNTAX: &str = "ERR syntax error";
 
@@ -282,7 +283,7 @@ fn mistakes_are_called_what_redis_calls_them() {
         ("SCAN x", "ERR invalid cursor"),
         ("SCAN 0 COUNT 0", SYNTAX),
         ("SCAN 0 COUNT", SYNTAX),
-        ("SELECT 1", "ERR SELECT is not allowed in cluster mode"),
+        ("SELECT 16", "ERR DB index is out of range"),
         ("HELLO 4", "NOPROTO unsupported protocol version"),
         ("HELLO x", "ERR Protocol version is not an integer or out of range"),
         ("HELLO 3 FOO", "ERR Syntax error in HELLO option 'FOO'"),

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use crate::arguments::Arguments;
 use crate::batch::{ListReader, Mode};
 use crate::command::{Command, ReadMany};
+use crate::connection::ConnectionCommand;
 use crate::connection::transaction::digest_of;
 use crate::encoder::Encoder;
 use crate::error::ReplyError;
@@ -188,6 +189,9 @@ fn dispatch(
             keyspace::execute_in_shard(rows, &query, reply)?;
         }
         Command::FlushAll => check_whole_database(rows, Right::Write, true)?,
+        Command::Connection(ConnectionCommand::Select(it)) if it == rows.scope.database => {
+            reply.ok()
+        }
         Command::Answer(answer) => answer(reply),
         Command::Server(ServerCommand::Time) => server::encode_time(reply, now),
         Command::Messages(messages::MessageCommand::Publish { audience, channel, payload }) => {

@@ -1,5 +1,8 @@
 //! The Redis protocol over a socket: bytes in, bytes out.
 
+#[path = "resp/collections.rs"]
+mod collections;
+
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -13,6 +16,8 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 const DEADLINE: Duration = Duration::from_secs(20);
+const CROSS_SLOT: &str = "-CROSSSLOT Keys in request don't hash to the same slot. Give the keys a \
+    common {hash tag}, or SELECT a database from 1 to 15, where a command can use any keys\r\n";
 
 /// A server over a node in memory.
 struct Fixture {
@@ -139,7 +144,7 @@ async fn strings_are_written_and_read() -> Result<()> {
         ("TYPE bits", "+string\r\n"),
         ("RENAME {t}a {t}d", "+OK\r\n"),
         ("RENAMENX {t}d {t}b", ":0\r\n"),
-        ("RENAME none n", "-CROSSSLOT Keys in request don't hash to the same slot\r\n"),
+        ("RENAME none n", CROSS_SLOT),
         ("RENAME {t}none {t}b", "-ERR no such key\r\n"),
         ("COPY {t}d {t}e", ":1\r\n"),
         ("DEL {t}b {t}d {t}e n bits none", ":5\r\n"),
@@ -378,7 +383,7 @@ async fn sketches_count_across_slots_and_merge_within_one() -> Result<()> {
         ("PFCOUNT {t}a b", ":4\r\n"),
         ("PFMERGE {t}c {t}a", "+OK\r\n"),
         ("PFCOUNT {t}c", ":3\r\n"),
-        ("PFMERGE {t}c b", "-CROSSSLOT Keys in request don't hash to the same slot\r\n"),
+        ("PFMERGE {t}c b", CROSS_SLOT),
         ("SET {t}s text", "+OK\r\n"),
         ("PFCOUNT {t}s", "-WRONGTYPE Key is not a valid HyperLogLog string value.\r\n"),
     ] {
@@ -527,7 +532,7 @@ async fn functions_are_called_in_their_place_among_other_commands() -> Result<()
         ("FCALL visits 2 k\r\n", "-ERR Number of keys can't be greater than number of args\r\n"),
         ("FCALL visits -1 k\r\n", "-ERR Number of keys can't be negative\r\n"),
         ("FCALL visits one k\r\n", "-ERR Bad number of keys provided\r\n"),
-        ("FCALL visits 2 a b\r\n", "-CROSSSLOT Keys in request don't hash to the same slot\r\n"),
+        ("FCALL visits 2 a b\r\n", CROSS_SLOT),
     ];
     for (request, answer) in refusals {
         client.expect(request, answer).await?;
@@ -557,42 +562,6 @@ async fn functions_are_called_in_their_place_among_other_commands() -> Result<()
         .send("CLIENT REPLY OFF\r\nFCALL visits 1 k\r\nCLIENT REPLY ON\r\nFCALL visits 1 k\r\n")
         .await?;
     client.receive(&format!("+OK\r\n{}", count(4))).await?;
-    fixture.end().await
-}
-
-const NO_MULTI: &str = "-ERR unknown command 'MULTI', with args beginning with: \r\n";
-const NOT_DONE: &str =
-    "-ERR command not executed: it follows MULTI, and transactions are not supported\r\n";
-const ABORTED: &str = "-EXECABORT Transaction discarded because of previous errors.\r\n";
-
-/// What libraries send for a transaction, all at once.
-#[tokio::test(flavor = "multi_thread")]
-async fn nothing_of_a_transaction_is_done_as_there_are_none() -> Result<()> {
-    let fixture = Fixture::start().await?;
-    let mut client = fixture.connect().await?;
-    client.send("MULTI\r\nSET a 1\r\nINCR b\r\nEXEC\r\nSET c 3\r\n").await?;
-    client.receive(&format!("{NO_MULTI}{NOT_DONE}{NOT_DONE}{ABORTED}+OK\r\n")).await?;
-    client.expect("EXISTS a b c\r\n", ":1\r\n").await?;
-    fixture.end().await
-}
-
-/// A value that took long to arrive was once written, as if the client had gone on to other things.
-#[tokio::test(flavor = "multi_thread")]
-async fn nothing_of_a_transaction_is_done_however_slowly_it_comes() -> Result<()> {
-    let fixture = Fixture::start().await?;
-    let mut slow = fixture.connect().await?;
-    slow.send("MULTI\r\n*3\r\n$3\r\nSET\r\n$1\r\na\r\n$4\r\nlo").await?;
-    slow.receive(NO_MULTI).await?;
-    // For longer than a client may be silent between two commands.
-    tokio::time::sleep(Duration::from_millis(1_200)).await;
-    slow.send("ng\r\nEXEC\r\n").await?;
-    slow.receive(&format!("{NOT_DONE}{ABORTED}")).await?;
-    slow.expect("EXISTS a\r\n", ":0\r\n").await?;
-
-    // What this one would say next may belong to its transaction or not: it is to begin anew.
-    let mut silent = fixture.connect().await?;
-    silent.expect("MULTI\r\n", NO_MULTI).await?;
-    silent.expect_end().await?;
     fixture.end().await
 }
 

@@ -1,20 +1,32 @@
-//! OBJECT: how a value is stored.
+//! OBJECT and MEMORY: how a value is stored.
 
-use breccia_store::collection::{Kind, json};
-use breccia_types::kv::Row;
+use breccia_store::collection::{Body, Head, Kind, json};
+use breccia_types::kv::{Direction, Row};
 
 use crate::arguments::Arguments;
+use crate::collection::continue_if;
 use crate::command::{Command, Now, Parsed, kind_of, read_any};
 use crate::encoder::Encoder;
 use crate::error::ReplyError;
 use crate::number::parse_integer;
+use crate::rows::{Outcome, Rows, Value};
 use crate::server::help;
-use crate::table::{Spec, commands, contain, parse};
+use crate::table::{Spec, commands, contain, execute, parse};
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Generic
     "object" -2 [] NO_KEYS contain(SUBCOMMANDS),
         "2.2.3" "O(N)" "Describes how a value is stored.";
+    "memory" -2 [] NO_KEYS contain(MEMORY), "4.0.0" "O(1)" "Estimates the size of a key.";
 };
+
+const MEMORY: &[Spec] = commands! { Generic
+    "memory|usage" -3 [READ] SECOND execute(usage),
+        "4.0.0" "O(1)" "Estimates the size of a key and its value before compression, in bytes.";
+    "memory|help" 2 [LOADING STALE] NO_KEYS parse(help), "4.0.0" "O(1)" "Lists the subcommands.";
+};
+
+/// The number of rows from which the size of a large collection is estimated.
+const SAMPLED_ROWS: usize = 16;
 
 const SUBCOMMANDS: &[Spec] = commands! { Generic
     "object|encoding" 3 [READ KEYSPACE] SECOND parse(encoding),
@@ -62,6 +74,28 @@ fn encoding_of(value: &[u8]) -> &'static str {
     } else {
         "raw"
     }
+}
+
+fn usage(rows: &mut Rows<'_, '_>, arguments: Arguments<'_>, reply: &mut Encoder) -> Outcome {
+    let key = arguments.get(2);
+    let Some(stored) = rows.stored(key)? else {
+        reply.null();
+        return Ok(());
+    };
+    let mut bytes = key.len() + stored.len();
+    if let Some(Value::Collection(Head { kind, body: Body::Large(large), .. })) =
+        rows.entry(key)?.map(|it| it.value)
+    {
+        let (mut sampled, mut sampled_bytes) = (0, 0);
+        rows.scan_member_rows(&rows.place(&large).all(), Direction::Forward, |raw, value| {
+            (sampled, sampled_bytes) = (sampled + 1, sampled_bytes + raw.len() + value.len());
+            Ok(continue_if(sampled < SAMPLED_ROWS))
+        })?;
+        let rows_per_member = if kind == Kind::SortedSet { 2 } else { 1 };
+        bytes += sampled_bytes / sampled.max(1) * large.count * rows_per_member;
+    }
+    reply.count(bytes);
+    Ok(())
 }
 
 fn references(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {

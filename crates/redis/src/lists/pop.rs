@@ -131,7 +131,7 @@ fn blocking_pop(
     let last = arguments.len() - 1;
     let timeout_ms = timeout_ms(rows, arguments.get(last))?;
     let Some(list) = first_ready(rows, arguments, 1..last, Kind::List)? else {
-        block(rows, Kind::List, timeout_ms, Vec::new());
+        block(rows, timeout_ms, Vec::new());
         reply.null_array();
         return Ok(());
     };
@@ -150,7 +150,7 @@ fn pop_many(
     let asked = PopMany::parse(rows, arguments, blocks, ["LEFT", "RIGHT"])?;
     let Some(list) = first_ready(rows, arguments, asked.keys, Kind::List)? else {
         if let Some(timeout_ms) = asked.timeout_ms {
-            block(rows, Kind::List, timeout_ms, Vec::new());
+            block(rows, timeout_ms, Vec::new());
         }
         reply.null_array();
         return Ok(());
@@ -175,7 +175,7 @@ fn move_element(rows: &mut Rows<'_, '_>, arguments: Arguments<'_>, reply: &mut E
     let Some(mut source) = first_ready(rows, arguments, 1..2, Kind::List)? else {
         match timeout_ms {
             Some(timeout_ms) if rows.scope.caller != Caller::Transaction => {
-                block(rows, Kind::List, timeout_ms, Vec::new());
+                block(rows, timeout_ms, Vec::new());
                 reply.null_array();
             }
             _ => reply.null(),

@@ -25,8 +25,6 @@ pub(crate) enum Signal {
     Ranks { database: Database, key: Bytes },
     /// The client's command found nothing, and the client must wait.
     Blocked {
-        /// The kind of collection that the command waits for.
-        kind: Kind,
         /// The longest wait in milliseconds; 0 for no limit.
         timeout_ms: u64,
         /// The command to retry, if it differs from the one that the client sent.
@@ -64,8 +62,8 @@ pub(crate) fn encode<'s>(signals: impl IntoIterator<Item = &'s Signal>) -> Bytes
                 to.put_array(&[RANKS, database.get()]);
                 to.put_bytes(key);
             }
-            Signal::Blocked { kind, timeout_ms, retry } => {
-                to.put_array(&[BLOCKED, *kind as u8]);
+            Signal::Blocked { timeout_ms, retry } => {
+                to.put_u8(BLOCKED);
                 to.put_varint(*timeout_ms);
                 to.put_many(retry, |to, word| to.put_bytes(word));
             }
@@ -99,7 +97,6 @@ fn take(from: &mut Reader) -> Result<Signal, DecodeError> {
         },
         RANKS => Signal::Ranks { database: take_database(from)?, key: from.take_bytes()? },
         BLOCKED => Signal::Blocked {
-            kind: Kind::take(from)?,
             timeout_ms: from.take_varint()?,
             retry: from.take_many(1, Reader::take_bytes)?,
         },

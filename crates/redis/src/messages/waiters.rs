@@ -79,12 +79,14 @@ pub(crate) struct Waiter {
     keys: Vec<Awaited>,
     ticket: u64,
     alarm: Arc<Alarm>,
+    is_blocked: bool,
     /// The batons of the wake-ups that the client is acting on.
     pub(crate) batons: Vec<Baton>,
 }
 
 impl Waiter {
-    /// Joins the queues of keys.
+    /// Joins the queues of keys. A client does so before its first attempt, so that it misses no
+    /// wake-up and keeps its place.
     pub(crate) fn new(hub: Arc<Hub>, keys: Vec<Awaited>) -> Result<Self, ReplyError> {
         let mut state = hub.waiters.0.lock();
         if state.keys + keys.len() > SUBSCRIPTIONS_MAX {
@@ -93,13 +95,19 @@ impl Waiter {
             ));
         }
         state.last_ticket += 1;
-        (state.clients, state.keys) = (state.clients + 1, state.keys + keys.len());
+        state.keys += keys.len();
         let (ticket, alarm) = (state.last_ticket, Arc::<Alarm>::default());
         for key in &keys {
             state.queues.entry(key.clone()).or_default().insert(ticket, Arc::clone(&alarm));
         }
         drop(state);
-        Ok(Self { hub, keys, ticket, alarm, batons: Vec::new() })
+        Ok(Self { hub, keys, ticket, alarm, is_blocked: false, batons: Vec::new() })
+    }
+
+    /// Records that the client's first attempt has found nothing.
+    pub(crate) fn on_blocked(&mut self) {
+        self.hub.waiters.0.lock().clients += usize::from(!self.is_blocked);
+        self.is_blocked = true;
     }
 
     /// Releases the earlier batons, and waits until the client is woken. Cancel-safe.
@@ -113,7 +121,8 @@ impl Waiter {
 impl Drop for Waiter {
     fn drop(&mut self) {
         let mut state = self.hub.waiters.0.lock();
-        (state.clients, state.keys) = (state.clients - 1, state.keys - self.keys.len());
+        state.clients -= usize::from(self.is_blocked);
+        state.keys -= self.keys.len();
         for key in &self.keys {
             if let Some(queue) = state.queues.get_mut(key) {
                 queue.remove(&self.ticket);

@@ -164,7 +164,8 @@ impl ScriptHost<'_, '_, '_> {
             ReplyError::Arity { .. } => {
                 "ERR Wrong number of args calling Redis command from script"
             }
-            _ => NOT_IN_SCRIPT,
+            _ if spec.name == "cluster" => NOT_IN_SCRIPT,
+            _ => UNKNOWN,
         })?;
         if spec.flags.has(flags::NO_SCRIPT) {
             Err(NOT_IN_SCRIPT)

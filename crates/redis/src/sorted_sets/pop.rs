@@ -83,7 +83,7 @@ fn blocking_pop(
     let last = arguments.len() - 1;
     let timeout_ms = timeout_ms(rows, arguments.get(last))?;
     let Some(set) = first_ready(rows, arguments, 1..last, Kind::SortedSet)? else {
-        block(rows, Kind::SortedSet, timeout_ms, Vec::new());
+        block(rows, timeout_ms, Vec::new());
         reply.null_array();
         return Ok(());
     };
@@ -102,7 +102,7 @@ fn pop_many(
     let asked = PopMany::parse(rows, arguments, blocks, ["MIN", "MAX"])?;
     let Some(set) = first_ready(rows, arguments, asked.keys, Kind::SortedSet)? else {
         if let Some(timeout_ms) = asked.timeout_ms {
-            block(rows, Kind::SortedSet, timeout_ms, Vec::new());
+            block(rows, timeout_ms, Vec::new());
         }
         reply.null_array();
         return Ok(());

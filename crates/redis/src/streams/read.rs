@@ -1,6 +1,5 @@
 //! XREAD and XREADGROUP.
 
-use breccia_store::collection::Kind;
 use breccia_types::kv::Direction;
 use breccia_types::strings::StringRefusal;
 use bytes::Bytes;
@@ -76,7 +75,7 @@ pub(super) fn xread(
         }
     }
     if let (0, Some(timeout_ms)) = (found.streams, request.timeout_ms) {
-        blocking::block(rows, Kind::Stream, timeout_ms, retry);
+        blocking::block(rows, timeout_ms, retry);
     }
     found.reply(reply);
     Ok(())
@@ -119,7 +118,7 @@ pub(super) fn xreadgroup(
         stream.save(rows, "")?;
     }
     if let (0, Some(timeout_ms)) = (found.streams, request.timeout_ms) {
-        blocking::block(rows, Kind::Stream, timeout_ms, Vec::new());
+        blocking::block(rows, timeout_ms, Vec::new());
     }
     found.reply(reply);
     Ok(())
@@ -254,7 +253,11 @@ fn open(rows: &Rows<'_, '_>, key: Bytes) -> Outcome<Option<Stream>> {
 
 fn open_group(rows: &Rows<'_, '_>, key: Bytes, name: &[u8]) -> Outcome<(Stream, Group)> {
     let is_blocked = rows.scope.caller == Caller::BlockedClient;
-    match open(rows, key.clone())? {
+    let stream = match open(rows, key.clone()) {
+        Err(ApplyError::Refused(StringRefusal::WrongType)) if is_blocked => None,
+        opened => opened?,
+    };
+    match stream {
         Some(stream) => match Group::open(rows, &stream, name)? {
             Some(group) => return Ok((stream, group)),
             None if is_blocked => {

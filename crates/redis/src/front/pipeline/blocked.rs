@@ -21,7 +21,7 @@ use crate::batch::Mode;
 use crate::front::socket::Socket;
 use crate::messages::signal::{self, Signal};
 use crate::messages::waiters::Waiter;
-use crate::table::Spec;
+use crate::table::{Group, Spec};
 
 /// A blocked client looks at its keys this often even if it is not woken, because a wake-up is lost
 /// if the node of the writer fails, and writes through other protocols send none.
@@ -46,12 +46,29 @@ impl Pipeline {
         socket: &mut Socket,
     ) -> io::Result<()> {
         self.settle().await;
+        let kind = match spec.group {
+            Group::List => Kind::List,
+            Group::SortedSet => Kind::SortedSet,
+            _ => Kind::Stream,
+        };
+        // BLMOVE does not wait for its destination.
+        let sources = if spec.keys.last == 2 { 1 } else { usize::MAX };
+        let keys = spec.key_positions(arguments).take(sources).map(|at| arguments.bytes(at));
+        let keys = keys.map(|key| (self.database, kind, key)).collect();
+        let mut waiter = match Waiter::new(self.front.shared.hub.clone(), keys) {
+            Ok(waiter) => waiter,
+            Err(error) => {
+                self.reply(Err(error));
+                return Ok(());
+            }
+        };
         let (began, first) = (Instant::now(), self.list_of(Mode::Single, spec, arguments, slot));
         let ran = self.run_list(first, spec.is_read()).await;
-        let Some((kind, timeout_ms, retry)) = ran.as_ref().ok().and_then(blocked) else {
+        let Some((timeout_ms, retry)) = ran.as_ref().ok().and_then(blocked) else {
             self.reply_with(ran);
             return Ok(());
         };
+        waiter.on_blocked();
         self.send(socket).await?;
         let retry = (!retry.is_empty()).then(|| Words::new(&retry));
         let list = self.list_of(
@@ -60,17 +77,10 @@ impl Pipeline {
             retry.as_ref().map_or(arguments, Words::arguments),
             slot,
         );
-        // BLMOVE does not wait for its destination.
-        let sources = if spec.keys.last == 2 { 1 } else { usize::MAX };
-        let keys = spec.key_positions(arguments).take(sources).map(|at| arguments.bytes(at));
-        let keys = keys.map(|key| (self.database, kind, key)).collect();
         let wait = Some(timeout_ms).filter(|ms| *ms > 0).map_or(TIMEOUT_MAX, Duration::from_millis);
         let deadline = began + wait.min(TIMEOUT_MAX);
         self.client.on_command(self.calls.position, self.front.node.clock().now());
-        let result = match Waiter::new(self.front.shared.hub.clone(), keys) {
-            Ok(waiter) => self.wait(waiter, (list, spec.is_read()), deadline, socket).await,
-            Err(error) => Err(Interrupt::Failed(error)),
-        };
+        let result = self.wait(waiter, (list, spec.is_read()), deadline, socket).await;
         // The time of the wait is not the time of the command.
         self.calls.since += began.elapsed();
         match result {
@@ -115,14 +125,14 @@ impl Pipeline {
         }
     }
 
-    /// Runs a command as a read until it has a result. The first run covers what was written before
-    /// the client joined the queues of its keys. Cancel-safe.
+    /// Runs a command as a read after each wake-up, until it has a result. Cancel-safe.
     async fn until_ready(
         &mut self,
         waiter: &mut Waiter,
         list: &CommandList,
     ) -> Result<Ran, ReplyError> {
         loop {
+            let _ = timeout(LOOKED_EVERY, waiter.woken()).await;
             match self.read_from_leader(list.clone()).await {
                 Ok(ran) if blocked(&ran).is_none() => return Ok(ran),
                 // The client keeps waiting while its shard is unavailable.
@@ -134,15 +144,14 @@ impl Pipeline {
                 )) => {}
                 Err(error) => return Err(error),
             }
-            let _ = timeout(LOOKED_EVERY, waiter.woken()).await;
         }
     }
 }
 
-/// What a command waits for, if it is blocked: the kind, the timeout and the command to retry.
-fn blocked(ran: &Ran) -> Option<(Kind, u64, Vec<Bytes>)> {
+/// The timeout of a command and the command to retry, if it is blocked.
+fn blocked(ran: &Ran) -> Option<(u64, Vec<Bytes>)> {
     signal::decode(ran.signals.clone()).find_map(|signal| match signal {
-        Signal::Blocked { kind, timeout_ms, retry } => Some((kind, timeout_ms, retry)),
+        Signal::Blocked { timeout_ms, retry } => Some((timeout_ms, retry)),
         _ => None,
     })
 }
