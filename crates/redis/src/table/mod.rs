@@ -246,6 +246,9 @@ impl Spec {
             Some(Right::Write)
         } else if self.flags.has(flags::READ) {
             Some(Right::Read)
+        } else if matches!((self.group, &self.run), (Group::Scripting, Run::Execute(_))) {
+            // These commands are written to the log, even if the script changes no key.
+            Some(Right::Write)
         } else {
             None
         }

@@ -55,6 +55,8 @@ const COMMANDS_FOR_ALL_USERS: &str = "\
     cluster|myid cluster|nodes cluster|shards cluster|slots command|count command|docs command|getkeys \
     command|help command|info command|list config|help echo function|help function|list hello info \
     object|help ping quit readonly readwrite reset select time wait";
+/// The commands that need only the `read` permission, although Redis does not flag them `readonly`.
+const UNFLAGGED_READS: &str = "cluster|countkeysinslot cluster|getkeysinslot";
 /// What the right to read adds to these.
 const FOR_READERS: &str = "\
     GET /v1/tables/{table}, GET /v1/tables/{table}/count, GET /v1/tables/{table}/rows, \
@@ -406,6 +408,7 @@ async fn every_command_asks_for_a_user_and_for_a_right() {
 
     let mut admin = connect(Some(&secured.admin)).await;
     let (mut for_strangers, mut for_users, mut with_keys) = (BTreeSet::new(), BTreeSet::new(), 0);
+    let mut unflagged_reads = BTreeSet::new();
     let listed = admin.ask(&["COMMAND", "LIST"]).await.expect("a list").split_off(1);
     let listed: BTreeSet<_> = listed.iter().map(ToString::to_string).collect();
     let contains = |name: &str| {
@@ -433,9 +436,11 @@ async fn every_command_asks_for_a_user_and_for_a_right() {
             _ => panic!("{name}: {info:?}"),
         };
         let reads = info[5..5 + flags].contains(&Reply::Status("readonly".to_owned()));
-        // Redis has no flag for these.
-        let reads = reads || name.ends_with("keysinslot");
-        assert_eq!(code(Some(&secured.reader), &words).await != "NOPERM", reads, "{name}");
+        let is_for_readers = code(Some(&secured.reader), &words).await != "NOPERM";
+        assert!(is_for_readers || !reads, "{name} only reads");
+        if is_for_readers && !reads {
+            unflagged_reads.insert(name.clone());
+        }
         // That one changes nothing: it succeeds where there is no function.
         let is_served = code(Some(&secured.neighbour), &words).await == "OK";
         assert_eq!(is_served, name == "function|flush", "{name}: another table");
@@ -447,8 +452,10 @@ async fn every_command_asks_for_a_user_and_for_a_right() {
     assert!(with_keys > 30, "{with_keys}");
     let texts =
         |set: &BTreeSet<String>| set.iter().map(String::as_str).collect::<Vec<_>>().join(" ");
-    assert_eq!(texts(&for_strangers), COMMANDS_FOR_STRANGERS);
-    assert_eq!(texts(&for_users), COMMANDS_FOR_ALL_USERS);
+    assert_eq!(
+        [&for_strangers, &for_users, &unflagged_reads].map(texts),
+        [COMMANDS_FOR_STRANGERS, COMMANDS_FOR_ALL_USERS, UNFLAGGED_READS]
+    );
     stop.cancel();
     running.await.expect("no panic").expect("ended");
 }
