@@ -301,7 +301,11 @@ mod tests {
     fn the_first_word_says_who_must_act() {
         let reason = || "r".to_owned();
         for (error, text) in [
-            (RequestError::CrossSlot, "CROSSSLOT Keys in request don't hash to the same slot"),
+            (
+                RequestError::CrossSlot,
+                "CROSSSLOT Keys in request don't hash to the same slot. Give the keys a common \
+                 {hash tag}, or SELECT a database from 1 to 15, where a command can use any keys",
+            ),
             (
                 RequestError::Busy { shard: ShardId::new(1) },
                 "BUSY too many requests are waiting for shard s1; retry after a short wait",

@@ -133,6 +133,7 @@ fn numbered(count: usize, word: impl Fn(usize) -> String) -> String {
 /// The files have the replies of Redis 7.0. An empty line starts over with no keys.
 #[test]
 fn replies_equal_those_of_redis() {
+    let mut differences = Vec::new();
     for recorded in [
         include_str!("../testdata/collections.txt"),
         include_str!("../testdata/streams.txt"),
@@ -142,10 +143,14 @@ fn replies_equal_those_of_redis() {
             let mut shard = Shard::new();
             for line in section.lines().filter(|line| !line.starts_with('#')) {
                 let (command, expected) = line.split_once(" => ").unwrap();
-                assert_eq!(shard.say(command).trim_end(), expected.trim_end(), "{command}");
+                let reply = shard.say(command);
+                if reply.trim_end() != expected.trim_end() {
+                    differences.push(format!("{line}, not {reply}"));
+                }
             }
         }
     }
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
 #[test]

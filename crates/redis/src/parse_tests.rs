@@ -222,6 +222,10 @@ fn connection_commands_carry_their_options() {
         ),
         (
             "CLIENT KILL ID 7 SKIPME no TYPE pubsub",
+            kill(Kill { id: Some(7), subscribers: Some(true), ..Kill::default() }),
+        ),
+        (
+            "CLIENT KILL ID 7 SKIPME no TYPE master",
             kill(Kill { id: Some(7), nobody: true, ..Kill::default() }),
         ),
         ("PING x", Ok(Read::Answer("$1\r\nx\r\n".to_owned()))),

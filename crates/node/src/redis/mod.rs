@@ -38,10 +38,13 @@ impl Node {
         database: Database,
     ) -> BoxFuture<'_, Result<Arc<Table>, RequestError>> {
         Box::pin(async move {
+            // Every connection starts in database 0, so any user may return to it.
+            if database != Database::SPREAD {
+                self.key_prefixes(database)?;
+            }
             if let Ok(table) = self.inner.shared.view.table(database.name()) {
                 return Ok(table);
             }
-            self.key_prefixes(database)?;
             self.refresh().await?;
             self.check_redis_level(Level::REDIS_COLLECTIONS)?;
             let write = MetaWrite::OpenDatabase { number: database.get() };

@@ -169,7 +169,7 @@ fn what_this_build_does_not_know_is_refused_by_name() {
     let reply = |bytes: &'static [u8]| decode_reply(Bytes::from_static(bytes)).unwrap_err();
     assert_eq!(write(&[2, FLUSH]), DecodeError::UnknownVersion { version: 2 });
     assert_eq!(write(&[1, 0]), unknown(1, "operation", 0));
-    assert_eq!(write(&[1, RUN + 1]), unknown(1, "operation", RUN + 1));
+    assert_eq!(write(&[1, COMMANDS + 1]), unknown(1, "operation", COMMANDS + 1));
     assert_eq!(write(&[1, SET, 0, 0, 3, 0, 0]), unknown(4, "condition", 3));
     assert_eq!(write(&[1, SET, 0, 0, 0, 4, 0]), unknown(5, "expiry", 4));
     assert_eq!(write(&[1, SET, 0, 0, 0, 0, 2]), unknown(6, "flag", 2));

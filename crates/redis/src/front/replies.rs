@@ -275,8 +275,8 @@ mod tests {
         let number = |number| Ok(StringReply::Integer(number));
         let refused = || Err(RequestError::CrossSlot);
         replies.fill_in([refused(), refused(), refused(), number(7)]);
-        let all = b"-CROSSSLOT Keys in request don't hash to the same slot\r\n:7\r\n";
-        assert_eq!(replies.ready().bytes().as_ref(), all);
+        let all = format!("-{}\r\n:7\r\n", ReplyError::CrossSlot);
+        assert_eq!(replies.ready().bytes().as_ref(), all.as_bytes());
     }
 
     /// A DEL had removed one key of two, and said that nothing was done.
@@ -296,7 +296,7 @@ mod tests {
         replies.expect(WriteReply::OneOrZero);
         replies.expect(WriteReply::OneOrZero);
         replies.fill_in([Err(RequestError::CrossSlot), Ok(StringReply::Nil)]);
-        let all = b"-CROSSSLOT Keys in request don't hash to the same slot\r\n:0\r\n";
-        assert_eq!(replies.ready().bytes().as_ref(), all);
+        let all = format!("-{}\r\n:0\r\n", ReplyError::CrossSlot);
+        assert_eq!(replies.ready().bytes().as_ref(), all.as_bytes());
     }
 }

@@ -88,10 +88,10 @@ pub(super) fn xtrim(
     if options.end < arguments.len() {
         return Err(ReplyError::Syntax.into());
     }
-    options.check()?;
-    if options.threshold.is_none() {
+    if options.threshold.is_none() && matches!(options.limit, None | Some(0)) {
         return reject("ERR syntax error, XTRIM must be called with a trimming strategy");
     }
+    options.check()?;
     let mut trimmed = 0;
     if let Some(mut stream) = Stream::open(rows, arguments.bytes(1))? {
         trimmed = options.trim(rows, &mut stream)?;

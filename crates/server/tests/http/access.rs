@@ -50,13 +50,19 @@ const METHODS_FOR_ALL_USERS: [&str; 7] = [
 ];
 const COMMANDS_FOR_STRANGERS: &str = "auth quit reset";
 const COMMANDS_FOR_ALL_USERS: &str = "\
-    acl|cat acl|genpass acl|help acl|whoami asking auth client|getname client|getredir client|help client|id client|info \
-    client|no-touch client|reply client|setinfo client|setname cluster|help cluster|info cluster|keyslot \
-    cluster|myid cluster|nodes cluster|shards cluster|slots command|count command|docs command|getkeys \
-    command|help command|info command|list config|help echo function|help function|list hello info \
-    object|help ping quit readonly readwrite reset select time wait";
+    acl|cat acl|genpass acl|help acl|whoami asking auth client|getname client|getredir client|help \
+    client|id client|info client|no-touch client|reply client|setinfo client|setname cluster|help \
+    cluster|info cluster|keyslot cluster|myid cluster|nodes cluster|shards cluster|slots \
+    command|count command|docs command|getkeys command|help command|info command|list config|help \
+    discard echo exec function|help function|list hello info memory|help multi object|help ping \
+    pubsub|help pubsub|numpat pubsub|numsub pubsub|shardnumsub punsubscribe quit readonly \
+    readwrite reset role script|help script|kill sentinel|get-master-addr-by-name sentinel|help \
+    sentinel|master sentinel|masters sentinel|replicas sentinel|sentinels sentinel|slaves \
+    sunsubscribe time unsubscribe unwatch wait xgroup|help xinfo|help";
 /// The commands that need only the `read` permission, although Redis does not flag them `readonly`.
-const UNFLAGGED_READS: &str = "cluster|countkeysinslot cluster|getkeysinslot";
+const UNFLAGGED_READS: &str = "\
+    cluster|countkeysinslot cluster|getkeysinslot psubscribe pubsub|channels pubsub|shardchannels \
+    select ssubscribe subscribe watch";
 /// What the right to read adds to these.
 const FOR_READERS: &str = "\
     GET /v1/tables/{table}, GET /v1/tables/{table}/count, GET /v1/tables/{table}/rows, \
@@ -408,7 +414,7 @@ async fn every_command_asks_for_a_user_and_for_a_right() {
 
     let mut admin = connect(Some(&secured.admin)).await;
     let (mut for_strangers, mut for_users, mut with_keys) = (BTreeSet::new(), BTreeSet::new(), 0);
-    let mut unflagged_reads = BTreeSet::new();
+    let (mut unflagged_reads, mut for_neighbours) = (BTreeSet::new(), BTreeSet::new());
     let listed = admin.ask(&["COMMAND", "LIST"]).await.expect("a list").split_off(1);
     let listed: BTreeSet<_> = listed.iter().map(ToString::to_string).collect();
     let contains = |name: &str| {
@@ -441,9 +447,9 @@ async fn every_command_asks_for_a_user_and_for_a_right() {
         if is_for_readers && !reads {
             unflagged_reads.insert(name.clone());
         }
-        // That one changes nothing: it succeeds where there is no function.
-        let is_served = code(Some(&secured.neighbour), &words).await == "OK";
-        assert_eq!(is_served, name == "function|flush", "{name}: another table");
+        if code(Some(&secured.neighbour), &words).await == "OK" {
+            for_neighbours.insert(name.clone());
+        }
         if info[5 + flags] != Reply::Number(0) {
             with_keys += 1;
             assert_ne!(code(Some(&secured.shop), &words).await, "OK", "{name}: not the shop's key");
@@ -452,9 +458,10 @@ async fn every_command_asks_for_a_user_and_for_a_right() {
     assert!(with_keys > 30, "{with_keys}");
     let texts =
         |set: &BTreeSet<String>| set.iter().map(String::as_str).collect::<Vec<_>>().join(" ");
+    // FUNCTION FLUSH changes nothing: it succeeds if there is no function.
     assert_eq!(
-        [&for_strangers, &for_users, &unflagged_reads].map(texts),
-        [COMMANDS_FOR_STRANGERS, COMMANDS_FOR_ALL_USERS, UNFLAGGED_READS]
+        [&for_strangers, &for_users, &unflagged_reads, &for_neighbours].map(texts),
+        [COMMANDS_FOR_STRANGERS, COMMANDS_FOR_ALL_USERS, UNFLAGGED_READS, "function|flush"]
     );
     stop.cancel();
     running.await.expect("no panic").expect("ended");
