@@ -173,8 +173,8 @@ fn what_this_build_does_not_know_is_refused_by_name() {
     assert_eq!(write(&[1, SET, 0, 0, 3, 0, 0]), unknown(4, "condition", 3));
     assert_eq!(write(&[1, SET, 0, 0, 0, 4, 0]), unknown(5, "expiry", 4));
     assert_eq!(write(&[1, SET, 0, 0, 0, 0, 2]), unknown(6, "flag", 2));
-    assert_eq!(reply(&[1, 7]), unknown(1, "reply", 7));
-    assert_eq!(reply(&[1, reply::REFUSED, 10]), unknown(2, "refusal", 10));
+    assert_eq!(reply(&[1, 8]), unknown(1, "reply", 8));
+    assert_eq!(reply(&[1, reply::REFUSED, 11]), unknown(2, "refusal", 11));
     // RENAME is a command, and not one that is read where it is applied.
     assert_eq!(write(b"\x01\x15\x06rename\0\0"), DecodeError::OutOfRange { at: 2 });
 }
