@@ -5,7 +5,7 @@
 //! ```
 //!
 //! The upper four bits of the head are the format, which is 2 for a Redis
-//! [collection](crate::collection) and 1 for any other row. Bit 0 is set if an expiry follows. Bit
+//! [collection] and 1 for any other row. Bit 0 is set if an expiry follows. Bit
 //! 1 is set if this version is a deletion (versioned tables only). An empty value therefore takes
 //! one byte, and differs from a missing row. In a monoid table, the value is an encoded state,
 //! which has its own format version.
