@@ -26,22 +26,38 @@ impl Account {
     }
 }
 
+/// Whether a reservation belongs to the operator that merges sorted partitions.
+///
+/// That operator holds one batch of each partition and cannot spill, and it starts only after the
+/// sorts below it have taken all they can for merging their files. Like other batches that pass
+/// between operators, its batches are therefore charged to the account but not to the pool.
+fn is_passing(reservation: &MemoryReservation) -> bool {
+    reservation.consumer().name().starts_with("SortPreservingMergeExec")
+}
+
 impl MemoryPool for Pool {
     fn name(&self) -> &str {
         "query"
     }
 
-    fn grow(&self, _: &MemoryReservation, additional: usize) {
-        self.reserved.fetch_add(additional, Ordering::Relaxed);
+    fn grow(&self, reservation: &MemoryReservation, additional: usize) {
+        if !is_passing(reservation) {
+            self.reserved.fetch_add(additional, Ordering::Relaxed);
+        }
         self.account.ledger().add(self.account.id, additional);
     }
 
-    fn shrink(&self, _: &MemoryReservation, bytes: usize) {
-        self.reserved.fetch_sub(bytes, Ordering::Relaxed);
+    fn shrink(&self, reservation: &MemoryReservation, bytes: usize) {
+        if !is_passing(reservation) {
+            self.reserved.fetch_sub(bytes, Ordering::Relaxed);
+        }
         self.account.ledger().release(self.account.id, bytes);
     }
 
     fn try_grow(&self, reservation: &MemoryReservation, additional: usize) -> Result<()> {
+        if is_passing(reservation) {
+            return self.account.take(additional);
+        }
         let (needed, mut limit) = (self.reserved().saturating_add(additional), self.limit);
         // An operator keeps its memory while it emits its rows. It therefore spills early enough to
         // leave a third of what is available for the operators that consume them.

@@ -110,3 +110,16 @@ async fn joins_that_spill_return_what_datafusion_alone_returns() {
     assert_eq!(node.scratch().map(|scratch| scratch.used_bytes()), Some(0));
     node.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sorts_that_spill_leave_memory_for_merging_their_partitions() {
+    let (node, _data) = on_disk(8).await;
+    let reference = fill(&node).await;
+    let query = "select l.id as x, r.id from a l join b r on l.k = r.k order by 2, 1";
+    // How much the sorts take depends on the limit and on the order in which the shards respond.
+    for kibibytes in (512..768).step_by(16) {
+        let sql = sql_with(&node, Limits { memory_bytes: kibibytes << 10, ..Limits::default() });
+        compare(&sql, &reference, [query.to_owned()]).await;
+    }
+    node.shutdown().await;
+}
