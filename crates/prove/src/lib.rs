@@ -22,6 +22,8 @@ pub mod workload;
 
 mod wallet;
 
+mod redis;
+
 pub mod nemesis;
 
 pub mod run;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail};
 use breccia_prove::cluster::ClusterConfig;
 use breccia_prove::nemesis::{BACKUP_ARGUMENTS, Fault, Patience};
-use breccia_prove::run::{RunConfig, run, run_wallet};
+use breccia_prove::run::{Extras, RunConfig, run_with};
 use breccia_prove::workload::WorkloadConfig;
 use breccia_testkit::process::allow_many_files;
 use clap::Parser;
@@ -18,7 +18,8 @@ use tokio::signal::unix::{SignalKind, signal};
 const INSIDE: &str = "BRECCIA_PROVE_INSIDE";
 
 /// Runs a cluster and injects faults while clients of all protocols work on the same keys, then
-/// checks that their history is linearizable and that no acknowledged write was lost.
+/// checks that their history is linearizable and that no acknowledged write was lost. Further
+/// clients run queues, transfers and counters on Redis collections, transactions and scripts.
 ///
 /// Exits with 0 if all guarantees held. Otherwise it exits with 1, includes the counterexample in
 /// the report, and keeps the nodes' logs and data. Faults that cut links or fill disks require user
@@ -37,6 +38,10 @@ struct Arguments {
     /// be that example
     #[arg(long, conflicts_with = "service")]
     wallet: bool,
+    /// Omit the queues, transfers and counters, for a binary that lacks Redis collections,
+    /// transactions or scripts
+    #[arg(long)]
+    strings_only: bool,
     /// Use TLS between nodes, and rotate their CA continuously
     #[arg(long)]
     tls: bool,
@@ -60,7 +65,7 @@ struct Arguments {
     /// Also allow faults that the cluster cannot survive, to verify that violations are detected
     #[arg(long)]
     beyond_promises: bool,
-    /// Operations per second
+    /// Operations per second on the shared keys; the queues, transfers and counters scale with it
     #[arg(long, default_value_t = 400)]
     rate: u32,
     /// Number of clients per protocol
@@ -156,12 +161,8 @@ fn prove(arguments: &Arguments) -> Result<ExitCode> {
     println!("seed {}", config.workload.seed);
     let runtime = tokio::runtime::Runtime::new()?;
     let say = |line: &str| println!("{line}");
-    let running = async {
-        match arguments.wallet {
-            true => run_wallet(config, say).await,
-            false => run(config, say).await,
-        }
-    };
+    let extras = Extras { wallet: arguments.wallet, redis: !arguments.strings_only };
+    let running = run_with(config, extras, say);
     let report = runtime.block_on(async {
         tokio::select! {
             report = running => report,

@@ -11,6 +11,7 @@ use crate::checker::{Counterexample, Verdict, check};
 use crate::cluster::{Cluster, ClusterConfig};
 use crate::history::{Key, Operation, Protocol};
 use crate::nemesis::{Fault, Happened, Patience, Planner, Step, check_room, inject};
+use crate::redis::RedisWorkloads;
 use crate::wallet::{Bank, Wallet};
 use crate::workload::{Counts, Workload, WorkloadConfig};
 
@@ -99,29 +100,38 @@ pub struct Report {
     pub kept: Option<PathBuf>,
 }
 
-/// Runs all of it. Tells what happens by `say`.
+/// The workloads that run beside the clients whose histories are checked.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Extras {
+    /// Whether clients move money between the accounts of `examples/wallet`, which the nodes must
+    /// run, and a mock bank. The accounts are audited at the end and in every backup.
+    pub wallet: bool,
+    /// Whether clients run queues, transfers and counters on Redis collections, transactions and
+    /// scripts, which the nodes must support.
+    pub redis: bool,
+}
+
+/// Runs all of it, without [`Extras`]. Tells what happens by `say`.
 ///
 /// # Errors
 /// If the cluster cannot be started; what goes wrong later is in the report.
 pub async fn run(config: RunConfig, say: impl FnMut(&str)) -> Result<Report> {
-    run_with(config, None, say).await
+    run_with(config, Extras::default(), say).await
 }
 
-/// Like [`run`], for nodes that run `examples/wallet`. Additional clients move money between its
-/// accounts and a mock bank, and the accounts are audited at the end and in every backup.
+/// Like [`run`], with additional workloads.
 ///
 /// # Errors
 /// If the cluster or the bank cannot be started; later problems are in the report.
-pub async fn run_wallet(config: RunConfig, say: impl FnMut(&str)) -> Result<Report> {
-    let bank = Bank::open(config.cluster.has_network).await?;
-    run_with(config, Some(bank), say).await
-}
-
-async fn run_with(
+pub async fn run_with(
     config: RunConfig,
-    bank: Option<Bank>,
+    extras: Extras,
     mut say: impl FnMut(&str),
 ) -> Result<Report> {
+    let bank = match extras.wallet {
+        true => Some(Bank::open(config.cluster.has_network).await?),
+        false => None,
+    };
     let start = Instant::now();
     let environment = Vec::from_iter(bank.as_ref().map(Bank::variable));
     let mut cluster =
@@ -138,6 +148,7 @@ async fn run_with(
     let mut running = Running {
         config: &config,
         workload,
+        redis: None,
         findings: Findings::default(),
         happened: Vec::new(),
         say: &mut say,
@@ -151,7 +162,11 @@ async fn run_with(
             Err(error) => running.trouble(format!("cannot open the accounts: {error:#}")),
         }
     }
+    if extras.redis {
+        running.start_redis(&cluster).await;
+    }
     running.until_the_end(&mut cluster).await;
+    running.check_redis().await;
     running.audit().await;
     running.judge(&mut cluster).await;
     let Running { workload, mut findings, happened, .. } = running;
@@ -171,6 +186,7 @@ async fn run_with(
 struct Running<'a> {
     config: &'a RunConfig,
     workload: Workload,
+    redis: Option<RedisWorkloads>,
     findings: Findings,
     happened: Vec<Happened>,
     say: &'a mut dyn FnMut(&str),
@@ -180,6 +196,18 @@ impl Running<'_> {
     fn trouble(&mut self, trouble: String) {
         (self.say)(&format!("PROBLEM: {trouble}"));
         self.findings.troubles.push(trouble);
+    }
+
+    async fn start_redis(&mut self, cluster: &Cluster) {
+        let RunConfig { workload, patience, .. } = self.config;
+        let targets = cluster.targets(workload.deadline);
+        match RedisWorkloads::start(targets, workload, patience.writable).await {
+            Ok(redis) => self.redis = Some(redis),
+            Err(error) => self.trouble(format!(
+                "{error:#}; if the binary lacks Redis collections, transactions or scripts, pass \
+                 --strings-only"
+            )),
+        }
     }
 
     /// Has faults happen until the time is over, or something is found.
@@ -239,8 +267,20 @@ impl Running<'_> {
         for (node, how) in cluster.ended_by_themselves() {
             self.trouble(format!("node {node} exited unexpectedly: {how}"));
         }
-        for unexpected in self.workload.take_unexpected() {
+        let of_redis = self.redis.as_ref().map(RedisWorkloads::take_unexpected).unwrap_or_default();
+        for unexpected in self.workload.take_unexpected().into_iter().chain(of_redis) {
             self.trouble(format!("unexpected response: {unexpected}"));
+        }
+    }
+
+    /// Stops the Redis workloads, if they run, and checks their final state.
+    async fn check_redis(&mut self) {
+        let Some(redis) = &mut self.redis else { return };
+        for checked in redis.finish(LAST_LOOK_WITHIN).await {
+            match checked {
+                Ok(summary) => (self.say)(&summary),
+                Err(error) => self.trouble(format!("{error:#}")),
+            }
         }
     }
 

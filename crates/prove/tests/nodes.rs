@@ -41,6 +41,9 @@ fn assert_good(output: &Output) {
     let complained = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{said}\n{complained}");
     assert!(said.contains("all guarantees held"), "{said}");
+    for workload in ["queues", "transfers", "counters"] {
+        assert!(said.contains(&format!("the {workload} passed their check")), "{said}");
+    }
 }
 
 #[test]

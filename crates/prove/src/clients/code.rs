@@ -28,12 +28,13 @@ pub(super) fn outcome_of_status(status: &Status) -> Result<Outcome, Outcome> {
 }
 
 /// What an error reply of the Redis protocol means.
-pub(super) fn outcome_of_reply(error: &str) -> Outcome {
+pub(crate) fn outcome_of_reply(error: &str) -> Outcome {
     let text = error.to_owned();
     match error.split(' ').next().unwrap_or_default() {
         // A node that shuts down may have applied what it had begun.
         "CLUSTERDOWN" if error.contains("shutting down") => Outcome::Unknown(text),
         "BUSY" | "MISCONF" | "CLUSTERDOWN" | "MOVED" | "ASK" | "LOADING" => Outcome::Refused(text),
+        "NOSCRIPT" | "EXECABORT" => Outcome::Refused(text),
         "ERR" if error.contains("max number of clients") => Outcome::Refused(text),
         // Only numbers are counted up, and what is wrong with a request is not sent.
         "ERR" | "WRONGTYPE" | "CROSSSLOT" => Outcome::Unexpected(text),
@@ -66,6 +67,8 @@ mod tests {
                  applied",
                 Some(false),
             ),
+            ("NOSCRIPT No matching script. Please use EVAL.", Some(true)),
+            ("EXECABORT Transaction discarded because of previous errors.", Some(true)),
             ("IOERR storage error: EIO", Some(false)),
             ("ERR value is not an integer or out of range", None),
             ("ERR internal error, please report it: x", None),

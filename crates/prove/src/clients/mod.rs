@@ -20,6 +20,7 @@ pub use breccia_testkit::faults::Address;
 pub use breccia_testkit::http::{HttpConnection, HttpError, Reply};
 use tokio::time::timeout;
 
+pub(crate) use self::code::outcome_of_reply;
 pub use self::grpc::GrpcDriver;
 pub use self::resp::RespDriver;
 pub use self::rest::RestDriver;
