@@ -12,7 +12,7 @@ use rilua::vm::string::LuaString;
 use rilua::{LuaError, LuaResult, RustFn, Val, runtime_error};
 
 use crate::tables::TableRef;
-use crate::{hashing, meter, number};
+use crate::{meter, number, strings};
 
 pub(crate) type StringRef = GcRef<LuaString>;
 
@@ -76,7 +76,7 @@ pub(crate) fn owned_string(lua: &mut LuaState, index: usize) -> LuaResult<Vec<u8
 pub(crate) fn convert_to_string(lua: &mut LuaState, slot: usize) -> LuaResult<StringRef> {
     meter::charge(FORMAT_COST)?;
     let text = display(lua, lua.stack_get(slot)).into_owned();
-    let text = lua.gc.intern_string(&text);
+    let text = strings::intern(lua, &text);
     lua.stack_set(slot, Val::Str(text));
     Ok(text)
 }
@@ -108,10 +108,7 @@ pub(crate) fn to_number(lua: &mut LuaState, value: Val) -> Option<f64> {
 
 pub(crate) fn new_string(lua: &mut LuaState, text: &[u8]) -> LuaResult<Val> {
     meter::reserve(lua, text.len())?;
-    let strings_before = lua.gc.string_arena.len();
-    let text = lua.gc.intern_string(text);
-    hashing::charge_interning(lua, text, strings_before)?;
-    Ok(Val::Str(text))
+    Ok(Val::Str(strings::intern(lua, text)))
 }
 
 pub(crate) fn function(lua: &mut LuaState, func: RustFn, upvalues: Vec<Val>) -> Val {
@@ -145,7 +142,7 @@ pub(crate) fn finish_string(lua: &mut LuaState, text: &[u8]) -> LuaResult<u32> {
 
 /// Calls a Lua value and returns its first result. The call may collect garbage.
 pub(crate) fn call(lua: &mut LuaState, function: Val, arguments: &[Val]) -> LuaResult<Val> {
-    meter::charge(1)?;
+    meter::with(|meter| meter.charge(1 + meter.metamethod_cost.get()))?;
     let slot = lua.top;
     lua.push(function);
     arguments.iter().for_each(|&value| lua.push(value));

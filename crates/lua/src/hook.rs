@@ -6,7 +6,7 @@ use rilua::vm::state::{LuaState, MASK_COUNT};
 use rilua::{LuaResult, Val, runtime_error};
 
 use crate::meter::{self, COPIED_PER_UNIT, Meter, SCANNED_PER_UNIT};
-use crate::{frame, hashing, tables};
+use crate::{concatenation, frame, strings, tables};
 
 pub(crate) fn install(lua: &mut LuaState) {
     meter::disable_automatic_collection(lua);
@@ -16,41 +16,53 @@ pub(crate) fn install(lua: &mut LuaState) {
     lua.hook.hook_count = 1;
 }
 
+/// Returns whether the frame at `level`, counted from the bottom, belongs to the hook.
+pub(crate) fn owns_frame(lua: &LuaState, level: usize) -> bool {
+    lua.call_stack.get(level).is_some_and(|info| lua.stack_get(info.func) == lua.hook.hook_func)
+}
+
 fn before_instruction(lua: &mut LuaState) -> LuaResult<u32> {
     meter::with(|meter| {
-        if let Some((slot, power)) = meter.power.take() {
-            lua.stack_set(slot, Val::Num(power));
+        if let Some((slot, result)) = meter.result.take() {
+            lua.stack_set(slot, result);
         }
         if let Some((slot, strings_before)) = meter.concatenation.take()
             && let Val::Str(text) = lua.stack_get(slot)
         {
-            hashing::charge_interning(lua, text, strings_before)?;
+            let text = strings::deduplicate(lua, text, strings_before);
+            lua.stack_set(slot, Val::Str(text));
         }
+        // A collection can clear weak entries, so it must precede the inspection of a table.
+        meter.make_room(lua, 0)?;
         let step = Step::next(lua).ok_or_else(|| runtime_error("no instruction to run"))?;
-        meter.charge(1 + step.extra_cost())?;
+        meter.charge(1 + meter.metamethod_cost.get() + step.extra_cost())?;
         let Step { instruction, base, .. } = step;
         let target = base + instruction.a() as usize;
-        let mut bytes = 0;
         match instruction.opcode() {
             OpCode::SetGlobal => return Err(runtime_error(tables::READ_ONLY)),
             OpCode::SetTable => {
-                if let Val::Table(table) = lua.stack_get(target) {
-                    if meter.read_only.borrow().contains(&table) {
-                        return Err(runtime_error(tables::READ_ONLY));
-                    }
-                    hashing::charge_insertion(lua, table, step.operand(instruction.b()))?;
+                let key = step.operand(instruction.b());
+                tables::prepare_assignment(lua, lua.stack_get(target), key)?;
+            }
+            OpCode::GetTable | OpCode::OpSelf => {
+                let (object, key) = step.operands();
+                tables::charge_indexing(lua, object, key)?;
+            }
+            OpCode::Len => {
+                if let Val::Table(table) = step.operand(instruction.b()) {
+                    tables::length(lua, table);
+                    meter.charge(0)?;
                 }
             }
             OpCode::Pow => {
                 let operands = step.operands();
                 prepare_power(lua, meter, target, operands);
             }
-            OpCode::Concat => bytes = prepare_concat(lua, base, instruction)?,
+            OpCode::Concat => {
+                let slots = (base + instruction.b() as usize, base + instruction.c() as usize);
+                concatenation::prepare(lua, meter, target, slots)?;
+            }
             _ => {}
-        }
-        meter.make_room(lua, bytes)?;
-        if bytes >= hashing::SAMPLED_BYTES_MIN {
-            meter.concatenation.set(Some((target, lua.gc.string_arena.len())));
         }
         Ok(0)
     })
@@ -139,29 +151,6 @@ fn prepare_power(lua: &mut LuaState, meter: &Meter, target: usize, operands: (Va
     if let Some(base) = frame::to_number(lua, operands.0)
         && let Some(exponent) = frame::to_number(lua, operands.1)
     {
-        meter.power.set(Some((target, libm::pow(base, exponent))));
+        meter.result.set(Some((target, Val::Num(libm::pow(base, exponent)))));
     }
-}
-
-/// Charges for a concatenation and returns the size of its result.
-fn prepare_concat(lua: &mut LuaState, base: usize, instruction: Instruction) -> LuaResult<usize> {
-    let slots = base + instruction.b() as usize..=base + instruction.c() as usize;
-    let is_plain =
-        slots.clone().all(|slot| matches!(lua.stack_get(slot), Val::Str(_) | Val::Num(_)));
-    let mut bytes = 0;
-    for slot in slots {
-        match lua.stack_get(slot) {
-            Val::Str(text) => bytes += frame::bytes(lua, text).len(),
-            // The operands are temporaries. Converting them here avoids the interpreter's own
-            // formatting, which calls the system's `log10`.
-            Val::Num(_) if is_plain => {
-                let text = frame::convert_to_string(lua, slot)?;
-                bytes += frame::bytes(lua, text).len();
-            }
-            _ => meter::charge(4)?,
-        }
-    }
-    meter::check_size(bytes)?;
-    meter::charge_copy(bytes)?;
-    Ok(bytes)
 }

@@ -7,18 +7,21 @@
 
 mod limits;
 
+mod complexity;
 mod digest;
 mod folding;
 mod script;
 
 mod run;
 
+mod concatenation;
 mod hashing;
 mod hook;
 mod meter;
 
 mod frame;
 mod number;
+mod strings;
 mod tables;
 
 mod globals;

@@ -3,6 +3,13 @@
 /// Size of a script's source, or of a chunk passed to `loadstring`.
 pub const SOURCE_BYTES_MAX: usize = 256 << 10;
 
+/// Uses of `and`, `or`, `elseif` and `break` in a script, or in a chunk passed to `loadstring`.
+pub(crate) const BRANCHES_MAX: usize = 4096;
+
+/// Estimated comparisons with variables in scope that resolving the names of one source takes. A
+/// source that defines no function cannot reach this limit.
+pub(crate) const NAME_COMPARISONS_MAX: usize = 32_000_000;
+
 /// Size of a script's live values by the interpreter's estimate, and size of its reply.
 pub const MEMORY_BYTES_MAX: usize = 64 << 20;
 

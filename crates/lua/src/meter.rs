@@ -7,15 +7,17 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
+use rilua::vm::metatable::TMS;
 use rilua::vm::proto::Proto;
 use rilua::vm::state::LuaState;
-use rilua::{LuaError, LuaResult};
+use rilua::{LuaError, LuaResult, Val};
 use scoped_tls_hkt::scoped_thread_local;
 
-use crate::Stopped;
-use crate::hashing::{self, Hashing};
+use crate::hashing::Hashing;
 use crate::limits::MEMORY_BYTES_MAX;
-use crate::tables::TableRef;
+use crate::strings::LongStrings;
+use crate::tables::{self, TableRef};
+use crate::{Stopped, frame};
 
 /// Bytes that one unit of fuel copies or compares.
 pub(crate) const COPIED_PER_UNIT: usize = 64;
@@ -32,12 +34,15 @@ pub(crate) struct Meter {
     next_collection_bytes: Cell<usize>,
     buffered_bytes: Cell<usize>,
     bytecode_bytes: Cell<usize>,
-    /// The stack slot and the portable result of the `^` that has just run.
-    pub(crate) power: Cell<Option<(usize, f64)>>,
+    /// A stack slot, and the value that replaces the result of the instruction that has just run.
+    pub(crate) result: Cell<Option<(usize, Val)>>,
     /// The stack slot of the long concatenation that has just run, and the number of strings
     /// before it.
     pub(crate) concatenation: Cell<Option<(usize, u32)>>,
+    /// The extra cost of each instruction and call, for searching the slowest metatable.
+    pub(crate) metamethod_cost: Cell<usize>,
     pub(crate) hashing: RefCell<Hashing>,
+    pub(crate) long_strings: RefCell<LongStrings>,
     pub(crate) read_only: RefCell<Vec<TableRef>>,
     /// For each large table's index, the hash node that `next` returned last.
     pub(crate) cursors: RefCell<BTreeMap<u32, u32>>,
@@ -53,9 +58,11 @@ impl Meter {
             next_collection_bytes: Cell::new(FIRST_COLLECTION_BYTES),
             buffered_bytes: Cell::new(0),
             bytecode_bytes: Cell::new(0),
-            power: Cell::new(None),
+            result: Cell::new(None),
             concatenation: Cell::new(None),
+            metamethod_cost: Cell::new(0),
             hashing: RefCell::default(),
+            long_strings: RefCell::default(),
             read_only: RefCell::default(),
             cursors: RefCell::default(),
         }
@@ -144,7 +151,11 @@ pub(crate) fn collect(lua: &mut LuaState) -> LuaResult<()> {
         gc.upvalues.capacity(),
     ];
     charge(slots.iter().map(|&count| count as usize).sum::<usize>() / 2 + lua.top / 8)?;
-    for (_, table, _) in gc.tables.iter() {
+    for (reference, table, _) in gc.tables.iter() {
+        // The collector scans the whole mode string again for each table.
+        if let Val::Str(mode) = tables::metamethod(lua, Val::Table(reference), TMS::Mode) {
+            charge_copy(frame::bytes(lua, mode).len())?;
+        }
         charge((table.array_len() + table.hash_size() as usize) / SCANNED_PER_UNIT)?;
     }
     for (_, closure, _) in gc.closures.iter() {
@@ -152,7 +163,10 @@ pub(crate) fn collect(lua: &mut LuaState) -> LuaResult<()> {
     }
     let result = lua.full_gc();
     disable_automatic_collection(lua);
-    hashing::recount_strings(lua);
+    with(|meter| {
+        meter.hashing.borrow_mut().sweep(lua);
+        meter.long_strings.borrow_mut().sweep(lua);
+    });
     lua.gc.gc_state.total_bytes += content_bytes(lua);
     result
 }

@@ -10,8 +10,9 @@ use rilua::vm::proto::Proto;
 use rilua::vm::state::LuaState;
 use rilua::{LuaResult, ProtoRef, Val};
 
+use crate::complexity::Complexity;
 use crate::limits::{CACHE_BYTES_MAX, COMPILER_STACK_BYTES, SOURCE_BYTES_MAX};
-use crate::{Digest, folding};
+use crate::{Digest, folding, strings};
 
 /// A compiled script. Clones share the bytecode.
 #[derive(Clone, Debug)]
@@ -161,6 +162,7 @@ impl Chunk {
 fn compile_portably(source: &[u8], name: &str) -> LuaResult<ProtoRef> {
     // The space keeps the lexer from skipping a first line that starts with `#`.
     let source = [b" ", source].concat();
+    Complexity::of(&source).check()?;
     // Compiling the original first makes syntax errors quote the author's text.
     let main = rilua::compiler::compile(&source, name)?;
     match folding::protect_powers(&source)? {
@@ -183,7 +185,7 @@ fn intern_constants(lua: &mut LuaState, proto: &Proto) -> ProtoRef {
     let mut constants = proto.constants.clone();
     for (index, text) in &proto.string_pool {
         if let Some(constant) = constants.get_mut(*index as usize) {
-            *constant = Val::Str(lua.gc.intern_string(text));
+            *constant = Val::Str(strings::intern(lua, text));
         }
     }
     Arc::new(Proto {

@@ -14,6 +14,11 @@ impl Host for Mock {
             b"ping" => b"+PONG\r\n".to_vec(),
             b"echo" => [format!("${}\r\n", words[1].len()).as_bytes(), &words[1], b"\r\n"].concat(),
             b"raw" => words[1].clone(),
+            b"documents" => {
+                let document = |id| format!(r#"{{"id":{id:06},"p":"{}"}}"#, "x".repeat(500));
+                let items = (0..8000).map(document).map(|it| format!("${}\r\n{it}\r\n", it.len()));
+                format!("*8000\r\n{}", items.collect::<String>()).into_bytes()
+            }
             b"protocol" => format!(":{}\r\n", 2 + u8::from(is_resp3)).into_bytes(),
             b"abort" => return Err(Aborted),
             b"panic" => panic!("the host failed"),
@@ -112,7 +117,6 @@ fn endless_work_runs_out_of_fuel() {
         "local s = ('1'):rep(1e5) for i = 1, 100 do local n = s + 1 end",
         "local s = ('1'):rep(1e5) for i = 1, 100 do local b = s < s end",
         "local t = {('a'):rep(4000):byte(1, -1)} for i = 1, 1000 do unpack(t) end",
-        "local p = ('a'):rep(200) for i = 1, 2000 do local s = p .. i .. p end",
         "local t = {('a'):rep(7000):byte(1, -1)} for i = 1, 500 do t[-i] = 1 t[-i] = nil end",
         "for i = 1, 100 do loadstring('') end",
     ];
@@ -238,4 +242,234 @@ fn the_deepest_nesting_fits_in_half_of_a_two_mebibyte_stack() {
         assert!(reply("local function f() f() end f()", &CALL).contains("stack overflow"));
     };
     std::thread::Builder::new().stack_size(1 << 20).spawn(check).unwrap().join().unwrap();
+}
+
+/// Returns the fuel that a script uses, which must end without an error.
+fn fuel(source: &str) -> u64 {
+    let finished = finish(source, &CALL);
+    let reply = finished.outcome.expect(source);
+    assert!(!reply.starts_with(b"-"), "{source}: {}", reply.escape_ascii());
+    finished.fuel_used
+}
+
+/// Returns the average fuel for a run of `statement` after `setup`. The statement can use `i`.
+fn fuel_per_run(setup: &str, statement: &str) -> u64 {
+    let total = |runs: u64| fuel(&format!("{setup} for i = 1, {runs} do {statement} end"));
+    (total(10) - total(0)) / 10
+}
+
+#[test]
+fn the_result_of_a_concat_metamethod_is_charged() {
+    for method in ["function() return b end", "rawget"] {
+        let setup = format!(
+            "local b = ('x'):rep(64e3)
+            local o = setmetatable({{[''] = b}}, {{__concat = {method}}})"
+        );
+        assert!(fuel_per_run(&setup, "local x = 'a' .. o .. ''") > 1000, "{method}");
+    }
+    let setup = "local b = ('x'):rep(1e6)
+        local o = setmetatable({}, {__concat = function() return 'o' end})";
+    assert!(fuel_per_run(setup, "local x = 'a' .. o .. ''") < 20);
+    let endless =
+        "return 'a' .. setmetatable({}, {__concat = function() while 1 do end end}) .. ''";
+    assert_eq!(finish(endless, &Call { fuel: 5000, ..CALL }).outcome, Err(Stopped::Fuel));
+}
+
+#[test]
+fn concat_metamethods_keep_their_order_results_and_errors() {
+    let setup = "local function with(f) return setmetatable({}, {__concat = f}) end
+        local function show(v) return type(v) == 'table' and 'o' or type(v) .. v end
+        local o, bad = with(function(a, b) collectgarbage() return show(a) .. '+' .. show(b) end)";
+    let cases = [
+        ("return 'a' .. 1 .. o .. 'b' .. 2", "a1o+stringb2"),
+        ("return 1 .. o .. o .. 2.5", "1o+stringo+number2.5"),
+        ("local p = with(function() return {7} end) return (p .. 'a' .. 'b')[1]", ":7"),
+        ("return 'a' .. bad .. o .. 'b'", r"concatenate local \'bad\'"),
+        ("return 'a' .. 'b' .. bad", r"concatenate local \'bad\'"),
+        ("local other return 'a' .. bad .. other", r"concatenate local \'bad\'"),
+        ("return 'a' .. with(function() error('no', 2) end) .. 'b'", "user_script:3: no"),
+        ("pcall(function() return 1 .. with(error) .. 2 end) return o .. 1 .. 2", "o+string12"),
+        ("local function f(a) return 1 .. a .. 2 end return f(with(f))", "stack overflow"),
+    ];
+    for (source, expected) in cases {
+        let actual = reply(&format!("{setup} {source}"), &CALL);
+        assert!(actual.contains(expected), "{source}: {actual}");
+    }
+}
+
+#[test]
+fn an_assignment_through_newindex_is_checked_and_charged() {
+    let proxy = "local function proxy(t) return setmetatable({}, {__newindex = t}) end";
+    for target in ["_G", "proxy(string)", "getmetatable('')"] {
+        let actual = reply(&format!("{proxy} proxy({target}).x = 5"), &CALL);
+        assert!(actual.contains("Attempt to modify a readonly table"), "{target}: {actual}");
+    }
+    fuel("local t = setmetatable({x = 1}, {__newindex = _G}) t.x = 2 assert(t.x == 2)");
+    let full =
+        format!("{proxy} local t = {{}} for i = 1, 1023 do t[-i] = 1 end local p = proxy(t)");
+    assert!(fuel_per_run(&full, "p[i + 0.5] = 1 t[i + 0.5] = nil") > 500);
+}
+
+#[test]
+fn each_step_of_a_metatable_chain_is_charged() {
+    let setup = "local t = {}
+        for i = 1, 90 do t = setmetatable({}, {__index = t, __newindex = t}) end";
+    for statement in ["local x = t.x", "t.x = 1", "string.gsub('a', 'a', t)"] {
+        assert!(fuel_per_run(setup, statement) > 90, "{statement}");
+    }
+}
+
+#[test]
+fn a_collection_is_charged_for_the_mode_of_each_table() {
+    let setup = "local m, t = {__mode = ('x'):rep(64e3)}, {}
+        for i = 1, 100 do t[i] = setmetatable({}, m) end";
+    assert!(fuel_per_run(setup, "collectgarbage()") > 100_000);
+}
+
+/// Defines `key(i)`, whose results all have the hash `sum`.
+const COLLIDING_KEYS: &str = "local function key(i, sum)
+    local high = 0x44000000 + i
+    return (struct.unpack('<d', struct.pack('<I4I4', (sum - high) % 2^32, high)))
+    end";
+
+#[test]
+fn searching_a_long_chain_is_charged() {
+    // The second family has distinct hashes, which collide only in a table of 2,048 nodes.
+    for sum in ["0", "2047 * i"] {
+        let setup = format!(
+            "{COLLIDING_KEYS} local t, k = {{}}, key(0, 0)
+            for i = 1, 1600 do t[key(i, {sum})] = 1 end
+            local p = setmetatable({{}}, {{__index = t}})"
+        );
+        for statement in ["k = t[k] or k", "k = p[k] or k", "rawget(t, k)", "t[k] = 1"] {
+            assert!(fuel_per_run(&setup, statement) >= 100, "{sum}: {statement}");
+        }
+        assert!(fuel_per_run(&setup, "setmetatable({}, t)") >= 100, "{sum}");
+        assert!(fuel_per_run(&setup, "k = t[0.25] or k") < 10, "{sum}");
+    }
+}
+
+#[test]
+fn a_rebuild_that_makes_keys_collide_is_charged() {
+    let fill = |count: u32| {
+        fuel(&format!(
+            "{COLLIDING_KEYS} local t = {{}} for i = 1, {count} do t[key(i, 2047 * i)] = 1 end"
+        ))
+    };
+    assert!(fill(1025) - fill(1024) > 30_000);
+}
+
+#[test]
+fn ordinary_number_keys_cost_nothing_extra() {
+    let fill = |(first, step): (&str, &str)| {
+        let total = |count: u32| {
+            fuel(&format!(
+                "local t, first, step, count = {{}}, {first}, {step}, tonumber('{count:05}')
+                for i = 1, count do local k = first + i * step t[k] = (t[k] or 0) + 1 end"
+            ))
+        };
+        total(20_000) - total(0)
+    };
+    let expected = fill(("0", "-1"));
+    for keys in [("1e6", "1"), ("17e11", "1"), ("17e11", "1000"), ("17e8", "1"), ("1e5", "0.01")] {
+        assert_eq!(fill(keys), expected, "{keys:?}");
+    }
+    // Whole minutes do collide in a table of 4,096 nodes, with chains of up to 190 keys.
+    assert!(fill(("17e8", "60")) < expected * 5 / 4);
+    let setup =
+        "local t = {} for i = 1, 100 do t[-i] = 1 end for i = 1, 999 do t.x = 1 t.x = nil end";
+    assert!(fuel_per_run(setup, "t.x = 1 t.x = nil") < 5);
+}
+
+#[test]
+fn the_search_for_a_length_is_charged() {
+    let setup = "local t = {} for i = 1, 1024 do t[i] = 1 end t[1020] = nil
+        for i = 0, 53 do t[1025 * 2^i] = 1 end";
+    assert!(fuel_per_run(setup, "local n = #t") > 250);
+    fuel(
+        "local t = {a = 1, b = 2, c = 3, d = 4, e = 5}
+        for i = 1, 200 do t[i] = i assert(#t == i and table.getn(t) == i) end",
+    );
+}
+
+#[test]
+fn similar_documents_cost_linear_fuel() {
+    assert!(fuel("assert(#redis.call('documents') == 8000)") < 200_000);
+    assert!(
+        fuel("local p = ('a'):rep(200) for i = 1, 8000 do local s = p .. i .. p end") < 200_000
+    );
+}
+
+#[test]
+fn equal_long_strings_are_equal_wherever_they_come_from() {
+    let constant = format!(r#"'{{"id":000123,"p":"{}"}}'"#, "x".repeat(500));
+    fuel(&format!(
+        r#"local list, tail = redis.call('documents'), ',"p":"' .. ('x'):rep(500) .. '"}}'
+        local o = setmetatable({{}}, {{__concat = function(_, text) return text end}})
+        assert(list[124] == {constant} and list[124] == loadstring([[return {constant}]])())
+        for round = 1, 3 do
+            for i = 100 * round, 100 * round + 50 do
+                local head, seen = ('{{"id":%06d'):format(i), {{[list[i + 1]] = true}}
+                assert(seen[head .. tail] and seen[head .. o .. tail] and not seen[list[i]])
+                assert(seen[table.concat({{head, tail}})])
+                assert(seen[redis.call('echo', head .. tail)])
+            end
+            pcall(function() return _G[list[400]] end)
+            assert(list[400] == list[400]:sub(1))
+            list[1] = nil
+            collectgarbage()
+        end"#
+    ));
+    // The first string with a hash is freed, while a later one stays.
+    fuel(
+        "local p = ('a'):rep(200) local first, second = 1 .. p, 2 .. p
+        first = nil collectgarbage()
+        assert(second == 2 .. p and 1 .. p == 1 .. p and second ~= 1 .. p)",
+    );
+}
+
+#[test]
+fn a_queue_of_thousands_of_items_can_be_drained_from_the_front() {
+    let drain = "local t = {} for i = 1, 7000 do t[i] = i end
+        for i = 1, 7000 do assert(table.remove(t, 1) == i) end assert(#t == 0)";
+    assert!(fuel(drain) < FUEL_MAX / 5);
+    // With fields, some of the items are in the hash part.
+    fuel(
+        "local t = {a = 1, b = 2, c = 3, d = 4, e = 5}
+        for i = 1, 67 do table.insert(t, 1, i) end
+        for i = 67, 1, -1 do assert(#t == i and table.remove(t, 1) == i) end",
+    );
+}
+
+#[test]
+fn a_source_with_too_many_branches_is_rejected() {
+    let shapes = [
+        ("return ''", " or {}", ""),
+        ("return ''", " and {}", ""),
+        ("if nil then", " elseif nil then", " end"),
+        ("repeat", " do break end", " until 1"),
+    ];
+    for (start, link, end) in shapes {
+        let source = |count| format!("{start}{}{end}", link.repeat(count));
+        assert!(Script::compile(source(4096).as_bytes()).is_ok(), "{link}");
+        assert!(reply(&source(4097), &CALL).contains("more than 4096 times"), "{link}");
+    }
+    fuel(&format!("return '{}'", " or".repeat(5000)));
+    let load =
+        |count| format!("return select(2, loadstring('return 1' .. (' or 1'):rep({count})))");
+    assert!(reply(&load(4097), &CALL).contains("more than 4096 times"));
+    assert!(fuel(&load(4096)) > 500_000);
+}
+
+#[test]
+fn a_source_with_too_many_names_in_deep_scopes_is_rejected() {
+    let locals = format!("local b{} ", ",b".repeat(190));
+    let source = |depth: usize, uses: usize| {
+        let opening = format!("{locals} do end return function() ").repeat(depth);
+        format!("{opening}{}{}", "a=a ".repeat(uses), "end ".repeat(depth))
+    };
+    assert!(reply(&source(60, 5000), &CALL).contains("too many names"));
+    assert!(Script::compile(source(3, 5000).as_bytes()).is_ok());
+    let siblings = format!("do local function f() {locals} if b then end end end ").repeat(500);
+    assert!(Script::compile(siblings.as_bytes()).is_ok());
 }

@@ -6,9 +6,10 @@ use rilua::vm::callinfo::LUA_MULTRET;
 use rilua::vm::state::LuaState;
 use rilua::{LuaResult, RustFn, Val, runtime_error};
 
+use crate::complexity::Complexity;
 use crate::limits::{CHUNK_NAME_BYTES_MAX, RESULTS_MAX, SOURCE_BYTES_MAX};
 use crate::script::Chunk;
-use crate::{CompileError, Stopped, frame, globals, meter, number, tables};
+use crate::{CompileError, Stopped, frame, globals, hashing, hook, meter, number, tables};
 
 /// Fuel for starting the compiler's thread.
 const COMPILE_COST: usize = 4000;
@@ -25,12 +26,10 @@ pub(crate) const FUNCTIONS: &[(&str, RustFn)] = &[
     ("pairs", pairs),
     ("pcall", pcall),
     ("rawequal", builtin::lua_rawequal),
-    ("rawget", builtin::lua_rawget),
+    ("rawget", rawget),
     ("rawset", rawset),
     ("select", builtin::lua_select),
-    ("setmetatable", |lua| {
-        tables::writable_argument(lua).and_then(|_| builtin::lua_setmetatable(lua))
-    }),
+    ("setmetatable", setmetatable),
     ("tonumber", tonumber),
     ("tostring", tostring),
     ("type", builtin::lua_type),
@@ -59,7 +58,9 @@ fn error(lua: &mut LuaState) -> LuaResult<u32> {
 /// Raises the argument at `index`, prefixed with the position of the caller `level` frames up.
 fn raise_with_position(lua: &mut LuaState, index: usize, level: usize) -> LuaResult<u32> {
     let text = frame::owned_string(lua, index)?;
-    let position = lua.ci.checked_sub(level).and_then(|level| frame::position(lua, level));
+    meter::charge(level.min(lua.ci) / meter::SCANNED_PER_UNIT)?;
+    let mut callers = (0..=lua.ci).rev().filter(|&level| !hook::owns_frame(lua, level));
+    let position = callers.nth(level).and_then(|level| frame::position(lua, level));
     let prefix = position.map(|(source, line)| format!("{}:{line}: ", chunkid(source)));
     let message = frame::new_string(lua, &[prefix.unwrap_or_default().as_bytes(), &text].concat())?;
     Err(frame::raise(lua, message))
@@ -169,8 +170,9 @@ fn loadstring(lua: &mut LuaState) -> LuaResult<u32> {
     let compiled = if source.len() > SOURCE_BYTES_MAX {
         Err(CompileError::Invalid(format!("the chunk is longer than {SOURCE_BYTES_MAX} bytes")))
     } else {
-        // The compiler takes quadratic time on a chain of conditions.
+        // The quadratic term covers the jumps of consecutive statements with constant conditions.
         meter::charge(COMPILE_COST + 4 * source.len() + source.len().pow(2) / 4096)?;
+        meter::charge(Complexity::of(&source).cost())?;
         Chunk::compile(&source, &String::from_utf8_lossy(&name))
     };
     match compiled {
@@ -187,10 +189,25 @@ fn loadstring(lua: &mut LuaState) -> LuaResult<u32> {
     }
 }
 
+fn rawget(lua: &mut LuaState) -> LuaResult<u32> {
+    if let Val::Table(table) = frame::argument(lua, 1) {
+        hashing::charge_lookup(lua, table, frame::argument(lua, 2))?;
+    }
+    builtin::lua_rawget(lua)
+}
+
 fn rawset(lua: &mut LuaState) -> LuaResult<u32> {
     let table = tables::writable_argument(lua)?;
     tables::set(lua, table, frame::any(lua, 2)?, frame::any(lua, 3)?)?;
     frame::finish(lua, &[Val::Table(table)])
+}
+
+fn setmetatable(lua: &mut LuaState) -> LuaResult<u32> {
+    tables::writable_argument(lua)?;
+    if let Val::Table(metatable) = frame::argument(lua, 2) {
+        hashing::note_metatable(metatable);
+    }
+    builtin::lua_setmetatable(lua)
 }
 
 fn tonumber(lua: &mut LuaState) -> LuaResult<u32> {

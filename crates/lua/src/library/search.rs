@@ -10,7 +10,7 @@ use super::pattern::{self, Capture, Match, Syntax};
 use super::string::resolve;
 use crate::frame::{self, StringRef};
 use crate::meter::{self, Buffer};
-use crate::number;
+use crate::{number, tables};
 
 pub(super) fn find(lua: &mut LuaState) -> LuaResult<u32> {
     let pattern = frame::owned_string(lua, 2)?;
@@ -134,6 +134,7 @@ fn substitute(
     let source = frame::argument(lua, 3);
     let value = if let Val::Table(_) = source {
         let key = capture(lua, subject, found, 0)?;
+        tables::charge_indexing(lua, source, key)?;
         lua.gettable(source, key)?
     } else {
         let arguments = captures(lua, subject, found)?;

@@ -84,9 +84,7 @@ fn insert(lua: &mut LuaState) -> LuaResult<u32> {
         3 => frame::integer(lua, 2)?,
         _ => return Err(runtime_error("wrong number of arguments to 'insert'")),
     };
-    for index in (position..end).rev() {
-        tables::set(lua, table, key(index + 1), tables::get(lua, table, key(index)))?;
-    }
+    tables::move_items(lua, table, (position..end).rev().map(|index| (index, index + 1)))?;
     tables::set(lua, table, key(position), frame::argument(lua, frame::count(lua)))?;
     Ok(0)
 }
@@ -107,9 +105,7 @@ fn remove(lua: &mut LuaState) -> LuaResult<u32> {
         return Ok(0);
     }
     let removed = tables::get(lua, table, key(position));
-    for index in position..last {
-        tables::set(lua, table, key(index), tables::get(lua, table, key(index + 1)))?;
-    }
+    tables::move_items(lua, table, (position..last).map(|index| (index + 1, index)))?;
     tables::set(lua, table, key(last), Val::Nil)?;
     frame::finish(lua, &[removed])
 }
