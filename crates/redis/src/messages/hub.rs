@@ -59,9 +59,9 @@ impl Hub {
                 Signal::Ranks { database, key } => peers.build_ranks(database, key),
                 Signal::Blocked { .. } => {}
                 Signal::Ready { .. } | Signal::Message { .. } => {
-                    self.deliver(&signal, || {
+                    self.deliver(&signal, |last_ticket| {
                         if batons.is_empty() {
-                            let (baton, token) = Baton::new();
+                            let (baton, token) = Baton::new(last_ticket);
                             (batons, served) = (vec![baton], Some(token));
                         }
                         batons.clone()
@@ -78,7 +78,7 @@ impl Hub {
 
     /// Delivers a message on all nodes, and returns the number of its receivers.
     pub(crate) async fn publish(&self, message: Signal, peers: &dyn Peers) -> usize {
-        let here = self.deliver(&message, Vec::new);
+        let here = self.deliver(&message, |_| Vec::new());
         let responses = peers.ask(delivery_of(&[message])).await;
         let count = |response| Reader::new(response).take_number::<usize>().unwrap_or_default();
         here + responses.into_iter().map(count).sum::<usize>()
@@ -118,7 +118,7 @@ impl Hub {
         match request.first() {
             Some(&DELIVER) => {
                 let signals = signal::decode(request.slice(1..));
-                to.put_count(signals.map(|signal| self.deliver(&signal, Vec::new)).sum());
+                to.put_count(signals.map(|signal| self.deliver(&signal, |_| Vec::new())).sum());
             }
             Some(&CENSUS) => {
                 let counts = self.answer_census(Reader::new(request.slice(1..)));
@@ -142,7 +142,7 @@ impl Hub {
     }
 
     /// Passes a signal to the clients of this node, and returns the number of message receivers.
-    fn deliver(&self, signal: &Signal, batons: impl FnMut() -> Vec<Baton>) -> usize {
+    fn deliver(&self, signal: &Signal, batons: impl FnMut(u64) -> Vec<Baton>) -> usize {
         match signal {
             Signal::Message { audience, channel, payload } => {
                 return self.subscriptions.deliver(*audience, channel, payload);

@@ -10,13 +10,10 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::signal::Audience;
-use crate::limits::{BACKLOG_BYTES_MAX, SUBSCRIBER_BACKLOG_BYTES_MAX};
+use crate::limits::SUBSCRIBER_BACKLOG_BYTES_MAX;
 
 /// The memory that a message takes in a mailbox apart from its content, in bytes.
 const DELIVERY_BYTES: usize = 128;
-/// A subscriber with less than this many bytes of unread messages is not to blame if the node has
-/// too many.
-const BLAMELESS_BYTES_MAX: usize = 256 << 10;
 
 /// The size of the unread messages of a node. A message counts once, however many have to read it.
 #[derive(Debug, Clone, Default)]
@@ -27,6 +24,10 @@ pub(crate) struct Backlog(Arc<AtomicUsize>);
 struct BacklogShare(Backlog, usize);
 
 impl Backlog {
+    pub(super) fn bytes(&self) -> usize {
+        self.0.load(Ordering::Relaxed)
+    }
+
     fn share(&self, bytes: usize) -> BacklogShare {
         self.0.fetch_add(bytes, Ordering::Relaxed);
         BacklogShare(self.clone(), bytes)
@@ -99,17 +100,10 @@ impl Mailbox {
 
     /// Adds a message. If the subscriber is too far behind, its connection is closed instead.
     pub(crate) fn push(&self, message: &Arc<Message>, pattern: Option<&Bytes>) {
-        let backlog = &message.share.0;
-        let is_node_full = backlog.0.load(Ordering::Relaxed) > BACKLOG_BYTES_MAX;
-        let most = if is_node_full { BLAMELESS_BYTES_MAX } else { SUBSCRIBER_BACKLOG_BYTES_MAX };
-        let mut queue = self.queue.lock();
-        if queue.bytes > most {
-            tracing::warn!(
-                bytes = queue.bytes,
-                "closing a subscriber that does not read its messages"
-            );
-            self.stop.cancel();
+        if self.bytes() > SUBSCRIBER_BACKLOG_BYTES_MAX {
+            self.close();
         }
+        let (backlog, mut queue) = (&message.share.0, self.queue.lock());
         if self.stop.is_cancelled() {
             *queue = Queue::default();
             return;
@@ -119,6 +113,18 @@ impl Mailbox {
         queue.bytes += delivery.bytes();
         queue.deliveries.push_back(delivery);
         self.arrived.notify_one();
+    }
+
+    /// Closes the connection because it is too far behind, and discards its messages.
+    pub(super) fn close(&self) {
+        self.stop.cancel();
+        let Queue { bytes, .. } = std::mem::take(&mut *self.queue.lock());
+        tracing::warn!(bytes, "closing a subscriber that does not read its messages");
+    }
+
+    /// The size of the unread messages.
+    pub(super) fn bytes(&self) -> usize {
+        self.queue.lock().bytes
     }
 
     /// Removes the oldest message.

@@ -12,7 +12,7 @@ use super::mailbox::{Backlog, Mailbox, Message};
 use super::signal::Audience;
 use crate::error::ReplyError;
 use crate::glob;
-use crate::limits::{SUBSCRIPTION_BYTES_MAX, SUBSCRIPTIONS_MAX};
+use crate::limits::{BACKLOG_BYTES_MAX, SUBSCRIPTION_BYTES_MAX, SUBSCRIPTIONS_MAX};
 
 /// What a client subscribes to. The numbers are sent between nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -48,6 +48,7 @@ pub(crate) struct Subscriptions {
 #[derive(Debug, Default)]
 struct State {
     topics: BTreeMap<Topic, Subscribers>,
+    mailboxes: HashMap<u64, Arc<Mailbox>>,
     count: usize,
     bytes: usize,
     last_subscriber: u64,
@@ -57,6 +58,9 @@ impl Subscriptions {
     /// Puts a message into the mailboxes of its receivers, and returns their number.
     pub(super) fn deliver(&self, audience: Audience, channel: &[u8], payload: &[u8]) -> usize {
         let state = self.state.read();
+        if self.backlog.bytes() > BACKLOG_BYTES_MAX {
+            self.close_slowest(&state);
+        }
         let topic = if audience == Audience::Shard { Topic::ShardChannel } else { Topic::Channel };
         let exact = state.topics.get(&topic).and_then(|names| names.get(channel));
         let patterns = state.topics.get(&Topic::Pattern).filter(|_| topic == Topic::Channel);
@@ -70,6 +74,18 @@ impl Subscriptions {
             receivers += mailboxes.len();
         }
         receivers
+    }
+
+    /// Closes the subscribers that are furthest behind, until a quarter of the backlog is free.
+    fn close_slowest(&self, state: &State) {
+        let sized = state.mailboxes.values().map(|mailbox| (mailbox.bytes(), mailbox));
+        let mut behind: Vec<_> = sized.filter(|(bytes, _)| *bytes > 0).collect();
+        behind.sort_unstable_by_key(|(bytes, _)| *bytes);
+        while self.backlog.bytes() > BACKLOG_BYTES_MAX / 4 * 3
+            && let Some((_, mailbox)) = behind.pop()
+        {
+            mailbox.close();
+        }
     }
 
     /// The names that match a pattern or are among `names`, and their numbers of subscribers.
@@ -103,9 +119,10 @@ impl Subscriber {
     pub(crate) fn new(hub: Arc<Hub>, stop: CancellationToken) -> Self {
         let mut state = hub.subscriptions.state.write();
         state.last_subscriber += 1;
-        let id = state.last_subscriber;
+        let (id, mailbox) = (state.last_subscriber, Arc::new(Mailbox::new(stop)));
+        state.mailboxes.insert(id, Arc::clone(&mailbox));
         drop(state);
-        Self { hub, id, mailbox: Arc::new(Mailbox::new(stop)), names: BTreeMap::new() }
+        Self { hub, id, mailbox, names: BTreeMap::new() }
     }
 
     /// The names of the subscriptions to a topic.
@@ -159,5 +176,32 @@ impl Drop for Subscriber {
         for (topic, names) in self.names.clone() {
             names.iter().for_each(|name| self.remove(topic, name));
         }
+        self.hub.subscriptions.state.write().mailboxes.remove(&self.id);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_backlog_closes_the_subscribers_that_caused_it_and_not_the_next_receiver() {
+        let hub = Arc::new(Hub::default());
+        let subscribe = |channel: String| {
+            let stop = CancellationToken::new();
+            let mut subscriber = Subscriber::new(Arc::clone(&hub), stop.clone());
+            subscriber.add(Topic::Channel, &channel.into()).unwrap();
+            (subscriber, stop)
+        };
+        let (healthy, stop) = subscribe("healthy".into());
+        let stalled: Vec<_> = (0..16).map(|number| subscribe(number.to_string())).collect();
+        let payload = vec![0; 15 << 20];
+        for number in 0..stalled.len() {
+            hub.subscriptions.deliver(Audience::All, number.to_string().as_bytes(), &payload);
+            hub.subscriptions.deliver(Audience::All, b"healthy", &payload[..100_000]);
+            assert!(hub.subscriptions.backlog.bytes() <= BACKLOG_BYTES_MAX);
+        }
+        assert_eq!((healthy.mailbox.len(), stop.is_cancelled()), (16, false));
+        assert!(stalled.iter().any(|(_, stop)| stop.is_cancelled()));
     }
 }

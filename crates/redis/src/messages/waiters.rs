@@ -25,14 +25,17 @@ pub(crate) type Awaited = (Database, Kind, Bytes);
 /// command waits until all clones are gone, and so sees the state that it would see in Redis.
 #[derive(Debug, Clone)]
 pub(crate) struct Baton {
-    _guard: Arc<DropGuard>,
+    guard: Arc<DropGuard>,
+    /// The ticket of the last client that was waiting at the time of the write. Later clients do
+    /// not get the baton, or it would circle among busy workers until their queue is empty.
+    last_ticket: u64,
 }
 
 impl Baton {
     /// Creates a baton, and the token that is canceled when all its clones are gone.
-    pub(crate) fn new() -> (Self, CancellationToken) {
+    pub(crate) fn new(last_ticket: u64) -> (Self, CancellationToken) {
         let served = CancellationToken::new();
-        (Self { _guard: Arc::new(served.clone().drop_guard()) }, served)
+        (Self { guard: Arc::new(served.clone().drop_guard()), last_ticket }, served)
     }
 }
 
@@ -61,12 +64,14 @@ impl Waiters {
         self.0.lock().clients
     }
 
-    /// Wakes the clients whose turn it is for a key. `batons` is called only if there are any.
-    pub(super) fn wake(&self, key: &Awaited, mut batons: impl FnMut() -> Vec<Baton>) {
+    /// Wakes the clients whose turn it is for a key. `batons` is called only if there are any,
+    /// with the ticket of the newest client.
+    pub(super) fn wake(&self, key: &Awaited, mut batons: impl FnMut(u64) -> Vec<Baton>) {
         let state = self.0.lock();
         let woken = if key.1 == Kind::Stream { usize::MAX } else { 1 };
-        for alarm in state.queues.get(key).into_iter().flat_map(BTreeMap::values).take(woken) {
-            alarm.batons.lock().extend(batons());
+        for (ticket, alarm) in state.queues.get(key).into_iter().flatten().take(woken) {
+            let batons = batons(state.last_ticket).into_iter();
+            alarm.batons.lock().extend(batons.filter(|baton| *ticket <= baton.last_ticket));
             alarm.rung.notify_one();
         }
     }
@@ -114,7 +119,15 @@ impl Waiter {
     pub(crate) async fn woken(&mut self) {
         self.batons.clear();
         self.alarm.rung.notified().await;
-        self.batons = std::mem::take(&mut self.alarm.batons.lock());
+        self.collect_batons();
+    }
+
+    /// Takes the batons of new wake-ups. A client with several keys can get a baton for each, and
+    /// must pass on only one, or their number would multiply from client to client.
+    fn collect_batons(&mut self) {
+        self.batons.append(&mut self.alarm.batons.lock());
+        self.batons.sort_unstable_by_key(|baton| Arc::as_ptr(&baton.guard));
+        self.batons.dedup_by_key(|baton| Arc::as_ptr(&baton.guard));
     }
 }
 
@@ -132,9 +145,37 @@ impl Drop for Waiter {
             }
         }
         drop(state);
-        self.batons.append(&mut self.alarm.batons.lock());
+        self.collect_batons();
         for key in self.keys.iter().filter(|(_, kind, _)| *kind != Kind::Stream) {
-            self.hub.waiters.wake(key, || self.batons.clone());
+            self.hub.waiters.wake(key, |_| self.batons.clone());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_baton_passes_once_through_the_clients_that_were_waiting_and_does_not_multiply() {
+        let hub = Arc::new(Hub::default());
+        let keys = ["urgent", "default"].map(|key| (Database::SPREAD, Kind::List, key.into()));
+        let join = || Waiter::new(Arc::clone(&hub), keys.to_vec()).unwrap();
+        let (mut workers, mut served) = (VecDeque::from([(); 8].map(|()| join())), None);
+        hub.waiters.wake(&keys[1], |last_ticket| {
+            let (baton, token) = Baton::new(last_ticket);
+            served = Some(token);
+            vec![baton]
+        });
+        // Each worker takes a job, and comes back for the next one.
+        for _ in 0..workers.len() {
+            let mut worker = workers.pop_front().unwrap();
+            worker.woken().await;
+            assert_eq!(worker.batons.len(), 1);
+            workers.push_back(join());
+        }
+        assert!(served.is_some_and(|served| served.is_cancelled()));
     }
 }
