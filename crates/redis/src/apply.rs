@@ -6,9 +6,11 @@
 use breccia_store::{StoreError, Transaction};
 use breccia_types::Level;
 use breccia_types::strings::{StringRefusal, StringReply, StringWrite};
+use bytes::Bytes;
 
 use crate::batch::{Batch, Conditions};
 use crate::bits::{self, combine, field};
+use crate::encoder::Encoder;
 use crate::hyperloglog;
 use crate::keys::{self, expire, rename};
 use crate::rows::{ApplyError, ApplyResult, Rows};
@@ -28,7 +30,12 @@ pub fn apply(
         let batch = Batch { list, conditions, level: Level::REDIS_COLLECTIONS };
         return batch.apply(transaction).map(|(reply, _)| reply);
     }
-    match run(&mut Rows::new(transaction), command) {
+    let mut rows = Rows::new(transaction);
+    let result = match command {
+        StringWrite::Copy { .. } => copy(&mut rows, command),
+        _ => run(&mut rows, command),
+    };
+    match result {
         Ok(reply) => Ok(reply),
         Err(ApplyError::Refused(refusal)) => Ok(StringReply::Refused(refusal)),
         Err(ApplyError::Store(error)) => Err(error),
@@ -37,6 +44,22 @@ pub fn apply(
             Ok(StringReply::Refused(StringRefusal::TooLong))
         }
     }
+}
+
+/// Applies COPY, the only string command that can reach a limit after it has begun to write.
+fn copy(rows: &mut Rows<'_, '_>, command: &StringWrite) -> ApplyResult {
+    let start = rows.mark();
+    let result = match run(rows, command) {
+        Err(ApplyError::Limit(text)) => {
+            rows.roll_back(start);
+            let mut reply = Encoder::default();
+            reply.error(&text);
+            Ok(StringReply::Encoded { reply: reply.finish(), signals: Bytes::new() })
+        }
+        result => result,
+    };
+    rows.transaction.release_savepoints();
+    result
 }
 
 /// Applies a string command to a database.

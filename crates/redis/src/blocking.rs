@@ -4,6 +4,8 @@
 //! it is blocked. The client's [connection](crate::front) then holds the reply back, and tries the
 //! command again whenever one of its keys may have become ready.
 
+use std::ops::Range;
+
 use breccia_store::collection::Kind;
 use breccia_types::strings::StringRefusal;
 use bytes::Bytes;
@@ -13,6 +15,38 @@ use crate::collection::Collection;
 use crate::messages::signal::Signal;
 use crate::number::parse_double;
 use crate::rows::{ApplyError, Caller, Outcome, Rows, reject};
+
+/// The keys that a command pops from.
+#[derive(Debug)]
+pub(crate) struct Sources {
+    /// The positions of the keys among the arguments.
+    pub(crate) keys: Range<usize>,
+    /// The timeout in milliseconds, if the command blocks.
+    pub(crate) timeout_ms: Option<u64>,
+}
+
+impl Sources {
+    /// Parses the arguments `key... timeout`.
+    pub(crate) fn before_timeout(rows: &Rows<'_, '_>, arguments: Arguments<'_>) -> Outcome<Self> {
+        let last = arguments.len() - 1;
+        Ok(Self { keys: 1..last, timeout_ms: Some(timeout_ms(rows, arguments.get(last))?) })
+    }
+
+    /// Opens the first collection that has members. If there is none, a command with a timeout
+    /// makes its client wait.
+    pub(crate) fn open_or_block(
+        self,
+        rows: &mut Rows<'_, '_>,
+        arguments: Arguments<'_>,
+        kind: Kind,
+    ) -> Outcome<Option<Collection>> {
+        let ready = first_ready(rows, arguments, self.keys, kind)?;
+        if let (None, Some(timeout_ms)) = (&ready, self.timeout_ms) {
+            block(rows, timeout_ms, Vec::new());
+        }
+        Ok(ready)
+    }
+}
 
 /// Parses a timeout in seconds, and returns it in milliseconds.
 pub(crate) fn timeout_ms(rows: &Rows<'_, '_>, text: &[u8]) -> Outcome<u64> {
@@ -43,7 +77,7 @@ pub(crate) fn block(rows: &mut Rows<'_, '_>, timeout_ms: u64, retry: Vec<Bytes>)
 pub(crate) fn first_ready(
     rows: &Rows<'_, '_>,
     arguments: Arguments<'_>,
-    keys: std::ops::Range<usize>,
+    keys: Range<usize>,
     kind: Kind,
 ) -> Outcome<Option<Collection>> {
     for at in keys {

@@ -53,13 +53,17 @@ pub(crate) fn due(rows: &Rows<'_, '_>, since: Timestamp, most: usize) -> Outcome
     live(rows, &Bounds { lower: position(since), upper: position(rows.now().next()) }, most)
 }
 
+/// The expiry of a row that [`due`] returned.
+pub(crate) fn time_of(raw: &[u8]) -> Timestamp {
+    let micros = raw.get(..PREFIX_BYTES).and_then(<[u8]>::last_chunk).copied();
+    Timestamp::from_micros(i64::from_be_bytes(micros.unwrap_or_default()))
+}
+
 /// Removes a row that [`due`] returned, and sends the notification for its key.
 pub(crate) fn fire(rows: &mut Rows<'_, '_>, raw: Vec<u8>) -> Outcome {
     let key = raw.get(PREFIX_BYTES..).unwrap_or_default();
-    // The key may have been written again, or by a request that does not update the index.
-    if !rows.exists(key)? {
-        rows.notify(EventClass::Expired, "expired", key);
-    }
+    // The key may exist again: a command that overwrote it in time would have removed this row.
+    rows.notify(EventClass::Expired, "expired", key);
     rows.delete_member_row(raw, 0)
 }
 

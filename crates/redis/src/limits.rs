@@ -52,6 +52,8 @@ pub const WORK_MAX: usize = 3_000_000;
 pub const BYTES_PER_WORK: usize = 64;
 /// The number of rows that a read may access on a thread that serves connections.
 pub const WORK_AT_ONCE_MAX: usize = 2_000;
+/// Reads that access more rows run one at a time, because each holds its rows in memory.
+pub const CONCURRENT_READ_WORK_MAX: usize = 100_000;
 /// The maximum size of the reply to a command on collections, a transaction or a script, in bytes.
 pub const REPLY_BYTES_MAX: usize = 64 << 20;
 /// The total size of the scripts that a shard keeps, in bytes. The oldest are evicted first.

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_store::collection::{Body, Head};
 use breccia_store::{Bounds, Durability, Engine, MemoryEngine, ShardEngine, Transaction, key};
 use breccia_types::redis::{CommandList, Database, KeyPrefixes};
-use breccia_types::strings::StringReply;
+use breccia_types::strings::{StringReply, StringWrite};
 use breccia_types::table::{MEMBERS_TABLE_ID, RowKind};
 use breccia_types::{ShardId, Timestamp};
 use bytes::Bytes;
@@ -18,7 +19,8 @@ use crate::encoder::Protocol;
 use crate::messages::events::KeyspaceEvents;
 use crate::messages::signal::{self, Signal};
 use crate::reply::Reply;
-use crate::upkeep::{self, Sweep};
+use crate::rows::{Entry, Rows, Scope, Value};
+use crate::upkeep::{self, Pass, Sweep};
 
 const SHARD: ShardId = ShardId::new(0);
 const DATABASE: Database = Database::new(9).unwrap();
@@ -86,12 +88,22 @@ impl Shard {
         rows
     }
 
+    fn head(&self, name: &str) -> Head {
+        let mut transaction = Transaction::new(&*self.shard);
+        transaction.begin(self.now);
+        let scope = Scope { database: DATABASE, ..Scope::default() };
+        match Rows::within(&mut transaction, scope, usize::MAX).entry(name.as_bytes()) {
+            Ok(Some(Entry { value: Value::Collection(head), .. })) => head,
+            other => panic!("{other:?}"),
+        }
+    }
+
     fn member_rows(&self) -> usize {
         self.rows(key::bounds_of_prefix(MEMBERS_TABLE_ID, RowKind::Plain, &[])).len()
     }
 
     fn find_sweeps(&self) -> Vec<Sweep> {
-        Sweep::find(&*self.shard, self.now, &mut Vec::new(), usize::MAX).unwrap()
+        Sweep::find(&*self.shard, self.now, &mut Pass::default(), usize::MAX).unwrap()
     }
 
     fn sweep(&mut self, mut sweeps: Vec<Sweep>) {
@@ -229,6 +241,118 @@ fn ranks_are_exact_before_during_and_after_building_their_index() {
 }
 
 #[test]
+fn a_range_of_names_works_if_the_scores_increase_with_the_names() {
+    let mut shard = Shard::new();
+    shard.say("ZADD z 1 a 2 b 3 c 4 d");
+    assert_eq!(shard.texts("ZRANGE z [b [c BYLEX"), ["b", "c"]);
+    assert_eq!(shard.texts("ZRANGE z + (b BYLEX REV"), ["d", "c"]);
+    assert_eq!(shard.say("ZLEXCOUNT z [c (b"), ":0");
+}
+
+#[test]
+fn building_a_rank_index_is_not_a_change() {
+    let mut shard = Shard::new();
+    shard.say(&format!("ZADD z {}", numbered(600, |at| format!("{at} m{at}"))));
+    let watched = |shard: &mut Shard| {
+        let digest = shard.apply(list(Mode::Internal, &[words("digests z")]));
+        (digest, shard.head("z").revision)
+    };
+    let before = watched(&mut shard);
+    shard.apply(upkeep::rank_step(DATABASE, b"z"));
+    assert!(matches!(shard.head("z").body, Body::Large(large) if !large.state.is_empty()));
+    assert_eq!(watched(&mut shard), before);
+    shard.say("ZINCRBY z 0.5 m300");
+    assert_ne!(watched(&mut shard).0, before.0);
+}
+
+#[test]
+fn a_queue_with_old_members_is_rewritten_and_keeps_them() {
+    let patterns = [
+        ("ZADD q", "# m#", "ZADD q 9# job#", "ZREM q job#", "ZRANGE q 0 -1 WITHSCORES"),
+        ("RPUSH q", "m#", "LPUSH q job#", "LREM q -1 job#", "LRANGE q 0 -1"),
+        ("SADD q", "m#", "SADD q job#", "SREM q job#", "SMEMBERS q"),
+        ("HSET q", "m# #", "HSET q job# v", "HDEL q job#", "HGETALL q"),
+    ];
+    for (fill, member, add, remove, read) in patterns {
+        let mut shard = Shard::new();
+        let with = |line: &str, number: usize| line.replace('#', &number.to_string());
+        shard.say(&format!("{fill} {}", numbered(130, |at| with(member, at))));
+        let id = |shard: &Shard| match shard.head("q").body {
+            Body::Large(large) => large.id,
+            Body::Small(_) => panic!("{fill}"),
+        };
+        let before = (id(&shard), shard.texts(read), shard.member_rows());
+        // Two jobs are in the queue at a time, so a removal leaves a hole in a list.
+        shard.say(&with(add, 0));
+        for job in 1..1_400 {
+            shard.say(&with(add, job));
+            assert_eq!(shard.say(&with(remove, job - 1)), ":1");
+        }
+        shard.say(&with(remove, 1_399));
+        assert_ne!(id(&shard), before.0, "{fill}");
+        assert_eq!((shard.texts(read), shard.member_rows()), (before.1, before.2), "{fill}");
+        assert!(shard.find_sweeps().is_empty());
+    }
+}
+
+#[test]
+fn a_large_collection_that_has_lost_most_members_becomes_one_row() {
+    let mut shard = Shard::new();
+    shard.say(&format!("ZADD z {}", numbered(600, |at| format!("{at} m{at}"))));
+    shard.apply(upkeep::rank_step(DATABASE, b"z"));
+    shard.say("EXPIRE z 100");
+    shard.say("ZREMRANGEBYRANK z 1 -2");
+    assert_eq!(shard.texts("ZRANGE z 0 -1"), ["m0", "m599"]);
+    assert_eq!((shard.member_rows(), shard.say("TTL z")), (0, ":100".into()));
+}
+
+#[test]
+fn a_copy_in_database_0_is_rejected_if_the_collection_is_too_large() {
+    let (mut shard, element) = (Shard::new(), "x".repeat(33 << 20));
+    let in_0 = |words: Vec<&str>| CommandList {
+        database: Database::SPREAD,
+        slot: crate::slots::of(b"{a}"),
+        ..list(Mode::Single, &[words])
+    };
+    for key in ["{a}from", "{a}from", "{a}from"] {
+        shard.apply(in_0(vec!["RPUSH", key, &element]));
+    }
+    shard.apply(in_0(words("SET {a}to kept")));
+    let mut transaction = Transaction::new(&*shard.shard);
+    transaction.begin(shard.now.next());
+    let copy = StringWrite::Copy { from: "{a}from".into(), to: "{a}to".into(), replace: true };
+    let reply = crate::apply::apply(&mut transaction, &copy).unwrap();
+    assert!(shown(&reply).starts_with("-ERR the command reads or writes too many members"));
+    shard.engine.write(&[(SHARD, transaction.into_batch())], Durability::Buffered).unwrap();
+    assert_eq!(shown(&shard.apply(in_0(words("GET {a}to")))), "$4 kept");
+}
+
+#[test]
+fn a_script_cannot_depend_on_the_release_or_escape_the_limit_with_long_keys() {
+    let mut shard = Shard::new();
+    for call in ["'command', 'count'", "'object', 'help'"] {
+        let reply = shard.eval(&format!("return redis.call({call})"));
+        assert!(reply.contains("not allowed from script"), "{reply}");
+    }
+    let reply = shard.say("EVAL_RO redis.call('publish','c','m') 0");
+    assert!(reply.contains("not allowed from read-only scripts"), "{reply}");
+    let reply = shard.eval(
+        "local k = string.rep('k', 65000) for n = 1, 4000 do redis.call('set', n .. k, 1) end",
+    );
+    assert!(reply.ends_with("delete the whole key"), "{reply}");
+}
+
+#[test]
+fn a_transaction_can_compile_only_so_many_scripts() {
+    let mut shard = Shard::new();
+    let scripts: Vec<_> =
+        (0..25).map(|n| format!("return {n} --{}", "x".repeat(250_000))).collect();
+    let loads: Vec<_> = scripts.iter().map(|script| vec!["SCRIPT", "LOAD", script]).collect();
+    assert!(shown(&shard.apply(list(Mode::Transaction, &loads))).contains("ran for too long"));
+    assert!(shown(&shard.apply(list(Mode::Transaction, &loads[..5]))).starts_with("*5 $40"));
+}
+
+#[test]
 fn the_rows_of_a_collection_are_swept_however_its_key_went_away() {
     for removal in ["DEL h", "SET h text", "PEXPIRE h 1", "RENAME other h", "SUNIONSTORE h none"] {
         let mut shard = Shard::new();
@@ -249,12 +373,25 @@ fn the_rows_of_a_collection_are_swept_however_its_key_went_away() {
 }
 
 #[test]
+fn a_pass_of_the_sweeper_ends_although_new_collections_keep_arriving() {
+    let (mut shard, mut pass) = (Shard::new(), Pass::default());
+    let members = numbered(200, |at| format!("m{at}"));
+    let mut add = |shard: &mut Shard, keys: std::ops::Range<usize>| {
+        keys.for_each(|key| drop(shard.say(&format!("SADD s{key} {members}"))));
+        Sweep::find(&*shard.shard, shard.now, &mut pass, 2).unwrap().len()
+    };
+    assert_eq!(add(&mut shard, 0..3), 0);
+    shard.say("DEL s0");
+    assert_eq!([add(&mut shard, 3..6), add(&mut shard, 6..9)], [0, 1]);
+}
+
+#[test]
 fn a_sweep_by_a_node_whose_clock_is_ahead_leaves_a_live_collection_alone() {
     let mut shard = Shard::new();
     shard.say(&format!("SADD s {}", numbered(200, |at| format!("m{at}"))));
     shard.say("EXPIRE s 10");
     let later = shard.now.saturating_add(Duration::from_secs(60));
-    let sweeps = Sweep::find(&*shard.shard, later, &mut Vec::new(), usize::MAX).unwrap();
+    let sweeps = Sweep::find(&*shard.shard, later, &mut Pass::default(), usize::MAX).unwrap();
     assert_eq!(sweeps.len(), 1);
     shard.sweep(sweeps);
     assert_eq!(shard.texts("SMEMBERS s").len(), 200);
@@ -364,6 +501,7 @@ fn only_a_key_that_really_expires_is_notified_of_and_only_once() {
         shard.say(line);
     }
     shard.now = shard.now.saturating_add(Duration::from_secs(1));
+    shard.say("SET expires again");
     let find = |shard: &Shard| {
         let place = (&*shard.shard as &dyn breccia_store::Reader, DATABASE.slot().unwrap());
         upkeep::find_expired(place, DATABASE, Timestamp::MIN, shard.now).unwrap()

@@ -2,7 +2,7 @@
 
 mod raw;
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 
 use breccia_store::collection::{Body, Head, Kind};
 use breccia_store::{Savepoint, StoreError, StoredRow, Transaction, key, row};
@@ -12,8 +12,10 @@ use breccia_types::strings::{ExpiryChange, StringRefusal, StringReply};
 use breccia_types::table::{RowKind, TableRef};
 use breccia_types::{RequestError, Slot, Timestamp};
 use bytes::{Buf, Bytes};
+use parking_lot::MutexGuard;
 use thiserror::Error;
 
+pub(crate) use self::raw::TOO_MUCH_WORK;
 use crate::error::ReplyError;
 use crate::messages::events::{EventClass, KeyspaceEvents};
 use crate::messages::signal::Signal;
@@ -120,6 +122,8 @@ pub(crate) struct Rows<'c, 't> {
     /// The work done so far. See [`Rows::charge`].
     work: Cell<usize>,
     work_max: usize,
+    /// The permission to read many rows, once it is needed.
+    large_read: OnceCell<MutexGuard<'static, ()>>,
     random: Cell<u64>,
     /// The fuel that scripts have used.
     pub(crate) fuel_used: u64,
@@ -140,8 +144,18 @@ impl<'c, 't> Rows<'c, 't> {
         work_max: usize,
     ) -> Self {
         let random = Cell::new(transaction.timestamp().as_micros().cast_unsigned());
-        let (signals, work, lacks_ranks) = Default::default();
-        Self { transaction, scope, signals, work, work_max, random, fuel_used: 0, lacks_ranks }
+        let (signals, work, large_read, fuel_used, lacks_ranks) = Default::default();
+        Self {
+            transaction,
+            scope,
+            signals,
+            work,
+            work_max,
+            large_read,
+            random,
+            fuel_used,
+            lacks_ranks,
+        }
     }
 
     pub(crate) const fn table(&self) -> TableRef {
@@ -286,7 +300,7 @@ impl<'c, 't> Rows<'c, 't> {
         if key.len() > KEY_BYTES_MAX {
             return Err(ReplyError::from(RequestError::KeyTooLong { bytes: key.len() }).into());
         }
-        self.charge(bytes)?;
+        self.charge(key.len() + bytes)?;
         let events = self.scope.events;
         if events.has(EventClass::Expired) || events.has(EventClass::New) {
             let previous = self.entry(key)?;
@@ -322,6 +336,7 @@ impl<'c, 't> Rows<'c, 't> {
 
     /// Deletes the row of a key that has this entry, but not the members of a large collection.
     pub(crate) fn unlink(&mut self, key: &[u8], entry: &Entry) -> Outcome {
+        self.charge(key.len())?;
         expiries::change(self, key, entry.expires_at, None)?;
         let bytes = if let Value::String(value) = &entry.value { value.len() } else { 0 };
         self.transaction.delete_found(self.table(), key, bytes);

@@ -14,7 +14,7 @@ use bytes::Bytes;
 
 use crate::arguments::Arguments;
 use crate::collection::layout::{self, Place};
-use crate::collection::{continue_if, ranks, remove_rows};
+use crate::collection::{continue_if, last_number, ranks, remove_rows};
 use crate::encoder::Encoder;
 use crate::error::ReplyError;
 use crate::reply::Reply;
@@ -31,6 +31,8 @@ pub(crate) const COMMANDS: &[Spec] = commands! { Generic
 
 /// The number of rows that one step of a sweep removes.
 const SWEPT_PER_STEP: usize = 1_000;
+/// The first step removes fewer, so that the sweeps of many short collections can run together.
+const SWEPT_AT_FIRST: usize = 50;
 /// After this many steps, the rest of a collection is removed as a range. A range deletion empties
 /// the shard's row cache and causes a compaction, so it is worthwhile only for many rows.
 const STEPS_BEFORE_RANGE: u32 = 200;
@@ -46,29 +48,51 @@ pub struct Sweep {
     steps: u32,
 }
 
+/// The progress of checking all large collections of a shard. The default is the start.
+#[derive(Debug, Default)]
+pub struct Pass {
+    /// The raw key of the next owner row; empty at the start.
+    next: Vec<u8>,
+    /// The number of the last collection that existed at the start. Later ones wait for the next
+    /// pass, or else a steady stream of them would keep this one from ending.
+    last_number: u64,
+}
+
+impl Pass {
+    /// Whether the pass has collections left to check.
+    #[must_use]
+    pub const fn is_under_way(&self) -> bool {
+        !self.next.is_empty()
+    }
+}
+
 impl Sweep {
-    /// Checks up to `most` large collections from `position` on, and returns the sweeps for those
-    /// that were deleted, overwritten or have expired. `position` is empty at the start, and again
-    /// after the last collection.
+    /// Checks the next `most` large collections of a pass, and returns the sweeps for those that
+    /// were deleted, overwritten or have expired. After its last collection, a pass starts again.
     ///
     /// # Errors
     /// Any error from reading the shard.
     pub fn find(
         shard: &dyn Reader,
         now: Timestamp,
-        position: &mut Vec<u8>,
+        pass: &mut Pass,
         most: usize,
     ) -> Result<Vec<Self>, StoreError> {
         let mut bounds = layout::all_owners();
-        bounds.lower = bounds.lower.max(std::mem::take(position));
+        let is_first = !pass.is_under_way();
+        bounds.lower = bounds.lower.max(std::mem::take(&mut pass.next));
         let mut owners = Vec::new();
         read(shard, now, Database::SPREAD, |rows| {
+            if is_first {
+                pass.last_number = last_number(rows)?;
+            }
             rows.scan_member_rows(&bounds, Direction::Forward, |raw, key| {
                 if owners.len() == most {
-                    *position = raw.to_vec();
+                    pass.next = raw.to_vec();
                     return Ok(continue_if(false));
                 }
-                owners.extend(Place::of_owner(raw).map(|place| (place, key.to_vec())));
+                let place = Place::of_owner(raw).filter(|it| it.number() <= pass.last_number);
+                owners.extend(place.map(|place| (place, key.to_vec())));
                 Ok(continue_if(true))
             })
         })?;
@@ -79,6 +103,12 @@ impl Sweep {
             }
         }
         Ok(sweeps)
+    }
+
+    /// The maximum number of rows that the next step removes one by one.
+    #[must_use]
+    pub fn rows_max(&self) -> usize {
+        rows_per_step(&self.next)
     }
 
     /// Returns the command for the next step.
@@ -96,6 +126,10 @@ impl Sweep {
         let Reply::Text(next) = Reply::of(reply)? else { return None };
         Some(Self { next, steps: self.steps + 1, ..self })
     }
+}
+
+fn rows_per_step(next: &[u8]) -> usize {
+    if next.is_empty() { SWEPT_AT_FIRST } else { SWEPT_PER_STEP }
 }
 
 /// `sweep id next extent`. Replies with the raw key of the next row, or null if none is left.
@@ -120,7 +154,8 @@ fn sweep(rows: &mut Rows<'_, '_>, arguments: Arguments<'_>, reply: &mut Encoder)
         reply.null();
         return rows.delete_member_row(place.owner(), 0);
     }
-    remove_rows(rows, place, bounds, SWEPT_PER_STEP).map(|next| reply.optional(next.as_deref()))
+    remove_rows(rows, place, bounds, rows_per_step(arguments.get(2)))
+        .map(|next| reply.optional(next.as_deref()))
 }
 
 /// Whether the collection of a key is the one in this place.
@@ -149,12 +184,20 @@ pub fn find_expired(
     Ok(has_any.then(|| batch::internal_in(database, slot, &[b"expire", &since])))
 }
 
-/// `expire since`.
+/// The time from which to look for expired keys after the command of [`find_expired`] has had this
+/// reply.
+#[must_use]
+pub fn expired_until(reply: &StringReply) -> Option<Timestamp> {
+    let Reply::Integer(micros) = Reply::of(reply)? else { return None };
+    Some(Timestamp::from_micros(micros))
+}
+
+/// `expire since`. Replies with a time before which no key is left, or can be added later.
 fn expire(rows: &mut Rows<'_, '_>, arguments: Arguments<'_>, reply: &mut Encoder) -> Outcome {
     let since = arguments.get(1).try_into().map_err(|_| ReplyError::Syntax)?;
     let due =
         expiries::due(rows, Timestamp::from_micros(i64::from_be_bytes(since)), EXPIRED_PER_STEP)?;
-    reply.count(due.len());
+    reply.integer(due.last().map_or(rows.now(), |raw| expiries::time_of(raw)).as_micros());
     due.into_iter().try_for_each(|raw| expiries::fire(rows, raw))
 }
 
@@ -178,8 +221,11 @@ fn rank(rows: &mut Rows<'_, '_>, arguments: Arguments<'_>, reply: &mut Encoder) 
         return Ok(());
     };
     reply.count(ranks::build(rows, large)?.into());
-    set.is_changed = true;
-    rows.save(set, "")
+    // The revision stays, because an import in progress and WATCH rely on it.
+    rows.put_entry(
+        &set.key,
+        &Entry { value: Value::Collection(set.head), expires_at: set.expires_at },
+    )
 }
 
 /// Reads a database without a limit on the work.

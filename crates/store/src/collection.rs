@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! small   kind u8 | revision zigzag | 00 | count | (name | value)*
-//! large   kind u8 | revision zigzag | 01 | id varint | count | low | high | state
+//! large   kind u8 | revision zigzag | 01 | id varint | count | removed | low | high | state
 //! ```
 //!
 //! A small collection has its members in the head. A large one has a row for each member in another
@@ -99,6 +99,8 @@ pub struct Large {
     pub id: u64,
     /// The number of members.
     pub count: usize,
+    /// The number of rows that were removed from among the members, which cursors may have to skip.
+    pub removed: usize,
     /// Where the first member is. Reads start there, and so skip the rows of removed members.
     pub low: Bytes,
     /// Where the last member is.
@@ -130,10 +132,11 @@ impl Head {
                     to.put_bytes(&item.value);
                 });
             }
-            Body::Large(Large { id, count, low, high, state }) => {
+            Body::Large(Large { id, count, removed, low, high, state }) => {
                 to.put_u8(LARGE);
                 to.put_varint(*id);
                 to.put_count(*count);
+                to.put_count(*removed);
                 [low, high, state].into_iter().for_each(|field| to.put_bytes(field));
             }
         }
@@ -157,6 +160,7 @@ impl Head {
             LARGE => Body::Large(Large {
                 id: from.take_varint()?,
                 count: from.take_number()?,
+                removed: from.take_number()?,
                 low: from.take_bytes()?,
                 high: from.take_bytes()?,
                 state: from.take_bytes()?,
@@ -203,10 +207,10 @@ mod tests {
     #[test]
     fn heads_keep_their_encoding() {
         let item = Item { name: "f".into(), value: "v".into() };
-        let large = Large { id: 7, count: 300, low: "a".into(), ..Large::default() };
+        let large = Large { id: 7, count: 300, removed: 9, low: "a".into(), ..Large::default() };
         for (kind, body, bytes) in [
             (Kind::Hash, Body::Small(vec![item]), &b"\x01\x0a\x00\x01\x01f\x01v"[..]),
-            (Kind::List, Body::Large(large), b"\x02\x0a\x01\x07\xac\x02\x01a\x00\x00"),
+            (Kind::List, Body::Large(large), b"\x02\x0a\x01\x07\xac\x02\x09\x01a\x00\x00"),
         ] {
             let head = Head { kind, revision: Timestamp::from_micros(5), body };
             let mut encoded = Vec::new();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_redis::upkeep::{self, Sweep};
+use breccia_redis::upkeep::{self, Pass, Sweep};
 use breccia_store::{Reader, StoreError};
 use breccia_types::redis::{CommandList, Database};
 use breccia_types::strings::{StringReply, StringWrite};
@@ -19,6 +19,10 @@ use crate::node::{LocalShard, Node, NodeInner, WeakNode};
 const SWEEP_EVERY: Duration = Duration::from_secs(2);
 /// The number of large collections of a shard that are checked each time.
 const CHECKED_PER_SWEEP: usize = 5_000;
+/// The number of rows that the sweep steps of one proposal may remove.
+const SWEPT_TOGETHER_MAX: usize = 4_000;
+/// The number of steps for the expired keys of one database before the others have their turn.
+const EXPIRY_STEPS_MAX: usize = 8;
 /// How often a node looks for expired keys while their notifications are enabled.
 const EXPIRE_EVERY: Duration = Duration::from_millis(100);
 /// How long after its expiry a key may still be applied to a shard, and must then be found.
@@ -37,20 +41,25 @@ pub(crate) fn run(inner: &Arc<NodeInner>) {
 }
 
 async fn keep_sweeping(node: WeakNode) {
-    let mut positions = BTreeMap::<ShardId, Vec<u8>>::new();
+    let (mut passes, mut is_behind) = (BTreeMap::<ShardId, Pass>::new(), false);
     loop {
-        sleep(SWEEP_EVERY).await;
+        if !std::mem::take(&mut is_behind) {
+            sleep(SWEEP_EVERY).await;
+        }
         let Some(node) = node.upgrade().map(Node::of) else { return };
         for shard in led_shards(&node) {
-            let (id, mut position) =
-                (shard.id(), positions.remove(&shard.id()).unwrap_or_default());
+            let (id, mut pass) = (shard.id(), passes.remove(&shard.id()).unwrap_or_default());
             let finding = read(&node, shard, move |shard, now| {
-                Sweep::find(shard, now, &mut position, CHECKED_PER_SWEEP).map(|it| (it, position))
+                Sweep::find(shard, now, &mut pass, CHECKED_PER_SWEEP).map(|it| (it, pass))
             });
-            let Ok((sweeps, position)) = finding.await else { continue };
-            positions.insert(id, position);
-            if let Err(error) = sweep(&node, sweeps).await {
-                tracing::debug!(shard = %id, %error, "cannot sweep a collection; will retry");
+            let Ok((sweeps, pass)) = finding.await else { continue };
+            let has_more = pass.is_under_way() && sweeps.len() > CHECKED_PER_SWEEP / 10;
+            passes.insert(id, pass);
+            match sweep(&node, sweeps).await {
+                Ok(()) => is_behind |= has_more,
+                Err(error) => {
+                    tracing::debug!(shard = %id, %error, "cannot sweep a collection; will retry");
+                }
             }
         }
     }
@@ -58,9 +67,13 @@ async fn keep_sweeping(node: WeakNode) {
 
 /// Runs sweeps, a few at a time so that many small ones share their log entries.
 async fn sweep(node: &Node, mut sweeps: Vec<Sweep>) -> Result<(), RequestError> {
-    const TOGETHER: usize = 4;
     while !sweeps.is_empty() {
-        let some = sweeps.split_off(sweeps.len().saturating_sub(TOGETHER));
+        let mut rows = 0;
+        let fitting = sweeps.iter().rev().take_while(|sweep| {
+            rows += sweep.rows_max();
+            rows <= SWEPT_TOGETHER_MAX
+        });
+        let some = sweeps.split_off(sweeps.len() - fitting.count());
         let replies = step(node, some.iter().map(Sweep::step)).await?;
         sweeps.extend(some.into_iter().zip(replies).filter_map(|(it, reply)| it.after(&reply)));
     }
@@ -84,23 +97,36 @@ async fn keep_expiring(node: WeakNode) {
             let is_here =
                 |it: &Database| it.slot().is_none_or(|slot| placement.shard_of(slot) == id);
             for database in Database::all().filter(is_here) {
-                let since = done.get(&(id, database)).copied().unwrap_or(Timestamp::MIN);
+                let since = done.entry((id, database)).or_insert(Timestamp::MIN);
                 let slot = database.slot().unwrap_or(Slot::from_crc(*slots.start()));
-                let find = move |shard: &dyn Reader, now| {
-                    Ok((upkeep::find_expired((shard, slot), database, since, now)?, now))
-                };
-                while let Ok((list, now)) = read(&node, shard.clone(), find).await {
-                    let Some(list) = list else {
-                        done.insert((id, database), now.saturating_sub(EXPIRY_LOOKBACK));
-                        break;
-                    };
-                    if step(&node, [list]).await.is_err() || !node.leads(id) {
-                        break;
-                    }
+                if let Err(error) = expire(&node, &shard, (database, slot), since).await {
+                    tracing::debug!(shard = %id, %error, "cannot notify of expired keys; will retry");
                 }
             }
         }
     }
+}
+
+/// Notifies of some keys of a database that have expired since a time, and advances that time.
+async fn expire(
+    node: &Node,
+    shard: &LocalShard,
+    (database, slot): (Database, Slot),
+    since: &mut Timestamp,
+) -> Result<(), RequestError> {
+    for _ in 0..EXPIRY_STEPS_MAX {
+        let from = *since;
+        let find = move |shard: &dyn Reader, now| {
+            Ok((upkeep::find_expired((shard, slot), database, from, now)?, now))
+        };
+        let (list, now) = read(node, shard.clone(), find).await?;
+        let Some(list) = list else {
+            *since = from.max(now.saturating_sub(EXPIRY_LOOKBACK));
+            break;
+        };
+        *since = step(node, [list]).await?.first().and_then(upkeep::expired_until).unwrap_or(from);
+    }
+    Ok(())
 }
 
 /// Builds the rank index of a sorted set in the background, unless this node is already doing so.

@@ -177,6 +177,8 @@ impl Collection {
             }
         }
         (large.low, large.high) = (encode(low), encode(high));
+        // Cursors stay between the ends, so only holes slow them down.
+        large.removed = if is_dense(large) { 0 } else { large.removed + removed.len() };
         Ok(())
     }
 

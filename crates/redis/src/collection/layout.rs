@@ -45,6 +45,11 @@ pub(crate) struct Place {
 }
 
 impl Place {
+    /// The part of the id that follows the slot, and increases with each new collection.
+    pub(crate) const fn number(self) -> u64 {
+        self.id & (u64::MAX >> 16)
+    }
+
     /// The raw key of a row, whose suffix is the concatenation of `parts`.
     pub(crate) fn key(self, section: Section, parts: &[&[u8]]) -> Vec<u8> {
         let suffix_bytes: usize = parts.iter().map(|part| part.len()).sum();

@@ -80,9 +80,9 @@ impl Collection {
                 if kind == Kind::SortedSet {
                     order::add(rows, large, &item.name, &item.value)?;
                     if let Some(score) = previous {
-                        order::remove(rows, large, &item.name, score)?;
+                        order::remove(rows, large, [(&item.name, score)])?;
+                        large.removed += 1;
                     }
-                    order::tighten(rows, large, previous.map(|score| (&item.name, score)))?;
                 }
             }
         }
@@ -106,13 +106,11 @@ impl Collection {
             Body::Large(large) => {
                 for Item { name, value } in removed {
                     rows.delete_member_row(member_key(rows, large, name), value.len())?;
-                    large.count = large.count.saturating_sub(1);
-                    if self.head.kind == Kind::SortedSet {
-                        order::remove(rows, large, name, value)?;
-                    }
                 }
+                large.count = large.count.saturating_sub(removed.len());
+                large.removed += removed.len();
                 if self.head.kind == Kind::SortedSet {
-                    order::tighten(rows, large, removed.iter().map(|it| (&it.name, &it.value)))?;
+                    order::remove(rows, large, removed.iter().map(|it| (&it.name, &it.value)))?;
                 }
             }
         }

@@ -3,7 +3,7 @@
 //! A small collection is one row. A large one has a row for each member, under an id that is never
 //! used again, so deleting, expiring or renaming it changes only its head. The rows that a deleted
 //! collection leaves behind are [swept](crate::upkeep) later. A large collection stays large until
-//! it is empty.
+//! it is empty or is [rewritten](rewrite).
 //!
 //! A command [opens](Rows::open) a collection, calls the methods in the submodules, and
 //! [saves](Rows::save) it.
@@ -13,6 +13,7 @@ pub(crate) mod layout;
 pub(crate) mod members;
 pub(crate) mod order;
 pub(crate) mod ranks;
+mod rewrite;
 
 use std::ops::ControlFlow;
 
@@ -25,9 +26,9 @@ use breccia_types::strings::StringRefusal;
 use bytes::Bytes;
 
 use self::layout::Place;
-use crate::limits::{SMALL_BYTES_MAX, SMALL_MEMBERS_MAX};
+use crate::limits::{SMALL_BYTES_MAX, SMALL_MEMBERS_MAX, WORK_MAX};
 use crate::messages::events::EventClass;
-use crate::rows::{Entry, Outcome, Rows, Value};
+use crate::rows::{ApplyError, Entry, Outcome, Rows, TOO_MUCH_WORK, Value};
 
 /// The name of the shard's own record that holds the lower 48 bits of the last id.
 const LAST_ID: &[u8] = b"L";
@@ -95,17 +96,19 @@ impl Rows<'_, '_> {
 
     /// Stores a collection if it has changed, and then sends the notification `event` unless that
     /// is empty. A collection without members is deleted, unless it is a stream.
-    pub(crate) fn save(&mut self, collection: Collection, event: &str) -> Outcome {
-        let Collection { key, mut head, expires_at, exists, is_changed } = collection;
-        let (kind, is_gone) = (head.kind, head.count() == 0 && head.kind != Kind::Stream);
-        if !is_changed {
+    pub(crate) fn save(&mut self, mut collection: Collection, event: &str) -> Outcome {
+        if !collection.is_changed {
             return Ok(());
         }
-        head.revision = self.now();
-        if is_gone && let Body::Large(large) = &head.body {
-            // Removing the members one by one has removed all other rows.
-            self.delete_member_row(self.place(large).owner(), 0)?;
+        let kind = collection.head.kind;
+        let is_gone = collection.is_empty() && kind != Kind::Stream;
+        if is_gone {
+            collection.release_id(self)?
+        } else {
+            collection.rewrite_if_sparse(self)?
         }
+        let Collection { key, mut head, expires_at, exists, .. } = collection;
+        head.revision = self.now();
         let entry = Entry { value: Value::Collection(head), expires_at };
         match (is_gone, exists) {
             (false, _) => self.put_entry(&key, &entry)?,
@@ -155,13 +158,18 @@ fn exceed_head(items: &[Item]) -> bool {
 
 /// Allocates the id of a large collection, and records the key that owns it.
 fn new_id(rows: &mut Rows<'_, '_>, key: &[u8]) -> Outcome<u64> {
-    let last = rows.transaction.get_own(LAST_ID)?.unwrap_or_default();
-    let number = u64::from_be_bytes(last.first_chunk().copied().unwrap_or_default()) + 1;
+    let number = last_number(rows)? + 1;
     rows.transaction.put_own(LAST_ID, number.to_be_bytes().to_vec());
     let database = rows.scope.database;
     let id = u64::from(slot_of(database.partition(), key).get()) << 48 | number;
     rows.put_member_row(Place { database, id }.owner(), key)?;
     Ok(id)
+}
+
+/// The [number](Place::number) of the newest large collection in the shard.
+pub(crate) fn last_number(rows: &Rows<'_, '_>) -> Outcome<u64> {
+    let last = rows.transaction.get_own(LAST_ID)?.unwrap_or_default();
+    Ok(u64::from_be_bytes(last.first_chunk().copied().unwrap_or_default()))
 }
 
 /// Removes the rows of a collection whose head is being deleted, if they are few.
@@ -228,8 +236,12 @@ pub(crate) fn adopt(
     }
     large.id = new_id(rows, key)?;
     let (bounds, target) = (source.all(), rows.place(large).all().lower);
-    let mut copies = Vec::new();
+    // COPY in database 0 is a string command, which has no limit on its work.
+    let (mut copies, work_max) = (Vec::new(), rows.work() + WORK_MAX / 2);
     rows.scan_member_rows(&bounds, Direction::Forward, |raw, value| {
+        if rows.work() > work_max {
+            return Err(ApplyError::Limit(TOO_MUCH_WORK));
+        }
         let rest = raw.get(bounds.lower.len()..).unwrap_or_default();
         copies.push(([&target, rest].concat(), value.to_vec()));
         Ok(ControlFlow::Continue(()))

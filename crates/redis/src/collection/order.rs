@@ -189,36 +189,32 @@ pub(super) fn add(
     if mark(&key) > large.high.as_ref() {
         large.high = Bytes::copy_from_slice(mark(&key));
     }
-    ranks::update(rows, large, &key, ranks::Change::Added)
+    ranks::update(rows, large, &[key], ranks::Change::Added)
 }
 
-/// Deletes the row of a member with this score. [`tighten`] must follow.
-pub(super) fn remove(
+/// Deletes the rows of the members with these names and scores. The count in the head must already
+/// exclude them.
+pub(super) fn remove<'m>(
     rows: &mut Rows<'_, '_>,
-    large: &mut Large,
-    name: &[u8],
-    score: &[u8],
-) -> Outcome {
-    let key = order_key(score, name);
-    let raw = rows.place(large).key(Section::Order, &[&key]);
-    rows.delete_member_row(raw, if is_long(name) { name.len() } else { 0 })?;
-    ranks::update(rows, large, &key, ranks::Change::Removed)
-}
-
-/// Moves the marks of the head inward if members with these names and scores were at the ends.
-pub(super) fn tighten<'m>(
-    rows: &Rows<'_, '_>,
     large: &mut Large,
     removed: impl IntoIterator<Item = (&'m Bytes, &'m Bytes)>,
 ) -> Outcome {
-    let (mut was_first, mut was_last) = (false, false);
+    let mut keys = Vec::new();
     for (name, score) in removed {
-        let is_at = |mark: &[u8]| {
-            mark.strip_prefix(score.as_ref()).is_some_and(|start| name.starts_with(start))
-        };
-        was_first |= is_at(&large.low);
-        was_last |= is_at(&large.high);
+        let key = order_key(score, name);
+        let raw = rows.place(large).key(Section::Order, &[&key]);
+        rows.delete_member_row(raw, if is_long(name) { name.len() } else { 0 })?;
+        keys.push(key);
     }
+    keys.sort_unstable();
+    ranks::update(rows, large, &keys, ranks::Change::Removed)?;
+    tighten(rows, large, &keys)
+}
+
+/// Moves the marks of the head inward if any of these sorted order keys was at an end.
+fn tighten(rows: &Rows<'_, '_>, large: &mut Large, removed: &[Vec<u8>]) -> Outcome {
+    let was_first = removed.first().is_some_and(|key| mark(key) == large.low);
+    let was_last = removed.last().is_some_and(|key| mark(key) == large.high);
     for (is_moved, direction) in [(was_first, Direction::Forward), (was_last, Direction::Reverse)] {
         if is_moved && large.count > 0 {
             let within = bounds(rows, large, &Span::all());

@@ -103,19 +103,20 @@ pub(crate) fn build(rows: &mut Rows<'_, '_>, large: &mut Large) -> Outcome<bool>
         tree.write(rows, large, tree.root, &[bucket])?;
         large.state = tree.encode();
     }
-    update(rows, large, END, Change::None)?;
+    update(rows, large, &[END.to_vec()], Change::None)?;
     Ok(bucket_of(rows, large, Target::Key(END))?.count <= 2 * BUCKET_MEMBERS)
 }
 
-/// Updates the index, if there is one, after the row of an order key was written or deleted.
+/// Updates the index, if there is one, after the rows of order keys were written or deleted. The
+/// keys must be sorted, and only a removal can have more than one.
 pub(super) fn update(
     rows: &mut Rows<'_, '_>,
     large: &mut Large,
-    key: &[u8],
+    keys: &[Vec<u8>],
     change: Change,
 ) -> Outcome {
     let Some(mut tree) = Tree::of(large)? else { return Ok(()) };
-    let mut roots = tree.update(rows, large, tree.root, (key, change))?;
+    let mut roots = tree.update(rows, large, tree.root, (keys, change))?;
     while roots.len() > 1 {
         let number = tree.allocate();
         roots = tree.write(rows, large, number, &roots)?;
@@ -156,27 +157,32 @@ impl Tree {
         rows: &mut Rows<'_, '_>,
         large: &Large,
         node: u64,
-        (key, change): (&[u8], Change),
+        (mut keys, change): (&[Vec<u8>], Change),
     ) -> Outcome<Vec<Entry>> {
         let mut entries = read(rows, large, node)?;
-        let at = entries.partition_point(|entry| entry.start.as_ref() <= key).saturating_sub(1);
-        let mut entry = entries.get(at).cloned().ok_or_else(malformed)?;
-        let replacement = match (entry.child, change) {
-            (1.., _) => self.update(rows, large, entry.child, (key, change))?,
-            (_, Change::None) => split(rows, large, entry, BUCKETS_PER_STEP)?,
-            (_, Change::Added) => {
-                entry.count += 1;
-                if key < entry.start.as_ref() {
-                    entry.start = Bytes::copy_from_slice(key);
+        while let Some(last) = keys.last() {
+            let at = entries.partition_point(|entry| entry.start <= last).saturating_sub(1);
+            let mut entry = entries.get(at).cloned().ok_or_else(malformed)?;
+            let earlier = if at == 0 { 0 } else { keys.partition_point(|key| entry.start > key) };
+            let (rest, own) = keys.split_at(earlier);
+            let replacement = match (entry.child, change) {
+                (1.., _) => self.update(rows, large, entry.child, (own, change))?,
+                (_, Change::None) => split(rows, large, entry, BUCKETS_PER_STEP)?,
+                (_, Change::Added) => {
+                    entry.count += 1;
+                    if entry.start > last {
+                        entry.start = Bytes::copy_from_slice(last);
+                    }
+                    split(rows, large, entry, 1)?
                 }
-                split(rows, large, entry, 1)?
-            }
-            (_, Change::Removed) => {
-                entry.count = entry.count.saturating_sub(1);
-                Vec::from_iter((entry.count > 0).then_some(entry))
-            }
-        };
-        entries.splice(at..=at, replacement);
+                (_, Change::Removed) => {
+                    entry.count = entry.count.saturating_sub(own.len());
+                    Vec::from_iter((entry.count > 0).then_some(entry))
+                }
+            };
+            entries.splice(at..=at, replacement);
+            keys = rest;
+        }
         self.write(rows, large, node, &entries)
     }
 

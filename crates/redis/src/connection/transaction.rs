@@ -4,6 +4,8 @@
 //! between. WATCH remembers a digest of a key's row, and EXEC sends it along as a guard. A string
 //! that was changed and changed back therefore counts as unchanged.
 
+use breccia_store::collection::{Body, Kind};
+use breccia_store::row;
 use breccia_types::Slot;
 use breccia_types::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use breccia_types::redis::Database;
@@ -15,7 +17,7 @@ use crate::batch::Guard;
 use crate::command::{Command, Parsed};
 use crate::encoder::Encoder;
 use crate::error::ReplyError;
-use crate::rows::{Outcome, Rows};
+use crate::rows::{Entry, Outcome, Rows, Value};
 use crate::table::{Spec, commands, execute, parse};
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Transactions
@@ -113,5 +115,16 @@ fn digests(rows: &mut Rows<'_, '_>, arguments: Arguments<'_>, reply: &mut Encode
 /// The SHA-256 of a key's row, which is empty if the key does not exist. The row of a collection
 /// changes with each of its members.
 pub(crate) fn digest_of(rows: &Rows<'_, '_>, key: &[u8]) -> Outcome<Bytes> {
-    Ok(rows.stored(key)?.map(|row| Sha256::digest(row).to_vec().into()).unwrap_or_default())
+    let Some(Entry { value, expires_at }) = rows.entry(key)? else { return Ok(Bytes::new()) };
+    let stored = match value {
+        Value::String(value) => row::encode(&value, expires_at),
+        Value::Collection(mut head) => {
+            // The rank index is built in the background, which is not a change.
+            if let (Kind::SortedSet, Body::Large(large)) = (head.kind, &mut head.body) {
+                large.state.clear();
+            }
+            row::encode_collection(&head, expires_at)
+        }
+    };
+    Ok(Sha256::digest(stored).to_vec().into())
 }

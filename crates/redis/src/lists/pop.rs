@@ -1,12 +1,10 @@
 //! The commands that pop or move the elements at the ends of lists, with or without blocking.
 
-use std::ops::Range;
-
 use breccia_store::collection::Kind;
 
 use super::{encode_elements, open, push_event};
 use crate::arguments::Arguments;
-use crate::blocking::{block, first_ready, timeout_ms};
+use crate::blocking::{Sources, block, first_ready, timeout_ms};
 use crate::collection::Collection;
 use crate::collection::elements::{Element, End};
 use crate::encoder::Encoder;
@@ -45,13 +43,10 @@ pub(crate) const COMMANDS: &[Spec] = commands! { List
 
 /// The arguments of LMPOP, ZMPOP and their blocking forms.
 pub(crate) struct PopMany {
-    /// The positions of the keys.
-    pub(crate) keys: Range<usize>,
+    pub(crate) sources: Sources,
     /// Whether the first of the two words for the ends was given.
     pub(crate) is_first_end: bool,
     pub(crate) count: usize,
-    /// The timeout, if the command blocks.
-    pub(crate) timeout_ms: Option<u64>,
 }
 
 impl PopMany {
@@ -80,7 +75,11 @@ impl PopMany {
             return Err(ReplyError::Syntax.into());
         }
         let timeout_ms = blocks.then(|| timeout_ms(rows, arguments.get(1))).transpose()?;
-        Ok(Self { keys: first..end_at, is_first_end, count: wanted, timeout_ms })
+        Ok(Self {
+            sources: Sources { keys: first..end_at, timeout_ms },
+            is_first_end,
+            count: wanted,
+        })
     }
 }
 
@@ -128,10 +127,8 @@ fn blocking_pop(
     reply: &mut Encoder,
     end: End,
 ) -> Outcome {
-    let last = arguments.len() - 1;
-    let timeout_ms = timeout_ms(rows, arguments.get(last))?;
-    let Some(list) = first_ready(rows, arguments, 1..last, Kind::List)? else {
-        block(rows, timeout_ms, Vec::new());
+    let sources = Sources::before_timeout(rows, arguments)?;
+    let Some(list) = sources.open_or_block(rows, arguments, Kind::List)? else {
         reply.null_array();
         return Ok(());
     };
@@ -148,10 +145,7 @@ fn pop_many(
     blocks: bool,
 ) -> Outcome {
     let asked = PopMany::parse(rows, arguments, blocks, ["LEFT", "RIGHT"])?;
-    let Some(list) = first_ready(rows, arguments, asked.keys, Kind::List)? else {
-        if let Some(timeout_ms) = asked.timeout_ms {
-            block(rows, timeout_ms, Vec::new());
-        }
+    let Some(list) = asked.sources.open_or_block(rows, arguments, Kind::List)? else {
         reply.null_array();
         return Ok(());
     };

@@ -5,16 +5,20 @@ use std::ops::ControlFlow;
 use breccia_store::{Bounds, row};
 use breccia_types::kv::Direction;
 use bytes::{Buf, Bytes};
+use parking_lot::Mutex;
 
-use super::{ApplyError, Outcome, Rows};
-use crate::limits::{BYTES_PER_WORK, WORK_MAX};
+use super::{ApplyError, Caller, Outcome, Rows};
+use crate::limits::{BYTES_PER_WORK, CONCURRENT_READ_WORK_MAX, WORK_MAX};
 
 /// The length of the head of a stored value that does not expire.
 const HEAD_BYTES: usize = 1;
 
-const TOO_MUCH_WORK: &str = "ERR the command reads or writes too many members at once, and would \
+pub(crate) const TOO_MUCH_WORK: &str = "ERR the command reads or writes too many members at once, and would \
     hold up other clients; nothing was changed. Work on smaller ranges, use HSCAN, SSCAN or ZSCAN, \
     or delete the whole key";
+
+/// Held by the one read in the process that may exceed [`CONCURRENT_READ_WORK_MAX`].
+static LARGE_READ: Mutex<()> = Mutex::new(());
 
 impl Rows<'_, '_> {
     /// Counts an access to a row of this many bytes, or an equivalent step of a computation.
@@ -25,10 +29,13 @@ impl Rows<'_, '_> {
     /// Counts the equivalent of this many accesses to short rows.
     pub(crate) fn charge_work(&self, work: usize) -> Outcome {
         self.work.set(self.work.get().saturating_add(work));
-        match self.work.get() > self.work_max {
-            true => Err(ApplyError::Limit(TOO_MUCH_WORK)),
-            false => Ok(()),
+        if self.work.get() > self.work_max {
+            return Err(ApplyError::Limit(TOO_MUCH_WORK));
         }
+        if self.scope.is_read && self.work.get() > CONCURRENT_READ_WORK_MAX {
+            self.large_read.get_or_init(|| LARGE_READ.lock());
+        }
+        Ok(())
     }
 
     /// The work done so far.
@@ -74,15 +81,16 @@ impl Rows<'_, '_> {
         })
     }
 
-    /// Like [`Rows::scan_member_rows`], for a caller that only counts or skips the rows. A read on
-    /// a snapshot may do that without limit, because it holds up neither the log nor memory.
+    /// Like [`Rows::scan_member_rows`], for a caller that only counts or skips the rows. A single
+    /// read on a snapshot may do that without limit, because it holds up neither the log nor memory.
     pub(crate) fn walk_member_rows(
         &self,
         bounds: &Bounds,
         direction: Direction,
         mut on_key: impl FnMut(&[u8]) -> ControlFlow<()>,
     ) -> Outcome {
-        let is_free = self.scope.is_read && self.work_max >= WORK_MAX;
+        let is_single = self.scope.caller == Caller::Client;
+        let is_free = is_single && self.scope.is_read && self.work_max >= WORK_MAX;
         self.transaction.scan_raw(bounds, direction, |raw, _| {
             if !is_free {
                 self.charge_work(1)?;

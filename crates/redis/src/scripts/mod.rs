@@ -2,7 +2,9 @@
 
 pub(crate) mod cache;
 
-use breccia_lua::{Aborted, Call, CompileError, Digest, FUEL_MAX, Host, Script, Stopped};
+use breccia_lua::{
+    Aborted, Call, CompileError, Digest, FUEL_MAX, Host, SOURCE_BYTES_MAX, Script, Stopped,
+};
 use breccia_store::StoreError;
 
 use crate::arguments::{Arguments, Words};
@@ -43,6 +45,10 @@ const SUBCOMMANDS: &[Spec] = commands! { Scripting
     "script|help" 2 [LOADING STALE] NO_KEYS parse(help), "5.0.0" "O(1)" "Lists the subcommands.";
 };
 
+/// The fuel that compiling a new script costs, which limits their number in one transaction.
+const COMPILATION_FUEL: u64 = 4_000;
+const COMPILATION_FUEL_PER_BYTE: u64 = 4;
+
 const OUT_OF_FUEL: &str = "ERR the script ran for too long and was stopped; nothing was changed";
 const OUT_OF_MEMORY: &str =
     "ERR the script used more than 64 MiB of memory and was stopped; nothing was changed";
@@ -77,8 +83,16 @@ fn flush(rows: &mut Rows<'_, '_>, arguments: Arguments<'_>, reply: &mut Encoder)
     cache::clear(rows)
 }
 
-fn compile(rows: &Rows<'_, '_>, source: &[u8]) -> Outcome<Script> {
+fn compile(rows: &mut Rows<'_, '_>, source: &[u8]) -> Outcome<Script> {
     rows.charge(source.len())?;
+    // Only the scripts that the shard stores are the same on all replicas, not those in memory.
+    if !cache::has(rows, Digest::of(source))? {
+        let bytes = source.len().min(SOURCE_BYTES_MAX) as u64;
+        rows.fuel_used += COMPILATION_FUEL + COMPILATION_FUEL_PER_BYTE * bytes;
+        if rows.fuel_used > FUEL_MAX {
+            return Err(ApplyError::Limit(OUT_OF_FUEL));
+        }
+    }
     Script::compile(source).map_err(compile_error)
 }
 
@@ -167,9 +181,12 @@ impl ScriptHost<'_, '_, '_> {
             _ if spec.name == "cluster" => NOT_IN_SCRIPT,
             _ => UNKNOWN,
         })?;
-        if spec.flags.has(flags::NO_SCRIPT) {
+        // These replies depend on the release, so replicas could disagree during an upgrade.
+        let describes_commands = spec.name.starts_with("command") || spec.name.ends_with("|help");
+        let is_write = spec.flags.has(flags::WRITE) || spec.name.ends_with("publish");
+        if spec.flags.has(flags::NO_SCRIPT) || describes_commands {
             Err(NOT_IN_SCRIPT)
-        } else if self.is_read_only && spec.flags.has(flags::WRITE) {
+        } else if self.is_read_only && is_write {
             Err("ERR Write commands are not allowed from read-only scripts.")
         } else {
             Ok(spec)

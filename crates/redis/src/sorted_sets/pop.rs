@@ -5,7 +5,7 @@ use breccia_types::kv::Direction::{self, Forward, Reverse};
 
 use super::open;
 use crate::arguments::Arguments;
-use crate::blocking::{block, first_ready, timeout_ms};
+use crate::blocking::Sources;
 use crate::collection::Collection;
 use crate::collection::order::{Span, Window};
 use crate::encoder::Encoder;
@@ -80,10 +80,8 @@ fn blocking_pop(
     reply: &mut Encoder,
     from: Direction,
 ) -> Outcome {
-    let last = arguments.len() - 1;
-    let timeout_ms = timeout_ms(rows, arguments.get(last))?;
-    let Some(set) = first_ready(rows, arguments, 1..last, Kind::SortedSet)? else {
-        block(rows, timeout_ms, Vec::new());
+    let sources = Sources::before_timeout(rows, arguments)?;
+    let Some(set) = sources.open_or_block(rows, arguments, Kind::SortedSet)? else {
         reply.null_array();
         return Ok(());
     };
@@ -100,10 +98,7 @@ fn pop_many(
     blocks: bool,
 ) -> Outcome {
     let asked = PopMany::parse(rows, arguments, blocks, ["MIN", "MAX"])?;
-    let Some(set) = first_ready(rows, arguments, asked.keys, Kind::SortedSet)? else {
-        if let Some(timeout_ms) = asked.timeout_ms {
-            block(rows, timeout_ms, Vec::new());
-        }
+    let Some(set) = asked.sources.open_or_block(rows, arguments, Kind::SortedSet)? else {
         reply.null_array();
         return Ok(());
     };

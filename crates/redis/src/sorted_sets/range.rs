@@ -124,16 +124,42 @@ impl<'a> Bounds<'a> {
             Self::Scores(span) => return Ok(span.clone()),
             Self::Names(lower, upper) => (*lower, *upper),
         };
-        // A range of names is defined only if all members have the same score.
-        let first = set.range(rows, &Span::all(), Window { take: 1, ..EVERYTHING })?.pop();
-        let score = first.unwrap_or_default().value;
-        let key = |bound| match bound {
-            NameBound::Lowest => Vec::new(),
-            NameBound::Below(name) => order_key(&score, name),
-            NameBound::Above(name) => [order_key(&score, name), vec![0]].concat(),
-            NameBound::Highest => END.to_vec(),
+        let score_at = |direction| -> Outcome<_> {
+            let end = set.range(rows, &Span::all(), Window { direction, skip: 0, take: 1 })?.pop();
+            Ok(end.unwrap_or_default().value)
         };
-        Ok(Span { lower: key(lower), upper: key(upper) })
+        let score = score_at(Forward)?;
+        if score == score_at(Reverse)? {
+            return Ok(Span { lower: lower.key(&score), upper: upper.key(&score) });
+        }
+        // With different scores, the range is the first run of members whose names are within it.
+        let items = set.range(rows, &Span::all(), EVERYTHING)?;
+        let mut run = items.iter().skip_while(|item| !lower.is_below(&item.name)).peekable();
+        let key =
+            |item: Option<&Item>| item.map_or(END.to_vec(), |it| order_key(&it.value, &it.name));
+        let first = key(run.peek().copied());
+        Ok(Span { lower: first, upper: key(run.find(|item| upper.is_below(&item.name))) })
+    }
+}
+
+impl NameBound<'_> {
+    /// The order key of the bound among members that all have this score.
+    fn key(self, score: &[u8]) -> Vec<u8> {
+        match self {
+            Self::Lowest => Vec::new(),
+            Self::Below(name) => order_key(score, name),
+            Self::Above(name) => [order_key(score, name), vec![0]].concat(),
+            Self::Highest => END.to_vec(),
+        }
+    }
+
+    fn is_below(self, name: &[u8]) -> bool {
+        match self {
+            Self::Lowest => true,
+            Self::Below(bound) => bound <= name,
+            Self::Above(bound) => bound < name,
+            Self::Highest => false,
+        }
     }
 }
 

@@ -489,6 +489,10 @@ async fn a_command_is_refused_if_any_of_its_keys_is_not_its_users() {
         (&["KEYS", "*"], "NOPERM"),
         (&["DBSIZE"], "NOPERM"),
         (&["FLUSHALL"], "NOPERM"),
+        (&["SELECT", "5"], "OK"),
+        (&["SCRIPT", "FLUSH"], "NOPERM"),
+        (&["MULTI"], "OK"),
+        (&["SCRIPT", "FLUSH"], "NOPERM"),
     ] {
         assert_eq!(code_of(&mut shop, words).await, expected, "{words:?}");
     }

@@ -95,6 +95,10 @@ impl Pipeline {
         if spec.flags.has(flags::KEYSPACE) && !spec.keys.may_have() {
             rights.iter().try_for_each(|right| databases.check_key(*right, self.database, None))?;
         }
+        if spec.name == "script|flush" {
+            // All databases and users of a shard share its scripts.
+            databases.check_key(Right::Write, Database::SPREAD, None)?;
+        }
         self.database.slot().map_or_else(|| slots::shared(keys()), |slot| Ok(Some(slot)))
     }
 
@@ -180,9 +184,6 @@ impl Pipeline {
     ) -> Result<Bytes, ReplyError> {
         self.settle().await;
         let is_flush = spec.name == "script|flush";
-        if is_flush {
-            self.front.databases()?.check_key(Right::Write, Database::SPREAD, None)?;
-        }
         let slots = match self.database.slot() {
             Some(slot) if !is_flush => vec![slot],
             _ => self
