@@ -74,6 +74,11 @@ grep -vE '^(#|$)' tools/redis-suite.skip >"$data/skip"
 cp -r "$suite" "$data/suite"
 cd "$data/suite"
 sed -i 's/^foreach is_eval {0 1} {$/foreach is_eval {1} {/' tests/unit/scripting.tcl
+# Some tests send a blocking command or UNSUBSCRIBE, and continue on another connection without
+# waiting for it. Only a server with one thread sees those in order, so the copy pauses in between.
+sed -i '/^        if {!$deferred} {$/i\
+        if {$deferred && [regexp -nocase {^(b[lrz]|xread|.?unsubscribe)} $method]} {after 50}' \
+  tests/support/redis.tcl
 
 run() { # OPTIONS UNIT...
   local arguments=($1)

@@ -255,7 +255,17 @@ impl RocksShard {
 
 impl Reader for RocksShard {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        self.get_with(key, &self.full)
+        // Every command on a collection reads its head, so heads are worth caching even for writes.
+        let place = match self.rows.find(key) {
+            RowLookup::Value(head) if row::is_collection(&head) => return Ok(Some(head)),
+            RowLookup::Placeholder(place) => Some(place),
+            _ => None,
+        };
+        let stored = self.get_with(key, &self.full)?;
+        if let Some(place) = place.filter(|_| stored.as_deref().is_some_and(row::is_collection)) {
+            place.fill(key, stored.as_deref());
+        }
+        Ok(stored)
     }
 
     fn multi_get(&self, keys: &[Vec<u8>]) -> Result<Vec<Option<Bytes>>, StoreError> {
