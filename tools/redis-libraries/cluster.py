@@ -75,13 +75,9 @@ class Cluster:
             self.pauses += 1
             self.processes[spared].send_signal(signal.SIGSTOP)
             try:
-                self.await_leader(database, (spared + 1) % len(NODES), other_than=spared)
+                leader = self.await_leader(database, (spared + 1) % len(NODES), other_than=spared)
             finally:
                 self.processes[spared].send_signal(signal.SIGCONT)
-            leader = self.await_leader(database, spared)
-            if leader == spared:
-                # It has taken the leadership back, or has not yet noticed its loss.
-                return
         process = self.processes.pop(leader)
         process.kill()
         process.wait()

@@ -6,6 +6,7 @@ mod backup;
 mod backup_stores;
 mod client;
 mod cluster;
+mod collections;
 mod crash;
 mod disk;
 mod export;
