@@ -16,6 +16,7 @@ use rand::{RngExt, SeedableRng};
 
 use crate::batch::{self, Batch, Conditions, ListBuilder, Mode};
 use crate::encoder::Protocol;
+use crate::members_scan;
 use crate::messages::events::KeyspaceEvents;
 use crate::messages::signal::{self, Signal};
 use crate::reply::Reply;
@@ -292,6 +293,43 @@ fn a_queue_with_old_members_is_rewritten_and_keeps_them() {
         assert_ne!(id(&shard), before.0, "{fill}");
         assert_eq!((shard.texts(read), shard.member_rows()), (before.1, before.2), "{fill}");
         assert!(shard.find_sweeps().is_empty());
+    }
+}
+
+#[test]
+fn pages_neither_skip_nor_repeat_members_when_their_collection_is_rewritten() {
+    let (gone, kept) = (|at| format!("gone{at}"), |at| format!("m{at}"));
+    for (add, old, new, remove) in [
+        (
+            "RPUSH",
+            format!("first {}", numbered(12_000, |_| "gone".into())),
+            1_200,
+            "LREM q 0 gone".into(),
+        ),
+        (
+            "SADD",
+            format!("first {}", numbered(3_000, gone)),
+            100,
+            format!("SREM q {}", numbered(3_000, gone)),
+        ),
+    ] {
+        let mut shard = Shard::new();
+        shard.say(&format!("{add} q {old} {}", numbered(new, kept)));
+        let (mut cursor, mut seen, before) = (Some(Vec::new()), Vec::new(), shard.head("q").body);
+        while let Some(from) = cursor {
+            let page =
+                members_scan::page((&*shard.shard, shard.now), DATABASE, b"q", &from).unwrap();
+            seen.extend(page.members.into_iter().map(|it| it.value.unwrap_or(it.name)));
+            cursor = page.next;
+            shard.say(&remove);
+        }
+        let id = |body| if let Body::Large(large) = body { Some(large.id) } else { None };
+        assert_ne!(id(shard.head("q").body), id(before), "{add}");
+        seen.retain(|name| name.starts_with(b"m"));
+        seen.sort_unstable();
+        let mut expected: Vec<_> = (0..new).map(kept).collect();
+        expected.sort_unstable();
+        assert!(seen == expected, "{add}: {} of {new}", seen.len());
     }
 }
 

@@ -124,7 +124,7 @@ impl Collection {
     }
 
     /// About `count` members from a cursor on, and the cursor of the rest, or 0 if there is none.
-    /// A small collection is always returned whole.
+    /// A small collection is returned in one page.
     pub(crate) fn page(
         &self,
         rows: &Rows<'_, '_>,
@@ -132,7 +132,13 @@ impl Collection {
         count: usize,
     ) -> Outcome<(Vec<Item>, u64)> {
         let large = match &self.head.body {
-            Body::Small(items) => return Ok((items.clone(), 0)),
+            Body::Small(items) if cursor == 0 => return Ok((items.clone(), 0)),
+            // The collection has become small since the previous page.
+            Body::Small(items) => {
+                let is_left =
+                    |item: &&Item| murmur(&item.name, HASH_SEED) >> CURSOR_SHIFT >= cursor;
+                return Ok((items.iter().filter(is_left).cloned().collect(), 0));
+            }
             Body::Large(large) => large,
         };
         let Some(start) = cursor.checked_mul(1 << CURSOR_SHIFT) else { return Ok((Vec::new(), 0)) };

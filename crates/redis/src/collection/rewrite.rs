@@ -7,7 +7,7 @@
 use breccia_store::collection::{Body, Kind};
 use bytes::Bytes;
 
-use super::elements::{Element, End};
+use super::elements::{self, Element, End};
 use super::{Collection, continue_if};
 use crate::rows::{Outcome, Rows};
 
@@ -47,7 +47,10 @@ impl Collection {
         }
         self.remove_elements(rows, &elements)?;
         self.release_id(rows)?;
-        elements.into_iter().try_for_each(|element| self.push(rows, End::Right, element.value))
+        // The positions stay, because the cursors of exports and queries consist of them.
+        self.make_large(rows)?;
+        let Body::Large(large) = &mut self.head.body else { return Ok(()) };
+        elements.iter().try_for_each(|it| elements::add(rows, large, it.position, &it.value))
     }
 
     fn rewrite_members(&mut self, rows: &mut Rows<'_, '_>) -> Outcome {

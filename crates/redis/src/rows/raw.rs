@@ -13,9 +13,9 @@ use crate::limits::{BYTES_PER_WORK, CONCURRENT_READ_WORK_MAX, WORK_MAX};
 /// The length of the head of a stored value that does not expire.
 const HEAD_BYTES: usize = 1;
 
-pub(crate) const TOO_MUCH_WORK: &str = "ERR the command reads or writes too many members at once, and would \
-    hold up other clients; nothing was changed. Work on smaller ranges, use HSCAN, SSCAN or ZSCAN, \
-    or delete the whole key";
+pub(crate) const TOO_MUCH_WORK: &str = "ERR the command reads or writes too many members at once, \
+    and would hold up other clients; nothing was changed. Work on smaller ranges, use HSCAN, SSCAN \
+    or ZSCAN, or delete the whole key";
 
 /// Held by the one read in the process that may exceed [`CONCURRENT_READ_WORK_MAX`].
 static LARGE_READ: Mutex<()> = Mutex::new(());
