@@ -5,7 +5,8 @@
 #     Compares Breccia with Valkey and Kvrocks in alternating rounds, with 50 connections and no
 #     pipelining. All acknowledge a write after an fsync. SET and GET always run.
 #
-#     TEST            hset, lpush, zadd, hget or zrange; default: all
+#     TEST            hset, lpush, zadd, hget, zrange (the first ten members) or byscore (ten
+#                     members from a random score); default: all
 #     ROUNDS=5
 #     REQUESTS=30000  the writes in one run; Kvrocks gets half as many, and reads are twice as many
 #     SIZE=300        there are SIZE collections of each type, with SIZE members in each hash and
@@ -48,10 +49,11 @@ declare -A commands=(
   [zadd]="zadd zset:__rand_int__ __rand_int__ member:__rand_int__"
   [hget]="hget hash:__rand_int__ field:__rand_int__"
   [zrange]="zrange zset:__rand_int__ 0 9"
+  [byscore]="zrange zset:__rand_int__ __rand_int__ +inf byscore limit 0 10"
 )
-[ $# -gt 0 ] || set -- hset lpush zadd hget zrange
+[ $# -gt 0 ] || set -- hset lpush zadd hget zrange byscore
 for test in "$@"; do
-  [[ $test =~ ^(hset|lpush|zadd|hget|zrange)$ ]] || { echo "bench-collections: unknown test: $test" >&2; exit 2; }
+  [[ $test =~ ^(hset|lpush|zadd|hget|zrange|byscore)$ ]] || { echo "bench-collections: unknown test: $test" >&2; exit 2; }
 done
 start_valkey "${ports[valkey]}"
 start_kvrocks "${ports[kvrocks]}"
@@ -76,7 +78,7 @@ load() { # SERVER
 # Prints the test, the server, the rate and the p99 latency.
 measure() { # TEST SERVER
   local count=$requests words
-  case $1 in get | hget | zrange) count=$((count * 2)) ;; esac
+  case $1 in get | hget | zrange | byscore) count=$((count * 2)) ;; esac
   [ "$2" != kvrocks ] || count=$((count / 2))
   read -ra words <<<"${commands[$1]}"
   timeout 600 redis-benchmark -p "${ports[$2]}" -c 50 -n "$count" -r "$size" --csv "${words[@]}" \
@@ -96,7 +98,7 @@ for round in $(seq "${ROUNDS:-5}"); do
   for test in set get "$@"; do
     for server in "${servers[@]}"; do measure "$test" "$server" >>"$work/rounds.csv"; done
     tail -n 3 "$work/rounds.csv" | awk -F, -v round="$round" '
-      { rates = rates sprintf("  %s %6.0f/s", $2, $3) } END { printf "round %d %-6s%s\n", round, $1, rates }' >&2
+      { rates = rates sprintf("  %s %6.0f/s", $2, $3) } END { printf "round %d %-7s%s\n", round, $1, rates }' >&2
   done
 done
 tools/interop.sh collection_ratios.py <"$work/rounds.csv"

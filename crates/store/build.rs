@@ -4,7 +4,8 @@ use std::env;
 use std::error::Error;
 use std::path::Path;
 
-const SOURCES: [&str; 2] = ["src/rocks/memtable.cc", "src/rocks/resumable.cc"];
+const SOURCES: [&str; 3] =
+    ["src/rocks/memtable.cc", "src/rocks/page_cache.cc", "src/rocks/resumable.cc"];
 
 fn main() -> Result<(), Box<dyn Error>> {
     for source in SOURCES {

@@ -7,7 +7,7 @@ import csv
 import sys
 from statistics import median
 
-READS = {"GET", "HGET", "ZRANGE"}
+READS = {"GET", "HGET", "ZRANGE", "BYSCORE"}
 SERVERS = ("breccia", "valkey", "kvrocks")
 
 rates: dict[str, dict[str, list[float]]] = {}

@@ -54,6 +54,12 @@ pub const BYTES_PER_WORK: usize = 64;
 pub const WORK_AT_ONCE_MAX: usize = 2_000;
 /// Reads that access more rows run one at a time, because each holds its rows in memory.
 pub const CONCURRENT_READ_WORK_MAX: usize = 100_000;
+/// The time for which such a read waits for the previous one before it is rejected.
+pub const LARGE_READ_WAIT_MAX: Duration = Duration::from_secs(4);
+/// The maximum size of a cached reply to a range read, in bytes.
+pub const CACHED_RANGE_BYTES_MAX: usize = 4 << 10;
+/// The total size of a node's cached replies to range reads, in bytes.
+pub const CACHED_RANGES_BYTES_MAX: usize = 4 << 20;
 /// The maximum size of the reply to a command on collections, a transaction or a script, in bytes.
 pub const REPLY_BYTES_MAX: usize = 64 << 20;
 /// The total size of the scripts that a shard keeps, in bytes. The oldest are evicted first.

@@ -1,7 +1,7 @@
 //! Runs commands against the rows of a shard: the commands of a list, and those that scripts call.
 
 use breccia_ring::slot_of;
-use breccia_store::{Reader, StoreError, Transaction, row};
+use breccia_store::{Reader, StoreError, Transaction, key, row};
 use breccia_types::redis::Database;
 use breccia_types::strings::{StringReply, StringWrite};
 use breccia_types::wire::DecodeError;
@@ -126,6 +126,16 @@ pub(crate) fn read_at_once(
     let scope = Scope { database, is_read: true, ..Scope::default() };
     let mut rows = Rows::within(&mut transaction, scope, WORK_AT_ONCE_MAX);
     dispatch(&mut rows, spec, arguments, reply).is_ok()
+}
+
+/// Returns the stored row of a key, unless it is missing, has expired or cannot be read at once.
+pub(crate) fn stored_at_once(
+    (shard, now): (&dyn Reader, Timestamp),
+    database: Database,
+    key: &[u8],
+) -> Option<Bytes> {
+    let stored = shard.get(&key::row(database.table_id(), key)).ok()??;
+    (!row::decode_head(&stored).ok()?.is_expired(now)).then_some(stored)
 }
 
 /// Runs one command, and encodes its reply. A rejected command changes nothing, and its reply is

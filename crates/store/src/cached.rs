@@ -1,6 +1,7 @@
 //! A view of a shard that never waits for the disk.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
+use std::time::{Duration, Instant};
 
 use breccia_types::table::MEMBERS_TABLE_ID;
 use bytes::Bytes;
@@ -10,9 +11,14 @@ use crate::error::StoreError;
 use crate::key;
 use crate::lazy::FailedCursor;
 
+/// The clock is checked once per this many reads.
+const READS_PER_CHECK: usize = 16;
+/// The time after which a view fails. A row from the page cache takes tens of microseconds.
+const DURATION_MAX: Duration = Duration::from_millis(2);
+
 /// The current state of a shard, as far as it is in memory, for short reads of Redis keys. A read
-/// that needs the disk fails, and the caller must then start over with a
-/// [snapshot](ShardEngine::snapshot).
+/// that needs the disk fails, as do all reads after a few milliseconds, and the caller must then
+/// start over with a [snapshot](ShardEngine::snapshot).
 ///
 /// The view takes no snapshot. Every write to the members of a collection also changes its head, so
 /// the reads are of one moment if [`CachedView::is_consistent`] finds all other rows unchanged.
@@ -21,13 +27,19 @@ pub struct CachedView<'s> {
     /// The rows that were read, other than members.
     seen: RefCell<Vec<(Vec<u8>, Option<Bytes>)>>,
     reads: Cell<usize>,
+    first_check: OnceCell<Instant>,
 }
 
 impl<'s> CachedView<'s> {
     /// Creates a view of a shard.
     #[must_use]
     pub const fn new(shard: &'s dyn ShardEngine) -> Self {
-        Self { shard, seen: RefCell::new(Vec::new()), reads: Cell::new(0) }
+        Self {
+            shard,
+            seen: RefCell::new(Vec::new()),
+            reads: Cell::new(0),
+            first_check: OnceCell::new(),
+        }
     }
 
     /// Whether all reads so far saw the same state.
@@ -54,6 +66,11 @@ impl<'s> CachedView<'s> {
 impl Reader for CachedView<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         self.reads.set(self.reads.get() + 1);
+        if self.reads.get().is_multiple_of(READS_PER_CHECK)
+            && self.first_check.get_or_init(Instant::now).elapsed() > DURATION_MAX
+        {
+            return Err(self.needs_snapshot());
+        }
         let value = self.look_up(key)?;
         if key::table_of(key) != Some(MEMBERS_TABLE_ID) {
             self.seen.borrow_mut().push((key.to_vec(), value.clone()));

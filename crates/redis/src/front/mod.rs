@@ -8,6 +8,7 @@ mod backend;
 mod connection;
 pub mod metrics;
 mod pipeline;
+mod ranges;
 pub(crate) mod read;
 pub(crate) mod replies;
 mod socket;
@@ -24,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::connection::Connection;
 use self::metrics::Metrics;
+use self::ranges::RangeCache;
 use crate::connection::clients::Clients;
 use crate::error::ReplyError;
 use crate::keys::cursors::Cursors;
@@ -73,6 +75,7 @@ pub(crate) struct FrontState {
     pub(crate) key_counts: [KeyCount; Database::COUNT as usize],
     pub(crate) hub: Arc<Hub>,
     pub(crate) metrics: Metrics,
+    ranges: RangeCache,
     pub(crate) settings: Settings,
     /// Allows only one LCS to run at a time.
     pub(crate) lcs: Semaphore,
@@ -90,6 +93,7 @@ impl Front {
             key_counts: Default::default(),
             hub: node.databases().map(Databases::hub).unwrap_or_default(),
             metrics: Metrics::default(),
+            ranges: RangeCache::new(),
             settings: Settings::new(&options.fsync),
             lcs: Semaphore::new(1),
             memory: node.request_memory(),

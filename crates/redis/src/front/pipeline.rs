@@ -15,7 +15,7 @@ mod writes;
 
 use std::io;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use breccia_resources::memory::Reservation;
 use breccia_types::Slot;
@@ -42,6 +42,8 @@ use crate::table::Spec;
 use crate::tables::{self, TableCommand};
 use crate::{Command, Parsed, ReplyError, slots, table};
 
+/// The time after which a batch of commands lets other tasks run.
+const TURN_MAX: Duration = Duration::from_millis(2);
 /// Replies are charged in steps of this many bytes, a power of two.
 const REPLY_BYTES_STEP: usize = 8 << 10;
 
@@ -129,9 +131,14 @@ impl Pipeline {
         socket: &mut Socket,
     ) -> io::Result<()> {
         self.calls.since = Instant::now();
-        let mut ahead = batch.commands();
+        let (mut ahead, mut turn_began) = (batch.commands(), self.calls.since);
         for (at, arguments) in batch.commands().enumerate() {
             if at.is_multiple_of(read::PREFETCHED_COMMANDS) && at + 1 < batch.command_count() {
+                // Reads from memory never wait, so they would not let other connections run.
+                if at > 0 && turn_began.elapsed() > TURN_MAX {
+                    tokio::task::yield_now().await;
+                    turn_began = Instant::now();
+                }
                 read::prefetch(&*self.reader, &mut ahead);
             }
             self.step(arguments, socket).await?;

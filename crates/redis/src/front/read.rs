@@ -54,6 +54,7 @@ pub(crate) async fn several(
             for key in keys {
                 count += usize::from(get(node, key).await?.is_some());
                 retain_reads(0);
+                tokio::task::coop::consume_budget().await;
             }
             encoder.count(count);
         }

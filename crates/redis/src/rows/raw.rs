@@ -8,7 +8,7 @@ use bytes::{Buf, Bytes};
 use parking_lot::Mutex;
 
 use super::{ApplyError, Caller, Outcome, Rows};
-use crate::limits::{BYTES_PER_WORK, CONCURRENT_READ_WORK_MAX, WORK_MAX};
+use crate::limits::{BYTES_PER_WORK, CONCURRENT_READ_WORK_MAX, LARGE_READ_WAIT_MAX, WORK_MAX};
 
 /// The length of the head of a stored value that does not expire.
 const HEAD_BYTES: usize = 1;
@@ -16,6 +16,9 @@ const HEAD_BYTES: usize = 1;
 pub(crate) const TOO_MUCH_WORK: &str = "ERR the command reads or writes too many members at once, \
     and would hold up other clients; nothing was changed. Work on smaller ranges, use HSCAN, SSCAN \
     or ZSCAN, or delete the whole key";
+
+const TOO_MANY_LARGE_READS: &str = "TRYAGAIN other reads of very many members are in progress. Retry \
+    later, read smaller ranges, or use HSCAN, SSCAN or ZSCAN";
 
 /// Held by the one read in the process that may exceed [`CONCURRENT_READ_WORK_MAX`].
 static LARGE_READ: Mutex<()> = Mutex::new(());
@@ -32,8 +35,11 @@ impl Rows<'_, '_> {
         if self.work.get() > self.work_max {
             return Err(ApplyError::Limit(TOO_MUCH_WORK));
         }
-        if self.scope.is_read && self.work.get() > CONCURRENT_READ_WORK_MAX {
-            self.large_read.get_or_init(|| LARGE_READ.lock());
+        let is_large_read = self.scope.is_read && self.work.get() > CONCURRENT_READ_WORK_MAX;
+        if is_large_read && self.large_read.get().is_none() {
+            let turn = LARGE_READ.try_lock_for(LARGE_READ_WAIT_MAX);
+            let turn = turn.ok_or(ApplyError::Limit(TOO_MANY_LARGE_READS))?;
+            self.large_read.get_or_init(|| turn);
         }
         Ok(())
     }
@@ -97,5 +103,32 @@ impl Rows<'_, '_> {
             }
             Ok(on_key(raw))
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use breccia_store::{Engine, MemoryEngine, Transaction};
+    use breccia_types::ShardId;
+
+    use super::*;
+    use crate::rows::Scope;
+
+    #[test]
+    fn a_large_read_is_rejected_if_another_does_not_end_in_time() {
+        let shard = MemoryEngine::default().open_shard(ShardId::new(0)).unwrap();
+        let read = |work, meanwhile: &dyn Fn()| {
+            let mut transaction = Transaction::new(&*shard);
+            let scope = Scope { is_read: true, ..Scope::default() };
+            let rows = Rows::within(&mut transaction, scope, WORK_MAX);
+            rows.charge_work(work).map(|()| meanwhile()).map_err(|error| error.to_string())
+        };
+        let large = CONCURRENT_READ_WORK_MAX + 1;
+        let others = || {
+            assert_eq!(read(large - 1, &|| {}), Ok(()));
+            assert_eq!(read(large, &|| {}), Err(TOO_MANY_LARGE_READS.to_owned()));
+        };
+        assert_eq!(read(large, &others), Ok(()));
+        assert_eq!(read(large, &|| {}), Ok(()));
     }
 }

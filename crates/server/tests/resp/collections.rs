@@ -101,3 +101,26 @@ async fn a_subscriber_that_never_reads_is_disconnected_without_holding_up_the_pu
         ensure!(Instant::now() < deadline, "the subscriber is still connected");
     }
 }
+
+#[tokio::test]
+async fn a_repeated_range_read_follows_every_change_to_its_set() -> Result<()> {
+    let server = Fixture::start().await?;
+    let (mut spread, mut single) = (server.connect().await?, in_database_1(&server).await?);
+    let members: String = (1..=200).map(|score| format!(" {score} m{score}")).collect();
+    let (fill, first) = (format!("ZADD z{members}\r\n"), "ZRANGE z 1 1\r\nZRANGE z 1 1\r\n");
+    let twice = |member: &str| format!("*1\r\n${}\r\n{member}\r\n", member.len()).repeat(2);
+    single.expect(&fill, ":200\r\n").await?;
+    single.expect(first, &twice("m2")).await?;
+    spread.expect(first, "*0\r\n*0\r\n").await?;
+    // Neither the number of members nor the first and the last one change.
+    single
+        .expect(&format!("ZADD z 1.5 m99\r\n{first}"), &format!(":0\r\n{}", twice("m99")))
+        .await?;
+    single
+        .expect(&format!("DEL z\r\n{fill}{first}"), &format!(":1\r\n:200\r\n{}", twice("m2")))
+        .await?;
+    single.expect("PEXPIRE z 1\r\n", ":1\r\n").await?;
+    sleep(Duration::from_millis(5)).await;
+    single.expect(first, "*0\r\n*0\r\n").await?;
+    server.end().await
+}

@@ -34,6 +34,7 @@ mod memtable;
 mod old_versions;
 mod open_files;
 mod options;
+mod page_cache;
 mod reclaim;
 mod resumable;
 mod row_cache;
@@ -163,7 +164,8 @@ impl RocksEngine {
         checks: CheckMode,
     ) -> Result<Self, StoreError> {
         let tuning = Arc::new(tuning);
-        let mut database_options = tuning.database(resumable_options()?);
+        let mut database_options =
+            tuning.database(page_cache::with_file_system(resumable_options()?)?);
         database_options.set_paranoid_checks(checks == CheckMode::Strict);
         let mut horizons = BTreeMap::new();
         let mut families = Vec::new();

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rocksdb::{
-    BlockBasedOptions, BottommostLevelCompaction, Cache, CompactOptions, DBCompressionType,
-    DBRecoveryMode, Options, WriteBufferManager,
+    BlockBasedIndexType, BlockBasedOptions, BottommostLevelCompaction, Cache, CompactOptions,
+    DBCompressionType, DBRecoveryMode, Options, WriteBufferManager,
 };
 
 use crate::engine::MemoryUsage;
@@ -215,6 +215,12 @@ impl Tuning {
         table.set_block_cache(&self.cache);
         table.set_block_size(BLOCK_BYTES);
         table.set_bloom_filter(BLOOM_BITS_PER_KEY, false);
+        // Filters and indexes outgrow the cache. A miss then loads one partition of 4 KiB, and not
+        // the filter of a whole file, which is a hundred times as large.
+        table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+        table.set_partition_filters(true);
+        table.set_enable_index_compression(false);
+        table.set_pin_top_level_index_and_filter(true);
         table.set_cache_index_and_filter_blocks(true);
         table.set_pin_l0_filter_and_index_blocks_in_cache(true);
         table.set_optimize_filters_for_memory(true);

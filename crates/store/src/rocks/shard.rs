@@ -25,6 +25,7 @@ use super::large_rows::RecentRows;
 use super::levels::Levels;
 use super::old_versions::OldVersions;
 use super::options::Tuning;
+use super::page_cache::without_waiting;
 use super::reclaim::{DeletedRanges, Expiries};
 use super::row_cache::{RowLookup, ShardRowCache};
 use super::steps::{LastFile, steps};
@@ -54,7 +55,6 @@ pub struct RocksShard {
     database: Arc<OpenDatabase>,
     log: Arc<WriteAheadLog>,
     tuning: Arc<Tuning>,
-    cached_only: ReadOptions,
     durable_only: ReadOptions,
     full: ReadOptions,
     rows: ShardRowCache,
@@ -95,8 +95,6 @@ impl RocksShard {
                 family,
             )
         };
-        let mut cached_only = ReadOptions::default();
-        cached_only.set_read_tier(ReadTier::BlockCache);
         let mut durable_only = ReadOptions::default();
         durable_only.set_read_tier(ReadTier::Persisted);
         Some(Self {
@@ -105,7 +103,6 @@ impl RocksShard {
             database: Arc::clone(database),
             log: Arc::clone(log),
             tuning: Arc::clone(tuning),
-            cached_only,
             durable_only,
             full: ReadOptions::default(),
             rows: ShardRowCache::new(tuning.rows()),
@@ -290,17 +287,13 @@ impl ShardEngine for RocksShard {
             RowLookup::Placeholder(place) => Some(place),
             RowLookup::Nothing => None,
         };
-        disable_perf_counters();
-        match self.database.get_pinned_cf_opt(&self.family, key, &self.cached_only) {
-            Ok(value) => {
-                if let Some(place) = place {
-                    place.fill(key, value.as_deref());
-                }
-                Ok(value.map_or(Lookup::Absent, |it| Lookup::Found(Bytes::copy_from_slice(&it))))
-            }
-            Err(error) if error.kind() == rocksdb::ErrorKind::Incomplete => Ok(Lookup::NotCached),
-            Err(error) => Err(self.error(&error, "read")),
+        let Some(value) = without_waiting(|| self.get_with(key, &self.full)).transpose()? else {
+            return Ok(Lookup::NotCached);
+        };
+        if let Some(place) = place {
+            place.fill(key, value.as_deref());
         }
+        Ok(value.map_or(Lookup::Absent, Lookup::Found))
     }
 
     fn get_durable(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {

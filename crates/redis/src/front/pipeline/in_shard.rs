@@ -2,6 +2,7 @@
 
 use std::io;
 
+use breccia_store::Reader;
 use breccia_types::limits::KEY_BYTES_MAX;
 use breccia_types::redis::{CommandList, Database};
 use breccia_types::strings::{StringReply, StringWrite};
@@ -12,6 +13,7 @@ use super::Pipeline;
 use crate::arguments::Arguments;
 use crate::batch::{ListBuilder, Mode};
 use crate::command::WriteReply;
+use crate::front::ranges::RangeRequest;
 use crate::front::read::in_time;
 use crate::front::socket::Socket;
 use crate::table::{Group, Run, Spec, flags};
@@ -134,17 +136,31 @@ impl Pipeline {
     fn read_at_once(&mut self, spec: &Spec, arguments: Arguments<'_>, slot: Slot) -> bool {
         let (database, encoder) = (self.database, self.replies.place());
         let start = encoder.len();
-        let is_done = self.reader.databases().is_some_and(|databases| {
-            databases.read_at_once(slot, &mut |shard, now| {
-                run::read_at_once((shard, now), database, spec, arguments, encoder)
-            })
-        });
-        if is_done {
-            self.replies.placed()
-        } else {
-            encoder.truncate(start)
+        let ranges = &self.front.shared.ranges;
+        let range = RangeRequest::of((database, encoder.protocol), spec, arguments);
+        // The head from which the reply to `range` is computed, if that reply is not cached.
+        let mut head = None;
+        let mut read = |shard: &dyn Reader, now| {
+            if let Some(range) = &range
+                && let Some(found) = run::stored_at_once((shard, now), database, arguments.get(1))
+            {
+                if let Some(cached) = ranges.get(range, &found) {
+                    encoder.raw(&cached.reply);
+                    return true;
+                }
+                head = Some(found);
+            }
+            run::read_at_once((shard, now), database, spec, arguments, encoder)
+        };
+        if !self.reader.databases().is_some_and(|it| it.read_at_once(slot, &mut read)) {
+            encoder.truncate(start);
+            return false;
         }
-        is_done
+        if let Some((range, head)) = range.zip(head) {
+            ranges.insert(range, head, encoder.bytes().get(start..).unwrap_or_default());
+        }
+        self.replies.placed();
+        true
     }
 
     /// Runs a command list as a read or as a write, and waits for its reply. Pending writes that
