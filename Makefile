@@ -19,7 +19,7 @@ BUILD_UNLESS_GIVEN = $(if $(BINARY),,build)
 # Builds two targets in parallel. make's job server limits their jobs to the number of processors.
 SIDE_BY_SIDE := $(MAKE) --no-print-directory -j$(shell nproc)
 
-.PHONY: help setup build run cluster install package test-install test-spark test format lint prove bench bench-large bench-builds bench-grpc bench-cluster bench-backup bench-tls bench-service bench-first-build bench-examples bench-questions bench-tpch bench-columns bench-collections example-wallet redis-suite redis-compare redis-libraries clean
+.PHONY: help setup build run cluster install package test-install test-spark test format lint prove prove-splits simulate-placement bench bench-growth bench-large bench-builds bench-grpc bench-cluster bench-backup bench-tls bench-service bench-first-build bench-examples bench-questions bench-tpch bench-columns bench-collections example-wallet redis-suite redis-compare redis-libraries clean
 
 help: ## List the targets
 	@grep -hE '^[a-z%-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 16
@@ -107,6 +107,16 @@ prove: build ## Inject faults into a cluster under load for SECONDS (1800); opti
 	  $(PROVE)/examples/register --service)
 	@$(if $(filter wallet,$(SERVICES)),$(ENV) cargo build --release --locked -p wallet --bin wallet; \
 	  $(PROVE)/wallet --wallet)
+
+prove-splits: packages headers ## Kill a node, or cut its power, at every durable step of a split
+	@$(ENV) cargo test --locked -p breccia --test process -- --ignored splits::
+
+simulate-placement: ## Simulate the placement of 4,096 shards on 100 nodes
+	@$(ENV) cargo run --release --locked -p breccia-ring --example simulate
+
+bench-growth: build ## Grow a cluster under load from one shard to 32 on six nodes; MODE=reads measures reads of many rows
+	@tools/setup.sh jq:jq
+	@$(ENV) tools/bench-growth.sh $(MODE)
 
 bench: build ## Compare one node with Valkey and Kvrocks
 	@tools/setup.sh python3-venv redis-tools:redis-benchmark

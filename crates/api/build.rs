@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::path::PathBuf;
 
-const FILES: [&str; 12] = [
+const FILES: [&str; 13] = [
     "breccia/v1/key_value.proto",
     "breccia/v1/multiplex.proto",
     "breccia/v1/tables.proto",
@@ -11,6 +11,7 @@ const FILES: [&str; 12] = [
     "breccia/v1/admin.proto",
     "breccia/v1/operations.proto",
     "breccia/v1/maintenance.proto",
+    "breccia/v1/splits.proto",
     "breccia/v1/backups.proto",
     "breccia/v1/service_admin.proto",
     "breccia/v1/sql.proto",
@@ -19,7 +20,7 @@ const FILES: [&str; 12] = [
 ];
 
 /// The messages that REST and `--json` serialize as JSON, under their protobuf field names.
-const AS_JSON: [&str; 43] = [
+const AS_JSON: [&str; 47] = [
     "NodeStatus",
     "MemoryStatus",
     "ShardStatus",
@@ -42,6 +43,10 @@ const AS_JSON: [&str; 43] = [
     "RecoveredShard",
     "CheckResponse",
     "CheckedReplica",
+    "SplitResponse",
+    "NewShard",
+    "SplitStatusResponse",
+    "BlockedSplit",
     "StartBackupResponse",
     "BackupStatusResponse",
     "BackupSchedule",

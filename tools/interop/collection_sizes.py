@@ -18,6 +18,8 @@ SMALL = 1000
 LARGE = int(sys.argv[2])
 SAMPLES = int(os.environ.get("SAMPLES") or 500)
 MEMBERS_PER_COMMAND = 5000
+# These load the filters and indexes of the new files. They read 0.2 % of ten million members.
+WARM_UP_READS = 20_000
 # A rank counts as fast when it takes at most this long, or five times as long as in the small set.
 FAST_RANK_MILLIS = 1.0
 RANK_WAIT_SECONDS_MAX = 120
@@ -55,7 +57,15 @@ sizes = {"small": SMALL, "large": LARGE}
 def measure(name: str, kind: Kind) -> None:
     for key, size in sizes.items():
         load(name, kind, key, size)
-    compare(name, kind.read, lambda key, _: kind.selector(random.randrange(sizes[key])))
+
+    def any_member(key: str, _: int) -> Words:
+        return kind.selector(random.randrange(sizes[key]))
+
+    compare(name, kind.read, any_member, f"{kind.read}, cold")
+    for key in sizes:
+        for _ in range(WARM_UP_READS // 100):
+            node.pipeline([[kind.read, key, *any_member(key, n)] for n in range(100)])
+    compare(name, kind.read, any_member)
     if name == "zset":
         measure_ranks()
     # The pops remove as many members as the writes have added.
@@ -98,9 +108,9 @@ def measure_ranks() -> None:
     compare("zset", "ZRANGE", ten)
 
 
-def compare(name: str, command: str, arguments: Callable[[str, int], Words]) -> None:
+def compare(name: str, command: str, arguments: Callable[[str, int], Words], test: str = "") -> None:
     rounds = [[millis([command, key, *arguments(key, n)]) for key in sizes] for n in range(SAMPLES)]
-    show(name, command, *(median(column) for column in zip(*rounds, strict=True)))
+    show(name, test or command, *(median(column) for column in zip(*rounds, strict=True)))
 
 
 def millis(command: Command) -> float:
@@ -113,12 +123,12 @@ def millis(command: Command) -> float:
 
 
 def show(name: str, test: str, small: float, large: float) -> None:
-    print(f"{name:5} {test:14} {small:10.3f} {large:12.3f} {large / small:8.2f}", flush=True)
+    print(f"{name:5} {test:15} {small:10.3f} {large:12.3f} {large / small:8.2f}", flush=True)
 
 
 names = sys.argv[3:] or list(KINDS)
 if not set(names) <= set(KINDS):
     sys.exit(f"the types are {', '.join(KINDS)}")
-print(f"{'median ms':20} {SMALL:10,} {LARGE:12,} {'ratio':>8}", flush=True)
+print(f"{'median ms':21} {SMALL:10,} {LARGE:12,} {'ratio':>8}", flush=True)
 for name in names:
     measure(name, KINDS[name])

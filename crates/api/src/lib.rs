@@ -47,5 +47,8 @@ pub const OVERWRITE_METADATA: &str = "breccia-overwrite";
 /// returned as text only if an import would restore it from that text, and as its stored bytes
 /// otherwise. With `keys`, this applies only to keys.
 pub const EXACT_METADATA: &str = "breccia-exact";
+/// Request metadata for a scan, whose value `none` allows the rows to be returned in any order. The
+/// cost of a page then does not grow with the number of shards.
+pub const ORDER_METADATA: &str = "breccia-order";
 /// Response metadata that says who must act: `retry`, `fix` or `operator`.
 pub const ACTOR_METADATA: &str = "breccia-actor";

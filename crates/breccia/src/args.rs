@@ -23,6 +23,7 @@ use crate::commands::reduce::ReduceArgs;
 use crate::commands::rows::{CasArgs, DelArgs, GetArgs, MergeArgs, PutArgs};
 use crate::commands::scan::{HistoryArgs, ScanArgs};
 use crate::commands::service::ServiceArgs;
+use crate::commands::split::SplitArgs;
 use crate::commands::sql::SqlArgs;
 use crate::commands::table::TableArgs;
 use crate::commands::upgrade::UpgradeArgs;
@@ -58,6 +59,8 @@ pub(crate) enum Command {
     Drain(DrainArgs),
     /// Show or change how many replicas each shard has
     Replicas(ReplicasArgs),
+    /// Split a shard, or show or change when shards are split
+    Split(SplitArgs),
     /// Show which replicas would move after a change, without changing anything
     Plan(PlanArgs),
     /// Check whether every shard keeps its majority if a node is stopped now

@@ -10,7 +10,8 @@ use clap::Parser;
 use crate::args::{Cli, Command};
 use crate::commands::{
     access, backup, bench, calls, cert, check, cluster, completions, export, function, import,
-    login, manual, new, operate, plan, recover, reduce, rows, scan, service, sql, table, upgrade,
+    login, manual, new, operate, plan, recover, reduce, rows, scan, service, split, sql, table,
+    upgrade,
 };
 use crate::exit::{Exit, exit_of};
 use crate::serve::sample::{Sample, Samples};
@@ -98,6 +99,7 @@ impl Program {
             Command::Doctor(args) => wait(cluster::doctor(args)),
             Command::Drain(args) => wait(operate::drain(args)),
             Command::Replicas(args) => wait(operate::replicas(args)),
+            Command::Split(args) => wait(split::run(args)),
             Command::Plan(args) => wait(plan::plan(args)),
             Command::SafeToStop(args) => wait(plan::safe_to_stop(args)),
             Command::Recover(args) => wait(recover::run(args)),

@@ -1,5 +1,5 @@
 //! Inspecting and operating a cluster. The responses are the messages of the gRPC services `Admin`,
-//! `Operations` and `Maintenance`.
+//! `Operations`, `Maintenance` and `Splits`.
 
 use breccia_api::v1;
 
@@ -8,11 +8,12 @@ use crate::request::Request;
 use crate::service::{Call, Repeats, Sets};
 
 pub use breccia_api::v1::{
-    CheckRequest, CheckResponse, CheckedReplica, ConfigureResponse, DoctorResponse, DrainResponse,
-    Finding, MemoryStatus, NodeMetrics, NodeName, NodeStatus, NodeSummary, NodeVersion,
-    NodesResponse, PlanRequest, PlanResponse, PlannedMove, RecoverRequest, RecoverResponse,
-    RecoveredShard, Replica, SafeToStopResponse, Severity, Shard, ShardStatus, ShardsResponse,
-    StuckShard, UpgradeResponse,
+    BlockedSplit, CheckRequest, CheckResponse, CheckedReplica, ConfigureResponse, DoctorResponse,
+    DrainResponse, Finding, MemoryStatus, NewShard, NodeMetrics, NodeName, NodeStatus, NodeSummary,
+    NodeVersion, NodesResponse, PlanRequest, PlanResponse, PlannedMove, RecoverRequest,
+    RecoverResponse, RecoveredShard, Replica, SafeToStopResponse, Severity, Shard, ShardStatus,
+    ShardsResponse, SplitPolicyRequest, SplitResponse, SplitStatusResponse, StuckShard,
+    UpgradeResponse,
 };
 
 /// A request `Q` with the response `A` that is always safe to retry.
@@ -81,6 +82,26 @@ impl Client {
     pub fn replicas(&self, count: Option<u32>) -> Order<v1::ConfigureRequest, ConfigureResponse> {
         let message = v1::ConfigureRequest { replicas: count };
         Call::new(self, "/breccia.v1.Admin/Configure", None, message)
+    }
+
+    /// Splits a shard, such as `s3`, into two while it serves requests. `at` becomes the first slot
+    /// of the upper one; by default, each gets half of the data.
+    pub fn split(&self, shard: &str, at: Option<u32>) -> Order<v1::SplitRequest, SplitResponse> {
+        let message = v1::SplitRequest { shard: shard.to_owned(), at };
+        Call::new(self, "/breccia.v1.Splits/Split", None, message)
+    }
+
+    /// Reports the progress of splits, and the conditions under which shards are split.
+    pub fn split_status(&self) -> Question<v1::SplitStatusRequest, SplitStatusResponse> {
+        Call::new(self, "/breccia.v1.Splits/SplitStatus", None, v1::SplitStatusRequest {})
+    }
+
+    /// Changes the conditions under which shards are split.
+    pub fn set_split_policy(
+        &self,
+        policy: SplitPolicyRequest,
+    ) -> Order<SplitPolicyRequest, SplitStatusResponse> {
+        Call::new(self, "/breccia.v1.Splits/SetSplitPolicy", None, policy)
     }
 
     /// Reports the progress of a rolling upgrade.

@@ -7,7 +7,7 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use breccia_api::{EXACT_METADATA, PAGE_TIMEOUT_METADATA, v1};
+use breccia_api::{EXACT_METADATA, ORDER_METADATA, PAGE_TIMEOUT_METADATA, v1};
 use breccia_types::Timestamp;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt, try_unfold};
@@ -31,6 +31,7 @@ pub struct Scan {
     pub(crate) rows_max: Option<u64>,
     /// The value of [`EXACT_METADATA`], if it is sent.
     pub(crate) exact: Option<&'static str>,
+    pub(crate) is_unordered: bool,
 }
 
 impl ReadOperation for Scan {}
@@ -57,6 +58,13 @@ impl Request<Scan> {
     /// Returns the rows in descending key order.
     pub fn reverse(mut self) -> Self {
         self.operation.message.set_direction(v1::Direction::Reverse);
+        self
+    }
+
+    /// Allows the rows to be returned in any order, which is faster in a cluster with many shards.
+    /// The versions of a row still follow one another, newest first.
+    pub const fn unordered(mut self) -> Self {
+        self.operation.is_unordered = true;
         self
     }
 
@@ -130,10 +138,17 @@ impl Request<Scan> {
     }
 
     fn pages_of<P: Part>(self) -> BoxStream<'static, Result<Page<P::Row>, Error>> {
-        let Scan { message, rows_max, exact } = self.operation;
+        let Scan { message, rows_max, exact, is_unordered } = self.operation;
         let call = self.caller.reading(None);
         let progress = Progress { message, rows_left: rows_max, is_at_end: false };
-        let pages = Pages::<P> { cluster: self.caller.cluster, call, exact, progress, open: None };
+        let pages = Pages::<P> {
+            cluster: self.caller.cluster,
+            call,
+            exact,
+            is_unordered,
+            progress,
+            open: None,
+        };
         try_unfold(pages, |mut pages| async move {
             let page = pages.next().await?;
             Ok(page.map(|page| (page, pages)))
@@ -193,6 +208,7 @@ struct Pages<P> {
     cluster: Arc<Cluster>,
     call: Call,
     exact: Option<&'static str>,
+    is_unordered: bool,
     progress: Progress,
     /// The current stream of pages, and the node that sends it.
     open: Option<(Node, Streaming<P>)>,
@@ -242,6 +258,9 @@ impl<P: Part> Pages<P> {
         }
         if let Some(exact) = self.exact {
             request.metadata_mut().insert(EXACT_METADATA, AsciiMetadataValue::from_static(exact));
+        }
+        if self.is_unordered {
+            request.metadata_mut().insert(ORDER_METADATA, AsciiMetadataValue::from_static("none"));
         }
         request
     }

@@ -141,7 +141,7 @@ impl Table {
     /// ```
     pub fn scan(&self) -> Request<Scan> {
         let message = v1::ScanRequest { table: self.name(), ..Default::default() };
-        self.request(Scan { message, rows_max: None, exact: None })
+        self.request(Scan { message, rows_max: None, exact: None, is_unordered: false })
     }
 
     /// Reduces all rows to one value, on the nodes that store them. The reduction is `count`,

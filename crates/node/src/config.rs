@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use breccia_replication::FsyncPolicy;
 use breccia_service::{Reductions, Service};
-use breccia_types::limits::{MEMORY_BYTES_DEFAULT, QUERY_DISK_BYTES_DEFAULT};
+use breccia_types::limits::{
+    COPY_BYTES_PER_SECOND_DEFAULT, MEMORY_BYTES_DEFAULT, QUERY_DISK_BYTES_DEFAULT,
+};
 use breccia_types::time::{Clock, JumpGuard, SystemClock};
 use rustix::time::{ClockId, clock_gettime};
 
@@ -70,7 +72,8 @@ pub struct NodeConfig {
     /// Where the node keeps its data.
     pub storage: Storage,
     /// The number of shards of a new cluster. Defaults to `SHARDS_DEFAULT`. An existing data
-    /// directory keeps its number of shards, and is rejected if a different number is given.
+    /// directory keeps its shards. Until one of them is split, it is rejected if a different number
+    /// is given.
     pub shards: Option<u32>,
     /// How other nodes reach this node; `None` for a standalone node.
     pub peering: Option<Peering>,
@@ -99,6 +102,8 @@ pub struct NodeConfig {
     /// The disk space that queries may use for cached columns and for rows that do not fit in
     /// memory, in bytes. With 0, or with [`Storage::Memory`], queries use only memory.
     pub query_disk_bytes: u64,
+    /// The rate at which the node sends copies of shards to other nodes, in bytes per second.
+    pub copy_bytes_per_second: u64,
     /// Services in addition to the built-in ones. All nodes of a cluster should have the same ones.
     /// Service ids below 1,000 are reserved for Breccia.
     pub services: Vec<Arc<dyn Service>>,
@@ -137,6 +142,7 @@ impl NodeConfig {
             fsync: FsyncPolicy::Always,
             disk_reserve_bytes: None,
             query_disk_bytes: QUERY_DISK_BYTES_DEFAULT,
+            copy_bytes_per_second: COPY_BYTES_PER_SECOND_DEFAULT,
             services: Vec::new(),
             reduce: ReduceConfig::default(),
             routes: Routes::default(),

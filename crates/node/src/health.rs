@@ -16,6 +16,8 @@ pub(crate) struct NodeHealth {
     failed: ArcSwapOption<String>,
     is_banned: AtomicBool,
     closing: AtomicBool,
+    /// The free disk space above the reserve, in bytes; `None` for a node without a disk.
+    spare_bytes: ArcSwapOption<u64>,
 }
 
 /// Whether one shard is in service.
@@ -25,6 +27,15 @@ pub(crate) struct ShardHealth {
 }
 
 impl NodeHealth {
+    /// The free disk space above the reserve a moment ago, in bytes.
+    pub(crate) fn spare_bytes(&self) -> Option<u64> {
+        self.spare_bytes.load().as_deref().copied()
+    }
+
+    pub(crate) fn set_spare_bytes(&self, bytes: u64) {
+        self.spare_bytes.store(Some(Arc::new(bytes)));
+    }
+
     /// Rejects writes that take space, until a full disk or another transient error is over.
     pub(crate) fn set_read_only(&self, reason: String) {
         if self.read_only.load().is_none() {

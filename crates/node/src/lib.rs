@@ -22,6 +22,7 @@
 //! - `access`: users, permission checks, the keys of the cluster CA and the audit log.
 //! - `report`: status, the cluster overview and `doctor`. It reads the state of the others.
 //! - `recovery`: continuing from the surviving replicas after a majority is lost.
+//! - `split`: splitting a shard while it serves requests.
 //! - `cut`: a consistent point across shards, on which `backup` and `check` are built.
 //! - `backup`, `restore` and `check`: making and reading backups, and comparing replicas.
 //!
@@ -55,6 +56,7 @@ mod reexports;
 mod report;
 mod requests;
 mod shared;
+mod split;
 mod storage;
 
 pub use breccia_membership::Load;
@@ -91,5 +93,6 @@ pub use requests::reduce::{ReduceMetrics, Reduction};
 pub use requests::route::{Lead, LeadError, Routes};
 pub use requests::schemas::IndexProgress;
 pub use requests::strings::StringsInFlight;
+pub use split::{BlockedSplit, SplitOutcome, SplitPolicy, SplitStatus};
 pub use storage::maintenance::DiskSpace;
 pub use storage::replicas::HoldError;

@@ -188,10 +188,17 @@ impl Node {
         self.inner.shared.shards.load().get(&shard).is_some_and(LocalShard::is_led_here)
     }
 
-    /// Returns the shards that this node leads.
+    /// Returns the shards that this node leads. A new shard that has no leader yet counts as led by
+    /// the leader of its parent.
     #[must_use]
     pub fn led_shards(&self) -> Vec<ShardId> {
-        self.all_shards().into_iter().filter(|shard| self.leads(*shard)).collect()
+        let placement = self.placement();
+        let inherits = |shard| {
+            placement.split_into(shard).is_some_and(|split| self.leads(split.parent))
+                && self.leader(shard).is_none_or(|leader| leader == self.id())
+        };
+        let shards = placement.shards().map(|(shard, _)| shard);
+        shards.filter(|shard| self.leads(*shard) || inherits(*shard)).collect()
     }
 
     /// Returns a handle to the same node whose reads have the given consistency.
@@ -254,6 +261,7 @@ impl Node {
                 .shards
                 .load()
                 .values()
+                .filter(|shard| !shard.data.is_sealed())
                 .all(|shard| shard.data.health.quarantined().is_none() && is_led(shard))
     }
 

@@ -14,6 +14,7 @@ use breccia_service::commit::CommitService;
 use breccia_service::commit::indexes::IndexService;
 use breccia_service::kv::KvService;
 use breccia_service::meta::{MetaError, MetaService};
+use breccia_service::split::SealService;
 use breccia_service::strings::StringService;
 use breccia_service::{Service, Services};
 use breccia_types::limits::{MEMORY_BYTES_MIN, REPLICAS_MAX};
@@ -128,6 +129,7 @@ async fn start(config: NodeConfig) -> Result<NodeInner, OpenError> {
         threads,
         fsync,
         disk_reserve_bytes,
+        copy_bytes_per_second: config.copy_bytes_per_second,
         services,
     };
     let storage = storage::start(&shared, databases, options)?;
@@ -166,5 +168,6 @@ fn services() -> Services {
         Arc::new(MetaService) as Arc<dyn Service>,
         Arc::new(CommitService) as Arc<dyn Service>,
         Arc::new(IndexService) as Arc<dyn Service>,
+        Arc::new(SealService) as Arc<dyn Service>,
     ])
 }

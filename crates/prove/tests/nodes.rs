@@ -104,6 +104,11 @@ fn three_nodes_of_which_two_are_lost_recover_everything_in_the_log_of_the_third(
 }
 
 #[test]
+fn three_nodes_whose_splits_are_interrupted_are_linearizable() {
+    assert_kept(&["--nodes", "3", "--seconds", "15", "--faults", "split"]);
+}
+
+#[test]
 fn backups_of_three_nodes_under_load_restore_one_instant_of_all_shards() {
     assert_kept(&["--nodes", "3", "--seconds", "6", "--faults", "backup"]);
     let arguments = ["--service", "--nodes", "3", "--seconds", "15"];

@@ -41,6 +41,17 @@ impl Raft {
         self.campaign(VoteReason::PreVote);
     }
 
+    /// Starts an election without waiting for the timeout, in a group that has never had one. Returns
+    /// `false` once this replica has voted, because it may then have granted a lease.
+    pub fn campaign_first(&mut self, now: Moment) -> bool {
+        if self.promised.term > 0 {
+            return false;
+        }
+        self.election_due = now;
+        self.tick(now);
+        true
+    }
+
     /// Requests the votes of all voters, including this replica.
     fn campaign(&mut self, why: VoteReason) {
         let ballot = Ballot::new(self.term_seen.max(self.promised.term) + 1, self.id);

@@ -18,8 +18,10 @@
 //! nodes share the rest.
 //!
 //! The result depends only on the nodes and the hash function, and not on the order of the nodes or
-//! on any earlier result. It is the goal of the plan that moves replicas.
+//! on any earlier result. It is the goal of the plan that moves replicas, until the shards are so
+//! large that their sizes matter ([`HashRing::balance`]).
 
+mod balance;
 mod draft;
 mod share;
 
@@ -170,10 +172,11 @@ impl HashRing {
     /// Like [`HashRing::assign`], for the shards of a placement, whatever their ids are.
     #[must_use]
     pub fn assign_to(&self, placement: &Placement, replicas: usize) -> Assignment {
-        let mut ids: Vec<_> = placement.shards().map(|(id, _)| id).collect();
-        ids.sort_unstable();
-        let count = u32::try_from(ids.len()).unwrap_or(u32::MAX);
-        Assignment { ids: Some(ids), ..self.assign(count, replicas) }
+        let count = u32::try_from(placement.shard_count()).unwrap_or(u32::MAX);
+        let by_point = self.assign(count, replicas);
+        let nodes = |point| by_point.nodes(ShardId::new(point)).cloned().unwrap_or_default();
+        let (ids, shards) = placement.points().map(|(id, point)| (id, nodes(point))).unzip();
+        Assignment { replicas, shards, ids: Some(ids) }
     }
 
     /// Where a shard lies on the circle.

@@ -52,7 +52,9 @@ pub mod leaders;
 
 pub use hash_ring::{Assignment, HashRing, Intake, RingError, RingHash, RingNode, Weight};
 pub use leaders::{LeaderChoice, spread_leaders};
-pub use placement::{LogPoint, Placement, PlacementError, ReplicaPlace, Role, StepError};
+pub use placement::{
+    LogPoint, Placement, PlacementError, ReplicaPlace, Role, Split, SplitError, StepError,
+};
 pub use plan::{Goal, Plan, Stuck};
 pub use slot::{slot_of, slot_of_prefix};
 pub use step::Step;

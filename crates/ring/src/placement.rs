@@ -2,6 +2,7 @@
 
 mod change;
 mod codec;
+mod split;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,6 +15,7 @@ use breccia_types::{Epoch, NodeId, ReplicaId, ShardId, Slot};
 use thiserror::Error;
 
 pub use change::StepError;
+pub use split::{Split, SplitError};
 
 /// The assignment of slots to shards and of shards to nodes, at one epoch.
 ///
@@ -29,6 +31,10 @@ pub struct Placement {
     shards: Vec<ShardPlace>,
     /// The position of each shard in `shards`.
     positions: Arc<BTreeMap<ShardId, usize>>,
+    /// The slots of every shard that has been split.
+    ended: Arc<BTreeMap<ShardId, RangeInclusive<u16>>>,
+    /// The splits whose parents still have replicas.
+    splits: Vec<Split>,
 }
 
 /// The slots and replicas of one shard.
@@ -37,6 +43,8 @@ struct ShardPlace {
     id: ShardId,
     /// The shard's first slot. The shard ends before the next shard's first slot.
     start: u16,
+    /// The number under which the hash ring knows the shard. The shards have the numbers from 0 up.
+    point: u32,
     /// The log entry from whose membership the replicas were last copied.
     as_of: LogPoint,
     /// Ascending by replica id.
@@ -134,7 +142,7 @@ impl Placement {
     ) -> Result<Self, PlacementError> {
         let mut shards: Vec<_> = shards.into_iter().collect();
         let count = u32::try_from(shards.len()).unwrap_or(u32::MAX);
-        if count == 0 || count > SHARDS_MAX {
+        if count == 0 {
             return Err(PlacementError::ShardCount { count });
         }
         shards.sort_unstable_by_key(|(_, slots)| *slots.start());
@@ -152,10 +160,12 @@ impl Placement {
         Self::indexed(epoch, ReplicaId::new(0), shards.collect())
     }
 
+    /// Creates a placement without splits, in which the shards have their points in the order of
+    /// their ids.
     fn indexed(
         epoch: Epoch,
         last_replica: ReplicaId,
-        shards: Vec<ShardPlace>,
+        mut shards: Vec<ShardPlace>,
     ) -> Result<Self, PlacementError> {
         let mut positions = BTreeMap::new();
         for (position, ShardPlace { id, .. }) in shards.iter().enumerate() {
@@ -163,7 +173,13 @@ impl Placement {
                 return Err(PlacementError::ShardId { shard: *id });
             }
         }
-        Ok(Self { epoch, last_replica, shards, positions: Arc::new(positions) })
+        for (position, point) in positions.values().zip(0..) {
+            if let Some(shard) = shards.get_mut(*position) {
+                shard.point = point;
+            }
+        }
+        let (positions, ended, splits) = (Arc::new(positions), Arc::default(), Vec::new());
+        Ok(Self { epoch, last_replica, shards, positions, ended, splits })
     }
 
     /// Creates the placement of a single-node cluster. The slots are split as by
@@ -229,10 +245,14 @@ impl Placement {
         self.shards.iter().filter_map(|shard| Some((shard.id, self.slot_range(shard.id)?)))
     }
 
-    /// The replicas of a shard, ascending by id; none if there is no such shard.
+    /// The replicas of a shard, ascending by id; none if there is no such shard. A shard that has
+    /// ended keeps its replicas until it is retired.
     #[must_use]
     pub fn replicas(&self, shard: ShardId) -> &[ReplicaPlace] {
-        self.place(shard).map_or(&[], |place| &place.replicas)
+        match self.place(shard) {
+            Some(place) => &place.replicas,
+            None => self.splits.iter().find(|it| it.parent == shard).map_or(&[], |it| &it.replicas),
+        }
     }
 
     /// The replica of a shard on a node, if it has one there.
@@ -249,9 +269,16 @@ impl Placement {
             .map(|place| place.node)
     }
 
-    /// Returns the replicas on a node, in the order of shards.
+    /// Returns the replicas on a node, in the order of shards, followed by those of the parents of
+    /// unfinished splits.
     pub fn held_by(&self, node: NodeId) -> impl Iterator<Item = (ShardId, ReplicaPlace)> {
-        self.shards.iter().filter_map(move |it| Some((it.id, self.replica_on(it.id, node)?)))
+        let ids = self.shards.iter().map(|it| it.id).chain(self.splits.iter().map(|it| it.parent));
+        ids.filter_map(move |id| Some((id, self.replica_on(id, node)?)))
+    }
+
+    /// Every shard with its point on the hash ring, in the order of ids.
+    pub(crate) fn points(&self) -> impl Iterator<Item = (ShardId, u32)> {
+        self.positions.iter().filter_map(|(id, at)| Some((*id, self.shards.get(*at)?.point)))
     }
 
     fn position(&self, shard: ShardId) -> Option<usize> {
@@ -273,7 +300,7 @@ impl Placement {
 
 impl ShardPlace {
     fn empty(id: ShardId, start: u16) -> Self {
-        Self { id, start, as_of: LogPoint::default(), replicas: Vec::new() }
+        Self { id, start, point: 0, as_of: LogPoint::default(), replicas: Vec::new() }
     }
 }
 

@@ -48,6 +48,8 @@ pub(crate) enum Obstacle {
     Leaderless,
     #[error("lost contact with the node that received the request")]
     Lost,
+    #[error("it has been split")]
+    Split,
     #[error("{node} is not its leader")]
     NotLeader { node: NodeId },
     #[error("{node}: {reason}")]
@@ -107,6 +109,11 @@ impl RetryState {
 
     pub(crate) fn of(request: &ShardRequest) -> Self {
         Self { is_stale_read: request.is_stale(), ..Self::new(request.shard, request.repetition()) }
+    }
+
+    /// The state with which the request continues in a successor of its shard.
+    pub(crate) fn moved(&self, shard: ShardId) -> Self {
+        Self { shard, obstacle: Obstacle::Leaderless, ..*self }
     }
 
     /// Records an attempt. Returns the final result, or `None` if a retry is allowed.

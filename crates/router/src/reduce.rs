@@ -20,6 +20,7 @@ mod serve;
 mod wire;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use breccia_transport::Method;
 use breccia_types::limits::REDUCE_FAN_IN;
@@ -30,7 +31,7 @@ use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt};
 use tokio::time::{Instant, timeout_at};
 
-use crate::backoff::backoff;
+use crate::attempt::Obstacle;
 use crate::local::LocalError;
 use crate::route::Consistency;
 use crate::router::{Router, last_try};
@@ -109,21 +110,57 @@ impl Reducer {
     ///
     /// # Errors
     /// [`RequestError::ShardUnavailable`] for a missing shard, if `gaps` does not allow missing
-    /// shards. Any other error comes from the reduction itself.
+    /// shards, and always for a shard that is split before it is covered. Any other error comes from
+    /// the reduction itself.
     pub async fn reduce(
         &self,
         shards: &[ShardId],
         work: &Work,
         gaps: Gaps,
     ) -> Result<Reduced, RequestError> {
-        let inner = &self.0;
+        self.run(shards, work, gaps, false).await
+    }
+
+    /// Like [`Reducer::reduce`], but a shard that is split before it is covered is replaced by its
+    /// successors.
+    ///
+    /// # Errors
+    /// See [`Reducer::reduce`].
+    pub async fn reduce_across_splits(
+        &self,
+        shards: &[ShardId],
+        work: &Work,
+        gaps: Gaps,
+    ) -> Result<Reduced, RequestError> {
+        self.run(shards, work, gaps, true).await
+    }
+
+    async fn run(
+        &self,
+        shards: &[ShardId],
+        work: &Work,
+        gaps: Gaps,
+        follows_splits: bool,
+    ) -> Result<Reduced, RequestError> {
+        let (inner, mut shards_asked) = (&self.0, shards.len());
         let mut search = Search::new(shards, work.consistency);
         let last_try = last_try(work.consistency, work.deadline);
         let mut whole = Gathered::default();
         for round in 1..=u32::MAX {
+            let placement = Arc::clone(&inner.router.0.placements.borrow().shards);
+            while let Some(shard) = search.find(|shard| placement.has_ended(shard)) {
+                if !follows_splits {
+                    let reason = Obstacle::Split.to_string();
+                    return Err(RequestError::ShardUnavailable { shard, reason });
+                }
+                let successors = placement.successors(shard);
+                shards_asked += successors.len().saturating_sub(1);
+                search.replace(shard, successors);
+            }
             let (own, others) = inner.assign(&mut search, work.consistency);
             if own.is_empty() && others.is_empty() {
-                inner.pause(round, last_try).await;
+                let is_new = search.find(|shard| placement.split_into(shard).is_some()).is_some();
+                inner.pause(inner.router.0.pause_after(round, is_new), last_try).await;
             } else {
                 let gathered = inner.carry_out(own, others, work).await?;
                 inner.learn(&gathered.missed);
@@ -139,7 +176,7 @@ impl Reducer {
             let (shard, reason) = (first.shard, first.reason.clone());
             return Err(RequestError::ShardUnavailable { shard, reason });
         }
-        let coverage = Coverage { shards_asked: shards.len(), missing, read: whole.part.read };
+        let coverage = Coverage { shards_asked, missing, read: whole.part.read };
         Ok(Reduced { partial: whole.part.partial, coverage })
     }
 }
@@ -208,9 +245,8 @@ impl ReducerState {
     }
 
     /// Waits before the next round, or until the placement changes.
-    async fn pause(&self, round: u32, deadline: Instant) {
-        let draw = self.router.0.draws.next();
-        let until = deadline.min(Instant::now() + backoff(round, draw));
+    async fn pause(&self, pause: Duration, deadline: Instant) {
+        let until = deadline.min(Instant::now() + pause);
         let mut placements = self.router.0.placements.clone();
         placements.mark_unchanged();
         let changed = async {

@@ -1,6 +1,7 @@
 //! The router of a node, which carries out the decisions of `route` until a request's deadline.
 
 mod rounds;
+mod splits;
 
 use std::future::Future;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use breccia_ring::{Placement, ReplicaPlace};
 use breccia_transport::Transport;
 use breccia_types::limits::FORWARD_BYTES_WAITING_MAX;
-use breccia_types::{Command, Epoch, NodeId, Outcome, RequestError, ShardId};
+use breccia_types::{Command, Epoch, NodeId, Outcome, RequestError, ShardId, Slot};
 use bytes::Bytes;
 use futures::FutureExt;
 use tokio::sync::{Semaphore, watch};
@@ -80,11 +81,14 @@ pub(crate) struct ShardRequest {
     pub(crate) deadline: Instant,
     /// Whether the receiver recognizes a retry of this request, and so executes it only once.
     pub(crate) is_recognised: bool,
+    /// The slots by which the request follows a split; see [`Router::write_to_slots`]. If there are
+    /// none, the request fails when its shard ends.
+    slots: Vec<Option<Slot>>,
 }
 
 impl ShardRequest {
     pub(crate) const fn new(shard: ShardId, body: Body, deadline: Instant) -> Self {
-        Self { shard, body, deadline, is_recognised: false }
+        Self { shard, body, deadline, is_recognised: false, slots: Vec::new() }
     }
 
     pub(crate) fn is_stale(&self) -> bool {
@@ -157,8 +161,22 @@ impl Router {
         deadline: Instant,
         followed: Followed,
     ) -> Written<impl Future<Output = Result<Vec<Outcome>, RequestError>> + Send + use<>> {
+        self.write_to_slots(shard, (commands, Vec::new()), deadline, followed)
+    }
+
+    /// Like [`Router::write_in_order`], but if the shard is split, each command goes to the new
+    /// shard of its slot. A command whose slot is `None` goes to both, and returns one of their
+    /// outcomes.
+    pub fn write_to_slots(
+        &self,
+        shard: ShardId,
+        (commands, slots): (Vec<Command>, Vec<Option<Slot>>),
+        deadline: Instant,
+        followed: Followed,
+    ) -> Written<impl Future<Output = Result<Vec<Outcome>, RequestError>> + Send + use<>> {
         let expected = commands.len();
         let request = ShardRequest::new(shard, Body::Write { commands }, deadline);
+        let request = ShardRequest { slots, ..request };
         let started = self.start(&request);
         let is_queued = matches!(started, Some(LocalAttempt::Outcomes(_)));
         // An `async` block would hold the future twice, and every write would copy both.
@@ -227,6 +245,23 @@ impl Router {
         let request = ShardRequest::new(shard, Body::Route(request), deadline);
         let running = self.carry_out(ShardRequest { is_recognised: true, ..request });
         running.map(|answer| bytes_of(answer?))
+    }
+
+    /// Like [`Router::route`] or, if `is_recognised`, like [`Router::route_once`]. If the shard is
+    /// split, the request goes to the new shard of the slot.
+    ///
+    /// # Errors
+    /// See [`Router::route`].
+    pub fn route_to_slot(
+        &self,
+        (shard, slot): (ShardId, Slot),
+        request: ShardRoute,
+        is_recognised: bool,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<Bytes, RequestError>> + Send + use<> {
+        let request = ShardRequest::new(shard, Body::Route(request), deadline);
+        let request = ShardRequest { is_recognised, slots: vec![Some(slot)], ..request };
+        self.carry_out(request).map(|answer| bytes_of(answer?))
     }
 
     /// Whether this node serves a shard's requests of this consistency itself, in which case the

@@ -49,6 +49,7 @@ use later::{LaterCall, LaterId};
 pub use lanes::{CommitCounts, LANES, Lane};
 pub use operation::Operation;
 pub use replies::{CallName, NameReused, Remembered, find_last_reply};
+pub(crate) use transitions::keep_pending_calls;
 pub use transitions::{Changes, find_timer};
 
 /// The id of this service in log entries.

@@ -25,6 +25,7 @@ pub mod service;
 pub mod commit;
 pub mod kv;
 pub mod meta;
+pub mod split;
 pub mod strings;
 pub mod upgrade;
 

@@ -13,7 +13,7 @@ pub use crate::applied::{read_applied, read_durable_applied};
 use crate::commit::CommitCounts;
 use crate::requests::{self, IdentifiedRequest};
 use crate::service::{DroppedTables, ServiceContext, Services, WriteError};
-use crate::upgrade;
+use crate::{split, upgrade};
 
 /// The name prefix of the records of dropped tables. The table's id follows as u32 BE.
 pub(crate) const DROPPED: &[u8] = b"d";
@@ -29,6 +29,7 @@ pub struct ShardMachine {
     dropped: DroppedTables,
     commits: CommitCounts,
     level: Level,
+    is_sealed: bool,
 }
 
 /// The effects of entries, decided but not yet written.
@@ -41,6 +42,7 @@ pub struct Prepared {
     dropped: Option<DroppedTables>,
     commits: CommitCounts,
     level: Level,
+    is_sealed: bool,
     fuel_used: u64,
 }
 
@@ -71,7 +73,8 @@ impl ShardMachine {
         let applied = read_applied(shard.as_ref())?;
         let dropped = DroppedTables::read(shard.as_ref())?;
         let commits = CommitCounts::read(shard.as_ref())?;
-        Ok(Self { shard, services, applied, dropped, commits, level })
+        let is_sealed = split::sealed_at(shard.as_ref())?.is_some();
+        Ok(Self { shard, services, applied, dropped, commits, level, is_sealed })
     }
 
     /// The position up to which the log has been applied.
@@ -84,6 +87,12 @@ impl ShardMachine {
     #[must_use]
     pub const fn level(&self) -> Level {
         self.level
+    }
+
+    /// Whether the shard is [sealed](split), so that it rejects all commands.
+    #[must_use]
+    pub const fn is_sealed(&self) -> bool {
+        self.is_sealed
     }
 
     /// The dropped tables, for which this shard no longer accepts rows.
@@ -123,19 +132,24 @@ impl ShardMachine {
         let (mut dropped, mut commits) = (self.dropped.clone(), self.commits.clone());
         let (mut applied, mut level) = (self.applied, self.level);
         let mut outcomes = Vec::with_capacity(entries.len());
-        let mut fuel_used = 0;
+        let (mut fuel_used, mut is_sealed) = (0, self.is_sealed);
         for entry in entries {
+            if is_sealed {
+                outcomes.push(entry.commands.iter().map(after_seal).collect());
+                continue;
+            }
             let known =
                 CachedRecords { dropped: &mut dropped, commits: &mut commits, level: &mut level };
             let done = self.run_entry(&mut transaction, known, entry)?;
             outcomes.push(done.outcomes);
             applied = Applied { index: entry.index, stamp: applied.stamp.max(done.timestamp) };
             fuel_used += done.fuel_used;
+            is_sealed = done.is_sealed;
         }
         let dropped = dropped.has_grown_since(&self.dropped).then_some(dropped);
         let mut batch = transaction.into_batch();
         applied::put(&mut batch, applied, position, [self.level, level]);
-        Ok(Prepared { batch, outcomes, applied, dropped, commits, level, fuel_used })
+        Ok(Prepared { batch, outcomes, applied, dropped, commits, level, is_sealed, fuel_used })
     }
 
     /// Runs an entry's commands.
@@ -150,8 +164,12 @@ impl ShardMachine {
         let (mut new_requests, mut remembered_bytes) = (0, 0);
         let written_before = transaction.bytes_written();
         let mut reply_bytes = 0;
-        let mut fuel_used = 0;
+        let (mut fuel_used, mut is_sealed) = (0, false);
         for command in &entry.commands {
+            if is_sealed {
+                outcomes.push(after_seal(command));
+                continue;
+            }
             transaction.begin(timestamp);
             timestamp = timestamp.next();
             if transaction.bytes_written() - written_before >= ENTRY_WRITTEN_BYTES_MAX
@@ -187,12 +205,13 @@ impl ShardMachine {
                 }
             };
             reply_bytes += outcome.as_ref().map_or(0, Bytes::len);
+            is_sealed = command.service == split::SERVICE_ID && outcome.is_ok();
             outcomes.push(outcome);
         }
         if new_requests > 0 {
             requests::forget(transaction, new_requests, remembered_bytes)?;
         }
-        Ok(EntryResult { outcomes, timestamp, fuel_used })
+        Ok(EntryResult { outcomes, timestamp, fuel_used, is_sealed })
     }
 
     /// Marks prepared entries as applied after their batch has been written, and returns their
@@ -201,6 +220,7 @@ impl ShardMachine {
         debug_assert!(prepared.applied.index >= self.applied.index, "entries apply in order");
         self.applied = prepared.applied;
         self.level = prepared.level;
+        self.is_sealed = prepared.is_sealed;
         self.commits = prepared.commits;
         if let Some(dropped) = prepared.dropped {
             self.dropped = dropped;
@@ -215,6 +235,7 @@ struct EntryResult {
     /// The timestamp that follows the last command's.
     timestamp: Timestamp,
     fuel_used: u64,
+    is_sealed: bool,
 }
 
 /// The result of applying a command.
@@ -278,6 +299,10 @@ fn run(
         }
         Err(WriteError::Store(error)) => Err(error),
     }
+}
+
+const fn after_seal(command: &Command) -> Outcome {
+    Err(Rejected::Sealed { service: command.service })
 }
 
 /// Raises the shard's feature level.

@@ -20,6 +20,13 @@ pub trait Service: Send + Sync + 'static {
     /// The id that identifies this service in log entries. It must never change.
     fn id(&self) -> ServiceId;
 
+    /// Whether the service's data survives a split. Each of the two new shards keeps the rows that
+    /// their table's partition rule assigns to it, and both keep everything else. No shard is split
+    /// while a service returns `false`, which is the default for ids from 1,000.
+    fn supports_splits(&self) -> bool {
+        self.id().get() < 1_000
+    }
+
     /// Applies one write command and returns its reply, both in this service's encoding.
     ///
     /// The method must be deterministic: its writes and its reply may depend only on the command
@@ -250,6 +257,12 @@ impl Services {
     pub(crate) fn identity(&self, command: &Command) -> Bytes {
         let service = self.get(command.service);
         service.map_or_else(|| command.payload.clone(), |found| found.identity(&command.payload))
+    }
+
+    /// A service whose data would not survive a split, if there is one.
+    #[must_use]
+    pub fn preventing_splits(&self) -> Option<ServiceId> {
+        self.0.values().find(|service| !service.supports_splits()).map(|service| service.id())
     }
 
     /// The service with this id.

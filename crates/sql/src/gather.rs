@@ -70,6 +70,7 @@ struct Target {
 }
 
 /// How far the pages of a target have been read.
+#[derive(Clone)]
 struct Cursor {
     target: Target,
     /// The size of the last page, if it was far larger than requested.
@@ -101,7 +102,10 @@ impl Gatherer {
         for group in groups {
             let keys = if let [only] = group { only.clone() } else { hull(group) };
             let shards = group.iter().flat_map(|range| self.node.shards_of(table, range));
-            let shards: BTreeSet<_> = shards.collect();
+            // A split meanwhile must not put both a shard and its successors into the set.
+            let (shards, placement) = (shards.collect::<BTreeSet<_>>(), self.node.placement());
+            let shards: BTreeSet<_> =
+                shards.into_iter().flat_map(|shard| placement.successors(shard)).collect();
             if shards.len() == shard_count && !stage.is_paged() {
                 targets.push(Target { keys, shard: None });
             } else {
@@ -163,9 +167,11 @@ impl Gatherer {
     ) -> Result<Vec<RecordBatch>> {
         let requests = stream::iter(self.begin(&stage)?).map(|target| {
             let (this, stage) = (Arc::clone(&self), stage.clone());
-            self.spawn(async move { this.reduce(&stage, &target).await })
+            self.spawn(async move { this.reduce_across_splits(&stage, target).await })
         });
-        let mut parts = requests.buffer_unordered(SHARDS_PAGED_AT_ONCE);
+        let parts = requests.buffer_unordered(SHARDS_PAGED_AT_ONCE);
+        let mut parts =
+            parts.map_ok(|parts| stream::iter(parts).map(Ok::<_, DataFusionError>)).try_flatten();
         let (mut whole, mut charge) = (None, account.empty());
         while let Some((part, coverage)) = parts.try_next().await? {
             let bytes = part.as_ref().map_or(0, Bytes::len);
@@ -197,34 +203,44 @@ impl Gatherer {
         let of_target = move |target| {
             let (this, stage, account) =
                 (Arc::clone(&self), Arc::clone(&stage), Arc::clone(&account));
-            let next = move |cursor: Option<Cursor>| {
+            let next = move |mut cursors: Vec<Cursor>| {
                 let (this, stage, account) =
                     (Arc::clone(&this), Arc::clone(&stage), Arc::clone(&account));
                 async move {
-                    let Some(cursor) = cursor else { return Ok(None) };
+                    let Some(cursor) = cursors.pop() else { return Ok(None) };
                     let reading = Arc::clone(&this).page(Arc::clone(&stage), cursor, account);
                     let (part, charge, next) = this.spawn(reading).await?;
-                    Ok(Some(((part, charge), next)))
+                    cursors.extend(next);
+                    Ok(Some(((part, charge), cursors)))
                 }
             };
-            stream::try_unfold(Some(Cursor { target, oversized: 0, resumed: None }), next).boxed()
+            stream::try_unfold(vec![Cursor { target, oversized: 0, resumed: None }], next).boxed()
         };
         let targets = stream::iter(targets.into_iter().map(of_target));
         Ok(targets.flatten_unordered(SHARDS_PAGED_AT_ONCE).boxed())
     }
 
-    /// Reads the next page into memory that was reserved for it.
+    /// Reads the next page into memory that was reserved for it. Also returns the cursors that
+    /// remain, of which there are several after a split.
     async fn page(
         self: Arc<Self>,
         stage: Arc<Stage>,
         mut cursor: Cursor,
         account: Arc<Account>,
-    ) -> Result<(Option<Bytes>, Charge, Option<Cursor>)> {
+    ) -> Result<(Option<Bytes>, Charge, Vec<Cursor>)> {
         let (page, charge) = loop {
             let wanted = account.page_bytes();
             let mut charge = account.reserve(wanted.max(cursor.oversized)).await?;
             let request = stage.with_page_bytes(wanted).resuming(cursor.resumed.clone());
-            let (page, coverage) = self.reduce(&request, &cursor.target).await?;
+            let (page, coverage) = match self.reduce(&request, &cursor.target).await {
+                Ok(reduced) => reduced,
+                Err(error) => {
+                    let targets = self.successors(&cursor.target).ok_or(error)?;
+                    let cursors =
+                        targets.into_iter().map(|target| Cursor { target, ..cursor.clone() });
+                    return Ok((None, account.empty(), cursors.collect()));
+                }
+            };
             let bytes = page.as_ref().map_or(0, Bytes::len);
             // A page that is larger than expected is read again once there is memory for it.
             let fits = charge.try_resize(bytes);
@@ -236,7 +252,7 @@ impl Gatherer {
         };
         let Some(Page { part, after }) = page.map(Page::decode).transpose().map_err(external)?
         else {
-            return Ok((None, charge, None));
+            return Ok((None, charge, Vec::new()));
         };
         let next = after.map(|last| {
             let is_within = last.cursor.is_some();
@@ -245,7 +261,7 @@ impl Gatherer {
             cursor.resumed = is_within.then_some(last);
             cursor
         });
-        Ok((Some(part), charge, next))
+        Ok((Some(part), charge, next.into_iter().collect()))
     }
 
     /// Samples a few shards of a stage. Returns `None` if none of them responds in time.
@@ -275,6 +291,30 @@ impl Gatherer {
     ) -> BoxFuture<'static, Result<T>> {
         let task = AbortOnDropHandle::new(self.runtime.spawn(work));
         Box::pin(async move { task.await.map_err(external)? })
+    }
+
+    /// Reads a target that is not paged, in several parts if its shard has been split.
+    async fn reduce_across_splits(
+        &self,
+        stage: &Stage,
+        target: Target,
+    ) -> Result<Vec<(Option<Bytes>, Coverage)>> {
+        let (mut targets, mut parts) = (vec![target], Vec::new());
+        while let Some(target) = targets.pop() {
+            match self.reduce(stage, &target).await {
+                Ok(part) => parts.push(part),
+                Err(error) => targets.extend(self.successors(&target).ok_or(error)?),
+            }
+        }
+        Ok(parts)
+    }
+
+    /// The targets that replace one whose shard has been split.
+    fn successors(&self, target: &Target) -> Option<Vec<Target>> {
+        let placement = self.node.placement();
+        let successors = placement.successors(target.shard.filter(|it| placement.has_ended(*it))?);
+        let of_shard = |shard| Target { keys: target.keys.clone(), shard: Some(shard) };
+        Some(successors.into_iter().map(of_shard).collect())
     }
 
     async fn reduce(&self, stage: &Stage, target: &Target) -> Result<(Option<Bytes>, Coverage)> {

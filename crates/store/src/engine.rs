@@ -10,6 +10,7 @@ use crate::batch::ShardBatch;
 use crate::error::StoreError;
 use crate::scratch::Scratch;
 use crate::segments::Segments;
+use crate::slots::SlotFilter;
 
 /// The point at which a write counts as complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -219,6 +220,36 @@ pub trait ShardEngine: Reader + Send + Sync {
     /// Reclaims the space of deleted and expired rows in a range of raw keys by rewriting its
     /// files. This can take a long time, during which reads and writes continue.
     fn compact(&self, range: &Bounds);
+
+    /// Whether the shard's files hold no rows of other slots; see [`Engine::derive_shard`].
+    fn is_trimmed(&self) -> bool {
+        true
+    }
+
+    /// Rewrites the shard's files without the rows of other slots, and then verifies that none is
+    /// left. The shard stays untrimmed if one is left, or if `may_continue` returns `false`. This
+    /// can take a long time, during which reads and writes continue.
+    ///
+    /// # Errors
+    /// [`StoreError::Corrupt`], [`StoreError::DiskFull`] or [`StoreError::Io`].
+    fn trim(&self, _may_continue: &dyn Fn() -> bool) -> Result<(), StoreError> {
+        Ok(())
+    }
+
+    /// Returns a sample of the shard's raw keys, each with the number of bytes that it stands for.
+    /// Rows that are not flushed may be underrepresented.
+    ///
+    /// # Errors
+    /// [`StoreError::Corrupt`] or [`StoreError::Io`].
+    fn sample_keys(&self) -> Result<Vec<(Vec<u8>, u64)>, StoreError> {
+        let (mut cursor, mut sample) = (self.cursor(Bounds::all()), Vec::new());
+        cursor.seek_to_first();
+        while let Some((raw, stored)) = cursor.item() {
+            sample.push((raw.to_vec(), (raw.len() + stored.len()) as u64));
+            cursor.next();
+        }
+        cursor.status().map(|()| sample)
+    }
 }
 
 /// Memory that an engine holds, in bytes.
@@ -269,6 +300,38 @@ pub trait Engine: Send + Sync + 'static {
     /// may turn out to have taken effect when the engine is reopened.
     fn import_shard(&self, shard: ShardId, from: &Path)
     -> Result<Arc<dyn ShardEngine>, StoreError>;
+
+    /// Does most of the work of [`Engine::derive_shard`] in advance, while the parent still changes.
+    /// This replaces any earlier preparation. It is optional, and does not survive a restart.
+    ///
+    /// # Errors
+    /// As [`Engine::derive_shard`].
+    fn prepare_split(&self, _parent: ShardId, _children: [ShardId; 2]) -> Result<(), StoreError> {
+        Ok(())
+    }
+
+    /// Discards what remains of [`Engine::prepare_split`] for a parent.
+    fn end_split(&self, _parent: ShardId) {}
+
+    /// Durably and atomically creates the shard `child` from the rows of `parent` that pass a
+    /// filter, with `records` written on top. Does nothing if the child exists. The parent is left
+    /// unchanged, and its rows must not change during the call.
+    ///
+    /// An engine on disk links the parent's files instead of copying rows, so the child takes the
+    /// parent's space until it is [trimmed](ShardEngine::trim). Its exports include the filter.
+    ///
+    /// # Errors
+    /// [`StoreError::NoSuchShard`], [`StoreError::DiskFull`] or [`StoreError::Io`]. After the last
+    /// two, the child may turn out to exist when the engine is reopened.
+    fn derive_shard(
+        &self,
+        (_parent, _child): (ShardId, ShardId),
+        _filter: SlotFilter,
+        _records: ShardBatch,
+    ) -> Result<(), StoreError> {
+        let detail = "this storage engine does not support splits".to_owned();
+        Err(StoreError::Io { operation: "splitting a shard", detail })
+    }
 
     /// Durably removes a shard, if it exists. Readers are treated as by
     /// [`import_shard`](Self::import_shard). The shard can be created or imported again later.

@@ -28,6 +28,7 @@ mod claim;
 mod lazy;
 mod scratch;
 mod segments;
+mod slots;
 mod transient;
 
 pub mod log;
@@ -51,6 +52,7 @@ pub use rocks::{IfMissing, RocksEngine, RocksOptions};
 pub use row::StoredRow;
 pub use scratch::{Scratch, ScratchFile};
 pub use segments::{Segments, Storable};
+pub use slots::{SlotFilter, SlotRules};
 pub use table::{
     Patch, Piece, RowIter, RowRef, ScanRange, Segment, SegmentScan, TableReader, VersionRef,
 };

@@ -9,7 +9,7 @@ use std::fs::File;
 use std::io::IoSliceMut;
 use std::path::Path;
 
-use breccia_store::{Durability, Engine, Lookup, ShardBatch, key};
+use breccia_store::{Bounds, Durability, Engine, Lookup, ShardBatch, key};
 use breccia_types::TableId;
 use bytes::Bytes;
 use rand::rngs::StdRng;
@@ -51,6 +51,14 @@ fn a_short_row_is_read_from_the_page_cache_but_a_long_one_is_not() {
     };
     assert_eq!(shard.get_cached(&raw(1)), expected(1, is_in_memory(0)));
     assert_eq!(shard.get_cached(&raw(500)), expected(500, false));
+    for (number, is_available) in [(100, is_in_memory(0)), (500, false)] {
+        let mut cursor = shard.cached_cursor(Bounds::all());
+        cursor.seek(&raw(number));
+        assert_eq!(
+            (cursor.item().is_some(), cursor.status().is_ok()),
+            (is_available, is_available)
+        );
+    }
     assert_eq!(shard.get(&raw(500)), Ok(Some(values[500].clone())));
 
     // A file system that has no disk keeps its pages, so either result is valid.

@@ -184,3 +184,16 @@ pub fn free_address(taken: &[String]) -> String {
         }
     }
 }
+
+/// Splits every shard once, one after another.
+pub async fn split_all(node: &Node) {
+    for (shard, _) in node.placement().shards() {
+        node.split(shard, None).await.expect("splits");
+    }
+}
+
+/// Waits until the parents of all splits are retired, and their children are trimmed.
+pub async fn trimmed(node: &Node) {
+    let is_done = async || node.split_status().await.is_ok_and(|it| it.unfinished.is_empty());
+    wait_until("every shard is trimmed", is_done).await;
+}

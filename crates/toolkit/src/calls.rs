@@ -1,5 +1,6 @@
 //! The interface through which a node's front ends call services.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -214,7 +215,7 @@ impl Calls {
                 let (calls, accepted) =
                     ([Call { name: Some(names.stored), ..call }], [names.accepted]);
                 let mut answers =
-                    self.write_named(partition.slot(), (&calls, &accepted), deadline).await?;
+                    self.write_named(&[partition.slot()], (&calls, &accepted), deadline).await?;
                 Ok(answers.pop().unwrap_or_default())
             }
             Place::Read(partition) => self.ask(partition.slot(), &call, caller, deadline).await,
@@ -270,17 +271,41 @@ impl Calls {
         node.ask_until(slot, reads::SERVICE_ID, call.encode(), deadline).await
     }
 
-    /// Runs write calls on the leader of a slot's shard, and returns their encoded answers.
+    /// Runs named write calls on the leader of their shard, and returns their encoded answers.
+    /// `slots` has the slot of each call. If the shard is split meanwhile, the calls are sent again
+    /// to the new shards, which recognize their names.
     pub(crate) async fn write(
         &self,
-        slot: Slot,
+        slots: &[Slot],
         calls: &[Call],
         deadline: Instant,
     ) -> Result<Vec<Bytes>, RequestError> {
-        let asked = Call::encode_all(calls);
-        let answers = self.node.route_until::<Lanes>(slot, asked, deadline).await?;
-        let answers = decode_answers(answers);
-        answers.map_err(RequestError::internal)
+        let Some(first) = slots.first() else { return Ok(Vec::new()) };
+        let error =
+            match self.node.route_until::<Lanes>(*first, Call::encode_all(calls), deadline).await {
+                Ok(answers) => return decode_answers(answers).map_err(RequestError::internal),
+                Err(error) => error,
+            };
+        let (placement, mut shards) = (self.node.placement(), BTreeMap::new());
+        for (at, (slot, call)) in slots.iter().zip(calls).enumerate() {
+            let (positions, slots, calls): &mut (Vec<_>, Vec<_>, Vec<_>) =
+                shards.entry(placement.shard_of(*slot)).or_default();
+            positions.push(at);
+            slots.push(*slot);
+            calls.push(call.clone());
+        }
+        if shards.len() == 1 {
+            return Err(error);
+        }
+        let mut answers = BTreeMap::new();
+        for (positions, slots, calls) in shards.into_values() {
+            let some = Box::pin(self.write(&slots, &calls, deadline)).await;
+            // The first attempt, or the calls to another shard, may have taken effect.
+            let unknown = RequestError::OutcomeUnknown { shard: placement.shard_of(*first) };
+            let some = some.map_err(|it| if it.actor() == Actor::Retry { unknown } else { it })?;
+            answers.extend(positions.into_iter().zip(some));
+        }
+        Ok(answers.into_values().collect())
     }
 
     /// The names of the services and their methods, including internal methods and effects.

@@ -111,18 +111,18 @@ impl Calls {
     /// response. `accepted` has the other name of each call.
     pub(crate) async fn write_named(
         &self,
-        slot: Slot,
+        slots: &[Slot],
         (calls, accepted): (&[Call], &[Option<CallName>]),
         deadline: Instant,
     ) -> Result<Vec<Bytes>, RequestError> {
-        match self.write(slot, calls, deadline).await {
+        match self.write(slots, calls, deadline).await {
             Err(RequestError::RequestIdReused) if accepted.iter().any(Option::is_some) => {}
             answers => return answers,
         }
         // The error does not say which call it concerns.
         let mut answers = Vec::with_capacity(calls.len());
-        for (call, name) in calls.iter().zip(accepted) {
-            let write = |call| async move { self.write(slot, &[call], deadline).await };
+        for ((call, name), slot) in calls.iter().zip(accepted).zip(slots) {
+            let write = |call| async move { self.write(&[*slot], &[call], deadline).await };
             answers.extend(match Box::pin(write(call.clone())).await {
                 Err(RequestError::RequestIdReused) if name.is_some() => {
                     Box::pin(write(Call { name: *name, ..call.clone() })).await?

@@ -223,16 +223,18 @@ impl ServiceImport {
     async fn write_shard(&self, rows: Vec<(usize, ImportedRow)>) -> Vec<Outcome> {
         let mut outcomes = Vec::with_capacity(rows.len());
         let mut rows = rows.into_iter().peekable();
-        while let Some(slot) = rows.peek().map(|(_, row)| row.slot) {
+        while rows.peek().is_some() {
             let (mut positions, mut calls, mut bytes) = (Vec::new(), Vec::new(), 0);
+            let mut slots = Vec::new();
             while calls.len() < PIECE_CALLS_MAX && bytes < PIECE_BYTES {
                 let Some((at, row)) = rows.next() else { break };
                 bytes += row.call.bytes();
                 positions.push(at);
+                slots.push(row.slot);
                 calls.push(row.call);
             }
             let deadline = Instant::now() + REQUEST_DEADLINE_DEFAULT;
-            match self.calls.write(slot, &calls, deadline).await {
+            match self.calls.write(&slots, &calls, deadline).await {
                 Ok(answers) => {
                     let mut answers = answers.into_iter();
                     let outcome = |at| (at, result_of(answers.next().unwrap_or_default()));

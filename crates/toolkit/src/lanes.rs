@@ -302,8 +302,10 @@ impl LaneState {
         RequestError::ShardUnavailable { shard: self.lead.shard(), reason }
     }
 
+    /// After a split, this shard must not pass a stored call to its own child, which has a copy of
+    /// it. It tries to run the call itself instead, and its seal rejects the commit.
     fn shard_of(&self, slot: Slot) -> Result<ShardId, RequestError> {
-        Ok(self.lead.node()?.placement().shard_of(slot))
+        Ok(self.lead.node()?.placement().shard_of_seen_by(self.lead.shard(), slot))
     }
 
     /// Determines the slot and the key of a call, using this node's version of the service because

@@ -341,6 +341,11 @@ async fn ask_leaders(
         let (node, request) = (node.clone(), request.clone());
         async move {
             let response = node.route_until::<Lanes>(slot, request, Instant::now() + within).await;
+            // The response may then cover only one of the two new shards.
+            if node.placement().has_ended(shard) {
+                let reason = "it was split during the request".to_owned();
+                return (shard, Err(RequestError::ShardUnavailable { shard, reason }));
+            }
             (shard, response.and_then(|response| Response::decode(&response)))
         }
     };

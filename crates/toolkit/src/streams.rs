@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 
+use breccia_ring::Placement;
 use breccia_service::commit::CallName;
 use breccia_types::{RequestError, ShardId, Slot};
 use bytes::Bytes;
@@ -26,13 +27,15 @@ const READS_AT_ONCE: usize = 64;
 /// A batch of a stream's calls, grouped by shard. Calls with the same key keep their order.
 #[derive(Default)]
 struct Piece {
+    /// The placement by which all calls are grouped, even if a shard is split meanwhile.
+    placement: Option<Arc<Placement>>,
     shards: BTreeMap<ShardId, ShardCalls>,
     bytes: usize,
     calls: usize,
 }
 
-/// One of a shard's slots, the calls to that shard, and the other accepted name of each call.
-type ShardCalls = (Slot, Vec<Call>, Vec<Option<CallName>>);
+/// The calls to a shard, with the slot and the other accepted name of each.
+type ShardCalls = (Vec<Slot>, Vec<Call>, Vec<Option<CallName>>);
 
 impl Calls {
     /// Calls a method for each request of a stream, or for each part of a split request, and
@@ -90,9 +93,10 @@ impl Calls {
                     let (service, method) = (service.to_owned(), method.to_owned());
                     piece.bytes += request.len();
                     let (name, by) = (Some(names.stored), self.by.clone());
-                    let shard = self.node().placement().shard_of(slot);
-                    let (_, calls, accepted) =
-                        piece.shards.entry(shard).or_insert_with(|| (slot, Vec::new(), Vec::new()));
+                    let placement = piece.placement.get_or_insert_with(|| self.node().placement());
+                    let (slots, calls, accepted) =
+                        piece.shards.entry(placement.shard_of(slot)).or_default();
+                    slots.push(slot);
                     calls.push(Call { service, method, request, name, by });
                     accepted.push(names.accepted);
                     piece.calls += 1;
@@ -118,8 +122,8 @@ impl Calls {
         caller: Caller,
     ) -> Result<Vec<Bytes>, CallError> {
         let deadline = Instant::now() + caller.within();
-        let asked = piece.shards.into_values().map(async |(slot, calls, accepted)| {
-            let answers = self.write_named(slot, (&calls, &accepted), deadline).await?;
+        let asked = piece.shards.into_values().map(async |(slots, calls, accepted)| {
+            let answers = self.write_named(&slots, (&calls, &accepted), deadline).await?;
             let replies = answers.into_iter().map(|answer| reply_of(answer, method));
             replies.collect::<Result<Vec<_>, CallError>>()
         });

@@ -94,6 +94,12 @@ pub enum Rejected {
         /// The command's service.
         service: ServiceId,
     },
+    /// The shard was sealed for a split before the command. The command had no effect.
+    #[error("the shard is being split; the command was not applied")]
+    Sealed {
+        /// The command's service.
+        service: ServiceId,
+    },
 }
 
 const UNKNOWN_SERVICE: u8 = 1;
@@ -101,6 +107,7 @@ const MALFORMED: u8 = 2;
 const TOO_MUCH: u8 = 3;
 const MISSING: u8 = 4;
 const REQUEST_ID_REUSED: u8 = 5;
+const SEALED: u8 = 6;
 
 impl Rejected {
     /// Writes the rejection: its tag, followed by the service id.
@@ -111,6 +118,7 @@ impl Rejected {
             Self::TooMuch { service } => (TOO_MUCH, service),
             Self::Missing { service } => (MISSING, service),
             Self::RequestIdReused { service } => (REQUEST_ID_REUSED, service),
+            Self::Sealed { service } => (SEALED, service),
         };
         to.put_u8(tag);
         to.put_varint(u64::from(service.get()));
@@ -126,6 +134,7 @@ impl Rejected {
             MALFORMED => Ok(Self::Malformed { service: ServiceId::take(from)? }),
             MISSING => Ok(Self::Missing { service: ServiceId::take(from)? }),
             REQUEST_ID_REUSED => Ok(Self::RequestIdReused { service: ServiceId::take(from)? }),
+            SEALED => Ok(Self::Sealed { service: ServiceId::take(from)? }),
             TOO_MUCH => Ok(Self::TooMuch { service: ServiceId::take(from)? }),
             tag => Err(from.unknown("rejection", tag)),
         }

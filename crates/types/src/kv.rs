@@ -375,6 +375,44 @@ impl PartialOrd for Cursor {
 
 const CURSOR_FORMAT: u8 = 3;
 const VERSION_CURSOR_FORMAT: u8 = 4;
+const PART_CURSOR_FORMAT: u8 = 5;
+
+/// The slots of the shards that an unordered scan is currently reading.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ScanPart {
+    /// The first slot of the first shard.
+    pub first: u16,
+    /// The last slot of the last shard.
+    pub last: u16,
+}
+
+impl ScanPart {
+    /// All slots. A scan with this single part returns its rows in key order.
+    pub const ALL: Self = Self { first: 0, last: crate::id::SLOT_COUNT - 1 };
+
+    /// Encodes a cursor within this part: the format and the slots, unless the part is
+    /// [`ScanPart::ALL`], followed by [`Cursor::encode`].
+    #[must_use]
+    pub fn encode(self, table: TableId, cursor: &Cursor) -> Vec<u8> {
+        if self == Self::ALL {
+            return cursor.encode(table);
+        }
+        let (first, last) = (self.first.to_be_bytes(), self.last.to_be_bytes());
+        [&[PART_CURSOR_FORMAT][..], &first, &last, &cursor.encode(table)].concat()
+    }
+
+    /// Returns the part of an encoded cursor, and the bytes for [`Cursor::decode`].
+    #[must_use]
+    pub const fn of_cursor(bytes: &[u8]) -> (Self, &[u8]) {
+        match bytes {
+            [PART_CURSOR_FORMAT, a, b, c, d, rest @ ..] if !rest.is_empty() => {
+                let (first, last) = (u16::from_be_bytes([*a, *b]), u16::from_be_bytes([*c, *d]));
+                (Self { first, last }, rest)
+            }
+            _ => (Self::ALL, bytes),
+        }
+    }
+}
 
 impl Cursor {
     /// Creates a cursor that continues a scan after this key.

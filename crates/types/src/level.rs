@@ -45,8 +45,10 @@ impl Level {
     /// Level 10: Redis clients can use databases 1 to 15, collections, transactions, scripts,
     /// messages and keyspace notifications.
     pub const REDIS_COLLECTIONS: Self = Self(10);
+    /// Level 11: shards can be split.
+    pub const SPLITS: Self = Self(11);
     /// The highest level that this build supports.
-    pub const KNOWN: Self = Self::REDIS_COLLECTIONS;
+    pub const KNOWN: Self = Self::SPLITS;
 
     /// Creates a level from its number.
     #[must_use]

@@ -73,6 +73,12 @@ pub const REQUEST_REPLY_BYTES_PER_SHARD_MAX: u64 = 1 << 30;
 
 /// The maximum number of shards that a cluster can be bootstrapped with.
 pub const SHARDS_MAX: u32 = 1_024;
+/// The default size on disk above which a shard is split, in bytes.
+pub const SPLIT_ABOVE_BYTES_DEFAULT: u64 = 32 << 30;
+/// The smallest size that can be chosen instead, in bytes.
+pub const SPLIT_ABOVE_BYTES_MIN: u64 = 1 << 20;
+/// The default rate at which a node sends copies of shards to other nodes, in bytes per second.
+pub const COPY_BYTES_PER_SECOND_DEFAULT: u64 = 128 << 20;
 /// The default for `--shards`.
 pub const SHARDS_DEFAULT: u32 = 8;
 /// The default number of replicas per shard in a new cluster.

@@ -190,6 +190,7 @@ fn state(shard: &Shard) -> String {
         (false, None) if shard.replicas.iter().any(|replica| replica.role.is_empty()) => {
             "a replica is unreachable".to_owned()
         }
+        (false, None) if shard.trimming => "trimming".to_owned(),
         (false, None) => "ok".to_owned(),
     }
 }

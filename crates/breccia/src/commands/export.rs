@@ -59,6 +59,9 @@ pub(crate) struct ExportArgs {
     table: String,
     #[command(flatten)]
     selection: Selection,
+    /// Write the rows in any order, which is faster in a cluster with more than 16 shards
+    #[arg(long)]
+    unordered: bool,
     #[command(flatten)]
     server: ServerArgs,
 }
@@ -125,6 +128,7 @@ pub(crate) async fn run(args: ExportArgs) -> Result<Exit> {
             // The columns are the fields of the JSON form.
             ExportFormat::Csv | ExportFormat::Parquet => table.scan().exact_keys(),
         };
+        let scan = if args.unordered { scan.unordered() } else { scan };
         scan.prefix(prefix).page_rows(PAGE_ROWS).deadline(args.server.page_timeout())
     };
     // The scan starts first, so that an export which is denied writes nothing.

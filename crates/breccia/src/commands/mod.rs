@@ -23,6 +23,7 @@ pub(crate) mod rows;
 pub(crate) mod s3;
 pub(crate) mod scan;
 pub(crate) mod service;
+pub(crate) mod split;
 pub(crate) mod sql;
 pub(crate) mod table;
 pub(crate) mod upgrade;

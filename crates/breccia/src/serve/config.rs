@@ -60,6 +60,7 @@ pub(crate) struct Config {
     pub(crate) threads: usize,
     /// The free disk space below which writes are rejected, in bytes.
     pub(crate) disk_reserve_bytes: Option<u64>,
+    pub(crate) copy_bytes_per_second: u64,
     /// The disk space for the temporary files of queries, in bytes.
     pub(crate) query_disk_bytes: u64,
     /// When writes are synced to disk.
@@ -150,6 +151,11 @@ impl Settings {
                 .map_err(|error| Failure::usage(format!("--disk-reserve: {error}")))?,
             query_disk_bytes: parse_size(&self.query_disk()?)
                 .map_err(|error| Failure::usage(format!("--query-disk: {error}")))?,
+            copy_bytes_per_second: backup::parse_bandwidth(
+                "--copy-bandwidth",
+                &self.copy_bandwidth()?,
+            )?
+            .unwrap_or(u64::MAX),
             fsync: fsync.map_err(|error| Failure::usage(format!("--fsync: {error}")))?,
             backup: BackupSettings::of(&self)?,
             log: self.log()?,

@@ -212,6 +212,7 @@ impl Running {
         chosen.threads = config.threads;
         chosen.disk_reserve_bytes = config.disk_reserve_bytes;
         chosen.query_disk_bytes = config.query_disk_bytes;
+        chosen.copy_bytes_per_second = config.copy_bytes_per_second;
         chosen.fsync = config.fsync;
         let extensions = Extensions::default().with_services(program.services());
         let extensions = extensions.with_page(program.html());

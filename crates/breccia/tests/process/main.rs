@@ -23,5 +23,6 @@ mod rust_client;
 mod security;
 mod serve;
 mod services;
+mod splits;
 mod strain;
 mod upgrade;

@@ -216,6 +216,11 @@ fn action(write: &MetaWrite) -> String {
         MetaWrite::Mark { node, status: MemberStatus::Draining } => format!("drain node {node}"),
         MetaWrite::Mark { node, .. } => format!("keep node {node}"),
         MetaWrite::Configure { settings } => format!("set replicas to {}", settings.replicas),
+        MetaWrite::SetSplitPolicy { policy } => {
+            let above =
+                policy.above_bytes.map_or("never".to_owned(), |it| format!("above {it} bytes"));
+            format!("split shards {above}, and up to {} shards", policy.shards_min)
+        }
         MetaWrite::Ban { .. } => "ban lost nodes".to_owned(),
         MetaWrite::Place { .. } => "move replicas".to_owned(),
         MetaWrite::CreateTable { name, .. } | MetaWrite::CreateServiceTable { name, .. } => {

@@ -74,25 +74,35 @@ impl Coordinator {
     async fn make(&self, store: &Store, number: u64) -> Result<CompleteRecord, String> {
         let began = Instant::now();
         let state = self.current_state().await?;
-        let chosen = self.choose(&state).await?;
+        let mut chosen = self.choose(&state).await?;
         let nodes: BTreeSet<_> = chosen.values().copied().collect();
         let probing: Vec<_> = nodes.iter().map(|node| self.probe(*node, store)).collect();
         try_join_all(probing).await?;
         let attempt = store.repository.begin(state.id, number).await;
         let attempt = attempt.map_err(|error| error.to_string())?;
 
-        let (cut, guard) = self.node()?.cut_for_backup(chosen.clone()).await?;
+        let (cut, guard) = loop {
+            let cut = self.node()?.cut_for_backup(chosen.clone()).await;
+            // No split begins during a backup, but one may have begun just before it.
+            let placement = self.node()?.placement();
+            match cut {
+                Err(_) if chosen.keys().any(|shard| placement.has_ended(*shard)) => {
+                    chosen = self.choose(&state).await?;
+                }
+                cut => break cut?,
+            }
+        };
         // Levels only rise, so no shard in the cut has a higher one than the cluster has now.
-        let level = self.current_state().await?.level;
+        let after = self.current_state().await?;
         let jobs = upload_jobs(&attempt, cut.id, &chosen, &state.backups.suspect_shards);
         let receipts = self.upload(number, jobs, chosen.len()).await?;
         // An earlier return drops the guard too, which removes the exports that no job has taken.
         drop(guard);
 
-        let mut completion = Completion::new(attempt, cut.timestamp, level, cut.held);
+        let mut completion = Completion::new(attempt, cut.timestamp, after.level, cut.held);
         for receipt in receipts {
             let is_meta = receipt.shard == ShardId::META;
-            let slots = state.placement.slot_range(receipt.shard).filter(|_| !is_meta);
+            let slots = after.placement.slots_ever(receipt.shard).filter(|_| !is_meta);
             completion.add(receipt, slots);
         }
         let summary = store.repository.complete(completion).await;

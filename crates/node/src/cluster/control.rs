@@ -20,12 +20,14 @@ use crate::access::key_exchange::KeyIssuer;
 use crate::backup::{BackupRequest, BackupResponse};
 use crate::cluster::admission::Admission;
 use crate::cluster::driver::preview::{LatestLook, MovePlan, PlannedChange};
+use crate::cluster::driver::splits::DeclinedSplits;
 use crate::cut::{CutRequest, CutResponse};
 use crate::health::NodeHealth;
-use crate::node::Node;
+use crate::node::{LocalShard, Node};
 use crate::recovery::protocol::{RecoveryRequest, RecoveryResponse};
 use crate::report::backlog::ShardBacklog;
 use crate::report::status::{NodeStatus, Reporter};
+use crate::split::{BlockedSplit, SplitAt, SplitOutcome, SplitStatus};
 use crate::storage::replicas::ShardMap;
 
 /// The transport method for [`Ask::Join`], which a node may call before it belongs to a cluster.
@@ -100,6 +102,29 @@ pub(crate) enum Ask {
         /// The hypothetical change.
         change: PlannedChange,
     },
+    /// Have a shard split, unless the placement driver on this node sees an obstacle.
+    Split {
+        /// The shard.
+        shard: ShardId,
+        /// How to choose the slot.
+        at: SplitAt,
+    },
+    /// Split a shard that the node leads.
+    Seal {
+        /// The shard.
+        shard: ShardId,
+        /// How to choose the slot.
+        at: SplitAt,
+    },
+    /// Prepare the children of a shard of which the node has a replica.
+    PrepareSplit {
+        /// The shard.
+        shard: ShardId,
+        /// The ids that its children will probably get.
+        children: [ShardId; 2],
+    },
+    /// Report on splits, as the placement driver on this node sees them.
+    SplitStatus,
 }
 
 /// A control response.
@@ -140,6 +165,9 @@ pub(crate) enum Answer {
         /// Whether the node is registering a new node, during which the CA must not change.
         #[serde(default)]
         is_registering: bool,
+        /// The state of the node's disk and of its new replicas.
+        #[serde(default)]
+        storage: StorageReport,
     },
     /// The private keys of the cluster.
     Keys {
@@ -188,6 +216,16 @@ pub(crate) enum Answer {
         /// The planned moves.
         plan: MovePlan,
     },
+    /// The response to [`Ask::Split`] and [`Ask::Seal`].
+    Split {
+        /// The split, or the reason why there was none.
+        result: Result<SplitOutcome, BlockedSplit>,
+    },
+    /// The response to [`Ask::SplitStatus`].
+    SplitStatus {
+        /// The report.
+        status: SplitStatus,
+    },
     /// The request failed, and may be retried when conditions have changed.
     NotDone {
         /// The reason for the failure.
@@ -231,6 +269,20 @@ pub(crate) struct LedShard {
     pub(crate) is_changing: bool,
     /// The other replicas that responded recently, and how many entries each is behind.
     pub(crate) answering: Vec<(ReplicaId, u64)>,
+    /// The size of the leader's replica on disk.
+    #[serde(default)]
+    pub(crate) bytes: u64,
+}
+
+/// What the placement driver needs to know about a node to split shards.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StorageReport {
+    /// The free disk space above the reserve, if the node has a disk.
+    pub(crate) spare_bytes: Option<u64>,
+    /// The node's replicas that have their data, among the children of unfinished splits.
+    pub(crate) filled: Vec<ReplicaId>,
+    /// The shards whose replicas on the node are not trimmed yet.
+    pub(crate) untrimmed: Vec<ShardId>,
 }
 
 /// Why a control request failed.
@@ -312,6 +364,7 @@ pub(crate) struct Control {
     pub(crate) clock: Arc<NodeClock>,
     pub(crate) key_issuer: Arc<KeyIssuer>,
     pub(crate) latest_look: LatestLook,
+    pub(crate) declined_splits: DeclinedSplits,
 }
 
 impl Handler for Control {
@@ -359,16 +412,7 @@ impl Control {
                 }
                 Err(reason) => Answer::NotDone { reason },
             },
-            Ask::Led => Answer::Led {
-                shards: self.led(),
-                damaged: self.damaged(),
-                is_read_only: self.health.read_only().is_some(),
-                has_failed: self.health.failed().is_some(),
-                is_off_time: self.clock.correction_micros() != 0,
-                keys: self.key_issuer.keys.told(),
-                // Read after the keys, so that a later registration sees at least those keys.
-                is_registering: self.admission.is_registering(),
-            },
+            Ask::Led => self.report_led(),
             Ask::Keys { .. } => {
                 Answer::NotDone { reason: "a node cannot request keys from itself".to_owned() }
             }
@@ -386,6 +430,19 @@ impl Control {
                 let serve = |node: Node| async move { node.serve_backlog().await };
                 self.on_node(serve, |shards| Answer::Backlog { shards }).await
             }
+            Ask::Change { shard, .. } if self.is_being_split(shard) => {
+                Answer::NotDone { reason: format!("{shard} is being split") }
+            }
+            Ask::Split { shard, at } => Answer::Split { result: self.split(shard, at).await },
+            Ask::Seal { shard, at } => {
+                let serve = |node: Node| async move { Ok(node.split_here(shard, at).await) };
+                self.on_node(serve, |result| Answer::Split { result }).await
+            }
+            Ask::PrepareSplit { shard, children } => {
+                let serve = |node: Node| async move { node.prepare_split(shard, children).await };
+                self.on_node(serve, |()| Answer::Done).await
+            }
+            Ask::SplitStatus => self.split_status_answer(),
             Ask::Change { shard, seen, change } => match self.group(shard) {
                 Some(group) => done(change_replicas(&group, &seen, change).await),
                 None => Answer::NotDone { reason: format!("this node has no replica of {shard}") },
@@ -415,6 +472,20 @@ impl Control {
         }
     }
 
+    fn report_led(&self) -> Answer {
+        Answer::Led {
+            shards: self.led(),
+            damaged: self.damaged(),
+            is_read_only: self.health.read_only().is_some(),
+            has_failed: self.health.failed().is_some(),
+            is_off_time: self.clock.correction_micros() != 0,
+            keys: self.key_issuer.keys.told(),
+            // Read after the keys, so that a later registration sees at least those keys.
+            is_registering: self.admission.is_registering(),
+            storage: self.storage_report(),
+        }
+    }
+
     /// Serves a request that needs the whole node, once the node is open.
     async fn on_node<T, F: Future<Output = Result<T, String>>>(
         &self,
@@ -425,6 +496,13 @@ impl Control {
             return Answer::NotDone { reason: "the node is still starting".to_owned() };
         };
         serve(node).await.map_or_else(|reason| Answer::NotDone { reason }, answer)
+    }
+
+    fn split_status_answer(&self) -> Answer {
+        match self.split_status() {
+            Ok(status) => Answer::SplitStatus { status },
+            Err(reason) => Answer::NotDone { reason: reason.to_owned() },
+        }
     }
 
     fn group(&self, shard: ShardId) -> Option<Arc<RaftGroup>> {
@@ -439,7 +517,24 @@ impl Control {
 
     fn led(&self) -> Vec<LedShard> {
         let shards = self.shards.load();
-        shards.values().filter_map(|held| LedShard::of(&held.group.group_status())).collect()
+        shards.values().filter_map(LedShard::of).collect()
+    }
+
+    fn is_being_split(&self, shard: ShardId) -> bool {
+        self.shards.load().get(&shard).is_some_and(|held| held.data.unless_sealing(|| ()).is_none())
+    }
+
+    fn storage_report(&self) -> StorageReport {
+        let (shards, placement) = (self.shards.load(), self.admission.cluster.placement());
+        let children = placement.splits().iter().flat_map(|split| &split.children);
+        let children = children.filter_map(|child| shards.get(child));
+        let filled = children.filter(|held| held.group.group_status().applied.get() > 0);
+        let untrimmed = shards.values().filter(|held| !held.data.is_trimmed());
+        StorageReport {
+            spare_bytes: self.health.spare_bytes(),
+            filled: filled.map(|held| held.group.replica()).collect(),
+            untrimmed: untrimmed.map(LocalShard::id).collect(),
+        }
     }
 }
 
@@ -487,7 +582,8 @@ const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
 impl LedShard {
     /// Returns `None` unless this replica leads the shard and a majority has confirmed that
     /// recently.
-    fn of(status: &GroupStatus) -> Option<Self> {
+    pub(crate) fn of(local: &LocalShard) -> Option<Self> {
+        let status = &local.group.group_status();
         let is_recent = |since: Option<Duration>| since.is_some_and(|age| age < ANSWERED_WITHIN);
         let answering = status.peers.iter().filter(|peer| is_recent(peer.since_heard));
         (status.role == Role::Leader && is_recent(status.since_contact)).then(|| Self {
@@ -497,6 +593,7 @@ impl LedShard {
             members: MembersSeen::of(status),
             is_changing: status.members.is_changing,
             answering: answering.map(|peer| (peer.replica, peer.lag)).collect(),
+            bytes: local.data.disk_bytes(),
         })
     }
 }

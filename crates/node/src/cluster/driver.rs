@@ -36,10 +36,12 @@ use crate::cluster::meta::MetaLog;
 use crate::cluster::view::ClusterView;
 use crate::storage::replicas::ShardMap;
 
+mod copies;
 mod key_rotation;
 mod leaders;
 mod look;
 pub(crate) mod preview;
+pub(crate) mod splits;
 mod steps;
 
 use look::{Look, Watch, real};
@@ -112,7 +114,8 @@ impl Driver {
             pause = match stop.run_until_cancelled(self.look_and_act(watch)).await {
                 None => return,
                 Some(Ok(true)) => Duration::ZERO,
-                Some(Ok(false)) => INTERVAL,
+                Some(Ok(false)) if self.cluster.placement().splits().is_empty() => INTERVAL,
+                Some(Ok(false)) => INTERVAL_MIN,
                 Some(Err(error)) => {
                     tracing::warn!(%error, "cannot update the placement; will retry");
                     INTERVAL
@@ -138,6 +141,10 @@ impl Driver {
         let look = Arc::new(self.look(state, watch).await);
         self.control.latest_look.set(Some(Arc::clone(&look)));
         if self.follow_the_logs(&look).await? {
+            return Ok(true);
+        }
+        // A split comes before moves, so that smaller shards are copied.
+        if self.split_shards(&look, watch).await? {
             return Ok(true);
         }
         let plans = self.plan(&look)?;

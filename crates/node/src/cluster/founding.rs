@@ -74,7 +74,9 @@ pub(crate) fn found_if_new(
     if let Some(state) = ClusterState::load(meta.as_ref())? {
         let present = u32::try_from(state.placement.shard_count()).unwrap_or(u32::MAX);
         return match shards {
-            Some(asked) if asked != present => Err(FoundingError::ShardCount { asked, present }),
+            Some(asked) if asked != present && state.placement.has_initial_shards() => {
+                Err(FoundingError::ShardCount { asked, present })
+            }
             _ => Ok(()),
         };
     }

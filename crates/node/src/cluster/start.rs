@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use super::admission::Admission;
 use super::control::Control;
 use super::driver::preview::LatestLook;
+use super::driver::splits::DeclinedSplits;
 use super::driver::{DriverWaker, StuckShards};
 use super::join::JoinError;
 use super::membership::{FailureDetector, Views};
@@ -195,6 +196,7 @@ impl Starting {
             clock: Arc::clone(&shared.clock),
             key_issuer: Arc::new(key_issuer),
             latest_look: LatestLook::default(),
+            declined_splits: DeclinedSplits::default(),
         }
     }
 }

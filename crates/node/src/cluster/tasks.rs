@@ -10,6 +10,7 @@ use crate::cluster::upgrade::follow_level;
 use crate::cluster::{Handle, members, membership};
 use crate::node::{NodeInner, WeakNode};
 use crate::recovery::bans;
+use crate::split::seal::switch_sealed;
 
 /// Starts the cluster's background tasks. They stop with the node's other tasks.
 pub(crate) fn run(inner: &Arc<NodeInner>) {
@@ -32,6 +33,7 @@ pub(crate) fn run(inner: &Arc<NodeInner>) {
         replace_after: own.options.replace_after,
     };
     tasks.spawn(driver.run(stop()));
+    tasks.spawn(switch_sealed(WeakNode::new(inner), stop()));
     tasks.spawn(follow_level(shards(), cluster(), shared.network.clone(), stop()));
     tasks.spawn(Arc::clone(&own.follow_keys).run(stop()));
     tasks.spawn(permission_sync::keep_current(meta.clone(), shards(), stop()));

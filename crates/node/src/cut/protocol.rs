@@ -192,7 +192,13 @@ impl Node {
     }
 
     async fn close_log(&self, cut: CutId, shard: ShardId) -> Result<LogEnd, Failure> {
-        let held = self.local_replica(shard)?.group.hold(cut.token()).await?;
+        let local = self.local_replica(shard)?;
+        let held = local.group.hold(cut.token()).await?;
+        // Its children may already have later writes than the other shards of the cut.
+        if local.data.is_sealed() {
+            let reason = "the shard is being split".to_owned();
+            return Err(Failure { kind: FailureKind::Conflict, reason });
+        }
         Ok(LogEnd { shard, term: held.term, index: held.index, timestamp: held.timestamp })
     }
 

@@ -315,7 +315,15 @@ impl Census {
 
     /// Describes how a shard continues; `None` if it has a majority.
     fn describe(&self, survey: &ClusterSurvey, shard: ShardId) -> Option<RecoveredShard> {
-        let (source, complete_until) = match survey.verdict(shard) {
+        let verdict = match (survey.verdict(shard), survey.placement.split_into(shard)) {
+            // A survivor derives this shard once its replica of the parent has reached the seal.
+            (no_copy @ Verdict::NoCopy { .. }, Some(split)) => match survey.verdict(split.parent) {
+                continues @ Verdict::Continues { .. } => continues,
+                _ => no_copy,
+            },
+            (verdict, _) => verdict,
+        };
+        let (source, complete_until) = match verdict {
             Verdict::HasMajority => return None,
             Verdict::Continues { force, complete_until } => {
                 (self.members.get(&force.node).cloned(), complete_until)

@@ -93,6 +93,12 @@ impl ClusterSurvey {
             step => return step,
         }
         let (mut forces, mut others) = (Vec::new(), Vec::new());
+        // A survivor derives the children of a split only once the parent has reached its seal.
+        for split in self.placement.splits() {
+            if let Step::Force(force) = self.step_for(split.parent, false) {
+                forces.extend(force);
+            }
+        }
         for (shard, _) in self.placement.shards() {
             match self.step_for(shard, allows_empty) {
                 Step::Force(force) => forces.extend(force),

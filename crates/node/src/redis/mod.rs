@@ -11,7 +11,7 @@ use breccia_redis::codec;
 use breccia_redis::messages::Hub;
 use breccia_redis::messages::events::KeyspaceEvents;
 use breccia_resources::memory::read_within_current;
-use breccia_router::{Consistency, ShardRead};
+use breccia_router::Consistency;
 use breccia_service::meta::{MetaReply, MetaWrite};
 use breccia_service::strings;
 use breccia_store::Reader;
@@ -23,7 +23,6 @@ use futures::future::BoxFuture;
 
 use crate::cluster::meta::unexpected;
 use crate::node::Node;
-use crate::requests::context;
 
 /// These methods serve the Redis front end, and are not part of the supported API.
 #[doc(hidden)]
@@ -79,11 +78,7 @@ impl Node {
     ) -> BoxFuture<'_, Result<StringReply, RequestError>> {
         Box::pin(async move {
             let (shard, request) = (self.shard_of(list.slot), self.encode_commands(&list)?);
-            self.check_in_service(shard)?;
-            let read =
-                ShardRead { service: strings::SERVICE_ID, request, consistency: self.consistency };
-            let reading =
-                || self.inner.requests.router.read(shard, read.clone(), context::deadline());
+            let reading = || self.ask(list.slot, strings::SERVICE_ID, request.clone());
             let reply = read_within_current(reading, Bytes::len).await;
             codec::decode_reply(reply.or(Err(RequestError::Busy { shard }))??)
                 .map_err(RequestError::internal)

@@ -64,6 +64,7 @@ impl Node {
             findings.extend(self.clock_findings());
             findings.extend(self.connection_findings());
             findings.extend(self.service_findings(&overview).await);
+            findings.extend(self.split_findings().await);
             findings.extend(node_list_findings(&overview));
             findings.extend(upgrade_finding(&UpgradeStatus::new(&overview)));
             for shard in &overview.shards {

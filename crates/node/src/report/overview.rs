@@ -29,7 +29,7 @@ pub struct ClusterOverview {
     pub replicas_wanted: u8,
     /// The nodes, sorted by id.
     pub nodes: Vec<NodeOverview>,
-    /// The data shards, sorted by id, followed by the meta shard.
+    /// The data shards, in the order of their slots, followed by the meta shard.
     pub shards: Vec<ShardOverview>,
 }
 

@@ -148,6 +148,9 @@ pub struct ShardStatus {
     /// The shard's feature level.
     #[serde(default)]
     pub level: Level,
+    /// Whether the replica's files still hold the rows that a split gave to another shard.
+    #[serde(default)]
+    pub is_untrimmed: bool,
 }
 
 /// Reports the node's status to other nodes, once the node is open.
@@ -190,6 +193,8 @@ pub struct NodeMetrics {
     pub snapshots_sent: u64,
     /// Bytes of snapshot files that were sent.
     pub snapshot_bytes_sent: u64,
+    /// Shards that have been split in the whole cluster, since it was bootstrapped or restored.
+    pub splits: u64,
 }
 
 impl Node {
@@ -242,7 +247,7 @@ impl Node {
     fn shard_status(&self, shard: &LocalShard) -> ShardStatus {
         let usage = shard.data.engine().usage();
         let group = shard.group.group_status();
-        let slots = self.inner.shared.view.placement().slot_range(shard.id()).unwrap_or(0..=0);
+        let slots = self.inner.shared.view.placement().slots_ever(shard.id()).unwrap_or(0..=0);
         let millis = |age: std::time::Duration| u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
         ShardStatus {
             shard: shard.id().get(),
@@ -267,6 +272,7 @@ impl Node {
             },
             trouble: trouble_of(&group.health),
             level: level_of(shard.data.engine().as_ref()).unwrap_or_default(),
+            is_untrimmed: !shard.data.is_trimmed(),
         }
     }
 
@@ -285,6 +291,7 @@ impl Node {
             writer_busy_micros: read(&counters.busy_micros),
             snapshots_sent: snapshots.count,
             snapshot_bytes_sent: snapshots.bytes,
+            splits: self.placement().split_count() as u64,
         }
     }
 

@@ -139,7 +139,8 @@ impl Node {
         slot: Slot,
         commands: Vec<Command>,
     ) -> Result<Vec<Outcome>, RequestError> {
-        self.write_shard(self.shard_of(slot), commands).await
+        let slots = vec![Some(slot); commands.len()];
+        self.write_shard(self.shard_of(slot), (commands, slots)).await
     }
 
     /// Appends a service command to the log of every shard. Returns one result per shard.
@@ -148,7 +149,7 @@ impl Node {
         command: &Command,
     ) -> Vec<(ShardId, Result<Vec<Outcome>, RequestError>)> {
         let writing = self.all_shards().into_iter().map(|shard| {
-            let writing = self.write_shard(shard, vec![command.clone()]);
+            let writing = self.write_shard(shard, (vec![command.clone()], vec![None]));
             async move { (shard, writing.await) }
         });
         join_all(writing).await
@@ -178,10 +179,13 @@ impl Node {
         request: Bytes,
         deadline: Instant,
     ) -> Result<Bytes, RequestError> {
-        let shard = self.shard_of(slot);
-        self.check_in_service(shard)?;
         let read = ShardRead { service, request, consistency: self.consistency };
-        self.inner.requests.router.read(shard, read, deadline).await
+        self.across_splits(|| async {
+            let shard = self.shard_of(slot);
+            self.check_in_service(shard)?;
+            self.inner.requests.router.read(shard, read.clone(), deadline).await
+        })
+        .await
     }
 
     async fn change_function(

@@ -14,7 +14,7 @@ use breccia_store::{CachedView, LazySnapshot, Lookup, Reader, key, row};
 use breccia_types::kv::Row;
 use breccia_types::read::{KvRead, KvReadReply, ReadOperation};
 use breccia_types::table::RowKind;
-use breccia_types::{Command, NodeClock, RequestError, ShardId, TableView, Timestamp};
+use breccia_types::{Command, NodeClock, Rejected, RequestError, ShardId, TableView, Timestamp};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, TryFutureExt};
 
@@ -73,10 +73,15 @@ impl LocalShards for LocalExecutor {
     }
 
     fn write(&self, shard: ShardId, commands: Vec<Command>) -> Result<Queued, LocalError> {
-        let proposal = self.writable(shard, &commands)?.group.propose(commands);
+        let LocalShard { data, group } = self.writable(shard, &commands)?;
+        let proposal = data.unless_sealing(|| group.propose(commands)).ok_or_else(splitting)?;
         let health = Arc::clone(&self.health);
         let failed = move |error| not_proposed(shard, error, health.is_closing());
-        let outcomes = proposal.map_err(failed);
+        // The commands of a proposal are consecutive, so they are all on the same side of a seal.
+        let outcomes = proposal.map_err(failed).map(|outcomes| match outcomes.as_deref() {
+            Ok([Err(Rejected::Sealed { .. }), ..]) => Err(splitting()),
+            _ => outcomes,
+        });
         Ok(outcomes.boxed())
     }
 
@@ -147,6 +152,15 @@ impl LocalExecutor {
 
     /// Returns this node's replica of a shard, once it may be read with the given consistency.
     pub(crate) async fn readable(
+        &self,
+        shard: ShardId,
+        wanted: Consistency,
+    ) -> Result<LocalShard, LocalError> {
+        let found = self.caught_up(shard, wanted).await?;
+        if found.data.is_sealed() { Err(splitting()) } else { Ok(found) }
+    }
+
+    async fn caught_up(
         &self,
         shard: ShardId,
         wanted: Consistency,
@@ -230,6 +244,9 @@ impl LocalExecutor {
             {
                 return Err(found.too_stale(max));
             }
+            if consistency != Consistency::Linearizable && found.data.is_sealed() {
+                return Err(splitting());
+            }
             let service = services.get(asked);
             let service = service
                 .ok_or_else(|| malformed(format!("{asked} is not available on this node")))?;
@@ -288,6 +305,7 @@ impl LocalExecutor {
     fn may_read_at_once(&self, shard: &LocalShard) -> bool {
         shard.data.health.quarantined().is_none()
             && shard.group.may_read()
+            && !shard.data.is_sealed()
             && self.clock.is_settled()
     }
 
@@ -370,6 +388,10 @@ fn not_passed(shard: ShardId, error: ReadError, is_closing: bool) -> LocalError 
         ReadError::Closed if is_closing => LocalError::Failed(RequestError::ShuttingDown),
         error => LocalError::NotNow { reason: error.to_string() },
     }
+}
+
+fn splitting() -> LocalError {
+    LocalError::NotNow { reason: "the shard is being split".to_owned() }
 }
 
 fn malformed(reason: impl ToString) -> LocalError {

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use breccia_types::access::Keys;
 use breccia_types::kv::{Row, Scanned};
 use breccia_types::limits::MULTI_GET_KEYS_MAX;
-use breccia_types::read::{KvReadReply, ReadOperation};
-use breccia_types::{RequestError, Right, ShardId, Slot, Table};
+use breccia_types::read::{KvRead, KvReadReply, ReadOperation};
+use breccia_types::{RequestError, Right, ShardId, Table};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, TryStreamExt};
@@ -22,7 +22,7 @@ const RESULT_BYTES_MAX: usize = 64 << 20;
 
 /// The keys of a request that belong to one shard.
 struct ShardKeys {
-    slot: Slot,
+    shard: ShardId,
     /// The indexes of the keys in the request, in ascending order.
     positions: Vec<usize>,
 }
@@ -41,7 +41,7 @@ impl Node {
         table: &Table,
         keys: &[Bytes],
     ) -> Result<Vec<Option<Row>>, RequestError> {
-        self.multi_get_prefix(table, keys, RESULT_BYTES_MAX).await
+        self.across_splits(|| self.multi_get_prefix(table, keys, RESULT_BYTES_MAX)).await
     }
 
     async fn multi_get_prefix(
@@ -82,7 +82,7 @@ impl Node {
         keys: &'a [Bytes],
         bytes_max: usize,
     ) -> BoxFuture<'a, Result<Vec<Option<Row>>, RequestError>> {
-        Box::pin(async move {
+        Box::pin(self.across_splits(move || async move {
             let (keys, mut waiting) = self.split_by_shard(table, keys)?;
             let mut found = CollectedRows { rows: vec![None; keys.len()], bytes: 0 };
             let mut reading = FuturesUnordered::new();
@@ -105,7 +105,7 @@ impl Node {
                     waiting.push(unread);
                 }
             }
-        })
+        }))
     }
 
     /// Checks the keys of a request. Returns them in their stored form, and grouped by shard.
@@ -117,7 +117,7 @@ impl Node {
         if keys.len() > MULTI_GET_KEYS_MAX {
             return Err(RequestError::TooManyKeys { keys: keys.len() });
         }
-        let mut stored = Vec::with_capacity(keys.len());
+        let (placement, mut stored) = (self.placement(), Vec::with_capacity(keys.len()));
         let mut by_shard: BTreeMap<ShardId, ShardKeys> = BTreeMap::new();
         for (at, key) in keys.iter().enumerate() {
             let key = match self.row_formats().key(table, key)? {
@@ -126,9 +126,9 @@ impl Node {
             };
             check_key(&key)?;
             self.check_keys(Right::Read, table, Keys::One(&key))?;
-            let slot = self.slot(table, &key);
-            let empty = ShardKeys { slot, positions: Vec::new() };
-            by_shard.entry(self.shard_of(slot)).or_insert(empty).positions.push(at);
+            let shard = placement.shard_of(self.slot(table, &key));
+            let empty = ShardKeys { shard, positions: Vec::new() };
+            by_shard.entry(shard).or_insert(empty).positions.push(at);
             stored.push(key);
         }
         Ok((stored, by_shard.into_values().collect()))
@@ -142,12 +142,15 @@ impl Node {
         part: ShardKeys,
     ) -> Result<(ShardKeys, Vec<Option<Row>>), RequestError> {
         let keys: Vec<_> = part.positions.iter().filter_map(|at| keys.get(*at).cloned()).collect();
-        let rows = match keys.as_slice() {
-            [key] => vec![self.read_row(table, part.slot, key, None).await?],
-            _ => match self.read(table, part.slot, ReadOperation::MultiGet { keys }).await? {
-                KvReadReply::Rows(rows) if !rows.is_empty() => rows,
-                other => return Err(unexpected(&other)),
-            },
+        let operation = match keys.as_slice() {
+            [key] => ReadOperation::Get { key: key.clone(), as_of: None },
+            _ => ReadOperation::MultiGet { keys },
+        };
+        let read = KvRead { table: table.view(), operation };
+        let rows = match self.read_shard(part.shard, &read).await? {
+            KvReadReply::Row(row) => vec![row],
+            KvReadReply::Rows(rows) if !rows.is_empty() => rows,
+            other => return Err(unexpected(&other)),
         };
         Ok((part, rows))
     }

@@ -127,16 +127,17 @@ impl Node {
         slot: Slot,
         operation: ReadOperation,
     ) -> Result<KvReadReply, RequestError> {
-        self.read_shard(self.shard_of(slot), KvRead { table: table.view(), operation }).await
+        let read = KvRead { table: table.view(), operation };
+        self.across_splits(|| self.read_shard(self.shard_of(slot), &read)).await
     }
 
     /// Reads a shard, and charges the result to the memory of the current request.
     pub(crate) async fn read_shard(
         &self,
         shard: ShardId,
-        read: KvRead,
+        read: &KvRead,
     ) -> Result<KvReadReply, RequestError> {
-        let reply = read_within_current(|| self.read_replica(shard, &read), reply_bytes).await;
+        let reply = read_within_current(|| self.read_replica(shard, read), reply_bytes).await;
         reply.or(Err(RequestError::Busy { shard }))?
     }
 

@@ -156,7 +156,12 @@ impl Node {
             deadline: Instant::now() + scope.within,
             meter: Arc::clone(meter),
         };
-        let mut reduced = self.inner.requests.reducer.reduce(&shards, &work, scope.gaps).await?;
+        let reducer = &self.inner.requests.reducer;
+        // The caller who names a shard may be reading it in pages, which cannot be combined.
+        let mut reduced = match scope.shard {
+            Some(_) => reducer.reduce(&shards, &work, scope.gaps).await?,
+            None => reducer.reduce_across_splits(&shards, &work, scope.gaps).await?,
+        };
         reduced.coverage.shards_asked += broken.len();
         reduced.coverage.missing.extend(broken);
         reduced.coverage.missing.sort_unstable_by_key(|missing| missing.shard);

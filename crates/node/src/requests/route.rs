@@ -86,6 +86,8 @@ impl Routes {
 pub struct Lead {
     shard: ShardId,
     term: u64,
+    /// The term as route methods see it.
+    fence: u64,
     /// Canceled before another tenure on this node can begin.
     ended: CancellationToken,
     /// Weak, because the node owns the state of the route methods.
@@ -93,6 +95,14 @@ pub struct Lead {
 }
 
 impl Lead {
+    fn new(shard: ShardId, term: u64, ended: CancellationToken, node: WeakNode) -> Self {
+        // The log of a child begins again at term 1, but its id is greater than its parent's.
+        let is_child =
+            node.upgrade().is_some_and(|node| Node::of(node).placement().is_child(shard));
+        let fence = if is_child { term + (u64::from(shard.get()) << 32) } else { term };
+        Self { shard, term, fence, ended, node }
+    }
+
     /// Returns the shard's id.
     #[must_use]
     pub const fn shard(&self) -> ShardId {
@@ -100,10 +110,11 @@ impl Lead {
     }
 
     /// Returns the term in which the node leads the shard. Every later leader has a greater term,
-    /// so an external system can use the term as a fencing token to reject a former leader.
+    /// so an external system can use the term as a fencing token to reject a former leader. The
+    /// terms of a shard that results from a split are greater than all terms of its parent.
     #[must_use]
     pub const fn term(&self) -> u64 {
-        self.term
+        self.fence
     }
 
     /// Waits until the node no longer leads the shard.
@@ -266,10 +277,11 @@ impl Node {
         let (is_recognised, may_repeat) = (R::is_recognised(&request), R::may_repeat(&request));
         let method = Bytes::from_static(R::NAME.as_bytes());
         let asked = ShardRoute { method, request, may_repeat };
-        match is_recognised {
-            true => self.inner.requests.router.route_once(shard, asked, deadline).await,
-            false => self.inner.requests.router.route(shard, asked, deadline).await,
-        }
+        self.inner
+            .requests
+            .router
+            .route_to_slot((shard, slot), asked, is_recognised, deadline)
+            .await
     }
 }
 
@@ -312,7 +324,7 @@ impl LocalRoutes {
         let Some(node) = self.node.get() else { return };
         for (name, begin) in self.routes.0.iter().filter(|(_, begin)| begin.is_with_lead) {
             for (shard, term) in led.clone() {
-                let make = |ended| (begin.make)(Lead { shard, term, ended, node: node.clone() });
+                let make = |ended| (begin.make)(Lead::new(shard, term, ended, node.clone()));
                 // This fails if a tenure of another term has yet to end, or the node is stopping.
                 let _ = self.tenures.open((shard, name), term, make);
             }
@@ -343,17 +355,18 @@ impl LocalExecutor {
             return Err(RequestError::InvalidArgument { argument: "method", reason }.into());
         };
         let node = node.get().cloned().ok_or_else(|| not_now("the node is still starting"))?;
-        let begin = |ended| (begin.make)(Lead { shard, term, ended, node });
+        let begin = |ended| (begin.make)(Lead::new(shard, term, ended, node));
         let tenure = tenures.open((shard, name), term, begin)?;
         tenure.answer(asked.request).await
     }
 }
 
 impl LocalShard {
-    /// The term in which this node leads the shard, if a majority has confirmed that recently.
+    /// The term in which this node leads the shard, if a majority has confirmed that recently and
+    /// the shard has not ended.
     pub(crate) fn led_in(&self) -> Option<u64> {
         let since = self.group.since_contact()?;
-        self.group.leads_in().filter(|_| since < MAJORITY_HEARD_WITHIN)
+        self.group.leads_in().filter(|_| since < MAJORITY_HEARD_WITHIN && !self.data.is_sealed())
     }
 }
 

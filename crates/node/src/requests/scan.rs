@@ -1,14 +1,16 @@
 //! Reads that visit every shard: scans merged in key order, and counts.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_ring::Placement;
 use breccia_router::{MergeLimits, PageSource, Scatter, merged_page, without_margin};
 use breccia_service::reduce::Count;
 use breccia_types::access::Keys;
-use breccia_types::kv::{Direction, Page, RowVersion, Scan, Scanned};
+use breccia_types::kv::{Direction, Page, RowVersion, Scan, ScanPart, Scanned};
 use breccia_types::read::{KvRead, KvReadReply, ReadOperation};
-use breccia_types::reduce::Scope;
+use breccia_types::reduce::{KeyRange, Scope};
 use breccia_types::table::RowKind;
 use breccia_types::{RequestError, Right, ShardId, Slot, Table, TableView};
 use bytes::Bytes;
@@ -37,10 +39,30 @@ impl Node {
         table: &'a Table,
         scan: Scan,
     ) -> BoxFuture<'a, Result<Page, RequestError>> {
-        Box::pin(async move { self.scan_in(table, scan, &self.all_shards()).await })
+        Box::pin(async move { Ok(self.scan_part(table, scan, Some(ScanPart::ALL)).await?.1) })
     }
 
-    /// Like [`Node::scan`], but reads only the given shards.
+    /// Returns a page of an unordered scan, which reads a few shards at a time and then moves on to
+    /// the next ones. The cost of a page therefore does not grow with the number of shards.
+    ///
+    /// Begin with no `part`, and continue with the part and the cursor of the previous page.
+    ///
+    /// # Errors
+    /// [`RequestError::InvalidCursor`] if the part does not consist of whole shards, or as
+    /// [`Node::scan`].
+    pub fn scan_part<'a>(
+        &'a self,
+        table: &'a Table,
+        scan: Scan,
+        part: Option<ScanPart>,
+    ) -> BoxFuture<'a, Result<(ScanPart, Page), RequestError>> {
+        Box::pin(async move {
+            self.check_row_scan(table, &scan)?;
+            self.merge_parts(table, scan, part).await
+        })
+    }
+
+    /// Like [`Node::scan`], but reads only the given shards, or those that have replaced them.
     ///
     /// # Errors
     /// As [`Node::scan`].
@@ -51,14 +73,17 @@ impl Node {
         shards: &'a [ShardId],
     ) -> BoxFuture<'a, Result<Page, RequestError>> {
         Box::pin(async move {
-            if scan.as_of.is_some() {
-                needs(table, RowKind::Versioned, "a scan as of a timestamp")?;
-            }
-            check_scan(table, &scan)?;
-            self.check_keys(Right::Read, table, range_of(&scan))?;
-            let source = TablePages { node: self.clone(), table: table.view() };
-            merged_page(&source, shards, scan, MergeLimits::new(scatter())).await
+            self.check_row_scan(table, &scan)?;
+            self.merge_pages(table, &scan, shards).await
         })
+    }
+
+    fn check_row_scan(&self, table: &Table, scan: &Scan) -> Result<(), RequestError> {
+        if scan.as_of.is_some() {
+            needs(table, RowKind::Versioned, "a scan as of a timestamp")?;
+        }
+        check_scan(table, scan)?;
+        self.check_keys(Right::Read, table, range_of(scan))
     }
 
     /// Returns a page of row versions from all shards, including deletions, in key order. The
@@ -71,14 +96,101 @@ impl Node {
         table: &'a Table,
         scan: Scan,
     ) -> BoxFuture<'a, Result<Page<RowVersion>, RequestError>> {
+        let all = Some(ScanPart::ALL);
+        Box::pin(async move { Ok(self.scan_versions_part(table, scan, all).await?.1) })
+    }
+
+    /// Like [`Node::scan_part`], for [`Node::scan_versions`].
+    ///
+    /// # Errors
+    /// As these two.
+    pub fn scan_versions_part<'a>(
+        &'a self,
+        table: &'a Table,
+        scan: Scan,
+        part: Option<ScanPart>,
+    ) -> BoxFuture<'a, Result<(ScanPart, Page<RowVersion>), RequestError>> {
         Box::pin(async move {
             needs(table, RowKind::Versioned, "a scan of versions")?;
             check_scan(table, &scan)?;
             self.check_keys(Right::Read, table, range_of(&scan))?;
             let scan = Scan { direction: Direction::Forward, as_of: None, ..scan };
-            let source = TablePages { node: self.clone(), table: table.view() };
-            merged_page(&source, &self.all_shards(), scan, MergeLimits::new(scatter())).await
+            self.merge_parts(table, scan, part).await
         })
+    }
+
+    /// Reads a page from a part or, if that has no more rows, from the next part that has any.
+    async fn merge_parts<R: Scanned + Send + Sync>(
+        &self,
+        table: &Table,
+        mut scan: Scan,
+        part: Option<ScanPart>,
+    ) -> Result<(ScanPart, Page<R>), RequestError>
+    where
+        TablePages: PageSource<R>,
+    {
+        // The cursor may come from a node that has heard of a split sooner.
+        if part.is_some_and(|part| !is_whole_shards(&self.placement(), part)) {
+            self.refresh().await?;
+        }
+        let shards = self.shards_to_scan(table, &scan.prefix);
+        let placement = self.placement();
+        let slots = |shard| Some((*placement.slots_ever(shard)?.start(), shard));
+        let shards = shards.into_iter().flat_map(|shard| placement.successors(shard));
+        let shards: BTreeMap<_, _> = shards.filter_map(slots).collect();
+        let part_from = |first| {
+            let beyond = shards.range(first..).nth(SHARDS_AT_ONCE);
+            ScanPart { first, last: beyond.map_or(ScanPart::ALL.last, |(start, _)| start - 1) }
+        };
+        let mut part = part.unwrap_or_else(|| part_from(0));
+        if !is_whole_shards(&placement, part) {
+            return Err(RequestError::InvalidCursor);
+        }
+        loop {
+            let in_part: Vec<_> = shards.range(part.first..=part.last).map(|it| *it.1).collect();
+            let mut page = self.merge_pages(table, &scan, &in_part).await?;
+            if page.cursor.is_none() && part.last < ScanPart::ALL.last {
+                page.cursor = page.rows.last().map(Scanned::place);
+                if page.cursor.is_none() {
+                    (part, scan.cursor) = (part_from(part.last + 1), None);
+                    continue;
+                }
+            }
+            return Ok((part, page));
+        }
+    }
+
+    /// The shards that can have keys with a prefix.
+    fn shards_to_scan(&self, table: &Table, prefix: &Bytes) -> Vec<ShardId> {
+        // The indexes of a service have their true partition rule only once its schema is recorded.
+        let is_recorded = self.inner.shared.view.present().as_ref().is_some_and(|state| {
+            state.owners.get(&table.id).is_none_or(|service| state.schemas.contains_key(service))
+        });
+        let prefix = if is_recorded { prefix.clone() } else { Bytes::new() };
+        self.shards_of(table, &KeyRange { prefix, ..KeyRange::default() })
+    }
+
+    /// The shards that now have the slots of these.
+    fn successors(&self, shards: &[ShardId]) -> Vec<ShardId> {
+        let placement = self.placement();
+        shards.iter().flat_map(|shard| placement.successors(*shard)).collect()
+    }
+
+    async fn merge_pages<R: Scanned + Send + Sync>(
+        &self,
+        table: &Table,
+        scan: &Scan,
+        shards: &[ShardId],
+    ) -> Result<Page<R>, RequestError>
+    where
+        TablePages: PageSource<R>,
+    {
+        let source = TablePages { node: self.clone(), table: table.view() };
+        self.across_splits(|| async {
+            let limits = MergeLimits::new(scatter());
+            merged_page(&source, &self.successors(shards), scan.clone(), limits).await
+        })
+        .await
     }
 
     /// Counts the rows of a table. Every row is visited, on the node that holds it.
@@ -119,14 +231,15 @@ impl Node {
     ) -> BoxFuture<'a, Result<u64, RequestError>> {
         Box::pin(async move {
             self.check_keys(Right::Read, table, Keys::ALL)?;
-            let counts = shards.iter().map(|shard| async {
-                let read = KvRead { table: table.view(), operation: ReadOperation::Count };
-                match self.read_shard(*shard, read).await? {
+            let read = &KvRead { table: table.view(), operation: ReadOperation::Count };
+            let count = |shard| async move {
+                match self.read_shard(shard, read).await? {
                     KvReadReply::Count(count) => Ok(count),
                     other => Err(unexpected(&other)),
                 }
-            });
-            Ok(try_join_all(counts).await?.into_iter().sum())
+            };
+            let counts = || try_join_all(self.successors(shards).into_iter().map(count));
+            Ok(self.across_splits(counts).await?.into_iter().sum())
         })
     }
 
@@ -158,22 +271,29 @@ impl Node {
         &'a self,
         table: &'a Table,
     ) -> BoxFuture<'a, Result<Option<Bytes>, RequestError>> {
-        Box::pin(async move {
+        Box::pin(self.across_splits(move || async move {
             self.check_keys(Right::Read, table, Keys::ALL)?;
-            let mut shards = self.all_shards();
+            let mut shards = self.shards_to_scan(table, &Bytes::new());
             shards.shuffle(&mut rand::rng());
             for shard in shards {
                 let operation = ReadOperation::RandomKey { seed: rand::random() };
                 let read = KvRead { table: table.view(), operation };
-                match self.read_shard(shard, read).await? {
+                match self.read_shard(shard, &read).await? {
                     KvReadReply::Key(None) => {}
                     KvReadReply::Key(found) => return Ok(found),
                     other => return Err(unexpected(&other)),
                 }
             }
             Ok(None)
-        })
+        }))
     }
+}
+
+fn is_whole_shards(placement: &Placement, ScanPart { first, last }: ScanPart) -> bool {
+    let around = |slot| placement.slot_range(placement.shard_of(Slot::new(slot)?));
+    first <= last
+        && around(first).is_some_and(|slots| *slots.start() == first)
+        && around(last).is_some_and(|slots| *slots.end() == last)
 }
 
 fn range_of(scan: &Scan) -> Keys<'_> {
@@ -204,7 +324,7 @@ impl TablePages {
         shard: ShardId,
         operation: ReadOperation,
     ) -> Result<KvReadReply, RequestError> {
-        self.node.read_shard(shard, KvRead { table: self.table, operation }).await
+        self.node.read_shard(shard, &KvRead { table: self.table, operation }).await
     }
 }
 

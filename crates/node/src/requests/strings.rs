@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 use std::vec;
 
 use breccia_redis::{batch, codec};
-use breccia_ring::slot_of;
+use breccia_ring::{Placement, slot_of};
 use breccia_router::Followed;
 use breccia_service::strings;
 use breccia_types::limits::{BATCH_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
@@ -16,7 +16,7 @@ use futures::future::{BoxFuture, FutureExt, join_all};
 
 use crate::node::Node;
 use crate::requests::check::check_key;
-use crate::requests::write::{applied, no_reply};
+use crate::requests::write::{ShardCommands, applied, no_reply};
 
 impl Node {
     /// Queues string writes in order, and returns a future for their replies in the same order. All
@@ -25,14 +25,16 @@ impl Node {
     /// For each key, the commands of a later call are applied after those of this call, provided
     /// that this call was awaited first or [is queued](StringsInFlight::is_queued).
     pub fn write_strings(&self, writes: Vec<StringWrite>) -> StringsInFlight {
-        let mut by_shard = BTreeMap::new();
-        let add =
-            |write| self.route_string(write, &mut by_shard).unwrap_or_else(ReplySource::Refused);
+        // With one placement, all commands for a key are in the same batch even during a split.
+        let (placement, mut by_shard) = (self.placement(), BTreeMap::new());
+        let add = |write| {
+            self.route_string(write, &placement, &mut by_shard).unwrap_or_else(ReplySource::Refused)
+        };
         let expected = writes.iter().map(add).collect();
         let followed = Followed::not_yet();
         let mut is_queued = true;
-        let waiting = by_shard.into_iter().map(|(shard, mut commands): (_, Vec<Command>)| {
-            self.identify(&mut commands);
+        let waiting = by_shard.into_iter().map(|(shard, mut commands): (_, ShardCommands)| {
+            self.identify(&mut commands.0);
             let written = self.write_in_order(shard, commands, followed.clone());
             is_queued &= written.is_queued;
             written.outcomes.map(move |outcomes| (shard, outcomes.map(Vec::into_iter)))
@@ -58,13 +60,19 @@ impl Node {
     fn route_string(
         &self,
         write: &StringWrite,
-        by_shard: &mut BTreeMap<ShardId, Vec<Command>>,
+        placement: &Placement,
+        by_shard: &mut BTreeMap<ShardId, ShardCommands>,
     ) -> Result<ReplySource, RequestError> {
         check_limits(write)?;
+        let mut add = |shard, command, slot| {
+            let (commands, slots) = by_shard.entry(shard).or_default();
+            commands.push(command);
+            slots.push(slot);
+        };
         if let StringWrite::Commands(list) = write {
-            let (shard, payload) = (self.shard_of(list.slot), self.encode_commands(list)?);
+            let (shard, payload) = (placement.shard_of(list.slot), self.encode_commands(list)?);
             let command = Command { service: strings::SERVICE_ID, request_id: None, payload };
-            by_shard.entry(shard).or_default().push(command);
+            add(shard, command, Some(list.slot));
             return Ok(ReplySource::From(shard));
         }
         self.check_strings(write)?;
@@ -81,18 +89,14 @@ impl Node {
                 if write.keys().any(|other| other != key && slot_of(partition, other) != slot) {
                     return Err(RequestError::CrossSlot);
                 }
-                let shard = self.shard_of(slot);
-                by_shard.entry(shard).or_default().push(command);
+                let shard = placement.shard_of(slot);
+                add(shard, command, Some(slot));
                 Ok(ReplySource::From(shard))
             }
             None => {
-                let shards = self.all_shards();
-                for shard in &shards {
-                    self.check_in_service(*shard)?;
-                }
-                for shard in shards {
-                    by_shard.entry(shard).or_default().push(command.clone());
-                }
+                let shards = || placement.shards().map(|(shard, _)| shard);
+                shards().try_for_each(|shard| self.check_in_service(shard))?;
+                shards().for_each(|shard| add(shard, command.clone(), None));
                 Ok(ReplySource::FromAll)
             }
         }

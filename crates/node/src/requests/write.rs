@@ -7,7 +7,7 @@ use breccia_router::{Followed, Written};
 use breccia_service::kv;
 use breccia_types::kv::{KvReply, KvWrite};
 use breccia_types::{
-    Command, Outcome, Rejected, RequestError, RequestId, ShardId, Table, TableId, join_parts,
+    Command, Outcome, Rejected, RequestError, RequestId, ShardId, Slot, Table, TableId, join_parts,
 };
 use bytes::Bytes;
 use futures::future::{BoxFuture, Either, join_all, ready};
@@ -15,6 +15,10 @@ use futures::future::{BoxFuture, Either, join_all, ready};
 use crate::node::Node;
 use crate::requests::check::{check, slot_of_write};
 use crate::requests::context;
+
+/// The commands for one shard, and the slot of each, by which it follows a split. A command without
+/// a slot is for the whole shard.
+pub(crate) type ShardCommands = (Vec<Command>, Vec<Option<Slot>>);
 
 impl Node {
     /// Applies one write command. If the shard already knows `request_id`, it returns the original
@@ -40,8 +44,10 @@ impl Node {
             if let KvWrite::DeleteRange { .. } = write {
                 return self.write_everywhere(table, &write, request_id).await;
             }
-            let shard = self.shard_of(slot_of_write(table, &write)?);
-            let outcomes = self.write_shard(shard, vec![command(&write, request_id)]).await?;
+            let slot = slot_of_write(table, &write)?;
+            let shard = self.shard_of(slot);
+            let commands = (vec![command(&write, request_id)], vec![Some(slot)]);
+            let outcomes = self.write_shard(shard, commands).await?;
             reply_of(shard, table.id, outcomes.into_iter().next())
         })
     }
@@ -56,17 +62,19 @@ impl Node {
         Box::pin(async move {
             let mut results: Vec<Option<Result<KvReply, RequestError>>> = Vec::new();
             results.resize_with(writes.len(), || None);
-            let mut by_shard: BTreeMap<ShardId, (Vec<usize>, Vec<Command>)> = BTreeMap::new();
-            let owned = self.check_owner(table);
+            let mut by_shard: BTreeMap<ShardId, (Vec<usize>, ShardCommands)> = BTreeMap::new();
+            // With one placement, all commands for a key are in the same batch even during a split.
+            let (owned, placement) = (self.check_owner(table), self.placement());
             for (at, write) in writes.iter().enumerate() {
                 let checked = owned.clone().and_then(|()| self.check_write(table, write));
                 let checked = checked.and_then(|()| check(table, write, self.clock()));
                 match checked.and_then(|()| slot_of_write(table, write)) {
                     Ok(slot) => {
-                        let (positions, commands) =
-                            by_shard.entry(self.shard_of(slot)).or_default();
+                        let (positions, (commands, slots)) =
+                            by_shard.entry(placement.shard_of(slot)).or_default();
                         positions.push(at);
                         commands.push(command(write, None));
+                        slots.push(Some(slot));
                     }
                     Err(error) => set(&mut results, at, Err(error)),
                 }
@@ -127,7 +135,7 @@ impl Node {
     pub(crate) fn write_shard(
         &self,
         shard: ShardId,
-        commands: Vec<Command>,
+        commands: ShardCommands,
     ) -> impl Future<Output = Result<Vec<Outcome>, RequestError>> + Send + use<> {
         self.write_in_order(shard, commands, Followed::default()).outcomes
     }
@@ -137,7 +145,7 @@ impl Node {
     pub(crate) fn write_in_order(
         &self,
         shard: ShardId,
-        commands: Vec<Command>,
+        commands: ShardCommands,
         followed: Followed,
     ) -> Written<impl Future<Output = Result<Vec<Outcome>, RequestError>> + Send + use<>> {
         let refused = match self.inner.shared.health.is_closing() {
@@ -150,7 +158,7 @@ impl Node {
             return Written { is_queued: true, outcomes: Either::Left(ready(Err(error))) };
         }
         let Written { is_queued, outcomes } =
-            self.inner.requests.router.write_in_order(shard, commands, deadline, followed);
+            self.inner.requests.router.write_to_slots(shard, commands, deadline, followed);
         Written { is_queued, outcomes: Either::Right(outcomes) }
     }
 }

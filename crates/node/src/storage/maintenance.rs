@@ -109,6 +109,7 @@ impl Watch {
             self.engine.trim_segment_cache();
             self.machines.catch_up_view();
             for shard in self.shards.load().values() {
+                shard.data.measure();
                 if let Err(error) = shard.data.keep_results() {
                     tracing::warn!(
                         shard = %shard.id(), %error,
@@ -120,10 +121,13 @@ impl Watch {
     }
 
     fn compact(&self, stop: &Stop) {
-        let mut reclaimed = Instant::now();
+        let (mut reclaimed, mut trim_from) = (Instant::now(), Instant::now());
         while !stop.wait(DISK_INTERVAL) {
             if self.health.is_disk_full() {
                 self.make_room();
+            }
+            if Instant::now() >= trim_from && !self.trim(stop) {
+                trim_from = Instant::now() + RECLAIM_INTERVAL;
             }
             if reclaimed.elapsed() >= RECLAIM_INTERVAL {
                 self.reclaim(stop);
@@ -146,6 +150,7 @@ impl Watch {
         };
         let free = space.free_bytes;
         let reserve = self.disk_reserve_bytes.unwrap_or_else(|| default_reserve(&space));
+        self.health.set_spare_bytes(free.saturating_sub(reserve));
         if let Some(scratch) = &self.scratch {
             scratch.set_free_bytes(free, reserve);
         }
@@ -200,10 +205,37 @@ impl Watch {
         }
     }
 
+    /// Trims the children of splits. While the parent has the same files, that would free nothing.
+    /// Returns `false` if an attempt failed.
+    fn trim(&self, stop: &Stop) -> bool {
+        let (placement, mut has_succeeded) = (self.machines.cluster.placement(), true);
+        for LocalShard { data, .. } in self.shards.load_full().values() {
+            let is_due = !data.is_trimmed()
+                && !data.is_sealed()
+                && placement.split_into(data.id).is_none()
+                && data.health.quarantined().is_none();
+            if !is_due || self.health.is_disk_full() {
+                continue;
+            }
+            let began = Instant::now();
+            if let Err(error) = data.engine().trim(&|| !*stop.is_set.lock()) {
+                tracing::warn!(shard = %data.id, %error, "cannot trim a shard; will retry");
+            }
+            data.measure();
+            match data.is_trimmed() {
+                true => {
+                    tracing::info!(shard = %data.id, took = ?began.elapsed(), "trimmed a shard")
+                }
+                false => has_succeeded = false,
+            }
+        }
+        has_succeeded
+    }
+
     fn reclaim(&self, stop: &Stop) {
         for shard in self.shards.load().values() {
             let engine = shard.data.engine();
-            if shard.data.health.quarantined().is_some() {
+            if shard.data.health.quarantined().is_some() || shard.data.is_sealed() {
                 continue;
             }
             // The horizon also applies to the compactions that RocksDB starts on its own.

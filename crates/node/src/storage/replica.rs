@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use breccia_replication::ApplyError;
@@ -16,6 +16,7 @@ use breccia_store::{Durability, Engine, ShardEngine, StoreError};
 use breccia_types::{Entry, Level, Outcome, ReplicaId, RequestError, ShardId, TableId};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
+use tokio::sync::watch;
 
 use crate::cluster::view::ClusterView;
 use crate::health::{NodeHealth, RESTART, ShardHealth};
@@ -36,9 +37,80 @@ pub(crate) struct ShardData {
     level: AtomicU16,
     /// The fuel used by functions that would run again if the process crashed now.
     fuel_at_risk: AtomicU64,
+    /// Whether the replica has applied the seal of a split.
+    is_sealed: AtomicBool,
+    /// Whether a seal is on its way through the log. Read-locked while a write is queued.
+    is_sealing: RwLock<bool>,
+    /// The results of the last call of [`ShardData::measure`].
+    disk_bytes: AtomicU64,
+    is_trimmed: AtomicBool,
+}
+
+/// Keeps writes out of a shard's log until it is dropped.
+pub(crate) struct ClosedToWrites<'d>(&'d ShardData);
+
+impl Drop for ClosedToWrites<'_> {
+    fn drop(&mut self) {
+        *self.0.is_sealing.write() = false;
+    }
 }
 
 impl ShardData {
+    fn new(id: ShardId, engine: Arc<dyn ShardEngine>) -> Self {
+        let data = Self {
+            id,
+            health: ShardHealth::default(),
+            engine: ArcSwap::from_pointee(engine),
+            dropped: ArcSwap::default(),
+            commits: ArcSwap::default(),
+            level: AtomicU16::new(Level::INITIAL.get()),
+            fuel_at_risk: AtomicU64::default(),
+            is_sealed: AtomicBool::default(),
+            is_sealing: RwLock::default(),
+            disk_bytes: AtomicU64::default(),
+            is_trimmed: AtomicBool::default(),
+        };
+        data.measure();
+        data
+    }
+
+    /// Whether the shard has ended, so that it must serve no request. A read must check this after
+    /// its read barrier: the children accept writes only after a leader has published the seal.
+    pub(crate) fn is_sealed(&self) -> bool {
+        self.is_sealed.load(Ordering::SeqCst)
+    }
+
+    /// Calls `queue`, unless the shard is sealed or about to be. No seal can overtake the call.
+    pub(crate) fn unless_sealing<T>(&self, queue: impl FnOnce() -> T) -> Option<T> {
+        let is_sealing = self.is_sealing.read();
+        (!*is_sealing && !self.is_sealed()).then(queue)
+    }
+
+    /// Makes [`ShardData::unless_sealing`] fail for a while. Returns `None` if it does already.
+    pub(crate) fn close_to_writes(&self) -> Option<ClosedToWrites<'_>> {
+        let was_sealing = std::mem::replace(&mut *self.is_sealing.write(), true);
+        (!was_sealing).then(|| ClosedToWrites(self))
+    }
+
+    /// Updates [`ShardData::disk_bytes`] and [`ShardData::is_trimmed`]. May block on the disk.
+    pub(crate) fn measure(&self) {
+        let engine = self.engine();
+        // The flag is read first and published last, so that it never vouches for an older size.
+        let is_trimmed = engine.is_trimmed();
+        self.disk_bytes.store(engine.usage().disk_bytes, Ordering::Relaxed);
+        self.is_trimmed.store(is_trimmed, Ordering::Release);
+    }
+
+    /// The size of the replica's files a moment ago.
+    pub(crate) fn disk_bytes(&self) -> u64 {
+        self.disk_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Whether the replica's files held no rows of other slots a moment ago.
+    pub(crate) fn is_trimmed(&self) -> bool {
+        self.is_trimmed.load(Ordering::Acquire)
+    }
+
     /// The current generation of the data.
     pub(crate) fn engine(&self) -> Arc<dyn ShardEngine> {
         Arc::clone(&self.engine.load())
@@ -49,7 +121,7 @@ impl ShardData {
         Level::new(self.level.load(Ordering::Acquire))
     }
 
-    /// Makes the state machine's dropped tables, commit counts and feature level visible to
+    /// Makes the state machine's dropped tables, commit counts, feature level and seal visible to
     /// readers.
     fn publish(&self, machine: &ShardMachine) {
         // A store visits every thread that has ever loaded, and these values rarely change.
@@ -60,6 +132,9 @@ impl ShardData {
             self.commits.store(Arc::new(machine.commits().clone()));
         }
         self.level.store(machine.level().get(), Ordering::Release);
+        if machine.is_sealed() {
+            self.is_sealed.store(true, Ordering::SeqCst);
+        }
     }
 
     /// The number of commits in each lane of the shard, possibly a moment ago.
@@ -107,6 +182,8 @@ pub(crate) struct LocalMachines {
     /// Held while the cluster state is published, so that an older state never replaces a newer
     /// one.
     pub(crate) publishing: Arc<Mutex<()>>,
+    /// Signals that a replica has reached a seal.
+    pub(crate) sealed: watch::Sender<()>,
 }
 
 impl LocalMachines {
@@ -115,11 +192,7 @@ impl LocalMachines {
         if let Some(data) = self.shards.read().get(&shard) {
             return Ok(Arc::clone(data));
         }
-        let engine = ArcSwap::from_pointee(self.engine.open_shard(shard)?);
-        let (health, dropped) = (ShardHealth::default(), ArcSwap::default());
-        let commits = ArcSwap::default();
-        let (level, fuel_at_risk) = (AtomicU16::new(Level::INITIAL.get()), AtomicU64::default());
-        let data = ShardData { id: shard, health, engine, dropped, commits, level, fuel_at_risk };
+        let data = ShardData::new(shard, self.engine.open_shard(shard)?);
         Ok(Arc::clone(self.shards.write().entry(shard).or_insert_with(|| Arc::new(data))))
     }
 }
@@ -162,6 +235,7 @@ impl MachineSource for LocalMachines {
             services: self.services.clone(),
             cluster: Arc::clone(&self.cluster),
             publishing: Arc::clone(&self.publishing),
+            sealed: self.sealed.clone(),
             commands_applied: Arc::clone(&self.commands_applied),
             machine,
         };
@@ -176,6 +250,7 @@ struct LocalMachine {
     services: Services,
     cluster: Arc<ClusterView>,
     publishing: Arc<Mutex<()>>,
+    sealed: watch::Sender<()>,
     commands_applied: Arc<AtomicU64>,
     machine: ShardMachine,
 }
@@ -188,8 +263,11 @@ struct LocalStore {
 }
 
 impl LocalMachine {
-    /// Publishes the cluster state to the node, if this is the meta shard.
+    /// Tells the node of a seal, or publishes the cluster state if this is the meta shard.
     fn publish(&self) {
+        if self.machine.is_sealed() {
+            self.sealed.send_replace(());
+        }
         let data = &self.store.data;
         if data.id == ShardId::META {
             let _publishing = self.publishing.lock();

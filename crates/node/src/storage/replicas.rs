@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use breccia_replication::raft::{OpenError, Replicas};
+use breccia_replication::raft::{Leadership, OpenError, Replicas};
 use breccia_replication::{LogError, SharedLog};
-use breccia_ring::Placement;
+use breccia_ring::{Placement, ReplicaPlace, Split};
 use breccia_service::meta::ClusterState;
 use breccia_store::{Engine, StoreError};
 use breccia_types::{Member, NodeId, ReplicaId, ShardId};
@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::cluster::view::ClusterView;
 use crate::node::LocalShard;
+use crate::storage::deriving::{Readiness, split_founding};
 use crate::storage::replica::LocalMachines;
 
 /// The name of the node record that maps each local shard to its replica id, as JSON.
@@ -87,7 +88,7 @@ impl LocalReplicas {
 
     /// Follows the placement until stopped.
     pub(crate) async fn follow(self: Arc<Self>, stop: CancellationToken) {
-        let mut changes = self.cluster.changes();
+        let (mut changes, mut sealed) = (self.cluster.changes(), self.machines.sealed.subscribe());
         loop {
             let settled = self.follow_placement().await;
             if let Err(error) = &settled {
@@ -95,7 +96,14 @@ impl LocalReplicas {
             }
             let next = async {
                 match settled {
-                    Ok(()) => changes.changed().await.is_ok(),
+                    Ok(()) if self.cluster.placement().splits().is_empty() => {
+                        changes.changed().await.is_ok()
+                    }
+                    // A child waits until its parent's replica is sealed, or turns out to be damaged.
+                    Ok(()) => tokio::select! {
+                        changed = changes.changed() => changed.is_ok(),
+                        _ = tokio::time::timeout(RETRY_PAUSE, sealed.changed()) => true,
+                    },
                     Err(_) => {
                         tokio::time::sleep(RETRY_PAUSE).await;
                         true
@@ -136,13 +144,40 @@ impl LocalReplicas {
         }
         let open = self.shards.load_full();
         for (shard, replica) in wanted.iter().filter(|(shard, _)| !open.contains_key(shard)) {
-            self.open(*shard, *replica).await?;
+            match split_founding(&state, *shard, *replica) {
+                Some((split, own)) => self.open_child(&state, split, (*shard, own)).await?,
+                None => self.open(*shard, *replica).await?,
+            }
         }
         Ok(())
     }
 
-    /// Opens a replica. Any data of an earlier replica of the same shard is removed first.
-    pub(crate) async fn open(&self, shard: ShardId, replica: ReplicaId) -> Result<(), HoldError> {
+    /// Opens an initial replica of a split's child, unless it must wait for the parent. The node
+    /// that leads the parent campaigns in the child at once.
+    async fn open_child(
+        &self,
+        state: &Arc<ClusterState>,
+        split: Split,
+        (shard, own): (ShardId, ReplicaPlace),
+    ) -> Result<(), HoldError> {
+        self.claim(shard, own.replica).await?;
+        let (machines, state, parent) =
+            (Arc::clone(&self.machines), Arc::clone(state), split.parent);
+        let deriving = move || machines.derive(&state, &split, (shard, own));
+        if tokio::task::spawn_blocking(deriving).await?? == Readiness::Waiting {
+            return Ok(());
+        }
+        self.open(shard, own.replica).await?;
+        let leads = self.groups.get(parent).is_some_and(|it| it.leadership() == Leadership::Own);
+        if let Some(child) = self.groups.get(shard).filter(|_| leads) {
+            tokio::spawn(async move { child.campaign_first().await });
+        }
+        Ok(())
+    }
+
+    /// Records that a shard's data on this node belongs to a replica. Any data of an earlier replica
+    /// is removed first.
+    async fn claim(&self, shard: ShardId, replica: ReplicaId) -> Result<(), HoldError> {
         let mut held = self.held()?;
         match held.get(&shard) {
             Some(present) if *present == replica => {}
@@ -155,6 +190,12 @@ impl LocalReplicas {
                 self.put_held(held).await?;
             }
         }
+        Ok(())
+    }
+
+    /// Opens a replica, with the data that this node has for it.
+    pub(crate) async fn open(&self, shard: ShardId, replica: ReplicaId) -> Result<(), HoldError> {
+        self.claim(shard, replica).await?;
         let machines = Arc::clone(&self.machines);
         let data = tokio::task::spawn_blocking(move || machines.data(shard)).await??;
         let group = self.groups.open(shard, replica).await?;
@@ -227,6 +268,7 @@ impl LocalReplicas {
         self.machines.forget(shard);
         let engine = Arc::clone(&self.engine);
         let removing = tokio::task::spawn_blocking(move || {
+            engine.end_split(shard);
             if engine.shards().contains(&shard) { engine.remove_shard(shard) } else { Ok(()) }
         });
         Ok(removing.await??)

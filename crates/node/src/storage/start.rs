@@ -29,6 +29,7 @@ pub(crate) struct Options {
     pub(crate) threads: usize,
     pub(crate) fsync: FsyncPolicy,
     pub(crate) disk_reserve_bytes: Option<u64>,
+    pub(crate) copy_bytes_per_second: u64,
     pub(crate) services: Services,
 }
 
@@ -61,6 +62,7 @@ pub(crate) fn start(
         commands_applied: Arc::clone(&commands_applied),
         shards: parking_lot::RwLock::default(),
         publishing: Arc::default(),
+        sealed: tokio::sync::watch::Sender::new(()),
     });
     let config = ReplicasConfig {
         transport: Arc::clone(&shared.transport),
@@ -68,7 +70,10 @@ pub(crate) fn start(
         clock: Arc::clone(&shared.clock),
         apply_threads: options.threads,
         timing: Timing::default(),
-        traffic: TrafficLimits::default(),
+        traffic: TrafficLimits {
+            bytes_per_second: options.copy_bytes_per_second,
+            ..TrafficLimits::default()
+        },
         snapshots,
         log_limits: LOG_LIMITS,
     };

@@ -21,6 +21,7 @@ mod reducing;
 mod repair;
 mod restoring;
 mod routing;
+mod splitting;
 mod support;
 mod tables;
 mod traps;

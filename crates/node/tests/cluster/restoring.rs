@@ -378,3 +378,25 @@ async fn a_backup_is_verified_and_read_without_a_cluster() {
     assert!(entries(scratch.path()).is_empty());
     original.shut_down().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_that_overlaps_splits_restores_every_row_once() {
+    let (store, original) = (Store::new(), Cluster::start(1).await);
+    let node = &original.nodes[0];
+    fill(node).await;
+    let expected = contents(node).await;
+    node.split(ShardId::new(0), None).await.expect("splits");
+    let (split, _) =
+        tokio::join!(node.split(ShardId::new(1), None), store.back_up(&original.nodes));
+    split.expect("splits before or after the backup");
+    original.shut_down().await;
+
+    let data = temporary();
+    store.restore(data.path()).await.expect("restores");
+    let restored = Node::open(config(data.path(), &[])).await.expect("opens");
+    assert_eq!(contents(&restored).await, expected);
+    cluster::split_all(&restored).await;
+    cluster::trimmed(&restored).await;
+    assert_eq!(contents(&restored).await, expected);
+    restored.shutdown().await;
+}

@@ -40,6 +40,8 @@ pub enum Fault {
     Lose,
     /// A backup is taken, sometimes while a node is killed, and restored into another process.
     Backup,
+    /// Shards are split, while nodes are killed or paused. Some splits overlap the next fault.
+    Split,
 }
 
 /// There is no such fault.
@@ -52,7 +54,7 @@ pub struct UnknownFault {
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 17] = [
         Self::Kill,
         Self::KillAll,
         Self::Terminate,
@@ -69,6 +71,7 @@ impl Fault {
         Self::Hog,
         Self::Lose,
         Self::Backup,
+        Self::Split,
     ];
 
     /// Its name on the command line.
@@ -91,6 +94,7 @@ impl Fault {
             Self::Hog => "hog",
             Self::Lose => "lose",
             Self::Backup => "backup",
+            Self::Split => "split",
         }
     }
 
@@ -113,7 +117,7 @@ impl Fault {
     /// Whether enough nodes are left to take writes meanwhile.
     #[must_use]
     pub const fn spares_a_majority(self) -> bool {
-        !matches!(self, Self::KillAll | Self::Disks | Self::Lose)
+        !matches!(self, Self::KillAll | Self::Disks | Self::Lose | Self::Split)
     }
 
     /// Whether a cluster of so many nodes promises to lose nothing by it, or can suffer it

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use tokio::time::sleep;
 
 use super::backup::back_up_and_restore;
@@ -34,6 +34,10 @@ const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(25);
 const BIG_DEADLINE: Duration = Duration::from_secs(20);
 /// The unit of the time for which a recovery runs before its coordinator is killed.
 const RECOVERY_SLICE: Duration = Duration::from_millis(300);
+/// The number of shards at which no more are split, so that long runs keep their pace.
+const SHARDS_MAX: usize = 48;
+/// How long a node is paused during a split: long enough for the others to elect a leader.
+const PAUSED_IN_SPLIT: Duration = Duration::from_secs(3);
 /// How often it is looked whether shards are written again.
 const POLL_EVERY: Duration = Duration::from_millis(20);
 
@@ -166,7 +170,44 @@ impl Injection<'_> {
                 back_up_and_restore(self.cluster, self.workload, node, self.step, self.patience)
                     .await
             }
+            Fault::Split => self.split().await,
         }
+    }
+
+    /// Requests a split, and disturbs it. Then requests more, which the next faults may disturb.
+    async fn split(&mut self) -> Result<()> {
+        let (node, form) = (self.node, self.step.form);
+        let shards = self.cluster.leaders().await;
+        let chosen = shards.iter().filter(|it| it.shard != "meta").cycle().nth(form as usize * 7);
+        let Some(chosen) = chosen.filter(|_| shards.len() < SHARDS_MAX) else { return Ok(()) };
+        let splitting = tokio::spawn(self.cluster.split(node, &chosen.shard));
+        sleep(self.step.hold).await;
+        let victims: Vec<usize> = match form % 4 {
+            0 => Vec::new(),
+            1 => vec![chosen.node],
+            2 => vec![node],
+            _ => (0..self.cluster.len()).collect(),
+        };
+        if form % 8 < 4 {
+            for victim in &victims {
+                self.cluster.kill(*victim).await?;
+            }
+            victims.iter().try_for_each(|victim| self.cluster.start_node(*victim))?;
+        } else if let Some(&victim) = victims.first() {
+            self.cluster.pause(victim)?;
+            sleep(PAUSED_IN_SPLIT).await;
+            self.workload.probe(victim, PROBE_FOR);
+            self.cluster.resume(victim)?;
+        }
+        let split = splitting.await?;
+        if victims.is_empty()
+            && let Err(error) = split
+        {
+            // A split that the previous fault has requested may come first.
+            ensure!(format!("{error:#}").contains("split already"), error);
+        }
+        self.until_well().await?;
+        self.cluster.request_shards(node, shards.len() + 2, self.patience.writable).await
     }
 
     /// Destroys a majority of the nodes under load, recovers, and replaces them.

@@ -65,6 +65,8 @@ impl Planner {
             Fault::Wipe | Fault::Clock | Fault::Big | Fault::Lose | Fault::Backup => {
                 random.random_range(0..1_000)
             }
+            // A split takes a few hundred milliseconds from the request.
+            Fault::Split => random.random_range(0..300),
             Fault::Slow | Fault::Disk | Fault::Disks => random.random_range(2_000..5_000),
             Fault::Hog => random.random_range(6_000..10_000),
             Fault::Pause | Fault::Partition | Fault::OneWay | Fault::Link => {

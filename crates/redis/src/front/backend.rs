@@ -53,7 +53,7 @@ pub trait Backend: Send + Sync {
     fn get<'a>(&'a self, key: &'a [u8]) -> Pending<'a, Option<Row>>;
     /// Reads the rows of the leading keys: as many as fit in one reply, and at least one.
     fn multi_get<'a>(&'a self, keys: &'a [Bytes]) -> Pending<'a, Vec<Option<Row>>>;
-    /// A page of rows in key order.
+    /// A page of rows, in no particular order. The key in its cursor is opaque.
     fn scan(&self, scan: Scan, of: KeysOf) -> Pending<'_, Page>;
     /// The number of keys.
     fn count(&self, of: KeysOf) -> Pending<'_, u64>;

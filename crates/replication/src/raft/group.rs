@@ -27,6 +27,8 @@ use breccia_raft::{ChangeRefused, ForcedMembership, ReadMode};
 const CLOSE_GRACE: Duration = Duration::from_secs(2);
 /// Interval at which closing checks whether those proposals have finished.
 const CLOSE_POLL: Duration = Duration::from_millis(5);
+/// Interval at which the first candidate of a new group asks for votes.
+const FIRST_CAMPAIGN_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A shard's replica. It serves proposals and reads while it is the leader, and follows the leader
 /// otherwise.
@@ -132,6 +134,16 @@ impl RaftGroup {
     /// elected.
     pub async fn transfer_leader(&self, to: ReplicaId) -> Result<(), ChangeError> {
         change::transfer_leader(&self.shared, to).await
+    }
+
+    /// Makes this replica campaign in a new group at once, and again while the other replicas are
+    /// being opened. Returns when an election has begun, or when the usual timeout takes over.
+    pub async fn campaign_first(&self) {
+        let deadline = Instant::now() + self.shared.timing.election_timeout_max;
+        let campaign = || self.shared.replica()?.on(|state, now| state.raft.campaign_first(now));
+        while campaign() == Some(true) && Instant::now() < deadline {
+            tokio::time::sleep(FIRST_CAMPAIGN_INTERVAL).await;
+        }
     }
 
     /// Summarizes the replica's log for a recovery; `None` if the replica is not running.

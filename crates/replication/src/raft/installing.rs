@@ -14,7 +14,7 @@ use super::machine::{Position, ReplicaMachine, unreadable};
 use super::proposing::reply_to_proposals;
 use super::replica::{Replica, ReplicaState};
 use super::snapshot::Incoming;
-use super::transfer::{self, Route};
+use super::transfer::{self, Route, SendError};
 use super::wire::MessageAddress;
 use crate::consensus::ApplyError;
 
@@ -68,18 +68,27 @@ impl Replica {
         };
         let ballot = state.raft.ballot();
         self.runtime.spawn(async move {
-            let upto = match me.exports.get(&me.machine).await {
-                Ok(export) => match transfer::send(&route, ballot, &export).await {
-                    Ok(()) => Some(export.index()),
-                    Err(error) => {
-                        tracing::debug!(%shard, %to, %error, "cannot send a snapshot");
-                        None
-                    }
-                },
-                Err(error @ ApplyError::Quarantined { .. }) => return me.fail(&error),
-                Err(error) => {
+            let sending = async {
+                let accepted = transfer::offer(&route).await?;
+                // The wait may have been long.
+                if me.inspect(|state| state.raft.ballot() != ballot) {
+                    return Ok(None);
+                }
+                let export = me.exports.get(&me.machine).await?;
+                accepted.send(ballot, &export).await.map(|()| Some(export.index()))
+            };
+            let upto = match sending.await {
+                Ok(upto) => upto,
+                Err(SendError::Export(error @ ApplyError::Quarantined { .. })) => {
+                    return me.fail(&error);
+                }
+                Err(SendError::Export(error)) => {
                     // The replica itself is healthy.
                     tracing::warn!(%shard, %error, "cannot export a snapshot");
+                    None
+                }
+                Err(error) => {
+                    tracing::debug!(%shard, %to, %error, "cannot send a snapshot");
                     None
                 }
             };

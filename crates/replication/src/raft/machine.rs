@@ -110,10 +110,25 @@ pub fn restored_position(
     index: LogIndex,
     timestamp: Timestamp,
 ) -> Bytes {
-    let log_id = LogId::new(Ballot::new(0, replica), index);
-    let voters = vec![BTreeSet::from([replica])];
-    let nodes = BTreeMap::from([(replica, node)]);
-    let membership = Membership::new(voters, nodes).unwrap_or_default();
+    founding_position(
+        BTreeSet::from([replica]),
+        BTreeMap::from([(replica, node)]),
+        index,
+        timestamp,
+    )
+}
+
+/// Like [`restored_position`], for a group that begins with several replicas: these voters, and the
+/// other replicas in `nodes` as learners. All of them that begin with data must have the same data.
+#[must_use]
+pub fn founding_position(
+    voters: BTreeSet<ReplicaId>,
+    nodes: BTreeMap<ReplicaId, NodeId>,
+    index: LogIndex,
+    timestamp: Timestamp,
+) -> Bytes {
+    let log_id = LogId::new(Ballot::new(0, voters.first().copied().unwrap_or_default()), index);
+    let membership = Membership::new(vec![voters], nodes).unwrap_or_default();
     let membership = StoredMembership { log_id: Some(log_id), membership };
     Position { log_id, membership, timestamp }.encode()
 }

@@ -65,8 +65,8 @@ pub use cut::{CutError, CutToken};
 pub use group::RaftGroup;
 pub use hold::{HOLD_MAX, Held};
 pub use machine::{
-    MachineSource, ReplicaMachine, ReplicaStore, bootstrap_position, position_index,
-    restored_position,
+    MachineSource, ReplicaMachine, ReplicaStore, bootstrap_position, founding_position,
+    position_index, restored_position,
 };
 pub use opening::OpenError;
 pub use pin::Pin;

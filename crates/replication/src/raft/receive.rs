@@ -107,7 +107,7 @@ impl PeerReceiver {
         }
     }
 
-    async fn on_snapshot(&self, header: Bytes, duplex: Duplex) {
+    async fn on_snapshot(&self, header: Bytes, duplex: Duplex, is_offer: bool) {
         let address = match MessageAddress::decode(header) {
             Ok(address) => address,
             Err(error) => return transfer::refuse(&error.to_string(), &duplex).await,
@@ -123,7 +123,7 @@ impl PeerReceiver {
         };
         let number = self.count.fetch_add(1, Ordering::Relaxed);
         let name = format!("{}-{}-{number}", address.shard, address.to);
-        transfer::receive(&replica, address.from, self.incoming.join(name), duplex).await;
+        transfer::receive(&replica, address.from, self.incoming.join(name), duplex, is_offer).await;
     }
 }
 
@@ -157,7 +157,8 @@ impl Handler for ReceiverHandler {
                         receiver.on_frame(from.node, frame);
                     }
                 }
-                wire::SNAPSHOT => receiver.on_snapshot(header, duplex).await,
+                wire::SNAPSHOT => receiver.on_snapshot(header, duplex, false).await,
+                wire::SNAPSHOT_OFFER => receiver.on_snapshot(header, duplex, true).await,
                 _ => tracing::warn!(
                     from = %from.node,
                     %method,

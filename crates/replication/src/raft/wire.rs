@@ -44,6 +44,9 @@ const TAKE_OVER: u8 = 5;
 pub(crate) const MESSAGES: Method = Method(1);
 /// The stream that carries a snapshot.
 pub(crate) const SNAPSHOT: Method = Method(6);
+/// Like [`SNAPSHOT`], but the sender waits until the receiver is ready. Earlier versions close such
+/// a stream without a response.
+pub(crate) const SNAPSHOT_OFFER: Method = Method(5);
 
 /// The shard, sender and recipient of a message or snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

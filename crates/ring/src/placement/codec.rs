@@ -1,29 +1,34 @@
 //! The encoding of a placement.
 //!
 //! ```text
-//! 02 or 03 | epoch varint | highest replica id varint | shards: count, and each
-//!   shard id varint, only in 03 | first slot varint | as of: term varint, index varint
-//!   | replicas: count, and each replica id varint | node u64, big-endian | role: 1 voter, 2 learner
+//! 02, 03 or 04 | epoch varint | highest replica id varint | shards: count, and each
+//!   shard id varint, not in 02 | first slot varint | as of: term varint, index varint | replicas
+//! only in 04:
+//!   the point of each shard, varints
+//!   | ended shards: count, and each id | first slot | last slot, varints
+//!   | splits: count, and each parent | both children | first replica id, varints | replicas
+//! replicas: count, and each replica id varint | node u64, big-endian | role: 1 voter, 2 learner
 //! ```
 //!
-//! Version 2 is used whenever the id of every shard is its position, so that nodes of earlier
-//! releases can read it.
+//! Version 4 is used once a shard has been split. Otherwise, version 2 is used whenever the id of
+//! every shard is its position, so that nodes of earlier releases can read it.
 //!
 //! Shards are sorted by slot, starting at slot 0, and replicas are sorted by id. A placement
 //! therefore has exactly one encoding, and placements can be compared as bytes.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use breccia_types::id::SLOT_COUNT;
-use breccia_types::limits::SHARDS_MAX;
 use breccia_types::wire::{DecodeError, Reader, Writer};
 use breccia_types::{Epoch, NodeId, ReplicaId, ShardId};
 use bytes::Bytes;
 
-use super::{LogPoint, Placement, ReplicaPlace, Role, ShardPlace};
+use super::{LogPoint, Placement, ReplicaPlace, Role, ShardPlace, Split};
 
 const VERSION: u8 = 2;
 const VERSION_WITH_IDS: u8 = 3;
+const VERSION_WITH_SPLITS: u8 = 4;
 
 const VOTER: u8 = 1;
 const LEARNER: u8 = 2;
@@ -39,12 +44,12 @@ impl Placement {
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         let mut to = Writer::new(&mut out);
-        let has_ids = self.needs_ids();
-        to.put_u8(if has_ids { VERSION_WITH_IDS } else { VERSION });
+        let version = self.version();
+        to.put_u8(version);
         to.put_varint(self.epoch.get());
         to.put_varint(self.last_replica.get());
         to.put_many(&self.shards, |to, shard| {
-            if has_ids {
+            if version != VERSION {
                 to.put_varint(u64::from(shard.id.get()));
             }
             to.put_varint(u64::from(shard.start));
@@ -52,7 +57,24 @@ impl Placement {
             to.put_varint(shard.as_of.index);
             to.put_many(&shard.replicas, put_replica);
         });
+        if version == VERSION_WITH_SPLITS {
+            self.put_splits(&mut to);
+        }
         out
+    }
+
+    fn put_splits(&self, to: &mut Writer<'_>) {
+        self.shards.iter().for_each(|shard| to.put_varint(u64::from(shard.point)));
+        to.put_many(&self.ended.iter().collect::<Vec<_>>(), |to, (id, slots)| {
+            to.put_varint(u64::from(id.get()));
+            [slots.start(), slots.end()].into_iter().for_each(|it| to.put_varint(u64::from(*it)));
+        });
+        to.put_many(&self.splits, |to, split| {
+            let ids = std::iter::once(split.parent).chain(split.children);
+            ids.for_each(|id| to.put_varint(u64::from(id.get())));
+            to.put_varint(split.first_replica.get());
+            to.put_many(&split.replicas, put_replica);
+        });
     }
 
     /// Decodes a placement written by [`Placement::encode`].
@@ -61,13 +83,13 @@ impl Placement {
     /// Any [`DecodeError`]. An impossible combination of slots, nodes and replica ids results in
     /// [`DecodeError::OutOfRange`].
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
-        let has_ids = bytes.first() == Some(&VERSION_WITH_IDS);
-        let mut from = Reader::versioned(bytes, if has_ids { VERSION_WITH_IDS } else { VERSION })?;
+        let version = bytes.first().copied().unwrap_or(VERSION).clamp(VERSION, VERSION_WITH_SPLITS);
+        let (mut from, has_ids) = (Reader::versioned(bytes, version)?, version != VERSION);
         let epoch = Epoch::new(from.take_varint()?);
         let last_replica = ReplicaId::new(from.take_varint()?);
         let invalid = DecodeError::OutOfRange { at: from.position() };
         let count = u32::try_from(from.take_count(SHARD_BYTES_MIN)?).unwrap_or(u32::MAX);
-        if count == 0 || count > SHARDS_MAX {
+        if count == 0 || count > u32::from(SLOT_COUNT) {
             return Err(invalid);
         }
         let (mut shards, mut replicas) = (Vec::<ShardPlace>::new(), BTreeSet::new());
@@ -76,17 +98,61 @@ impl Placement {
             let start = take_start(&mut from, shards.last())?;
             let as_of = LogPoint { term: from.take_varint()?, index: from.take_varint()? };
             let replicas = take_replicas(&mut from, last_replica, &mut replicas)?;
-            shards.push(ShardPlace { id, start, as_of, replicas });
+            shards.push(ShardPlace { id, start, point: 0, as_of, replicas });
+        }
+        let Ok(mut placement) = Self::indexed(epoch, last_replica, shards) else {
+            return Err(invalid);
+        };
+        if version == VERSION_WITH_SPLITS {
+            placement.take_splits(&mut from, &mut replicas)?;
         }
         from.finish()?;
-        match Self::indexed(epoch, last_replica, shards) {
-            Ok(placement) if placement.needs_ids() == has_ids => Ok(placement),
-            _ => Err(invalid),
+        if placement.version() == version { Ok(placement) } else { Err(invalid) }
+    }
+
+    fn take_splits(
+        &mut self,
+        from: &mut Reader,
+        replicas: &mut BTreeSet<ReplicaId>,
+    ) -> Result<(), DecodeError> {
+        let invalid = DecodeError::OutOfRange { at: from.position() };
+        for shard in &mut self.shards {
+            shard.point = from.take_number()?;
+        }
+        let ended = from.take_many(3, |from| {
+            Ok((ShardId::take(from)?, from.take_number()?..=from.take_number()?))
+        })?;
+        let is_sorted = ended.is_sorted_by(|a, b| a.0 < b.0);
+        self.ended = Arc::new(ended.into_iter().collect());
+        for _ in 0..from.take_count(5)? {
+            let parent = ShardId::take(from)?;
+            let children = [ShardId::take(from)?, ShardId::take(from)?];
+            let first_replica = ReplicaId::new(from.take_varint()?);
+            let replicas = take_replicas(from, self.last_replica, replicas)?;
+            self.splits.push(Split { parent, children, replicas, first_replica });
+        }
+        let points: BTreeSet<_> = self.shards.iter().map(|shard| shard.point).collect();
+        let is_valid = is_sorted
+            && points.into_iter().eq((0..).take(self.shards.len()))
+            && self.ended.keys().all(|id| self.place(*id).is_none())
+            && self
+                .splits
+                .iter()
+                .all(|it| self.has_ended(it.parent) && self.successors(it.parent) == it.children);
+        if is_valid { Ok(()) } else { Err(invalid) }
+    }
+
+    /// The lowest version that can express the placement.
+    fn version(&self) -> u8 {
+        match (self.ended.is_empty(), self.needs_ids()) {
+            (false, _) => VERSION_WITH_SPLITS,
+            (true, true) => VERSION_WITH_IDS,
+            (true, false) => VERSION,
         }
     }
 
     /// Whether the id of any shard differs from its position.
-    fn needs_ids(&self) -> bool {
+    pub(super) fn needs_ids(&self) -> bool {
         self.shards.iter().zip(0..).any(|(shard, position)| shard.id.get() != position)
     }
 }

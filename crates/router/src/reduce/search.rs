@@ -80,6 +80,17 @@ impl Search {
         (own, tasks.collect())
     }
 
+    /// Returns a shard that is not covered yet and meets a condition.
+    pub(super) fn find(&self, is_it: impl Fn(ShardId) -> bool) -> Option<ShardId> {
+        self.shards.keys().copied().find(|shard| is_it(*shard))
+    }
+
+    /// Searches for other shards instead of one that has ended.
+    pub(super) fn replace(&mut self, ended: ShardId, successors: Vec<ShardId>) {
+        self.shards.remove(&ended);
+        self.shards.extend(successors.into_iter().map(|shard| (shard, Sought::default())));
+    }
+
     pub(super) fn is_over(&self) -> bool {
         self.shards.is_empty()
     }

@@ -1,5 +1,7 @@
 //! Runs the attempts of one request, in rounds, until its deadline.
 
+use std::sync::Arc;
+
 use breccia_types::{NodeId, RequestError, ShardId};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -8,7 +10,6 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{RouterState, ShardRequest};
 use crate::attempt::{AttemptResult, Obstacle, RetryState, ShardResponse};
-use crate::backoff::backoff;
 use crate::local::{LocalError, Queued};
 use crate::metrics::count;
 use crate::route::{Hint, Journey, Reason, Route, View, decide};
@@ -35,21 +36,25 @@ impl RouterState {
         request: &ShardRequest,
         mut progress: RetryState,
     ) -> Result<ShardResponse, RequestError> {
-        let Some(_waiting) = self.admit(&request.body) else {
+        let Some(waiting) = self.admit(&request.body) else {
             let busy = AttemptResult::Failed(RequestError::Busy { shard: request.shard });
             return progress.after(busy).unwrap_or_else(|| Err(progress.give_up()));
         };
+        let mut placements = self.placements.clone();
         for round in 1..=u32::MAX {
+            let placement = Arc::clone(&placements.borrow_and_update().shards);
+            if placement.has_ended(request.shard) {
+                drop(waiting);
+                return self.follow_split(request, progress).await;
+            }
             let attempt = self.round(request, &Journey::Starts).await;
             if let Some(result) = progress.after(attempt) {
                 return result;
             }
-            let pause = backoff(round, self.draws.next());
+            let pause = self.pause_after(round, placement.split_into(request.shard).is_some());
             if request.deadline.saturating_duration_since(Instant::now()) <= pause {
                 break;
             }
-            let mut placements = self.placements.clone();
-            placements.mark_unchanged();
             let changed = async {
                 if placements.changed().await.is_err() {
                     std::future::pending::<()>().await;

@@ -114,6 +114,7 @@ fn shard(shard: &ShardOverview) -> v1::Shard {
         disk_bytes: status.map_or(0, |status| status.disk_bytes),
         waiting: status.map_or(0, |status| count(status.waiting)),
         term: status.map_or(0, |status| status.term),
+        trimming: status.is_some_and(|status| status.is_untrimmed),
     }
 }
 

@@ -94,7 +94,7 @@ pub(super) async fn check(
     })
 }
 
-fn parse_shard(name: &str) -> Result<ShardId, RequestError> {
+pub(super) fn parse_shard(name: &str) -> Result<ShardId, RequestError> {
     let shard = match name {
         "meta" => Some(ShardId::META),
         _ => name.strip_prefix('s').and_then(|number| number.parse().ok()).map(ShardId::new),

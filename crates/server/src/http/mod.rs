@@ -24,6 +24,7 @@ mod reduction;
 mod scanner;
 mod service_admin;
 mod services;
+mod splits;
 #[cfg(feature = "sql")]
 mod sql;
 mod versions;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use breccia_node::Node;
 use breccia_resources::memory::{Account, MemoryPool, RESULT_COPIES, Reservation, charge_reads_to};
 use breccia_service::RowFormats;
-use breccia_types::kv::{Cursor, Page, Row, Scan, Scanned, page_rows};
+use breccia_types::kv::{Cursor, Page, Row, Scan, ScanPart, Scanned, page_rows};
 use breccia_types::{RequestError, Table};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -31,9 +31,13 @@ const PAGE_KEPT_MIN: Duration = Duration::from_millis(50);
 /// How long a page is kept otherwise.
 const PAGE_KEPT_MAX: Duration = Duration::from_secs(2);
 
-/// Reads a page: [`Node::scan`] or [`Node::scan_versions`].
-type Pager<R> =
-    for<'a> fn(&'a Node, &'a Table, Scan) -> BoxFuture<'a, Result<Page<R>, RequestError>>;
+/// Reads a page: [`Node::scan_part`] or [`Node::scan_versions_part`].
+type Pager<R> = for<'a> fn(
+    &'a Node,
+    &'a Table,
+    Scan,
+    Option<ScanPart>,
+) -> BoxFuture<'a, Result<(ScanPart, Page<R>), RequestError>>;
 
 /// Reads one page at a time, and holds no more than one.
 pub(crate) struct Scanner<R = Row> {
@@ -43,6 +47,8 @@ pub(crate) struct Scanner<R = Row> {
     formats: RowFormats,
     /// Continues after the last row that was handed out; `None` at the end.
     next: Option<Scan>,
+    /// The part that the last rows came from; `None` at the start of an unordered scan.
+    part: Option<ScanPart>,
     has_begun: bool,
     bounds: ScanBounds,
     page: Option<CurrentPage<R>>,
@@ -93,6 +99,7 @@ impl<R: Scanned + Send + 'static> Scanner<R> {
             node,
             table,
             next: Some(scan),
+            part: Some(ScanPart::ALL),
             has_begun: false,
             bounds,
             page: None,
@@ -103,6 +110,16 @@ impl<R: Scanned + Send + 'static> Scanner<R> {
     /// Replaces the node's formats for the rows of services' tables.
     pub(crate) fn with_formats(self, formats: RowFormats) -> Self {
         Self { formats, ..self }
+    }
+
+    /// Makes the scan unordered: it continues in this part or, with `None`, begins.
+    pub(crate) fn in_part(self, part: Option<ScanPart>) -> Self {
+        Self { part, ..self }
+    }
+
+    /// The part to which the cursor of the last page refers.
+    pub(crate) fn part(&self) -> ScanPart {
+        self.part.unwrap_or(ScanPart::ALL)
     }
 
     /// The table that is read.
@@ -164,17 +181,17 @@ impl<R: Scanned + Send + 'static> Scanner<R> {
         let left = self.bounds.rows_max.and_then(|left| usize::try_from(left).ok());
         let scan = Scan { limit: self.page_rows.min(left.unwrap_or(usize::MAX)), ..scan.clone() };
         let (node, pager, table) = (self.node.clone(), self.pager, Arc::clone(&self.table));
-        let (deadline, has_begun) = (self.bounds.deadline, self.has_begun);
+        let (deadline, part, has_begun) = (self.bounds.deadline, self.part, self.has_begun);
         let memory = Arc::new(self.bounds.account.reservation());
         let reading = tokio::spawn(async move {
-            let reading = read_page(&node, pager, table, scan, has_begun);
-            let (table, page) =
+            let reading = read_page(&node, pager, table, (scan, part), has_begun);
+            let (table, (part, page)) =
                 deadline.limit(charge_reads_to(Arc::clone(&memory), reading)).await??;
-            Ok::<_, RequestError>((table, CurrentPage::start(page, chunk_rows_max, memory)))
+            Ok::<_, RequestError>((table, part, CurrentPage::start(page, chunk_rows_max, memory)))
         });
         let read = AbortOnDropHandle::new(reading).await.map_err(RequestError::internal)?;
-        let (table, (page, chunk, _chunk_memory)) = read?;
-        (self.table, self.page, self.has_begun) = (table, Some(page), true);
+        let (table, part, (page, chunk, _chunk_memory)) = read?;
+        (self.table, self.part, self.page, self.has_begun) = (table, Some(part), Some(page), true);
         Ok(chunk)
     }
 }
@@ -185,13 +202,13 @@ async fn read_page<R>(
     node: &Node,
     pager: Pager<R>,
     table: Arc<Table>,
-    scan: Scan,
+    (scan, part): (Scan, Option<ScanPart>),
     has_begun: bool,
-) -> Result<(Arc<Table>, Page<R>), RequestError> {
-    match pager(node, &table, scan.clone()).await {
+) -> Result<(Arc<Table>, (ScanPart, Page<R>)), RequestError> {
+    match pager(node, &table, scan.clone(), part).await {
         Err(RequestError::TableDropped { .. }) if !has_begun => {
             let table = node.table_now(&table.name).await?;
-            let page = pager(node, &table, scan).await?;
+            let page = pager(node, &table, scan, part).await?;
             Ok((table, page))
         }
         page => Ok((table, page?)),

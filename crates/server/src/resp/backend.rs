@@ -13,7 +13,7 @@ use breccia_redis::messages::events::KeyspaceEvents;
 use breccia_redis::messages::{Hub, Peers};
 use breccia_resources::memory::MemoryPool;
 use breccia_types::access::PasswordHash;
-use breccia_types::kv::{Page, Row, Scan};
+use breccia_types::kv::{Cursor, Page, Row, Scan, ScanPart};
 use breccia_types::redis::{CommandList, Database, KeyPrefixes};
 use breccia_types::strings::{StringReply, StringWrite};
 use breccia_types::table::REDIS_TABLE_ID;
@@ -165,7 +165,15 @@ impl Backend for NodeBackend {
     fn scan(&self, scan: Scan, of: KeysOf) -> Pending<'_, Page> {
         let (node, table) = (&self.node, self.table());
         match self.covered(of) {
-            KeysOf::Cluster => node.scan(table, scan),
+            KeysOf::Cluster => Box::pin(async move {
+                let after = scan.cursor.as_ref().map(|cursor| ScanPart::of_cursor(&cursor.after));
+                let (part, cursor) = after.unzip();
+                let cursor = cursor.map(Cursor::decode).transpose()?.map(|(_, cursor)| cursor);
+                let (part, page) = node.scan_part(table, Scan { cursor, ..scan }, part).await?;
+                let cursor =
+                    page.cursor.map(|it| Cursor::behind(part.encode(table.id, &it).into()));
+                Ok(Page { cursor, ..page })
+            }),
             KeysOf::Node => Box::pin(async { node.scan_in(table, scan, &node.led_shards()).await }),
         }
     }

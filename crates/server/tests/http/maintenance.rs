@@ -140,3 +140,18 @@ async fn verifying_a_backup_returns_its_counts_or_names_the_damage() {
     verify("?number=1").await.ok();
     server.node.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_shard_is_split_and_the_policy_is_changed() {
+    let (server, _directories) = one_node().await;
+    let split = server.post("/v1/splits", &json!({ "shard": "s0", "at": 10 })).await.ok();
+    assert_eq!(split["children"][1]["slot_first"], 10, "{split}");
+    for request in [json!({ "shard": "s0" }), json!({ "shard": "s1", "at": 70_000 })] {
+        server.post("/v1/splits", &request).await.problem(400, "invalid-argument");
+    }
+    let policy = br#"{"above_bytes": 2000000}"#;
+    server.send("PUT", "/v1/splits/policy", &[JSON], policy).await.ok();
+    assert_eq!(server.get("/v1/splits").await.ok()["above_bytes"], 2_000_000);
+    server.get("/v1/tables/t/rows/k").await.ok();
+    server.node.shutdown().await;
+}

@@ -175,6 +175,17 @@ pub fn first(
     known.collect()
 }
 
+/// Removes all scheduled calls.
+pub(crate) fn remove_all(transaction: &mut Transaction<'_>) -> Result<(), StoreError> {
+    for (name, _) in transaction.own_first(&[RECORD], usize::MAX)? {
+        if LaterId::of_record(&name).is_some() {
+            transaction.delete_own(&name);
+        }
+    }
+    transaction.delete_own(COUNT);
+    Ok(())
+}
+
 /// Stores newly scheduled calls, and removes the call that has run.
 pub(super) fn apply(
     transaction: &mut Transaction<'_>,

@@ -173,6 +173,11 @@ pub(super) fn note_end(
     Ok((call.open == 0).then(|| (call.name, call.remembered())))
 }
 
+/// Removes what the shard remembers of a call.
+pub(super) fn forget(transaction: &mut Transaction<'_>, id: RequestId) -> Result<(), StoreError> {
+    transaction.delete(CALLS, id.as_bytes()).map(drop)
+}
+
 impl WaitingCall {
     fn remembered(self) -> Remembered {
         match (self.open, self.rejection) {

@@ -4,6 +4,7 @@
 //! N | home u16 BE | key | service | name -> version u8 = 1 | the id of the timer with this name
 //! ```
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use breccia_store::{StoreError, Transaction};
@@ -15,13 +16,15 @@ use bytes::Bytes;
 use super::envelope::{Address, Envelope, Outcome, Rejection};
 use super::operation::Operation;
 use super::pending::{
-    CallId, Counts, Failure, PendingCall, Queue, Timer, TimerName, decode_record, slot_of_key,
+    self, CallId, Counts, Failure, PendingCall, Queue, Timer, TimerName, decode_record, slot_of_key,
 };
 use super::replies::{self, Remembered};
 use super::{CallName, hold};
 
 const NAME: u8 = b'N';
 const VERSION: u8 = 1;
+/// The number of pending calls that a split reads at a time.
+const READ_TOGETHER: usize = 1_024;
 
 /// What operations have changed for the tasks on a shard's leader.
 #[derive(Debug, Default)]
@@ -52,6 +55,31 @@ pub(super) fn apply(
     let mut shard = PendingCalls { transaction, counts: before, changes };
     for operation in operations {
         shard.apply(operation, waiter)?;
+    }
+    if shard.counts != before {
+        shard.counts.write(shard.transaction);
+    }
+    Ok(())
+}
+
+/// Removes the pending calls whose homes are not among `slots`, as a child of a split must.
+pub(crate) fn keep_pending_calls(
+    transaction: &mut Transaction<'_>,
+    slots: &RangeInclusive<u16>,
+) -> Result<(), StoreError> {
+    let before = Counts::read(transaction)?;
+    let mut shard = PendingCalls { transaction, counts: before, changes: &mut Changes::default() };
+    for queue in Queue::ALL {
+        let mut from = Some(CallId::first(queue));
+        while let Some(first) = from {
+            let calls = pending::first(shard.transaction, first, READ_TOGETHER)?;
+            from = calls.last().map(|call| call.id.next());
+            for call in calls.iter().filter(|call| !slots.contains(&call.id.home.get())) {
+                shard.remove(call);
+                // A reply that waits for sends never expires, and only their home can end it.
+                call.waiter.map(|waiter| replies::forget(shard.transaction, waiter)).transpose()?;
+            }
+        }
     }
     if shard.counts != before {
         shard.counts.write(shard.transaction);
@@ -240,12 +268,14 @@ impl PendingCalls<'_, '_> {
 
     /// Removes a call and returns it.
     fn take(&mut self, id: CallId) -> Result<Option<PendingCall>, StoreError> {
-        let Some(call) = id.find(self.transaction)? else { return Ok(None) };
+        Ok(id.find(self.transaction)?.inspect(|call| self.remove(call)))
+    }
+
+    fn remove(&mut self, call: &PendingCall) {
         call.remove(self.transaction, &mut self.counts);
         if let Some(Timer { name: Some(name), .. }) = &call.timer {
             self.transaction.delete_own(&name_record(&call.envelope.from, name));
         }
-        Ok(Some(call))
     }
 }
 

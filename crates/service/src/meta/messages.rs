@@ -157,6 +157,11 @@ pub enum MetaWrite {
         /// The number of the database.
         number: u8,
     },
+    /// Sets when shards are split automatically.
+    SetSplitPolicy {
+        /// The new policy.
+        policy: super::SplitPolicy,
+    },
     /// Sets the keyspace notifications that Redis commands send.
     SetKeyspaceEvents {
         /// The enabled notifications, one bit each.

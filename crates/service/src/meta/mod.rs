@@ -29,7 +29,7 @@ mod users;
 pub use messages::PlacementOf as Placed;
 pub use messages::{MetaRefusal, MetaReply, MetaWrite, PlacementOf};
 pub use schemas::{StoredIndex, StoredSchema};
-pub use state::{ClusterState, Founding, MetaError, Settings, read_module};
+pub use state::{ClusterState, Founding, MetaError, Settings, SplitPolicy, read_module};
 pub(crate) use state::{digest_of_members, members_in};
 
 use crate::machine::read_applied;
@@ -95,6 +95,7 @@ impl Service for MetaService {
             Ok(MetaWrite::OpenDatabase { .. } | MetaWrite::SetKeyspaceEvents { .. }) => {
                 Level::REDIS_COLLECTIONS
             }
+            Ok(MetaWrite::SetSplitPolicy { .. }) => Level::SPLITS,
             Ok(MetaWrite::Ban { .. } | MetaWrite::Backup { .. }) => Level::RECOVERY,
             _ => Level::INITIAL,
         }
@@ -208,6 +209,10 @@ fn apply(transaction: &mut Transaction<'_>, write: MetaWrite) -> Result<MetaRepl
             records.put_keyspace_events(events);
             None
         }
+        MetaWrite::SetSplitPolicy { policy } => {
+            records.put_split_policy(policy);
+            None
+        }
         MetaWrite::FinishDrop { table } => {
             records.delete_dropping(table);
             None
@@ -286,9 +291,7 @@ fn ban(records: &mut Records<'_, '_>, lost: &[Member]) -> Result<Option<MetaRefu
 }
 
 fn holds_replicas(placement: &Placement, node: NodeId) -> bool {
-    placement
-        .shards()
-        .any(|(shard, _)| placement.replicas(shard).iter().any(|place| place.node == node))
+    placement.held_by(node).next().is_some()
 }
 
 fn place(

@@ -13,6 +13,7 @@
 //! mu | user name                            -> a user
 //! ms          -> whether users must sign in
 //! me          -> the keyspace notifications that Redis commands send
+//! mg          -> when shards are split automatically
 //! mk          -> the CAs that authenticate nodes, without their private keys
 //! mB          -> the schedule of backups, and the latest backups and drills
 //! mp          -> the placement of the shards, as `breccia-ring` encodes it
@@ -43,6 +44,7 @@ pub(super) const FUNCTIONS: &[u8] = b"mf";
 pub(super) const USERS: &[u8] = b"mu";
 pub(super) const ACCESS: &[u8] = b"ms";
 pub(super) const KEYSPACE_EVENTS: &[u8] = b"me";
+pub(super) const SPLIT_POLICY: &[u8] = b"mg";
 pub(super) const AUTHORITIES: &[u8] = b"mk";
 pub(super) const BACKUPS: &[u8] = b"mB";
 pub(super) const MODULES: &[u8] = b"mw";
@@ -182,6 +184,10 @@ impl<'r, 't> Records<'r, 't> {
 
     pub(super) fn put_access(&mut self, mode: AccessMode) {
         self.put(ACCESS, &mode);
+    }
+
+    pub(super) fn put_split_policy(&mut self, policy: super::SplitPolicy) {
+        self.put(SPLIT_POLICY, &policy);
     }
 
     pub(super) fn put_keyspace_events(&mut self, events: u16) {

@@ -13,7 +13,7 @@ use super::records::{self, ClusterRecord};
 use super::{Founding, MetaError, decode, encode};
 
 /// The name prefixes of the records that are copied unchanged.
-const KEPT: [&[u8]; 9] = [
+const KEPT: [&[u8]; 10] = [
     records::TABLES,
     records::DROPPING,
     records::OWNERS,
@@ -23,6 +23,7 @@ const KEPT: [&[u8]; 9] = [
     records::USERS,
     records::ACCESS,
     records::KEYSPACE_EVENTS,
+    records::SPLIT_POLICY,
 ];
 /// The size at which a batch of copied records ends, in bytes.
 const BATCH_BYTES: usize = 4 << 20;

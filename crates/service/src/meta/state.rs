@@ -8,6 +8,7 @@ use breccia_store::transaction::own_records;
 use breccia_store::{Reader, ShardBatch, StoreError, Transaction, key};
 use breccia_types::access::TokenId;
 use breccia_types::id::digest;
+use breccia_types::limits::SPLIT_ABOVE_BYTES_DEFAULT;
 use breccia_types::wire::DecodeError;
 use breccia_types::{
     AccessMode, Authorities, ClusterId, Function, Level, LogIndex, Member, NodeId, Table, TableId,
@@ -35,6 +36,8 @@ pub struct ClusterState {
     pub id: ClusterId,
     /// The cluster-wide settings.
     pub settings: Settings,
+    /// When shards are split automatically.
+    pub split_policy: SplitPolicy,
     /// The nodes.
     pub members: BTreeMap<NodeId, Member>,
     /// The nodes that a recovery has banned. They remain members until they hold no replicas.
@@ -74,6 +77,22 @@ pub struct ClusterState {
 pub struct Settings {
     /// The target number of replicas per shard, provided that there are enough nodes.
     pub replicas: u8,
+}
+
+/// The conditions under which the placement driver splits shards.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SplitPolicy {
+    /// The size on disk above which a shard is split, in bytes. With `None`, shards are split
+    /// neither because of their size nor because of the number of nodes.
+    pub above_bytes: Option<u64>,
+    /// The number of shards that an operator has requested. Shards are split until it is reached.
+    pub shards_min: u32,
+}
+
+impl Default for SplitPolicy {
+    fn default() -> Self {
+        Self { above_bytes: Some(SPLIT_ABOVE_BYTES_DEFAULT), shards_min: 0 }
+    }
 }
 
 /// The initial state with which the first node bootstraps a cluster.
@@ -203,6 +222,7 @@ impl ClusterState {
         };
         let access = shard.get(&key::own(records::ACCESS))?;
         let events = shard.get(&key::own(records::KEYSPACE_EVENTS))?;
+        let policy = shard.get(&key::own(records::SPLIT_POLICY))?;
         let authorities = shard.get(&key::own(records::AUTHORITIES))?;
         let backups = shard.get(&key::own(records::BACKUPS))?;
         Ok(Some(Self {
@@ -210,6 +230,7 @@ impl ClusterState {
             applied: read_applied(shard)?.index,
             id: cluster.id,
             settings: cluster.settings,
+            split_policy: policy.map(|stored| decode(&stored)).transpose()?.unwrap_or_default(),
             members_digest: digest_of_members(&stored),
             members: members.into_iter().map(|member| (member.node, member)).collect(),
             banned: banned.into_iter().map(|member| (member.node, member)).collect(),

@@ -3,14 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_sql::{Answer, Asked, Sql, SqlError};
+use breccia_sql::{Answer, Asked, Limits, Sql, SqlError};
+use breccia_testkit::cluster::split_all;
 use breccia_testkit::waiting::PATIENCE;
+use breccia_types::TableOptions;
 use bytes::Bytes;
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt};
 use serde_json::json;
 
-use crate::support::{rows, wide_rows};
+use crate::support::{node, put, rows, sql_with, table, wide_rows};
 
 const ROWS: usize = 200;
 
@@ -93,4 +95,18 @@ async fn an_unread_buffer_is_cancelled_when_its_memory_is_needed() {
         lengths.iter().all(|it| matches!(it, Ok(30) | Err(SqlError::Cancelled))),
         "{lengths:?}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_scan_that_is_being_read_continues_in_the_children_of_split_shards() {
+    let node = node().await;
+    let t = table(&node, "t", TableOptions::default()).await;
+    for row in 0..ROWS {
+        put(&node, &t, &format!("{row:04}"), format!("{row:04}").repeat(25_000)).await;
+    }
+    let sql = sql_with(&node, Limits { memory_bytes: 4 << 20, ..Limits::default() });
+    let unread = begin(&sql, "select * from t").await;
+    split_all(&node).await;
+    assert_others_run(&sql).await;
+    assert_eq!(finish(unread).await, Ok(ROWS));
 }

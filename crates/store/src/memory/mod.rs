@@ -13,6 +13,7 @@ use crate::engine::{
     Bounds, Cursor, Durability, Engine, Lookup, MemoryUsage, Reader, ShardEngine, Usage,
 };
 use crate::error::StoreError;
+use crate::slots::SlotFilter;
 
 mod cursor;
 mod export;
@@ -59,6 +60,23 @@ impl Engine for MemoryEngine {
         let imported = Arc::new(MemoryShard::new(shard, States::new(export::read(shard, from)?)));
         self.shards.write().insert(shard, Arc::clone(&imported));
         Ok(imported)
+    }
+
+    fn derive_shard(
+        &self,
+        (parent, child): (ShardId, ShardId),
+        filter: SlotFilter,
+        records: ShardBatch,
+    ) -> Result<(), StoreError> {
+        let mut shards = self.shards.write();
+        let source = shards.get(&parent).ok_or(StoreError::NoSuchShard { shard: parent })?;
+        source.flush()?;
+        let mut rows = Rows::clone(&source.state());
+        rows.retain(|raw, _| !filter.is_foreign(raw));
+        let mut states = States::new(rows);
+        states.write(&records, Durability::Synced)?;
+        shards.entry(child).or_insert_with(|| Arc::new(MemoryShard::new(child, states)));
+        Ok(())
     }
 
     fn remove_shard(&self, shard: ShardId) -> Result<(), StoreError> {

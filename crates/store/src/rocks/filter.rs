@@ -1,8 +1,10 @@
-//! Drops expired rows and versions that retention hides while RocksDB compacts.
+//! Drops expired rows, versions that retention hides and rows of other slots while RocksDB
+//! compacts.
 
 use std::ffi::CStr;
 use std::sync::Arc;
 
+use arc_swap::ArcSwapOption;
 use breccia_types::{TableId, Timestamp};
 use rocksdb::CompactionDecision;
 use rocksdb::compaction_filter::CompactionFilter;
@@ -11,12 +13,21 @@ use rocksdb::compaction_filter_factory::{CompactionFilterContext, CompactionFilt
 use crate::key;
 use crate::retention::{Horizon, RetentionRules};
 use crate::row;
+use crate::slots::SlotFilter;
 use crate::table::{VersionFilter, VersionVisibility};
+
+/// The state of a shard that determines which rows its compactions drop.
+#[derive(Default)]
+pub(crate) struct Obsolete {
+    pub(super) horizon: Horizon,
+    /// Present until the shard is trimmed.
+    pub(super) slots: ArcSwapOption<SlotFilter>,
+}
 
 /// Makes a filter for each compaction of one shard.
 pub(crate) struct ExpiryFilterFactory {
     rules: Arc<RetentionRules>,
-    horizon: Arc<Horizon>,
+    obsolete: Arc<Obsolete>,
 }
 
 /// Filters the rows of one compaction, which arrive in key order.
@@ -28,6 +39,7 @@ pub(crate) struct ExpiryFilterFactory {
 pub(crate) struct ExpiryFilter {
     rules: Arc<RetentionRules>,
     now: Timestamp,
+    slots: Option<Arc<SlotFilter>>,
     row: Option<CurrentRow>,
 }
 
@@ -39,8 +51,8 @@ struct CurrentRow {
 }
 
 impl ExpiryFilterFactory {
-    pub(crate) const fn new(rules: Arc<RetentionRules>, horizon: Arc<Horizon>) -> Self {
-        Self { rules, horizon }
+    pub(crate) const fn new(rules: Arc<RetentionRules>, obsolete: Arc<Obsolete>) -> Self {
+        Self { rules, obsolete }
     }
 }
 
@@ -48,7 +60,8 @@ impl CompactionFilterFactory for ExpiryFilterFactory {
     type Filter = ExpiryFilter;
 
     fn create(&mut self, _context: CompactionFilterContext) -> ExpiryFilter {
-        ExpiryFilter { rules: Arc::clone(&self.rules), now: self.horizon.get(), row: None }
+        let (now, slots) = (self.obsolete.horizon.get(), self.obsolete.slots.load_full());
+        ExpiryFilter { rules: Arc::clone(&self.rules), now, slots, row: None }
     }
 
     fn name(&self) -> &CStr {
@@ -64,6 +77,9 @@ impl CompactionFilter for ExpiryFilter {
         };
         if table == TableId::default() {
             return CompactionDecision::Keep;
+        }
+        if self.slots.as_ref().is_some_and(|slots| slots.is_foreign(raw)) {
+            return CompactionDecision::Remove;
         }
         let Ok(head) = row::decode_head(stored) else {
             return CompactionDecision::Keep;

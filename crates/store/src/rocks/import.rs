@@ -17,29 +17,29 @@ use rocksdb::{
 use crate::engine::Engine;
 use crate::error::StoreError;
 use crate::export::{ExportKind, ExportedFile, Manifest, io_error, sync_directory, sync_file};
-use crate::retention::Horizon;
 
 use super::RocksEngine;
 use super::export::{COMPARATOR, LEVELS};
+use super::filter::Obsolete;
 use super::generation::{Family, Generation, Plan, Replica};
 use super::hidden;
 use super::shard::RocksShard;
 
 /// The name prefix of the directories in which the files of an import are staged.
-const STAGING_PREFIX: &str = "import.";
+pub(super) const STAGING_PREFIX: &str = "import.";
 
 impl RocksEngine {
-    /// Adopts the current generations of the families in `horizons`, which are open, and
+    /// Adopts the current generations of the families in `found`, which are open, and
     /// drops the others.
     pub(super) fn settle(
         &self,
-        mut horizons: BTreeMap<Family, Arc<Horizon>>,
+        mut found: BTreeMap<Family, Arc<Obsolete>>,
     ) -> Result<(), StoreError> {
-        let families: BTreeSet<_> = horizons.keys().copied().collect();
+        let families: BTreeSet<_> = found.keys().copied().collect();
         let plan = Plan::new(&families, &self.replicas()?)?;
         for family in plan.adopt {
-            let horizon = horizons.remove(&family).unwrap_or_default();
-            let opened = self.shard_of(family, horizon)?;
+            let obsolete = found.remove(&family).unwrap_or_default();
+            let opened = self.shard_of(family, obsolete)?;
             let hidden = self.get_node_record(&hidden::record_name(family.shard))?;
             opened.recall_hidden(&hidden.unwrap_or_default());
             self.shards.write().insert(family.shard, Arc::new(opened));
@@ -128,7 +128,7 @@ impl RocksEngine {
 
     /// Drops a family. RocksDB keeps its files while any handle to it exists. A family that cannot
     /// be dropped now is dropped when the database is next opened.
-    fn drop_family(&self, family: Family) {
+    pub(super) fn drop_family(&self, family: Family) {
         if let Err(error) = self.database.drop_cf(&family.to_string()) {
             tracing::warn!(%family, %error, "cannot drop a column family");
         }
@@ -168,21 +168,22 @@ impl RocksEngine {
         Ok(imported)
     }
 
-    fn create_family(
+    pub(super) fn create_family(
         &self,
         family: Family,
         create: impl FnOnce(&str, &rocksdb::Options) -> Result<(), rocksdb::Error>,
     ) -> Result<RocksShard, StoreError> {
-        let horizon = Arc::new(Horizon::default());
-        let options = self.tuning.shard_family(Arc::clone(&self.rules), Arc::clone(&horizon))?;
+        let obsolete = Arc::new(Obsolete::default());
+        let options = self.tuning.shard_family(Arc::clone(&self.rules), Arc::clone(&obsolete))?;
         create(&family.to_string(), &options)
             .map_err(|error| StoreError::from_rocks(&error, "creating a shard", family.shard))?;
-        self.shard_of(family, horizon)
+        self.shard_of(family, obsolete)
     }
 
-    fn shard_of(&self, family: Family, horizon: Arc<Horizon>) -> Result<RocksShard, StoreError> {
-        RocksShard::new(family, (&self.writer, &self.tuning), Arc::clone(&self.rules), horizon)
-            .ok_or(StoreError::NoSuchShard { shard: family.shard })
+    fn shard_of(&self, family: Family, obsolete: Arc<Obsolete>) -> Result<RocksShard, StoreError> {
+        let rules = Arc::clone(&self.rules);
+        let opened = RocksShard::new(family, (&self.writer, &self.tuning), rules, obsolete);
+        opened.ok_or(StoreError::NoSuchShard { shard: family.shard })
     }
 
     fn remove_staging(&self) -> io::Result<()> {

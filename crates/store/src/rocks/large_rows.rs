@@ -61,13 +61,18 @@ impl RecentRows {
 }
 
 impl RowSize {
-    /// Changes the options of a shard. Those for small rows are RocksDB's defaults.
+    /// Changes the options of a shard. Those for small rows are the ones that it is opened with.
     pub(super) fn apply(self, shard: &RocksShard) {
+        // RocksDB does not validate this change, and crashes if only the filter is partitioned.
         let (files, base_bytes, index) = match self {
-            Self::Small => ("4", "256M", "{index_type=kBinarySearch}"),
+            Self::Small => {
+                ("4", "256M", "{index_type=kTwoLevelIndexSearch;partition_filters=true}")
+            }
             // With the first key of each block in the index, a seek reads only the block that it
             // returns, rather than one large block from each file.
-            Self::Large => ("32", "1G", "{index_type=kBinarySearchWithFirstKey}"),
+            Self::Large => {
+                ("32", "1G", "{index_type=kBinarySearchWithFirstKey;partition_filters=false}")
+            }
         };
         let options = [
             ("level0_file_num_compaction_trigger", files),

@@ -18,7 +18,8 @@ use crate::batch::{Pending, ShardBatch};
 use crate::claim::Claim;
 use crate::engine::{Durability, Engine, MemoryUsage, ShardEngine, WriteStall};
 use crate::error::StoreError;
-use crate::retention::{Horizon, RetentionRules};
+use crate::retention::RetentionRules;
+use crate::slots::SlotFilter;
 
 mod backpressure;
 mod cursor;
@@ -35,10 +36,12 @@ mod old_versions;
 mod open_files;
 mod options;
 mod page_cache;
+mod prepared;
 mod reclaim;
 mod resumable;
 mod row_cache;
 mod shard;
+mod split;
 mod steps;
 mod strata;
 mod survey;
@@ -49,8 +52,10 @@ mod wal_check;
 pub use options::{IfMissing, RocksOptions};
 pub use shard::RocksShard;
 
+use filter::Obsolete;
 use generation::{Family, Generation};
 use options::Tuning;
+use prepared::PreparedSplit;
 use wal::{CheckMode, WriteAheadLog};
 
 pub(crate) use open_files::{DatabaseRole, FileShare};
@@ -106,6 +111,7 @@ const NODE_FAMILY: &str = "node";
 pub struct RocksEngine {
     // Declared before the database, so that no handle outlives it.
     shards: RwLock<BTreeMap<ShardId, Arc<RocksShard>>>,
+    prepared: PreparedSplit,
     database: Arc<OpenDatabase>,
     tuning: Arc<Tuning>,
     rules: Arc<RetentionRules>,
@@ -167,14 +173,14 @@ impl RocksEngine {
         let mut database_options =
             tuning.database(page_cache::with_file_system(resumable_options()?)?);
         database_options.set_paranoid_checks(checks == CheckMode::Strict);
-        let mut horizons = BTreeMap::new();
+        let mut shards = BTreeMap::new();
         let mut families = Vec::new();
         for name in existing_families(&database_options, path)? {
             let family_options = match Family::parse(&name) {
                 Some(family) => {
-                    let horizon = Arc::new(Horizon::default());
-                    horizons.insert(family, Arc::clone(&horizon));
-                    tuning.shard_family(Arc::clone(&rules), horizon)?
+                    let obsolete = Arc::new(Obsolete::default());
+                    shards.insert(family, Arc::clone(&obsolete));
+                    tuning.shard_family(Arc::clone(&rules), obsolete)?
                 }
                 None => tuning.plain_family(),
             };
@@ -192,10 +198,11 @@ impl RocksEngine {
             _files: FileShare::new(DatabaseRole::Data, Arc::clone(&database)),
             database,
             generations: Mutex::default(),
+            prepared: PreparedSplit::default(),
             resumption: Resumption::default(),
             waiting_writes: AtomicUsize::new(0),
         };
-        engine.settle(horizons)?;
+        engine.settle(shards)?;
         Ok(engine)
     }
 
@@ -281,6 +288,23 @@ impl Engine for RocksEngine {
         Ok(self.import(shard, from)?)
     }
 
+    fn prepare_split(&self, parent: ShardId, children: [ShardId; 2]) -> Result<(), StoreError> {
+        self.prepare(parent, children)
+    }
+
+    fn end_split(&self, parent: ShardId) {
+        self.end_preparation(parent);
+    }
+
+    fn derive_shard(
+        &self,
+        shards: (ShardId, ShardId),
+        filter: SlotFilter,
+        records: ShardBatch,
+    ) -> Result<(), StoreError> {
+        self.derive(shards, filter, records)
+    }
+
     fn remove_shard(&self, shard: ShardId) -> Result<(), StoreError> {
         self.remove(shard)
     }
@@ -308,7 +332,9 @@ impl Engine for RocksEngine {
         let writes: Vec<_> = opened()
             .map(|(shard, batch)| (shard.rows().begin(batch), shard.segments.begin(batch)))
             .collect();
+        self.prepared.note(batches);
         let written = self.writer.write(&filled, durability);
+        self.prepared.note(batches);
         writes.into_iter().for_each(|(rows, _segments)| rows.end(&written));
         if durability == Durability::Volatile {
             opened().for_each(|(shard, _)| shard.note_volatile());

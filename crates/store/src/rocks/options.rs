@@ -11,11 +11,11 @@ use rocksdb::{
 
 use crate::engine::MemoryUsage;
 use crate::error::StoreError;
-use crate::retention::{Horizon, RetentionRules};
+use crate::retention::RetentionRules;
 use crate::row;
 use crate::segments::SegmentCache;
 
-use super::filter::ExpiryFilterFactory;
+use super::filter::{ExpiryFilterFactory, Obsolete};
 use super::large_rows;
 use super::memtable::btree_options;
 use super::open_files::DatabaseRole;
@@ -173,7 +173,7 @@ impl Tuning {
     pub(crate) fn shard_family(
         &self,
         rules: Arc<RetentionRules>,
-        horizon: Arc<Horizon>,
+        obsolete: Arc<Obsolete>,
     ) -> Result<Options, StoreError> {
         let mut options = self.family(btree_options()?);
         options.set_level_zero_slowdown_writes_trigger(large_rows::SLOWDOWN_FILES);
@@ -181,7 +181,7 @@ impl Tuning {
         options.set_merge_operator_associative("breccia.monoid.v1", |_key, present, operands| {
             row::merge_states(present.into_iter().chain(operands.iter()))
         });
-        options.set_compaction_filter_factory(ExpiryFilterFactory::new(rules, horizon));
+        options.set_compaction_filter_factory(ExpiryFilterFactory::new(rules, obsolete));
         options.set_memtable_whole_key_filtering(true);
         options.set_memtable_prefix_bloom_ratio(self.next_filter_ratio());
         options.set_max_successive_merges(SUCCESSIVE_MERGES_MAX);

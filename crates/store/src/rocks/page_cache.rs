@@ -9,6 +9,7 @@ use std::sync::Once;
 
 use rocksdb::Options;
 
+use crate::engine::Cursor;
 use crate::error::StoreError;
 
 unsafe extern "C" {
@@ -30,4 +31,41 @@ pub(super) fn without_waiting<T>(read: impl FnOnce() -> T) -> Option<T> {
     breccia_forbid_waiting();
     let result = read();
     (!breccia_allow_waiting()).then_some(result)
+}
+
+/// A cursor that ends with an error where it would have to wait for the disk.
+pub(super) struct WithoutWaiting<'c>(pub(super) Box<dyn Cursor + 'c>);
+
+impl Cursor for WithoutWaiting<'_> {
+    fn seek(&mut self, key: &[u8]) {
+        without_waiting(|| self.0.seek(key));
+    }
+
+    fn seek_for_prev(&mut self, key: &[u8]) {
+        without_waiting(|| self.0.seek_for_prev(key));
+    }
+
+    fn seek_to_first(&mut self) {
+        without_waiting(|| self.0.seek_to_first());
+    }
+
+    fn seek_to_last(&mut self) {
+        without_waiting(|| self.0.seek_to_last());
+    }
+
+    fn next(&mut self) {
+        without_waiting(|| self.0.next());
+    }
+
+    fn prev(&mut self) {
+        without_waiting(|| self.0.prev());
+    }
+
+    fn item(&self) -> Option<(&[u8], &[u8])> {
+        self.0.item()
+    }
+
+    fn status(&self) -> Result<(), StoreError> {
+        self.0.status()
+    }
 }

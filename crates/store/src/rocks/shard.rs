@@ -2,30 +2,34 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use breccia_types::{ShardId, Timestamp};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rocksdb::{BoundColumnFamily, ReadOptions, ReadTier, SnapshotWithThreadMode};
+use rocksdb::{BoundColumnFamily, ReadOptions, ReadTier, SnapshotWithThreadMode, WriteBatch};
 
 use crate::batch::{Pending, ShardBatch};
-use crate::engine::{Bounds, Cursor, Lookup, Reader, ShardEngine, Usage};
+use crate::engine::{Bounds, Cursor, Durability, Lookup, Reader, ShardEngine, Usage};
 use crate::error::StoreError;
 use crate::export::Checksums;
-use crate::retention::{Horizon, RetentionRules};
+use crate::lazy::FailedCursor;
+use crate::retention::RetentionRules;
 use crate::row;
 use crate::segments::{Segments, ShardSegments};
+use crate::slots::{self, SlotFilter};
 
 use super::cursor::RocksCursor;
 use super::export::{LEVELS, count_of};
+use super::filter::Obsolete;
 use super::generation::Family;
 use super::hidden::HiddenBytes;
 use super::large_rows::RecentRows;
 use super::levels::Levels;
 use super::old_versions::OldVersions;
 use super::options::Tuning;
-use super::page_cache::without_waiting;
+use super::page_cache::{WithoutWaiting, without_waiting};
 use super::reclaim::{DeletedRanges, Expiries};
 use super::row_cache::{RowLookup, ShardRowCache};
 use super::steps::{LastFile, steps};
@@ -75,7 +79,9 @@ pub struct RocksShard {
     deleted: Mutex<DeletedRanges>,
     hidden: Mutex<HiddenBytes>,
     old_versions: OldVersions,
-    horizon: Arc<Horizon>,
+    obsolete: Arc<Obsolete>,
+    /// Set once the slot filter has been read from the shard.
+    has_read_filter: OnceLock<()>,
 }
 
 impl RocksShard {
@@ -83,7 +89,7 @@ impl RocksShard {
         name: Family,
         (log, tuning): (&Arc<WriteAheadLog>, &Arc<Tuning>),
         rules: Arc<RetentionRules>,
-        horizon: Arc<Horizon>,
+        obsolete: Arc<Obsolete>,
     ) -> Option<Self> {
         let database = log.database();
         let family = database.cf_handle(&name.to_string())?;
@@ -118,7 +124,8 @@ impl RocksShard {
             deleted: Mutex::default(),
             hidden: Mutex::new(HiddenBytes::new()),
             old_versions: OldVersions::new(rules),
-            horizon,
+            obsolete,
+            has_read_filter: OnceLock::new(),
         })
     }
 
@@ -212,7 +219,53 @@ impl RocksShard {
         }
     }
 
+    /// Returns the filter that hides the rows of other slots, unless the shard is trimmed. Call this
+    /// before reading rows, because they may be trimmed at any time.
+    ///
+    /// The filter is read on first use, so that a damaged file affects only this shard.
+    pub(super) fn filter(&self) -> Result<Option<Arc<SlotFilter>>, StoreError> {
+        if self.has_read_filter.get().is_none() {
+            let stored = self.get_unfiltered(slots::RECORD, &self.full)?;
+            let filter = stored.map(|stored| SlotFilter::decode(&stored)).transpose()?;
+            self.has_read_filter.get_or_init(|| self.obsolete.slots.store(filter.map(Arc::new)));
+        }
+        Ok(self.obsolete.slots.load().as_ref().map(Arc::clone))
+    }
+
+    pub(super) fn set_filter(&self, filter: Option<SlotFilter>) {
+        self.has_read_filter.get_or_init(|| ());
+        self.obsolete.slots.store(filter.map(Arc::new));
+    }
+
+    /// Deletes a record that no reader sees, bypassing the write-ahead log.
+    pub(super) fn delete_unlogged(&self, key: &[u8]) -> Result<(), StoreError> {
+        let mut write = WriteBatch::default();
+        write.delete_cf(&self.family, key);
+        self.log.write(&write, Durability::Volatile)
+    }
+
+    fn cursor_with(&self, options: ReadOptions, bounds: Bounds) -> Box<dyn Cursor + '_> {
+        let Self { name, database, family, .. } = self;
+        match self.filter() {
+            Ok(filter) => Box::new(
+                RocksCursor::new(name.shard, database, family, options, bounds).with_filter(filter),
+            ),
+            Err(error) => Box::new(FailedCursor(error)),
+        }
+    }
+
     fn get_with(&self, key: &[u8], options: &ReadOptions) -> Result<Option<Bytes>, StoreError> {
+        match self.filter()? {
+            Some(filter) if filter.hides(key) => Ok(None),
+            _ => self.get_unfiltered(key, options),
+        }
+    }
+
+    fn get_unfiltered(
+        &self,
+        key: &[u8],
+        options: &ReadOptions,
+    ) -> Result<Option<Bytes>, StoreError> {
         disable_perf_counters();
         self.database
             .get_pinned_cf_opt(&self.family, key, options)
@@ -225,11 +278,14 @@ impl RocksShard {
         keys: &[Vec<u8>],
         options: &ReadOptions,
     ) -> Result<Vec<Option<Bytes>>, StoreError> {
+        let filter = self.filter()?;
         self.database
             .batched_multi_get_cf_opt(&self.family, keys.iter(), false, options)
             .into_iter()
-            .map(|found| {
+            .zip(keys)
+            .map(|(found, key)| {
                 found
+                    .map(|value| value.filter(|_| !filter.as_ref().is_some_and(|it| it.hides(key))))
                     .map(|value| value.map(|value| Bytes::copy_from_slice(&value)))
                     .map_err(|error| self.error(&error, "read"))
             })
@@ -270,8 +326,7 @@ impl Reader for RocksShard {
     }
 
     fn cursor(&self, bounds: Bounds) -> Box<dyn Cursor + '_> {
-        let options = ReadOptions::default();
-        Box::new(RocksCursor::new(self.name.shard, &self.database, &self.family, options, bounds))
+        self.cursor_with(ReadOptions::default(), bounds)
     }
 }
 
@@ -334,14 +389,16 @@ impl ShardEngine for RocksShard {
     fn uncached_cursor(&self, bounds: Bounds) -> Box<dyn Cursor + '_> {
         let mut options = ReadOptions::default();
         options.fill_cache(false);
-        Box::new(RocksCursor::new(self.name.shard, &self.database, &self.family, options, bounds))
+        self.cursor_with(options, bounds)
     }
 
     fn cached_cursor(&self, bounds: Bounds) -> Box<dyn Cursor + '_> {
         let mut options = ReadOptions::default();
-        options.set_read_tier(ReadTier::BlockCache);
         options.set_max_skippable_internal_keys(SKIPPED_AT_ONCE_MAX);
-        Box::new(RocksCursor::new(self.name.shard, &self.database, &self.family, options, bounds))
+        match without_waiting(|| self.cursor_with(options, bounds)) {
+            Some(cursor) => Box::new(WithoutWaiting(cursor)),
+            None => Box::new(FailedCursor(StoreError::Overtaken { shard: self.name.shard })),
+        }
     }
 
     fn usage(&self) -> Usage {
@@ -356,7 +413,7 @@ impl ShardEngine for RocksShard {
     }
 
     fn advance_horizon(&self, to: Timestamp) {
-        self.horizon.advance(to);
+        self.obsolete.horizon.advance(to);
     }
 
     fn expires_between(&self, from: Timestamp, to: Timestamp) -> bool {
@@ -397,6 +454,18 @@ impl ShardEngine for RocksShard {
         if may_hide_much { vec![Bounds::all()] } else { Vec::new() }
     }
 
+    fn is_trimmed(&self) -> bool {
+        self.filter().is_ok_and(|filter| filter.is_none())
+    }
+
+    fn trim(&self, may_continue: &dyn Fn() -> bool) -> Result<(), StoreError> {
+        self.trim_files(may_continue)
+    }
+
+    fn sample_keys(&self) -> Result<Vec<(Vec<u8>, u64)>, StoreError> {
+        self.sample_files()
+    }
+
     fn has_deletions(&self) -> bool {
         self.has_deletions.load(Ordering::Relaxed)
     }
@@ -407,7 +476,7 @@ impl ShardEngine for RocksShard {
         if *range == Bounds::all() {
             self.has_deletions.store(false, Ordering::Relaxed);
             self.hidden.lock().on_compaction();
-            self.expiries.lock().forget_expired(self.horizon.get());
+            self.expiries.lock().forget_expired(self.obsolete.horizon.get());
         }
         let failures = flush::background_failures(&self.database);
         for Bounds { lower, upper } in steps(range, self.last_files()) {
@@ -475,7 +544,6 @@ impl Reader for RocksSnapshot<'_> {
     }
 
     fn cursor(&self, bounds: Bounds) -> Box<dyn Cursor + '_> {
-        let RocksShard { name, database, family, .. } = self.shard;
-        Box::new(RocksCursor::new(name.shard, database, family, self.options(), bounds))
+        self.shard.cursor_with(self.options(), bounds)
     }
 }

@@ -9,6 +9,7 @@ mod network;
 mod node;
 mod overview;
 mod recovery;
+mod splits;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};

@@ -14,6 +14,7 @@ use std::time::Duration;
 use breccia_node::LeadError;
 use breccia_service::commit::later::{LaterCall, LaterId, first};
 use breccia_service::commit::{self, CallName, Commit, Committed, Lane};
+use breccia_service::split;
 use breccia_store::StoreError;
 use breccia_types::id::digest;
 use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
@@ -301,7 +302,10 @@ impl LaneState {
 
     /// Sends a scheduled call to another shard.
     async fn send(&self, id: LaterId, slot: Slot, call: Call) -> Result<Bytes, RequestError> {
-        let of = [&self.lead.shard().get().to_be_bytes()[..], &id.as_bytes()].concat();
+        // The name stays the same across splits, because an earlier attempt may have succeeded.
+        let origin = self.read(split::origin).await.map_err(|_| super::LOST)?;
+        let origin = origin.unwrap_or(self.lead.shard());
+        let of = [&origin.get().to_be_bytes()[..], &id.as_bytes()].concat();
         let name = CallName::new(RequestId::new(digest(&of)), &call.request);
         let by = CalledBy::service_at(&self.lead.node()?);
         let asked = Call::encode_all(&[Call { name: Some(name), by, ..call }]);

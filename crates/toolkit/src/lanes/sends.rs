@@ -82,8 +82,9 @@ async fn deliver_all(shared: &Arc<LaneState>) -> Result<(), LeadError> {
             outbox.revisit_all();
         }
         let (now, placement) = (shared.now()?, shared.lead.node()?.placement());
+        let own = shared.lead.shard();
         let planning = shared.read(move |work| {
-            let plan = outbox.plan(work, now, |slot| placement.shard_of(slot))?;
+            let plan = outbox.plan(work, now, |slot| placement.shard_of_seen_by(own, slot))?;
             let replies = plan.batches.iter().map(|batch| last_replies(work, batch));
             let replies = replies.collect::<Result<Vec<_>, _>>()?;
             Ok((outbox, plan, replies))
@@ -180,7 +181,7 @@ impl LaneState {
         let mut tasks = Vec::new();
         for delivery in deliveries.into_iter().map(Arc::new) {
             let slot = delivery.slot();
-            if placement.shard_of(slot) != self.lead.shard() {
+            if placement.shard_of_seen_by(self.lead.shard(), slot) != self.lead.shard() {
                 return Err(self.unavailable(format!("slot {slot} is in another shard")));
             }
             let task = |at| (slot, Task::Send { delivery: Arc::clone(&delivery), at, origin });

@@ -10,7 +10,7 @@ use std::time::Duration;
 use breccia_node::{IndexProgress, Node, NodeConfig, Severity};
 use breccia_service::upgrade::put_level;
 use breccia_store::{Durability, Engine, IfMissing, RocksEngine, RocksOptions, ShardBatch};
-use breccia_testkit::cluster::{SHARDS, single, voting};
+use breccia_testkit::cluster::{SHARDS, single, split_all, trimmed, voting};
 use breccia_testkit::waiting::wait_until;
 use breccia_toolkit::limits::INDEX_STEP_ROWS;
 use breccia_toolkit::{
@@ -18,7 +18,7 @@ use breccia_toolkit::{
     Services, Snapshot, Tables, Transaction,
 };
 use breccia_types::kv::Scan;
-use breccia_types::{Level, Partition as Rule};
+use breccia_types::{Level, Partition as Rule, ShardId};
 use prost::Message;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -343,5 +343,26 @@ async fn an_index_from_before_the_upgrade_stays_readable_until_it_is_repaired() 
     let member = restart(member, with_index()).await;
     wait_until("the index is repaired", async || progress(&member.node).await.is_ready()).await;
     assert_eq!(audit(&member.calls).await, Audit { entries: 2 * GROUPS, wrong: 0 });
+    member.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_index_from_before_the_upgrade_keeps_its_entries_when_its_shards_are_split() {
+    let member = alone(with_index(), before_the_upgrade().await).await;
+    set_all(&member.calls, (0, 5), 13).await;
+    let early = member.node.split(ShardId::new(0), None).await.expect_err("is rejected");
+    assert!(early.to_string().contains("breccia upgrade finish"), "{early}");
+
+    member.node.finish_upgrade().await.expect("finishes");
+    wait_until("the index has its true partition rule", async || {
+        let index = member.node.table_now("by_due").await.expect("exists");
+        index.options.partition == Rule::SECOND_COMPONENT
+    })
+    .await;
+    split_all(&member.node).await;
+    assert_eq!(audit(&member.calls).await, Audit { entries: 5 * GROUPS, wrong: 0 });
+    set_all(&member.calls, (3, 4), 14).await;
+    trimmed(&member.node).await;
+    assert_eq!(audit(&member.calls).await, Audit { entries: 7 * GROUPS, wrong: 0 });
     member.node.shutdown().await;
 }

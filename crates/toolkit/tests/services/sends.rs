@@ -4,6 +4,7 @@ mod mail;
 
 use std::time::{Duration, Instant};
 
+use breccia_testkit::cluster::{split_all, trimmed};
 use breccia_testkit::waiting::{PATIENCE, wait_until};
 use breccia_toolkit::{CallError, CallFilter, CallState, Caller, Calls, PendingCall};
 use breccia_types::RequestId;
@@ -74,6 +75,49 @@ async fn sends_and_scheduled_calls_arrive_once_and_in_order_while_leaders_change
     for (to, sent) in senders.into_iter().map(|sender| sender.expect("posts")) {
         assert!(!sent.is_empty());
         assert_eq!(received(&members[0].calls, &to).await, sent, "at {to}");
+    }
+    shut_down(&members).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sends_timers_and_waiting_calls_take_effect_once_while_shards_are_split() {
+    let faults = Faults::default();
+    let members = cluster_with(3, || service(&faults, "Receive")).await;
+    let (node, calls) = (&members[0].node, &members[1].calls);
+    // These are still pending at every split.
+    faults.add("unavailable");
+    let held = (0..16).map(|key| format!("held {key}"));
+    for key in held.clone() {
+        post(calls, letter(&key, &format!("to {key}"), "send", &["unavailable"])).await;
+    }
+    let (stop, stopped) = tokio::sync::watch::channel(false);
+    let sending = (0..12).map(async |sender| {
+        let (from, to, mut sent) = (format!("from {sender}"), format!("to {sender}"), Vec::new());
+        let (method, how) =
+            [("Post", "send"), ("Post", "schedule"), ("PostAndWait", "send")][sender % 3];
+        while !*stopped.borrow() {
+            sent.push(sent.len().to_string());
+            let letter = letter(&from, &to, how, &[&sent[sent.len() - 1]]);
+            call(calls, method, &letter, Caller::default()).await.expect("posts");
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        (to, sent)
+    });
+    let splitting = async {
+        split_all(node).await;
+        trimmed(node).await;
+        stop.send_replace(true);
+    };
+    let (senders, ()) = tokio::join!(join_all(sending), splitting);
+    wait_until("only the held sends are left", async || pending(calls).await.len() == 16).await;
+    faults.remove("unavailable");
+    retry_all(calls).await;
+    drained(calls).await;
+    for (to, sent) in senders {
+        assert_eq!(received(calls, &to).await, sent, "at {to}");
+    }
+    for key in held {
+        assert_eq!(received(calls, &format!("to {key}")).await, ["unavailable"]);
     }
     shut_down(&members).await;
 }

@@ -31,7 +31,7 @@ impl BackupSettings {
         Ok(Self {
             url: settings.backup_url.clone(),
             key: settings.backup_key.clone(),
-            bytes_per_second: parse_bandwidth(&settings.backup_bandwidth()?)?,
+            bytes_per_second: parse_bandwidth("--backup-bandwidth", &settings.backup_bandwidth()?)?,
         })
     }
 
@@ -55,12 +55,12 @@ pub(crate) fn open_store(
     Ok((location, key.map_err(|error| Failure::usage(format!("--backup-key: {error}")))?))
 }
 
-fn parse_bandwidth(text: &str) -> Result<Option<u64>, Failure> {
+pub(super) fn parse_bandwidth(flag: &str, text: &str) -> Result<Option<u64>, Failure> {
     match parse_size(text.strip_suffix("/s").unwrap_or(text)) {
         _ if text == "unlimited" => Ok(None),
         Ok(bytes @ 1..) => Ok(Some(bytes)),
         _ => Err(Failure::usage(format!(
-            "--backup-bandwidth {text:?}: use a size per second, such as 64MiB/s, or unlimited"
+            "{flag} {text:?}: use a size per second, such as 64MiB/s, or unlimited"
         ))),
     }
 }
@@ -71,11 +71,11 @@ mod tests {
 
     #[test]
     fn a_bandwidth_is_a_positive_size_per_second_or_unlimited() {
-        assert_eq!(parse_bandwidth("64MiB/s").ok(), Some(Some(64 << 20)));
-        assert_eq!(parse_bandwidth("1g").ok(), Some(Some(1 << 30)));
-        assert_eq!(parse_bandwidth("unlimited").ok(), Some(None));
+        assert_eq!(parse_bandwidth("--rate", "64MiB/s").ok(), Some(Some(64 << 20)));
+        assert_eq!(parse_bandwidth("--rate", "1g").ok(), Some(Some(1 << 30)));
+        assert_eq!(parse_bandwidth("--rate", "unlimited").ok(), Some(None));
         for text in ["0", "0MiB/s", "fast", "1g/h", ""] {
-            assert!(parse_bandwidth(text).is_err(), "{text}");
+            assert!(parse_bandwidth("--rate", text).is_err(), "{text}");
         }
     }
 }

@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use breccia_node::FsyncPolicy;
-use breccia_types::limits::{QUERY_DISK_BYTES_DEFAULT, REPLICAS_DEFAULT, SHARDS_DEFAULT};
+use breccia_types::limits::{
+    COPY_BYTES_PER_SECOND_DEFAULT, QUERY_DISK_BYTES_DEFAULT, REPLICAS_DEFAULT, SHARDS_DEFAULT,
+};
 use clap::Args;
 use serde::Deserialize;
 
@@ -124,7 +126,7 @@ settings! {
     #[arg(value_name = "KIND")]
     membership: Option<MembershipChoice>, default = "gossip";
 
-    /// The number of shards of a new cluster; it cannot be changed later
+    /// The number of shards with which a new cluster begins; they are split as it grows
     #[arg(value_name = "N")]
     shards: Option<u32>, default_note = SHARDS_DEFAULT;
 
@@ -187,6 +189,11 @@ settings! {
     /// The rate at which this node sends backups, such as 200MiB/s, or `unlimited`
     #[arg(value_name = "RATE")]
     backup_bandwidth: Option<String>, default = "64MiB/s";
+
+    /// The rate at which this node sends copies of shards to other nodes, such as 500MiB/s, or
+    /// `unlimited`
+    #[arg(value_name = "RATE")]
+    copy_bandwidth: Option<String>, default = format!("{}MiB/s", COPY_BYTES_PER_SECOND_DEFAULT >> 20);
 
     /// The log filter, such as info or breccia_node=debug
     #[arg(value_name = "FILTER")]
@@ -271,7 +278,7 @@ mod tests {
             ("data", "does not exist [env: BRECCIA_DATA]"),
             ("resp-keys", "combine the results [env: BRECCIA_RESP_KEYS] [default: cluster]"),
             ("join", "cluster [env: BRECCIA_JOIN, separated by commas]"),
-            ("shards", "later [env: BRECCIA_SHARDS] [default: 8]"),
+            ("shards", "grows [env: BRECCIA_SHARDS] [default: 8]"),
         ] {
             let argument = command.get_arguments().find(|it| it.get_long() == Some(flag));
             let help = argument.and_then(clap::Arg::get_help).expect(flag).to_string();

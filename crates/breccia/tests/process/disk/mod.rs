@@ -79,6 +79,7 @@ impl Disk {
     /// Goes on with the notes of a node that was killed, or notes what is there, all of it
     /// durable.
     fn begin_notes(&self) {
+        fs::remove_file(self.notes.path().join("countdown")).ok();
         let path = self.notes.path().join("journal");
         let journal = fs::read_to_string(&path).unwrap_or_else(|_| self.note_all());
         fs::write(path, journal + "start\n").expect("writes");
@@ -120,6 +121,13 @@ impl Disk {
     pub(crate) fn changes(&self) -> usize {
         let journal = fs::read_to_string(self.notes.path().join("journal")).expect("reads");
         journal.lines().count()
+    }
+
+    /// Makes the node kill itself after this many further changes.
+    pub(crate) fn kill_after(&self, changes: usize) {
+        let [draft, countdown] = ["draft", "countdown"].map(|name| self.notes.path().join(name));
+        fs::write(&draft, vec![0; changes]).expect("writes");
+        fs::rename(draft, countdown).expect("renames");
     }
 
     /// Compares the notes with what is there: a call of which they do not know would make every

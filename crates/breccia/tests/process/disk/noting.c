@@ -4,12 +4,15 @@
 // names, each sync and each cut, in their order; files and folders are told by their inodes. Its
 // folder `files` gets a link to each file that is made, so that no file is gone for good, and no
 // inode is used twice. System calls are made directly: nothing here may wait for the loader.
+//
+// While there is a file `countdown`, the node is killed after as many notes as that file has bytes.
 
 #define _GNU_SOURCE
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
 #include <pthread.h>
+#include <signal.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -55,6 +58,11 @@ __attribute__((format(printf, 1, 2))) static void note(const char *format, ...) 
   int length = vsnprintf(line, sizeof line, format, values);
   va_end(values);
   if (syscall(SYS_write, journal, line, length) != length) give_up("the journal");
+
+  static _Atomic off_t counted;
+  struct stat countdown;
+  path_of_notes(line, "countdown");
+  if (!stat(line, &countdown) && ++counted >= countdown.st_size) kill(getpid(), SIGKILL);
 }
 
 static int is_regular(int file, struct stat *about) {

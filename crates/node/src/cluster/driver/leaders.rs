@@ -123,8 +123,15 @@ mod tests {
         let [own, other] = [1, 2].map(|id| (ReplicaId::new(id), NodeId::new(id)));
         let members = MembersSeen { version: (1, 1), voters: vec![own, other], learners: vec![] };
         let answering = vec![(other.0, 0)];
-        let seen =
-            LedShard { shard, replica: own.0, term: 1, members, is_changing: false, answering };
+        let seen = LedShard {
+            shard,
+            replica: own.0,
+            term: 1,
+            members,
+            is_changing: false,
+            answering,
+            bytes: 0,
+        };
         let led = BTreeMap::from([(shard, (own.1, seen))]);
         for (is_fit, is_read_only, has_failed, is_moved) in [
             (true, false, false, false),

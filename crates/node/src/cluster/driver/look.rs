@@ -10,12 +10,12 @@ use breccia_ring::{
     Weight,
 };
 use breccia_service::meta::{ClusterState, PlacementOf};
-use breccia_types::{KeysHeld, Member, MemberStatus, NodeId, ReplicaId, ShardId};
+use breccia_types::{KeysHeld, Level, Member, MemberStatus, NodeId, ReplicaId, ShardId};
 use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::Driver;
-use crate::cluster::control::{Answer, Ask, LedShard, MembersSeen};
+use crate::cluster::control::{Answer, Ask, LedShard, MembersSeen, StorageReport};
 
 /// How long a node may take to report the shards that it leads.
 const REPORT_WITHIN: Duration = Duration::from_secs(1);
@@ -24,6 +24,8 @@ const REPORT_WITHIN: Duration = Duration::from_secs(1);
 const REPLACED_AFTER: Duration = Duration::from_secs(5);
 /// The maximum number of voters in the meta shard. Additional nodes follow it as learners.
 const META_VOTERS_MAX: usize = 5;
+/// Replicas are balanced by their sizes once a shard has this many bytes, or has been split.
+const LARGE_SHARD_BYTES: u64 = 1 << 30;
 
 /// The state that the driver keeps between rounds, for as long as this node leads the meta shard.
 #[derive(Default)]
@@ -34,6 +36,10 @@ pub(super) struct Watch {
     answered: BTreeMap<NodeId, Instant>,
     /// The shards whose leadership transfer failed, with the time of the failure.
     pub(super) unmoved: BTreeMap<ShardId, Instant>,
+    /// When the next split may be attempted, after one has failed.
+    pub(super) split_from: Option<Instant>,
+    /// The size that each shard's leader last reported.
+    bytes: BTreeMap<ShardId, u64>,
 }
 
 /// The driver's view of the cluster in one round: the nodes' reports and the conclusions from them.
@@ -64,6 +70,16 @@ pub(super) struct Look {
     pub(super) damaged: BTreeSet<(ShardId, ReplicaId)>,
     /// The keys of the nodes that responded, except nodes that are registering a new node.
     pub(super) keys: BTreeMap<NodeId, KeysHeld>,
+    /// The free disk space above the reserve, for the nodes that reported it.
+    pub(super) free_bytes: BTreeMap<NodeId, u64>,
+    /// The replicas that have their data, among the children of unfinished splits.
+    pub(super) filled: BTreeSet<ReplicaId>,
+    /// The nodes that have untrimmed replicas.
+    pub(super) trimming: BTreeSet<NodeId>,
+    /// The shards of which a responding node has an untrimmed replica.
+    pub(super) untrimmed: BTreeSet<ShardId>,
+    /// The last known size of each shard.
+    pub(super) bytes: BTreeMap<ShardId, u64>,
 }
 
 /// The nodes' responses in one round.
@@ -77,6 +93,7 @@ struct Answers {
     read_only: BTreeSet<NodeId>,
     damaged: BTreeSet<(ShardId, ReplicaId)>,
     keys: BTreeMap<NodeId, KeysHeld>,
+    storage: BTreeMap<NodeId, StorageReport>,
 }
 
 impl Driver {
@@ -108,6 +125,7 @@ impl Answers {
             is_off_time,
             keys,
             is_registering,
+            storage,
         } = answer
         else {
             return;
@@ -118,6 +136,7 @@ impl Answers {
         } else {
             self.answering.insert(node)
         };
+        self.storage.insert(node, storage);
         self.damaged.extend(damaged);
         self.passed_over.extend((is_read_only || is_off_time).then_some(node));
         self.read_only.extend(is_read_only.then_some(node));
@@ -144,6 +163,8 @@ impl Watch {
         let heard = led.flat_map(|(_, led)| led.nodes_that_answer());
         let heard: BTreeSet<_> = heard.filter(|node| !answers.failed.contains(node)).collect();
         self.heard.extend(answering.chain(heard.iter().map(|node| (*node, now))));
+        self.bytes.extend(answers.led.iter().map(|(shard, (_, led))| (*shard, led.bytes)));
+        self.bytes.retain(|shard, _| state.placement.slot_range(*shard).is_some());
         self.heard.retain(|node, _| state.members.contains_key(node));
         self.answered.retain(|node, _| state.members.contains_key(node));
         heard
@@ -157,7 +178,9 @@ impl Look {
         watch: &Watch,
         (now, replace_after, heard): (Instant, Duration, &BTreeSet<NodeId>),
     ) -> Self {
-        let Answers { led, answering, passed_over, read_only, damaged, keys, .. } = answers;
+        let Answers { mut led, answering, passed_over, read_only, damaged, keys, storage, .. } =
+            answers;
+        led.retain(|shard, _| !state.placement.has_ended(*shard));
         let is_since = |of: &BTreeMap<NodeId, Instant>, node: NodeId, longest: Duration| {
             of.get(&node).is_some_and(|at| now.duration_since(*at) > longest)
         };
@@ -208,6 +231,18 @@ impl Look {
             passed_over,
             read_only,
             keys,
+            free_bytes: storage
+                .iter()
+                .filter_map(|(id, it)| Some((*id, it.spare_bytes?)))
+                .collect(),
+            filled: storage.values().flat_map(|it| &it.filled).copied().collect(),
+            untrimmed: storage.values().flat_map(|it| &it.untrimmed).copied().collect(),
+            trimming: storage
+                .iter()
+                .filter(|it| !it.1.untrimmed.is_empty())
+                .map(|it| *it.0)
+                .collect(),
+            bytes: watch.bytes.clone(),
             state,
         }
     }
@@ -245,7 +280,7 @@ impl Look {
         }
     }
 
-    /// The hash ring's assignment of shards to nodes.
+    /// The nodes that should hold each shard.
     pub(super) fn wanted(&self) -> Result<Assignment, RingError> {
         let away = [&self.lost, &self.draining, &self.unsettled];
         let open = |node: &NodeId| !away.iter().any(|nodes| nodes.contains(node));
@@ -261,7 +296,18 @@ impl Look {
             })
             .collect();
         let replicas = usize::from(self.state.settings.replicas);
-        Ok(HashRing::new(&nodes)?.assign_to(&self.state.placement, replicas))
+        let (ring, placement) = (HashRing::new(&nodes)?, &self.state.placement);
+        let is_small = self.bytes.values().all(|bytes| *bytes < LARGE_SHARD_BYTES);
+        // Nodes of earlier releases report no sizes, and would move the replicas back.
+        if self.state.level < Level::SPLITS || is_small && placement.split_count() == 0 {
+            return Ok(ring.assign_to(placement, replicas));
+        }
+        // A new shard still has the rows of its sibling, and may not have reported a size at all.
+        let bytes = |shard| match self.bytes.get(&shard) {
+            known if self.is_new(shard) => Some(known.map_or(0, |bytes| bytes / 2)),
+            known => known.copied(),
+        };
+        Ok(ring.balance(placement, replicas, bytes))
     }
 
     /// The nodes whose replicas must be removed from a placement.
@@ -313,7 +359,7 @@ impl LedShard {
 }
 
 impl MembersSeen {
-    pub(super) fn places(&self) -> Vec<ReplicaPlace> {
+    pub(crate) fn places(&self) -> Vec<ReplicaPlace> {
         let place = |role| {
             move |(replica, node): &(ReplicaId, NodeId)| ReplicaPlace {
                 replica: *replica,

@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_replication::raft::TrafficLimits;
 use breccia_ring::{Placement, Plan, Step};
 use breccia_service::meta::{ClusterState, PlacementOf};
 use breccia_types::{MemberStatus, NodeId, ReplicaId, RequestError, Right, ShardId};
@@ -49,7 +48,7 @@ pub struct MovePlan {
     pub replicas_min: usize,
     /// The bytes that would be copied, by the current sizes of the shards.
     pub copied_bytes: u64,
-    /// The time that the busiest sender needs for its copies at the rate limit of snapshots.
+    /// The time that the busiest sender needs for its copies at this node's rate limit.
     pub duration_min: Duration,
 }
 
@@ -109,19 +108,24 @@ impl LatestLook {
         *self.0.lock() = look;
     }
 
+    /// The view from the latest round, with the current state, which may have changed since.
+    pub(super) fn current(&self, cluster: &ClusterView) -> Result<Look, &'static str> {
+        let latest = self.0.lock().clone().zip(cluster.state());
+        let (look, state) = latest.ok_or("the placement driver is not running on its leader")?;
+        let draining = state.members.values().filter(|it| it.status == MemberStatus::Draining);
+        let draining = draining.map(|member| member.node).chain(look.replaced.iter().copied());
+        Ok(Look { draining: draining.collect(), state, ..Look::clone(&look) })
+    }
+
     /// Plans all moves that would follow a change. The sizes are left for the caller to fill in.
     pub(crate) fn preview(
         &self,
         cluster: &ClusterView,
         change: &PlannedChange,
     ) -> Result<MovePlan, String> {
-        let latest = self.0.lock().clone().zip(cluster.state());
-        let (look, state) = latest.ok_or("the placement driver is not running on its leader")?;
-        // The state may have changed since the round began.
-        let (mut look, mut state) = (Look::clone(&look), ClusterState::clone(&state));
-        let draining = state.members.values().filter(|it| it.status == MemberStatus::Draining);
-        look.draining = draining.map(|member| member.node).collect();
-        look.draining.extend(change.drain.union(&look.replaced));
+        let mut look = self.current(cluster)?;
+        let mut state = ClusterState::clone(&look.state);
+        look.draining.extend(&change.drain);
         state.settings.replicas = change.replicas.unwrap_or(state.settings.replicas);
         look.state = Arc::new(state);
         let plan = look.plan(PlacementOf::Shards, Plan::whole).map_err(|it| it.to_string())?;
@@ -192,8 +196,8 @@ impl Node {
             }
             plan.copied_bytes = sent.values().sum();
             let most = sent.into_values().max().unwrap_or_default();
-            plan.duration_min =
-                Duration::from_secs(most / TrafficLimits::default().bytes_per_second);
+            let rate = self.inner.storage.options.copy_bytes_per_second.max(1);
+            plan.duration_min = Duration::from_secs(most / rate);
             Ok(plan)
         })
     }

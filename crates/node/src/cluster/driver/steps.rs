@@ -8,6 +8,7 @@ use breccia_service::meta::{MetaReply, MetaWrite, PlacementOf};
 use breccia_types::{NodeId, ReplicaId, RequestError, ShardId};
 use futures::stream::{self, StreamExt};
 
+use super::copies::Copies;
 use super::leaders::Transfer;
 use super::look::{Look, real};
 use super::{CHANGE_WITHIN, CHANGES_AT_ONCE, Driver, Planned};
@@ -68,16 +69,18 @@ impl LedShard {
     /// Whether the replicas that a step promotes have caught up. Until then the leader would reject
     /// the change, possibly after a needless leadership transfer.
     fn has_filled(&self, step: &Step) -> bool {
-        let is_filled = |replica: &ReplicaId| {
-            self.answering
-                .iter()
-                .any(|(answering, lag)| answering == replica && *lag <= PROMOTE_LAG_MAX)
-        };
         match step {
-            Step::Promote { replicas, .. } => replicas.iter().all(is_filled),
-            Step::Replace { add, .. } => is_filled(add),
+            Step::Promote { replicas, .. } => replicas.iter().all(|it| self.has_caught_up(*it)),
+            Step::Replace { add, .. } => self.has_caught_up(*add),
             _ => true,
         }
+    }
+
+    /// Whether a replica is the leader, or responds and has nearly all of the log.
+    pub(super) fn has_caught_up(&self, replica: ReplicaId) -> bool {
+        let is_close =
+            |(other, lag): &(ReplicaId, u64)| *other == replica && *lag <= PROMOTE_LAG_MAX;
+        replica == self.replica || self.answering.iter().any(is_close)
     }
 }
 
@@ -149,7 +152,7 @@ impl Driver {
         let mut next = placement.clone();
         let mut asks = Vec::new();
         let mut asked = BTreeMap::new();
-        let mut handovers = Vec::new();
+        let (mut handovers, mut copies) = (Vec::new(), Copies::in_progress(look));
         for step in steps {
             let shard = real(of, step.shard());
             let Some((leader, led)) = look.led.get(&shard) else { continue };
@@ -158,7 +161,9 @@ impl Driver {
             }
             // A joining node responds as a member only once it knows its replica of the meta shard.
             if let (PlacementOf::Shards, Step::AddLearner { node, .. }) = (of, &step)
-                && !look.answering.contains(node)
+                && (!look.answering.contains(node)
+                    || look.postpones_move(shard)
+                    || !copies.admit([*leader, *node], led.bytes))
             {
                 continue;
             }
@@ -212,7 +217,7 @@ impl Driver {
 
     /// Replaces a placement if `next` differs from it. Returns whether the stored placement has
     /// changed.
-    async fn place(
+    pub(super) async fn place(
         &self,
         of: PlacementOf,
         from_epoch: u64,

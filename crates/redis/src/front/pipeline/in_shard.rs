@@ -200,20 +200,22 @@ impl Pipeline {
     ) -> Result<Bytes, ReplyError> {
         self.settle().await;
         let is_flush = spec.name == "script|flush";
-        let slots = match self.database.slot() {
-            Some(slot) if !is_flush => vec![slot],
-            _ => self
-                .front
-                .node
-                .placement()
-                .shards()
-                .map(|(_, slots)| Slot::from_crc(*slots.start()))
-                .collect(),
-        };
         let list = self.list_of(Mode::Single, spec, arguments, Slot::default());
         let in_slot = |slot| StringWrite::Commands(CommandList { slot, ..list.clone() });
+        let outcomes = loop {
+            let placement = self.front.node.placement();
+            let slots = match self.database.slot() {
+                Some(slot) if !is_flush => vec![slot],
+                _ => placement.shards().map(|(_, slots)| Slot::from_crc(*slots.start())).collect(),
+            };
+            let outcomes = self.front.node.write(slots.into_iter().map(in_slot).collect()).await;
+            // A command that waited for a split has reached only one of the children.
+            if self.front.node.placement().split_count() == placement.split_count() {
+                break outcomes;
+            }
+        };
         let mut replies = Vec::new();
-        for outcome in self.front.node.write(slots.into_iter().map(in_slot).collect()).await {
+        for outcome in outcomes {
             replies.push(Ran::of(Some(outcome))?.reply);
         }
         // The replies are equal, apart from the digits of EXISTS. A script must be in every shard.

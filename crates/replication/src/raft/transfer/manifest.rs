@@ -48,6 +48,7 @@ pub(super) enum Frame {
 /// The receiver's final response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Verdict {
+    /// The receiver has accepted an offer, or has installed the snapshot.
     Done,
     Refused(String),
 }

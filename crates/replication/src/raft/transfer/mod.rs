@@ -2,6 +2,9 @@
 //!
 //! ```text
 //! sender                                         receiver
+//!   opens the stream                          ->
+//!                                             <- verdict: ready or refused
+//!   exports the shard
 //!   manifest: ballot, position, names and sizes ->
 //!   for each file: chunks, then its checksum  -> writes into its own directory
 //!                                             <- verdict: done or refused
@@ -16,6 +19,6 @@ mod send;
 mod traffic;
 
 pub(crate) use receive::{receive, refuse};
-pub(crate) use send::{Route, send};
+pub(crate) use send::{Route, SendError, offer};
 pub(crate) use traffic::Traffic;
 pub use traffic::{SnapshotsSent, TrafficLimits};

@@ -19,6 +19,9 @@ use crate::raft::snapshot::{Folder, Incoming};
 
 /// Timeout for receiving the next frame.
 const FRAME_TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout for the first frame. The sender exports the shard meanwhile, which reads all of it. If
+/// the sender fails, the stream ends sooner.
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 
 #[derive(Debug, Error)]
 enum ReceiveError {
@@ -46,8 +49,12 @@ pub(crate) async fn receive(
     from: ReplicaId,
     folder: PathBuf,
     duplex: Duplex,
+    is_offer: bool,
 ) {
     let Duplex { sender, mut receiver } = duplex;
+    if is_offer && sender.send(Verdict::Done.encode()).await.is_err() {
+        return;
+    }
     let verdict = match receive_all(replica, from, folder, &mut receiver).await {
         Ok(()) => Verdict::Done,
         Err(error) => {
@@ -71,8 +78,8 @@ async fn receive_all(
     folder: PathBuf,
     receiver: &mut MessageReceiver,
 ) -> Result<(), ReceiveError> {
-    let Frame::Manifest(Manifest { ballot, position, files }) = receive_frame(receiver).await?
-    else {
+    let first = receive_frame(receiver, EXPORT_TIMEOUT).await?;
+    let Frame::Manifest(Manifest { ballot, position, files }) = first else {
         return Err(ReceiveError::OutOfOrder);
     };
     tokio::fs::create_dir_all(&folder).await?;
@@ -95,7 +102,7 @@ async fn receive_file(
     let mut file = File::create_new(folder.join(&entry.name)).await?;
     let (mut size, mut computed) = (0_u64, 0);
     loop {
-        match receive_frame(receiver).await? {
+        match receive_frame(receiver, FRAME_TIMEOUT).await? {
             Frame::Chunk(chunk) => {
                 size = size.saturating_add(u64::try_from(chunk.len()).unwrap_or(u64::MAX));
                 if size > entry.size {
@@ -114,8 +121,11 @@ async fn receive_file(
     }
 }
 
-async fn receive_frame(receiver: &mut MessageReceiver) -> Result<Frame, ReceiveError> {
-    let waiting = tokio::time::timeout(FRAME_TIMEOUT, receiver.receive());
+async fn receive_frame(
+    receiver: &mut MessageReceiver,
+    timeout: Duration,
+) -> Result<Frame, ReceiveError> {
+    let waiting = tokio::time::timeout(timeout, receiver.receive());
     let message: Bytes = match waiting.await {
         Ok(Some(message)) => message?,
         Ok(None) => return Err(ReceiveError::Ended),

@@ -5,16 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_raft::Ballot;
-use breccia_transport::{Duplex, Lane, MessageSender, Open, Transport, TransportError};
+use breccia_transport::{Duplex, Lane, MessageSender, Method, Open, Transport, TransportError};
 use breccia_types::NodeId;
 use breccia_types::wire::DecodeError;
 use bytes::Bytes;
 use thiserror::Error;
 use tokio::fs::File;
 use tokio::io::AsyncReadExt;
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::Traffic;
 use super::manifest::{FileEntry, Frame, Manifest, Verdict};
+use crate::consensus::ApplyError;
 use crate::raft::snapshot::Export;
 use crate::raft::wire::{self, MessageAddress};
 
@@ -54,31 +56,65 @@ pub(crate) enum SendError {
     Refused(String),
     #[error("cannot read a file: {0}")]
     Io(#[from] std::io::Error),
+    #[error("cannot export the shard: {0}")]
+    Export(#[from] ApplyError),
 }
 
-/// Sends an export and waits until it is installed.
-pub(crate) async fn send(route: &Route, ballot: Ballot, export: &Export) -> Result<(), SendError> {
+/// A transfer for which both nodes have capacity.
+pub(crate) struct Accepted<'r> {
+    route: &'r Route,
+    /// `None` if the receiver runs an earlier version, which takes no offers.
+    stream: Option<Duplex>,
+    _permit: Option<OwnedSemaphorePermit>,
+}
+
+/// Waits until this node may send a snapshot, and asks the receiver whether it is ready. An export
+/// reads the whole shard, so it is made only afterward.
+pub(crate) async fn offer(route: &Route) -> Result<Accepted<'_>, SendError> {
     let _permit = route.traffic.start_sending().await;
-    let files = list(export).await?;
-    let header = route.address.encode();
-    let open = Open { method: wire::SNAPSHOT, header, lane: Lane::Bulk };
-    let opening = tokio::time::timeout(OPEN_TIMEOUT, route.transport.open(route.node, open));
-    let Duplex { sender, mut receiver } = opening.await.map_err(|_| SendError::Silent)??;
-    route.traffic.on_begun();
-    let bytes: u64 = files.iter().map(|file| file.size).sum();
-    let timeout = INSTALL_TIMEOUT + Duration::from_secs(bytes / READ_BYTES_PER_SECOND_MIN);
-    let manifest = Manifest { ballot, position: export.position().clone(), files };
-    let verdict = tokio::select! {
-        biased;
-        // A verdict that arrives before the last frame is a rejection.
-        verdict = receiver.receive() => verdict,
-        sent = send_all(&route.traffic, &sender, export, manifest) => {
-            sent?;
-            let waiting = tokio::time::timeout(timeout, receiver.receive());
-            waiting.await.map_err(|_| SendError::Silent)?
-        }
+    let mut stream = open(route, wire::SNAPSHOT_OFFER).await?;
+    let verdict = tokio::time::timeout(OPEN_TIMEOUT, stream.receiver.receive()).await;
+    let stream = match verdict.map_err(|_| SendError::Silent)? {
+        Some(Ok(verdict)) => check(verdict).map(|()| Some(stream))?,
+        None | Some(Err(_)) => None,
     };
-    match Verdict::decode(verdict.ok_or(SendError::Gone)??)? {
+    Ok(Accepted { route, stream, _permit })
+}
+
+impl Accepted<'_> {
+    /// Sends an export and waits until it is installed.
+    pub(crate) async fn send(self, ballot: Ballot, export: &Export) -> Result<(), SendError> {
+        let (route, files) = (self.route, list(export).await?);
+        let Duplex { sender, mut receiver } = match self.stream {
+            Some(stream) => stream,
+            None => open(route, wire::SNAPSHOT).await?,
+        };
+        route.traffic.on_begun();
+        let bytes: u64 = files.iter().map(|file| file.size).sum();
+        let timeout = INSTALL_TIMEOUT + Duration::from_secs(bytes / READ_BYTES_PER_SECOND_MIN);
+        let manifest = Manifest { ballot, position: export.position().clone(), files };
+        let verdict = tokio::select! {
+            biased;
+            // A verdict that arrives before the last frame is a rejection.
+            verdict = receiver.receive() => verdict,
+            sent = send_all(&route.traffic, &sender, export, manifest) => {
+                sent?;
+                let waiting = tokio::time::timeout(timeout, receiver.receive());
+                waiting.await.map_err(|_| SendError::Silent)?
+            }
+        };
+        check(verdict.ok_or(SendError::Gone)??)
+    }
+}
+
+async fn open(route: &Route, method: Method) -> Result<Duplex, SendError> {
+    let open = Open { method, header: route.address.encode(), lane: Lane::Bulk };
+    let opening = tokio::time::timeout(OPEN_TIMEOUT, route.transport.open(route.node, open));
+    Ok(opening.await.map_err(|_| SendError::Silent)??)
+}
+
+fn check(verdict: Bytes) -> Result<(), SendError> {
+    match Verdict::decode(verdict)? {
         Verdict::Done => Ok(()),
         Verdict::Refused(reason) => Err(SendError::Refused(reason)),
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use breccia_types::limits::COPY_BYTES_PER_SECOND_DEFAULT;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
@@ -22,7 +23,7 @@ pub struct TrafficLimits {
 
 impl Default for TrafficLimits {
     fn default() -> Self {
-        Self { bytes_per_second: 128 << 20, sending_max: 2, receiving_max: 2 }
+        Self { bytes_per_second: COPY_BYTES_PER_SECOND_DEFAULT, sending_max: 2, receiving_max: 2 }
     }
 }
 

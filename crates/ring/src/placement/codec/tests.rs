@@ -60,8 +60,8 @@ fn version_3_stores_the_ids_of_shards() {
 #[test]
 fn another_version_is_refused_by_its_number() {
     let mut bytes = sample().encode();
-    bytes[0] = 4;
-    let error = DecodeError::UnknownVersion { version: 4 };
+    bytes[0] = 5;
+    let error = DecodeError::UnknownVersion { version: 5 };
     assert_eq!(Placement::decode(bytes.into()), Err(error));
 }
 

@@ -1,14 +1,15 @@
-//! The gRPC services `Admin`, `Operations` and `Maintenance`.
+//! The gRPC services `Admin`, `Operations`, `Maintenance` and `Splits`.
 
 use breccia_api::v1;
 use breccia_api::v1::admin_server::Admin;
 use breccia_api::v1::maintenance_server::Maintenance;
 use breccia_api::v1::operations_server::Operations;
+use breccia_api::v1::splits_server::Splits;
 use breccia_types::{MemberStatus, RequestError};
 use tonic::Request;
 
 use crate::http::app::App;
-use crate::http::{admin, maintenance};
+use crate::http::{admin, maintenance, splits};
 
 type Result<T> = std::result::Result<T, RequestError>;
 
@@ -36,6 +37,32 @@ impl Maintenance for App {
         recover [Admin]: v1::RecoverRequest => v1::RecoverResponse,
         check [Operate]: v1::CheckRequest => v1::CheckResponse,
     }
+}
+
+impl Splits for App {
+    methods! {
+        split [Operate]: v1::SplitRequest => v1::SplitResponse,
+        split_status [Observe]: v1::SplitStatusRequest => v1::SplitStatusResponse,
+        set_split_policy [Operate]: v1::SplitPolicyRequest => v1::SplitStatusResponse,
+    }
+}
+
+async fn split(app: App, request: Request<v1::SplitRequest>) -> Result<v1::SplitResponse> {
+    splits::split(&app, request.into_inner()).await
+}
+
+async fn split_status(
+    app: App,
+    _: Request<v1::SplitStatusRequest>,
+) -> Result<v1::SplitStatusResponse> {
+    splits::status(&app).await
+}
+
+async fn set_split_policy(
+    app: App,
+    request: Request<v1::SplitPolicyRequest>,
+) -> Result<v1::SplitStatusResponse> {
+    splits::set_policy(&app, request.into_inner()).await
 }
 
 async fn status(app: App, _: Request<v1::StatusRequest>) -> Result<v1::NodeStatus> {

@@ -1,11 +1,11 @@
 //! The gRPC service `KeyValue`.
 
 use breccia_api::v1::key_value_server::KeyValue;
-use breccia_api::{EXACT_METADATA, v1};
+use breccia_api::{EXACT_METADATA, ORDER_METADATA, v1};
 use breccia_node::{Named, Node};
 use breccia_service::RowFormats;
 use breccia_toolkit::Exact;
-use breccia_types::kv::{KvWrite, Page, Scanned};
+use breccia_types::kv::{KvWrite, Page, ScanPart, Scanned};
 use breccia_types::limits::MULTI_GET_KEYS_MAX;
 use breccia_types::{RequestError, Table, Timestamp};
 use futures::stream::{self, StreamExt, TryStreamExt, try_unfold};
@@ -133,9 +133,10 @@ async fn scan(
     let bounds = bounds(&app, &request, Some(request.get_ref().limit).filter(|limit| *limit > 0));
     let table = app.node.table(&request.get_ref().table).await?;
     let formats = row_formats(&app, &table, request.metadata()).await?;
+    let part = scan_part(request.metadata(), &request.get_ref().cursor)?;
     let scan = wire::scan(request.into_inner())?;
-    let scanner = Scanner::new(app.node.clone(), Node::scan, table, scan, bounds);
-    Ok(messages_of(scanner.with_formats(formats), wire::scan_pages))
+    let scanner = Scanner::new(app.node.clone(), Node::scan_part, table, scan, bounds);
+    Ok(messages_of(scanner.with_formats(formats).in_part(part), wire::scan_pages))
 }
 
 async fn scan_versions(
@@ -145,9 +146,19 @@ async fn scan_versions(
     let bounds = bounds(&app, &request, None);
     let table = app.node.table(&request.get_ref().table).await?;
     let formats = row_formats(&app, &table, request.metadata()).await?;
+    let part = scan_part(request.metadata(), &request.get_ref().cursor)?;
     let scan = wire::version_scan(request.into_inner())?;
-    let scanner = Scanner::new(app.node.clone(), Node::scan_versions, table, scan, bounds);
-    Ok(messages_of(scanner.with_formats(formats), wire::version_pages))
+    let scanner = Scanner::new(app.node.clone(), Node::scan_versions_part, table, scan, bounds);
+    Ok(messages_of(scanner.with_formats(formats).in_part(part), wire::version_pages))
+}
+
+/// The part in which a scan continues, or `None` if an unordered scan begins.
+fn scan_part(metadata: &MetadataMap, cursor: &[u8]) -> Result<Option<ScanPart>> {
+    match metadata.get(ORDER_METADATA) {
+        Some(value) if value != "none" => Err(wire::invalid(ORDER_METADATA, "it must be `none`")),
+        Some(_) if cursor.is_empty() => Ok(None),
+        _ => Ok(Some(ScanPart::of_cursor(cursor).0)),
+    }
 }
 
 /// The formats in which a scan returns the rows of a service's table.
@@ -223,12 +234,12 @@ fn bounds<T>(app: &App, request: &Request<T>, rows_max: Option<u64>) -> ScanBoun
 /// Streams the pages of a scan, converting each to messages with `to_wire`.
 fn messages_of<R: Scanned + Send + 'static, W: Send + 'static>(
     scanner: Scanner<R>,
-    to_wire: impl Fn((&RowFormats, &Table), Page<R>) -> Result<Vec<W>> + Copy + Send + 'static,
+    to_wire: impl Fn((&RowFormats, &Table), ScanPart, Page<R>) -> Result<Vec<W>> + Copy + Send + 'static,
 ) -> Messages<W> {
     let pages = try_unfold(scanner, move |mut scanner| async move {
         let page = scanner.next_page().await?;
         let on = (scanner.row_formats(), scanner.table().as_ref());
-        let page = page.map(|page| to_wire(on, page));
+        let page = page.map(|page| to_wire(on, scanner.part(), page));
         Ok::<_, RequestError>(page.transpose()?.map(|pages| (pages, scanner)))
     });
     let messages = pages.map_ok(|pages| stream::iter(pages).map(Ok)).try_flatten();

@@ -61,6 +61,7 @@ use breccia_api::v1::key_value_server::KeyValueServer;
 use breccia_api::v1::maintenance_server::MaintenanceServer;
 use breccia_api::v1::operations_server::OperationsServer;
 use breccia_api::v1::service_admin_server::ServiceAdminServer;
+use breccia_api::v1::splits_server::SplitsServer;
 #[cfg(feature = "sql")]
 use breccia_api::v1::sql_server::SqlServer;
 use breccia_api::v1::tables_server::TablesServer;
@@ -126,6 +127,7 @@ pub(crate) fn router(app: &App) -> Router {
         .add_service(bounded!(AdminServer::new(app.clone())))
         .add_service(bounded!(OperationsServer::new(app.clone())))
         .add_service(bounded!(MaintenanceServer::new(app.clone())))
+        .add_service(bounded!(SplitsServer::new(app.clone())))
         .add_service(bounded!(BackupsServer::new(app.clone())))
         .add_service(bounded!(ServiceAdminServer::new(app.clone())))
         .add_service(HealthServer::new(app.clone()));

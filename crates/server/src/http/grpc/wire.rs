@@ -133,9 +133,10 @@ pub(super) fn row(
 /// Splits a page into messages that fit the default limit of gRPC clients (4 MiB).
 pub(super) fn scan_pages(
     (forms, table): (&RowFormats, &Table),
+    part: kv::ScanPart,
     page: kv::Page,
 ) -> Result<Vec<v1::ScanPage>, RequestError> {
-    let messages = in_messages(table.id, page, |found| {
+    let messages = in_messages((table.id, part), page, |found| {
         let row = row((forms, table), found)?;
         let bytes = row.key.len() + row.value.len() + row.presented.as_ref().map_or(0, String::len);
         Ok((row, bytes))
@@ -146,9 +147,10 @@ pub(super) fn scan_pages(
 /// Splits a page of versions into messages, like [`scan_pages`].
 pub(super) fn version_pages(
     (forms, table): (&RowFormats, &Table),
+    part: kv::ScanPart,
     page: kv::Page<kv::RowVersion>,
 ) -> Result<Vec<v1::ScanVersionsPage>, RequestError> {
-    let messages = in_messages(table.id, page, |found| {
+    let messages = in_messages((table.id, part), page, |found| {
         let bytes = found.bytes();
         let kv::RowVersion { key, version, value } = found;
         let key = forms.show_key(table, key);
@@ -162,7 +164,7 @@ pub(super) fn version_pages(
 /// Splits a page into parts, each with its own cursor. `to_wire` converts a row and returns its
 /// size in bytes.
 fn in_messages<R: Scanned, W>(
-    table: TableId,
+    (table, part): (TableId, kv::ScanPart),
     page: kv::Page<R>,
     to_wire: impl Fn(R) -> Result<(W, usize), RequestError>,
 ) -> Result<Vec<(Vec<W>, Bytes)>, RequestError> {
@@ -176,14 +178,14 @@ fn in_messages<R: Scanned, W>(
             && let Some(last) = &last
             && !rows.is_empty()
         {
-            messages.push((std::mem::take(&mut rows), last.encode(table).into()));
+            messages.push((std::mem::take(&mut rows), part.encode(table, last).into()));
             bytes = 0;
         }
         bytes += next_bytes;
         rows.push(next);
         last = Some(place);
     }
-    let cursor = page.cursor.map_or_else(Bytes::new, |cursor| cursor.encode(table).into());
+    let cursor = page.cursor.map_or_else(Bytes::new, |cursor| part.encode(table, &cursor).into());
     messages.push((rows, cursor));
     Ok(messages)
 }
@@ -222,6 +224,7 @@ pub(super) fn version_scan(request: v1::ScanVersionsRequest) -> Result<Scan, Req
 }
 
 fn cursor(bytes: &[u8]) -> Result<(Option<TableId>, Option<kv::Cursor>), RequestError> {
+    let (_, bytes) = kv::ScanPart::of_cursor(bytes);
     let cursor = if bytes.is_empty() { None } else { Some(kv::Cursor::decode(bytes)?) };
     Ok(cursor.unzip())
 }
@@ -325,8 +328,12 @@ mod tests {
         let most = SCAN_MESSAGE_BYTES;
         let rows = vec![row("a", 1), row("b", 1), row("c", 2 * most), row("d", 1)];
         let cursor = Some(kv::Cursor::behind("d".into()));
-        let pages =
-            scan_pages((&RowFormats::default(), &table), kv::Page { rows, cursor }).expect("pages");
+        let pages = scan_pages(
+            (&RowFormats::default(), &table),
+            kv::ScanPart::ALL,
+            kv::Page { rows, cursor },
+        )
+        .expect("pages");
         let lengths: Vec<_> = pages.iter().map(|page| page.rows.len()).collect();
         assert_eq!(lengths, [2, 1, 1]);
         for page in &pages {

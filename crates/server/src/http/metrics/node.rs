@@ -38,6 +38,7 @@ impl Collector for NodeCollector {
         encode_node(&mut encoder, &status)?;
         encode_disk(&mut encoder, self.node.disk_space())?;
         encode_backups(&mut encoder, self.node.backup_times())?;
+        encode_blocked_splits(&mut encoder, self.node.blocked_splits())?;
         encode_stalls(&mut encoder, &self.node.write_stalls())?;
         encode_counters(&mut encoder, self.node.metrics())?;
         encode_routing(&mut encoder, self.node.router_metrics())?;
@@ -128,6 +129,13 @@ fn encode_backups(encoder: &mut DescriptorEncoder<'_>, times: BackupTimes) -> fm
     Ok(())
 }
 
+fn encode_blocked_splits(encoder: &mut DescriptorEncoder<'_>, shards: usize) -> fmt::Result {
+    let help = "Shards that cannot be split until an operator acts; 0 unless this node leads the \
+                meta shard";
+    let descriptor = encoder.encode_descriptor("blocked_splits", help, None, MetricType::Gauge)?;
+    ConstGauge::new(count(shards)).encode(descriptor)
+}
+
 fn encode_stalls(
     encoder: &mut DescriptorEncoder<'_>,
     stalls: &[(&str, WriteStall)],
@@ -190,6 +198,7 @@ fn encode_counters(encoder: &mut DescriptorEncoder<'_>, metrics: NodeMetrics) ->
             Some(Unit::Bytes),
             metrics.snapshot_bytes_sent,
         ),
+        ("shard_splits", "Shards that have been split in the cluster", None, metrics.splits),
     ] {
         let counter = ConstCounter::new(value);
         counter.encode(encoder.encode_descriptor(

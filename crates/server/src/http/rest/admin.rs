@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::extract::{JsonBody, PathParts};
 use super::problem::Problem;
 use crate::http::app::App;
-use crate::http::{admin, maintenance};
+use crate::http::{admin, maintenance, splits};
 
 pub(super) async fn status(app: App) -> Result<Json<v1::NodeStatus>, Problem> {
     Ok(Json(admin::status(&app).await?))
@@ -98,6 +98,40 @@ pub(super) async fn plan(
     JsonBody(PlanBody { drain, replicas }): JsonBody<PlanBody>,
 ) -> Result<Json<v1::PlanResponse>, Problem> {
     Ok(Json(maintenance::plan(&app, v1::PlanRequest { drain, replicas }).await?))
+}
+
+/// A request to split a shard.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct SplitBody {
+    shard: String,
+    at: Option<u32>,
+}
+
+pub(super) async fn split(
+    app: App,
+    JsonBody(SplitBody { shard, at }): JsonBody<SplitBody>,
+) -> Result<Json<v1::SplitResponse>, Problem> {
+    Ok(Json(splits::split(&app, v1::SplitRequest { shard, at }).await?))
+}
+
+pub(super) async fn split_status(app: App) -> Result<Json<v1::SplitStatusResponse>, Problem> {
+    Ok(Json(splits::status(&app).await?))
+}
+
+/// A change of the conditions under which shards are split.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct SplitPolicyBody {
+    above_bytes: Option<u64>,
+    shards: Option<u32>,
+}
+
+pub(super) async fn set_split_policy(
+    app: App,
+    JsonBody(SplitPolicyBody { above_bytes, shards }): JsonBody<SplitPolicyBody>,
+) -> Result<Json<v1::SplitStatusResponse>, Problem> {
+    Ok(Json(splits::set_policy(&app, v1::SplitPolicyRequest { above_bytes, shards }).await?))
 }
 
 /// The status code carries the result, for health checks and hooks that cannot read a body.

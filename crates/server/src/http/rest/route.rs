@@ -99,6 +99,8 @@ fn routes() -> Vec<Route> {
         Route::at("/v1/nodes/{node}").put(Operate, admin::mark),
         Route::at("/v1/nodes/{node}/safe-to-stop").get(Observe, admin::safe_to_stop),
         Route::at("/v1/plan").post(Observe, admin::plan),
+        Route::at("/v1/splits").get(Observe, admin::split_status).post(Operate, admin::split),
+        Route::at("/v1/splits/policy").put(Operate, admin::set_split_policy),
         Route::at("/v1/recover").post(Admin, admin::recover),
         Route::at("/v1/check").post(Operate, admin::check),
         Route::at("/v1/backups").get(Observe, backups::list).post(Operate, backups::start),

@@ -99,7 +99,8 @@ pub(super) async fn scan(
             account: RequestMemory::account_of(&extensions, &app),
         };
         let table = app.node.table(&table).await?;
-        let scanner = Scanner::new(app.node.clone(), breccia_node::Node::scan, table, scan, bounds);
+        let scanner =
+            Scanner::new(app.node.clone(), breccia_node::Node::scan_part, table, scan, bounds);
         return Ok(stream(scanner.with_formats(formats.clone())));
     }
     scan.limit = limit.map_or(0, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
