@@ -108,7 +108,9 @@ def measure_ranks() -> None:
     compare("zset", "ZRANGE", ten)
 
 
-def compare(name: str, command: str, arguments: Callable[[str, int], Words], test: str = "") -> None:
+def compare(
+    name: str, command: str, arguments: Callable[[str, int], Words], test: str = ""
+) -> None:
     rounds = [[millis([command, key, *arguments(key, n)]) for key in sizes] for n in range(SAMPLES)]
     show(name, test or command, *(median(column) for column in zip(*rounds, strict=True)))
 
