@@ -85,9 +85,9 @@ impl Routes {
 #[derive(Clone)]
 pub struct Lead {
     shard: ShardId,
-    term: u64,
+    log_term: u64,
     /// The term as route methods see it.
-    fence: u64,
+    term: u64,
     /// Canceled before another tenure on this node can begin.
     ended: CancellationToken,
     /// Weak, because the node owns the state of the route methods.
@@ -95,12 +95,12 @@ pub struct Lead {
 }
 
 impl Lead {
-    fn new(shard: ShardId, term: u64, ended: CancellationToken, node: WeakNode) -> Self {
+    fn new(shard: ShardId, log_term: u64, ended: CancellationToken, node: WeakNode) -> Self {
         // The log of a child begins again at term 1, but its id is greater than its parent's.
         let is_child =
             node.upgrade().is_some_and(|node| Node::of(node).placement().is_child(shard));
-        let fence = if is_child { term + (u64::from(shard.get()) << 32) } else { term };
-        Self { shard, term, fence, ended, node }
+        let term = log_term + if is_child { u64::from(shard.get()) << 32 } else { 0 };
+        Self { shard, log_term, term, ended, node }
     }
 
     /// Returns the shard's id.
@@ -114,7 +114,7 @@ impl Lead {
     /// terms of a shard that results from a split are greater than all terms of its parent.
     #[must_use]
     pub const fn term(&self) -> u64 {
-        self.fence
+        self.term
     }
 
     /// Waits until the node no longer leads the shard.
@@ -173,7 +173,7 @@ impl Lead {
     pub fn check(&self) -> Result<(), LeadError> {
         let node = self.node.upgrade().ok_or(LeadError::Lost)?;
         let term = node.requests.local.get(self.shard)?.group.leads_in();
-        match term == Some(self.term) && !self.ended.is_cancelled() {
+        match term == Some(self.log_term) && !self.ended.is_cancelled() {
             true => Ok(()),
             false => Err(LeadError::Lost),
         }
