@@ -1,5 +1,7 @@
 //! One shard: a column family of the node's database.
 
+mod reclaiming;
+
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::OnceLock;
@@ -10,7 +12,6 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rocksdb::{BoundColumnFamily, ReadOptions, ReadTier, SnapshotWithThreadMode, WriteBatch};
 
-use crate::batch::{Pending, ShardBatch};
 use crate::engine::{Bounds, Cursor, Durability, Lookup, Reader, ShardEngine, Usage};
 use crate::error::StoreError;
 use crate::export::Checksums;
@@ -21,33 +22,18 @@ use crate::segments::{Segments, ShardSegments};
 use crate::slots::{self, SlotFilter};
 
 use super::cursor::RocksCursor;
-use super::export::{LEVELS, count_of};
 use super::filter::Obsolete;
 use super::generation::Family;
 use super::hidden::HiddenBytes;
 use super::large_rows::RecentRows;
-use super::levels::Levels;
 use super::old_versions::OldVersions;
 use super::options::Tuning;
 use super::page_cache::{WithoutWaiting, without_waiting};
 use super::reclaim::{DeletedRanges, Expiries};
 use super::row_cache::{RowLookup, ShardRowCache};
-use super::steps::{LastFile, steps};
-use super::survey::survey;
 use super::wal::WriteAheadLog;
-use super::{Database, OpenDatabase, disable_perf_counters, flush, options};
+use super::{Database, OpenDatabase, disable_perf_counters, flush};
 
-/// The minimum size of a shard's files, or of its expired rows, for requesting a compaction.
-const RECLAIM_BYTES_MIN: u64 = 1 << 20;
-/// A compaction is requested when expired bytes reach the size of the files divided by this.
-const RECLAIM_DIVISOR: u64 = 4;
-/// A compaction is requested when hidden versions reach the size of the files divided by this.
-const OLD_VERSIONS_DIVISOR: u64 = 5;
-/// A shard is idle if the bytes written between two checks are below its size divided by this.
-const REST_DIVISOR: u64 = 64;
-/// A shard is busy if the bytes written between two checks exceed its size divided by this. RocksDB
-/// then soon compacts the shard on its own.
-const BUSY_DIVISOR: u64 = 16;
 /// The number of deleted or overwritten rows that a cursor may skip on a thread that must not block.
 const SKIPPED_AT_ONCE_MAX: u64 = 2_000;
 
@@ -157,66 +143,6 @@ impl RocksShard {
     /// Whether a write since the last flush bypassed the write-ahead log.
     pub(super) fn is_volatile(&self) -> bool {
         self.volatile.load(Ordering::Acquire)
-    }
-
-    /// Records the expiry of a row that is about to be written.
-    pub(super) fn note_expiry(&self, key: &[u8], stored: &[u8]) {
-        if let Ok(head) = row::decode_head(stored)
-            && let Some(expires_at) = head.expires_at
-        {
-            let bytes = u64::try_from(key.len() + stored.len()).unwrap_or(u64::MAX);
-            self.expiries.lock().note(expires_at, bytes);
-        }
-    }
-
-    /// Records the size of a write that is about to be made.
-    pub(super) fn note_written(&self, rows: usize, bytes: usize) {
-        self.written.fetch_add(u64::try_from(bytes).unwrap_or(u64::MAX), Ordering::Relaxed);
-        self.recent.lock().note(rows, bytes);
-    }
-
-    /// Changes the compaction options if the size of the written rows has changed.
-    pub(super) fn adapt_compaction(&self) {
-        if let Some(size) = self.recent.lock().take_change() {
-            size.apply(self);
-        }
-    }
-
-    /// Records the rows that a batch is about to delete or overwrite.
-    pub(super) fn note_hidden(&self, batch: &ShardBatch) {
-        self.hidden.lock().note(batch);
-        self.old_versions.note(batch);
-        let has_ranges = !batch.deleted_ranges().is_empty();
-        if has_ranges {
-            let mut deleted = self.deleted.lock();
-            batch.deleted_ranges().iter().for_each(|range| deleted.note(range));
-        }
-        if has_ranges || batch.rows().any(|(_, pending)| *pending == Pending::Delete) {
-            self.has_deletions.store(true, Ordering::Relaxed);
-        }
-    }
-
-    /// Returns the estimate of obsolete bytes to save for the next start, if it has changed
-    /// significantly.
-    pub(super) fn hidden_record(&self) -> Option<Vec<u8>> {
-        self.hidden.lock().take_record(self.name)
-    }
-
-    /// Restores the saved estimate of obsolete bytes.
-    pub(super) fn recall_hidden(&self, record: &[u8]) {
-        self.hidden.lock().recall(self.name, record);
-    }
-
-    /// Records whether the files that the shard was imported from contain deletions.
-    pub(super) fn note_imported(&self) {
-        let name = "rocksdb.aggregated-table-properties";
-        let properties = self.database.property_value_cf(&self.family, name).ok().flatten();
-        let properties = properties.unwrap_or_default();
-        let holds = |what| count_of(&properties, what).is_some_and(|count| count > 0);
-        self.has_deletions.store(holds("deletions"), Ordering::Relaxed);
-        if holds("range deletions") {
-            self.deleted.lock().note(&Bounds::all());
-        }
     }
 
     /// Returns the filter that hides the rows of other slots, unless the shard is trimmed. Call this
@@ -425,33 +351,7 @@ impl ShardEngine for RocksShard {
     }
 
     fn reclaimable(&self, now: Timestamp) -> Vec<Bounds> {
-        if let Err(error) = self.sample() {
-            tracing::warn!(shard = %self.name.shard, %error, "cannot estimate when rows expire");
-        }
-        let held = self.usage().disk_bytes;
-        let written = self.written.swap(0, Ordering::Relaxed);
-        let worth = RECLAIM_BYTES_MIN.max(held / RECLAIM_DIVISOR);
-        if self.expiries.lock().expired_bytes(now) >= worth {
-            return vec![Bounds::all()];
-        }
-        if held < RECLAIM_BYTES_MIN {
-            return Vec::new();
-        }
-        let worth = RECLAIM_BYTES_MIN.max(held / OLD_VERSIONS_DIVISOR);
-        let mut ranges = self.old_versions.reclaimable(now, worth, written);
-        ranges.extend(self.deleted.lock().all());
-        if !ranges.is_empty() || written == 0 && self.is_tidy.load(Ordering::Relaxed) {
-            return ranges;
-        }
-        let is_at_rest = written <= RECLAIM_BYTES_MIN.max(held / REST_DIVISOR);
-        let levels = Levels::of(self);
-        let is_busy = written > RECLAIM_BYTES_MIN.max(held / BUSY_DIVISOR);
-        let hidden = self.hidden.lock().look(levels.average_bytes());
-        // RocksDB would not compact a shard of large rows for a long time, unless it is busy.
-        let is_left_alone = is_at_rest || !is_busy && self.recent.lock().are_large();
-        let may_hide_much = levels.may_hide_much(is_left_alone, if is_busy { 0 } else { hidden });
-        self.is_tidy.store(is_at_rest && !may_hide_much, Ordering::Relaxed);
-        if may_hide_much { vec![Bounds::all()] } else { Vec::new() }
+        self.ranges_worth_compacting(now)
     }
 
     fn is_trimmed(&self) -> bool {
@@ -471,48 +371,7 @@ impl ShardEngine for RocksShard {
     }
 
     fn compact(&self, range: &Bounds) {
-        // Reset first, so that deletions made during the compaction count toward the next one.
-        self.deleted.lock().forget(range);
-        if *range == Bounds::all() {
-            self.has_deletions.store(false, Ordering::Relaxed);
-            self.hidden.lock().on_compaction();
-            self.expiries.lock().forget_expired(self.obsolete.horizon.get());
-        }
-        let failures = flush::background_failures(&self.database);
-        for Bounds { lower, upper } in steps(range, self.last_files()) {
-            let (range, options) = ((Some(lower), Some(upper)), options::full_compaction());
-            self.database.compact_range_cf_opt(&self.family, range.0, range.1, &options);
-        }
-        // RocksDB reports only that some job failed, not whether it was this compaction. In that
-        // case, recover the estimates that were reset above from the files.
-        if flush::background_failures(&self.database) != failures {
-            *self.expiries.lock() = Expiries::default();
-            self.is_surveyed.store(false, Ordering::Relaxed);
-            self.is_tidy.store(false, Ordering::Relaxed);
-            self.old_versions.on_failed_compaction();
-        }
-    }
-}
-
-impl RocksShard {
-    /// Brings the estimates of expiring rows and old versions up to date.
-    fn sample(&self) -> Result<(), StoreError> {
-        if !self.is_surveyed.load(Ordering::Relaxed) {
-            let found = survey(self)?;
-            self.expiries.lock().absorb(found);
-            self.is_surveyed.store(true, Ordering::Relaxed);
-        }
-        self.old_versions.refresh(self)
-    }
-
-    /// Returns the files of the last level, or none if RocksDB cannot list them.
-    fn last_files(&self) -> Vec<LastFile> {
-        let family = self.name.to_string();
-        let files = self.database.live_files().unwrap_or_default().into_iter();
-        let of_last = files.filter(|file| {
-            file.column_family_name == family && file.level == i32::from(LEVELS - 1)
-        });
-        of_last.filter_map(|file| Some((file.start_key?, file.size))).collect()
+        self.compact_in_steps(range);
     }
 }
 

@@ -1,0 +1,265 @@
+//! Serves the requests of the control protocol.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use breccia_replication::raft::{ChangeError, GroupStatus, RaftGroup, ReplicaChange, Role};
+use breccia_transport::{Duplex, Handler, Method, Peer, Refusal};
+use breccia_types::{NodeClock, NodeId, ReplicaId, ShardId};
+use bytes::Bytes;
+use futures::future::{BoxFuture, FutureExt};
+
+use super::{Answer, Ask, Change, LedShard, MembersSeen, StorageReport, decode, encode};
+use crate::access::key_exchange::KeyIssuer;
+use crate::cluster::admission::Admission;
+use crate::cluster::driver::preview::LatestLook;
+use crate::cluster::driver::splits::DeclinedSplits;
+use crate::health::NodeHealth;
+use crate::node::{LocalShard, Node};
+use crate::report::status::Reporter;
+use crate::storage::replicas::ShardMap;
+
+/// Serves control requests.
+#[derive(Clone)]
+pub(crate) struct Control {
+    pub(crate) shards: ShardMap,
+    pub(crate) health: Arc<NodeHealth>,
+    pub(crate) admission: Arc<Admission>,
+    pub(crate) reporter: Arc<Reporter>,
+    pub(crate) clock: Arc<NodeClock>,
+    pub(crate) key_issuer: Arc<KeyIssuer>,
+    pub(crate) latest_look: LatestLook,
+    pub(crate) declined_splits: DeclinedSplits,
+}
+
+impl Handler for Control {
+    fn on_call(
+        &self,
+        from: Peer,
+        method: Method,
+        body: Bytes,
+    ) -> BoxFuture<'static, Result<Bytes, Refusal>> {
+        let control = self.clone();
+        async move {
+            let question: Ask = decode(&body).map_err(|reason| Refusal(reason.into()))?;
+            if question.method() != method {
+                return Err(Refusal("the request was sent with the wrong transport method".into()));
+            }
+            if let Ask::Join { member, .. } = &question
+                && member.node != from.node
+            {
+                return Err(Refusal("a node cannot join on behalf of another node".into()));
+            }
+            if let Ask::Keys { invitation } = question {
+                return Ok(encode(
+                    &control.key_issuer.answer(from.node, invitation.as_ref()).await,
+                ));
+            }
+            Ok(encode(&control.answer(question).await))
+        }
+        .boxed()
+    }
+
+    fn on_open(&self, _: Peer, _: Method, _: Bytes, _: Duplex) -> BoxFuture<'static, ()> {
+        // The control protocol has no streams. Dropping the stream closes it.
+        futures::future::ready(()).boxed()
+    }
+}
+
+impl Control {
+    /// Serves a request, which may also come from this node itself.
+    pub(crate) async fn answer(&self, question: Ask) -> Answer {
+        match question {
+            Ask::Join { member, keys } => match self.admission.admit(member, keys).await {
+                Ok((cluster, meta_replica, members)) => {
+                    let bans = self.admission.cluster.bans().into_iter().collect();
+                    Answer::Joined { cluster, meta_replica, members, bans }
+                }
+                Err(reason) => Answer::NotDone { reason },
+            },
+            Ask::Led => self.report_led(),
+            Ask::Keys { .. } => {
+                Answer::NotDone { reason: "a node cannot request keys from itself".to_owned() }
+            }
+            Ask::Clock => Answer::Clock { micros: self.clock.uncorrected().as_micros() },
+            Ask::Status => {
+                let reporter = Arc::clone(&self.reporter);
+                let status = tokio::task::spawn_blocking(move || reporter.status()).await;
+                match status {
+                    Ok(Some(status)) => Answer::Status { status: Box::new(status) },
+                    Ok(None) => Answer::NotDone { reason: "the node is still starting".to_owned() },
+                    Err(error) => Answer::NotDone { reason: error.to_string() },
+                }
+            }
+            Ask::Backlog => {
+                let serve = |node: Node| async move { node.serve_backlog().await };
+                self.on_node(serve, |shards| Answer::Backlog { shards }).await
+            }
+            Ask::Change { shard, .. } if self.is_being_split(shard) => {
+                Answer::NotDone { reason: format!("{shard} is being split") }
+            }
+            Ask::Split { shard, at } => Answer::Split { result: self.split(shard, at).await },
+            Ask::Seal { shard, at } => {
+                let serve = |node: Node| async move { Ok(node.split_here(shard, at).await) };
+                self.on_node(serve, |result| Answer::Split { result }).await
+            }
+            Ask::PrepareSplit { shard, children } => {
+                let serve = |node: Node| async move { node.prepare_split(shard, children).await };
+                self.on_node(serve, |()| Answer::Done).await
+            }
+            Ask::SplitStatus => self.split_status_answer(),
+            Ask::Change { shard, seen, change } => match self.group(shard) {
+                Some(group) => done(change_replicas(&group, &seen, change).await),
+                None => Answer::NotDone { reason: format!("this node has no replica of {shard}") },
+            },
+            Ask::Recover { request } => {
+                let serve = |node: Node| async move { node.serve_recovery(request).await };
+                self.on_node(serve, |response| Answer::Recover { response }).await
+            }
+            Ask::Cut { request } => {
+                let serve = |node: Node| async move { node.serve_cut(request).await };
+                self.on_node(serve, |response| Answer::Cut { response }).await
+            }
+            Ask::Backup { request } => {
+                let serve = |node: Node| async move { node.serve_backup(request).await };
+                self.on_node(serve, |response| Answer::Backup { response }).await
+            }
+            Ask::Plan { change } => {
+                match self.latest_look.preview(&self.admission.cluster, &change) {
+                    Ok(plan) => Answer::Plan { plan },
+                    Err(reason) => Answer::NotDone { reason },
+                }
+            }
+            Ask::Transfer { shard, to } => match self.group(shard) {
+                Some(group) => done(group.transfer_leader(to).await),
+                None => Answer::NotDone { reason: format!("this node has no replica of {shard}") },
+            },
+        }
+    }
+
+    fn report_led(&self) -> Answer {
+        Answer::Led {
+            shards: self.led(),
+            damaged: self.damaged(),
+            is_read_only: self.health.read_only().is_some(),
+            has_failed: self.health.failed().is_some(),
+            is_off_time: self.clock.correction_micros() != 0,
+            keys: self.key_issuer.keys.told(),
+            // Read after the keys, so that a later registration sees at least those keys.
+            is_registering: self.admission.is_registering(),
+            storage: self.storage_report(),
+        }
+    }
+
+    /// Serves a request that needs the whole node, once the node is open.
+    async fn on_node<T, F: Future<Output = Result<T, String>>>(
+        &self,
+        serve: impl FnOnce(Node) -> F,
+        answer: impl FnOnce(T) -> Answer,
+    ) -> Answer {
+        let Some(node) = self.reporter.node() else {
+            return Answer::NotDone { reason: "the node is still starting".to_owned() };
+        };
+        serve(node).await.map_or_else(|reason| Answer::NotDone { reason }, answer)
+    }
+
+    fn split_status_answer(&self) -> Answer {
+        match self.split_status() {
+            Ok(status) => Answer::SplitStatus { status },
+            Err(reason) => Answer::NotDone { reason: reason.to_owned() },
+        }
+    }
+
+    fn group(&self, shard: ShardId) -> Option<Arc<RaftGroup>> {
+        self.shards.load().get(&shard).map(|held| Arc::clone(&held.group))
+    }
+
+    fn damaged(&self) -> Vec<(ShardId, ReplicaId)> {
+        let shards = self.shards.load();
+        let damaged = shards.iter().filter(|(_, held)| held.data.health.quarantined().is_some());
+        damaged.map(|(shard, held)| (*shard, held.group.replica())).collect()
+    }
+
+    fn led(&self) -> Vec<LedShard> {
+        let shards = self.shards.load();
+        shards.values().filter_map(LedShard::of).collect()
+    }
+
+    fn is_being_split(&self, shard: ShardId) -> bool {
+        self.shards.load().get(&shard).is_some_and(|held| held.data.unless_sealing(|| ()).is_none())
+    }
+
+    fn storage_report(&self) -> StorageReport {
+        let (shards, placement) = (self.shards.load(), self.admission.cluster.placement());
+        let children = placement.splits().iter().flat_map(|split| &split.children);
+        let children = children.filter_map(|child| shards.get(child));
+        let filled = children.filter(|held| held.group.group_status().applied.get() > 0);
+        let untrimmed = shards.values().filter(|held| !held.data.is_trimmed());
+        StorageReport {
+            spare_bytes: self.health.spare_bytes(),
+            filled: filled.map(|held| held.group.replica()).collect(),
+            untrimmed: untrimmed.map(LocalShard::id).collect(),
+        }
+    }
+}
+
+fn done(result: Result<impl Sized, ChangeError>) -> Answer {
+    match result {
+        Ok(_) => Answer::Done,
+        Err(error) => Answer::NotDone { reason: error.to_string() },
+    }
+}
+
+async fn change_replicas(
+    group: &RaftGroup,
+    seen: &MembersSeen,
+    change: Change,
+) -> Result<(), ChangeError> {
+    let status = group.group_status();
+    if MembersSeen::of(&status) != *seen {
+        return Err(ChangeError::Outdated);
+    }
+    let change = match change {
+        Change::AddLearner { replica, node } => ReplicaChange::AddLearner { replica, node },
+        Change::Promote { replicas } => ReplicaChange::Promote { replicas },
+        Change::Replace { old, new } => ReplicaChange::Replace { old, new },
+        Change::Demote { replicas } => ReplicaChange::Demote { replicas },
+        Change::Remove { replica } => ReplicaChange::Remove { replica },
+    };
+    group.change_replicas(change, status.members.version).await.map(|_| ())
+}
+
+impl MembersSeen {
+    fn of(status: &GroupStatus) -> Self {
+        let list = |of: &BTreeMap<ReplicaId, NodeId>| of.iter().map(|(r, n)| (*r, *n)).collect();
+        Self {
+            version: status.members.version.position(),
+            voters: list(&status.members.voters),
+            learners: list(&status.members.learners),
+        }
+    }
+}
+
+/// How recently a replica must have responded to its leader to count as responding. A leader counts
+/// as leading only if a majority has responded within this time.
+const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
+
+impl LedShard {
+    /// Returns `None` unless this replica leads the shard and a majority has confirmed that
+    /// recently.
+    pub(crate) fn of(local: &LocalShard) -> Option<Self> {
+        let status = &local.group.group_status();
+        let is_recent = |since: Option<Duration>| since.is_some_and(|age| age < ANSWERED_WITHIN);
+        let answering = status.peers.iter().filter(|peer| is_recent(peer.since_heard));
+        (status.role == Role::Leader && is_recent(status.since_contact)).then(|| Self {
+            shard: status.shard,
+            replica: status.replica,
+            term: status.term,
+            members: MembersSeen::of(status),
+            is_changing: status.members.is_changing,
+            answering: answering.map(|peer| (peer.replica, peer.lag)).collect(),
+            bytes: local.data.disk_bytes(),
+        })
+    }
+}
