@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use crate::batch::ShardBatch;
 use crate::error::StoreError;
+use crate::marks::RowMarks;
 use crate::scratch::Scratch;
 use crate::segments::Segments;
 use crate::slots::SlotFilter;
@@ -77,6 +78,11 @@ pub trait Reader {
 
     /// Returns the cache for data derived from this state's rows, if there is one.
     fn segments(&self) -> Option<Segments<'_>> {
+        None
+    }
+
+    /// Returns the marks that writes to this shard remove, if this view has them.
+    fn marks(&self) -> Option<&RowMarks> {
         None
     }
 }

@@ -252,12 +252,15 @@ impl LocalExecutor {
                 .ok_or_else(|| malformed(format!("{asked} is not available on this node")))?;
             let (engine, now) = (found.data.engine(), clock.now());
             let (dropped, rows) = (found.data.dropped(), LazySnapshot::new(engine.as_ref()));
-            let mut read = service.read_undropped(&rows, dropped.clone(), now, request.clone());
+            let read_from = |rows: &dyn Reader, dropped| {
+                let rows = found.data.marks.attach(rows);
+                service.read_undropped(&rows, dropped, now, request.clone())
+            };
+            let mut read = read_from(&rows, dropped.clone());
             if rows.is_overtaken() || found.data.dropped() != dropped {
                 let snapshot = engine.snapshot();
                 // Load after the snapshot, so that the snapshot has all rows of any other table.
-                let dropped = found.data.dropped();
-                read = service.read_undropped(snapshot.as_ref(), dropped, now, request);
+                read = read_from(snapshot.as_ref(), found.data.dropped());
             }
             read.map_err(|error| match error {
                 ServiceError::Store(error) => LocalError::Failed(found.on_read_error(&error)),

@@ -12,7 +12,7 @@ use breccia_service::applied::{read_durable_position, read_position};
 use breccia_service::commit::CommitCounts;
 use breccia_service::machine::read_applied;
 use breccia_service::{DroppedTables, Services, ShardMachine};
-use breccia_store::{Durability, Engine, ShardEngine, StoreError};
+use breccia_store::{Durability, Engine, RowMarks, ShardEngine, StoreError};
 use breccia_types::{Entry, Level, Outcome, ReplicaId, RequestError, ShardId, TableId};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -28,6 +28,8 @@ const FUEL_AT_RISK_MAX: u64 = 200_000_000;
 pub(crate) struct ShardData {
     pub(crate) id: ShardId,
     pub(crate) health: ShardHealth,
+    /// The marks on the rows of all shards of this node, which therefore survive a split.
+    pub(crate) marks: Arc<RowMarks>,
     engine: ArcSwap<Arc<dyn ShardEngine>>,
     /// The tables that the shard knows to be dropped. A table is added before its rows are deleted.
     dropped: ArcSwap<DroppedTables>,
@@ -56,10 +58,11 @@ impl Drop for ClosedToWrites<'_> {
 }
 
 impl ShardData {
-    fn new(id: ShardId, engine: Arc<dyn ShardEngine>) -> Self {
+    fn new(id: ShardId, engine: Arc<dyn ShardEngine>, marks: Arc<RowMarks>) -> Self {
         let data = Self {
             id,
             health: ShardHealth::default(),
+            marks,
             engine: ArcSwap::from_pointee(engine),
             dropped: ArcSwap::default(),
             commits: ArcSwap::default(),
@@ -179,6 +182,7 @@ pub(crate) struct LocalMachines {
     pub(crate) cluster: Arc<ClusterView>,
     pub(crate) commands_applied: Arc<AtomicU64>,
     pub(crate) shards: RwLock<BTreeMap<ShardId, Arc<ShardData>>>,
+    pub(crate) marks: Arc<RowMarks>,
     /// Held while the cluster state is published, so that an older state never replaces a newer
     /// one.
     pub(crate) publishing: Arc<Mutex<()>>,
@@ -192,7 +196,7 @@ impl LocalMachines {
         if let Some(data) = self.shards.read().get(&shard) {
             return Ok(Arc::clone(data));
         }
-        let data = ShardData::new(shard, self.engine.open_shard(shard)?);
+        let data = ShardData::new(shard, self.engine.open_shard(shard)?, Arc::clone(&self.marks));
         Ok(Arc::clone(self.shards.write().entry(shard).or_insert_with(|| Arc::new(data))))
     }
 }
@@ -304,12 +308,13 @@ impl ReplicaMachine for LocalMachine {
         }
         let prepared = self.machine.prepare_up_to(&entries, Some(&position));
         let mut prepared = prepared.map_err(|error| on_retryable_read_error(data, &error))?;
-        let batch = std::mem::take(&mut prepared.batch);
+        let write = [(data.id, std::mem::take(&mut prepared.batch))];
         // Publish drops before deleting the rows, so that no read mistakes the table for empty.
         if let Some(dropped) = prepared.dropped() {
             data.dropped.store(Arc::new(dropped.clone()));
         }
-        let written = engine.write(&[(data.id, batch)], Durability::Volatile);
+        let [(_, batch)] = &write;
+        let written = data.marks.around_write(batch, || engine.write(&write, Durability::Volatile));
         written.map_err(|error| self.store.on_write_error(&error))?;
         data.fuel_at_risk.fetch_add(prepared.fuel_used(), Ordering::Relaxed);
         let outcomes = self.machine.commit(prepared);
@@ -337,7 +342,7 @@ impl ReplicaMachine for LocalMachine {
         }
         // The import has replaced the data even if it is invalid, and a reopened state machine must
         // use the new generation.
-        data.engine.store(Arc::new(imported));
+        data.marks.around_replacement(|| data.engine.store(Arc::new(imported)));
         self.machine = machine?;
         self.publish();
         Ok(())

@@ -61,6 +61,7 @@ pub(crate) fn start(
         cluster: Arc::clone(&shared.view),
         commands_applied: Arc::clone(&commands_applied),
         shards: parking_lot::RwLock::default(),
+        marks: Arc::default(),
         publishing: Arc::default(),
         sealed: tokio::sync::watch::Sender::new(()),
     });

@@ -1,11 +1,15 @@
 //! MULTI, EXEC and WATCH: the commands that a connection has queued, and the keys that it watches.
 //!
 //! A transaction is one [command list](crate::batch), so it is applied whole, with nothing in
-//! between. WATCH remembers a digest of a key's row, and EXEC sends it along as a guard. A string
-//! that was changed and changed back therefore counts as unchanged.
+//! between. WATCH remembers a digest of a key's row, and EXEC sends it along as a guard, which
+//! every replica compares.
+//!
+//! A digest does not show that a row was changed and changed back. WATCH therefore also
+//! [marks](breccia_store::RowMarks) the row on the leader, and EXEC first checks that the mark is
+//! still there.
 
 use breccia_store::collection::{Body, Kind};
-use breccia_store::row;
+use breccia_store::{key, row};
 use breccia_types::Slot;
 use breccia_types::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use breccia_types::redis::Database;
@@ -17,7 +21,8 @@ use crate::batch::Guard;
 use crate::command::{Command, Parsed};
 use crate::encoder::Encoder;
 use crate::error::ReplyError;
-use crate::rows::{Entry, Outcome, Rows, Value};
+use crate::reply::Reply;
+use crate::rows::{Entry, Outcome, Rows, Value, reject};
 use crate::table::{Spec, commands, execute, parse};
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Transactions
@@ -37,9 +42,10 @@ pub(crate) const COMMANDS: &[Spec] = commands! { Transactions
         "2.2.0" "O(1)" "Stops watching all keys.";
 };
 
-/// This command is internal: clients cannot call it.
+/// These commands are internal: clients cannot call them.
 pub(crate) const INTERNAL: &[Spec] = commands! { Transactions
     "digests" -2 [READ] ALL execute(digests), "" "O(N)" "Returns the digests of the rows of keys.";
+    "marks" -2 [READ] ALL execute(marks), "" "O(N)" "Marks the rows of keys, and returns the marks.";
 };
 
 /// The memory that an argument of a queued command takes apart from its content, in bytes.
@@ -68,6 +74,8 @@ pub(crate) struct Transaction {
     pub(crate) is_aborted: bool,
     /// The watched keys.
     pub(crate) guards: Vec<Guard>,
+    /// The mark that each of the watched keys had.
+    pub(crate) marks: Vec<Reply>,
     /// The places of the watched keys. A transaction can be executed only if there is at most one.
     pub(crate) watched_in: Vec<(Database, Slot)>,
     /// The size of the commands and the watched keys.
@@ -110,6 +118,18 @@ impl Transaction {
 fn digests(rows: &mut Rows<'_, '_>, arguments: Arguments<'_>, reply: &mut Encoder) -> Outcome {
     reply.array(arguments.len() - 1);
     arguments.from(1).try_for_each(|key| digest_of(rows, key).map(|digest| reply.bulk(&digest)))
+}
+
+/// `marks key...`
+fn marks(rows: &mut Rows<'_, '_>, arguments: Arguments<'_>, reply: &mut Encoder) -> Outcome {
+    let Some(marks) = rows.transaction.marks() else {
+        return reject("ERR keys cannot be watched on this node");
+    };
+    reply.array(arguments.len() - 1);
+    for watched in arguments.from(1) {
+        reply.bulk(&marks.mark(&key::row(rows.table().id, watched)).to_be_bytes());
+    }
+    Ok(())
 }
 
 /// The SHA-256 of a key's row, which is empty if the key does not exist. The row of a collection

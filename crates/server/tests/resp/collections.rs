@@ -52,6 +52,28 @@ async fn a_transaction_fails_if_a_watched_collection_has_changed() -> Result<()>
 }
 
 #[tokio::test]
+async fn a_transaction_fails_if_a_watched_key_was_changed_and_changed_back() -> Result<()> {
+    let server = Fixture::start().await?;
+    let (mut watcher, mut other) = (in_database_1(&server).await?, in_database_1(&server).await?);
+    let cases = [
+        ("SET k 1\r\n", "SET k 2\r\nSET k 1\r\n", "+OK\r\n+OK\r\n", "*-1\r\n"),
+        ("SET k 1\r\n", "SET k 1\r\n", "+OK\r\n", "*-1\r\n"),
+        ("SET k 1\r\n", "FLUSHDB\r\nSET k 1\r\n", "+OK\r\n+OK\r\n", "*-1\r\n"),
+        ("FLUSHDB\r\n", "SET k 1\r\nDEL k\r\n", "+OK\r\n:1\r\n", "*-1\r\n"),
+        ("FLUSHDB\r\n", "SADD k a\r\nSREM k a\r\n", ":1\r\n:1\r\n", "*-1\r\n"),
+        ("FLUSHDB\r\n", "DEL k\r\nFLUSHDB\r\n", ":0\r\n+OK\r\n", "*1\r\n+OK\r\n"),
+        ("SET k 1\r\n", "SETNX k 2\r\nSET l 1\r\n", ":0\r\n+OK\r\n", "*1\r\n+OK\r\n"),
+    ];
+    for (before, meanwhile, replies, outcome) in cases {
+        watcher.expect(&format!("{before}WATCH k\r\n"), "+OK\r\n+OK\r\n").await?;
+        other.expect(meanwhile, replies).await?;
+        let expected = format!("+OK\r\n+QUEUED\r\n{outcome}");
+        watcher.expect("MULTI\r\nSET result 1\r\nEXEC\r\n", &expected).await?;
+    }
+    server.end().await
+}
+
+#[tokio::test]
 async fn blocked_clients_are_served_in_order_and_one_that_left_takes_nothing() -> Result<()> {
     let server = Fixture::start().await?;
     let (mut pusher, mut waiting) = (in_database_1(&server).await?, Vec::new());

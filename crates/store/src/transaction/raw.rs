@@ -10,6 +10,7 @@ use super::{Transaction, merged};
 use crate::batch::{BatchMark, Pending};
 use crate::engine::Bounds;
 use crate::error::StoreError;
+use crate::marks::RowMarks;
 
 /// A state of a transaction to which it can be rolled back.
 #[derive(Debug, Clone, Copy)]
@@ -35,6 +36,12 @@ impl Transaction<'_> {
                 Ok(Some(merged(base.as_deref().into_iter().chain(operands))?.into()))
             }
         }
+    }
+
+    /// Returns the marks on the shard's rows. Only reads outside the log have them.
+    #[must_use]
+    pub fn marks(&self) -> Option<&RowMarks> {
+        self.shard.marks()
     }
 
     /// Sets the stored value of a raw key.

@@ -11,11 +11,11 @@ use bytes::Bytes;
 use super::Pipeline;
 use super::in_shard::Ran;
 use crate::arguments::{Arguments, Words};
-use crate::batch::{self, ListBuilder, Mode};
+use crate::batch::{ListBuilder, Mode};
 use crate::command::{Command, WriteReply};
 use crate::connection::ConnectionCommand;
 use crate::connection::transaction::{Queued, Transaction, TransactionCommand};
-use crate::encoder::Encoder;
+use crate::encoder::{Encoder, Protocol};
 use crate::front::socket::Socket;
 use crate::messages::MessageCommand;
 use crate::reply::{self, Reply};
@@ -129,8 +129,17 @@ impl Pipeline {
             }
             (TransactionCommand::Execute, true) => {
                 let transaction = self.end_transaction();
-                match self.slot_of(&transaction) {
-                    Ok(slot) => return self.execute_transaction(transaction, slot, socket).await,
+                match self.check_transaction(&transaction).await {
+                    Ok(Some(slot)) => {
+                        return self.execute_transaction(transaction, slot, socket).await;
+                    }
+                    Ok(None) => {
+                        let mut conflict = Encoder::default();
+                        conflict.protocol = self.replies.protocol();
+                        conflict.null_array();
+                        self.reply(Ok(conflict.bytes()));
+                        return Ok(());
+                    }
                     Err(error) => Err(error),
                 }
             }
@@ -139,8 +148,8 @@ impl Pipeline {
         Ok(())
     }
 
-    /// Remembers the digests of the rows of keys. A key that is already watched keeps its first
-    /// digest among the guards, so the transaction fails if it has changed since then.
+    /// Marks the rows of keys, and then reads their digests. A key that is already watched keeps
+    /// its first mark and digest too, so the transaction fails if it has changed since then.
     async fn watch(&mut self, arguments: Arguments<'_>) -> Result<(), ReplyError> {
         let mut seen = HashSet::new();
         let keys: Vec<_> = arguments.from(1).filter(|key| seen.insert(*key)).collect();
@@ -152,13 +161,13 @@ impl Pipeline {
         let place = (self.database, slot.unwrap_or_default());
         self.reserve(arguments).await?;
         self.settle().await;
-        let words = [&[b"digests".as_slice()], keys.as_slice()].concat();
-        let ran = self.read_from_leader(batch::internal_in(place.0, place.1, &words)).await?;
-        let digests = match Reply::parse(&ran.reply) {
-            Some(Reply::Array(digests)) => digests,
-            Some(Reply::Error(text)) => return Err(ReplyError::Message(text)),
-            _ => return Err(RequestError::internal("unexpected reply to WATCH").into()),
-        };
+        let mut list = ListBuilder::new(Mode::Internal, Protocol::Resp2, &[], 0);
+        for command in [b"marks".as_slice(), b"digests"] {
+            list.push([&[command], keys.as_slice()].concat().into_iter(), false);
+        }
+        let mut replies = self.read_from_leader(list.finish(place.0, place.1)).await?.reply;
+        let (marks, digests) = (take_array(&mut replies)?, take_array(&mut replies)?);
+        self.transaction.marks.extend(marks);
         for (key, digest) in keys.into_iter().zip(digests) {
             let digest = if let Reply::Text(digest) = digest { digest } else { Bytes::new() };
             self.transaction.guards.push((Bytes::copy_from_slice(key), digest));
@@ -169,7 +178,28 @@ impl Pipeline {
         Ok(())
     }
 
-    /// Checks a transaction again, and returns its slot.
+    /// Returns the slot of a transaction, or `None` if a watched key was written.
+    async fn check_transaction(
+        &mut self,
+        transaction: &Transaction,
+    ) -> Result<Option<Slot>, ReplyError> {
+        let (slot, guards) = (self.slot_of(transaction)?, &transaction.guards);
+        if guards.is_empty() {
+            return Ok(Some(slot));
+        }
+        // The guards make the leader read the rows before their marks, as the marks require.
+        let mut list = ListBuilder::new(Mode::Internal, Protocol::Resp2, guards, 0);
+        let keys = guards.iter().map(|(key, _)| key.as_ref());
+        let words: Vec<_> = [b"marks".as_slice()].into_iter().chain(keys).collect();
+        list.push(words.into_iter(), false);
+        self.settle().await;
+        let mut reply = self.read_from_leader(list.finish(self.database, slot)).await?.reply;
+        let is_unchanged =
+            !reply.starts_with(b"*-1") && take_array(&mut reply)? == transaction.marks;
+        Ok(is_unchanged.then_some(slot))
+    }
+
+    /// Checks the commands of a transaction again, and returns its slot.
     fn slot_of(&self, transaction: &Transaction) -> Result<Slot, ReplyError> {
         if transaction.is_aborted {
             return Err(ReplyError::TransactionAborted);
@@ -242,5 +272,14 @@ impl Pipeline {
             }
         }
         Ok(())
+    }
+}
+
+/// Removes the first of the replies of internal commands, which must be an array.
+fn take_array(replies: &mut Bytes) -> Result<Vec<Reply>, ReplyError> {
+    match reply::split_first(replies).and_then(|first| Reply::parse(&first)) {
+        Some(Reply::Array(items)) => Ok(items),
+        Some(Reply::Error(text)) => Err(ReplyError::Message(text)),
+        _ => Err(RequestError::internal("unexpected reply about watched keys").into()),
     }
 }
