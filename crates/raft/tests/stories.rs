@@ -511,3 +511,23 @@ fn a_forced_voter_commits_its_whole_log_and_a_crash_before_its_sync_changes_noth
     assert!(raft.log().has(entry) && raft.committed() > entry.index);
     assert!(raft.membership().membership.is_alone(id(2)));
 }
+
+#[test]
+fn the_first_election_of_a_child_needs_no_timeout_even_if_its_first_requests_are_lost() {
+    let mut group = Group::start(3);
+    // The other nodes open their replicas only after this many milliseconds.
+    let opened_after = 100;
+    while group.leader().is_none() {
+        assert!(group.millis < opened_after + 20, "no leader was elected");
+        if group.millis.is_multiple_of(10) {
+            let now = group.now();
+            group.replicas.get_mut(&1).expect("a replica").raft.campaign_first(now);
+            group.settle(1);
+        }
+        let is_open = group.millis >= opened_after;
+        group.step(&[1], |_, _| is_open);
+    }
+    assert_eq!(group.leader(), Some(1));
+    let now = group.now();
+    assert!(!group.replicas.get_mut(&2).expect("a replica").raft.campaign_first(now));
+}

@@ -5,6 +5,7 @@
 mod bed;
 
 use std::ops::RangeInclusive;
+use std::time::{Duration, Instant};
 
 use breccia_ring::slot_of;
 use breccia_store::{
@@ -13,7 +14,7 @@ use breccia_store::{
 use breccia_types::{Partition, ShardId, Table, TableId, TableOptions, Timestamp};
 use bytes::Bytes;
 
-use bed::{Bed, OTHER, SHARD, beds, contents, stored};
+use bed::{Bed, OTHER, SHARD, beds, contents, raw, stored};
 
 const LOWER: RangeInclusive<u16> = 0..=4_999;
 const UPPER: RangeInclusive<u16> = 5_000..=16_383;
@@ -192,4 +193,55 @@ fn a_prepared_child_gets_the_writes_that_its_parent_has_made_since() {
         assert!(!bed.engine().shards().contains(&THIRD), "it was only prepared");
         assert_eq!(contents(bed.shard(OTHER).as_ref()), contents(reference.shard(SHARD).as_ref()));
     }
+}
+
+#[test]
+fn a_child_is_linked_again_if_its_parent_has_changed_too_much_since_the_preparation() {
+    let (bed, value) = (Bed::rocks(), "v".repeat(1 << 20));
+    bed.put(Durability::Volatile, "before", "1");
+    bed.engine().prepare_split(SHARD, [OTHER, THIRD]).expect("prepares");
+    (0..40).for_each(|row| bed.put(Durability::Volatile, &row.to_string(), &value));
+    bed.put(Durability::Volatile, "after", "2");
+    derive(&bed, (SHARD, OTHER), 0..=16_383);
+    let bed = bed.crash();
+    assert_eq!(contents(bed.shard(OTHER).as_ref()).len(), 42);
+    assert_eq!(bed.get(OTHER, "after").as_deref(), Some("2"));
+}
+
+/// The number of files is that of a shard of 32 GiB. Their size does not matter, because a split
+/// only links and opens them.
+#[test]
+#[ignore = "measures time: `make prove-splits` runs it"]
+fn prepared_children_of_500_files_beside_120_shards_with_full_buffers_are_derived_quickly() {
+    let (bed, value) = (Bed::rocks(), stored(&"v".repeat(1_000)));
+    let fill_buffer = |shard: ShardId, name: &str, rows: usize| {
+        bed.shard(shard);
+        bed.write(shard, Durability::Volatile, |batch| {
+            (0..rows).for_each(|row| batch.put(raw(&format!("{name}:{row}")), value.clone()));
+        });
+    };
+    for file in 0..500 {
+        fill_buffer(SHARD, &format!("{file:03}"), 100);
+        bed.shard(SHARD).flush().expect("flushes");
+    }
+    let fill_buffers = |name| {
+        (100..220).for_each(|other| fill_buffer(ShardId::new(other), name, 100));
+        fill_buffer(SHARD, name, 2_000);
+    };
+    let time_children = |children: [ShardId; 2]| {
+        let began = Instant::now();
+        derive(&bed, (SHARD, children[0]), LOWER);
+        derive(&bed, (SHARD, children[1]), UPPER);
+        began.elapsed()
+    };
+    fill_buffers("first");
+    let files = bed.export(SHARD).files().len();
+    assert!(files >= 500, "compactions have left {files} files");
+    fill_buffers("second");
+    let unprepared = time_children([ShardId::new(10), ShardId::new(11)]);
+    bed.engine().prepare_split(SHARD, [OTHER, THIRD]).expect("prepares");
+    fill_buffers("third");
+    let prepared = time_children([OTHER, THIRD]);
+    eprintln!("two children of {files} files: {unprepared:.0?}, and {prepared:.0?} if prepared");
+    assert!(prepared < Duration::from_millis(200), "{prepared:?}");
 }

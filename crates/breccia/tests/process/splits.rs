@@ -3,12 +3,13 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use breccia_testkit::process::{Node, Signal, SmallDisk};
+use breccia_testkit::process::{Node, Signal, SmallDisk, start, wait_until_whole};
 use breccia_testkit::redis::blocking::Connection;
 use breccia_testkit::waiting::wait_for;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::Value;
+use tempfile::TempDir;
 
 use crate::disk::Disk;
 
@@ -45,10 +46,12 @@ fn assert_rounds(connection: &mut Connection, rounds: usize) {
 }
 
 #[test]
-fn pipelines_and_blocked_clients_do_not_notice_splits() {
+fn pipelines_watches_and_blocked_clients_do_not_notice_splits() {
     let folder = tempfile::tempdir().expect("a folder");
     let node = Node::start_with(folder.path(), &["--shards", "1"]);
-    let [mut pusher, mut blocked, mut other] = [(); 3].map(|()| Connection::open(&node.resp));
+    let [mut pusher, mut blocked, mut watcher, mut other] =
+        [(); 4].map(|()| Connection::open(&node.resp));
+    assert_eq!(watcher.ask(&["WATCH", "watched"]), "+OK");
     assert_eq!(blocked.ask(&["SELECT", "3"]), "+OK");
     blocked.send(&[vec!["BLMOVE", "jobs", "taken", "LEFT", "LEFT", "0"]]).expect("sends");
     let stop = AtomicBool::new(false);
@@ -70,6 +73,8 @@ fn pipelines_and_blocked_clients_do_not_notice_splits() {
         [&["SELECT", "3"][..], &["RPUSH", "jobs", "job"]].map(|it| other.ask(it)),
         ["+OK", ":1"]
     );
+    let transaction = [&["MULTI"][..], &["SET", "watched", "1"], &["EXEC"]];
+    assert_eq!(transaction.map(|it| watcher.ask(it)), ["+OK", "+QUEUED", "*1"]);
     assert!(blocked.reply().expect("a reply").ends_with("job"));
     assert_eq!(node.metric("breccia_shard_splits_total"), 4);
     assert_eq!(json(&node, &["split", "--above", "never"])["above_bytes"], Value::Null);
@@ -128,6 +133,79 @@ fn splits_survive_crashes_and_losses_of_power() {
 #[ignore = "takes minutes: `make prove-splits` runs it"]
 fn splits_survive_a_crash_or_a_loss_of_power_at_every_step() {
     interrupt_splits(1);
+}
+
+/// Starts a cluster with one shard, and waits until that has three replicas.
+fn cluster_of_one_shard(nodes: usize) -> (Vec<Node>, Vec<TempDir>) {
+    let folders: Vec<_> = (0..nodes).map(|_| tempfile::tempdir().expect("a folder")).collect();
+    let first = Node::start_with(folders[0].path(), &["--shards", "1", "--memory", "64MiB"]);
+    let others = folders[1..].iter().map(|folder| start(folder.path(), Some(&first.peer)));
+    let mut nodes: Vec<_> = others.collect();
+    nodes.insert(0, first);
+    wait_until_whole(&nodes[0]);
+    (nodes, folders)
+}
+
+/// Splits shards under load, while one node is stopped for half of the time.
+fn split_beside_a_slow_node(splits: usize) {
+    let (nodes, _folders) = cluster_of_one_shard(3);
+    let sent = || nodes.iter().map(|it| it.metric("breccia_snapshots_sent_total")).sum::<u64>();
+    let (sent_before, stop) = (sent(), AtomicBool::new(false));
+    assert!(sent_before > 0, "the first replicas were filled by snapshots");
+    let mut connection = Connection::open(&nodes[0].resp);
+    let rounds = std::thread::scope(|scope| {
+        let stalling = scope.spawn(|| {
+            let rounds = (0..).take_while(|_| !stop.load(Ordering::Relaxed));
+            let push_and_stall = |round| {
+                push_round(&mut connection, round).expect("replies");
+                for signal in [Signal::STOP, Signal::CONT] {
+                    nodes[2].signal(signal);
+                    std::thread::park_timeout(Duration::from_millis(100));
+                }
+            };
+            rounds.map(push_and_stall).count()
+        });
+        let splitting = scope.spawn(|| (2..=splits + 1).for_each(|to| split_to(&nodes[0], to)));
+        let split = splitting.join();
+        stop.store(true, Ordering::Relaxed);
+        split.and(stalling.join()).expect("splits and pushes")
+    });
+    wait_until_whole(&nodes[0]);
+    assert_eq!(sent(), sent_before);
+    assert_rounds(&mut connection, rounds);
+}
+
+#[test]
+fn splits_send_no_snapshot_to_a_slow_node() {
+    split_beside_a_slow_node(5);
+}
+
+#[test]
+#[ignore = "takes minutes: `make prove-splits` runs it"]
+fn a_hundred_splits_send_no_snapshot_to_a_slow_node() {
+    split_beside_a_slow_node(100);
+}
+
+#[test]
+fn a_paused_leader_of_the_parent_returns_nothing_old_after_a_child_has_written() {
+    let (nodes, _folders) = cluster_of_one_shard(4);
+    let listed = json(&nodes[0], &["nodes"]);
+    let mut listed = listed.as_array().expect("nodes").iter();
+    let leader = listed.find(|node| node["leaders"] == 1).expect("a leader");
+    let (paused, others): (Vec<_>, Vec<_>) = nodes.iter().partition(|it| leader["peer"] == it.peer);
+    let (paused, other) = (paused[0], others[0]);
+    let mut reader = Connection::open(&paused.resp);
+    assert_eq!([&["SET", "k", "old"][..], &["GET", "k"]].map(|it| reader.ask(it)), ["+OK", "old"]);
+
+    paused.signal(Signal::STOP);
+    wait_for("the paused node is drained", || other.run(&["drain", &paused.peer]).code == 0);
+    split_to(other, 2);
+    assert_eq!(Connection::open(&other.resp).ask(&["SET", "k", "new"]), "+OK");
+    // The request is already waiting when the former leader continues.
+    reader.send(&[vec!["GET", "k"]]).expect("sends");
+    paused.signal(Signal::CONT);
+    let reply = reader.reply();
+    assert!(reply.as_ref().is_none_or(|it| it == "new" || it.starts_with('-')), "{reply:?}");
 }
 
 #[test]

@@ -21,6 +21,7 @@ mod reducing;
 mod repair;
 mod restoring;
 mod routing;
+mod split_races;
 mod splitting;
 mod support;
 mod tables;

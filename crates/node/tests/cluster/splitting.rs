@@ -21,9 +21,9 @@ use rand::{RngExt, SeedableRng};
 
 use crate::support::{assert_rows, key, put};
 
-const ROWS: u32 = 60;
+pub(crate) const ROWS: u32 = 60;
 
-async fn filled(node: &Node) -> Arc<Table> {
+pub(crate) async fn filled(node: &Node) -> Arc<Table> {
     let table = node.create_table("t", TableOptions::default()).await.expect("creates");
     for row in 0..ROWS {
         put(node, &table, row).await;
@@ -39,7 +39,7 @@ async fn put_bulk(node: &Node, table: &Table, key: impl Fn(u32) -> Bytes) {
     assert!(results.iter().all(Result::is_ok));
 }
 
-async fn assert_equal_replicas(node: &Node) {
+pub(crate) async fn assert_equal_replicas(node: &Node) {
     for (shard, _) in node.placement().shards() {
         let check = node.check(shard, false).await.expect("checks");
         assert!(check.is_equal(), "{check:?}");
