@@ -6,11 +6,16 @@ from resp import Reply
 
 UNORDERED = {b"SMEMBERS", b"SINTER", b"SUNION", b"SDIFF", b"HKEYS", b"HVALS"}
 IGNORED_FIELDS = {b"radix-tree-keys", b"radix-tree-nodes", b"idle", b"seen-time"}
+HUGE_TIMEOUTS = {b"9223372036854775807", b"9223372036854775808", b"inf", b"+inf"}
 
 
 def normalize(words: list[bytes], reply: Reply) -> Reply:
     name = words[0]
     reply = without_negative_zero(reply)
+    if reply.kind == "-" and HUGE_TIMEOUTS.intersection(words):
+        # In Redis 7.0, such a timeout overflows. Later versions reply as Breccia does.
+        text = reply.text.replace(b"timeout is negative", b"timeout is out of range")
+        return reply._replace(text=text)
     if name in UNORDERED:
         return reply._replace(items=tuple(sorted(reply.items)))
     if name == b"HGETALL" or (reply.kind == "%" and name != b"XINFO"):
