@@ -89,6 +89,7 @@ test: format packages headers ## Run every test: unit, property, conformance, wi
 	@tools/moto.sh
 	@tools/interop.sh lint
 	@tools/redis-libraries.sh lint
+	@tools/check-monitoring.sh
 	@$(if $(CHROMIUM),,tools/setup.sh chromium:chromium || true) # without it, the web page tests explain what to do
 	@+$(SIDE_BY_SIDE) rocksdb lint
 	@$(ENV) cargo test --workspace --exclude breccia-bench --locked --no-fail-fast
@@ -108,8 +109,9 @@ prove: build ## Inject faults into a cluster under load for SECONDS (1800); opti
 	@$(if $(filter wallet,$(SERVICES)),$(ENV) cargo build --release --locked -p wallet --bin wallet; \
 	  $(PROVE)/wallet --wallet)
 
-prove-splits: packages headers ## Kill a node, or cut its power, at every durable step of a split
-	@$(ENV) cargo test --locked -p breccia --test process -- --ignored splits::
+prove-splits: setup ## Run the long tests of splits, such as a loss of power at every durable step
+	@$(ENV) cargo test --workspace --exclude breccia-bench --locked --test process --test splits -- \
+	  --ignored --nocapture --test-threads 1
 
 simulate-placement: ## Simulate the placement of 4,096 shards on 100 nodes
 	@$(ENV) cargo run --release --locked -p breccia-ring --example simulate

@@ -54,6 +54,7 @@ install -Dst "$root/usr/bin" "$target/release/breccia" "$target/release/breccia-
 tools/copy-source.sh "$root/usr/lib/breccia"
 install -Dm644 packaging/breccia.service "$root/usr/lib/systemd/system/breccia.service"
 install -Dm644 packaging/breccia.toml "$root/etc/breccia/breccia.toml"
+install -Dm644 -t "$share/breccia" packaging/monitoring/{alerts.yaml,dashboard.json}
 install -Dm644 -t "$share/doc/breccia" README.md LICENSE
 install -Dm644 -t "$share/doc/breccia" ARCHITECTURE.md CHANGELOG.md CONTRIBUTING.md
 cp -r docs examples "$share/doc/breccia"

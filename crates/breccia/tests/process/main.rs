@@ -16,6 +16,7 @@ mod import;
 mod interop;
 mod load;
 mod manual;
+mod monitoring;
 mod power;
 mod redis_clients;
 mod released;

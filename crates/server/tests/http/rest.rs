@@ -339,12 +339,6 @@ async fn metrics_count_requests_by_route_and_tell_of_each_shard() {
     ] {
         assert!(text.lines().any(|found| found == line), "{line}\n{text}");
     }
-    let manual = include_str!("../../../../docs/operate.md");
-    // A node in memory has no disk.
-    let is_told = |word: &&str| word.starts_with("breccia_") && !word.starts_with("breccia_disk");
-    for metric in manual.split('`').filter(is_told) {
-        assert!(text.contains(metric.trim_end_matches("_total")), "there is no {metric}");
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -118,15 +118,22 @@ impl Node {
         run_with(&self.folder, &args, input)
     }
 
-    /// The value of a metric, named with its labels as `/metrics` shows it; 0 if it is not there.
+    /// The response to `GET /metrics`.
     #[track_caller]
-    pub fn metric(&self, name: &str) -> u64 {
+    pub fn metrics(&self) -> String {
         let mut stream = TcpStream::connect(&self.http).expect("connects");
         stream.set_read_timeout(Some(DEADLINE)).expect("a timeout");
         let request = "GET /metrics HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n";
         stream.write_all(request.as_bytes()).expect("asks");
         let mut text = String::new();
         stream.read_to_string(&mut text).expect("reads");
+        text
+    }
+
+    /// The value of a metric, named with its labels as `/metrics` shows it; 0 if it is not there.
+    #[track_caller]
+    pub fn metric(&self, name: &str) -> u64 {
+        let text = self.metrics();
         let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
         value.map_or(0, |value| value.parse().expect("a number"))
     }

@@ -1,0 +1,35 @@
+//! The metrics that the manual, the alerting rules and the dashboard use.
+
+use std::collections::BTreeSet;
+
+use breccia_testkit::process::Cluster;
+use breccia_testkit::redis::blocking::Connection;
+
+const MANUAL: &str = include_str!("../../../../docs/operate.md");
+const ALERTS: &str = include_str!("../../../../packaging/monitoring/alerts.yaml");
+const DASHBOARD: &str = include_str!("../../../../packaging/monitoring/dashboard.json");
+
+fn metrics_in(text: &str) -> BTreeSet<&str> {
+    let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
+    words.filter(|word| word.starts_with("breccia_")).collect()
+}
+
+#[test]
+fn every_metric_in_the_manual_the_alerts_and_the_dashboard_exists() {
+    let cluster = Cluster::start();
+    let node = &cluster.nodes[0];
+    assert_eq!(Connection::open(&node.resp).ask(&["PING"]), "+PONG");
+    let scraped = node.metrics();
+    let samples = scraped.lines().filter(|line| !line.starts_with('#'));
+    let existing: BTreeSet<_> = samples.flat_map(metrics_in).collect();
+    for used in [MANUAL, ALERTS, DASHBOARD].map(metrics_in) {
+        let missing: Vec<_> = used.difference(&existing).collect();
+        assert!(used.len() > 15 && missing.is_empty(), "{missing:?} among {used:?}");
+    }
+}
+
+#[test]
+fn the_rules_watch_the_metrics_that_the_manual_lists() {
+    let rows = MANUAL.lines().filter(|line| line.starts_with("| `breccia_"));
+    assert_eq!(rows.flat_map(metrics_in).collect::<BTreeSet<_>>(), metrics_in(ALERTS));
+}

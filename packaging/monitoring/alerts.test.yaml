@@ -1,0 +1,42 @@
+# Tests of alerts.yaml for `promtool test rules`, which tools/check-monitoring.sh runs.
+rule_files: [alerts.yaml]
+evaluation_interval: 15s
+tests:
+  - name: only a shard that has waiting commands and applies none is stalled
+    interval: 15s
+    input_series:
+      - { series: 'breccia_shard_applied_index{instance="a", shard="busy"}', values: 1+9x20 }
+      - { series: 'breccia_shard_waiting_commands{instance="a", shard="busy"}', values: 5x20 }
+      - { series: 'breccia_shard_applied_index{instance="a", shard="idle"}', values: 7x20 }
+      - { series: 'breccia_shard_waiting_commands{instance="a", shard="idle"}', values: 0x20 }
+      - { series: 'breccia_shard_applied_index{instance="a", shard="stuck"}', values: 7x20 }
+      - { series: 'breccia_shard_waiting_commands{instance="a", shard="stuck"}', values: 5x20 }
+    promql_expr_test:
+      - expr: count by (alertname, alertstate, shard) (ALERTS)
+        eval_time: 3m
+        exp_samples:
+          - { labels: '{alertname="BrecciaShardStalled", alertstate="firing", shard="stuck"}', value: 1 }
+
+  - name: a lost node causes one alert, however many nodes report it, and a restart causes none
+    interval: 15s
+    input_series:
+      - { series: 'breccia_member_heard{instance="a", node="lost"}', values: 1 0x20 }
+      - { series: 'breccia_member_heard{instance="b", node="lost"}', values: 1 0x20 }
+      - { series: 'breccia_member_heard{instance="a", node="restarted"}', values: 1x5 0 0 1x14 }
+    promql_expr_test:
+      - expr: count by (alertname, node) (ALERTS{alertstate="firing"})
+        eval_time: 105s
+        exp_samples:
+          - { labels: '{alertname="BrecciaMemberUnreachable", node="lost"}', value: 1 }
+
+  - name: backups are overdue only if no node knows of a recent one
+    interval: 1m
+    input_series:
+      - { series: 'breccia_backup_last_timestamp_seconds{job="daily", instance="a"}', values: 100000x3000 }
+      - { series: 'breccia_backup_last_timestamp_seconds{job="daily", instance="b"}', values: 0x3000 }
+      - { series: 'breccia_backup_last_timestamp_seconds{job="never", instance="c"}', values: 0x3000 }
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 50h
+        exp_samples:
+          - { labels: '{alertname="BrecciaBackupOverdue", job="never"}', value: 1 }

@@ -1,0 +1,163 @@
+# Prometheus alerting rules for Breccia. See "Monitoring" in docs/operate.md.
+#
+# The rules expect one scrape job for each cluster. BrecciaNodeDown expects its name to be `breccia`,
+# and BrecciaBackupOverdue expects at least one backup a day.
+groups:
+  - name: breccia
+    rules:
+      - alert: BrecciaNodeDown
+        expr: up{job="breccia"} == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot be scraped"
+          description: Check that the process is running, and that Prometheus has a valid token.
+
+      - alert: BrecciaNodeNotReady
+        expr: breccia_ready == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} is not serving requests"
+          description: Run `breccia doctor`, which reports the cause and what to do.
+
+      - alert: BrecciaNodeReadOnly
+        expr: breccia_read_only == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} rejects writes"
+          description: The usual cause is a full disk. Run `breccia doctor`, which reports the cause and what to do.
+
+      - alert: BrecciaShardQuarantined
+        expr: breccia_shard_quarantined == 1
+        labels: { severity: critical }
+        annotations:
+          summary: Shard {{ $labels.shard }} on {{ $labels.instance }} is damaged or stuck
+          description: Run `breccia doctor`, which reports the cause and what to do.
+
+      - alert: BrecciaShardStalled
+        expr: >-
+          changes(breccia_shard_applied_index[1m]) == 0
+          and min_over_time(breccia_shard_waiting_commands[1m]) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: Shard {{ $labels.shard }} on {{ $labels.instance }} is making no progress
+          description: Run `breccia doctor`, which reports the cause and what to do.
+
+      - alert: BrecciaMemberUnreachable
+        expr: min by (job, node) (breccia_member_heard) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: Node {{ $labels.node }} is down or unreachable
+          description: Restart the node, or remove it with `breccia drain`.
+
+      - alert: BrecciaClockWrong
+        expr: breccia_clock_correction_seconds != 0
+        labels: { severity: warning }
+        annotations:
+          summary: The clock of {{ $labels.instance }} is wrong
+          description: Check the time synchronization of that host.
+
+      - alert: BrecciaDiskFilling
+        expr: breccia_disk_free_bytes < 0.1 * breccia_disk_bytes
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has less than 10 % of its disk free"
+          description: Free disk space, or add a node.
+
+      - alert: BrecciaBackupOverdue
+        expr: time() - max by (job) (breccia_backup_last_timestamp_seconds) > 2 * 86400
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: No backup has completed for two days
+          description: Run `breccia doctor`, which reports the cause and what to do.
+
+      - alert: BrecciaRestoreDrillOverdue
+        expr: time() - max by (job) (breccia_backup_drill_last_timestamp_seconds) > 2 * 86400
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: No restore drill has passed for two days
+          description: Run `breccia doctor`, which reports the cause and what to do.
+
+      - alert: BrecciaWritesStopped
+        expr: breccia_storage_writes_stopped == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} blocks writes until flushes or compactions catch up"
+          description: Reduce the rate of writes, or add a node.
+
+      - alert: BrecciaWritesThrottled
+        expr: breccia_storage_write_throttle_bytes_per_second > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} throttles writes because compactions are behind"
+          description: Reduce the rate of writes, or add a node.
+
+      - alert: BrecciaSplitBlocked
+        expr: max by (job) (breccia_blocked_splits) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: A shard is due for a split, but cannot be split
+          description: Run `breccia doctor`, which reports the cause and what to do.
+
+      - alert: BrecciaRequestsWaitingForMemory
+        expr: breccia_request_memory_waiting > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Requests on {{ $labels.instance }} are waiting for memory
+          description: Increase `--memory`, or send smaller requests.
+
+      - alert: BrecciaUnknownOutcomes
+        expr: increase(breccia_router_outcomes_unknown_total[5m]) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Writes through {{ $labels.instance }} keep failing with an unknown outcome
+          description: Run `breccia doctor`, which reports the cause and what to do.
+
+      - alert: BrecciaCallsFailing
+        expr: sum by (job) (increase(breccia_service_later_failed_total[10m])) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: A send, timer or scheduled call keeps failing
+          description: Run `breccia calls --state failing` to identify it.
+
+      - alert: BrecciaEffectsFailing
+        expr: sum by (job) (increase(breccia_service_effects_failed_total[10m])) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: An effect keeps failing
+          description: Check that the system which it calls is available.
+
+      - alert: BrecciaCallsNeedAttention
+        expr: sum by (job) (breccia_service_dead_letters + breccia_service_parked_calls) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: Stored calls are waiting to be retried or dropped
+          description: Run `breccia calls` to list them.
+
+      - alert: BrecciaEffectsHeld
+        expr: sum by (job) (breccia_service_held_effects) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: The restored cluster runs no effects
+          description: Run `breccia calls resume` when it is safe to do so.
+
+      - alert: BrecciaIndexIncomplete
+        expr: sum by (job) (breccia_service_incomplete_indexes) > 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: An index has been incomplete for an hour
+          description: Run `breccia doctor`, which reports the cause and what to do.
