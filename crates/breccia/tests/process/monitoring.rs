@@ -22,7 +22,9 @@ fn every_metric_in_the_manual_the_alerts_and_the_dashboard_exists() {
     let scraped = node.metrics();
     let samples = scraped.lines().filter(|line| !line.starts_with('#'));
     let existing: BTreeSet<_> = samples.flat_map(metrics_in).collect();
-    for used in [MANUAL, ALERTS, DASHBOARD].map(metrics_in) {
+    // The name of the Debian package, in the earlier sections, looks like that of a metric.
+    let (_, manual) = MANUAL.split_once("\n## Monitoring").expect("the section");
+    for used in [manual, ALERTS, DASHBOARD].map(metrics_in) {
         let missing: Vec<_> = used.difference(&existing).collect();
         assert!(used.len() > 15 && missing.is_empty(), "{missing:?} among {used:?}");
     }
