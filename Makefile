@@ -117,7 +117,7 @@ simulate-placement: ## Simulate the placement of 4,096 shards on 100 nodes
 	@$(ENV) cargo run --release --locked -p breccia-ring --example simulate
 
 bench-growth: build ## Grow a cluster under load from one shard to 32 on six nodes; MODE=reads measures reads of many rows
-	@tools/setup.sh jq:jq
+	@tools/setup.sh jq:jq vmtouch:vmtouch
 	@$(ENV) tools/bench-growth.sh $(MODE)
 
 bench: build ## Compare one node with Valkey and Kvrocks

@@ -8,8 +8,9 @@
 #
 #   [ROWS=100000000] [ROUNDS=5] [DATA=DIRECTORY] tools/bench-growth.sh reads
 #     Compares uniform point reads of ROWS rows with those of three million, in alternating rounds.
-#     Both nodes have 256 MiB of memory, and values have 100 bytes. The rows in DATA are kept for the
-#     next run.
+#     Both nodes have 256 MiB of memory, and values have 100 bytes. The files are locked in the page
+#     cache, which needs 10 GB of memory and the permission to lock it. The rows in DATA are kept for
+#     the next run.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . tools/env.sh
@@ -38,6 +39,10 @@ compare_reads() {
   done
   for port in 0 1; do start_node "$binary" "${sizes[port]}" $((base + 10 * port)) --memory 256MiB; done
   settle
+  # Some virtual machines evict pages that were not used for seconds, even if memory is free.
+  vmtouch -q -l -m 1G "$data"/*/db/*.sst &
+  pids+=($!)
+  cat "$data"/*/db/*.sst >/dev/null
   for round in $(seq "${ROUNDS:-5}"); do
     rates=()
     for port in 0 1; do

@@ -82,9 +82,11 @@ async fn a_node_that_missed_the_seal_and_was_replaced_gets_new_replicas_of_the_c
     }
 
     let back = open_again(|| config(cluster.directories[2].path(), &[&first])).await;
-    let substitute = cluster.nodes[2].peer_address();
-    first.mark(&substitute, MemberStatus::Draining).await.expect("drains");
-    wait_until("the children are back on the node", async || replicas_on(away).len() == 2).await;
+    let substitute = cluster.nodes.pop().expect("a node");
+    first.mark(&substitute.peer_address(), MemberStatus::Draining).await.expect("drains");
+    let is_back = async || replicas_on(away).len() == 2 && replicas_on(substitute.id()).is_empty();
+    wait_until("the children are back on the node", is_back).await;
+    substitute.shutdown().await;
     settled(&first, 3, 0).await;
     assert!(replicas_on(away).iter().all(|replica| !missed.contains(replica)));
     assert_rows(&back, &table, 0..3 * ROWS).await;
