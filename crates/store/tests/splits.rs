@@ -198,6 +198,7 @@ fn a_prepared_child_gets_the_writes_that_its_parent_has_made_since() {
 #[test]
 fn a_child_is_linked_again_if_its_parent_has_changed_too_much_since_the_preparation() {
     let (bed, value) = (Bed::rocks(), "v".repeat(1 << 20));
+    bed.shard(SHARD);
     bed.put(Durability::Volatile, "before", "1");
     bed.engine().prepare_split(SHARD, [OTHER, THIRD]).expect("prepares");
     (0..40).for_each(|row| bed.put(Durability::Volatile, &row.to_string(), &value));
