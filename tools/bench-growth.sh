@@ -53,6 +53,8 @@ compare_reads() {
     awk -v round="$round" -v few="${rates[0]}" -v many="${rates[1]}" \
       'BEGIN { printf "round %d: %.0f/s and %.0f/s, ratio %.2f\n", round, few, many, many / few }'
   done
+  kill "${pids[-1]}"
+  unset 'pids[-1]'
   du -sh "$data"/*/
   show_peaks
 }

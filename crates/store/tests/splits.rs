@@ -14,7 +14,7 @@ use breccia_store::{
 use breccia_types::{Partition, ShardId, Table, TableId, TableOptions, Timestamp};
 use bytes::Bytes;
 
-use bed::{Bed, OTHER, SHARD, beds, contents, raw, stored};
+use bed::{Bed, OTHER, SHARD, beds, contents, range, raw, stored};
 
 const LOWER: RangeInclusive<u16> = 0..=4_999;
 const UPPER: RangeInclusive<u16> = 5_000..=16_383;
@@ -223,7 +223,8 @@ fn prepared_children_of_500_files_beside_120_shards_with_full_buffers_are_derive
     };
     for file in 0..500 {
         fill_buffer(SHARD, &format!("{file:03}"), 100);
-        bed.shard(SHARD).flush().expect("flushes");
+        // In level 0, the small files would be merged.
+        bed.shard(SHARD).compact(&range(&format!("{file:03}:"), &format!("{file:03};")));
     }
     let fill_buffers = |name| {
         (100..220).for_each(|other| fill_buffer(ShardId::new(other), name, 100));
