@@ -43,6 +43,7 @@ compare_reads() {
   vmtouch -q -l -m 1G "$data"/*/db/*.sst &
   pids+=($!)
   cat "$data"/*/db/*.sst >/dev/null
+  kill -0 "${pids[-1]}" 2>/dev/null || { echo "bench-growth: cannot lock the files in memory; see ulimit -l" >&2; exit 1; }
   for round in $(seq "${ROUNDS:-5}"); do
     rates=()
     for port in 0 1; do

@@ -4,9 +4,13 @@
 
 mod bed;
 
+use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::ops::Range;
+use std::path::Path;
+use std::time::Duration;
 
-use breccia_store::{Durability, Transaction, row};
+use breccia_store::{Bounds, Durability, Transaction, row};
 use breccia_types::table::{RowKind, TableRef};
 use breccia_types::{ShardId, TableId, Timestamp};
 use rand::rngs::StdRng;
@@ -49,7 +53,7 @@ fn delete(bed: &Bed, rows: Range<u32>) {
 /// Looks after the shard as a node does, some time later.
 fn tend(bed: &Bed) {
     let shard = bed.shard(SHARD);
-    let later = EXPIRY.saturating_add(std::time::Duration::from_secs(3_600));
+    let later = EXPIRY.saturating_add(Duration::from_secs(3_600));
     for _ in 0..3 {
         let ranges = shard.reclaimable(later);
         if !ranges.is_empty() {
@@ -245,4 +249,63 @@ fn write_buffers_stay_near_their_share_under_a_flood_of_large_values() {
     }
     // Their share is 16 MiB.
     assert!(peak < 28 << 20, "{peak} bytes of write buffers");
+}
+
+/// Returns the sizes of the table files in a directory, by name.
+fn table_files(directory: &Path) -> BTreeMap<OsString, u64> {
+    let entries = std::fs::read_dir(directory).expect("a directory").flatten();
+    entries
+        .filter(|entry| entry.path().extension().is_some_and(|extension| extension == "sst"))
+        .filter_map(|entry| Some((entry.file_name(), entry.metadata().ok()?.len())))
+        .collect()
+}
+
+#[test]
+fn a_compaction_under_writes_rewrites_each_file_once_and_needs_little_space() {
+    const MANY: u32 = 240_000;
+    let bed = Bed::rocks();
+    let Bed::Rocks { directory, .. } = &bed else { return };
+    let shard = bed.shard(SHARD);
+    // Values repeat too far apart to be compressed.
+    let mut values = vec![0; 300 * 3_000];
+    StdRng::seed_from_u64(1).fill(&mut values[..]);
+    for first in (0..MANY).step_by(300) {
+        bed.write(SHARD, Durability::Volatile, |batch| {
+            for (row, value) in (first..).zip(values.chunks(3_000)) {
+                batch.put(raw(&key(row)), row::encode(value, None));
+            }
+        });
+    }
+    shard.compact(&Bounds::all());
+
+    // The writes touch either every file, or only half of them.
+    for spread in [MANY, MANY / 2] {
+        let write = || {
+            bed.write(SHARD, Durability::Volatile, |batch| {
+                for row in (0..spread).step_by(1_000) {
+                    batch.put(raw(&(key(row) + "+")), row::encode(b"short", None));
+                }
+            });
+        };
+        write();
+        let before = table_files(directory.path());
+        let (mut seen, mut peak) = (BTreeMap::new(), 0);
+        std::thread::scope(|scope| {
+            let compaction = scope.spawn(|| shard.compact(&Bounds::all()));
+            while !compaction.is_finished() {
+                write();
+                let files = table_files(directory.path());
+                peak = peak.max(files.values().sum());
+                seen.extend(files);
+                std::thread::sleep(Duration::from_millis(10));
+            }
+        });
+        let held: u64 = before.values().sum();
+        let written: u64 =
+            seen.iter().filter(|(name, _)| !before.contains_key(*name)).map(|(_, size)| size).sum();
+        assert!(written < held * 3 / 2, "{written} bytes were written to compact {held}");
+        assert!(peak < held + (300 << 20), "{held} bytes grew to {peak}");
+        let kept = table_files(directory.path()).into_keys().filter_map(|name| before.get(&name));
+        assert!(kept.sum::<u64>() < 1 << 20, "files were not rewritten");
+    }
 }

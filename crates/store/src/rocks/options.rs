@@ -20,6 +20,7 @@ use super::large_rows;
 use super::memtable::btree_options;
 use super::open_files::DatabaseRole;
 use super::row_cache::RowCache;
+use super::steps::COMPACTION_BYTES_MAX;
 use super::wal::replay_buffer_bytes;
 
 /// The disk space that is preallocated for a manifest. RocksDB's default of 4 MiB would use up the
@@ -184,6 +185,7 @@ impl Tuning {
         options.set_compaction_filter_factory(ExpiryFilterFactory::new(rules, obsolete));
         options.set_memtable_whole_key_filtering(true);
         options.set_memtable_prefix_bloom_ratio(self.next_filter_ratio());
+        options.set_max_compaction_bytes(COMPACTION_BYTES_MAX);
         options.set_max_successive_merges(SUCCESSIVE_MERGES_MAX);
         options.set_periodic_compaction_seconds(PERIODIC_COMPACTION_SECONDS);
         options.add_compact_on_deletion_collector_factory(

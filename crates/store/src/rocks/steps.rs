@@ -1,40 +1,92 @@
-//! Splits the compaction of a shard into steps.
+//! Compacts a range of a shard in steps.
 //!
 //! A compaction's input files exist until it finishes. Compacting a whole shard at once would
 //! therefore double its disk space, and no space is left when compaction is needed most.
+//!
+//! The steps cannot be compactions of consecutive key ranges. Each would flush the newest writes to
+//! a file that spans all keys, and merging that file would rewrite the whole last level every time.
 
+use std::collections::BTreeSet;
+
+use rocksdb::{BottommostLevelCompaction, CompactOptions, CompactionOptions, LiveFile};
+
+use super::export::LEVELS;
+use super::shard::RocksShard;
 use crate::engine::Bounds;
 
+/// The size of the input of any compaction, if its files allow. RocksDB also ends a file when it
+/// overlaps this much of the next level, so that the file can later be merged in one such step.
+pub(super) const COMPACTION_BYTES_MAX: u64 = 256 << 20;
 /// The size of the last-level files that are rewritten together. A larger file is its own step.
 const STEP_BYTES: usize = 128 << 20;
+/// The size of the files that a step writes, which is RocksDB's default for other compactions.
+const FILE_BYTES: u64 = 64 << 20;
+const LAST_LEVEL: i32 = LEVELS as i32 - 1;
 
-/// The first key and the size of a file of the last level.
-pub(super) type LastFile = (Vec<u8>, usize);
-
-/// The parts of a range, given the files that may lie in it.
-pub(super) fn steps(range: &Bounds, mut files: Vec<LastFile>) -> Vec<Bounds> {
-    files.retain(|(first, _)| (&range.lower..&range.upper).contains(&first));
-    files.sort_unstable();
-    let (mut steps, mut lower, mut bytes) = (Vec::new(), range.lower.clone(), 0);
-    for (first, of_file) in files {
-        if bytes > 0 && bytes + of_file > STEP_BYTES {
-            steps.push(Bounds { lower, upper: just_before(&first) });
-            (lower, bytes) = (first, 0);
+/// Rewrites every file of a shard that overlaps a range, about once, into the last level.
+pub(super) fn compact(shard: &RocksShard, range: &Bounds) {
+    let mut remaining: BTreeSet<_> = files(shard, range).map(|file| file.name).collect();
+    merge_into_last_level(shard, range);
+    // RocksDB can rewrite the rest too, but it stops at the first step that has only new files.
+    loop {
+        let mut last: Vec<_> =
+            files(shard, range).filter(|file| file.level == LAST_LEVEL).collect();
+        last.sort_unstable_by(|one, other| one.start_key.cmp(&other.start_key));
+        let step = next_step(last.into_iter().map(|file| (file.name, file.size)), &mut remaining);
+        if step.is_empty() {
+            return;
         }
-        bytes += of_file;
+        // This fails if one of RocksDB's own compactions has taken one of the files.
+        if !rewrite(shard, &step) && step.len() > 1 {
+            for file in step {
+                rewrite(shard, &[file]);
+            }
+        }
     }
-    steps.push(Bounds { lower, upper: range.upper.clone() });
-    steps
 }
 
-/// Returns a key just before `key`, because RocksDB's compaction ranges include their upper bound.
-fn just_before(key: &[u8]) -> Vec<u8> {
-    let mut before = key.to_vec();
-    if let Some(last @ 1..) = before.pop() {
-        before.push(last - 1);
-        before.extend([u8::MAX; 8]);
+/// Returns the files that overlap a range, or none if RocksDB cannot list them.
+fn files(shard: &RocksShard, range: &Bounds) -> impl Iterator<Item = LiveFile> {
+    let family = shard.family_name().to_string();
+    shard.database().live_files().unwrap_or_default().into_iter().filter(move |file| {
+        file.column_family_name == family
+            && file.start_key.as_ref().is_none_or(|first| *first < range.upper)
+            && file.end_key.as_ref().is_some_and(|last| *last >= range.lower)
+    })
+}
+
+fn merge_into_last_level(shard: &RocksShard, range: &Bounds) {
+    let mut options = CompactOptions::default();
+    options.set_bottommost_level_compaction(BottommostLevelCompaction::Skip);
+    options.set_exclusive_manual_compaction(false);
+    let (lower, upper) = (Some(&range.lower), Some(&range.upper));
+    shard.database().compact_range_cf_opt(shard.family(), lower, upper, &options);
+}
+
+/// Takes the first adjacent files from `remaining`, given the names and sizes of all in key order.
+fn next_step(
+    files: impl Iterator<Item = (String, usize)>,
+    remaining: &mut BTreeSet<String>,
+) -> Vec<String> {
+    let (mut step, mut bytes) = (Vec::new(), 0);
+    for (name, size) in files {
+        if (step.is_empty() || bytes + size <= STEP_BYTES) && remaining.remove(&name) {
+            step.push(name);
+            bytes += size;
+        } else if !step.is_empty() {
+            break;
+        }
     }
-    before
+    step
+}
+
+/// Rewrites adjacent files of the last level, and returns whether that succeeded.
+fn rewrite(shard: &RocksShard, files: &[String]) -> bool {
+    let mut options = CompactionOptions::default();
+    options.unset_compression();
+    options.set_output_file_size_limit(FILE_BYTES);
+    let result = shard.database().compact_files_cf(shard.family(), &options, files, LAST_LEVEL);
+    result.inspect_err(|error| tracing::debug!(%error, "cannot rewrite files")).is_ok()
 }
 
 #[cfg(test)]
@@ -42,23 +94,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn steps_cover_the_range_and_have_a_few_files_each() {
-        let range = Bounds { lower: b"b".to_vec(), upper: b"y".to_vec() };
-        let file = |first: &str, mebibytes: usize| (first.as_bytes().to_vec(), mebibytes << 20);
-        let shown = |files| {
-            let text =
-                |key: &[u8]| String::from_utf8_lossy(key.get(..1).unwrap_or_default()).into_owned();
-            let steps = steps(&range, files);
-            steps.iter().map(|step| text(&step.lower) + &text(&step.upper)).collect::<Vec<_>>()
-        };
-        assert_eq!(shown(Vec::new()), ["by"]);
-        assert_eq!(
-            shown(vec![file("a", 900), file("c", 64), file("d", 64), file("z", 900)]),
-            ["by"]
-        );
-        let files = vec![file("m", 64), file("c", 64), file("g", 64), file("r", 200), file("s", 1)];
-        assert_eq!(shown(files), ["bl", "mq", "rr", "sy"]);
-        assert_eq!(just_before(b"a\0"), b"a");
-        assert!((b"aa".to_vec()..b"ab".to_vec()).contains(&just_before(b"ab")));
+    fn a_step_has_a_few_adjacent_files_that_were_not_yet_rewritten() {
+        let sizes = [64, 64, 64, 1, 200, 1, 1, 1];
+        let files = || ('a'..).map(String::from).zip(sizes.map(|mebibytes| mebibytes << 20));
+        let mut remaining = "abcdefh".chars().map(String::from).collect();
+        let steps = [(); 6].map(|()| next_step(files(), &mut remaining).concat());
+        assert_eq!(steps, ["ab", "cd", "e", "f", "h", ""]);
     }
 }

@@ -8,12 +8,11 @@ use super::RocksShard;
 use crate::batch::{Pending, ShardBatch};
 use crate::engine::{Bounds, ShardEngine};
 use crate::error::StoreError;
-use crate::rocks::export::{LEVELS, count_of};
+use crate::rocks::export::count_of;
 use crate::rocks::levels::Levels;
 use crate::rocks::reclaim::Expiries;
-use crate::rocks::steps::{LastFile, steps};
 use crate::rocks::survey::survey;
-use crate::rocks::{flush, options};
+use crate::rocks::{flush, steps};
 use crate::row;
 
 /// The minimum size of a shard's files, or of its expired rows, for requesting a compaction.
@@ -130,10 +129,7 @@ impl RocksShard {
             self.expiries.lock().forget_expired(self.obsolete.horizon.get());
         }
         let failures = flush::background_failures(&self.database);
-        for Bounds { lower, upper } in steps(range, self.last_files()) {
-            let (range, options) = ((Some(lower), Some(upper)), options::full_compaction());
-            self.database.compact_range_cf_opt(&self.family, range.0, range.1, &options);
-        }
+        steps::compact(self, range);
         // RocksDB reports only that some job failed, not whether it was this compaction. In that
         // case, recover the estimates that were reset above from the files.
         if flush::background_failures(&self.database) != failures {
@@ -152,15 +148,5 @@ impl RocksShard {
             self.is_surveyed.store(true, Ordering::Relaxed);
         }
         self.old_versions.refresh(self)
-    }
-
-    /// Returns the files of the last level, or none if RocksDB cannot list them.
-    fn last_files(&self) -> Vec<LastFile> {
-        let family = self.name.to_string();
-        let files = self.database.live_files().unwrap_or_default().into_iter();
-        let of_last = files.filter(|file| {
-            file.column_family_name == family && file.level == i32::from(LEVELS - 1)
-        });
-        of_last.filter_map(|file| Some((file.start_key?, file.size))).collect()
     }
 }
