@@ -2,7 +2,7 @@
 # Measures how Breccia grows. Everything is in TMPDIR.
 #
 #   [GIGABYTES=10] [RATE=1000] tools/bench-growth.sh
-#     Loads one shard on one node with rows of 1,000 bytes that do not compress. Then, under a
+#     Loads one shard on one node with rows of 1,000 random characters. Then, under a
 #     constant load of RATE reads and writes per second, five nodes join and the shard is split into
 #     32. This needs about four times GIGABYTES of disk space.
 #
