@@ -214,3 +214,30 @@ async fn choose_slot(
         )),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::NodeConfig;
+
+    #[tokio::test]
+    async fn a_preparation_that_no_split_follows_is_discarded() {
+        let data = tempfile::tempdir().expect("a directory");
+        let config = NodeConfig { memory_bytes: 64 << 20, ..NodeConfig::new(data.path()) };
+        let node = Node::open(config).await.expect("opens");
+        let links = || {
+            use std::os::unix::fs::MetadataExt;
+            let files = std::fs::read_dir(data.path().join("db")).expect("lists").flatten();
+            let files = files.flat_map(|file| file.metadata());
+            files.filter(|file| file.is_file() && file.nlink() > 1).count()
+        };
+        let children = node.placement().next_children();
+        node.prepare_split(ShardId::new(0), children).await.expect("prepares");
+        assert!(links() > 0);
+        tokio::time::pause();
+        tokio::time::advance(SPLIT_WITHIN).await;
+        tokio::time::resume();
+        breccia_testkit::waiting::wait_until("the links are removed", async || links() == 0).await;
+        node.shutdown().await;
+    }
+}

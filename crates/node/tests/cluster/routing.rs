@@ -211,3 +211,39 @@ async fn a_method_reads_rows_and_its_errors_and_a_lack_of_it_are_told_by_every_n
     }
     cluster.shut_down().await;
 }
+
+/// Responds with the term of its leadership.
+struct Term(u64);
+
+impl Route for Term {
+    const NAME: &'static str = "term";
+
+    async fn answer(&self, _: Bytes) -> Result<Bytes, RequestError> {
+        Ok(self.0.to_string().into())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_term_of_a_slot_grows_with_every_split() {
+    let cluster = Cluster::start_with(3, |config| {
+        config.routes = Routes::default().with(|lead: Lead| Term(lead.term()));
+    })
+    .await;
+    let (node, slot) = (&cluster.nodes[0], slot(b"key"));
+    let term = async || loop {
+        match node.route::<Term>(slot, Bytes::new()).await {
+            Err(RequestError::OutcomeUnknown { .. }) => {}
+            term => break str::from_utf8(&term.expect("responds")).expect("text").parse::<u64>(),
+        }
+    };
+    for _ in 0..2 {
+        // A change of leader raises the parent's term above the one that it began with.
+        for other in &cluster.nodes {
+            other.hand_over().await;
+        }
+        let before = term().await.expect("a number");
+        node.split(node.placement().shard_of(slot), None).await.expect("splits");
+        assert!(term().await.expect("a number") > before);
+    }
+    cluster.shut_down().await;
+}

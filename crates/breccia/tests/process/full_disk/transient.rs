@@ -148,6 +148,31 @@ fn a_node_recovers_from_transient_errors_in_its_data() {
 }
 
 #[test]
+fn a_disk_that_fills_up_while_a_split_is_prepared_loses_nothing() {
+    for pattern in ["*/db/*.sst", "*/db/MANIFEST-*"] {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (fault, node) = Fault::start_node(folder.path());
+        let mut connection = Connection::open(&node.resp);
+        (0..8).for_each(|row| assert_eq!(set(&mut connection, row), "+OK"));
+        fault.begin(ENOSPC.0, WRITE, pattern);
+        let split = ["split", "s0", "--at", "4000"];
+        let failed = node.run(&[&split[..], &["--timeout", "3s"]].concat());
+        assert!(fault.was_hit() && failed.code != 0, "{pattern}: {failed:?}");
+        fault.end();
+        wait_until_writable(&mut connection, 8);
+        // The first request may still succeed.
+        wait_for("the split succeeds", || {
+            node.run(&split);
+            node.run(&["split"]).out.starts_with("3 shards")
+        });
+        node.end_by(Signal::KILL);
+        let node = Node::start_with(folder.path(), &NODE);
+        let mut connection = Connection::open(&node.resp);
+        assert!((0..=8).all(|row| is_there(&mut connection, row)), "{pattern}");
+    }
+}
+
+#[test]
 fn a_compaction_that_cannot_open_its_files_is_retried_while_writes_continue() {
     let folder = tempfile::tempdir().expect("a folder");
     let (fault, node) = Fault::start_node(folder.path());
