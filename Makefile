@@ -19,7 +19,7 @@ BUILD_UNLESS_GIVEN = $(if $(BINARY),,build)
 # Builds two targets in parallel. make's job server limits their jobs to the number of processors.
 SIDE_BY_SIDE := $(MAKE) --no-print-directory -j$(shell nproc)
 
-.PHONY: help setup build run cluster install package test-install test-spark test format lint prove prove-splits simulate-placement bench bench-growth bench-large bench-builds bench-grpc bench-cluster bench-backup bench-tls bench-service bench-first-build bench-examples bench-questions bench-tpch bench-columns bench-collections example-wallet redis-suite redis-compare redis-libraries clean
+.PHONY: help setup build run cluster install package image compose test-install test-deploy test-spark test format lint prove prove-splits simulate-placement bench bench-growth bench-large bench-builds bench-grpc bench-cluster bench-backup bench-tls bench-service bench-first-build bench-examples bench-questions bench-tpch bench-columns bench-collections example-wallet redis-suite redis-compare redis-libraries clean
 
 help: ## List the targets
 	@grep -hE '^[a-z%-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 16
@@ -67,6 +67,22 @@ package: build ## Build a Debian package and an archive in target/package; optio
 	@tools/setup.sh dpkg-dev:dpkg-shlibdeps
 	@tools/package.sh $(VERSION)
 
+image: $(BUILD_UNLESS_GIVEN) ## Build the container image in target/image, without a daemon
+	@tools/setup.sh buildah:buildah ca-certificates
+	@tools/image.sh
+
+compose: image ## Start three secured nodes with Docker Compose
+	@docker load --input $${CARGO_TARGET_DIR:-target}/image/breccia.tar
+	@install -d -m 700 packaging/secrets # The containers' user must be able to read the file itself.
+	@[ -s packaging/secrets/cluster ] || { umask 022; head -c 32 /dev/urandom | base64 >packaging/secrets/cluster; }
+	@docker compose --project-name breccia --file packaging/compose.yaml up --detach --wait
+	@echo "The console is at https://localhost:7400/console; to sign in, create a token with:" \
+	  "docker compose -p breccia exec breccia-1 breccia token admin"
+
+test-deploy: image ## Test the image, the Compose file and the Helm chart, as root
+	@tools/setup.sh curl:curl iproute2:ip jq:jq openssl:openssl
+	@tools/test-deploy.sh
+
 test-install: build ## Test every installation method in the manual
 	@tools/setup.sh dpkg-dev:dpkg-shlibdeps debootstrap:debootstrap qemu-user:qemu-x86_64 curl:curl
 	@tools/test-install.sh
@@ -86,6 +102,7 @@ test: format packages headers ## Run every test: unit, property, conformance, wi
 	@tools/setup.sh curl:curl iproute2:ip redis-tools:redis-cli python3-redis lld:wasm-ld rustc:/usr/bin/rustc \
 	  libstd-rust-dev-wasm32 nodejs:node npm:npm python3-venv redis-server:redis-server
 	@tools/test-clients.sh
+	@tools/console.sh
 	@tools/moto.sh
 	@tools/interop.sh lint
 	@tools/redis-libraries.sh lint

@@ -39,15 +39,18 @@ const visits = {
     await page.getByRole('button', { name: 'Show' }).click();
     const { prices } = await call('prices.v1.Prices/History', { product: ODD });
     const last = (store) => `${store} ${prices.findLast((price) => price.store === store).price}`;
-    await shows('#stores span', [last(ODD), last('Oslo')]);
+    await shows('#stores div div', [last(ODD), last('Oslo')]);
+    await page.locator('svg text', { hasText: 'Price' }).waitFor();
     const curves = await page.locator('svg path').evaluateAll((paths) => paths.map((path) => path.getAttribute('d')));
     assert.deepEqual(curves.map((curve) => curve.match(/[MV]/g).length), [2, 1], 'a step for each price');
+    await page.getByRole('img', { name: 'Prices over time' }).hover();
+    assert.match(await page.locator('output').textContent(), /Oslo: 8\.00/);
     const all = await call('prices.v1.Prices/Statistics', { beginWith: ODD });
     await shows('td:last-child', [all.prices, all.lowest, all.median, all.mean, all.highest]);
     await page.getByLabel('Product').fill('<i>');
     await page.keyboard.press('Enter');
     await shows('#message', ['There are no prices for <i>.']);
-    await shows('svg path, span, td', []);
+    await shows('svg, td', []);
   },
 
   async 'html-archive'({ page, call, shows }) {
@@ -99,7 +102,7 @@ const visits = {
       const { total } = await call('metrics.v1.Metrics/Query', { metric: ODD, tag });
       const figures = [total.events, total.users, total.median, total.highestOf99Percent];
       await shows('figcaption b', figures.map((figure) => number.format(figure)));
-      assert.equal(await page.locator('rect').count(), 4 * bars);
+      await shows('rect', Array(4 * bars).fill(''));
     }
     assert.equal(await page.getByLabel('Metric').inputValue(), ODD);
   },

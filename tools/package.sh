@@ -26,30 +26,6 @@ chmod 755 "$root"
 trap 'rm -rf "$root"' EXIT
 share=$root/usr/share
 
-# Prints the license of each dependency, then each distinct license text once, after the names of
-# the crates that ship it. C libraries are included in their crates.
-licences() {
-  declare -A text=() names=()
-  local crates
-  cargo tree --locked -p breccia -p breccia-load --edges normal --prefix none --format '{p}: {l}' |
-    sed -E 's/ \((\*|\/[^)]*)\)//g' | sort -u
-  echo
-  crates=$(cargo tree --locked -p breccia -p breccia-load --edges normal --prefix none --format '{p}' | sed 's/ (\*)$//' | sort -u)
-  while read -r name number _; do
-    while read -r file; do
-      sum=$(sha256sum <"$file")
-      text[$sum]=$file
-      names[$sum]+=" $name"
-    done < <(find "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/"$name-${number#v}" -maxdepth 4 -type f \
-      -iregex '.*/\(licen[cs]e\|copying\|notice\)[^/]*' 2>/dev/null)
-  done <<<"$crates"
-  for sum in "${!text[@]}"; do
-    printf '=====%s\n\n' "${names[$sum]}"
-    cat "${text[$sum]}"
-    echo
-  done
-}
-
 install -Dst "$root/usr/bin" "$target/release/breccia" "$target/release/breccia-load"
 tools/copy-source.sh "$root/usr/lib/breccia"
 install -Dm644 packaging/breccia.service "$root/usr/lib/systemd/system/breccia.service"
@@ -62,7 +38,7 @@ rm -r "$share/doc/breccia/examples/"{stock/tests,wallet/second-release}
 # Replace links to files that are not installed with plain text.
 find "$share/doc/breccia" -name '*.md' -exec sed -Ei \
   's,\[([^]]*)\]\((\.\./)*(crates|packaging|data|tools)/[^)]*\),\1,g' {} +
-licences | gzip -9n >"$share/doc/breccia/licences.gz"
+tools/licenses.sh | gzip -9n >"$share/doc/breccia/licences.gz"
 install -m644 packaging/copyright "$share/doc/breccia"
 "$root/usr/bin/breccia" man "$share/man/man1"
 gzip -9n "$share"/man/man1/*

@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::path::PathBuf;
 
-const FILES: [&str; 13] = [
+const FILES: [&str; 14] = [
     "breccia/v1/key_value.proto",
     "breccia/v1/multiplex.proto",
     "breccia/v1/tables.proto",
@@ -12,6 +12,7 @@ const FILES: [&str; 13] = [
     "breccia/v1/operations.proto",
     "breccia/v1/maintenance.proto",
     "breccia/v1/splits.proto",
+    "breccia/v1/statistics.proto",
     "breccia/v1/backups.proto",
     "breccia/v1/service_admin.proto",
     "breccia/v1/sql.proto",
@@ -20,7 +21,7 @@ const FILES: [&str; 13] = [
 ];
 
 /// The messages that REST and `--json` serialize as JSON, under their protobuf field names.
-const AS_JSON: [&str; 47] = [
+const AS_JSON: [&str; 60] = [
     "NodeStatus",
     "MemoryStatus",
     "ShardStatus",
@@ -47,6 +48,19 @@ const AS_JSON: [&str; 47] = [
     "NewShard",
     "SplitStatusResponse",
     "BlockedSplit",
+    "MissingPart",
+    "StatsResponse",
+    "TableStats",
+    "Contents",
+    "ShardContents",
+    "LargeKey",
+    "CompactResponse",
+    "CompactedReplica",
+    "SlowRequestsResponse",
+    "SlowRequest",
+    "StageTime",
+    "BusyKeysResponse",
+    "BusyKey",
     "StartBackupResponse",
     "BackupStatusResponse",
     "BackupSchedule",
@@ -71,10 +85,13 @@ const AS_JSON: [&str; 47] = [
 ];
 
 /// The fields whose JSON form differs from their protobuf form, each with its serializer.
-const SERIALIZED_WITH: [(&str, &str); 3] = [
+const SERIALIZED_WITH: [(&str, &str); 6] = [
     ("Replica.role", "null_if_empty"),
     ("Finding.severity", "severity"),
     ("StoredCall.request", "document"),
+    ("LargeKey.key", "octets"),
+    ("BusyKey.key", "octets"),
+    ("SlowRequest.key", "optional_octets"),
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {

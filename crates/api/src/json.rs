@@ -1,5 +1,8 @@
 //! Serializers for the fields whose JSON form differs from their protobuf form.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use serde::{Serialize, Serializer};
 
 use crate::v1::Severity;
@@ -28,4 +31,22 @@ pub(crate) fn null_if_empty<S: Serializer>(text: &str, to: S) -> Result<S::Ok, S
 pub(crate) fn document<S: Serializer>(text: &Option<String>, to: S) -> Result<S::Ok, S::Error> {
     let document = text.as_deref().map(serde_json::from_str::<serde_json::Value>);
     document.transpose().map_err(serde::ser::Error::custom)?.serialize(to)
+}
+
+/// Writes bytes as a string if they are valid UTF-8, and as `{"base64": "..."}` otherwise.
+pub(crate) fn octets<S: Serializer>(bytes: &Bytes, to: S) -> Result<S::Ok, S::Error> {
+    match std::str::from_utf8(bytes) {
+        Ok(text) => to.serialize_str(text),
+        Err(_) => to.collect_map([("base64", STANDARD.encode(bytes))]),
+    }
+}
+
+pub(crate) fn optional_octets<S: Serializer>(
+    bytes: &Option<Bytes>,
+    to: S,
+) -> Result<S::Ok, S::Error> {
+    match bytes {
+        Some(bytes) => octets(bytes, to),
+        None => to.serialize_none(),
+    }
 }

@@ -9,6 +9,7 @@ use crate::commands::bench::BenchArgs;
 use crate::commands::calls::CallsArgs;
 use crate::commands::cert::{CertArgs, JoinTokenArgs};
 use crate::commands::check::CheckArgs;
+use crate::commands::compact::CompactArgs;
 use crate::commands::completions::CompletionsArgs;
 use crate::commands::export::ExportArgs;
 use crate::commands::function::FnArgs;
@@ -23,8 +24,10 @@ use crate::commands::reduce::ReduceArgs;
 use crate::commands::rows::{CasArgs, DelArgs, GetArgs, MergeArgs, PutArgs};
 use crate::commands::scan::{HistoryArgs, ScanArgs};
 use crate::commands::service::ServiceArgs;
+use crate::commands::slow::SlowArgs;
 use crate::commands::split::SplitArgs;
 use crate::commands::sql::SqlArgs;
+use crate::commands::stats::StatsArgs;
 use crate::commands::table::TableArgs;
 use crate::commands::upgrade::UpgradeArgs;
 use crate::exit::EXIT_HELP;
@@ -55,6 +58,12 @@ pub(crate) enum Command {
     Shards(ServerArgs),
     /// Check the cluster for problems and suggest how to fix them
     Doctor(ServerArgs),
+    /// Show the rows and bytes of each table, and the largest and the busiest keys
+    Stats(StatsArgs),
+    /// List the latest slow requests, and what they waited for
+    Slow(SlowArgs),
+    /// Free the disk space of a table's deleted, expired and overwritten rows now
+    Compact(CompactArgs),
     /// Move all shards off a node, so that you can remove it
     Drain(DrainArgs),
     /// Show or change how many replicas each shard has

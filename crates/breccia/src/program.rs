@@ -9,9 +9,9 @@ use clap::Parser;
 
 use crate::args::{Cli, Command};
 use crate::commands::{
-    access, backup, bench, calls, cert, check, cluster, completions, export, function, import,
-    login, manual, new, operate, plan, recover, reduce, rows, scan, service, split, sql, table,
-    upgrade,
+    access, backup, bench, calls, cert, check, cluster, compact, completions, export, function,
+    import, login, manual, new, operate, plan, recover, reduce, rows, scan, service, slow, split,
+    sql, stats, table, upgrade,
 };
 use crate::exit::{Exit, exit_of};
 use crate::serve::sample::{Sample, Samples};
@@ -99,6 +99,9 @@ impl Program {
             Command::Doctor(args) => wait(cluster::doctor(args)),
             Command::Drain(args) => wait(operate::drain(args)),
             Command::Replicas(args) => wait(operate::replicas(args)),
+            Command::Stats(args) => wait(stats::run(args)),
+            Command::Slow(args) => wait(slow::run(args)),
+            Command::Compact(args) => wait(compact::run(args)),
             Command::Split(args) => wait(split::run(args)),
             Command::Plan(args) => wait(plan::plan(args)),
             Command::SafeToStop(args) => wait(plan::safe_to_stop(args)),

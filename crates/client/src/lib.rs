@@ -114,6 +114,7 @@ pub mod admin;
 pub mod backup;
 pub mod service;
 pub mod service_admin;
+pub mod statistics;
 
 mod consistency;
 mod row;

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_activity::SLOW_THRESHOLD_DEFAULT;
 use breccia_replication::FsyncPolicy;
 use breccia_service::{Reductions, Service};
 use breccia_types::limits::{
@@ -12,6 +13,7 @@ use breccia_types::limits::{
 use breccia_types::time::{Clock, JumpGuard, SystemClock};
 use rustix::time::{ClockId, clock_gettime};
 
+use crate::cluster::discovery::Discovery;
 use crate::requests::route::Routes;
 
 /// The default for [`NodeConfig::replace_after`].
@@ -77,6 +79,8 @@ pub struct NodeConfig {
     pub shards: Option<u32>,
     /// How other nodes reach this node; `None` for a standalone node.
     pub peering: Option<Peering>,
+    /// How a new node that has [`NodeConfig::peering`] but nothing to join finds its cluster.
+    pub discovery: Discovery,
     /// Whether nodes must authenticate each other. If so, a cluster that this node bootstraps has a
     /// CA, and the node does not join a cluster without one. A cluster also gets a CA when it
     /// leaves `open` mode.
@@ -111,6 +115,8 @@ pub struct NodeConfig {
     pub reduce: ReduceConfig,
     /// The route methods that the node serves from memory, for the shards that it leads.
     pub routes: Routes,
+    /// The duration from which a request is recorded as slow; `None` records no request.
+    pub slow_threshold: Option<Duration>,
     /// The source of wall-clock time.
     pub clock: Box<dyn Clock>,
 }
@@ -133,6 +139,7 @@ impl NodeConfig {
             storage,
             shards: None,
             peering: None,
+            discovery: Discovery::default(),
             is_secured: false,
             tls_names: Vec::new(),
             replicas: None,
@@ -146,6 +153,7 @@ impl NodeConfig {
             services: Vec::new(),
             reduce: ReduceConfig::default(),
             routes: Routes::default(),
+            slow_threshold: Some(SLOW_THRESHOLD_DEFAULT),
             clock: Box::new(JumpGuard::new(SystemClock, since_boot)),
         }
     }

@@ -21,6 +21,7 @@
 //! - `cluster`: bootstrapping, joining, membership, the placement driver and upgrades.
 //! - `access`: users, permission checks, the keys of the cluster CA and the audit log.
 //! - `report`: status, the cluster overview and `doctor`. It reads the state of the others.
+//! - `inspect`: statistics of tables and requests, and compactions on request.
 //! - `recovery`: continuing from the surviving replicas after a majority is lost.
 //! - `split`: splitting a shard while it serves requests.
 //! - `cut`: a consistent point across shards, on which `backup` and `check` are built.
@@ -42,6 +43,7 @@
 pub mod backup;
 pub mod check;
 pub mod config;
+pub mod inspect;
 pub mod node;
 pub mod open;
 pub mod restore;
@@ -63,6 +65,8 @@ pub use breccia_membership::Load;
 pub use breccia_replication::FsyncPolicy;
 pub use breccia_ring::Placement;
 pub use breccia_router::{Consistency, RouterMetrics};
+pub use breccia_tls::SharedSecret;
+pub use cluster::discovery::Discovery;
 pub use cluster::upgrade;
 pub use config::{MembershipKind, NodeConfig, Peering, ReduceConfig, Storage, cores};
 pub use reexports::{reduce, route, service, types};
@@ -74,6 +78,7 @@ pub use storage::directory::DirectoryError;
 pub use access::authorities::{ClusterKeys, JoinToken};
 pub use access::identity::{Identity, SignedIn};
 pub use access::keys::KeysError;
+pub use access::starting::StartingKeys;
 pub use access::users::{Credentials, NewToken};
 pub use cluster::driver::preview::{MoveAction, MovePlan, PlanOptions, PlannedMove};
 pub use cluster::founding::FoundingError;

@@ -73,6 +73,7 @@ pub(crate) struct NodeInner {
     pub(crate) storage: storage::Handle,
     pub(crate) cuts: crate::cut::Cuts,
     pub(crate) backups: crate::backup::Backups,
+    pub(crate) inspections: crate::inspect::Turns,
 }
 
 /// This node's replica of one shard: its data and its Raft group.

@@ -115,12 +115,21 @@ async fn start(config: NodeConfig) -> Result<NodeInner, OpenError> {
     let data_dir = databases.directory.as_ref().map(|directory| directory.path.clone());
     let scratch = databases.open_scratch(config.query_disk_bytes);
 
-    let options =
-        cluster::Options { peering, shards, replicas, replace_after, is_secured, tls_names };
+    let discovery = config.discovery;
+    let options = cluster::Options {
+        peering,
+        discovery,
+        shards,
+        replicas,
+        replace_after,
+        is_secured,
+        tls_names,
+    };
     let cluster = cluster::Starting::new(&mut databases, Arc::clone(&view), options).await?;
     let clock = NodeClock::new(config.clock, latest_timestamp(databases.engine.as_ref())?);
     let request_memory = MemoryPool::for_budget(memory_bytes);
     let shared = NodeShared::new(databases.id, clock, view, cluster.network()?, request_memory);
+    shared.activity.slow.set_threshold(config.slow_threshold);
 
     let options = storage::Options {
         data_dir,
@@ -142,8 +151,19 @@ async fn start(config: NodeConfig) -> Result<NodeInner, OpenError> {
 
     let redis = shared.view.table(REDIS_TABLE).map_err(|_| MetaError::NotFounded)?;
     let (started, started_at) = (Instant::now(), shared.clock.now());
-    let (cuts, backups) = Default::default();
-    Ok(NodeInner { started, started_at, redis, shared, cluster, requests, storage, cuts, backups })
+    let (cuts, backups, inspections) = Default::default();
+    Ok(NodeInner {
+        started,
+        started_at,
+        redis,
+        shared,
+        cluster,
+        requests,
+        storage,
+        cuts,
+        backups,
+        inspections,
+    })
 }
 
 fn check(config: &NodeConfig) -> Result<(), OpenError> {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_activity::Activity;
 use breccia_resources::memory::MemoryPool;
 use breccia_transport::{TcpTransport, Transport};
 use breccia_types::{NodeClock, NodeId};
@@ -32,6 +33,8 @@ pub(crate) struct NodeShared {
     pub(crate) messenger: Arc<Messenger>,
     /// The memory for the requests and responses of clients.
     pub(crate) request_memory: MemoryPool,
+    /// The slow requests and busy keys of this node's clients.
+    pub(crate) activity: Arc<Activity>,
 }
 
 impl NodeShared {
@@ -59,6 +62,7 @@ impl NodeShared {
             tasks,
             messenger: Arc::default(),
             request_memory,
+            activity: Arc::default(),
         }
     }
 }
@@ -69,6 +73,13 @@ impl crate::Node {
     #[must_use]
     pub fn request_memory(&self) -> &MemoryPool {
         &self.inner.shared.request_memory
+    }
+
+    /// The records to which front ends add their clients' requests.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn activity(&self) -> &Arc<Activity> {
+        &self.inner.shared.activity
     }
 }
 

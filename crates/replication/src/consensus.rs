@@ -3,8 +3,10 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
+use std::time::Instant;
 
+use breccia_activity::{Stage, Stages, trace};
 use breccia_types::limits::PROPOSAL_BYTES_MAX;
 use breccia_types::{Command, NodeId, Outcome, ReplicaId};
 use thiserror::Error;
@@ -149,9 +151,12 @@ pub struct Proposal(ProposalState);
 
 #[derive(Debug)]
 enum ProposalState {
-    Waiting(oneshot::Receiver<Result<Vec<Outcome>, ProposeError>>),
+    Waiting(oneshot::Receiver<ProposalReply>, Instant),
     Refused(Option<ProposeError>),
 }
+
+/// The outcomes of a proposal, and the time that its entry spent in each stage.
+pub(crate) type ProposalReply = (Result<Vec<Outcome>, ProposeError>, Stages);
 
 impl Proposal {
     /// Creates a proposal that fails immediately with `error`.
@@ -159,10 +164,17 @@ impl Proposal {
         Self(ProposalState::Refused(Some(error)))
     }
 
-    pub(crate) const fn waiting(
-        receiver: oneshot::Receiver<Result<Vec<Outcome>, ProposeError>>,
-    ) -> Self {
-        Self(ProposalState::Waiting(receiver))
+    pub(crate) fn waiting(receiver: oneshot::Receiver<ProposalReply>) -> Self {
+        Self(ProposalState::Waiting(receiver, Instant::now()))
+    }
+}
+
+impl Drop for Proposal {
+    fn drop(&mut self) {
+        // The client gave up before the entry was committed.
+        if let ProposalState::Waiting(_, since) = self.0 {
+            trace::on_waited(since, Stages::default(), Stage::Replication);
+        }
     }
 }
 
@@ -174,9 +186,15 @@ impl Future for Proposal {
             ProposalState::Refused(error) => {
                 Poll::Ready(Err(error.take().unwrap_or(ProposeError::Unknown)))
             }
-            ProposalState::Waiting(receiver) => Pin::new(receiver)
-                .poll(context)
-                .map(|received| received.unwrap_or(Err(ProposeError::Unknown))),
+            ProposalState::Waiting(receiver, since) => {
+                let lost = |_| (Err(ProposeError::Unknown), Stages::default());
+                let (result, stages) =
+                    ready!(Pin::new(receiver).poll(context)).unwrap_or_else(lost);
+                let rest = if result.is_ok() { Stage::Queue } else { Stage::Replication };
+                trace::on_waited(*since, stages, rest);
+                self.0 = ProposalState::Refused(None);
+                Poll::Ready(result)
+            }
         }
     }
 }

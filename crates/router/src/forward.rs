@@ -42,7 +42,9 @@ impl RouterState {
             body: request.body.clone(),
         };
         let call = Call { method: METHOD, body: forwarded.encode(), timeout: time_left };
+        let waiting = breccia_activity::trace::wait_for_peer(&call.body);
         let replied = timeout_at(request.deadline, self.transport.call(to, call)).await;
+        drop(waiting);
         let attempt = match replied {
             Err(_) => AttemptResult::Failed(RequestError::DeadlineExceeded),
             Ok(Ok(reply)) => self.on_reply(to, request, reply),

@@ -25,7 +25,7 @@ const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
 /// required. After that it has the same time to send the responses that are in flight.
 const PLAIN_TEXT_CHECK: Duration = Duration::from_secs(1);
 /// The first byte of a TLS handshake record. No Redis command or HTTP request starts with it.
-const HANDSHAKE: u8 = 0x16;
+pub(crate) const HANDSHAKE: u8 = 0x16;
 
 /// The fatal TLS alert "handshake failure", which a node without a certificate sends.
 const NO_CERTIFICATE: &[u8] = &[0x15, 3, 3, 0, 2, 2, 40];

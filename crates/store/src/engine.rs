@@ -12,6 +12,7 @@ use crate::marks::RowMarks;
 use crate::scratch::Scratch;
 use crate::segments::Segments;
 use crate::slots::SlotFilter;
+use crate::stats::{RangeStats, StatsQuery};
 
 /// The point at which a write counts as complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -202,6 +203,23 @@ pub trait ShardEngine: Reader + Send + Sync {
 
     /// Returns the estimated size of the shard.
     fn usage(&self) -> Usage;
+
+    /// Returns the approximate size of a range in the shard's files, without reading any rows.
+    ///
+    /// # Errors
+    /// [`StoreError::Corrupt`] or [`StoreError::Io`].
+    fn disk_bytes(&self, _range: &Bounds) -> Result<u64, StoreError> {
+        Ok(0)
+    }
+
+    /// Counts the rows and bytes in a range of one table. Unless the query asks for exact figures,
+    /// an engine on disk reads only a sample of a large range.
+    ///
+    /// # Errors
+    /// [`StoreError::Corrupt`] or [`StoreError::Io`].
+    fn stats(&self, query: &StatsQuery<'_>) -> Result<RangeStats, StoreError> {
+        RangeStats::read(self.cursor(query.bounds.clone()).as_mut(), query, u64::MAX)
+    }
 
     /// Sets the timestamp up to which the shard's log is durably applied. Compaction may then drop
     /// rows that expired before it, so entries that are replayed after a crash would no longer see

@@ -30,6 +30,7 @@ mod marks;
 mod scratch;
 mod segments;
 mod slots;
+mod stats;
 mod transient;
 
 pub mod log;
@@ -55,6 +56,7 @@ pub use row::StoredRow;
 pub use scratch::{Scratch, ScratchFile};
 pub use segments::{Segments, Storable};
 pub use slots::{SlotFilter, SlotRules};
+pub use stats::{RangeStats, StatsQuery};
 pub use table::{
     Patch, Piece, RowIter, RowRef, ScanRange, Segment, SegmentScan, TableReader, VersionRef,
 };

@@ -11,9 +11,11 @@ pub mod keyring;
 
 pub mod invitation;
 pub mod peers;
+pub mod secret;
 
 pub mod clients;
 pub mod gossip;
+pub mod session;
 
 mod authority;
 
@@ -23,3 +25,4 @@ pub use gossip::GossipSeal;
 pub use invitation::{Invitation, InvitationError};
 pub use keyring::Keyring;
 pub use peers::{PeerTls, describe};
+pub use secret::SharedSecret;

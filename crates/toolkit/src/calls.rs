@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_activity::trace;
 use breccia_node::{Consistency, Node};
 use breccia_ring::partition::Partition;
 use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
@@ -198,6 +199,7 @@ impl Calls {
         let deadline = Instant::now() + caller.within();
         let known = self.callable((service, method))?;
         if known.shape(method).is_some_and(|shape| shape.is_divided) {
+            trace::name(service, None, self.shape((service, method)).writes);
             let whole = stream::iter([Ok(Encoded { request, identity })]);
             let answering = self.answer_each((service, method), whole, caller);
             let answer = timeout_at(deadline, answering).await;
@@ -206,6 +208,13 @@ impl Calls {
         let unknown = || CallError::unknown((service, method));
         let placed = known.place(method, &request).ok_or_else(unknown)?;
         let place = placed.map_err(CallError::Refused)?;
+        let key = match &place {
+            Place::Write(partition) | Place::Read(partition) | Place::Route { partition, .. } => {
+                Some(partition.as_bytes())
+            }
+            _ => None,
+        };
+        trace::name(service, key, matches!(place, Place::Write(_)));
         let (of, method_name) = (service.to_owned(), method.to_owned());
         let call =
             Call { service: of, method: method_name, request, name: None, by: self.by.clone() };

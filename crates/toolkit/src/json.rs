@@ -93,7 +93,12 @@ impl Calls {
         Ok(replies.map(move |reply| write(output.clone(), reply?)).boxed())
     }
 
-    fn describe(&self, service: &str, method: &str) -> Result<MethodDescriptor, JsonError> {
+    /// Returns the protobuf description of a method that this handle can call.
+    ///
+    /// # Errors
+    /// [`JsonError::Undescribed`], or [`JsonError::Call`] if there is no such method.
+    #[doc(hidden)]
+    pub fn describe(&self, service: &str, method: &str) -> Result<MethodDescriptor, JsonError> {
         self.callable((service, method))?;
         let pool = self.registry().pool(service).ok_or(JsonError::Undescribed)?;
         let described = pool.get_service_by_name(service).ok_or(JsonError::Undescribed)?;

@@ -7,25 +7,28 @@
 //! `settings.rs` declares the settings. This file validates them and builds a [`Config`].
 
 mod backup;
+mod discovery;
 mod join;
 mod settings;
 mod value;
 
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
+use std::time::Duration;
 
-use breccia_node::{FsyncPolicy, cores};
+use breccia_node::{Discovery, FsyncPolicy, cores};
 use breccia_resources::budget;
 use breccia_types::limits::{
     MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, REPLICAS_MAX, SHARDS_MAX, THREADS_MAX,
 };
 
 pub(crate) use self::backup::{BackupSettings, NO_KEY, open_store};
+pub(crate) use self::join::belongs_to_cluster;
 pub(crate) use self::settings::{HTTP_ADDRESS_DEFAULT, Settings};
 pub(crate) use self::value::LogFormat;
 use self::value::{MembershipChoice, RespKeys};
 use crate::exit::Failure;
-use crate::units::{parse_size, show_size};
+use crate::units::{parse_duration, parse_size, show_size};
 
 /// The complete and validated configuration of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,6 +47,8 @@ pub(crate) struct Config {
     pub(crate) join: Vec<String>,
     /// Why some values of `--join` were ignored, to be logged.
     pub(crate) join_ignored: Vec<String>,
+    /// How a new node without `--join` finds its cluster.
+    pub(crate) discovery: Discovery,
     /// The host that clients and other nodes connect to, if it differs from the listen addresses.
     pub(crate) advertise: Option<String>,
     /// The failure domain; may be empty.
@@ -74,6 +79,8 @@ pub(crate) struct Config {
     pub(crate) tls: Option<(PathBuf, PathBuf)>,
     /// Where backups are stored, and how.
     pub(crate) backup: BackupSettings,
+    /// The duration from which a request is recorded as slow, if any is.
+    pub(crate) slow_threshold: Option<Duration>,
     /// The log filter.
     pub(crate) log: String,
     /// The log format.
@@ -132,9 +139,12 @@ impl Settings {
         let (join, join_ignored) = join::read_all(&self.join, &data)?;
         let disk_reserve_bytes = self.disk_reserve.as_deref().map(parse_size).transpose();
         let fsync = self.fsync()?.parse::<FsyncPolicy>();
+        let requires_users = !remote && [http, resp, peer].iter().any(|at| !at.ip().is_loopback());
         Ok(Config {
             data,
-            requires_users: !remote && [http, resp, peer].iter().any(|at| !at.ip().is_loopback()),
+            requires_users,
+            discovery: discovery::read(&self.peers, self.secret.as_deref(), requires_users)?,
+            slow_threshold: slow_threshold(&self.slow_threshold()?)?,
             tls_names,
             http,
             resp,
@@ -165,6 +175,11 @@ impl Settings {
             zone: self.zone.unwrap_or_default(),
         })
     }
+}
+
+fn slow_threshold(text: &str) -> Result<Option<Duration>, Failure> {
+    let threshold = (text.trim() != "never").then(|| parse_duration(text)).transpose();
+    threshold.map_err(|error| Failure::usage(format!("--slow-threshold: {error}, or never")))
 }
 
 /// The memory budget in bytes.
@@ -316,7 +331,7 @@ mod tests {
         // Defaults that depend on the machine, and names that are examples.
         let shown = Settings { threads: None, disk_reserve: None, advertise: None, ..shown };
         let shown = Settings { tls_cert: None, tls_key: None, ..shown };
-        let shown = Settings { backup_url: None, backup_key: None, ..shown };
+        let shown = Settings { backup_url: None, backup_key: None, secret: None, ..shown };
         let silent = Settings { data: shown.data.clone(), ..Settings::default() };
         let defaults = Config {
             shards: Some(SHARDS_DEFAULT),

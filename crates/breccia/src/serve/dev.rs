@@ -293,8 +293,12 @@ fn suggest(running: &Running, nodes: u16, has_flights: bool, program: &Program) 
         http => format!(" --server {http}"),
     };
     let mut out = std::io::stdout().lock();
-    if program.html().is_some() {
-        writeln!(out, "\nOpen http://{http}/ in a browser.")?;
+    match program.html() {
+        Some(_) => writeln!(
+            out,
+            "\nOpen http://{http}/ in a browser, or the console at http://{http}/console"
+        )?,
+        None => writeln!(out, "\nOpen the console at http://{http}/console")?,
     }
     writeln!(out, "\nTry these commands in another terminal:")?;
     if has_flights {

@@ -5,6 +5,7 @@ pub(crate) mod config;
 pub(crate) mod dev;
 mod first_admin;
 pub(crate) mod logging;
+mod open;
 mod restore;
 pub(crate) mod sample;
 
@@ -16,7 +17,7 @@ use std::process;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use breccia_node::{Node, NodeConfig, OpenError, Peering, ShardRole};
+use breccia_node::{Node, ShardRole};
 use breccia_resources::budget;
 use breccia_server::{Certificate, Extensions, http, resp};
 use breccia_toolkit::limits::{STREAMS_MAX, THREADS_FOR_EACH};
@@ -36,7 +37,6 @@ use crate::exit::{Exit, Failure};
 use crate::program::Program;
 use crate::serve::admin_socket::AdminSocket;
 use crate::serve::config::{Config, Settings};
-use crate::serve::first_admin::require_users;
 use crate::serve::restore::RestoreArgs;
 
 /// The time that front ends get beyond their own grace period before they are aborted.
@@ -61,7 +61,7 @@ or the one given with --config. Its keys are the names of the options with _ ins
 allow_remote = true.
 
 A node with an empty data directory bootstraps a new cluster, or joins an existing one with \
---join. On later starts, it finds its cluster automatically.
+--join. With --peers and --secret, all nodes can have the same settings. On later starts, it finds its cluster automatically.
 
 If other machines can reach one of the node's addresses, a new cluster requires TLS and \
 authentication. The data directory then contains the token of the first user (admin.token) and the \
@@ -195,53 +195,9 @@ impl Running {
     pub(crate) async fn start(config: &Config, program: &Program) -> Result<Self> {
         // Bind first, so that a node that cannot serve neither joins nor bootstraps a cluster.
         let listeners = Listeners::bind(config).await?;
-        let backups = config.backup.load()?;
-        let mut chosen = NodeConfig::new(&config.data);
-        chosen.shards = config.shards;
-        chosen.replicas = config.replicas;
-        chosen.peering = Some(Peering {
-            listen: config.peer.to_string(),
-            advertise: config.advertise.clone(),
-            join: config.join.clone(),
-            zone: config.zone.clone(),
-            membership: config.membership.into(),
-        });
-        chosen.is_secured = config.requires_users;
-        chosen.tls_names.clone_from(&config.tls_names);
-        chosen.memory_bytes = config.memory_bytes;
-        chosen.threads = config.threads;
-        chosen.disk_reserve_bytes = config.disk_reserve_bytes;
-        chosen.query_disk_bytes = config.query_disk_bytes;
-        chosen.copy_bytes_per_second = config.copy_bytes_per_second;
-        chosen.fsync = config.fsync;
         let extensions = Extensions::default().with_services(program.services());
         let extensions = extensions.with_page(program.html());
-        extensions.extend(&mut chosen);
-        let node = Node::open(chosen).await;
-        let node = match node {
-            Err(OpenError::Listen(error)) => {
-                return Err(cannot_listen("--peer", &error.address, &error.source).into());
-            }
-            node => node.with_context(|| format!("cannot open {}", config.data.display()))?,
-        };
-        if let Some(backups) = backups {
-            node.enable_backups(backups);
-        }
-        if let (Some(asked), Some(wanted)) = (config.replicas, node.replicas_wanted())
-            && asked != wanted
-        {
-            tracing::warn!(
-                asked,
-                wanted,
-                "--replicas only applies to a new cluster; change it with `breccia replicas`"
-            );
-        }
-        if config.requires_users
-            && let Err(error) = require_users(&node, &config.data).await
-        {
-            node.shutdown().await;
-            return Err(error);
-        }
+        let node = open::open_node(config, &extensions, &listeners).await?;
         warn_if_open(config, &node);
         let serving = Self::serve(node.clone(), config, extensions.clone(), listeners).await;
         match serving {

@@ -47,6 +47,11 @@ impl RestoreArgs {
                            restore on one node, and let the others join that node";
             return Err(Failure::usage(message).into());
         }
+        if !config.discovery.peers.is_empty() {
+            let message = "--restore creates a new cluster, so it cannot be combined with --peers: \
+                           restore on one node without --peers, and start the others as usual";
+            return Err(Failure::usage(message).into());
+        }
         let (location, key) = open_store(url, config.backup.key.as_deref())?;
         let source = BackupSource::new(Repository::new(location, key), self.backup);
         let bar = progress::spinner("opening the backup");

@@ -8,7 +8,7 @@
 //! Neither file contains a row key, a value, a secret or the digest of a secret.
 
 use std::fs::{self, DirBuilder, OpenOptions};
-use std::io::{self, Write};
+use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::net::IpAddr;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -32,6 +32,8 @@ const REFUSALS: &str = "refusals.ndjson";
 /// A longer file becomes `NAME.1`, that one `NAME.2`, and so on.
 const FILE_BYTES_MAX: u64 = 8 << 20;
 const OLD_FILES_MAX: u32 = 4;
+/// The length of the end of each file that is shown to administrators.
+const TAIL_BYTES: u64 = 256 << 10;
 /// Rejections above this rate are only counted.
 const REFUSALS_PER_SECOND_MAX: u32 = 20;
 
@@ -104,6 +106,21 @@ impl Audit {
         tracing::info!(target: "breccia::audit", user = author.user, action, "refused");
         let (outcome, skipped) = (Outcome::Refused, (skipped > 0).then_some(skipped));
         self.write(REFUSALS, Line { time: now(), author, action, outcome, skipped });
+    }
+
+    /// Returns the last lines of the changes and of the rejections. Blocks on the disk.
+    pub(crate) fn tail(&self) -> io::Result<String> {
+        let (Some(folder), mut bytes) = (&self.folder, Vec::new()) else {
+            return Ok(String::new());
+        };
+        let folder = folder.lock();
+        let paths = [CHANGES, REFUSALS].map(|name| folder.join(name));
+        for path in paths.iter().filter(|path| path.exists()) {
+            let mut file = fs::File::open(path)?;
+            file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(TAIL_BYTES)))?;
+            file.read_to_end(&mut bytes)?;
+        }
+        Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 
     fn write(&self, name: &'static str, line: Line) -> Option<JoinHandle<()>> {

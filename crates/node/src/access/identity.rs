@@ -258,6 +258,17 @@ impl Node {
         })
     }
 
+    /// Whether the caller may read a key of a table or service. Unlike a check, this records no
+    /// denial in the audit log.
+    pub(crate) fn sees_key(&self, table: &str, key: &[u8]) -> bool {
+        match &self.identity {
+            Identity::User(_) if self.access_mode() != AccessMode::Open => {
+                self.signed_in().is_some_and(|user| user.may(Right::Read, table, Keys::One(key)))
+            }
+            _ => self.check_signed_in().is_ok(),
+        }
+    }
+
     /// Rejects a caller who is not signed in where that is required, or is missing one of `rights`.
     fn judge(&self, rights: &[Right], on: Option<(&str, Keys<'_>)>) -> Result<(), RequestError> {
         if matches!(self.identity, Identity::Internal) {

@@ -6,4 +6,6 @@ pub(crate) mod identity;
 pub(crate) mod key_exchange;
 pub(crate) mod keys;
 pub(crate) mod permission_sync;
+pub(crate) mod sessions;
+pub(crate) mod starting;
 pub(crate) mod users;

@@ -122,8 +122,10 @@ impl Node {
         // Both are digests, so the duration of the comparison reveals nothing about the secret.
         let is_right = token.digest == *digest && name.is_none_or(|name| name == user.name);
         let signed_in = SignedIn { user: user.name.clone(), by: Proof::Token(id), from: None };
-        let still_counts = signed_in.user_in(&state, self.inner.shared.clock.now()).is_some();
-        (is_right && still_counts).then_some(signed_in)
+        let now = self.inner.shared.clock.now();
+        signed_in.user_in(&state, now).filter(|_| is_right)?;
+        self.inner.cluster.token_uses.note(id, now);
+        Some(signed_in)
     }
 
     async fn by_password(

@@ -20,6 +20,7 @@ pub(crate) use self::serving::Control;
 use crate::backup::{BackupRequest, BackupResponse};
 use crate::cluster::driver::preview::{MovePlan, PlannedChange};
 use crate::cut::{CutRequest, CutResponse};
+use crate::inspect::protocol::{InspectRequest, InspectResponse};
 use crate::node::Node;
 use crate::recovery::protocol::{RecoveryRequest, RecoveryResponse};
 use crate::report::backlog::ShardBacklog;
@@ -121,6 +122,11 @@ pub(crate) enum Ask {
     },
     /// Report on splits, as the placement driver on this node sees them.
     SplitStatus,
+    /// Report statistics, or compact a table.
+    Inspect {
+        /// What to do.
+        request: InspectRequest,
+    },
 }
 
 /// A control response.
@@ -221,6 +227,11 @@ pub(crate) enum Answer {
     SplitStatus {
         /// The report.
         status: SplitStatus,
+    },
+    /// The response to [`Ask::Inspect`].
+    Inspect {
+        /// The result.
+        response: InspectResponse,
     },
     /// The request failed, and may be retried when conditions have changed.
     NotDone {

@@ -32,6 +32,8 @@ use crate::node::Node;
 use crate::storage::maintenance::disk_space;
 use crate::storage::replicas::ShardMap;
 
+/// How often a starting node resolves its own name.
+const RESOLVE_INTERVAL: Duration = Duration::from_millis(500);
 /// How often a node announces its load.
 const LOAD_INTERVAL: Duration = Duration::from_secs(10);
 /// How often the connections to the nodes on the static list are checked.
@@ -53,24 +55,42 @@ pub(crate) struct FailureDetector {
     list: Option<Arc<StaticMembership>>,
 }
 
+/// Resolves the address that this node advertises. An orchestrator may publish a name only after
+/// the node has started, or still have its previous address, so with `waits`, this waits for an
+/// address of this machine.
+pub(crate) async fn own_address(advertised: &str, waits: bool) -> Option<SocketAddr> {
+    let (is_final, mut is_logged) = (!waits || advertised.parse::<SocketAddr>().is_ok(), false);
+    loop {
+        match resolve(advertised).await {
+            Ok(address) if is_final || UdpSocket::bind((address.ip(), 0)).await.is_ok() => {
+                return Some(address);
+            }
+            Err(error) if is_final => {
+                tracing::warn!(
+                    %error, address = advertised,
+                    "cannot resolve this node's peer address; failure detection is disabled"
+                );
+                return None;
+            }
+            _ if is_logged => {}
+            _ => tracing::info!(
+                "waiting for {advertised} to resolve to this machine; behind NAT, advertise an IP \
+                 address instead"
+            ),
+        }
+        is_logged = true;
+        tokio::time::sleep(RESOLVE_INTERVAL).await;
+    }
+}
+
 /// Starts the failure detector. The node also works without one, so errors are only logged.
 pub(crate) async fn start(
     kind: MembershipKind,
-    own: &Member,
+    (own, address): (&Member, SocketAddr),
     listening: Listening,
     state: &ClusterState,
     join: &[String],
 ) -> Option<FailureDetector> {
-    let address = match resolve(&own.peer).await {
-        Ok(address) => address,
-        Err(error) => {
-            tracing::warn!(
-                %error, address = %own.peer,
-                "cannot resolve this node's peer address; failure detection is disabled"
-            );
-            return None;
-        }
-    };
     let info = NodeInfo { zone: own.zone.clone(), ..NodeInfo::at(address) };
     match kind {
         MembershipKind::Gossip => {

@@ -6,6 +6,7 @@ mod first_keys;
 mod founding;
 mod peering;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,9 +18,11 @@ use tokio::sync::watch;
 
 use super::admission::Admission;
 use super::control::Control;
+use super::discovery::Discovery;
 use super::driver::preview::LatestLook;
 use super::driver::splits::DeclinedSplits;
 use super::driver::{DriverWaker, StuckShards};
+use super::formation::Formation;
 use super::join::JoinError;
 use super::membership::{FailureDetector, Views};
 use super::meta::MetaLog;
@@ -28,6 +31,7 @@ use super::view::ClusterView;
 use crate::access::audit::Audit;
 use crate::access::key_exchange::{FollowKeys, Joining, KeyIssuer};
 use crate::access::keys::Keys;
+use crate::access::sessions::TokenUses;
 use crate::access::users::Passwords;
 use crate::config::Peering;
 use crate::open::OpenError;
@@ -39,6 +43,7 @@ use crate::{requests, storage};
 
 pub(crate) struct Options {
     pub(crate) peering: Option<Peering>,
+    pub(crate) discovery: Discovery,
     pub(crate) shards: Option<u32>,
     pub(crate) replicas: Option<u8>,
     pub(crate) replace_after: Duration,
@@ -56,6 +61,10 @@ pub(crate) struct Handle {
     pub(crate) follow_keys: Arc<FollowKeys>,
     pub(crate) audit: Arc<Audit>,
     pub(crate) passwords: Passwords,
+    pub(crate) token_uses: TokenUses,
+    pub(super) formation: Formation,
+    /// The data directory; `None` for a node in memory.
+    pub(super) directory: Option<PathBuf>,
     pub(crate) stuck_shards: StuckShards,
     /// Holds the failure detector until its tasks take it over. They close its socket when they
     /// end.
@@ -73,6 +82,7 @@ pub(crate) struct Starting {
     cluster: Arc<ClusterView>,
     member: Member,
     joining: Joining,
+    formation: Formation,
     keys: Arc<Keys>,
     audit: Arc<Audit>,
 }
@@ -108,7 +118,10 @@ impl Starting {
         let audit = Arc::new(Audit::new(folder.as_deref()));
         let keys = Arc::new(Keys::open(databases.id, folder, names)?);
         let directory = databases.directory.take();
-        let mut starting = Self { options, directory, cluster, member, joining, keys, audit };
+        let formation = Formation::default();
+        formation.set_forming(directory.as_ref().is_some_and(|directory| directory.is_forming));
+        let mut starting =
+            Self { options, directory, cluster, member, joining, formation, keys, audit };
         starting.found(&databases.engine).await?;
         Ok(starting)
     }
@@ -166,6 +179,9 @@ impl Starting {
             follow_keys,
             audit: self.audit,
             passwords: Passwords::default(),
+            token_uses: TokenUses::default(),
+            formation: self.formation,
+            directory: self.directory.map(|directory| directory.path),
             stuck_shards: StuckShards::default(),
             views: watching.as_ref().map(|watching| watching.membership.watch()),
             watching: watching.into(),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_activity::{Stage, trace};
 use breccia_replication::raft::{Leadership, ReadMode};
 use breccia_replication::{ApplyError, ProposeError, ReadError, ShardConsensus};
 use breccia_router::{
@@ -111,7 +112,11 @@ impl LocalShards for LocalExecutor {
         request: ShardRoute,
     ) -> BoxFuture<'static, Result<Bytes, LocalError>> {
         let local = self.clone();
-        async move { local.answer(shard, request).await }.boxed()
+        async move {
+            let _waiting = trace::wait(Stage::Service);
+            local.answer(shard, request).await
+        }
+        .boxed()
     }
 }
 
@@ -188,7 +193,10 @@ impl LocalExecutor {
                 reason: "the node has not compared its clock with the other nodes yet".to_owned(),
             });
         }
+        let has_lease = mode == ReadMode::Lease && found.group.may_read();
+        let waiting = (!has_lease).then(|| trace::wait(Stage::Replication));
         let passed = found.group.read_barrier_in(mode).await;
+        drop(waiting);
         let is_closing = self.health.is_closing();
         match (passed, wanted) {
             (Ok(()), _) => Ok(found),
@@ -223,6 +231,7 @@ impl LocalExecutor {
         {
             return Ok(KvReadReply::Row(row));
         }
+        let _waiting = trace::wait(Stage::Read);
         let permit = self.read_limits.enter(&read.operation).await;
         let (found, read, now) = (found.clone(), read.clone(), self.clock.now());
         let reading = tokio::task::spawn_blocking(move || (found.read(&read, now), permit));
@@ -268,6 +277,7 @@ impl LocalExecutor {
                 error => malformed(error),
             })
         };
+        let _waiting = trace::wait(Stage::Read);
         match asked {
             // Reads of the cluster state must never queue behind user code.
             meta::SERVICE_ID => tokio::task::spawn_blocking(reading).await.map_err(malformed)?,

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use breccia_activity::trace;
 use breccia_types::access::Keys;
 use breccia_types::kv::{Row, Scanned};
 use breccia_types::limits::MULTI_GET_KEYS_MAX;
@@ -41,6 +42,7 @@ impl Node {
         table: &Table,
         keys: &[Bytes],
     ) -> Result<Vec<Option<Row>>, RequestError> {
+        trace::name(&table.name, None, false);
         self.across_splits(|| self.multi_get_prefix(table, keys, RESULT_BYTES_MAX)).await
     }
 
@@ -82,6 +84,7 @@ impl Node {
         keys: &'a [Bytes],
         bytes_max: usize,
     ) -> BoxFuture<'a, Result<Vec<Option<Row>>, RequestError>> {
+        trace::name(&table.name, None, false);
         Box::pin(self.across_splits(move || async move {
             let (keys, mut waiting) = self.split_by_shard(table, keys)?;
             let mut found = CollectedRows { rows: vec![None; keys.len()], bytes: 0 };

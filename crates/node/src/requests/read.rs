@@ -1,6 +1,7 @@
 //! Point reads. A read is served from memory on the calling thread if possible, and otherwise on a
 //! blocking thread or by the shard's leader.
 
+use breccia_activity::trace;
 use breccia_resources::memory::read_within_current;
 use breccia_router::{Consistency, LocalError, ShardRead};
 use breccia_service::kv;
@@ -27,6 +28,7 @@ impl Node {
         let key = self.row_formats().key(table, key)?;
         check_key(&key)?;
         self.check_keys(Right::Read, table, Keys::One(&key))?;
+        trace::name(&table.name, Some(&key), false);
         self.read_row(table, self.slot(table, &key), &key, None).await
     }
 
@@ -74,6 +76,7 @@ impl Node {
             let key = self.row_formats().key(table, key)?;
             check_key(&key)?;
             self.check_keys(Right::Read, table, Keys::One(&key))?;
+            trace::name(&table.name, Some(&key), false);
             let slot = self.slot(table, &key);
             self.read_row(table, slot, &key, Some(as_of)).await
         })
@@ -108,6 +111,7 @@ impl Node {
             let history = History { key, ..history };
             check_key(&history.key)?;
             self.check_keys(Right::Read, table, Keys::One(&history.key))?;
+            trace::name(&table.name, Some(&history.key), false);
             let slot = self.slot(table, &history.key);
             match self.read(table, slot, ReadOperation::History(history)).await? {
                 KvReadReply::Versions(versions) => {

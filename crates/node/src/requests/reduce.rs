@@ -98,6 +98,7 @@ impl Node {
         scope: &Scope,
         meter: &Arc<Meter>,
     ) -> Result<Reduction, RequestError> {
+        breccia_activity::trace::name(&table.name, None, false);
         let reduced = self.reduce_as(table, asked.clone(), scope, meter).await?;
         let (local_reducer, partial) =
             (self.inner.requests.local_reducer.clone(), reduced.partial.clone());

@@ -83,6 +83,7 @@ impl Node {
             needs(table, RowKind::Versioned, "a scan as of a timestamp")?;
         }
         check_scan(table, scan)?;
+        breccia_activity::trace::name(&table.name, None, false);
         self.check_keys(Right::Read, table, range_of(scan))
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 
+use breccia_activity::trace;
 use breccia_router::{Followed, Written};
 use breccia_service::kv;
 use breccia_types::kv::{KvReply, KvWrite};
@@ -41,6 +42,7 @@ impl Node {
             self.check_write(table, &write)?;
             check(table, &write, self.clock())?;
             self.check_owner(table)?;
+            trace::name(&table.name, first_key(&write), true);
             if let KvWrite::DeleteRange { .. } = write {
                 return self.write_everywhere(table, &write, request_id).await;
             }
@@ -191,6 +193,16 @@ fn reply_of(
 
 pub(crate) fn no_reply() -> RequestError {
     RequestError::Internal { reason: "a command has no reply".to_owned() }
+}
+
+fn first_key(write: &KvWrite) -> Option<&[u8]> {
+    match write {
+        KvWrite::Put { key, .. }
+        | KvWrite::Delete { key, .. }
+        | KvWrite::Merge { key, .. }
+        | KvWrite::CompareAndSet { key, .. } => Some(key),
+        _ => None,
+    }
 }
 
 fn set<T>(results: &mut [Option<T>], at: usize, result: T) {

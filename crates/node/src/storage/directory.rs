@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! <data>/node.json   {"format":2,"node_id":<u64>,"initialised":<bool>,"incarnation":<u64>,
-//!                     "cluster":<32 hexadecimal digits, or null>,"joining":<bool>}
+//!                     "cluster":<32 hexadecimal digits, or null>,"joining":<bool>,"forming":<bool>}
 //! <data>/db/         the shards' RocksDB database
 //! <data>/log/        the log's RocksDB database
 //! <data>/snapshots/  snapshots on their way to and from other nodes
@@ -40,6 +40,8 @@ pub(crate) struct Directory {
     pub(crate) cluster: Option<ClusterId>,
     /// Whether the node was first started to join a cluster, rather than to bootstrap one.
     pub(crate) is_joining: bool,
+    /// Whether the node is among the first of a cluster that does not have its replicas yet.
+    pub(crate) is_forming: bool,
     pub(crate) path: PathBuf,
     pub(crate) database: PathBuf,
     pub(crate) log: PathBuf,
@@ -113,6 +115,8 @@ struct Identity {
     cluster: Option<String>,
     #[serde(default)]
     joining: bool,
+    #[serde(default)]
+    forming: bool,
 }
 
 impl Directory {
@@ -140,6 +144,7 @@ impl Directory {
                     incarnation: 0,
                     cluster: None,
                     joining: false,
+                    forming: false,
                 };
                 write_identity(path, &file, &identity).map_err(at(&file))?;
                 identity
@@ -158,6 +163,7 @@ impl Directory {
             incarnation: identity.incarnation,
             cluster,
             is_joining: identity.joining,
+            is_forming: identity.forming,
             path: path.to_owned(),
             database: path.join(DATABASE_DIRECTORY),
             log: path.join(LOG_DIRECTORY),
@@ -180,6 +186,12 @@ impl Directory {
             return Ok(());
         }
         self.is_joining = true;
+        self.write()
+    }
+
+    /// Records whether the node must wait for its cluster to form, also after a restart.
+    pub(crate) fn set_forming(&mut self, is_forming: bool) -> Result<(), DirectoryError> {
+        self.is_forming = is_forming;
         self.write()
     }
 
@@ -207,6 +219,7 @@ impl Directory {
             incarnation: self.incarnation,
             cluster: self.cluster.map(|cluster| cluster.to_string()),
             joining: self.is_joining,
+            forming: self.is_forming,
         };
         write_identity(&self.path, &file, &identity)
             .map_err(|source| DirectoryError::Io { path: file, source })
@@ -223,6 +236,7 @@ pub(crate) fn restored_identity(node: NodeId, cluster: ClusterId) -> io::Result<
         incarnation: 0,
         cluster: Some(cluster.to_string()),
         joining: false,
+        forming: false,
     };
     Ok(serde_json::to_vec(&identity)?)
 }

@@ -282,7 +282,7 @@ impl Watch {
 
 /// Drops rows that have expired by the last applied timestamp. Entries that are replayed after a
 /// crash must see the same rows as the first time, so that timestamp is made durable first.
-fn reclaim(shard: &dyn ShardEngine, ranges: &[Bounds]) -> Result<(), StoreError> {
+pub(crate) fn reclaim(shard: &dyn ShardEngine, ranges: &[Bounds]) -> Result<(), StoreError> {
     shard.flush()?;
     advance_horizon(shard)?;
     ranges.iter().for_each(|range| shard.compact(range));

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_activity::Activity;
 use breccia_resources::memory::MemoryPool;
 use breccia_ring::Placement;
 use breccia_store::Reader;
@@ -36,6 +37,11 @@ pub trait Backend: Send + Sync {
     /// The node's memory for requests and replies. The front end calls this once.
     fn request_memory(&self) -> MemoryPool {
         MemoryPool::for_budget(MEMORY_BYTES_DEFAULT)
+    }
+
+    /// The node's records of slow requests and busy keys. The front end calls this once.
+    fn activity(&self) -> Arc<Activity> {
+        Arc::default()
     }
 
     /// The node's support for everything beyond the strings of database 0, if it has any.

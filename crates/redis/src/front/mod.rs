@@ -16,6 +16,7 @@ mod socket;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use breccia_activity::{Activity, trace};
 use breccia_resources::memory::MemoryPool;
 use breccia_types::limits::RESP_CURSORS_MAX;
 use breccia_types::redis::Database;
@@ -75,6 +76,7 @@ pub(crate) struct FrontState {
     pub(crate) key_counts: [KeyCount; Database::COUNT as usize],
     pub(crate) hub: Arc<Hub>,
     pub(crate) metrics: Metrics,
+    pub(crate) activity: Arc<Activity>,
     ranges: RangeCache,
     pub(crate) settings: Settings,
     /// Allows only one LCS to run at a time.
@@ -93,6 +95,7 @@ impl Front {
             key_counts: Default::default(),
             hub: node.databases().map(Databases::hub).unwrap_or_default(),
             metrics: Metrics::default(),
+            activity: node.activity(),
             ranges: RangeCache::new(),
             settings: Settings::new(&options.fsync),
             lcs: Semaphore::new(1),
@@ -113,7 +116,7 @@ impl Front {
     ) -> BoxFuture<'static, ()> {
         let now = self.node.clock().now();
         let registration = self.shared.clients.register(addresses, now, stop.child_token());
-        Box::pin(Connection::new(self.clone(), stream, registration).run())
+        Box::pin(trace::scope(Connection::new(self.clone(), stream, registration).run()))
     }
 
     /// The node's support for everything beyond the strings of database 0.

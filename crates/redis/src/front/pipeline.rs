@@ -5,6 +5,7 @@
 //! waits for every write. Commands on the same key therefore take effect in the order in which they
 //! were sent, and a batch of writes waits for the log only once.
 
+mod activity;
 mod blocked;
 mod in_shard;
 mod session;
@@ -131,7 +132,8 @@ impl Pipeline {
         socket: &mut Socket,
     ) -> io::Result<()> {
         self.calls.since = Instant::now();
-        let (mut ahead, mut turn_began) = (batch.commands(), self.calls.since);
+        let began = self.calls.since;
+        let (mut ahead, mut turn_began) = (batch.commands(), began);
         for (at, arguments) in batch.commands().enumerate() {
             if at.is_multiple_of(read::PREFETCHED_COMMANDS) && at + 1 < batch.command_count() {
                 // Reads from memory never wait, so they would not let other connections run.
@@ -153,6 +155,7 @@ impl Pipeline {
         self.await_writes().await;
         self.client.on_command(self.calls.position, self.front.node.clock().now());
         self.count_calls(None);
+        self.record_activity(batch, began..self.calls.since);
         self.send(socket).await
     }
 

@@ -7,6 +7,7 @@ pub(crate) mod info;
 pub(crate) mod key_count;
 pub(crate) mod sentinel;
 pub(crate) mod settings;
+pub(crate) mod slow_log;
 
 use breccia_ring::Role;
 use breccia_types::Timestamp;
@@ -33,6 +34,8 @@ pub(crate) const COMMANDS: &[Spec] = commands! { Server
     "debug" -2 [ADMIN NO_SCRIPT LOADING STALE] NO_KEYS parse(|_, _| Err(ReplyError::NoDebug)),
         "1.0.0" "O(N)" "Not supported.";
     "config" -2 [] NO_KEYS contain(CONFIG), "2.0.0" "O(N)" "Reads and changes settings.";
+    "slowlog" -2 [] NO_KEYS contain(slow_log::SUBCOMMANDS),
+        "2.2.12" "O(N)" "Lists and resets the slow requests.";
 };
 
 const CONFIG: &[Spec] = commands! { Server
@@ -76,6 +79,8 @@ pub(crate) enum ServerCommand {
     },
     /// Resets the statistics.
     ResetStatistics,
+    /// SLOWLOG.
+    SlowLog(slow_log::SlowLogCommand),
     /// Where the master is.
     Sentinel(sentinel::SentinelQuery),
     /// Where slots are.
@@ -161,6 +166,7 @@ pub(crate) async fn execute(
             }
             encoder.map(settings.len());
             for (name, value) in settings {
+                let value = slow_log::setting(&front.shared.activity.slow, name).unwrap_or(value);
                 encoder.bulk(name.as_bytes());
                 encoder.bulk(value.as_bytes());
             }
@@ -173,6 +179,7 @@ pub(crate) async fn execute(
             front.metrics().reset();
             encoder.ok();
         }
+        ServerCommand::SlowLog(command) => slow_log::execute(front, *command, encoder),
         ServerCommand::Copies => encoder.count(copies(front)),
         ServerCommand::Cluster(query) => {
             return cluster::execute(front, client, query, encoder).await;
@@ -199,6 +206,7 @@ async fn change_settings(front: &Front, changes: &[(Bytes, Bytes)]) -> Result<()
     });
     let events = events.transpose()?.filter(|events| *events != front.keyspace_events());
     front.shared.settings.change(&of_node)?;
+    slow_log::change_settings(&front.shared.activity.slow, &of_node);
     if let Some(events) = events {
         in_time(front.databases()?.set_keyspace_events(events)).await?;
     }

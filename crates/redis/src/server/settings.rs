@@ -72,6 +72,7 @@ const CONSTANT: [(&str, &str, Change); 37] = [
     ("requirepass", "", Change::Fixed),
     ("save", "", Change::Text),
     ("set-max-intset-entries", "512", Change::Number),
+    // `slow_log.rs` applies these two, and reports their values.
     ("slowlog-log-slower-than", "-1", Change::Number),
     ("slowlog-max-len", "0", Change::Number),
     ("stream-node-max-bytes", "4096", Change::Bytes),

@@ -53,6 +53,7 @@ impl Replica {
     /// Schedules a job that applies committed entries, unless one is already queued or running.
     pub(crate) fn apply_what_is_committed(&self, state: &mut ReplicaState) {
         let now = clock::now();
+        state.time_committed(now);
         if !state.is_applying && now >= state.apply_from && self.is_applying_due(state, now) {
             let furthest = state.position.log_id.index.get().saturating_add(TURN_ENTRIES_MAX);
             let (me, upto) = (self.me.clone(), state.apply_limit().min(LogIndex::new(furthest)));

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use breccia_activity::Stages;
 use breccia_types::limits::{
     ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX, PROPOSAL_BYTES_MAX, PROPOSAL_BYTES_WAITING_MAX,
     PROPOSALS_WAITING_MAX,
@@ -12,7 +13,7 @@ use breccia_types::{Command, Outcome};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::consensus::{Proposal, ProposeError};
+use crate::consensus::{Proposal, ProposalReply, ProposeError};
 
 /// The bytes of commands that are queued or being replicated, across all shards of the node.
 #[derive(Debug, Default)]
@@ -62,7 +63,7 @@ struct QueuedProposal {
 }
 
 /// The channel that receives the outcomes of a proposal.
-type OutcomeSender = oneshot::Sender<Result<Vec<Outcome>, ProposeError>>;
+type OutcomeSender = oneshot::Sender<ProposalReply>;
 
 /// The channels of all proposals in one entry.
 pub(crate) struct PendingReplies {
@@ -157,6 +158,11 @@ impl PendingReplies {
 
     /// Sends each proposal its outcomes, or sends the error to all of them.
     pub(crate) fn send(self, result: Result<Vec<Outcome>, ProposeError>) {
+        self.send_timed(result, Stages::default());
+    }
+
+    /// Like [`PendingReplies::send`], with the time that the entry spent in each stage.
+    pub(crate) fn send_timed(self, result: Result<Vec<Outcome>, ProposeError>, stages: Stages) {
         let mut outcomes = result.map(Vec::into_iter);
         for (commands, reply) in self.proposals {
             let answer = match &mut outcomes {
@@ -164,7 +170,7 @@ impl PendingReplies {
                 Err(error) => Err(error.clone()),
             };
             // The client may have stopped waiting.
-            let _ = reply.send(answer);
+            let _ = reply.send((answer, stages));
         }
     }
 }

@@ -13,14 +13,15 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use breccia_activity::{Stage, Stages};
 use breccia_raft::{LogId, Moment, Role};
 use breccia_types::{Command, Outcome};
 
-use super::codec;
 use super::log::Supplied;
 use super::proposals::PendingReplies;
 use super::replica::{Replica, ReplicaState};
 use super::status::Leadership;
+use super::{clock, codec};
 use crate::consensus::{ApplyError, LeaderHint, Proposal, ProposeError};
 
 /// Maximum number of uncommitted entries in a shard's log. Further proposals wait and share the
@@ -34,7 +35,23 @@ const LEARNERS_HEARD_WITHIN: Duration = Duration::from_secs(3);
 pub(crate) struct ProposedEntry {
     pub(crate) id: LogId,
     pub(crate) since: Moment,
+    /// When this node's log next became durable, and when the entry was committed.
+    durable_at: Option<Moment>,
+    committed_at: Option<Moment>,
     pub(crate) replies: PendingReplies,
+}
+
+impl ProposedEntry {
+    /// The time that the entry has spent in each stage, given that it was applied at `now`.
+    fn stages(&self, now: Moment) -> Stages {
+        let committed = self.committed_at.unwrap_or(now);
+        // The followers can commit an entry before the leader has synced it.
+        let durable = self.durable_at.map_or(committed, |durable| durable.min(committed));
+        Stages::default()
+            .with(Stage::Fsync, durable.since(self.since))
+            .with(Stage::Replication, committed.since(durable))
+            .with(Stage::Apply, now.since(committed))
+    }
 }
 
 impl Replica {
@@ -94,7 +111,14 @@ impl Replica {
             Some(id) => {
                 state.stuck_since.get_or_insert(now);
                 state.unready_since = None;
-                state.proposed.push_back(ProposedEntry { id, since: now, replies });
+                let (since, durable_at, committed_at) = (now, None, None);
+                state.proposed.push_back(ProposedEntry {
+                    id,
+                    since,
+                    durable_at,
+                    committed_at,
+                    replies,
+                });
             }
             None => replies.send(Err(ProposeError::NotLeader { leader: None })),
         }
@@ -164,6 +188,20 @@ impl ReplicaState {
         self.raft.takes_proposals() && uncommitted < ENTRIES_UNCOMMITTED_MAX
     }
 
+    /// Notes the time at which the log has become durable.
+    pub(crate) fn time_durable(&mut self, now: Moment) {
+        let newest = self.proposed.iter_mut().rev().take_while(|entry| entry.durable_at.is_none());
+        newest.for_each(|entry| entry.durable_at = Some(now));
+    }
+
+    /// Notes the time for the proposed entries that have just been committed.
+    pub(crate) fn time_committed(&mut self, now: Moment) {
+        let committed = self.raft.committed();
+        for entry in self.proposed.iter_mut().take_while(|entry| entry.id.index <= committed) {
+            entry.committed_at.get_or_insert(now);
+        }
+    }
+
     /// The leader and its node, if both are known.
     pub(crate) fn leader(&self) -> Option<LeaderHint> {
         let replica = self.raft.leader()?;
@@ -191,15 +229,18 @@ pub(crate) fn reply_to_proposals(
     proposed: Vec<ProposedEntry>,
     mut applied: Vec<(LogId, Vec<Outcome>)>,
 ) {
-    for ProposedEntry { id, replies, .. } in proposed {
+    let now = clock::now();
+    for entry in proposed {
+        let (stages, ProposedEntry { id, replies, .. }) = (entry.stages(now), entry);
         let found = applied.binary_search_by_key(&id.index, |(applied, _)| applied.index);
         let found = found.ok().and_then(|at| applied.get_mut(at));
-        replies.send(match found {
+        let result = match found {
             Some((applied, outcomes)) if *applied == id => Ok(std::mem::take(outcomes)),
             // Another leader's entry replaced this one, so the proposal had no effect.
             Some(_) => Err(ProposeError::NotLeader { leader: None }),
             // A snapshot covers this index, so it is unknown which entry was applied there.
             None => Err(ProposeError::Unknown),
-        });
+        };
+        replies.send_timed(result, stages);
     }
 }

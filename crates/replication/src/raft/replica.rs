@@ -265,7 +265,10 @@ impl LogUser for Replica {
     }
 
     fn on_durable(&self, number: WriteNumber) {
-        self.on(|state, now| state.raft.on_durable(now, number));
+        self.on(|state, now| {
+            state.time_durable(now);
+            state.raft.on_durable(now, number);
+        });
     }
 
     fn on_log_failed(&self, error: LogError) {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use breccia_activity::{Stage, trace};
 use breccia_types::{NodeId, RequestError, ShardId};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -61,7 +62,9 @@ impl RouterState {
                 }
             };
             // The next round starts when the pause is over or the placement changes.
+            let waiting = trace::wait(Stage::Retry);
             let _ = timeout(pause, changed).await;
+            drop(waiting);
             // The timer may have fired late.
             if Instant::now() >= request.deadline {
                 break;

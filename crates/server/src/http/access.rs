@@ -1,6 +1,7 @@
-//! Authenticates requests by their `authorization` header, and checks the permissions of routes.
+//! Authenticates requests by their `authorization` header or their session, and checks the permissions of routes.
 
 mod origin;
+pub(crate) mod session;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -16,9 +17,9 @@ use breccia_node::{Credentials, Identity};
 use breccia_types::{AccessMode, RequestError, Right};
 
 use super::app::App;
-use super::grpc;
 use super::listener::ClientAddress;
 use super::rest::Problem;
+use super::{console, grpc};
 
 /// Path prefixes that need no credentials, because load balancers send none.
 const FOR_ANYBODY: [&str; 2] = ["/health/", "/grpc.health.v1.Health/"];
@@ -68,12 +69,17 @@ pub(crate) async fn sign_in<F: Future<Output = Response>>(
     if is_internal
         || mode == AccessMode::Open
         || FOR_ANYBODY.iter().any(|open| path.starts_with(open))
+        || console::is_public(app, &request)
     {
         return next(request).await;
     }
     let from = request.extensions().get().map(|ConnectInfo(ClientAddress(from))| *from);
+    let resume = |secret| app.node.resume_session(secret, from);
     let signed_in = match credentials(request.headers()) {
         Some(given) => app.node.sign_in(Credentials { from, ..given }).await.map(Some),
+        None if let Some(identity) = session::secret(request.headers()).and_then(resume) => {
+            Ok(Some(identity))
+        }
         None if path.starts_with(REFLECTION) => Ok(None),
         None => app.node.check_signed_in().map(|()| None),
     };
@@ -116,7 +122,9 @@ pub(crate) fn refuse(request: &Request, error: RequestError) -> Response {
         let scheme = given.and_then(|given| given.as_bytes().split(|byte| *byte == b' ').next());
         let has_token = scheme.is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"bearer"));
         // One header each: browsers do not split a list of challenges.
-        for challenge in [BASIC, if has_token { BEARER_INVALID } else { BEARER }] {
+        let basic = Some(BASIC).filter(|_| !session::is_used(request.headers()));
+        for challenge in basic.into_iter().chain([if has_token { BEARER_INVALID } else { BEARER }])
+        {
             response.headers_mut().append(header::WWW_AUTHENTICATE, challenge);
         }
     }

@@ -4,6 +4,7 @@
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
+use breccia_activity::trace;
 
 use super::app::App;
 use super::metrics::measure;
@@ -16,5 +17,5 @@ pub(super) async fn handle(State(app): State<App>, request: Request, next: Next)
     let admit = |request| admission::admit(app, request, next);
     let sign_in = |request| access::sign_in(app, request, admit);
     let limit = |request| deadline::enforce(request, sign_in);
-    measure(app, request, |request| rest::render_problems(request, limit)).await
+    trace::scope(measure(app, request, |request| rest::render_problems(request, limit))).await
 }

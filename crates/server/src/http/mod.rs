@@ -7,12 +7,14 @@ pub mod limits;
 mod server;
 
 mod access;
+mod activity;
 mod admission;
 mod app;
 mod connection;
 mod deadline;
 mod listener;
 mod response;
+mod starting;
 
 mod admin;
 mod backups;
@@ -27,8 +29,10 @@ mod services;
 mod splits;
 #[cfg(feature = "sql")]
 mod sql;
+mod statistics;
 mod versions;
 
+mod console;
 mod grpc;
 mod metrics;
 mod middleware;
@@ -36,3 +40,4 @@ mod rest;
 
 pub use backups::backup_list;
 pub use server::{Config, Server};
+pub use starting::answer_while_starting;

@@ -17,7 +17,7 @@ use super::app::{App, AppState};
 use super::connection::ConnectionContext;
 use super::listener::{TOO_MANY_CONNECTIONS, serve_admin_socket, serve_port};
 use super::metrics::{Connections, Metrics};
-use super::{grpc, middleware, rest, services};
+use super::{console, grpc, middleware, rest, services};
 use crate::sockets::Port;
 use crate::stream::Tls;
 use crate::{Certificate, Extensions};
@@ -169,6 +169,7 @@ impl Server {
 fn router(app: &App) -> Router {
     let routes = grpc::router(app).merge(services::router(app)).merge(rest::router(app.clone()));
     routes
+        .merge(console::router())
         .layer(from_fn_with_state(app.clone(), middleware::handle))
         // Builds the handlers' services once, rather than for each request.
         .with_state(())

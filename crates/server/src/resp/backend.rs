@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_activity::Activity;
 use breccia_node::service::Reader;
 use breccia_node::{Consistency, Credentials, Identity, Named, Node, Placement};
 use breccia_redis::front::{
@@ -136,6 +137,10 @@ impl Backend for NodeBackend {
 
     fn request_memory(&self) -> MemoryPool {
         self.node.request_memory().clone()
+    }
+
+    fn activity(&self) -> Arc<Activity> {
+        Arc::clone(self.node.activity())
     }
 
     fn databases(&self) -> Option<&dyn Databases> {

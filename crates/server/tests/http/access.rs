@@ -29,11 +29,15 @@ use crate::support::{JSON, NDJSON, PATIENCE, Running};
 /// What load balancers ask.
 const FOR_STRANGERS: [&str; 2] = ["GET /health/live", "GET /health/ready"];
 /// What says nothing, or only what its caller may see.
-const FOR_ALL_USERS: [&str; 6] = [
+const FOR_ALL_USERS: [&str; 10] = [
     "GET /",
     "GET /openapi.json",
     "GET /v1/functions",
     "GET /v1/tables",
+    "GET /v1/services",
+    "GET /v1/session",
+    "POST /v1/session",
+    "DELETE /v1/session",
     "GET /health/live",
     "GET /health/ready",
 ];
@@ -58,7 +62,7 @@ const COMMANDS_FOR_ALL_USERS: &str = "\
     pubsub|help pubsub|numpat pubsub|numsub pubsub|shardnumsub punsubscribe quit readonly \
     readwrite reset role script|help script|kill sentinel|get-master-addr-by-name sentinel|help \
     sentinel|master sentinel|masters sentinel|replicas sentinel|sentinels sentinel|slaves \
-    sunsubscribe time unsubscribe unwatch wait xgroup|help xinfo|help";
+    slowlog|help sunsubscribe time unsubscribe unwatch wait xgroup|help xinfo|help";
 /// The commands that need only the `read` permission, although Redis does not flag them `readonly`.
 const UNFLAGGED_READS: &str = "\
     cluster|countkeysinslot cluster|getkeysinslot psubscribe pubsub|channels pubsub|shardchannels \
@@ -258,7 +262,7 @@ async fn each_way_to_a_row_asks_for_a_right_on_its_key() {
     let known = secured.routes().await;
     let to_rows = known.iter().filter_map(|route| {
         let (method, path) = route.split_once(" /v1/tables/{table}/")?;
-        let is_other = path == "columns" || path.starts_with("call/");
+        let is_other = ["columns", "compact"].contains(&path) || path.starts_with("call/");
         (!is_other).then(|| format!("{method} /{path}"))
     });
     assert_eq!(asked_for, to_rows.collect());

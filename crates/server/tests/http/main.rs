@@ -5,6 +5,7 @@
 mod access;
 mod cluster;
 mod connections;
+mod console;
 #[cfg(feature = "functions")]
 mod functions;
 mod grpc;
@@ -17,5 +18,6 @@ mod rest;
 mod scan;
 mod service_admin;
 mod standard;
+mod statistics;
 mod support;
 mod tls;

@@ -138,6 +138,9 @@ impl Operation {
         let Some(response) = self.responses.get(&answer.status.to_string()).or(default) else {
             return Err("the status is not documented".to_owned());
         };
+        if response.is_empty() && answer.body.is_empty() {
+            return Ok(());
+        }
         let content_type = answer.headers.get("content-type").map_or("", String::as_str);
         let media_type = content_type.split(';').next().unwrap_or_default().trim();
         let Some(&schema) = response.get(media_type) else {

@@ -42,6 +42,7 @@ mod resumable;
 mod row_cache;
 mod shard;
 mod split;
+mod stats;
 mod steps;
 mod strata;
 mod survey;

@@ -22,6 +22,8 @@ use super::strata::disk_bytes;
 
 mod sample;
 
+pub(super) use sample::is_same_row;
+
 /// Sampling skips one check for each such span that it took, which bounds its share of a core.
 const SAMPLING_TIME_PER_CHECK: Duration = Duration::from_millis(500);
 /// A table is compacted only if its hidden bytes exceed its size divided by this.

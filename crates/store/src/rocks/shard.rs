@@ -20,6 +20,7 @@ use crate::retention::RetentionRules;
 use crate::row;
 use crate::segments::{Segments, ShardSegments};
 use crate::slots::{self, SlotFilter};
+use crate::stats::{RangeStats, StatsQuery};
 
 use super::cursor::RocksCursor;
 use super::filter::Obsolete;
@@ -364,6 +365,14 @@ impl ShardEngine for RocksShard {
 
     fn sample_keys(&self) -> Result<Vec<(Vec<u8>, u64)>, StoreError> {
         self.sample_files()
+    }
+
+    fn disk_bytes(&self, range: &Bounds) -> Result<u64, StoreError> {
+        super::strata::disk_bytes(self, range)
+    }
+
+    fn stats(&self, query: &StatsQuery<'_>) -> Result<RangeStats, StoreError> {
+        super::stats::stats(self, query)
     }
 
     fn has_deletions(&self) -> bool {

@@ -15,6 +15,7 @@ use crate::transport::{Handler, Lane};
 use super::connection::{Connection, ConnectionSide};
 use super::greeting::{Identity, Purpose};
 use super::handshake::{self, Established, HandshakeError, Standing};
+use super::inquiry;
 use super::limits::CONNECTIONS_ACCEPTED_MAX;
 use super::peers::Peers;
 use super::secure::Socket;
@@ -107,7 +108,7 @@ impl Listener {
 
 async fn greet(
     shared: &Arc<TransportState>,
-    (socket, room): (TcpStream, OwnedSemaphorePermit),
+    (mut socket, room): (TcpStream, OwnedSemaphorePermit),
     from: SocketAddr,
     handler: Arc<dyn Handler>,
 ) -> Result<(), DialError> {
@@ -116,12 +117,18 @@ async fn greet(
         return Err(DialError::Connect { address, kind: error.kind() });
     }
     let ours = shared.identity();
-    let greeting = greet_within(shared, socket, &ours, &address);
+    let greeting = async {
+        if inquiry::intercept(&mut socket, shared.responder.get()).await {
+            return Ok(None);
+        }
+        greet_within(shared, socket, &ours, &address).await.map(Some)
+    };
     let greeting = tokio::time::timeout(shared.config.timing.handshake_max, greeting);
     let greeted = shared.closing.run_until_cancelled(greeting).await;
     let Some(greeted) = greeted else { return Err(DialError::ShutDown) };
     let (socket, established, purpose) = match greeted.unwrap_or(Err(HandshakeError::TimedOut)) {
-        Ok(greeted) => greeted,
+        Ok(Some(greeted)) => greeted,
+        Ok(None) => return Ok(()),
         Err(source) => return Err(shared.handshake_failed(address, source)),
     };
     let lane = match purpose {

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use breccia_types::NodeId;
@@ -21,6 +21,7 @@ use super::config::Config;
 use super::connection::{CloseReason, Connection, ConnectionContext, ConnectionSide};
 use super::greeting::{Identity, Purpose, Rejection};
 use super::handshake::{self, Established, HandshakeError, Standing};
+use super::inquiry::Responder;
 use super::limits::{REFUSALS_REMEMBERED, REFUSALS_REMEMBERED_FOR};
 use super::metrics::Metrics;
 use super::peers::RemoteNode;
@@ -33,6 +34,7 @@ pub(crate) struct TransportState {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) remotes: Mutex<BTreeMap<NodeId, Arc<RemoteNode>>>,
     pub(crate) sightings: Sightings,
+    pub(crate) responder: OnceLock<Responder>,
     /// Canceled when the transport stops accepting new work.
     pub(crate) closing: CancellationToken,
     /// All tasks of the transport.
@@ -106,6 +108,7 @@ impl TransportState {
             metrics: Arc::default(),
             remotes: Mutex::default(),
             sightings: Sightings::new(own),
+            responder: OnceLock::new(),
             closing: CancellationToken::new(),
             tasks: TaskTracker::new(),
             working: TaskTracker::new(),

@@ -103,6 +103,12 @@ impl TcpTransport {
         })
     }
 
+    /// Answers the questions that other nodes send with [`inquire`](super::inquire). `respond` must
+    /// not block. Only the first call has an effect.
+    pub fn answer_inquiries(&self, respond: impl Fn(&[u8]) -> Vec<u8> + Send + Sync + 'static) {
+        let _ = self.shared.responder.set(Box::new(respond));
+    }
+
     /// Makes this node a member of its first cluster. Existing connections are replaced, because
     /// their handshakes identified the node as a non-member.
     ///

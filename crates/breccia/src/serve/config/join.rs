@@ -26,7 +26,7 @@ pub(super) fn read_all(
 }
 
 /// Whether a data directory records a cluster.
-fn belongs_to_cluster(data: &Path) -> bool {
+pub(crate) fn belongs_to_cluster(data: &Path) -> bool {
     let identity = std::fs::read(data.join("node.json")).unwrap_or_default();
     let identity = serde_json::from_slice::<serde_json::Value>(&identity).unwrap_or_default();
     identity.get("cluster").is_some_and(serde_json::Value::is_string)

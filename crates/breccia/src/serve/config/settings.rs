@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use breccia_activity::SLOW_THRESHOLD_DEFAULT;
 use breccia_node::FsyncPolicy;
 use breccia_types::limits::{
     COPY_BYTES_PER_SECOND_DEFAULT, QUERY_DISK_BYTES_DEFAULT, REPLICAS_DEFAULT, SHARDS_DEFAULT,
@@ -111,6 +112,17 @@ settings! {
     #[arg(value_name = "TOKEN_OR_PEER")]
     join: Vec<String>;
 
+    /// The --peer addresses of the first nodes, in the same order on every node. A node with an
+    /// empty data directory joins their cluster. The first of them bootstraps it, but only when all
+    /// others are running and empty too
+    #[arg(value_name = "PEERS", value_delimiter = ',')]
+    peers: Vec<String>;
+
+    /// The file with a random secret of at least 32 bytes, the same on every node, with which nodes
+    /// join their --peers without a join token
+    #[arg(value_name = "FILE")]
+    secret: Option<String>;
+
     /// The host name or IP address that clients and other nodes connect to, if it differs from the
     /// listen addresses
     #[arg(value_name = "HOST")]
@@ -194,6 +206,10 @@ settings! {
     /// `unlimited`
     #[arg(value_name = "RATE")]
     copy_bandwidth: Option<String>, default = format!("{}MiB/s", COPY_BYTES_PER_SECOND_DEFAULT >> 20);
+
+    /// The duration from which a request is listed by `breccia slow`, such as 10ms, or `never`
+    #[arg(value_name = "DURATION")]
+    slow_threshold: Option<String>, default = format!("{}ms", SLOW_THRESHOLD_DEFAULT.as_millis());
 
     /// The log filter, such as info or breccia_node=debug
     #[arg(value_name = "FILTER")]

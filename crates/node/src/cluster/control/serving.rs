@@ -83,15 +83,7 @@ impl Control {
                 Answer::NotDone { reason: "a node cannot request keys from itself".to_owned() }
             }
             Ask::Clock => Answer::Clock { micros: self.clock.uncorrected().as_micros() },
-            Ask::Status => {
-                let reporter = Arc::clone(&self.reporter);
-                let status = tokio::task::spawn_blocking(move || reporter.status()).await;
-                match status {
-                    Ok(Some(status)) => Answer::Status { status: Box::new(status) },
-                    Ok(None) => Answer::NotDone { reason: "the node is still starting".to_owned() },
-                    Err(error) => Answer::NotDone { reason: error.to_string() },
-                }
-            }
+            Ask::Status => self.report_status().await,
             Ask::Backlog => {
                 let serve = |node: Node| async move { node.serve_backlog().await };
                 self.on_node(serve, |shards| Answer::Backlog { shards }).await
@@ -125,6 +117,10 @@ impl Control {
                 let serve = |node: Node| async move { node.serve_backup(request).await };
                 self.on_node(serve, |response| Answer::Backup { response }).await
             }
+            Ask::Inspect { request } => {
+                let serve = |node: Node| async move { node.serve_inspection(request).await };
+                self.on_node(serve, |response| Answer::Inspect { response }).await
+            }
             Ask::Plan { change } => {
                 match self.latest_look.preview(&self.admission.cluster, &change) {
                     Ok(plan) => Answer::Plan { plan },
@@ -135,6 +131,15 @@ impl Control {
                 Some(group) => done(group.transfer_leader(to).await),
                 None => Answer::NotDone { reason: format!("this node has no replica of {shard}") },
             },
+        }
+    }
+
+    async fn report_status(&self) -> Answer {
+        let reporter = Arc::clone(&self.reporter);
+        match tokio::task::spawn_blocking(move || reporter.status()).await {
+            Ok(Some(status)) => Answer::Status { status: Box::new(status) },
+            Ok(None) => Answer::NotDone { reason: "the node is still starting".to_owned() },
+            Err(error) => Answer::NotDone { reason: error.to_string() },
         }
     }
 

@@ -7,6 +7,7 @@ use breccia_store::Engine;
 use breccia_types::ShardId;
 
 use super::{OpenError, Starting};
+use crate::cluster::discovery::Discovered;
 use crate::cluster::founding::{Wanted, found_if_new};
 use crate::cluster::join::JoinError;
 use crate::cluster::missed::{check_not_missed, is_known};
@@ -18,7 +19,6 @@ impl Starting {
         let (founder, shards, replicas) =
             (self.member.clone(), self.options.shards, self.options.replicas);
         let keys = self.options.is_secured.then(|| Arc::clone(&self.keys));
-        let joins = self.options.peering.as_ref().is_some_and(|peering| !peering.join.is_empty());
         let directory = self.directory.as_ref();
         let begun = directory.and_then(|directory| directory.cluster);
         let has_joined = directory.is_some_and(|directory| directory.is_joining);
@@ -31,6 +31,10 @@ impl Starting {
             });
             read.await.map_err(|error| OpenError::Thread(error.into()))??.is_none()
         };
+        if is_new {
+            self.discover(begun.is_some()).await?;
+        }
+        let joins = self.options.peering.as_ref().is_some_and(|peering| !peering.join.is_empty());
         if let Some(peering) = &self.options.peering
             && is_known(peering)
             && is_new
@@ -75,6 +79,30 @@ impl Starting {
                 directory.set_cluster(state.id)?;
             }
         }
+        Ok(())
+    }
+
+    /// Lets a new node find a cluster to join among its peers, unless it was given one.
+    async fn discover(&mut self, has_begun_to_join: bool) -> Result<(), OpenError> {
+        let discovery = &self.options.discovery;
+        let peering = self.options.peering.as_mut();
+        let Some(peering) = peering.filter(|it| it.join.is_empty() && !discovery.peers.is_empty())
+        else {
+            return Ok(());
+        };
+        if has_begun_to_join {
+            // The node has the keys, and must no longer tell others that it is empty.
+            self.joining.addresses.clone_from(&discovery.peers);
+        } else {
+            let Discovered { joining, is_forming } =
+                discovery.run(peering, self.member.node).await?;
+            self.joining = joining.unwrap_or_default();
+            self.formation.set_forming(is_forming);
+            if let Some(directory) = &mut self.directory {
+                directory.set_forming(is_forming)?;
+            }
+        }
+        peering.join.clone_from(&self.joining.addresses);
         Ok(())
     }
 }

@@ -10,7 +10,7 @@ use breccia_transport::tcp::Listener;
 use breccia_transport::{Access, MethodTable, TcpTransport};
 use breccia_types::ShardId;
 
-use super::{OpenError, Starting};
+use super::{OpenError, Options, Starting};
 use crate::cluster::clocks::Clocks;
 use crate::cluster::control::{ASK, Control, ENTER, JOIN};
 use crate::cluster::join::JoinError;
@@ -18,6 +18,7 @@ use crate::cluster::membership::{self, FailureDetector};
 use crate::cluster::missed::{is_known, watch_while_alone};
 use crate::cluster::{join, members};
 use crate::config::Peering;
+use crate::inspect::forwarded::TracedRouter;
 use crate::recovery::bans;
 use crate::redis::messenger::{METHOD as HUB, Messenger};
 use crate::requests;
@@ -42,9 +43,17 @@ impl Starting {
             replicas.clean_up().await?;
             return Ok(None);
         };
+        let Options { discovery, is_secured, .. } = &self.options;
+        discovery.serve(tcp, Arc::clone(&control.key_issuer), self.formation.clone(), *is_secured);
+        let awaits_name = !discovery.peers.is_empty();
+        let (router, activity) = (requests.router.clone(), Arc::clone(&shared.activity));
         let methods = MethodTable::new()
             .serve(Replicas::METHODS, Access::Members, replicas.groups.handler())?
-            .serve(FORWARDED.0..=FORWARDED.0, Access::Members, Arc::new(requests.router.clone()))?
+            .serve(
+                FORWARDED.0..=FORWARDED.0,
+                Access::Members,
+                Arc::new(TracedRouter { router, activity }),
+            )?
             .serve(REDUCE.0..=REDUCE.0, Access::Members, Arc::new(requests.reducer.clone()))?
             .serve(HUB.0..=HUB.0, Access::Members, Arc::<Messenger>::clone(&shared.messenger))?
             .serve(JOIN.0..=JOIN.0, Access::Anyone, Arc::new(control.clone()))?
@@ -60,13 +69,13 @@ impl Starting {
         };
         tasks.spawn(listening);
         replicas.clean_up().await?;
+        let own_address = membership::own_address(&self.member.peer, awaits_name).await;
         self.enter(tcp, &peering, replicas).await?;
         let mut watching = None;
-        if let Some(state) = self.cluster.state() {
+        if let Some((state, own_address)) = self.cluster.state().zip(own_address) {
             let (kind, join) = (peering.membership, &peering.join);
-            let sealing = self.keys.sealing();
-            watching =
-                membership::start(kind, &self.member, (address, sealing), &state, join).await;
+            let (own, listening) = ((&self.member, own_address), (address, self.keys.sealing()));
+            watching = membership::start(kind, own, listening, &state, join).await;
         }
         let clocks = Clocks {
             node: self.member.node,

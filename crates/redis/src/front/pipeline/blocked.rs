@@ -69,6 +69,7 @@ impl Pipeline {
             return Ok(());
         };
         waiter.on_blocked();
+        breccia_activity::trace::on_blocked();
         self.send(socket).await?;
         let retry = (!retry.is_empty()).then(|| Words::new(&retry));
         let list = self.list_of(

@@ -44,6 +44,7 @@ mod service_admin;
 mod services;
 #[cfg(feature = "sql")]
 mod sql;
+mod statistics;
 mod tables;
 mod wire;
 
@@ -64,6 +65,7 @@ use breccia_api::v1::service_admin_server::ServiceAdminServer;
 use breccia_api::v1::splits_server::SplitsServer;
 #[cfg(feature = "sql")]
 use breccia_api::v1::sql_server::SqlServer;
+use breccia_api::v1::statistics_server::StatisticsServer;
 use breccia_api::v1::tables_server::TablesServer;
 use breccia_api::{ACTOR_METADATA, CODE_METADATA, FILE_DESCRIPTOR_SET};
 use breccia_toolkit::Calls;
@@ -128,6 +130,7 @@ pub(crate) fn router(app: &App) -> Router {
         .add_service(bounded!(OperationsServer::new(app.clone())))
         .add_service(bounded!(MaintenanceServer::new(app.clone())))
         .add_service(bounded!(SplitsServer::new(app.clone())))
+        .add_service(bounded!(StatisticsServer::new(app.clone())))
         .add_service(bounded!(BackupsServer::new(app.clone())))
         .add_service(bounded!(ServiceAdminServer::new(app.clone())))
         .add_service(HealthServer::new(app.clone()));

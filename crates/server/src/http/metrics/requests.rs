@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::mem::take;
+use std::net::IpAddr;
 use std::time::Instant;
 
 use axum::extract::{MatchedPath, Request};
@@ -16,7 +17,7 @@ use tonic::Code;
 
 use super::Metrics;
 use crate::http::app::App;
-use crate::http::grpc;
+use crate::http::{activity, grpc};
 
 /// The upper bounds of the latency buckets, in seconds.
 const LATENCY_BUCKETS: [f64; 14] = [
@@ -106,12 +107,14 @@ impl Metrics {
 }
 
 impl Measurement<'_> {
-    /// Counts a gRPC call with its status code.
-    pub(crate) fn finish_call(self, code: Code) {
-        self.finish(code as u16);
+    /// Counts a gRPC call with its status code, and records the current trace.
+    pub(crate) fn finish_call(self, app: &App, client: Option<IpAddr>, code: Code) {
+        self.finish(app, client, code as u16);
     }
 
-    fn finish(mut self, status: u16) {
+    fn finish(mut self, app: &App, client: Option<IpAddr>, status: u16) {
+        let name = if self.method.protocol == Protocol::grpc { "grpc" } else { "rest" };
+        activity::record(app, (name, &self.method.method), client, self.started);
         let seconds = self.started.elapsed().as_secs_f64();
         self.requests.seconds.get_or_create(&self.method).observe(seconds);
         let (protocol, method) = (self.method.protocol, take(&mut self.method.method));
@@ -131,10 +134,11 @@ pub(crate) async fn measure<F: Future<Output = Response>>(
     request: Request,
     next: impl FnOnce(Request) -> F,
 ) -> Response {
+    let client = activity::client_of(request.extensions());
     if grpc::is_grpc(request.headers()) {
         let measurement = app.metrics.start_call(request.uri().path());
         let response = next(request).await;
-        measurement.finish_call(grpc_status(&response));
+        measurement.finish_call(app, client, grpc_status(&response));
         return response;
     }
     let route = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
@@ -146,7 +150,7 @@ pub(crate) async fn measure<F: Future<Output = Response>>(
     };
     let measurement = app.metrics.start(Protocol::rest, method);
     let response = next(request).await;
-    measurement.finish(response.status().as_u16());
+    measurement.finish(app, client, response.status().as_u16());
     response
 }
 

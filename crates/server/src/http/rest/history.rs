@@ -20,6 +20,8 @@ pub(super) struct HistoryParams {
     to_micros: Option<i64>,
     #[serde(default)]
     limit: usize,
+    /// Truncates the values to this length.
+    value_bytes_max: Option<usize>,
 }
 
 #[derive(Debug, Serialize)]
@@ -35,11 +37,16 @@ struct VersionBody {
     version_micros: i64,
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<Octets>,
+    /// The whole length of a value that was truncated.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_bytes: Option<usize>,
 }
 
-impl From<Version> for VersionBody {
-    fn from(version: Version) -> Self {
-        Self { version_micros: version.version.as_micros(), value: version.value.map(Octets) }
+impl VersionBody {
+    fn new(version: Version, bytes_max: Option<usize>) -> Self {
+        let mut value = version.value.map(Octets);
+        let value_bytes = value.as_mut().and_then(|value| value.truncate(bytes_max));
+        Self { version_micros: version.version.as_micros(), value, value_bytes }
     }
 }
 
@@ -59,7 +66,11 @@ pub(super) async fn history(
         .on_table(&table, async |on: Named| version_page(node, &on.table, history.clone()).await);
     let page = page.await?;
     Ok(Json(HistoryBody {
-        versions: page.versions.into_iter().map(VersionBody::from).collect(),
+        versions: page
+            .versions
+            .into_iter()
+            .map(|it| VersionBody::new(it, params.value_bytes_max))
+            .collect(),
         next_to_micros: page.next_to.map(Timestamp::as_micros),
     }))
 }

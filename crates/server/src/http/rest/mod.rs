@@ -13,6 +13,7 @@ mod history;
 mod import;
 mod lines;
 mod members;
+mod methods;
 mod octets;
 mod pages;
 mod problem;
@@ -24,7 +25,9 @@ mod service_admin;
 mod services;
 #[cfg(feature = "sql")]
 mod sql;
+mod statistics;
 mod tables;
+mod users;
 
 pub(crate) use self::pages::method_not_allowed;
 pub(crate) use self::problem::{Problem, render_problems};

@@ -15,6 +15,21 @@ const MEMBER: &str = "base64";
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Octets(pub(super) Bytes);
 
+impl Octets {
+    /// Keeps at most `bytes_max` bytes, so that text ends with a whole character. Returns the former
+    /// length if anything was removed.
+    pub(super) fn truncate(&mut self, bytes_max: Option<usize>) -> Option<usize> {
+        let length = self.0.len();
+        self.0.truncate(bytes_max.filter(|bytes_max| *bytes_max < length)?);
+        if let Err(error) = std::str::from_utf8(&self.0)
+            && error.error_len().is_none()
+        {
+            self.0.truncate(error.valid_up_to());
+        }
+        Some(length)
+    }
+}
+
 impl Serialize for Octets {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match std::str::from_utf8(&self.0) {

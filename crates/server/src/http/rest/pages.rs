@@ -8,12 +8,14 @@ use serde::Serialize;
 
 use super::problem::Problem;
 use crate::http::app::{App, blocking};
+use crate::http::console;
 use crate::http::metrics::Format;
 
 /// The OpenAPI document.
 pub(super) const OPENAPI: &str = include_str!("../../../openapi.json");
 
 const WELCOME: &str = "Breccia serves gRPC and REST here.\n\n\
+    /console         shows the cluster in a browser\n\
     /openapi.json    describes the REST API\n\
     /v1/tables       lists the tables\n\
     /v1/status       shows the status of this node\n\
@@ -27,7 +29,10 @@ pub(super) struct HealthBody {
     status: &'static str,
 }
 
-pub(super) async fn welcome(app: App) -> Response {
+pub(super) async fn welcome(app: App, headers: HeaderMap) -> Response {
+    if console::replaces_welcome(&app, &headers) {
+        return console::redirect().await.into_response();
+    }
     app.page.map_or_else(|| WELCOME.into_response(), |page| Html(page).into_response())
 }
 

@@ -14,8 +14,8 @@ use super::functions;
 #[cfg(feature = "sql")]
 use super::sql;
 use super::{
-    admin, backups, batch, history, import, members, pages, reduce, rows, scan, service_admin,
-    tables,
+    admin, backups, batch, history, import, members, methods, pages, reduce, rows, scan,
+    service_admin, statistics, tables, users,
 };
 use crate::http::access::{Rights, permit};
 use crate::http::app::App;
@@ -57,6 +57,10 @@ impl Route {
 }
 
 fn routes() -> Vec<Route> {
+    data_routes().into_iter().chain(operator_routes()).collect()
+}
+
+fn data_routes() -> Vec<Route> {
     vec![
         Route::at("/").get(None, pages::welcome),
         Route::at("/openapi.json").get(None, pages::openapi),
@@ -94,6 +98,23 @@ fn routes() -> Vec<Route> {
         Route::at("/v1/tables/{table}/call/{function}").post(Read, functions::call),
         #[cfg(feature = "sql")]
         Route::at("/v1/sql").post(Read, sql::query),
+        Route::at("/v1/services").get(None, methods::list),
+    ]
+}
+
+fn operator_routes() -> Vec<Route> {
+    vec![
+        Route::at("/v1/session")
+            .get(None, users::session)
+            .post(None, users::sign_in)
+            .delete(None, users::sign_out),
+        Route::at("/v1/users").get(Admin, users::list),
+        Route::at("/v1/audit").get(Admin, users::audit),
+        Route::at("/v1/stats").get(Observe, statistics::stats),
+        Route::at("/v1/tables/{table}/compact").post(Operate, statistics::compact),
+        Route::at("/v1/slow").get(Observe, statistics::slow),
+        Route::at("/v1/busy").get(Observe, statistics::busy),
+        Route::at("/v1/traffic").get(Observe, statistics::traffic),
         Route::at("/v1/status").get(Observe, admin::status),
         Route::at("/v1/nodes").get(None, admin::nodes),
         Route::at("/v1/nodes/{node}").put(Operate, admin::mark),

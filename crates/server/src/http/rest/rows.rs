@@ -36,6 +36,9 @@ pub(super) struct RowBody {
     expires_at_micros: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     presented: Option<Value>,
+    /// The whole length of a value that was truncated.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_bytes: Option<usize>,
 }
 
 impl RowBody {
@@ -50,7 +53,14 @@ impl RowBody {
             value: Octets(row.value),
             version_micros: row.version.map(Timestamp::as_micros),
             expires_at_micros: row.expires_at.map(Timestamp::as_micros),
+            value_bytes: None,
         })
+    }
+
+    /// Truncates the value if it is longer than `bytes_max`.
+    pub(super) fn truncated(mut self, bytes_max: Option<usize>) -> Self {
+        self.value_bytes = self.value.truncate(bytes_max);
+        self
     }
 }
 
@@ -76,6 +86,8 @@ pub(super) struct GetParams {
     #[serde(default)]
     key_encoding: KeyEncoding,
     as_of_micros: Option<i64>,
+    /// Truncates the value in a JSON response to this length.
+    value_bytes_max: Option<usize>,
 }
 
 pub(super) async fn get(
@@ -98,7 +110,8 @@ pub(super) async fn get(
     if accepts(&headers, OCTET_STREAM) {
         return Ok(raw(row));
     }
-    Ok(Json(RowBody::new((node.row_formats(), &table), row)?).into_response())
+    let body = RowBody::new((node.row_formats(), &table), row)?;
+    Ok(Json(body.truncated(params.value_bytes_max)).into_response())
 }
 
 /// Responds with the raw value, and with the row's timestamps as headers.

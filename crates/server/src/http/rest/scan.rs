@@ -42,6 +42,8 @@ pub(super) struct ScanParams {
     /// Returns the rows of a service's table in a form that an import restores exactly.
     #[serde(default)]
     exact: bool,
+    /// Truncates the values of a page to this length.
+    value_bytes_max: Option<usize>,
 }
 
 impl ScanParams {
@@ -83,7 +85,7 @@ pub(super) async fn scan(
     if params.limit == Some(0) {
         return Err(invalid("limit", "it must be greater than 0".to_owned()).into());
     }
-    let limit = params.limit;
+    let (limit, value_bytes_max) = (params.limit, params.value_bytes_max);
     let formats = &match params.exact {
         true => {
             let table = app.node.table_now(&table).await?;
@@ -93,6 +95,10 @@ pub(super) async fn scan(
     };
     let mut scan = params.into_scan()?;
     if accepts(&headers, NDJSON) {
+        if value_bytes_max.is_some() {
+            let reason = "it applies only to pages, and not to a stream".to_owned();
+            return Err(invalid("value_bytes_max", reason).into());
+        }
         let bounds = ScanBounds {
             rows_max: limit,
             deadline: Deadline::of(&extensions),
@@ -108,6 +114,7 @@ pub(super) async fn scan(
     let body = node.on_table(&table, async |on: Named| {
         let page = node.scan(&on.table, scan.clone()).await?;
         let rows = page.rows.into_iter().map(|row| RowBody::new((formats, &on.table), row));
+        let rows = rows.map(|row| row.map(|row| row.truncated(value_bytes_max)));
         let rows = rows.collect::<Result<_, _>>()?;
         let cursor = page.cursor.map(|cursor| encode_base64url(&cursor.encode(on.table.id)));
         Ok(PageBody { rows, cursor })

@@ -108,7 +108,7 @@ impl Sample<'_> {
     }
 }
 
-fn is_same_row(a: &[u8], b: &[u8]) -> bool {
+pub(in crate::rocks) fn is_same_row(a: &[u8], b: &[u8]) -> bool {
     key::split_version(a).zip(key::split_version(b)).is_some_and(|((a, _), (b, _))| a == b)
 }
 

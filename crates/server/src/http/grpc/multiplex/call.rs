@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::{HeaderMap, HeaderValue};
+use breccia_activity::trace;
 use breccia_api::v1::key_value_server::KeyValue;
 use breccia_api::{CONSISTENCY_METADATA, FUTURE_VERSIONS_METADATA, REQUEST_ID_METADATA, v1};
 use breccia_resources::memory::{Account, charge_reads_to};
@@ -24,10 +25,17 @@ const METADATA: [&str; 3] = [CONSISTENCY_METADATA, FUTURE_VERSIONS_METADATA, REQ
 
 /// Returns the encoded response of a call.
 pub(super) async fn run(app: &App, call: v1::MultiplexedCall) -> Result<Bytes, Status> {
-    let measurement = app.metrics.start_call(&call.method);
-    let response = limited(app, call).await;
-    measurement.finish_call(response.as_ref().map_or_else(Status::code, |_| Code::Ok));
-    response
+    trace::scope(async {
+        let measurement = app.metrics.start_call(&call.method);
+        let response = limited(app, call).await;
+        measurement.finish_call(
+            app,
+            None,
+            response.as_ref().map_or_else(Status::code, |_| Code::Ok),
+        );
+        response
+    })
+    .await
 }
 
 async fn limited(app: &App, call: v1::MultiplexedCall) -> Result<Bytes, Status> {

@@ -1,0 +1,125 @@
+//! Samples requests, so that counting them costs almost nothing under load.
+//!
+//! The first hundred requests of each second are all counted. The gaps between samples then grow
+//! to a hundred requests on average, and each sample stands for the gap before it.
+
+use std::cell::Cell;
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+use crate::busy::{BusyKey, BusyKeys};
+use crate::since_epoch;
+use crate::trace::Subject;
+use crate::traffic::{Period, Span, Traffic};
+
+/// The number of samples in each second before any request is skipped.
+const EXACT_SAMPLES: usize = 100;
+/// The mean gap grows by one request after this many further samples.
+const SAMPLES_PER_STEP: usize = 4;
+const MEAN_GAP_MAX: usize = 100;
+/// A gap ends after this time, so that the few requests after a burst are not skipped.
+const GAP_TIME_MAX: Duration = Duration::from_secs(1);
+
+thread_local! {
+    static GAP: Cell<Option<Gap>> = const { Cell::new(None) };
+}
+
+/// The requests that a thread skips before its next sample.
+#[derive(Clone, Copy)]
+struct Gap {
+    remaining: usize,
+    /// The number of requests that the next sample stands for.
+    weight: usize,
+    until: Instant,
+}
+
+/// Estimates the busy keys and the traffic of one node.
+#[derive(Default)]
+pub struct Sampler(Mutex<Samples>);
+
+#[derive(Default)]
+struct Samples {
+    /// The current second since 1970, and the number of its samples.
+    second: (u64, usize),
+    keys: BusyKeys,
+    traffic: Traffic,
+}
+
+impl Sampler {
+    /// Counts `count` requests that were answered together. `describe` is called with the increasing
+    /// positions of those that are sampled, and returns `None` for a request that is not for rows.
+    pub fn on_requests(
+        &self,
+        count: usize,
+        time: Range<Instant>,
+        mut describe: impl FnMut(usize) -> Option<Subject>,
+    ) {
+        let none = Gap { remaining: 0, weight: 1, until: time.end };
+        let mut gap = GAP.get().filter(|gap| time.end < gap.until).unwrap_or(none);
+        while gap.remaining < count {
+            let subject = describe(gap.remaining);
+            let mean = self.add(subject, gap.weight as u64, time.end - time.start);
+            // Random gaps do not fall into step with a pattern in the requests.
+            let weight = rand::random_range(1..2 * mean);
+            gap = Gap { remaining: gap.remaining + weight, weight, until: time.end + GAP_TIME_MAX };
+        }
+        GAP.set(Some(Gap { remaining: gap.remaining - count, ..gap }));
+    }
+
+    /// Adds a sample, and returns the mean gap before the next one.
+    fn add(&self, subject: Option<Subject>, weight: u64, took: Duration) -> usize {
+        let (now, mut samples) = (since_epoch().as_secs(), self.0.lock());
+        let taken = if samples.second.0 == now { samples.second.1 + 1 } else { 1 };
+        samples.second = (now, taken);
+        if let Some(subject) = subject {
+            samples.traffic.add(now, subject.is_write, weight, took);
+            samples.keys.add(now, subject, weight);
+        }
+        (1 + taken.saturating_sub(EXACT_SAMPLES) / SAMPLES_PER_STEP).min(MEAN_GAP_MAX)
+    }
+
+    /// Returns the keys that were sampled in this minute and the previous one, in no order.
+    #[must_use]
+    pub fn busy_keys(&self) -> Vec<BusyKey> {
+        self.0.lock().keys.list(since_epoch().as_secs())
+    }
+
+    /// Returns the periods of a span that had requests, oldest first.
+    #[must_use]
+    pub fn traffic(&self, span: Span) -> Vec<Period> {
+        self.0.lock().traffic.periods(span, since_epoch().as_secs())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn offer(sampler: &Sampler, count: usize, at: Instant, key: impl Fn(usize) -> String) -> usize {
+        let mut described = 0;
+        sampler.on_requests(count, at..at, |position| {
+            described += 1;
+            Some(Subject::new("t", Some(key(position).as_bytes()), false))
+        });
+        described
+    }
+
+    fn reads_of(sampler: &Sampler, key: &str) -> u64 {
+        let keys = sampler.busy_keys().into_iter();
+        keys.filter(|busy| busy.key == key.as_bytes()).map(|busy| busy.reads).sum()
+    }
+
+    #[test]
+    fn a_flood_is_sampled_sparsely_and_fairly_and_a_trickle_after_it_is_not_skipped() {
+        let (sampler, start) = (Sampler::default(), Instant::now());
+        let key = |at: usize| if at.is_multiple_of(4) { "hot".to_owned() } else { at.to_string() };
+        let described = offer(&sampler, 4_000_000, start, key);
+        assert!(described < 80_000, "{described} samples");
+        // The standard deviation is about 10,000.
+        assert!(reads_of(&sampler, "hot").abs_diff(1_000_000) < 100_000);
+        offer(&sampler, 1, start + 2 * GAP_TIME_MAX, |_| "late".to_owned());
+        assert_eq!(reads_of(&sampler, "late"), 1);
+    }
+}

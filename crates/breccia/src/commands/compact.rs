@@ -1,0 +1,55 @@
+//! The command `compact`.
+
+use anyhow::Result;
+use breccia_client::statistics::{CompactRequest, CompactResponse};
+use clap::Args;
+
+use super::stats::{WHOLE_TABLE_TIMEOUT, exit_for};
+use crate::client::ServerArgs;
+use crate::exit::Exit;
+use crate::output::{write_json, write_line};
+use crate::payload::from_field;
+use crate::progress;
+use crate::units::show_size;
+
+/// Arguments of `compact`.
+#[derive(Debug, Args)]
+pub(crate) struct CompactArgs {
+    /// The table
+    table: String,
+    /// Compact only the files that hold keys with this prefix
+    #[arg(long, default_value = "", hide_default_value = true)]
+    prefix: String,
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+/// Compacts one shard after another.
+pub(crate) async fn run(args: CompactArgs) -> Result<Exit> {
+    let (prefix, server) = (from_field(&args.prefix)?, args.server.connect().await?);
+    let mut shards = server.ask(server.shards()).await?.shards;
+    shards.retain(|shard| shard.name != "meta");
+    let bar = progress::count(u64::try_from(shards.len())?, "compacting shards");
+    let mut all = CompactResponse::default();
+    for shard in shards {
+        let (table, prefix) = (args.table.clone(), prefix.clone());
+        let request = server.compact(CompactRequest { table, prefix, shard: Some(shard.name) });
+        let request = request.deadline(args.server.timeout.unwrap_or(WHOLE_TABLE_TIMEOUT));
+        let done = server.ask(request).await.inspect_err(|_| bar.finish_and_clear())?;
+        all.replicas.extend(done.replicas);
+        all.missing.extend(done.missing);
+        bar.inc(1);
+    }
+    bar.finish_and_clear();
+    match args.server.json {
+        true => write_json(&all)?,
+        false => write_line(&format!(
+            "{} took {} and now takes {} on disk, in {} replicas of shards",
+            args.table,
+            show_size(all.replicas.iter().map(|replica| replica.before_bytes).sum()),
+            show_size(all.replicas.iter().map(|replica| replica.after_bytes).sum()),
+            all.replicas.len(),
+        ))?,
+    }
+    Ok(exit_for(&all.missing))
+}

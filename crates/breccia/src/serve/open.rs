@@ -1,0 +1,88 @@
+//! Opens the node of a process, and prepares it for clients.
+
+use anyhow::{Context, Result};
+use breccia_node::{Node, NodeConfig, OpenError, Peering, StartingKeys};
+use breccia_server::{Extensions, http};
+
+use super::config::{Config, belongs_to_cluster};
+use super::first_admin::require_users;
+use super::{Listeners, cannot_listen};
+
+/// Opens the node. If that depends on other nodes, health checks are answered meanwhile.
+pub(super) async fn open_node(
+    config: &Config,
+    extensions: &Extensions,
+    listeners: &Listeners,
+) -> Result<Node> {
+    let joins = !config.join.is_empty() && !belongs_to_cluster(&config.data);
+    if !joins && config.discovery.peers.is_empty() {
+        return open(config, extensions).await;
+    }
+    let names = config.advertise.iter().chain(&config.tls_names).cloned().collect();
+    let keys = StartingKeys::read(&config.data, names);
+    tokio::select! {
+        node = open(config, extensions) => node,
+        never = http::answer_while_starting(&listeners.http, listeners.tls.clone(), keys) => match never {},
+    }
+}
+
+async fn open(config: &Config, extensions: &Extensions) -> Result<Node> {
+    let backups = config.backup.load()?;
+    let mut chosen = node_config(config);
+    extensions.extend(&mut chosen);
+    let node = Node::open(chosen).await;
+    let node = match node {
+        Err(OpenError::Listen(error)) => {
+            return Err(cannot_listen("--peer", &error.address, &error.source).into());
+        }
+        node => node.with_context(|| format!("cannot open {}", config.data.display()))?,
+    };
+    if let Some(backups) = backups {
+        node.enable_backups(backups);
+    }
+    if let (Some(asked), Some(wanted)) = (config.replicas, node.replicas_wanted())
+        && asked != wanted
+    {
+        tracing::warn!(
+            asked,
+            wanted,
+            "--replicas only applies to a new cluster; change it with `breccia replicas`"
+        );
+    }
+    if let Err(error) = prepare(&node, config).await {
+        node.shutdown().await;
+        return Err(error);
+    }
+    Ok(node)
+}
+
+async fn prepare(node: &Node, config: &Config) -> Result<()> {
+    if config.requires_users {
+        require_users(node, &config.data).await?;
+    }
+    Ok(node.wait_until_formed().await?)
+}
+
+fn node_config(config: &Config) -> NodeConfig {
+    let mut chosen = NodeConfig::new(&config.data);
+    chosen.shards = config.shards;
+    chosen.replicas = config.replicas;
+    chosen.peering = Some(Peering {
+        listen: config.peer.to_string(),
+        advertise: config.advertise.clone(),
+        join: config.join.clone(),
+        zone: config.zone.clone(),
+        membership: config.membership.into(),
+    });
+    chosen.is_secured = config.requires_users;
+    chosen.tls_names.clone_from(&config.tls_names);
+    chosen.memory_bytes = config.memory_bytes;
+    chosen.threads = config.threads;
+    chosen.disk_reserve_bytes = config.disk_reserve_bytes;
+    chosen.query_disk_bytes = config.query_disk_bytes;
+    chosen.copy_bytes_per_second = config.copy_bytes_per_second;
+    chosen.fsync = config.fsync;
+    chosen.discovery = config.discovery.clone();
+    chosen.slow_threshold = config.slow_threshold;
+    chosen
+}

@@ -1,0 +1,407 @@
+// Uses the console in Chromium, against three secured nodes of the wallet example.
+//
+//   node console.js PROGRAM PICTURES
+//
+// Screenshots of every page are left in the directory PICTURES. CHROMIUM=FILE names the browser.
+
+const assert = require('node:assert/strict');
+const { execFile, spawn } = require('node:child_process');
+const { once } = require('node:events');
+const fs = require('node:fs');
+const http = require('node:http');
+const os = require('node:os');
+const path = require('node:path');
+const readline = require('node:readline');
+const { promisify } = require('node:util');
+
+const { chromium } = require('playwright-core');
+
+const [program, pictures] = process.argv.slice(2).map((name) => path.resolve(name));
+const WITHIN_MS = 120_000;
+const HOSTILE = `<img src=x onerror="document.title='ran'"><script>document.title='ran'</script>`;
+const PASSWORD = 'pässword 1';
+const folder = fs.mkdtempSync(path.join(os.tmpdir(), 'console-'));
+const nodes = [];
+/** Another origin, which is also the wallet's bank and fails all its calls. */
+const foreign = http.createServer((request, response) => {
+  if (request.method === 'GET') response.end('<!doctype html><title>Another origin</title>');
+  else request.socket.destroy();
+});
+
+async function startNode(...options) {
+  const data = `n${nodes.length}`;
+  const anywhere = ['http', 'resp', 'peer'].flatMap((port) => [`--${port}`, '127.0.0.1:0']);
+  const settings = [
+    '--memory',
+    '512MiB',
+    '--log',
+    'error',
+    '--slow-threshold',
+    '0ms',
+    '--zone',
+    `zone-${nodes.length % 3}`,
+  ];
+  const backups = ['--backup-url', 'backups', '--backup-key', 'none'];
+  const child = spawn(program, ['serve', '--data', data, ...anywhere, ...settings, ...backups, ...options], {
+    cwd: folder,
+    env: { ...process.env, WALLET_BANK: `127.0.0.1:${foreign.address().port}` },
+    stdio: ['ignore', 'pipe', 'inherit'],
+  });
+  const node = { child, ended: once(child, 'exit') };
+  nodes.push(node);
+  for await (const line of readline.createInterface({ input: child.stdout, signal: AbortSignal.timeout(WITHIN_MS) })) {
+    if (line === 'ready') return node;
+    const [name, address] = line.split(' ');
+    node[name] = address;
+  }
+  throw new Error('The node did not start.');
+}
+
+async function cli(...words) {
+  const { stdout } = await promisify(execFile)(program, [...words, '--server', 'n0/admin.sock'], { cwd: folder });
+  return stdout.trim();
+}
+
+async function rest(method, route, body) {
+  const response = await fetch(`http://${nodes[0].http}${route}`, {
+    method,
+    headers: { 'content-type': 'application/json' },
+    body: typeof body === 'object' ? JSON.stringify(body) : body,
+  });
+  assert.ok(response.ok, await response.text());
+}
+
+async function startCluster() {
+  await once(foreign.listen(0, '127.0.0.1'), 'listening');
+  const first = await startNode('--shards', '4');
+  await startNode('--join', first.peer);
+  await startNode('--join', first.peer);
+  const kinds = { pages: 'plain', prices: 'versioned', delays: 'monoid:quantiles', sellers: 'monoid:top:5' };
+  for (const [name, kind] of Object.entries(kinds)) await rest('POST', '/v1/tables', { name, kind });
+  await rest('PUT', `/v1/tables/pages/rows/${encodeURIComponent(HOSTILE)}`, HOSTILE);
+  await rest('PUT', '/v1/tables/pages/rows/huge', 'x'.repeat(64 << 20));
+  for (const [at, price] of [20, 24.5, 18, 21].entries()) {
+    await rest('PUT', `/v1/tables/prices/rows/shoe?version_micros=${Date.UTC(2024, 3 * at, 1) * 1000}`, `${price}`);
+    await rest('POST', '/v1/tables/delays/rows/all/merge', { operand: `${price ** 2}` });
+    await rest('POST', '/v1/tables/sellers/rows/all/merge', { operand: `${price} ${at ? `shop ${at}` : HOSTILE}` });
+  }
+  await cli('user', 'create', 'anna');
+  await cli('grant', 'anna', 'admin');
+  await cli('user', 'create', 'reader');
+  await cli('grant', 'reader', 'read', 'prices');
+  const setting = promisify(execFile)(program, ['user', 'password', 'anna', '--server', 'n0/admin.sock'], {
+    cwd: folder,
+  });
+  setting.child.stdin.end(`${PASSWORD}\n`);
+  await setting;
+  await cli('secure', 'required');
+}
+
+/** The names of controls without a label, and the texts with a contrast below WCAG's 4.5. */
+function inaccessible() {
+  const luminance = (color) => {
+    const [red, green, blue] = color
+      .match(/[\d.]+/g)
+      .map((part) => (part / 255 <= 0.04045 ? part / 255 / 12.92 : ((part / 255 + 0.055) / 1.055) ** 2.4));
+    return 0.2126 * red + 0.7152 * green + 0.0722 * blue + 0.05;
+  };
+  const background = (element) => {
+    const color = getComputedStyle(element).backgroundColor;
+    return color === 'rgba(0, 0, 0, 0)' ? background(element.parentElement) : color;
+  };
+  const faint = [...document.querySelectorAll('body :not(:disabled, option)')].filter((element) => {
+    const ratio = luminance(getComputedStyle(element).color) / luminance(background(element));
+    return element.checkVisibility() && element.textContent.trim() && Math.max(ratio, 1 / ratio) < 4.5;
+  });
+  const unnamed = [...document.querySelectorAll('a, button, input, select, textarea, [role=img]')].filter(
+    (element) => !(element.ariaLabel ?? (element.labels?.[0] ?? element).textContent).trim(),
+  );
+  return [...faint, ...unnamed].map((element) => element.cloneNode().outerHTML);
+}
+
+class Visit {
+  constructor(page) {
+    this.page = page;
+    this.errors = [];
+    page.setDefaultTimeout(WITHIN_MS);
+    page.on('pageerror', (error) => this.errors.push(error.message));
+    page.on('dialog', () => this.errors.push('a dialog was opened'));
+    page.on('console', (message) => {
+      // The browser logs every rejected request, which several steps provoke.
+      if (message.type() === 'error' && !/^Failed to load resource/.test(message.text()))
+        this.errors.push(message.text());
+    });
+    page.on('request', (request) => {
+      const { host } = new URL(request.url().replace(/^blob:/, ''));
+      if (!nodes.some((node) => node.http === host)) this.errors.push(request.url());
+    });
+  }
+
+  sees(text) {
+    return this.page.getByText(text).first().waitFor();
+  }
+
+  follow(name) {
+    return this.page.getByRole('link', { name, exact: true }).first().click();
+  }
+
+  press(name) {
+    return this.page.getByRole('button', { name, exact: true }).first().click();
+  }
+
+  /** Signs in with the keyboard alone. */
+  async signIn(user, secret) {
+    await this.page.getByLabel('User name').fill(user);
+    await this.page.keyboard.press('Tab');
+    await this.page.keyboard.insertText(secret);
+    await this.page.keyboard.press('Enter');
+  }
+
+  /** Checks the page in both themes and at three widths, and keeps pictures of it. */
+  async inspect(name) {
+    await this.page.getByText('Loading…').first().waitFor({ state: 'detached' });
+    for (const [colorScheme, width] of [
+      ['dark', 360],
+      ['light', 800],
+      ['dark', 1280],
+      ['light', 1280],
+    ]) {
+      await this.page.emulateMedia({ colorScheme });
+      await this.page.setViewportSize({ width, height: 800 });
+      await this.page.screenshot({ path: path.join(pictures, `${name}-${colorScheme}-${width}.png`), fullPage: true });
+      assert.ok(
+        await this.page.evaluate(() => document.documentElement.scrollWidth <= innerWidth),
+        `${name} fits ${width}`,
+      );
+      assert.deepEqual(await this.page.evaluate(inaccessible), [], `${name} in ${colorScheme}`);
+    }
+    assert.equal(await this.page.locator('main img, main script').count(), 0);
+    assert.deepEqual(this.errors, []);
+  }
+
+  /** The values at the last point of the first chart, read with the keyboard. */
+  async lastPoint() {
+    await this.page.locator('svg[role=img]').first().focus();
+    await this.page.keyboard.press('End');
+    return this.page.locator('output:visible').textContent();
+  }
+}
+
+const steps = {
+  async 'signs in, and the session is valid on every node'(visit) {
+    await visit.page.goto(`https://${nodes[0].http}/`);
+    await visit.signIn('anna', 'wrong password');
+    await visit.sees('is wrong or no longer valid');
+    await visit.inspect('sign-in');
+    await visit.signIn('anna', PASSWORD);
+    await visit.sees('All 3 nodes are up');
+    await visit.page.goto(`https://${nodes[1].http}/console`);
+    await visit.sees('Signed in as anna');
+  },
+
+  async 'shows hostile and huge rows as text'(visit) {
+    await visit.follow('Tables');
+    assert.match(await visit.page.locator('tbody tr').first().textContent(), /^pages~?64 MiB/);
+    await visit.inspect('tables');
+    await visit.follow('pages');
+    await visit.sees('(64 MiB)');
+    await visit.inspect('table');
+    await visit.follow(HOSTILE);
+    assert.equal(await visit.page.locator('pre').textContent(), HOSTILE);
+    await visit.page.goBack();
+    await visit.follow('huge');
+    await visit.sees('These are the first 64 KiB of 64 MiB');
+    const [download] = await Promise.all([visit.page.waitForEvent('download'), visit.press('Download the value')]);
+    assert.equal(fs.statSync(await download.path()).size, 64 << 20);
+    await visit.page.goto(`${visit.page.url().split('#')[0]}#/tables/${encodeURIComponent(HOSTILE)}`);
+    await visit.page.locator('.critical', { hasText: '<img' }).first().waitFor();
+    await visit.inspect('unknown-table');
+  },
+
+  async 'travels through versions, and draws them and sketches'(visit) {
+    await visit.follow('Tables');
+    await visit.follow('prices');
+    await visit.page.getByRole('slider').press('Home');
+    await visit.page.getByRole('cell', { name: '20', exact: true }).waitFor();
+    await visit.press('Compact now');
+    await visit.sees('and now take');
+    await visit.inspect('versioned');
+    await visit.follow('shoe');
+    assert.match(await visit.lastPoint(), /Value: 21$/);
+    await visit.inspect('history');
+    for (const [table, text] of [
+      ['delays', 'Percentile'],
+      ['sellers', HOSTILE],
+    ]) {
+      await visit.follow('Tables');
+      await visit.follow(table);
+      await visit.follow('all');
+      await visit.page.getByRole('heading', { name: 'Row', exact: true }).waitFor();
+      await visit.sees(text);
+      await visit.inspect(table);
+    }
+  },
+
+  async 'runs queries'(visit) {
+    await visit.follow('Query');
+    const editor = visit.page.getByLabel('SQL');
+    const run = async (sql, expected) => {
+      await editor.fill(sql);
+      await editor.press('Control+Enter');
+      await visit.sees(expected);
+    };
+    await editor.fill('select * from pri');
+    await visit.press('prices');
+    assert.equal(await editor.inputValue(), 'select * from prices');
+    await visit.press('Explain');
+    await visit.page.locator('.tree .tree').first().waitFor();
+    await visit.inspect('plan');
+    const digits = '(values (0), (1), (2), (3), (4), (5), (6), (7), (8), (9))';
+    await run(
+      `select a.column1 from ${[...'abcdef'].map((name) => `${digits} ${name}`).join(', ')}`,
+      'The first 1,000 rows',
+    );
+    await run(`select repeat(_key, 3000000) from prices`, 'The rest is too large');
+    await run('select 9007199254740992 + 1 as exact', '9007199254740993');
+    await run('select "<b>" from prices', /No field named/);
+    await run(`select * from (values ('<i>', 3), ('b', 5)) as t(name, sold)`, '2 rows');
+    await visit.page.getByLabel('Show as').selectOption('Chart');
+    assert.equal(await visit.lastPoint(), 'b\nsold: 5');
+    await visit.inspect('chart');
+  },
+
+  async 'calls a service, and drops its failing call'(visit) {
+    const call = async (method, fields) => {
+      await visit.follow(method);
+      await visit.sees(`Call ${method}`);
+      for (const [name, value] of Object.entries(fields))
+        await visit.page.getByLabel(new RegExp(`^${name} `)).fill(value);
+      await visit.press('Call');
+    };
+    await visit.follow('Services');
+    await call('SignUp', { account: 'ann', email: 'ann@example.org' });
+    await visit.page.locator('pre', { hasText: '{' }).waitFor();
+    await call('TopUp', { id: 'first', to: 'ann', cents: '500' });
+    await visit.sees(/failing, \d+ failure/);
+    await visit.inspect('services');
+    const id = await visit.page.locator('td code').first().textContent();
+    await visit.press('Drop…');
+    assert.ok(await visit.page.getByRole('button', { name: 'Drop', exact: true }).isDisabled());
+    await visit.page.getByLabel('to confirm').fill(id);
+    await visit.page.keyboard.press('Enter');
+    await visit.sees('1 call dropped');
+  },
+
+  async 'shows backups, busy keys, slow requests and users'(visit) {
+    await visit.follow('Backups');
+    await visit.press('Back up now');
+    await visit.sees('--backup 1');
+    await visit.inspect('backups');
+    await visit.page.evaluate(async () => {
+      for (let reads = 0; reads < 40; reads++)
+        await fetch('../v1/tables/prices/rows/shoe', { headers: { 'breccia-session': '1' } });
+    });
+    await visit.follow('Slow and busy');
+    assert.match(
+      await visit.page.getByRole('group', { name: 'Busiest keys' }).locator('tbody tr').first().textContent(),
+      /^shoeprices/,
+    );
+    await visit.sees('rows that were not cached');
+    await visit.inspect('activity');
+    await visit.follow('Users');
+    await visit.sees('create user anna');
+    await visit.inspect('users');
+    await visit.follow('Overview');
+    await visit.page
+      .locator('.facts', { hasText: /Largest tablepages.*Busiest keyshoe.*Last backup\d+ \w+ ago/ })
+      .waitFor();
+    await visit.inspect('overview');
+  },
+
+  async 'changes nothing for a page of another origin'({ page }) {
+    const other = await page.context().newPage();
+    await other.goto(`http://127.0.0.1:${foreign.address().port}/`);
+    await other.evaluate(async (url) => {
+      const request = { method: 'POST', credentials: 'include', body: '{"name": "planted"}' };
+      await fetch(url, { ...request, mode: 'no-cors' }).catch(() => null);
+      await fetch(url, { ...request, headers: { 'content-type': 'application/json', 'breccia-session': '1' } }).catch(
+        () => null,
+      );
+    }, `https://${nodes[1].http}/v1/tables`);
+    await other.close();
+    assert.doesNotMatch(await cli('table', 'list'), /planted/);
+  },
+
+  async 'shows replicas arriving on a new node, and a killed node'(visit) {
+    await visit.follow('Cluster');
+    const added = await startNode('--join', await cli('join-token'));
+    await visit.page
+      .locator('.node', { hasText: added.http })
+      .locator('.replica', { hasText: /^s\d/ })
+      .first()
+      .waitFor();
+    await visit.follow('Movement');
+    await visit.inspect('movement');
+    await visit.follow('Overview');
+    await visit.sees('All 4 nodes are up');
+    nodes[2].child.kill('SIGKILL');
+    const killed = Date.now();
+    await visit.sees(`1 of 4 nodes is down: ${nodes[2].http}`);
+    console.log(`    the page showed the killed node after ${Date.now() - killed} ms`);
+    await visit.inspect('overview-degraded');
+    await visit.follow('Cluster');
+    await visit.sees('Down:');
+    await visit.inspect('cluster');
+    await visit.follow(nodes[1].http);
+    await visit.sees('Requests per second');
+    await visit.inspect('node');
+  },
+
+  async 'respects permissions, and says when its own node is down'(visit) {
+    await visit.press('Sign out');
+    await visit.signIn('', await cli('token', 'reader'));
+    await visit.follow('Tables');
+    await visit.sees('Sizes require the permission');
+    assert.deepEqual(await visit.page.locator('tbody a').allTextContents(), ['prices']);
+    await visit.follow('Users');
+    await visit.sees('Not permitted');
+    nodes[1].child.kill('SIGSTOP');
+    await visit.page.getByRole('alert').getByRole('link', { name: nodes[0].http }).waitFor();
+    assert.deepEqual(visit.errors, []);
+  },
+};
+
+async function main() {
+  const folders = process.env.PATH.split(path.delimiter);
+  const browsers = ['chromium', 'chromium-browser', 'google-chrome'].flatMap((name) =>
+    folders.map((at) => path.join(at, name)),
+  );
+  const executablePath = process.env.CHROMIUM ?? browsers.find(fs.existsSync);
+  assert.ok(executablePath, 'Install Chromium, or name it with CHROMIUM=FILE.');
+  let browser;
+  let visit;
+  try {
+    await startCluster();
+    browser = await chromium.launch({ executablePath });
+    // The browser does not know the cluster's CA.
+    visit = new Visit(await (await browser.newContext({ ignoreHTTPSErrors: true })).newPage());
+    for (const [name, step] of Object.entries(steps)) {
+      console.log(`the console ${name}`);
+      await step(visit);
+    }
+  } catch (error) {
+    console.error(visit?.errors, (await visit?.page.locator('main').innerText())?.slice(0, 2000));
+    throw error;
+  } finally {
+    await browser?.close();
+    for (const { child } of nodes) child.kill('SIGKILL');
+    await Promise.all(nodes.map(({ ended }) => ended));
+    foreign.close().closeAllConnections();
+    fs.rmSync(folder, { recursive: true });
+  }
+}
+
+main().catch((error) => {
+  console.error(error);
+  process.exit(1);
+});

@@ -1,0 +1,169 @@
+//! Coordinates the statistics and the compaction of tables across their shards.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use breccia_store::RangeStats;
+use breccia_types::{NodeId, RequestError, Right, ShardId, Table, TableId};
+use futures::future::{BoxFuture, FutureExt};
+use futures::stream::{self, StreamExt};
+
+use super::protocol::{InspectRequest, InspectResponse};
+use super::{Gathered, Missing};
+use crate::node::Node;
+use crate::requests::context;
+
+/// The number of shards that are counted at a time.
+const SHARDS_AT_ONCE: usize = 8;
+
+/// The contents of a table, on one replica of each shard.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct TableStats {
+    /// The table.
+    pub table: Arc<Table>,
+    /// The sum over the shards. Its largest rows are those whose keys the caller may read.
+    pub total: RangeStats,
+    /// The figures of each shard, without the largest rows.
+    pub shards: Vec<(ShardId, RangeStats)>,
+}
+
+/// The result of compacting one replica.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CompactedReplica {
+    /// The shard.
+    pub shard: ShardId,
+    /// The peer address of the replica's node.
+    pub node: String,
+    /// The approximate size of the compacted keys on disk before the compaction.
+    pub before_bytes: u64,
+    /// Their approximate size on disk afterward.
+    pub after_bytes: u64,
+}
+
+impl Node {
+    /// Counts the rows and bytes of the named table, or of all tables that the caller may see,
+    /// largest first. Large tables are sampled unless `is_exact` is set; reading all their rows may
+    /// need a [`RequestContext`](crate::RequestContext) with a long deadline.
+    ///
+    /// # Errors
+    /// [`RequestError::NotPermitted`] without the permission `observe`, or as [`Node::table`].
+    pub fn table_stats<'a>(
+        &'a self,
+        name: Option<&'a str>,
+        is_exact: bool,
+    ) -> BoxFuture<'a, Result<Gathered<TableStats>, RequestError>> {
+        Box::pin(async move {
+            self.check_right(Right::Observe)?;
+            let mut tables = match name {
+                Some(name) => vec![self.table(name).await?],
+                None => self.tables().await?,
+            };
+            tables.retain(|table| self.sees(&table.name));
+            let ids: Vec<_> = tables.iter().map(|table| table.id).collect();
+            let count = |shard| self.count_shard(shard, &ids, is_exact).map(move |it| (shard, it));
+            let counting: Vec<_> =
+                self.all_shards().into_iter().map(|it| count(it).boxed()).collect();
+            let counted: Vec<_> = stream::iter(counting).buffered(SHARDS_AT_ONCE).collect().await;
+
+            let empty =
+                |table| TableStats { table, total: RangeStats::default(), shards: Vec::new() };
+            let (mut items, mut missing): (Vec<_>, _) =
+                (tables.into_iter().map(empty).collect(), Vec::new());
+            for (shard, result) in counted {
+                match result {
+                    Ok(all) => {
+                        items.iter_mut().zip(all).for_each(|(to, it)| self.add(to, shard, it))
+                    }
+                    Err(reason) => missing.push(Missing { part: shard.to_string(), reason }),
+                }
+            }
+            items.sort_by_key(|stats| Reverse(stats.total.bytes));
+            Ok(Gathered { items, missing })
+        })
+    }
+
+    fn add(&self, to: &mut TableStats, shard: ShardId, mut stats: RangeStats) {
+        to.shards.push((shard, RangeStats { largest: Vec::new(), ..stats }));
+        stats.largest.retain(|(_, key)| self.sees_key(&to.table.name, key));
+        for (_, key) in &mut stats.largest {
+            *key = self.row_formats().show_key(&to.table, std::mem::take(key).into()).into();
+        }
+        to.total.add(stats);
+    }
+
+    /// Asks one replica after another, until one responds.
+    async fn count_shard(
+        &self,
+        shard: ShardId,
+        tables: &[TableId],
+        is_exact: bool,
+    ) -> Result<Vec<RangeStats>, String> {
+        let mut failure = "the shard has no replicas".to_owned();
+        for node in self.holders(shard) {
+            let request = InspectRequest::Stats { shard, tables: tables.to_vec(), is_exact };
+            // A replica that hangs must leave time for the next one, and for the response.
+            let within = context::time_left().mul_f32(if is_exact { 0.9 } else { 0.5 });
+            match self.inspect(node, request, within).await {
+                Ok(InspectResponse::Stats(stats)) => return Ok(stats),
+                Ok(_) => {}
+                Err(reason) => failure = reason,
+            }
+        }
+        Err(failure)
+    }
+
+    /// Rewrites the files that hold the keys with a prefix, to free the space of deleted, expired
+    /// and overwritten rows. The replicas of `shard`, or of all shards, are compacted one at a
+    /// time, so a large table needs a [`RequestContext`](crate::RequestContext) with a long deadline.
+    ///
+    /// # Errors
+    /// [`RequestError::NotPermitted`] without the permission `operate`,
+    /// [`RequestError::InvalidArgument`] if there is no such shard, or as [`Node::table`].
+    pub fn compact_table<'a>(
+        &'a self,
+        name: &'a str,
+        prefix: &'a [u8],
+        shard: Option<ShardId>,
+    ) -> BoxFuture<'a, Result<Gathered<CompactedReplica>, RequestError>> {
+        Box::pin(async move {
+            self.check_right(Right::Operate)?;
+            let table = self.table(name).await?.id;
+            let mut shards = self.all_shards();
+            shards.retain(|it| shard.is_none_or(|shard| shard == *it));
+            if let (Some(shard), []) = (shard, shards.as_slice()) {
+                let reason = format!("the cluster has no shard {shard}; it may have been split");
+                return Err(RequestError::InvalidArgument { argument: "shard", reason });
+            }
+            let scope = shard.map(|shard| format!(" in shard {shard}")).unwrap_or_default();
+            self.audit(format!("start to compact table {name}{scope}")).await;
+            let (mut items, mut missing) = (Vec::new(), Vec::new());
+            for shard in shards {
+                let after_micros = self.clock().now().as_micros();
+                let request =
+                    InspectRequest::Compact { shard, table, prefix: prefix.to_vec(), after_micros };
+                for holder in self.holders(shard) {
+                    let node = self.member(holder).map(|member| member.peer).unwrap_or_default();
+                    let part = format!("{shard} on {node}");
+                    let within = context::time_left().mul_f32(0.9);
+                    match self.inspect(holder, request.clone(), within).await {
+                        Ok(InspectResponse::Compacted { before_bytes, after_bytes }) => {
+                            items.push(CompactedReplica { shard, node, before_bytes, after_bytes });
+                        }
+                        Ok(_) => {}
+                        Err(reason) => missing.push(Missing { part, reason }),
+                    }
+                }
+            }
+            Ok(Gathered { items, missing })
+        })
+    }
+
+    /// The nodes that hold a shard: its leader, its other voters, and then its learners.
+    fn holders(&self, shard: ShardId) -> Vec<NodeId> {
+        let (mut places, leader) = (self.placement().replicas(shard).to_vec(), self.leader(shard));
+        places.sort_by_key(|it| (Some(it.node) != leader, it.role != breccia_ring::Role::Voter));
+        places.into_iter().map(|place| place.node).collect()
+    }
+}

@@ -1,0 +1,91 @@
+// Calls the REST API of the node that served the console.
+
+/** The time after which a node counts as not responding. */
+const TIMEOUT_MS = 10_000;
+/** The timeout of work that reads or rewrites a whole table. */
+export const LONG_TIMEOUT_MS = 3_600_000;
+
+/** Emits `unauthenticated` when the user must sign in. */
+export const events = new EventTarget();
+
+/** An error response, or status 0 if there was no response. */
+export class ApiError extends Error {
+  /** @param {number} status @param {string} message */
+  constructor(status, message) {
+    super(message);
+    this.status = status;
+  }
+}
+
+/**
+ * @typedef {object} Options
+ * @property {Record<string, string>} [parts] The values for the `{names}` in the path.
+ * @property {Record<string, string | number | boolean | null | undefined>} [query]
+ * @property {Record<string, string>} [headers]
+ * @property {unknown} [body] Sent as JSON.
+ * @property {AbortSignal} [signal]
+ * @property {number} [timeoutMs]
+ */
+
+/**
+ * Sends a request, and throws an ApiError unless it succeeds.
+ * @param {string} method @param {string} path @param {Options} [options]
+ */
+export async function send(method, path, { parts = {}, query = {}, headers, body, signal, timeoutMs } = {}) {
+  // A relative address also works below the path of a proxy.
+  const url = new URL(`..${path.replace(/\{(\w+)\}/g, (_, name) => encodeURIComponent(parts[name]))}`, location.href);
+  for (const [name, value] of Object.entries({ ...query, timeout_ms: timeoutMs })) {
+    if (value !== undefined && value !== null) url.searchParams.set(name, String(value));
+  }
+  const timeout = AbortSignal.timeout(timeoutMs ? timeoutMs + 1000 : TIMEOUT_MS);
+  const response = await fetch(url, {
+    method,
+    headers: { 'breccia-session': '1', 'content-type': 'application/json', ...headers },
+    body: body === undefined ? null : JSON.stringify(body),
+    signal: signal ? AbortSignal.any([signal, timeout]) : timeout,
+    cache: 'no-store',
+  }).catch((error) => {
+    throw signal?.aborted ? error : new ApiError(0, `The node at ${location.host} does not respond.`);
+  });
+  if (response.ok) return response;
+  const problem = await response.json().catch(() => ({}));
+  // A service may reject a call with the same status.
+  if (problem.code === 'unauthenticated' && path !== '/v1/session') events.dispatchEvent(new Event('unauthenticated'));
+  throw new ApiError(response.status, problem.detail ?? `The node responded with status ${response.status}.`);
+}
+
+/**
+ * @template {keyof Paths} Path
+ * @param {Path} path @param {Options} [options]
+ * @returns {Promise<Got<Path>>}
+ */
+export async function get(path, options) {
+  return (await send('GET', path, options)).json();
+}
+
+/**
+ * Passes the lines of a response to `use`, and stops the transfer at the limits, which keep the
+ * page responsive. Returns whether the response was read to its end.
+ * @param {Response} response @param {(line: string) => void} use
+ */
+export async function readLines(response, use, { linesMax = 1000, charactersMax = 4_000_000 } = {}) {
+  const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
+  let [rest, lines, characters] = ['', 0, 0];
+  while (reader) {
+    const { value, done } = await reader.read();
+    const complete = (rest + (done ? '\n' : value)).split('\n');
+    rest = complete.pop() ?? '';
+    characters += value?.length ?? 0;
+    const fitting = complete.filter(Boolean);
+    fitting.slice(0, linesMax - lines).forEach((line) => {
+      use(line);
+    });
+    lines += fitting.length;
+    if (done) break;
+    if (lines > linesMax || characters > charactersMax) {
+      await reader.cancel();
+      return false;
+    }
+  }
+  return lines <= linesMax;
+}

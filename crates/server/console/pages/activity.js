@@ -1,0 +1,108 @@
+// Which keys are hot, and why were requests slow?
+
+import { get } from '../api.js';
+import { COLORS } from '../chart.js';
+import { bar, h, live, missing, note, section, table } from '../dom.js';
+import { duration, number, time } from '../format.js';
+import { keyText } from '../values.js';
+
+/** What a request waited for in each stage. */
+const STAGES = {
+  fsync: 'the disk, to sync the log',
+  replication: 'a majority of the replicas',
+  read: 'rows that were not cached',
+  queue: 'its turn behind other writes',
+  apply: 'the write to be applied',
+  forward: 'the node that leads the shard',
+  retry: 'the shard to get a leader',
+  service: 'the method of the service',
+  other: 'processing, memory or the client',
+};
+const colorOf = (/** @type {string} */ stage) => COLORS[Object.keys(STAGES).indexOf(stage)];
+
+/** @param {Page} page */
+export function activity(page) {
+  return [
+    section(
+      'Busiest keys',
+      'breccia stats',
+      live(page, 3, () => busy(page)),
+    ),
+    section(
+      'Slow requests',
+      'breccia slow',
+      live(page, 5, () => slow(page)),
+    ),
+  ];
+}
+
+/** @param {Page} page */
+async function busy({ signal }) {
+  const response = await get('/v1/busy', { signal, query: { limit: 8 } });
+  const { keys } = response;
+  if (!keys.length)
+    return [note('No key that you may read was requested in the last minute.'), missing(response.missing)];
+  const most = keys[0].reads + keys[0].writes;
+  return [
+    table('Busiest keys', keys, [
+      ['Key', ({ key }) => keyText(key), 'wide'],
+      ['Table', (busy) => busy.table],
+      ['Reads', ({ reads }) => number(reads), 'number'],
+      ['Writes', ({ writes }) => number(writes), 'number'],
+      ['Relative to the busiest', ({ reads, writes }) => bar([(reads + writes) / most, COLORS[0]])],
+    ]),
+    note('The counts cover this minute and the previous one. Under load, they are estimated from a sample.'),
+    missing(response.missing),
+  ];
+}
+
+/** @param {Page} page */
+async function slow({ signal }) {
+  const response = await get('/v1/slow', { signal, query: { limit: 50 } });
+  const { requests, threshold_micros } = response;
+  const rule =
+    threshold_micros === null
+      ? 'This node records no slow requests.'
+      : `A request is slow if it takes ${duration(threshold_micros)} or longer.`;
+  if (!requests.length) return [note(`There are none. ${rule}`), missing(response.missing)];
+  return [
+    note(rule),
+    missing(response.missing),
+    table('Slow requests', requests, [
+      ['Took', ({ micros }) => duration(micros), 'number'],
+      ['Why', why, 'wide'],
+      ['Request', what, 'wide'],
+      ['Began', ({ began_at_micros, node }) => [time(began_at_micros), h('div', { class: 'muted' }, `on ${node}`)]],
+    ]),
+  ];
+}
+
+/** @param {Schemas['SlowRequest']} request */
+function why({ stages, micros }) {
+  const parts = stages
+    .filter((part) => part.micros >= micros / 20)
+    .map((part) => {
+      const swatch = h('span', { class: 'swatch' });
+      swatch.style.background = colorOf(part.stage);
+      return h(
+        'div',
+        {},
+        swatch,
+        `${duration(part.micros)} for ${STAGES[part.stage]} `,
+        h('span', { class: 'muted' }, `(${part.stage})`),
+      );
+    });
+  /** @type {[number, string][]} */
+  const shares = stages.map((part) => [part.micros / micros, colorOf(part.stage)]);
+  return [bar(...shares), parts];
+}
+
+/** @param {Schemas['SlowRequest']} request */
+function what({ operation, commands, table: name, key, client }) {
+  return [
+    operation,
+    commands > 1 && ` (${number(commands)} commands)`,
+    h('div', {}, name, key !== null && [' ', keyText(key)]),
+    client && h('div', { class: 'muted' }, `from ${client}`),
+  ];
+}

@@ -1,0 +1,79 @@
+// Which replicas are being copied, and which shards are being split?
+
+import { get, send } from '../api.js';
+import { COLORS } from '../chart.js';
+import { bar, facts, h, live, note, prose, section, table } from '../dom.js';
+import { count, size, span } from '../format.js';
+import { isCopying, topology } from './cluster.js';
+
+const MOVES_LISTED_MAX = 200;
+
+/** @param {Page} page */
+export function movement(page) {
+  const copies = { most: 0 };
+  return [
+    section(
+      'Replicas',
+      'breccia plan',
+      live(page, 2, () => moves(page, copies)),
+    ),
+    section(
+      'Splits',
+      'breccia split',
+      live(page, 2, () => splits(page)),
+    ),
+  ];
+}
+
+/** @param {Page} page @param {{ most: number }} copies The most steps that were ahead at any time. */
+async function moves(page, copies) {
+  const planning = send('POST', '/v1/plan', { signal: page.signal, body: {} }).then((response) => response.json());
+  /** @type {[Schemas['Plan'], Awaited<ReturnType<typeof topology>>]} */
+  const [plan, { shards, nameOf }] = await Promise.all([planning, topology(page)]);
+  const copying = shards.flatMap((shard) => shard.replicas.filter(isCopying).map((replica) => ({ shard, replica })));
+  const stuck = plan.stuck.map(({ shard, reason }) =>
+    h('p', { class: 'warning' }, `${shard} cannot move: `, prose(reason)),
+  );
+  copies.most = plan.moves.length ? Math.max(copies.most, plan.moves.length) : 0;
+  if (!plan.moves.length && !copying.length) return [note('No replica is moving.'), stuck];
+  return [
+    stuck,
+    facts([
+      ['Steps ahead', plan.moves.length, `of ${copies.most} since this page was opened`],
+      ['Left to copy', size(plan.copied_bytes)],
+      ['Time left', `at least ${span(plan.seconds_min)}`],
+    ]),
+    bar([1 - plan.moves.length / copies.most, COLORS[0]]),
+    copying.length > 0 &&
+      table('Copies in progress', copying, [
+        ['Being copied', ({ shard }) => shard.name],
+        ['To', ({ replica }) => nameOf(replica.node)],
+        ['Size', ({ shard }) => size(shard.disk_bytes), 'number'],
+      ]),
+    table('Next steps', plan.moves.slice(0, MOVES_LISTED_MAX), [
+      ['Next step', (move) => move.action],
+      ['Shard', (move) => move.shard],
+      ['Node', (move) => nameOf(move.node.id)],
+    ]),
+  ];
+}
+
+/** @param {Page} page */
+async function splits({ signal }) {
+  const { shards, shards_requested, above_bytes, unfinished, blocked } = await get('/v1/splits', { signal });
+  return [
+    facts([
+      ['Shards', shards < shards_requested ? `${shards} of ${shards_requested}` : shards],
+      ['Automatic splits', above_bytes ? `above ${size(above_bytes)}` : 'off'],
+    ]),
+    shards < shards_requested && bar([shards / shards_requested, COLORS[0]]),
+    note(
+      unfinished.length
+        ? `${count(unfinished.length, 'new shard')} being trimmed: ${unfinished.join(', ')}`
+        : 'No shard is being split.',
+    ),
+    blocked.map(({ shard, reason, advice }) =>
+      h('p', { class: 'warning' }, prose(`${shard} is not split yet: ${reason}. ${advice ?? ''}`)),
+    ),
+  ];
+}

@@ -1,0 +1,153 @@
+// What does an SQL query return, and where does it run?
+
+import { get, LONG_TIMEOUT_MS, readLines, send } from '../api.js';
+import { chart } from '../chart.js';
+import { address, failure, fill, form, h, live, note, section, table } from '../dom.js';
+import { count, duration, shortened } from '../format.js';
+import { isObject, numeric } from '../values.js';
+import { suggestions } from './completion.js';
+
+const SERIES_MAX = 6;
+/** Wide results show fewer rows, so that the table stays responsive. */
+const CELLS_MAX = 20_000;
+
+/** @typedef {Record<string, unknown>} Row */
+
+/** @param {Page} page */
+export function query(page) {
+  const editor = h('textarea', { rows: 5, spellcheck: 'false', autocapitalize: 'none' }, page.query.get('sql'));
+  const [explain, stop] = [
+    h('button', { type: 'button' }, 'Explain'),
+    h('button', { type: 'button', disabled: true }, 'Stop'),
+  ];
+  const [status, result] = [h('div', { role: 'status' }), h('div')];
+  let running = new AbortController();
+  /** @param {string} [prefix] */
+  const run = async (prefix = '') => {
+    running.abort();
+    const own = new AbortController();
+    [running, stop.disabled] = [own, false];
+    history.replaceState(null, '', address(['query'], { sql: editor.value }));
+    fill(status, note('Running…'));
+    fill(result, null);
+    const began = performance.now();
+    const outcome = await execute(prefix + editor.value, AbortSignal.any([own.signal, page.signal])).then(
+      ({ rows, isComplete }) => {
+        const extent = isComplete ? count(rows.length, 'row') : `The first ${count(rows.length, 'row')}`;
+        const advice = !isComplete && ' The rest is too large for this page: add a limit, or use the command line.';
+        return { message: note(`${extent} in ${duration(1000 * (performance.now() - began))}.`, advice), rows };
+      },
+      (error) => ({ message: own.signal.aborted ? note('The query was stopped.') : failure(error), rows: [] }),
+    );
+    if (running !== own) return;
+    stop.disabled = true;
+    fill(status, outcome.message);
+    fill(result, outcome.rows.length > 0 && show(outcome.rows));
+  };
+  explain.addEventListener('click', () => run('explain analyze '));
+  stop.addEventListener('click', () => running.abort());
+  editor.addEventListener('keydown', (event) => {
+    if (event.key === 'Enter' && (event.ctrlKey || event.metaKey)) run();
+  });
+  const fields = async () => {
+    const { tables = [] } = await get('/v1/tables', { signal: page.signal });
+    const example = tables.find(({ columns }) => columns.length)?.name ?? tables[0]?.name;
+    if (!editor.value && example) editor.value = `select count(*) from "${example}"`;
+    const label = h('label', { class: 'full' }, 'SQL (Ctrl+Enter runs it)', editor);
+    return form({}, [label, suggestions(editor, tables), h('button', { class: 'primary' }, 'Run'), explain, stop], run);
+  };
+  return [section('Query', 'breccia sql QUERY', live(page, 0, fields), status), result];
+}
+
+/** @param {string} sql @param {AbortSignal} signal */
+async function execute(sql, signal) {
+  const headers = { accept: 'application/x-ndjson' };
+  const response = await send('POST', '/v1/sql', { body: { sql }, headers, signal, timeoutMs: LONG_TIMEOUT_MS });
+  /** @type {Row[]} */
+  const rows = [];
+  const isComplete = await readLines(response, (line) => rows.push(JSON.parse(line, keepDigits))).catch((error) => {
+    // The last line of a query that failed is its error.
+    const problem = rows.at(-1)?.error;
+    throw isObject(problem) ? new Error(String(problem.detail)) : error;
+  });
+  const fitting = rows.slice(0, Math.ceil(CELLS_MAX / Object.keys(rows[0] ?? {}).length));
+  return { rows: fitting, isComplete: isComplete && fitting.length === rows.length };
+}
+
+/**
+ * Keeps a number as text if JavaScript would round it.
+ * @param {string} _name @param {unknown} value @param {{ source?: string }} [context]
+ */
+function keepDigits(_name, value, context) {
+  return typeof value === 'number' && context?.source && context.source.length > 15 ? context.source : value;
+}
+
+/** @param {Row[]} rows */
+function show(rows) {
+  const names = [...new Set(rows.flatMap(Object.keys))];
+  if (names.join() === 'runs,plan')
+    return section(
+      'Plan',
+      undefined,
+      rows.map(({ runs, plan }) => [h('h3', {}, String(runs)), tree(String(plan))]),
+    );
+  const isNumeric = (/** @type {string} */ name) =>
+    rows.some((row) => numeric(row[name]) !== null) &&
+    rows.every((row) => (row[name] ?? null) === null || numeric(row[name]) !== null);
+  const grid = table(
+    'Result',
+    rows,
+    names.map((name) => [name, (row) => cell(row[name]), isNumeric(name) ? 'number' : undefined]),
+  );
+  const [across, ...others] = names;
+  const measures = others.filter(isNumeric).slice(0, SERIES_MAX);
+  const view = h('div', {}, grid);
+  const choice = h('select', {}, h('option', {}, 'Table'), h('option', {}, 'Chart'));
+  choice.addEventListener('change', () => {
+    const drawn = () =>
+      measures.length
+        ? plot(rows, across, measures, isNumeric(across))
+        : note('A chart needs a column for its x axis, followed by numeric columns.');
+    fill(view, choice.value === 'Table' ? grid : drawn());
+  });
+  return section('Result', undefined, h('div', { class: 'controls' }, h('label', {}, 'Show as', choice)), view);
+}
+
+/** @param {unknown} value */
+function cell(value) {
+  if (value === null || value === undefined) return h('span', { class: 'muted' }, 'null');
+  return shortened(typeof value === 'string' ? value : JSON.stringify(value), 200);
+}
+
+/** @param {Row[]} rows @param {string} across @param {string[]} measures @param {boolean} isNumeric */
+function plot(rows, across, measures, isNumeric) {
+  const labels = rows.map((row) => String(row[across] ?? 'null'));
+  const isTime = labels.every((label) => /^\d{4}-\d\d-\d\d/.test(label) && !Number.isNaN(Date.parse(label)));
+  const isScale = isTime || (isNumeric && !labels.includes('null'));
+  const positions = labels.map((label, at) => (isTime ? Date.parse(label) : isScale ? Number(label) : at));
+  const order = [...rows.keys()].sort((one, other) => positions[one] - positions[other]);
+  return chart({
+    title: `${measures.join(', ')} by ${across}`,
+    kind: isScale ? 'line' : 'bar',
+    series: measures.map((name) => ({ name, points: order.map((at) => [positions[at], numeric(rows[at][name])]) })),
+    x: isScale ? { label: across, isTime } : { label: across, names: labels },
+    y: { label: shortened(measures.join(', '), 36) },
+    height: 340,
+  });
+}
+
+/** Nests the lines of a plan by their indentation. @param {string} plan */
+function tree(plan) {
+  const root = h('ul', { class: 'tree' });
+  const open = [{ indent: 0, list: root }];
+  for (const line of plan.split('\n').filter((line) => line.trim())) {
+    const indent = line.length - line.trimStart().length;
+    while (open[0].indent > indent) open.shift();
+    const parent = open[0].list.lastElementChild;
+    if (indent > open[0].indent && parent)
+      open.unshift({ indent, list: parent.appendChild(h('ul', { class: 'tree' })) });
+    const [, operator, details] = /^(\w*)(.*)$/.exec(line.trim()) ?? [];
+    open[0].list.append(h('li', {}, h('strong', {}, operator), details));
+  }
+  return root;
+}

@@ -1,0 +1,152 @@
+// Which methods do the program's services have, and which of their calls are pending?
+
+import { get, LONG_TIMEOUT_MS, readLines, send } from '../api.js';
+import { action, confirmed, failure, fill, form, h, link, live, missing, note, section, table } from '../dom.js';
+import { count, relative, shortened } from '../format.js';
+
+/** The messages whose JSON form is a string, each with an example. @type {Record<string, string>} */
+const TEXT_MESSAGES = { 'google.protobuf.Timestamp': '2026-01-31T12:00:00Z', 'google.protobuf.Duration': '1.5s' };
+const RESPONSE_CHARACTERS_MAX = 64 << 10;
+
+/** @param {Page} page */
+export function services(page) {
+  const status = h('div', { role: 'status' });
+  return [
+    live(page, 0, () => methods(page)),
+    section(
+      'Pending and failed calls',
+      'breccia calls list',
+      live(page, 3, () => calls(page, status)),
+      status,
+    ),
+  ];
+}
+
+/** @param {Page} page */
+async function methods(page) {
+  const { methods: all } = await get('/v1/services', { signal: page.signal });
+  const chosen = all.find(({ service, method }) => service === page.path[0] && method === page.path[1]);
+  return [
+    chosen && caller(page, chosen),
+    section(
+      'Methods',
+      undefined,
+      table('Methods', all, [
+        ['Method', ({ service, method }) => link(method, ['services', service, method])],
+        ['Service', ({ service }) => service],
+        ['Request fields', ({ fields }) => fields.map(({ name }) => name).join(', '), 'wide'],
+        ['Permission', ({ read_only }) => (read_only ? 'read' : 'write')],
+      ]),
+    ),
+  ];
+}
+
+/** @param {Page} page @param {Schemas['ServiceMethod']} described */
+function caller(page, { service, method, fields, streams }) {
+  const inputs = fields.map(input);
+  const [call, result] = [h('button', { class: 'primary' }, 'Call'), h('div', { role: 'status' })];
+  let running = new AbortController();
+  const submit = async () => {
+    running.abort();
+    const own = new AbortController();
+    // A second click must not repeat a write. It only restarts a stream.
+    [running, call.disabled] = [own, !streams];
+    const output = h('pre', { tabindex: 0 });
+    fill(result, note('Calling…'));
+    try {
+      const body = Object.fromEntries(inputs.map(({ name, read }) => [name, read()]));
+      const signal = AbortSignal.any([own.signal, page.signal]);
+      const response = await send('POST', `/${service}/${method}`, {
+        body,
+        signal,
+        timeoutMs: streams ? LONG_TIMEOUT_MS : 30_000,
+      });
+      fill(result, output);
+      const isComplete = await readLines(response, (line) =>
+        output.append(`${shortened(line, RESPONSE_CHARACTERS_MAX)}\n`),
+      );
+      if (!isComplete) result.append(note('The rest of the response is too large for this page.'));
+    } catch (error) {
+      if (!own.signal.aborted) fill(result, [output.hasChildNodes() && output, failure(error)]);
+    }
+    call.disabled = false;
+  };
+  return section(
+    `Call ${method}`,
+    `POST /${service}/${method}`,
+    form({ class: 'stacked' }, [inputs.map(({ label }) => label), call], submit),
+    result,
+  );
+}
+
+/** The control for a field. An empty one leaves the field out. @param {Schemas['ServiceMethod']['fields'][0]} field */
+function input({ name, type, repeated, members }) {
+  const isMessage =
+    type !== 'enum' && !(type in TEXT_MESSAGES) && (members.length > 0 || type === 'map' || type.includes('.'));
+  const isJson = repeated || isMessage;
+  const example = isMessage ? `{${members.map((member) => `"${member}": …`).join(', ')}}` : '…';
+  const options = type === 'bool' ? ['false', 'true'] : members;
+  const control = isJson
+    ? h('textarea', { rows: 2, placeholder: repeated ? `[${example}]` : example })
+    : type === 'enum' || type === 'bool'
+      ? h(
+          'select',
+          {},
+          ['', ...options].map((option) => h('option', {}, option)),
+        )
+      : h('input', { placeholder: TEXT_MESSAGES[type] });
+  const hint = `${repeated ? 'list of ' : ''}${type === 'bytes' ? 'bytes in base64' : type.split('.').at(-1)}${isJson ? ', as JSON' : ''}`;
+  const read = () => {
+    if (!control.value) return undefined;
+    try {
+      // Numbers are sent as strings, which keeps all digits of a 64-bit integer.
+      return isJson || type === 'bool' ? JSON.parse(control.value) : control.value;
+    } catch (error) {
+      throw new Error(`${name} is not valid JSON: ${error}`);
+    }
+  };
+  return { name, read, label: h('label', {}, `${name} (${hint})`, control) };
+}
+
+/** @param {Page} page @param {Element} status */
+async function calls({ signal }, status) {
+  const { calls: some, total, failed_shards } = await get('/v1/calls', { signal });
+  const absent = missing(failed_shards.map(({ shard, reason }) => ({ part: shard, reason })));
+  if (!some.length) return [note('No send, timer or effect is pending.'), absent];
+  /** @param {'retry' | 'drop'} verb @param {string} id */
+  const change = async (verb, id) => {
+    const consequence = 'A dropped call never runs, and its sender is not told.';
+    if (verb === 'drop' && !(await confirmed('Drop', id.slice(0, 8), consequence))) return null;
+    /** @type {Schemas['ChangedCalls']} */
+    const { changed, reason } = await (await send('POST', `/v1/calls/${verb}`, { body: { id } })).json();
+    return note(`${count(changed, 'call')} ${verb === 'drop' ? 'dropped' : 'retried'}. ${reason ?? ''}`);
+  };
+  return [
+    total > some.length && note(`These are the first ${some.length} of ${count(total, 'call')}.`),
+    table('Calls', some, [
+      ['Id', ({ id }) => h('code', {}, id.slice(0, 8))],
+      ['Call', ({ kind, method, key }) => `${kind} ${method} ${key ?? ''}`, 'wide'],
+      [
+        'State',
+        ({ state, failures }) =>
+          h(
+            'span',
+            { class: state !== 'waiting' && 'warning' },
+            state,
+            failures > 0 && `, ${count(failures, 'failure')}`,
+          ),
+      ],
+      ['Due', ({ due_micros }) => relative(due_micros)],
+      ['Error', ({ error }) => shortened(error ?? '', 500), 'wide'],
+      [
+        'Actions',
+        ({ id, state }) => [
+          state !== 'waiting' && action('Retry', status, () => change('retry', id)),
+          ' ',
+          action('Drop…', status, () => change('drop', id)),
+        ],
+      ],
+    ]),
+    absent,
+  ];
+}

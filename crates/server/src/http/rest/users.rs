@@ -1,0 +1,111 @@
+//! The REST routes for the caller's session, the list of users and the audit log.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use axum::http::{HeaderMap, header};
+use axum::response::IntoResponse;
+use breccia_api::v1;
+use breccia_node::inspect::AuditRecord;
+use breccia_types::{RequestError, Timestamp, User};
+use serde::Serialize;
+
+use super::extract::Params;
+use super::problem::Problem;
+use super::statistics::LimitParams;
+use crate::http::access::session;
+use crate::http::app::App;
+use crate::http::statistics;
+
+#[derive(Debug, Serialize)]
+pub(super) struct SessionBody {
+    access: String,
+    user: Option<String>,
+    grants: Vec<String>,
+}
+
+pub(super) async fn session(app: App) -> Json<SessionBody> {
+    let (user, grants) =
+        app.node.signed_in().map(|user| (user.name.clone(), grants(&user))).unzip();
+    let (access, grants) = (app.node.access_mode().to_string(), grants.unwrap_or_default());
+    Json(SessionBody { access, user, grants })
+}
+
+pub(super) async fn sign_in(app: App, headers: HeaderMap) -> Result<impl IntoResponse, Problem> {
+    // A session that could begin another one would never expire.
+    if !headers.contains_key(header::AUTHORIZATION) {
+        let reason = "send a token, or a user name and a password, to begin a session".to_owned();
+        return Err(RequestError::Unauthenticated { reason }.into());
+    }
+    let cookie = session::cookie(&app.node.begin_session(session::LASTS)?, session::LASTS);
+    Ok(([(header::SET_COOKIE, cookie)], session(app).await))
+}
+
+#[derive(Debug, Serialize)]
+struct SignedOutBody {}
+
+pub(super) async fn sign_out() -> impl IntoResponse {
+    ([(header::SET_COOKIE, session::cookie("", Default::default()))], Json(SignedOutBody {}))
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct UsersBody {
+    users: Vec<UserBody>,
+    missing: Vec<v1::MissingPart>,
+}
+
+#[derive(Debug, Serialize)]
+struct UserBody {
+    name: String,
+    grants: Vec<String>,
+    has_password: bool,
+    disabled: bool,
+    tokens: Vec<TokenBody>,
+}
+
+#[derive(Debug, Serialize)]
+struct TokenBody {
+    id: String,
+    created_at_micros: i64,
+    expires_at_micros: Option<i64>,
+    last_used_at_micros: Option<i64>,
+}
+
+pub(super) async fn list(app: App) -> Result<Json<UsersBody>, Problem> {
+    let (users, uses) = (app.node.users().await?, app.node.token_uses().await?);
+    let last_uses: BTreeMap<_, _> = uses.items.into_iter().collect();
+    let users = users.iter().map(|user| {
+        let tokens = user.tokens.iter().map(|token| TokenBody {
+            id: token.id.to_string(),
+            created_at_micros: token.created_at.as_micros(),
+            expires_at_micros: token.expires_at.map(Timestamp::as_micros),
+            last_used_at_micros: last_uses.get(&token.id.to_string()).copied(),
+        });
+        UserBody {
+            name: user.name.clone(),
+            grants: grants(user),
+            has_password: user.password.is_some(),
+            disabled: user.is_disabled,
+            tokens: tokens.collect(),
+        }
+    });
+    Ok(Json(UsersBody { users: users.collect(), missing: statistics::missing(uses.missing) }))
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct AuditBody {
+    records: Vec<AuditRecord>,
+    missing: Vec<v1::MissingPart>,
+}
+
+pub(super) async fn audit(
+    app: App,
+    Params(params): Params<LimitParams>,
+) -> Result<Json<AuditBody>, Problem> {
+    let records = app.node.audit_records(statistics::limit(params.limit)?).await?;
+    Ok(Json(AuditBody { records: records.items, missing: statistics::missing(records.missing) }))
+}
+
+fn grants(user: &User) -> Vec<String> {
+    user.grants.iter().map(ToString::to_string).collect()
+}

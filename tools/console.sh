@@ -1,0 +1,22 @@
+#!/usr/bin/env bash
+# Lints the console and its browser test, and checks the console's types against openapi.json.
+#
+#   tools/console.sh [--write]    --write also formats the files
+set -euo pipefail
+cd "$(dirname "$0")/.."
+tools/test-clients.sh
+
+modules=$(realpath "${CARGO_TARGET_DIR:-target}")/tmp/clients
+PATH=$modules/node_modules/.bin:$PATH
+biome check --error-on-warnings "$@" crates/server/console crates/breccia/tests/clients/console.js
+openapi-typescript crates/server/openapi.json --silent --default-non-nullable=false --output "$modules/openapi.d.ts" >/dev/null
+cat >"$modules/tsconfig.json" <<END
+{
+  "compilerOptions": {
+    "strict": true, "checkJs": true, "allowJs": true, "noEmit": true, "target": "es2023",
+    "module": "esnext", "moduleResolution": "bundler", "types": [], "paths": { "openapi": ["./openapi.d.ts"] }
+  },
+  "include": ["$PWD/crates/server/console"]
+}
+END
+tsc --project "$modules/tsconfig.json"
