@@ -209,15 +209,20 @@ async fn ready(connection: Connection) -> Result<Grpc<Connection>, Status> {
     Ok(grpc)
 }
 
-/// Parses `host:port`, with or without `http://` or `https://`.
+/// Parses `host:port`, with or without `http://` or `https://`, or the path of a socket.
 ///
 /// # Errors
 /// [`Error::InvalidAddress`].
 pub(crate) fn read_address(text: &str) -> Result<Address, Error> {
     let schemeless = text.strip_prefix("http://").or_else(|| text.strip_prefix("https://"));
     let address = schemeless.unwrap_or(text).trim_end_matches('/');
-    named("http://", address)?;
+    named(if is_socket(address) { "unix:" } else { "http://" }, address)?;
     Ok(address.into())
+}
+
+/// Whether the address is the path of a Unix domain socket, such as `admin.sock`.
+fn is_socket(address: &str) -> bool {
+    address.ends_with(".sock")
 }
 
 fn named(scheme: &str, address: &str) -> Result<Endpoint, Error> {
@@ -226,9 +231,8 @@ fn named(scheme: &str, address: &str) -> Result<Endpoint, Error> {
 }
 
 fn endpoint(address: &str, config: &Config, probes: Probes) -> Result<Endpoint, Error> {
-    // `admin.sock` is a Unix domain socket.
     let endpoint = match &config.tls {
-        _ if address.ends_with(".sock") => named("unix:", address)?,
+        _ if is_socket(address) => named("unix:", address)?,
         None => named("http://", address)?,
         Some(tls) => {
             let endpoint = tls.apply(named("https://", address)?);
@@ -254,6 +258,13 @@ mod tests {
         }
         for text in ["", "local host:7400"] {
             assert!(matches!(read_address(text), Err(Error::InvalidAddress { .. })), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_path_of_a_socket_need_not_be_a_valid_url() {
+        for path in ["data/admin.sock", "/var/lib/breccia/admin.sock", "my data/admin.sock"] {
+            assert_eq!(read_address(path).ok().as_deref(), Some(path));
         }
     }
 }
