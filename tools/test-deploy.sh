@@ -20,7 +20,7 @@ fi
 
 archive=$(realpath "${CARGO_TARGET_DIR:-target}/image/breccia.tar")
 work=$(mktemp -d)
-trap 'status=$?; kill -9 -1 2>/dev/null; wait; [ $status = 0 ] || tail -n 15 "$work"/*.log; rm -rf "$work"' EXIT
+trap 'status=$?; set +e; kill -9 -1 2>/dev/null; wait; [ $status = 0 ] || tail -n 15 "$work"/*.log; rm -rf "$work"; exit $status' EXIT
 ip link set lo up
 mount -t tmpfs none /run
 step() { printf '%4d s  %s\n' $SECONDS "$*"; }
@@ -33,7 +33,7 @@ version=$(buildah run --isolation chroot "$container" breccia --version | cut -d
 image=$(buildah mount "$container")
 
 step "Compose accepts its file"
-docker-compose --file packaging/compose.yaml config | grep -c "image: breccia:$version" | grep -qx 3
+docker-compose --file packaging/compose.yaml config --images | grep -cx "breccia:$version" | grep -qx 3
 
 step "Helm installs and upgrades the chart"
 openssl genrsa -out "$work/accounts.key" 2048 2>/dev/null
