@@ -11,7 +11,7 @@ const NIL: u8 = 2;
 const INTEGER: u8 = 3;
 const BULK: u8 = 4;
 pub(super) const REFUSED: u8 = 5;
-const NUMBERS: u8 = 6;
+pub(super) const NUMBERS: u8 = 6;
 const ENCODED: u8 = 7;
 
 /// Encodes a reply.
@@ -71,8 +71,12 @@ pub fn decode_reply(bytes: Bytes) -> Result<StringReply, DecodeError> {
         BULK => StringReply::Bulk(from.take_bytes()?),
         NUMBERS => StringReply::Numbers(from.take_many(2, |from| {
             let is_some = from.take_bool()?;
-            let number = from.take_zigzag()?;
-            Ok(is_some.then_some(number))
+            let at = from.position();
+            match from.take_zigzag()? {
+                number if is_some => Ok(Some(number)),
+                0 => Ok(None),
+                _ => Err(DecodeError::OutOfRange { at }),
+            }
         })?),
         ENCODED => StringReply::Encoded { reply: from.take_bytes()?, signals: from.take_bytes()? },
         REFUSED => StringReply::Refused(take_refusal(&mut from)?),

@@ -180,6 +180,13 @@ fn what_this_build_does_not_know_is_refused_by_name() {
 }
 
 #[test]
+fn a_missing_number_has_only_one_encoding() {
+    let reply = |number| decode_reply(vec![VERSION, reply::NUMBERS, 1, 0, number].into());
+    assert_eq!(reply(0), Ok(StringReply::Numbers(vec![None])));
+    assert_eq!(reply(2), Err(DecodeError::OutOfRange { at: 4 }));
+}
+
+#[test]
 fn keys_and_values_share_the_memory_of_the_entry() {
     let bytes = encode_write(&StringWrite::Append { key: b("key"), value: b("value") });
     let entry = bytes.as_ptr_range();
