@@ -27,7 +27,8 @@ pub(super) async fn pulse(shared: Arc<Shared>, shard: u32) {
     let mut sent = 0;
     while !shared.is_stopping() {
         beat.tick().await;
-        if sent % WRITES_PER_KEY == 0 {
+        // The first key is written only once, so no later write can hide its loss.
+        if sent == 0 || sent % WRITES_PER_KEY == 1 {
             key = key_in_shard("pulse", shared.next_value(), (shard, shared.config.shards));
         }
         writes.spawn(write(Arc::clone(&shared), key.clone(), sent));
