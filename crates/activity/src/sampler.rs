@@ -1,10 +1,9 @@
 //! Samples requests, so that counting them costs almost nothing under load.
 //!
 //! The first hundred requests of each second are all counted. The gaps between samples then grow
-//! to a hundred requests on average, and each sample stands for the gap before it.
+//! to a thousand requests on average, and each sample stands for the gap before it.
 
 use std::cell::Cell;
-use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -18,7 +17,7 @@ use crate::traffic::{Period, Span, Traffic};
 const EXACT_SAMPLES: usize = 100;
 /// The mean gap grows by one request after this many further samples.
 const SAMPLES_PER_STEP: usize = 4;
-const MEAN_GAP_MAX: usize = 100;
+const MEAN_GAP_MAX: usize = 1_000;
 /// A gap ends after this time, so that the few requests after a burst are not skipped.
 const GAP_TIME_MAX: Duration = Duration::from_secs(1);
 
@@ -53,17 +52,17 @@ impl Sampler {
     pub fn on_requests(
         &self,
         count: usize,
-        time: Range<Instant>,
+        (ended, took): (Instant, Duration),
         mut describe: impl FnMut(usize) -> Option<Subject>,
     ) {
-        let none = Gap { remaining: 0, weight: 1, until: time.end };
-        let mut gap = GAP.get().filter(|gap| time.end < gap.until).unwrap_or(none);
+        let none = Gap { remaining: 0, weight: 1, until: ended };
+        let mut gap = GAP.get().filter(|gap| ended < gap.until).unwrap_or(none);
         while gap.remaining < count {
             let subject = describe(gap.remaining);
-            let mean = self.add(subject, gap.weight as u64, time.end - time.start);
+            let mean = self.add(subject, gap.weight as u64, took);
             // Random gaps do not fall into step with a pattern in the requests.
             let weight = rand::random_range(1..2 * mean);
-            gap = Gap { remaining: gap.remaining + weight, weight, until: time.end + GAP_TIME_MAX };
+            gap = Gap { remaining: gap.remaining + weight, weight, until: ended + GAP_TIME_MAX };
         }
         GAP.set(Some(Gap { remaining: gap.remaining - count, ..gap }));
     }
@@ -99,7 +98,7 @@ mod tests {
 
     fn offer(sampler: &Sampler, count: usize, at: Instant, key: impl Fn(usize) -> String) -> usize {
         let mut described = 0;
-        sampler.on_requests(count, at..at, |position| {
+        sampler.on_requests(count, (at, Duration::ZERO), |position| {
             described += 1;
             Some(Subject::new("t", Some(key(position).as_bytes()), false))
         });
@@ -115,10 +114,10 @@ mod tests {
     fn a_flood_is_sampled_sparsely_and_fairly_and_a_trickle_after_it_is_not_skipped() {
         let (sampler, start) = (Sampler::default(), Instant::now());
         let key = |at: usize| if at.is_multiple_of(4) { "hot".to_owned() } else { at.to_string() };
-        let described = offer(&sampler, 4_000_000, start, key);
+        let described = offer(&sampler, 40_000_000, start, key);
         assert!(described < 80_000, "{described} samples");
-        // The standard deviation is about 10,000.
-        assert!(reads_of(&sampler, "hot").abs_diff(1_000_000) < 100_000);
+        // The standard deviation is about 100,000.
+        assert!(reads_of(&sampler, "hot").abs_diff(10_000_000) < 1_000_000);
         offer(&sampler, 1, start + 2 * GAP_TIME_MAX, |_| "late".to_owned());
         assert_eq!(reads_of(&sampler, "late"), 1);
     }

@@ -79,15 +79,16 @@ impl Default for SlowLog {
 
 impl SlowLog {
     /// Whether a request of this duration should be recorded.
+    #[inline]
     #[must_use]
     pub fn is_slow(&self, took: Duration) -> bool {
         micros(took) >= self.threshold_micros.load(Ordering::Relaxed)
     }
 
     /// Records a request that has just ended.
-    pub fn record(&self, source: Source, took: Duration, trace: Trace) {
+    pub fn record(&self, source: Source, subject: Option<Subject>, took: Duration, trace: &Trace) {
         let began_at_micros = micros(since_epoch().saturating_sub(took));
-        let (stages, forward, subject) = (trace.stages(), trace.forward(), trace.subject);
+        let (stages, forward) = (trace.stages(), trace.forward());
         let mut state = self.state.lock();
         let (id, length_max) = (state.next_id, state.length_max);
         state.next_id += 1;

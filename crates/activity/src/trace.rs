@@ -1,9 +1,14 @@
 //! What the current request is about, and what it has waited for.
 //!
 //! A trace belongs to a task. Outside [`scope`], the functions that add to it do nothing.
+//!
+//! Every request is traced, but few traces are read. A trace therefore exists only once something
+//! is added to it, and its memory is reused by a later request.
 
 use std::cell::RefCell;
+use std::future::poll_fn;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
@@ -14,10 +19,20 @@ use crate::micros;
 const KEY_BYTES_MAX: usize = 256;
 /// The length of the start of a forwarded request, by which two nodes recognize it.
 const FINGERPRINT_BYTES: usize = 128;
+/// The number of finished traces that a thread keeps for reuse.
+const SPARE_TRACES_MAX: usize = 256;
 
 tokio::task_local! {
-    static CURRENT: RefCell<Trace>;
+    // Tokio swaps this value twice in every poll, so it must be small.
+    static CURRENT: RefCell<Option<Box<Trace>>>;
 }
+
+thread_local! {
+    #[expect(clippy::vec_box, reason = "the boxes are what is reused")]
+    static SPARE: RefCell<Vec<Box<Trace>>> = const { RefCell::new(Vec::new()) };
+}
+
+static EMPTY: Trace = Trace::new();
 
 /// Something that a request can wait for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,10 +71,11 @@ pub struct Subject {
 }
 
 /// The record of one request.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Trace {
-    /// The subject that was named first.
-    pub subject: Option<Subject>,
+    /// Unless `is_named` is set, this only holds the buffers of an earlier request.
+    subject: Subject,
+    is_named: bool,
     /// Whether the client asked to wait, as with `BLPOP`. Such a request is not slow.
     pub has_blocked: bool,
     earlier: Stages,
@@ -84,21 +100,33 @@ pub struct Waiting {
     fingerprint: Option<u64>,
 }
 
-/// Runs a future with a trace of its own, which it can [`take`].
+/// Runs a future with a trace of its own, which it can [`finish`].
 pub fn scope<F: Future>(future: F) -> impl Future<Output = F::Output> {
     CURRENT.scope(RefCell::default(), future)
 }
 
-/// Returns the current trace, and begins a new one.
-#[must_use]
-pub fn take() -> Trace {
-    CURRENT.try_with(RefCell::take).unwrap_or_default()
+/// Passes the current trace to `read`, and begins a new one.
+#[inline]
+pub fn finish(read: impl FnOnce(&Trace)) {
+    let trace = CURRENT.try_with(RefCell::take).ok().flatten();
+    read(trace.as_deref().unwrap_or(&EMPTY));
+    if let Some(mut trace) = trace {
+        trace.clear();
+        SPARE.with_borrow_mut(|spare| {
+            if spare.len() < SPARE_TRACES_MAX {
+                spare.push(trace);
+            }
+        });
+    }
 }
 
 /// Names the subject of the current request, unless it has one.
 pub fn name(table: &str, key: Option<&[u8]>, is_write: bool) {
     change(|trace| {
-        trace.subject.get_or_insert_with(|| Subject::new(table, key, is_write));
+        if !trace.is_named {
+            trace.subject.set(table, key, is_write);
+            trace.is_named = true;
+        }
     });
 }
 
@@ -110,6 +138,19 @@ pub fn on_blocked() {
 /// Begins a wait in one stage.
 pub fn wait(stage: Stage) -> Waiting {
     Waiting { stage, began: Instant::now(), fingerprint: None }
+}
+
+/// Runs a future as a wait in one stage. A future that is ready at once does not read the clock.
+pub async fn wait_for<F: Future>(stage: Stage, future: F) -> F::Output {
+    let (mut future, mut waiting) = (pin!(future), None);
+    poll_fn(|context| {
+        let polled = future.as_mut().poll(context);
+        if polled.is_pending() {
+            waiting.get_or_insert_with(|| wait(stage));
+        }
+        polled
+    })
+    .await
 }
 
 /// Begins a wait for the node to which an encoded request is forwarded.
@@ -135,10 +176,35 @@ pub fn fingerprint(request: &[u8]) -> u64 {
 }
 
 fn change(change: impl FnOnce(&mut Trace)) {
-    let _ = CURRENT.try_with(|trace| change(&mut trace.borrow_mut()));
+    let begin = || SPARE.with_borrow_mut(Vec::pop).unwrap_or_else(|| Box::new(Trace::new()));
+    let _ = CURRENT.try_with(|trace| change(trace.borrow_mut().get_or_insert_with(begin)));
 }
 
 impl Trace {
+    const fn new() -> Self {
+        Self {
+            subject: Subject::EMPTY,
+            is_named: false,
+            has_blocked: false,
+            earlier: Stages::NONE,
+            latest: None,
+            forward: None,
+        }
+    }
+
+    #[inline]
+    fn clear(&mut self) {
+        let Self { subject: _, is_named, has_blocked, earlier, latest, forward } = self;
+        (*is_named, *has_blocked) = (false, false);
+        (*earlier, *latest, *forward) = (Stages::NONE, None, None);
+    }
+
+    /// Returns the subject that was named first.
+    #[must_use]
+    pub fn subject(&self) -> Option<&Subject> {
+        self.is_named.then_some(&self.subject)
+    }
+
     /// Returns the time in each stage. Of concurrent waits, only the longest counts.
     #[must_use]
     pub fn stages(&self) -> Stages {
@@ -176,15 +242,31 @@ impl Drop for Waiting {
 }
 
 impl Subject {
+    /// The subject of a read that names no table and no key.
+    pub const EMPTY: Self = Self { table: String::new(), key: None, is_write: false };
+
     /// Creates a subject, and truncates a long key.
     #[must_use]
     pub fn new(table: &str, key: Option<&[u8]>, is_write: bool) -> Self {
-        let key = key.map(|key| key.get(..KEY_BYTES_MAX).unwrap_or(key).to_vec());
-        Self { table: table.to_owned(), key, is_write }
+        let mut subject = Self::EMPTY;
+        subject.set(table, key, is_write);
+        subject
+    }
+
+    /// Replaces the contents, and reuses their memory.
+    fn set(&mut self, table: &str, key: Option<&[u8]>, is_write: bool) {
+        table.clone_into(&mut self.table);
+        match key.map(|key| key.get(..KEY_BYTES_MAX).unwrap_or(key)) {
+            Some(key) => key.clone_into(self.key.get_or_insert_default()),
+            None => self.key = None,
+        }
+        self.is_write = is_write;
     }
 }
 
 impl Stages {
+    const NONE: Self = Self([0; 8]);
+
     /// Returns the microseconds in one stage.
     #[must_use]
     pub fn micros(&self, stage: Stage) -> u64 {
@@ -246,7 +328,7 @@ mod tests {
             (&[(0, 3, Read), (1, 9, Fsync), (4, 9, Read)], [0, 0, 8, 0]),
             (&[(1, 3, Read), (4, 6, Read), (0, 9, Service)], [0, 0, 0, 9]),
         ] {
-            let mut trace = Trace::default();
+            let mut trace = Trace::new();
             for (began, ended, stage) in waits {
                 let time = start + MILLISECOND * *began..start + MILLISECOND * *ended;
                 trace.add(time, Stages::default(), *stage);
@@ -254,6 +336,52 @@ mod tests {
             let found = [Retry, Read, Fsync, Service].map(|it| trace.stages().micros(it) / 1_000);
             assert_eq!(found, expected, "{waits:?}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_reused_trace_keeps_nothing_of_its_earlier_request() {
+        scope(async {
+            name("first", Some(b"a long key"), true);
+            name("ignored", None, false);
+            on_blocked();
+            let waiting = wait_for_peer(b"request");
+            tokio::time::sleep(MILLISECOND).await;
+            drop(waiting);
+            drop(wait(Stage::Read));
+            finish(|trace| {
+                assert_eq!(
+                    trace.subject(),
+                    Some(&Subject::new("first", Some(b"a long key"), true))
+                );
+                assert!(trace.stages().micros(Stage::Forward) >= 1_000);
+                assert!(trace.has_blocked && trace.forward().is_some());
+            });
+            for key in [Some(&b"key"[..]), None] {
+                name("next", key, false);
+                wait_for(Stage::Read, async {}).await;
+                finish(|trace| {
+                    assert_eq!(trace.subject(), Some(&Subject::new("next", key, false)));
+                    assert_eq!((trace.stages(), trace.forward()), (Stages::NONE, None));
+                    assert!(!trace.has_blocked);
+                });
+            }
+            on_blocked();
+            finish(|trace| assert_eq!(trace.subject(), None));
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn a_future_that_is_not_ready_is_timed_even_if_it_is_canceled() {
+        scope(async {
+            let mut waiting = Box::pin(wait_for(Stage::Replication, std::future::pending::<()>()));
+            poll_fn(|context| std::task::Poll::Ready(waiting.as_mut().poll(context).is_pending()))
+                .await;
+            tokio::time::sleep(MILLISECOND).await;
+            drop(waiting);
+            finish(|trace| assert!(trace.stages().micros(Stage::Replication) >= 1_000));
+        })
+        .await;
     }
 
     #[test]

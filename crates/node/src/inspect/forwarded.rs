@@ -26,9 +26,11 @@ impl Handler for TracedRouter {
         let responding = self.router.on_call(from, method, body.clone());
         Box::pin(trace::scope(async move {
             let response = responding.await;
-            if activity.slow.is_slow(began.elapsed()) {
-                activity.slow.record_forwarded(trace::fingerprint(&body), trace::take().stages());
-            }
+            trace::finish(|trace| {
+                if activity.slow.is_slow(began.elapsed()) {
+                    activity.slow.record_forwarded(trace::fingerprint(&body), trace.stages());
+                }
+            });
             response
         }))
     }

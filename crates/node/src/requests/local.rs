@@ -193,10 +193,7 @@ impl LocalExecutor {
                 reason: "the node has not compared its clock with the other nodes yet".to_owned(),
             });
         }
-        let has_lease = mode == ReadMode::Lease && found.group.may_read();
-        let waiting = (!has_lease).then(|| trace::wait(Stage::Replication));
-        let passed = found.group.read_barrier_in(mode).await;
-        drop(waiting);
+        let passed = trace::wait_for(Stage::Replication, found.group.read_barrier_in(mode)).await;
         let is_closing = self.health.is_closing();
         match (passed, wanted) {
             (Ok(()), _) => Ok(found),

@@ -155,7 +155,9 @@ impl Pipeline {
         self.await_writes().await;
         self.client.on_command(self.calls.position, self.front.node.clock().now());
         self.count_calls(None);
-        self.record_activity(batch, began..self.calls.since);
+        breccia_activity::trace::finish(|trace| {
+            self.record_activity(batch, began..self.calls.since, trace)
+        });
         self.send(socket).await
     }
 

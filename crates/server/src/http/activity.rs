@@ -1,11 +1,11 @@
 //! Offers each request to the node's records of slow requests and busy keys.
 
 use std::net::IpAddr;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use axum::extract::ConnectInfo;
 use axum::http::Extensions;
-use breccia_activity::{Source, trace};
+use breccia_activity::{Source, Subject, Trace};
 
 use super::app::App;
 use super::listener::ClientAddress;
@@ -18,27 +18,28 @@ pub(super) fn client_of(request: &Extensions) -> Option<IpAddr> {
     request.get().map(|ConnectInfo(ClientAddress(address))| *address)
 }
 
-/// Records the request of the current trace, unless it was an administrative one.
+/// Records a request that has ended, unless it was an administrative one.
 pub(super) fn record(
     app: &App,
     (protocol, operation): (&str, &str),
     client: Option<IpAddr>,
-    began: Instant,
+    (ended, took): (Instant, Duration),
+    trace: &Trace,
 ) {
-    let (trace, ended, activity) = (trace::take(), Instant::now(), app.node.activity());
-    if trace.subject.is_none() && !QUERIES.contains(&operation) {
+    let (subject, activity) = (trace.subject(), app.node.activity());
+    if subject.is_none() && !QUERIES.contains(&operation) {
         return;
     }
-    activity.sampler.on_requests(1, began..ended, |_| {
-        Some(trace.subject.clone().unwrap_or_else(|| trace::Subject::new("", None, false)))
-    });
-    if activity.slow.is_slow(ended - began) {
+    activity
+        .sampler
+        .on_requests(1, (ended, took), |_| Some(subject.cloned().unwrap_or(Subject::EMPTY)));
+    if activity.slow.is_slow(took) {
         let source = Source {
             protocol: protocol.to_owned(),
             operation: operation.to_owned(),
             commands: 1,
             client: client.map(|address| address.to_string()).unwrap_or_default(),
         };
-        activity.slow.record(source, ended - began, trace);
+        activity.slow.record(source, subject.cloned(), took, trace);
     }
 }

@@ -1,6 +1,8 @@
 //! The steps that every request passes through before its handler. They form one layer, because
 //! each layer allocates, and clones the layers below it, for every request.
 
+use std::pin::pin;
+
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
@@ -17,5 +19,6 @@ pub(super) async fn handle(State(app): State<App>, request: Request, next: Next)
     let admit = |request| admission::admit(app, request, next);
     let sign_in = |request| access::sign_in(app, request, admit);
     let limit = |request| deadline::enforce(request, sign_in);
-    trace::scope(measure(app, request, |request| rest::render_problems(request, limit))).await
+    let responding = pin!(measure(app, request, |request| rest::render_problems(request, limit)));
+    trace::scope(responding).await
 }

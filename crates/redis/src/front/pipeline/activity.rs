@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use breccia_activity::{Source, Subject, trace};
+use breccia_activity::{Source, Subject, Trace};
 
 use super::Pipeline;
 use crate::arguments::Arguments;
@@ -17,24 +17,28 @@ const NAMES_MAX: usize = 4;
 impl Pipeline {
     /// Records a batch whose replies are ready. Its commands are answered together, so a slow batch
     /// is one slow request.
-    pub(super) fn record_activity(&self, batch: &CommandBatch, time: Range<Instant>) {
-        let (mut trace, activity) = (trace::take(), &self.front.shared.activity);
-        let time = if trace.has_blocked { time.end..time.end } else { time };
-        let took: Duration = time.end - time.start;
+    pub(super) fn record_activity(
+        &self,
+        batch: &CommandBatch,
+        time: Range<Instant>,
+        trace: &Trace,
+    ) {
+        let activity = &self.front.shared.activity;
+        let took = if trace.has_blocked { Duration::ZERO } else { time.end - time.start };
         let mut commands = batch.commands().enumerate();
-        activity.sampler.on_requests(batch.command_count(), time, |sampled| {
+        activity.sampler.on_requests(batch.command_count(), (time.end, took), |sampled| {
             let (_, arguments) = commands.find(|(at, _)| *at == sampled)?;
             self.subject_of(arguments).filter(|_| !self.is_stranger())
         });
         if activity.slow.is_slow(took) && !trace.has_blocked && !self.is_stranger() {
-            trace.subject = batch.commands().find_map(|arguments| self.subject_of(arguments));
+            let subject = batch.commands().find_map(|arguments| self.subject_of(arguments));
             let source = Source {
                 protocol: PROTOCOL.to_owned(),
                 operation: names_of(batch),
                 commands: batch.command_count(),
                 client: self.client.address.to_string(),
             };
-            activity.slow.record(source, took, trace);
+            activity.slow.record(source, subject, took, trace);
         }
     }
 

@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use axum::extract::{MatchedPath, Request};
 use axum::response::Response;
+use breccia_activity::trace;
 use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -114,9 +115,10 @@ impl Measurement<'_> {
 
     fn finish(mut self, app: &App, client: Option<IpAddr>, status: u16) {
         let name = if self.method.protocol == Protocol::grpc { "grpc" } else { "rest" };
-        activity::record(app, (name, &self.method.method), client, self.started);
-        let seconds = self.started.elapsed().as_secs_f64();
-        self.requests.seconds.get_or_create(&self.method).observe(seconds);
+        let ended = Instant::now();
+        let (operation, took) = ((name, self.method.method.as_str()), ended - self.started);
+        trace::finish(|trace| activity::record(app, operation, client, (ended, took), trace));
+        self.requests.seconds.get_or_create(&self.method).observe(took.as_secs_f64());
         let (protocol, method) = (self.method.protocol, take(&mut self.method.method));
         self.requests.total.get_or_create(&Outcome { protocol, method, status }).inc();
     }

@@ -1,5 +1,6 @@
 //! Runs one call of a stream, with the memory, deadline, permissions and metrics of a unary call.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,7 +26,8 @@ const METADATA: [&str; 3] = [CONSISTENCY_METADATA, FUTURE_VERSIONS_METADATA, REQ
 
 /// Returns the encoded response of a call.
 pub(super) async fn run(app: &App, call: v1::MultiplexedCall) -> Result<Bytes, Status> {
-    trace::scope(async {
+    // Pinning avoids copies of this large future.
+    let running = pin!(async {
         let measurement = app.metrics.start_call(&call.method);
         let response = limited(app, call).await;
         measurement.finish_call(
@@ -34,8 +36,8 @@ pub(super) async fn run(app: &App, call: v1::MultiplexedCall) -> Result<Bytes, S
             response.as_ref().map_or_else(Status::code, |_| Code::Ok),
         );
         response
-    })
-    .await
+    });
+    trace::scope(running).await
 }
 
 async fn limited(app: &App, call: v1::MultiplexedCall) -> Result<Bytes, Status> {
