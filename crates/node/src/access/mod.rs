@@ -7,5 +7,6 @@ pub(crate) mod key_exchange;
 pub(crate) mod keys;
 pub(crate) mod permission_sync;
 pub(crate) mod sessions;
+pub(crate) mod sign_in;
 pub(crate) mod starting;
 pub(crate) mod users;

@@ -32,7 +32,7 @@ use crate::access::audit::Audit;
 use crate::access::key_exchange::{FollowKeys, Joining, KeyIssuer};
 use crate::access::keys::Keys;
 use crate::access::sessions::TokenUses;
-use crate::access::users::Passwords;
+use crate::access::sign_in::Passwords;
 use crate::config::Peering;
 use crate::open::OpenError;
 use crate::report::status::Reporter;
