@@ -35,11 +35,15 @@ curl -s --cacert n3/ca.pem -H "authorization: Bearer $(cat n1/admin.token)" -X P
   https://127.0.0.1:7420/v1/tables/redis/rows/k > /dev/null
 
 for node in 1 2 3; do stop $node; done
+# Node 2 looks as if it had crashed just before recording that the cluster has formed.
+sed -i -E 's/("forming": *)false/\1true/' n2/node.json
+grep -c '"forming": *true' n2/node.json
 rm -r n1
 start 1
 await grep 'waiting for 127.0.0.1:7421' 1.log
 start 2; start 3
-await grep -x ready 1.log
+for node in 1 2; do await grep -x ready $node.log; done
+grep -c '"forming": *false' n2/node.json
 await ask 1 get redis k
 ask 1 get redis k
 
@@ -60,5 +64,5 @@ breccia serve --data n5 --peers 127.0.0.1:7411 --restore backups 2>&1 | grep -o 
     let ended = run(&format!("{SHELL}{script}"), folder.path());
     let (out, log) =
         (String::from_utf8_lossy(&ended.stdout), String::from_utf8_lossy(&ended.stderr));
-    assert_eq!(out, "200\n503\nrequired\nkept\n4\nwith --peers\n", "{log}");
+    assert_eq!(out, "200\n503\nrequired\n1\n1\nkept\n4\nwith --peers\n", "{log}");
 }
