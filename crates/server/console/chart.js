@@ -171,8 +171,9 @@ function draw(svg, { kind, series, x, y }, xs, width, height) {
       const continues = index > 0 && points[index - 1][1] !== null;
       const across = kind === 'step' && continues ? `H${toX(position)}` : '';
       if (value === null) return across;
-      // The stroke of length 0 makes a single point visible.
-      if (!continues) return `M${toX(position)},${toY(value)}h0`;
+      if (!continues && (points[index + 1]?.[1] ?? null) === null)
+        add(svg, 'circle', { cx: toX(position), cy: toY(value), r: 3, fill: color });
+      if (!continues) return `M${toX(position)},${toY(value)}`;
       return kind === 'step' ? `${across}V${toY(value)}` : `L${toX(position)},${toY(value)}`;
     });
     if (kind === 'step' && points.length && points.at(-1)?.[1] !== null) moves.push(`H${right}`);

@@ -354,6 +354,7 @@ const steps = {
     await visit.inspect('cluster');
     await visit.follow(nodes[1].http);
     await visit.sees('Requests per second');
+    assert.equal(await visit.page.getByText('Not included').count(), 0, 'only this node was asked');
     await visit.inspect('node');
   },
 

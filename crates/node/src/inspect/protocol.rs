@@ -74,7 +74,15 @@ impl Node {
         &self,
         request: InspectRequest,
     ) -> Gathered<(Member, InspectResponse)> {
-        let members = self.members();
+        self.inspect_members(self.members(), request).await
+    }
+
+    /// Sends a request to some members.
+    pub(super) async fn inspect_members(
+        &self,
+        members: Vec<Member>,
+        request: InspectRequest,
+    ) -> Gathered<(Member, InspectResponse)> {
         let asked =
             members.iter().map(|it| self.inspect(it.node, request.clone(), REPORTED_WITHIN));
         let responses = join_all(asked).await;

@@ -104,9 +104,10 @@ impl Node {
     ) -> BoxFuture<'_, Result<Gathered<Period>, RequestError>> {
         Box::pin(async move {
             self.check_right(Right::Observe)?;
-            let Gathered { mut items, missing } =
-                self.inspect_all(InspectRequest::Traffic { span }).await;
-            items.retain(|(it, _)| node.as_ref().is_none_or(|id| *id == it.node.to_cluster_name()));
+            let mut members = self.members();
+            members.retain(|it| node.as_ref().is_none_or(|id| *id == it.node.to_cluster_name()));
+            let Gathered { items, missing } =
+                self.inspect_members(members, InspectRequest::Traffic { span }).await;
             let periods = items.into_iter().flat_map(|(_, response)| match response {
                 InspectResponse::Traffic(periods) => periods,
                 _ => Vec::new(),

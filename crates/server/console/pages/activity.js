@@ -18,6 +18,7 @@ const STAGES = {
   service: 'the method of the service',
   other: 'processing, memory or the client',
 };
+export const reasonOf = (stage = 'other') => STAGES[/** @type {keyof STAGES} */ (stage)] ?? stage;
 const colorOf = (/** @type {string} */ stage) => COLORS[Object.keys(STAGES).indexOf(stage)];
 
 /** @param {Page} page */

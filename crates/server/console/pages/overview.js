@@ -4,6 +4,7 @@ import { get } from '../api.js';
 import { facts, h, link, live, prose, section } from '../dom.js';
 import { count, duration, number, relative, size } from '../format.js';
 import { keyText } from '../values.js';
+import { reasonOf } from './activity.js';
 import { traffic } from './traffic.js';
 
 /** @param {Page} page */
@@ -124,7 +125,7 @@ function glance({ signal }) {
       [
         'Latest slow request',
         link(slow ? duration(slow.micros) : 'None', ['activity']),
-        slow && `${relative(slow.began_at_micros)}, longest in ${slow.stages[0]?.stage}`,
+        slow && `${relative(slow.began_at_micros)}; mostly waited for ${reasonOf(slow.stages[0]?.stage)}`,
       ],
       [
         'Last backup',
