@@ -19,7 +19,7 @@ BUILD_UNLESS_GIVEN = $(if $(BINARY),,build)
 # Builds two targets in parallel. make's job server limits their jobs to the number of processors.
 SIDE_BY_SIDE := $(MAKE) --no-print-directory -j$(shell nproc)
 
-.PHONY: help setup build run cluster install package image compose test-install test-deploy test-spark test format lint prove prove-splits simulate-placement bench bench-growth bench-large bench-builds bench-grpc bench-cluster bench-backup bench-tls bench-service bench-first-build bench-examples bench-questions bench-tpch bench-columns bench-collections example-wallet redis-suite redis-compare redis-libraries clean
+.PHONY: help setup build run cluster install package image compose test-install test-deploy test-spark test format lint prove prove-splits simulate-placement bench bench-growth bench-large bench-builds bench-overhead bench-grpc bench-cluster bench-backup bench-tls bench-service bench-first-build bench-examples bench-questions bench-tpch bench-columns bench-collections example-wallet redis-suite redis-compare redis-libraries clean
 
 help: ## List the targets
 	@grep -hE '^[a-z%-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 16
@@ -151,6 +151,10 @@ bench-large: build ## Compare one node with Kvrocks on values of 50 kB
 bench-builds: build ## Compare this build with the binary OLD, both under load at the same time
 	@tools/setup.sh python3-venv jq:jq
 	@$(ENV) tools/bench-builds.sh $(OLD)
+
+bench-overhead: build ## Compare the processor time per request of this build and the binary OLD
+	@tools/setup.sh python3-venv jq:jq
+	@$(ENV) tools/bench-overhead.sh $(OLD)
 
 bench-grpc: build ## Compare the Rust client and unary gRPC calls with the Redis protocol
 	@$(ENV) tools/bench-grpc.sh
