@@ -17,7 +17,21 @@ export const COLORS = [
 const MARGIN = { top: 10, right: 14, bottom: 42 };
 const CHARACTER_WIDTH = 7;
 const [MINUTE, HOUR, DAY] = [60e3, 3600e3, 86_400e3];
-const TIME_STEPS = [1e3, 5e3, 15e3, MINUTE, 5 * MINUTE, 15 * MINUTE, HOUR, 3 * HOUR, 6 * HOUR, DAY];
+const TIME_STEPS = [
+  1e3,
+  5e3,
+  15e3,
+  30e3,
+  MINUTE,
+  2 * MINUTE,
+  5 * MINUTE,
+  15 * MINUTE,
+  30 * MINUTE,
+  HOUR,
+  3 * HOUR,
+  6 * HOUR,
+  DAY,
+];
 const compact = new Intl.NumberFormat('en', { notation: 'compact', maximumSignificantDigits: 4 });
 const precise = new Intl.NumberFormat('en', { maximumFractionDigits: 3 });
 

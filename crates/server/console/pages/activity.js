@@ -89,7 +89,7 @@ function why({ stages, micros }) {
         'div',
         {},
         swatch,
-        `${duration(part.micros)} for ${STAGES[part.stage]} `,
+        `${duration(part.micros)} waiting for ${STAGES[part.stage]} `,
         h('span', { class: 'muted' }, `(${part.stage})`),
       );
     });

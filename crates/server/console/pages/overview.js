@@ -2,7 +2,7 @@
 
 import { get } from '../api.js';
 import { facts, h, link, live, prose, section } from '../dom.js';
-import { count, duration, number, relative, size } from '../format.js';
+import { count, duration, relative, size } from '../format.js';
 import { keyText } from '../values.js';
 import { reasonOf } from './activity.js';
 import { traffic } from './traffic.js';
@@ -111,16 +111,18 @@ function glance({ signal }) {
       get('/v1/backups/status', { signal }).catch(() => null),
     ]);
     const [largest, backup] = [(await stats)?.tables[0], backups?.last_complete];
+    const about = largest?.total.estimated ? 'about ' : '';
     return facts([
       [
         'Largest table',
         link(largest?.name ?? 'Not known', ['tables']),
-        largest && `${size(largest.total.bytes)} in ${count(largest.total.rows, 'row')}`,
+        largest && `${about}${count(largest.total.rows, 'row')}, ${size(largest.total.bytes)} before compression`,
       ],
       [
         'Busiest key',
         link(busiest ? keyText(busiest.key) : 'None', ['activity']),
-        busiest && `in ${busiest.table}: ${number(busiest.reads + busiest.writes)} recent requests`,
+        busiest &&
+          `in table ${busiest.table}; ${count(busiest.reads + busiest.writes, 'request')} in the last 1–2 minutes`,
       ],
       [
         'Latest slow request',

@@ -7,6 +7,7 @@ import { duration, number } from '../format.js';
 
 /** A cluster without older requests shows at least this many periods. */
 const PERIODS_MIN = 30;
+const PERIOD_AGE_MIN_MICROS = 2e6;
 
 /** @param {Page} page @param {'hour' | 'day'} span @param {string} [node] */
 export async function traffic({ signal }, span, node) {
@@ -15,7 +16,9 @@ export async function traffic({ signal }, span, node) {
   if (!periods.length)
     return [note(`No client has read or written rows in the last ${span}.`), missing(response.missing)];
   const length = period_seconds * 1e6;
-  const last = now - (now % length);
+  // A period that has only just begun would look like a sudden drop in traffic.
+  const end = Math.max(now - PERIOD_AGE_MIN_MICROS, periods[0].start_micros);
+  const last = end - (end % length);
   const first = Math.min(periods[0].start_micros, last - PERIODS_MIN * length);
   const starts = Array.from({ length: (last - first) / length + 1 }, (_, at) => first + at * length);
   const byStart = new Map(periods.map((period) => [period.start_micros, period]));
