@@ -37,11 +37,14 @@ builds=(new old)
 for _ in $(seq "${2:-20}"); do
   builds=("${builds[1]}" "${builds[0]}")
   for build in "${builds[@]}"; do
-    start_node "${binary[$build]}" "$build" "${port[$build]}"
+    # The place of a binary in physical memory affects its speed, so each round uses a new copy.
+    cp "${binary[$build]}" "$work/$build-binary"
+    start_node "$work/$build-binary" "$build" "${port[$build]}"
     pid[$build]=${pids[-1]}
     for protocol in resp grpc; do load "$build" $protocol c 16 --load-only >/dev/null; done
     taskset -apc 0 "${pid[$build]}" >/dev/null
   done
+  sync
   for test in {"resp c "{1,16},{grpc,grpc+unary}" c 1","resp w "{1,16},{grpc,grpc+unary}" w 1"}; do
     read -ra arguments <<<"$test"
     measure "${builds[0]}" "${arguments[@]}" &
