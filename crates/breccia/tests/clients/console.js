@@ -179,9 +179,9 @@ class Visit {
     assert.deepEqual(this.errors, []);
   }
 
-  /** The values at the last point of the first chart, read with the keyboard. */
-  async lastPoint() {
-    await this.page.locator('svg[role=img]').first().focus();
+  /** The values at the last point of the chart with this name, read with the keyboard. */
+  async lastPoint(name) {
+    await this.page.getByRole('img', { name }).focus();
     await this.page.keyboard.press('End');
     return this.page.locator('output:visible').textContent();
   }
@@ -227,7 +227,7 @@ const steps = {
     await visit.sees('and now take');
     await visit.inspect('versioned');
     await visit.follow('shoe');
-    assert.match(await visit.lastPoint(), /Value: 21$/);
+    assert.match(await visit.lastPoint('The versions over time'), /Value: 21$/);
     await visit.inspect('history');
     for (const [table, text] of [
       ['delays', 'Percentile'],
@@ -266,7 +266,7 @@ const steps = {
     await run('select "<b>" from prices', /No field named/);
     await run(`select * from (values ('<i>', 3), ('b', 5)) as t(name, sold)`, '2 rows');
     await visit.page.getByLabel('Show as').selectOption('Chart');
-    assert.equal(await visit.lastPoint(), 'b\nsold: 5');
+    assert.equal(await visit.lastPoint('sold by name'), 'b\nsold: 5');
     await visit.inspect('chart');
   },
 
