@@ -187,6 +187,9 @@ class Visit {
   }
 }
 
+/** Created well before it is used, because a new token takes a moment to reach the other nodes. */
+let readerToken;
+
 const steps = {
   async 'signs in, and the session is valid on every node'(visit) {
     await visit.page.goto(`https://${nodes[0].http}/`);
@@ -360,7 +363,7 @@ const steps = {
 
   async 'respects permissions, and says when its own node is down'(visit) {
     await visit.press('Sign out');
-    await visit.signIn('', await cli('token', 'reader'));
+    await visit.signIn('', readerToken);
     await visit.follow('Tables');
     await visit.sees('Sizes require the permission');
     assert.deepEqual(await visit.page.locator('tbody a').allTextContents(), ['prices']);
@@ -383,6 +386,7 @@ async function main() {
   let visit;
   try {
     await startCluster();
+    readerToken = await cli('token', 'reader');
     browser = await chromium.launch({ executablePath });
     // The browser does not know the cluster's CA.
     visit = new Visit(await (await browser.newContext({ ignoreHTTPSErrors: true })).newPage());
