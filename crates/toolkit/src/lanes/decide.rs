@@ -93,6 +93,9 @@ pub(super) fn decide(
         if !progress.begin(at) {
             break;
         }
+        if must_wait_for_commit(task, &work, shard)? {
+            continue;
+        }
         now = now.next();
         work.begin(now);
         let (response, call) = match (
@@ -124,6 +127,18 @@ pub(super) fn decide(
         }
     }
     Ok(decision)
+}
+
+/// Whether a task would drop a timer that an earlier task of the group has moved. The new ID depends
+/// on the timestamp of the commit, so an operation that predicted it would conflict again and again.
+fn must_wait_for_commit(
+    task: &Task,
+    work: &Work<'_>,
+    shard: &dyn Reader,
+) -> Result<bool, StoreError> {
+    let Task::DropTimer { call, .. } = task else { return Ok(false) };
+    let Some(id) = current_id(call, work)? else { return Ok(false) };
+    Ok(!id.is_pending(&Work::new(shard))?)
 }
 
 /// Decides a task that has already run, must not run yet, or has no function. Returns `None` if the

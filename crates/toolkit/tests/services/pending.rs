@@ -154,6 +154,18 @@ async fn an_effect_is_not_dropped_while_it_runs_but_a_busy_timer_is() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn timers_that_tick_without_a_pause_are_dropped_by_one_request() {
+    const TIMERS: u64 = 300;
+    let (Member { node, calls, folder: _folder }, ..) = open().await;
+    let accounts: Vec<_> = (0..TIMERS).map(|number| format!("a{number}")).collect();
+    join_all(accounts.iter().map(|account| call(&calls, "Tick", account))).await;
+    let all = CallFilter { all: true, ..any() };
+    assert_eq!(counts(calls.drop_calls(all, false).await), (TIMERS, 0, 0));
+    assert_eq!(list(&calls, any()).await, []);
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_that_is_refused_while_it_is_retried_either_runs_or_is_compensated() {
     let (Member { node, calls, folder: _folder }, bank, _) = open().await;
     let accounts: Vec<_> = (0..60).map(|number| format!("a{number}")).collect();
