@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::trace::Subject;
+use crate::subject::Subject;
 
 const WINDOW_SECONDS: u64 = 60;
 /// When a window has this many keys, the less busy half is forgotten.

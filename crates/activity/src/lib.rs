@@ -12,15 +12,21 @@ pub mod trace;
 mod busy;
 mod sampler;
 mod slow;
+mod stages;
+mod subject;
 mod traffic;
+mod waits;
 
 use std::time::{Duration, SystemTime};
 
 pub use busy::BusyKey;
 pub use sampler::Sampler;
 pub use slow::{SLOW_REQUESTS_MAX, SLOW_THRESHOLD_DEFAULT, SlowLog, SlowRequest, Source};
-pub use trace::{Stage, Stages, Subject, Trace};
+pub use stages::{Stage, Stages};
+pub use subject::Subject;
+pub use trace::Trace;
 pub use traffic::{Period, Span};
+pub use waits::Wait;
 
 /// The records of one node.
 #[derive(Default)]

@@ -1,7 +1,7 @@
 //! Samples requests, so that counting them costs almost nothing under load.
 //!
-//! The first hundred requests of each second are all counted. The gaps between samples then grow
-//! to a thousand requests on average, and each sample stands for the gap before it.
+//! Up to 200 requests a second are all counted. At higher rates, the gaps between samples grow
+//! with the rate, to a thousand requests on average. Each sample stands for the gap before it.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -10,13 +10,11 @@ use parking_lot::Mutex;
 
 use crate::busy::{BusyKey, BusyKeys};
 use crate::since_epoch;
-use crate::trace::Subject;
+use crate::subject::Subject;
 use crate::traffic::{Period, Span, Traffic};
 
-/// The number of samples in each second before any request is skipped.
-const EXACT_SAMPLES: usize = 100;
-/// The mean gap grows by one request after this many further samples.
-const SAMPLES_PER_STEP: usize = 4;
+/// The number of samples in each second at a steady rate.
+const SAMPLES_PER_SECOND: usize = 200;
 const MEAN_GAP_MAX: usize = 1_000;
 /// A gap ends after this time, so that the few requests after a burst are not skipped.
 const GAP_TIME_MAX: Duration = Duration::from_secs(1);
@@ -40,15 +38,36 @@ pub struct Sampler(Mutex<Samples>);
 
 #[derive(Default)]
 struct Samples {
-    /// The current second since 1970, and the number of its samples.
-    second: (u64, usize),
+    rate: Rate,
     keys: BusyKeys,
     traffic: Traffic,
+}
+
+/// The requests of the current and the previous second.
+#[derive(Default)]
+struct Rate {
+    /// The current second since 1970.
+    second: u64,
+    current: usize,
+    previous: usize,
+}
+
+impl Rate {
+    /// Counts requests, and returns the mean gap before the next sample.
+    fn add(&mut self, second: u64, requests: usize) -> usize {
+        if second != self.second {
+            let previous = if second == self.second + 1 { self.current } else { 0 };
+            *self = Self { second, current: 0, previous };
+        }
+        self.current = self.current.saturating_add(requests);
+        self.current.max(self.previous).div_ceil(SAMPLES_PER_SECOND).clamp(1, MEAN_GAP_MAX)
+    }
 }
 
 impl Sampler {
     /// Counts `count` requests that were answered together. `describe` is called with the increasing
     /// positions of those that are sampled, and returns `None` for a request that is not for rows.
+    #[inline]
     pub fn on_requests(
         &self,
         count: usize,
@@ -57,26 +76,39 @@ impl Sampler {
     ) {
         let none = Gap { remaining: 0, weight: 1, until: ended };
         let mut gap = GAP.get().filter(|gap| ended < gap.until).unwrap_or(none);
-        while gap.remaining < count {
-            let subject = describe(gap.remaining);
-            let mean = self.add(subject, gap.weight as u64, took);
-            // Random gaps do not fall into step with a pattern in the requests.
-            let weight = rand::random_range(1..2 * mean);
-            gap = Gap { remaining: gap.remaining + weight, weight, until: ended + GAP_TIME_MAX };
+        if gap.remaining < count {
+            gap = self.sample(gap, count, (ended, took), &mut describe);
         }
         GAP.set(Some(Gap { remaining: gap.remaining - count, ..gap }));
     }
 
-    /// Adds a sample, and returns the mean gap before the next one.
-    fn add(&self, subject: Option<Subject>, weight: u64, took: Duration) -> usize {
-        let (now, mut samples) = (since_epoch().as_secs(), self.0.lock());
-        let taken = if samples.second.0 == now { samples.second.1 + 1 } else { 1 };
-        samples.second = (now, taken);
-        if let Some(subject) = subject {
-            samples.traffic.add(now, subject.is_write, weight, took);
-            samples.keys.add(now, subject, weight);
+    /// Takes samples until a gap reaches beyond the `count` requests, and returns that gap.
+    #[cold]
+    fn sample(
+        &self,
+        mut gap: Gap,
+        count: usize,
+        (ended, took): (Instant, Duration),
+        describe: &mut dyn FnMut(usize) -> Option<Subject>,
+    ) -> Gap {
+        while gap.remaining < count {
+            let subject = describe(gap.remaining);
+            let mean = self.add(subject, gap.weight, took);
+            // Random gaps do not fall into step with a pattern in the requests.
+            let weight = rand::random_range(1..2 * mean);
+            gap = Gap { remaining: gap.remaining + weight, weight, until: ended + GAP_TIME_MAX };
         }
-        (1 + taken.saturating_sub(EXACT_SAMPLES) / SAMPLES_PER_STEP).min(MEAN_GAP_MAX)
+        gap
+    }
+
+    /// Adds a sample, and returns the mean gap before the next one.
+    fn add(&self, subject: Option<Subject>, weight: usize, took: Duration) -> usize {
+        let (now, mut samples) = (since_epoch().as_secs(), self.0.lock());
+        if let Some(subject) = subject {
+            samples.traffic.add(now, subject.is_write, weight as u64, took);
+            samples.keys.add(now, subject, weight as u64);
+        }
+        samples.rate.add(now, weight)
     }
 
     /// Returns the keys that were sampled in this minute and the previous one, in no order.
@@ -108,6 +140,14 @@ mod tests {
     fn reads_of(sampler: &Sampler, key: &str) -> u64 {
         let keys = sampler.busy_keys().into_iter();
         keys.filter(|busy| busy.key == key.as_bytes()).map(|busy| busy.reads).sum()
+    }
+
+    #[test]
+    fn the_gap_follows_the_rate_of_this_second_and_the_previous_one() {
+        let mut rate = Rate::default();
+        let seconds_and_requests = [(7, 200), (7, 39_800), (8, 1), (9, 1), (9, 1 << 30), (11, 1)];
+        let gaps = seconds_and_requests.map(|(second, requests)| rate.add(second, requests));
+        assert_eq!(gaps, [1, 200, 200, 1, MEAN_GAP_MAX, 1]);
     }
 
     #[test]

@@ -7,7 +7,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::trace::{Stages, Subject, Trace};
+use crate::stages::Stages;
+use crate::subject::Subject;
+use crate::trace::Trace;
 use crate::{micros, since_epoch};
 
 /// The number of slow requests that a node keeps.
@@ -86,9 +88,10 @@ impl SlowLog {
     }
 
     /// Records a request that has just ended.
+    #[cold]
     pub fn record(&self, source: Source, subject: Option<Subject>, took: Duration, trace: &Trace) {
         let began_at_micros = micros(since_epoch().saturating_sub(took));
-        let (stages, forward) = (trace.stages(), trace.forward());
+        let (stages, forward) = (trace.stages(took), trace.forward());
         let mut state = self.state.lock();
         let (id, length_max) = (state.next_id, state.length_max);
         state.next_id += 1;

@@ -1,98 +1,48 @@
 //! What the current request is about, and what it has waited for.
 //!
-//! A trace belongs to a task. Outside [`scope`], the functions that add to it do nothing.
-//!
-//! Every request is traced, but few traces are read. A trace therefore exists only once something
-//! is added to it, and its memory is reused by a later request.
+//! Every request is traced, but few traces are read, so adding to a trace must be very cheap. Each
+//! thread has one trace, which belongs to the request that the thread is running. A request that
+//! has to wait takes its trace along (see [`scope`]). Whatever is added outside a scope is
+//! discarded.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::pin::pin;
+use std::pin::Pin;
 use std::time::{Duration, Instant};
 
-use serde::{Deserialize, Serialize};
+use crate::stages::{Stage, Stages};
+use crate::subject::{Subject, truncated};
+use crate::waits::{Wait, Waits};
 
-use crate::micros;
-
-/// Longer keys are truncated.
-const KEY_BYTES_MAX: usize = 256;
 /// The length of the start of a forwarded request, by which two nodes recognize it.
 const FINGERPRINT_BYTES: usize = 128;
-/// The number of finished traces that a thread keeps for reuse.
-const SPARE_TRACES_MAX: usize = 256;
-
-tokio::task_local! {
-    // Tokio swaps this value twice in every poll, so it must be small.
-    static CURRENT: RefCell<Option<Box<Trace>>>;
-}
 
 thread_local! {
-    #[expect(clippy::vec_box, reason = "the boxes are what is reused")]
-    static SPARE: RefCell<Vec<Box<Trace>>> = const { RefCell::new(Vec::new()) };
-}
-
-static EMPTY: Trace = Trace::new();
-
-/// Something that a request can wait for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stage {
-    /// A place in the shard's log, or a thread that takes the outcome.
-    Queue,
-    /// The leader's write to its log.
-    Fsync,
-    /// A majority of the shard's replicas.
-    Replication,
-    /// The application of the log entry to the rows.
-    Apply,
-    /// Rows that were not cached.
-    Read,
-    /// A method of a service, including its commit.
-    Service,
-    /// The node to which the request was forwarded.
-    Forward,
-    /// A shard that had no leader, or was being split.
-    Retry,
-}
-
-/// The microseconds that a request spent in each stage.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stages([u64; 8]);
-
-/// The table or service that a request is for, and its first key.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Subject {
-    /// The name of the table or service.
-    pub table: String,
-    /// The first 256 bytes of the key; `None` for a request without a key, such as a scan.
-    pub key: Option<Vec<u8>>,
-    /// Whether the request is a write.
-    pub is_write: bool,
+    static CURRENT: RefCell<Trace> = const { RefCell::new(Trace::EMPTY) };
 }
 
 /// The record of one request.
 #[derive(Debug)]
 pub struct Trace {
-    /// Unless `is_named` is set, this only holds the buffers of an earlier request.
-    subject: Subject,
-    is_named: bool,
+    /// The name of the table, followed by the key. The next request reuses the buffer.
+    names: Vec<u8>,
+    /// How to read `names`; `None` if the request has no subject.
+    naming: Option<Naming>,
     /// Whether the client asked to wait, as with `BLPOP`. Such a request is not slow.
     pub has_blocked: bool,
-    earlier: Stages,
-    /// The latest wait, which a longer concurrent one can still replace.
-    latest: Option<Wait>,
-    /// The duration and the fingerprint of the slowest forwarded request.
-    forward: Option<(Duration, u64)>,
+    waits: Option<Waits>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Wait {
-    began: Instant,
-    ended: Instant,
-    stages: Stages,
+struct Naming {
+    table_bytes: usize,
+    has_key: bool,
+    is_write: bool,
 }
 
 /// A wait in progress. It is recorded when it is dropped, even if the request was canceled.
+#[derive(Debug)]
 #[must_use = "the wait ends when this is dropped"]
 pub struct Waiting {
     stage: Stage,
@@ -100,32 +50,39 @@ pub struct Waiting {
     fingerprint: Option<u64>,
 }
 
-/// Runs a future with a trace of its own, which it can [`finish`].
-pub fn scope<F: Future>(future: F) -> impl Future<Output = F::Output> {
-    CURRENT.scope(RefCell::default(), future)
+/// Runs a future with a trace of its own. Call [`finish`] within the future, or directly after it
+/// has completed. Scopes cannot be nested: the inner one discards the trace of the outer one.
+pub fn scope<F: Future + Unpin>(mut future: F) -> impl Future<Output = F::Output> {
+    let mut suspended = None;
+    poll_fn(move |context| {
+        change(|trace| trace.resume(&mut suspended));
+        let polled = Pin::new(&mut future).poll(context);
+        if polled.is_pending() {
+            change(|trace| trace.suspend(&mut suspended));
+        }
+        polled
+    })
 }
 
 /// Passes the current trace to `read`, and begins a new one.
 #[inline]
 pub fn finish(read: impl FnOnce(&Trace)) {
-    let trace = CURRENT.try_with(RefCell::take).ok().flatten();
-    read(trace.as_deref().unwrap_or(&EMPTY));
-    if let Some(mut trace) = trace {
+    change(|trace| {
+        read(trace);
         trace.clear();
-        SPARE.with_borrow_mut(|spare| {
-            if spare.len() < SPARE_TRACES_MAX {
-                spare.push(trace);
-            }
-        });
-    }
+    });
 }
 
 /// Names the subject of the current request, unless it has one.
+#[inline]
 pub fn name(table: &str, key: Option<&[u8]>, is_write: bool) {
     change(|trace| {
-        if !trace.is_named {
-            trace.subject.set(table, key, is_write);
-            trace.is_named = true;
+        if trace.naming.is_none() {
+            trace.names.clear();
+            trace.names.extend_from_slice(table.as_bytes());
+            trace.names.extend_from_slice(truncated(key.unwrap_or_default()));
+            let (table_bytes, has_key) = (table.len(), key.is_some());
+            trace.naming = Some(Naming { table_bytes, has_key, is_write });
         }
     });
 }
@@ -140,19 +97,6 @@ pub fn wait(stage: Stage) -> Waiting {
     Waiting { stage, began: Instant::now(), fingerprint: None }
 }
 
-/// Runs a future as a wait in one stage. A future that is ready at once does not read the clock.
-pub async fn wait_for<F: Future>(stage: Stage, future: F) -> F::Output {
-    let (mut future, mut waiting) = (pin!(future), None);
-    poll_fn(|context| {
-        let polled = future.as_mut().poll(context);
-        if polled.is_pending() {
-            waiting.get_or_insert_with(|| wait(stage));
-        }
-        polled
-    })
-    .await
-}
-
 /// Begins a wait for the node to which an encoded request is forwarded.
 pub fn wait_for_peer(request: &[u8]) -> Waiting {
     Waiting {
@@ -162,9 +106,14 @@ pub fn wait_for_peer(request: &[u8]) -> Waiting {
     }
 }
 
-/// Records a wait that ends now. The time that `known` does not account for is in the stage `rest`.
-pub fn on_waited(began: Instant, known: Stages, rest: Stage) {
-    change(|trace| trace.add(began..Instant::now(), known, rest));
+/// Records a wait that was timed elsewhere.
+pub fn on_waited(wait: &Wait) {
+    change(|trace| trace.waits.get_or_insert_default().add(wait));
+}
+
+/// Records a wait that was not timed. It gets all the time that other waits do not account for.
+pub fn on_waited_untimed(stage: Stage) {
+    change(|trace| trace.waits.get_or_insert_default().untimed = Some(stage));
 }
 
 /// Returns a number that both nodes compute from an encoded forwarded request.
@@ -175,172 +124,92 @@ pub fn fingerprint(request: &[u8]) -> u64 {
     hasher.finish()
 }
 
+#[inline]
 fn change(change: impl FnOnce(&mut Trace)) {
-    let begin = || SPARE.with_borrow_mut(Vec::pop).unwrap_or_else(|| Box::new(Trace::new()));
-    let _ = CURRENT.try_with(|trace| change(trace.borrow_mut().get_or_insert_with(begin)));
+    // A future can be dropped while its thread is exiting.
+    let _ = CURRENT.try_with(|trace| change(&mut trace.borrow_mut()));
 }
 
 impl Trace {
-    const fn new() -> Self {
-        Self {
-            subject: Subject::EMPTY,
-            is_named: false,
-            has_blocked: false,
-            earlier: Stages::NONE,
-            latest: None,
-            forward: None,
+    const EMPTY: Self = Self { names: Vec::new(), naming: None, has_blocked: false, waits: None };
+
+    #[inline]
+    const fn clear(&mut self) {
+        let Self { names: _, naming, has_blocked, waits } = self;
+        (*naming, *has_blocked) = (None, false);
+        *waits = None;
+    }
+
+    #[inline]
+    fn resume(&mut self, suspended: &mut Option<Self>) {
+        match suspended.take() {
+            Some(trace) => *self = trace,
+            None => self.clear(),
         }
     }
 
     #[inline]
-    fn clear(&mut self) {
-        let Self { subject: _, is_named, has_blocked, earlier, latest, forward } = self;
-        (*is_named, *has_blocked) = (false, false);
-        (*earlier, *latest, *forward) = (Stages::NONE, None, None);
+    fn suspend(&mut self, suspended: &mut Option<Self>) {
+        if self.has_subject() || self.has_blocked || self.waits.is_some() {
+            *suspended = Some(std::mem::replace(self, Self::EMPTY));
+        }
+    }
+
+    /// Whether the request has named a subject.
+    #[inline]
+    #[must_use]
+    pub const fn has_subject(&self) -> bool {
+        self.naming.is_some()
     }
 
     /// Returns the subject that was named first.
     #[must_use]
-    pub fn subject(&self) -> Option<&Subject> {
-        self.is_named.then_some(&self.subject)
+    pub fn subject(&self) -> Option<Subject> {
+        let Naming { table_bytes, has_key, is_write } = self.naming?;
+        let (table, key) = self.names.split_at_checked(table_bytes)?;
+        Some(Subject::new(str::from_utf8(table).ok()?, has_key.then_some(key), is_write))
     }
 
-    /// Returns the time in each stage. Of concurrent waits, only the longest counts.
+    /// Returns the time in each stage, given the duration of the request.
     #[must_use]
-    pub fn stages(&self) -> Stages {
-        self.latest.map_or(self.earlier, |latest| self.earlier.plus(latest.stages))
+    pub fn stages(&self, took: Duration) -> Stages {
+        self.waits.as_ref().map(|waits| waits.stages(took)).unwrap_or_default()
     }
 
     /// Returns the fingerprint of the slowest request that was forwarded to another node.
     #[must_use]
     pub fn forward(&self) -> Option<u64> {
-        self.forward.map(|(_, fingerprint)| fingerprint)
-    }
-
-    fn add(&mut self, time: std::ops::Range<Instant>, known: Stages, rest: Stage) {
-        let (began, ended) = (time.start, time.end);
-        let unknown = (ended - began).saturating_sub(Duration::from_micros(known.total()));
-        match self.latest {
-            Some(latest) if began >= latest.ended => self.earlier = self.stages(),
-            Some(latest) if ended - began <= latest.ended - latest.began => return,
-            // A wait can enclose several earlier ones.
-            Some(latest) => self.earlier = self.earlier.without(latest.began - began),
-            None => {}
-        }
-        self.latest = Some(Wait { began, ended, stages: known.with(rest, unknown) });
+        self.waits.as_ref()?.forward.map(|(_, fingerprint)| fingerprint)
     }
 }
 
 impl Drop for Waiting {
     fn drop(&mut self) {
+        let (began, ended) = (self.began, Instant::now());
+        let took = ended - began;
         change(|trace| {
-            let ended = Instant::now();
-            trace.add(self.began..ended, Stages::default(), self.stage);
-            trace.forward = trace.forward.max(self.fingerprint.map(|it| (ended - self.began, it)));
+            let waits = trace.waits.get_or_insert_default();
+            waits.add(&Wait { began, ended, stages: Stages::default().with(self.stage, took) });
+            waits.forward = waits.forward.max(self.fingerprint.map(|it| (took, it)));
         });
-    }
-}
-
-impl Subject {
-    /// The subject of a read that names no table and no key.
-    pub const EMPTY: Self = Self { table: String::new(), key: None, is_write: false };
-
-    /// Creates a subject, and truncates a long key.
-    #[must_use]
-    pub fn new(table: &str, key: Option<&[u8]>, is_write: bool) -> Self {
-        let mut subject = Self::EMPTY;
-        subject.set(table, key, is_write);
-        subject
-    }
-
-    /// Replaces the contents, and reuses their memory.
-    fn set(&mut self, table: &str, key: Option<&[u8]>, is_write: bool) {
-        table.clone_into(&mut self.table);
-        match key.map(|key| key.get(..KEY_BYTES_MAX).unwrap_or(key)) {
-            Some(key) => key.clone_into(self.key.get_or_insert_default()),
-            None => self.key = None,
-        }
-        self.is_write = is_write;
-    }
-}
-
-impl Stages {
-    const NONE: Self = Self([0; 8]);
-
-    /// Returns the microseconds in one stage.
-    #[must_use]
-    pub fn micros(&self, stage: Stage) -> u64 {
-        self.0.get(stage as usize).copied().unwrap_or_default()
-    }
-
-    /// Returns the microseconds in all stages.
-    #[must_use]
-    pub fn total(&self) -> u64 {
-        self.0.iter().fold(0, |total, micros| total.saturating_add(*micros))
-    }
-
-    /// Adds time to a stage.
-    #[must_use]
-    pub fn with(mut self, stage: Stage, time: Duration) -> Self {
-        if let Some(total) = self.0.get_mut(stage as usize) {
-            *total = total.saturating_add(micros(time));
-        }
-        self
-    }
-
-    /// Replaces the time that a forwarded request spent on the other node with its stages there.
-    #[must_use]
-    pub fn with_remote(mut self, remote: Self) -> Self {
-        let Some(forward) = self.0.get_mut(Stage::Forward as usize) else { return self };
-        let Some(rest) = forward.checked_sub(remote.total()) else { return self };
-        *forward = rest;
-        self.plus(remote)
-    }
-
-    fn plus(mut self, other: Self) -> Self {
-        self.0.iter_mut().zip(other.0).for_each(|(own, more)| *own = own.saturating_add(more));
-        self
-    }
-
-    /// Removes up to `time` from the stages.
-    fn without(mut self, time: Duration) -> Self {
-        let mut left = micros(time);
-        for own in &mut self.0 {
-            let taken = left.min(*own);
-            (*own, left) = (*own - taken, left - taken);
-        }
-        self
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::pin::pin;
+
+    use tokio::task::yield_now;
+
     use super::*;
 
     const MILLISECOND: Duration = Duration::from_millis(1);
-
-    #[test]
-    fn consecutive_waits_add_up_and_of_concurrent_ones_the_longest_counts() {
-        use Stage::{Fsync, Read, Retry, Service};
-        let start = Instant::now();
-        for (waits, expected) in [
-            (&[(0, 5, Retry), (5, 8, Read), (9, 10, Read)][..], [5, 4, 0, 0]),
-            (&[(0, 3, Read), (1, 9, Fsync), (4, 9, Read)], [0, 0, 8, 0]),
-            (&[(1, 3, Read), (4, 6, Read), (0, 9, Service)], [0, 0, 0, 9]),
-        ] {
-            let mut trace = Trace::new();
-            for (began, ended, stage) in waits {
-                let time = start + MILLISECOND * *began..start + MILLISECOND * *ended;
-                trace.add(time, Stages::default(), *stage);
-            }
-            let found = [Retry, Read, Fsync, Service].map(|it| trace.stages().micros(it) / 1_000);
-            assert_eq!(found, expected, "{waits:?}");
-        }
-    }
+    const LONG: Duration = Duration::from_secs(3_600);
 
     #[tokio::test]
-    async fn a_reused_trace_keeps_nothing_of_its_earlier_request() {
-        scope(async {
+    async fn a_trace_keeps_nothing_of_an_earlier_request_or_of_code_outside_its_scope() {
+        name("outside", None, false);
+        scope(pin!(async {
             name("first", Some(b"a long key"), true);
             name("ignored", None, false);
             on_blocked();
@@ -349,46 +218,54 @@ mod tests {
             drop(waiting);
             drop(wait(Stage::Read));
             finish(|trace| {
-                assert_eq!(
-                    trace.subject(),
-                    Some(&Subject::new("first", Some(b"a long key"), true))
-                );
-                assert!(trace.stages().micros(Stage::Forward) >= 1_000);
+                assert_eq!(trace.subject(), Some(Subject::new("first", Some(b"a long key"), true)));
+                assert!(trace.stages(LONG).micros(Stage::Forward) >= 1_000);
                 assert!(trace.has_blocked && trace.forward().is_some());
             });
-            for key in [Some(&b"key"[..]), None] {
+            for key in [Some(&b"key"[..]), Some(b""), None] {
                 name("next", key, false);
-                wait_for(Stage::Read, async {}).await;
                 finish(|trace| {
-                    assert_eq!(trace.subject(), Some(&Subject::new("next", key, false)));
-                    assert_eq!((trace.stages(), trace.forward()), (Stages::NONE, None));
+                    assert_eq!(trace.subject(), Some(Subject::new("next", key, false)));
+                    assert_eq!((trace.stages(LONG), trace.forward()), (Stages::default(), None));
                     assert!(!trace.has_blocked);
                 });
             }
             on_blocked();
             finish(|trace| assert_eq!(trace.subject(), None));
-        })
+        }))
         .await;
     }
 
     #[tokio::test]
-    async fn a_future_that_is_not_ready_is_timed_even_if_it_is_canceled() {
-        scope(async {
-            let mut waiting = Box::pin(wait_for(Stage::Replication, std::future::pending::<()>()));
-            poll_fn(|context| std::task::Poll::Ready(waiting.as_mut().poll(context).is_pending()))
-                .await;
-            tokio::time::sleep(MILLISECOND).await;
-            drop(waiting);
-            finish(|trace| assert!(trace.stages().micros(Stage::Replication) >= 1_000));
-        })
-        .await;
-    }
-
-    #[test]
-    fn the_stages_on_another_node_replace_part_of_the_wait_for_it() {
-        let of = |stage, millis| Stages::default().with(stage, MILLISECOND * millis);
-        let joined = of(Stage::Forward, 10).with_remote(of(Stage::Fsync, 8));
-        assert_eq!(joined, of(Stage::Forward, 2).with(Stage::Fsync, MILLISECOND * 8));
-        assert_eq!(of(Stage::Forward, 5).with_remote(of(Stage::Fsync, 8)), of(Stage::Forward, 5));
+    async fn requests_that_share_a_thread_keep_their_own_traces() {
+        let request = async |table: Option<&str>, stage: Option<Stage>| {
+            scope(pin!(async {
+                table.inspect(|table| name(table, None, false));
+                stage.inspect(|stage| on_waited_untimed(*stage));
+                for _ in 0..3 {
+                    yield_now().await;
+                }
+            }))
+            .await;
+            finish(|trace| {
+                assert_eq!(trace.subject().map(|it| it.table).as_deref(), table);
+                let expected = stage.map(|stage| Stages::default().with(stage, MILLISECOND));
+                assert_eq!(trace.stages(MILLISECOND), expected.unwrap_or_default());
+            });
+        };
+        let untraced = async {
+            for _ in 0..3 {
+                name("untraced", None, true);
+                on_waited_untimed(Stage::Retry);
+                yield_now().await;
+            }
+        };
+        tokio::join!(
+            request(Some("one"), Some(Stage::Read)),
+            request(Some("two"), None),
+            request(None, Some(Stage::Apply)),
+            untraced,
+            request(None, None),
+        );
     }
 }

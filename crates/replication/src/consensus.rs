@@ -4,9 +4,8 @@
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
-use std::time::Instant;
 
-use breccia_activity::{Stage, Stages, trace};
+use breccia_activity::{Stage, Wait, trace};
 use breccia_types::limits::PROPOSAL_BYTES_MAX;
 use breccia_types::{Command, NodeId, Outcome, ReplicaId};
 use thiserror::Error;
@@ -151,12 +150,13 @@ pub struct Proposal(ProposalState);
 
 #[derive(Debug)]
 enum ProposalState {
-    Waiting(oneshot::Receiver<ProposalReply>, Instant),
+    Waiting(oneshot::Receiver<ProposalReply>),
     Refused(Option<ProposeError>),
 }
 
-/// The outcomes of a proposal, and the time that its entry spent in each stage.
-pub(crate) type ProposalReply = (Result<Vec<Outcome>, ProposeError>, Stages);
+/// The outcomes of a proposal, and the wait for its entry if that was applied. Timing each entry
+/// instead of each proposal saves reading the clock.
+pub(crate) type ProposalReply = (Result<Vec<Outcome>, ProposeError>, Option<Wait>);
 
 impl Proposal {
     /// Creates a proposal that fails immediately with `error`.
@@ -164,16 +164,16 @@ impl Proposal {
         Self(ProposalState::Refused(Some(error)))
     }
 
-    pub(crate) fn waiting(receiver: oneshot::Receiver<ProposalReply>) -> Self {
-        Self(ProposalState::Waiting(receiver, Instant::now()))
+    pub(crate) const fn waiting(receiver: oneshot::Receiver<ProposalReply>) -> Self {
+        Self(ProposalState::Waiting(receiver))
     }
 }
 
 impl Drop for Proposal {
     fn drop(&mut self) {
         // The client gave up before the entry was committed.
-        if let ProposalState::Waiting(_, since) = self.0 {
-            trace::on_waited(since, Stages::default(), Stage::Replication);
+        if let ProposalState::Waiting(_) = self.0 {
+            trace::on_waited_untimed(Stage::Replication);
         }
     }
 }
@@ -186,12 +186,13 @@ impl Future for Proposal {
             ProposalState::Refused(error) => {
                 Poll::Ready(Err(error.take().unwrap_or(ProposeError::Unknown)))
             }
-            ProposalState::Waiting(receiver, since) => {
-                let lost = |_| (Err(ProposeError::Unknown), Stages::default());
-                let (result, stages) =
-                    ready!(Pin::new(receiver).poll(context)).unwrap_or_else(lost);
-                let rest = if result.is_ok() { Stage::Queue } else { Stage::Replication };
-                trace::on_waited(*since, stages, rest);
+            ProposalState::Waiting(receiver) => {
+                let lost = |_| (Err(ProposeError::Unknown), None);
+                let (result, wait) = ready!(Pin::new(receiver).poll(context)).unwrap_or_else(lost);
+                match &wait {
+                    Some(wait) => trace::on_waited(wait),
+                    None => trace::on_waited_untimed(Stage::Replication),
+                }
                 self.0 = ProposalState::Refused(None);
                 Poll::Ready(result)
             }
@@ -208,7 +209,7 @@ pub struct ReadBarrier(BarrierState);
 enum BarrierState {
     Passed,
     Refused(Option<ReadError>),
-    Waiting(oneshot::Receiver<Result<(), ReadError>>),
+    Waiting { receiver: oneshot::Receiver<Result<(), ReadError>>, _timed: trace::Waiting },
 }
 
 impl ReadBarrier {
@@ -223,8 +224,8 @@ impl ReadBarrier {
         Self(BarrierState::Refused(Some(error)))
     }
 
-    pub(crate) const fn waiting(receiver: oneshot::Receiver<Result<(), ReadError>>) -> Self {
-        Self(BarrierState::Waiting(receiver))
+    pub(crate) fn waiting(receiver: oneshot::Receiver<Result<(), ReadError>>) -> Self {
+        Self(BarrierState::Waiting { receiver, _timed: trace::wait(Stage::Replication) })
     }
 }
 
@@ -237,7 +238,7 @@ impl Future for ReadBarrier {
             BarrierState::Refused(error) => {
                 Poll::Ready(Err(error.take().unwrap_or(ReadError::Closed)))
             }
-            BarrierState::Waiting(receiver) => Pin::new(receiver)
+            BarrierState::Waiting { receiver, .. } => Pin::new(receiver)
                 .poll(context)
                 .map(|received| received.unwrap_or(Err(ReadError::Closed))),
         }

@@ -24,15 +24,16 @@ impl Handler for TracedRouter {
     ) -> BoxFuture<'static, Result<Bytes, Refusal>> {
         let (activity, began) = (Arc::clone(&self.activity), Instant::now());
         let responding = self.router.on_call(from, method, body.clone());
-        Box::pin(trace::scope(async move {
-            let response = responding.await;
+        Box::pin(async move {
+            let response = trace::scope(responding).await;
+            let took = began.elapsed();
             trace::finish(|trace| {
-                if activity.slow.is_slow(began.elapsed()) {
-                    activity.slow.record_forwarded(trace::fingerprint(&body), trace.stages());
+                if activity.slow.is_slow(took) {
+                    activity.slow.record_forwarded(trace::fingerprint(&body), trace.stages(took));
                 }
             });
             response
-        }))
+        })
     }
 
     fn on_open(

@@ -193,7 +193,7 @@ impl LocalExecutor {
                 reason: "the node has not compared its clock with the other nodes yet".to_owned(),
             });
         }
-        let passed = trace::wait_for(Stage::Replication, found.group.read_barrier_in(mode)).await;
+        let passed = found.group.read_barrier_in(mode).await;
         let is_closing = self.health.is_closing();
         match (passed, wanted) {
             (Ok(()), _) => Ok(found),

@@ -116,7 +116,7 @@ impl Front {
     ) -> BoxFuture<'static, ()> {
         let now = self.node.clock().now();
         let registration = self.shared.clients.register(addresses, now, stop.child_token());
-        Box::pin(trace::scope(Connection::new(self.clone(), stream, registration).run()))
+        Box::pin(trace::scope(Box::pin(Connection::new(self.clone(), stream, registration).run())))
     }
 
     /// The node's support for everything beyond the strings of database 0.

@@ -154,10 +154,11 @@ impl Replica {
             state.position = position;
             state.applied_at = now;
             state.raft.on_applied(last.index);
-            state.take_proposed(last, now)
+            (state.take_proposed(last, now), now)
         });
         // Reply outside the lock, because each reply wakes a task.
-        reply_to_proposals(waiting.unwrap_or_default(), with_outcomes(ids, outcomes));
+        let (waiting, now) = waiting.unwrap_or_default();
+        reply_to_proposals(waiting, with_outcomes(ids, outcomes), now);
         Ok(())
     }
 }

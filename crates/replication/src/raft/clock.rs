@@ -18,3 +18,8 @@ const HEAD_START: Duration = Duration::from_secs(60);
 pub(crate) fn now() -> Moment {
     Moment::new(u64::try_from(origin().elapsed().as_micros()).unwrap_or(u64::MAX))
 }
+
+/// The instant that a moment stands for.
+pub(crate) fn instant(moment: Moment) -> std::time::Instant {
+    origin().into_std() + Duration::from_micros(moment.micros())
+}

@@ -9,6 +9,7 @@ use breccia_types::{LogIndex, ReplicaId};
 use thiserror::Error;
 
 use super::applying::on_log_error;
+use super::clock;
 use super::cut::CutError;
 use super::machine::{Position, ReplicaMachine, unreadable};
 use super::proposing::reply_to_proposals;
@@ -174,7 +175,7 @@ impl Replica {
             state.raft.on_installed(now, Some(snapshot));
             state.take_proposed(position.log_id, now)
         });
-        reply_to_proposals(waiting.unwrap_or_default(), Vec::new());
+        reply_to_proposals(waiting.unwrap_or_default(), Vec::new(), clock::now());
         Ok(())
     }
 }

@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use breccia_activity::Stages;
+use breccia_activity::Wait;
+use breccia_raft::Moment;
 use breccia_types::limits::{
     ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX, PROPOSAL_BYTES_MAX, PROPOSAL_BYTES_WAITING_MAX,
     PROPOSALS_WAITING_MAX,
@@ -13,6 +14,7 @@ use breccia_types::{Command, Outcome};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use super::clock;
 use crate::consensus::{Proposal, ProposalReply, ProposeError};
 
 /// The bytes of commands that are queued or being replicated, across all shards of the node.
@@ -53,6 +55,8 @@ struct QueueState {
     waiting: VecDeque<QueuedProposal>,
     /// The total number of commands in `waiting`.
     commands: usize,
+    /// When the queue was last empty.
+    since: Moment,
     is_closed: bool,
 }
 
@@ -69,6 +73,8 @@ type OutcomeSender = oneshot::Sender<ProposalReply>;
 pub(crate) struct PendingReplies {
     /// The number of commands in each proposal, and its channel.
     proposals: Vec<(usize, OutcomeSender)>,
+    /// None of the proposals was queued before this time.
+    pub(crate) queued_since: Moment,
     _charge: BudgetCharge,
 }
 
@@ -94,6 +100,9 @@ impl ProposalQueue {
         if !has_room || !self.budget.take(bytes) {
             return Proposal::refused(ProposeError::Busy);
         }
+        if state.waiting.is_empty() {
+            state.since = clock::now();
+        }
         state.commands += commands.len();
         state.waiting.push_back(QueuedProposal { commands, reply });
         Proposal::waiting(receiver)
@@ -102,14 +111,17 @@ impl ProposalQueue {
     /// Takes the commands for the next entry, if any are queued: whole proposals, in order. Their
     /// bytes count against the budget until the replies are sent.
     pub(crate) fn take_entry(&self) -> Option<(Vec<Command>, PendingReplies)> {
-        let (taken, bytes) = self.state.lock().take_entry();
+        let mut state = self.state.lock();
+        let ((taken, bytes), queued_since) = (state.take_entry(), state.since);
+        drop(state);
         let (mut all, mut proposals) = (Vec::new(), Vec::with_capacity(taken.len()));
         for QueuedProposal { commands, reply } in taken {
             proposals.push((commands.len(), reply));
             all.extend(commands);
         }
         let charge = BudgetCharge { budget: Arc::clone(&self.budget), bytes };
-        (!proposals.is_empty()).then_some((all, PendingReplies { proposals, _charge: charge }))
+        let replies = PendingReplies { proposals, queued_since, _charge: charge };
+        (replies.proposals() > 0).then_some((all, replies))
     }
 
     /// Fails all queued proposals with `error`.
@@ -158,11 +170,11 @@ impl PendingReplies {
 
     /// Sends each proposal its outcomes, or sends the error to all of them.
     pub(crate) fn send(self, result: Result<Vec<Outcome>, ProposeError>) {
-        self.send_timed(result, Stages::default());
+        self.send_timed(result, None);
     }
 
-    /// Like [`PendingReplies::send`], with the time that the entry spent in each stage.
-    pub(crate) fn send_timed(self, result: Result<Vec<Outcome>, ProposeError>, stages: Stages) {
+    /// Like [`PendingReplies::send`], with the wait for the entry.
+    pub(crate) fn send_timed(self, result: Result<Vec<Outcome>, ProposeError>, wait: Option<Wait>) {
         let mut outcomes = result.map(Vec::into_iter);
         for (commands, reply) in self.proposals {
             let answer = match &mut outcomes {
@@ -170,7 +182,7 @@ impl PendingReplies {
                 Err(error) => Err(error.clone()),
             };
             // The client may have stopped waiting.
-            let _ = reply.send((answer, stages));
+            let _ = reply.send((answer, wait));
         }
     }
 }

@@ -13,7 +13,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use breccia_activity::{Stage, Stages};
+use breccia_activity::{Stage, Stages, Wait};
 use breccia_raft::{LogId, Moment, Role};
 use breccia_types::{Command, Outcome};
 
@@ -43,14 +43,16 @@ pub(crate) struct ProposedEntry {
 
 impl ProposedEntry {
     /// The time that the entry has spent in each stage, given that it was applied at `now`.
-    fn stages(&self, now: Moment) -> Stages {
+    fn wait(&self, now: Moment) -> Wait {
         let committed = self.committed_at.unwrap_or(now);
         // The followers can commit an entry before the leader has synced it.
         let durable = self.durable_at.map_or(committed, |durable| durable.min(committed));
-        Stages::default()
+        let stages = Stages::default()
+            .with(Stage::Queue, self.since.since(self.replies.queued_since))
             .with(Stage::Fsync, durable.since(self.since))
             .with(Stage::Replication, committed.since(durable))
-            .with(Stage::Apply, now.since(committed))
+            .with(Stage::Apply, now.since(committed));
+        Wait { began: clock::instant(self.since), ended: clock::instant(now), stages }
     }
 }
 
@@ -228,10 +230,10 @@ impl ReplicaState {
 pub(crate) fn reply_to_proposals(
     proposed: Vec<ProposedEntry>,
     mut applied: Vec<(LogId, Vec<Outcome>)>,
+    now: Moment,
 ) {
-    let now = clock::now();
     for entry in proposed {
-        let (stages, ProposedEntry { id, replies, .. }) = (entry.stages(now), entry);
+        let (wait, ProposedEntry { id, replies, .. }) = (entry.wait(now), entry);
         let found = applied.binary_search_by_key(&id.index, |(applied, _)| applied.index);
         let found = found.ok().and_then(|at| applied.get_mut(at));
         let result = match found {
@@ -241,6 +243,6 @@ pub(crate) fn reply_to_proposals(
             // A snapshot covers this index, so it is unknown which entry was applied there.
             None => Err(ProposeError::Unknown),
         };
-        replies.send_timed(result, stages);
+        replies.send_timed(result, Some(wait));
     }
 }

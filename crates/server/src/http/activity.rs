@@ -26,20 +26,23 @@ pub(super) fn record(
     (ended, took): (Instant, Duration),
     trace: &Trace,
 ) {
-    let (subject, activity) = (trace.subject(), app.node.activity());
-    if subject.is_none() && !QUERIES.contains(&operation) {
+    if !trace.has_subject() && !QUERIES.contains(&operation) {
         return;
     }
-    activity
-        .sampler
-        .on_requests(1, (ended, took), |_| Some(subject.cloned().unwrap_or(Subject::EMPTY)));
+    let activity = app.node.activity();
+    let describe = |_| Some(trace.subject().unwrap_or(Subject::EMPTY));
+    activity.sampler.on_requests(1, (ended, took), describe);
     if activity.slow.is_slow(took) {
-        let source = Source {
-            protocol: protocol.to_owned(),
-            operation: operation.to_owned(),
-            commands: 1,
-            client: client.map(|address| address.to_string()).unwrap_or_default(),
-        };
-        activity.slow.record(source, subject.cloned(), took, trace);
+        activity.slow.record(source(protocol, operation, client), trace.subject(), took, trace);
+    }
+}
+
+#[cold]
+fn source(protocol: &str, operation: &str, client: Option<IpAddr>) -> Source {
+    Source {
+        protocol: protocol.to_owned(),
+        operation: operation.to_owned(),
+        commands: 1,
+        client: client.map(|address| address.to_string()).unwrap_or_default(),
     }
 }

@@ -1,12 +1,9 @@
 //! The steps that every request passes through before its handler. They form one layer, because
 //! each layer allocates, and clones the layers below it, for every request.
 
-use std::pin::pin;
-
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
-use breccia_activity::trace;
 
 use super::app::App;
 use super::metrics::measure;
@@ -19,6 +16,5 @@ pub(super) async fn handle(State(app): State<App>, request: Request, next: Next)
     let admit = |request| admission::admit(app, request, next);
     let sign_in = |request| access::sign_in(app, request, admit);
     let limit = |request| deadline::enforce(request, sign_in);
-    let responding = pin!(measure(app, request, |request| rest::render_problems(request, limit)));
-    trace::scope(responding).await
+    measure(app, request, |request| rest::render_problems(request, limit)).await
 }

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::mem::take;
 use std::net::IpAddr;
+use std::pin::pin;
 use std::time::Instant;
 
 use axum::extract::{MatchedPath, Request};
@@ -139,7 +140,7 @@ pub(crate) async fn measure<F: Future<Output = Response>>(
     let client = activity::client_of(request.extensions());
     if grpc::is_grpc(request.headers()) {
         let measurement = app.metrics.start_call(request.uri().path());
-        let response = next(request).await;
+        let response = trace::scope(pin!(next(request))).await;
         measurement.finish_call(app, client, grpc_status(&response));
         return response;
     }
@@ -151,7 +152,7 @@ pub(crate) async fn measure<F: Future<Output = Response>>(
         _ => None,
     };
     let measurement = app.metrics.start(Protocol::rest, method);
-    let response = next(request).await;
+    let response = trace::scope(pin!(next(request))).await;
     measurement.finish(app, client, response.status().as_u16());
     response
 }

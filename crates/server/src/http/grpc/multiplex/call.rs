@@ -26,18 +26,10 @@ const METADATA: [&str; 3] = [CONSISTENCY_METADATA, FUTURE_VERSIONS_METADATA, REQ
 
 /// Returns the encoded response of a call.
 pub(super) async fn run(app: &App, call: v1::MultiplexedCall) -> Result<Bytes, Status> {
-    // Pinning avoids copies of this large future.
-    let running = pin!(async {
-        let measurement = app.metrics.start_call(&call.method);
-        let response = limited(app, call).await;
-        measurement.finish_call(
-            app,
-            None,
-            response.as_ref().map_or_else(Status::code, |_| Code::Ok),
-        );
-        response
-    });
-    trace::scope(running).await
+    let measurement = app.metrics.start_call(&call.method);
+    let response = trace::scope(pin!(limited(app, call))).await;
+    measurement.finish_call(app, None, response.as_ref().map_or_else(Status::code, |_| Code::Ok));
+    response
 }
 
 async fn limited(app: &App, call: v1::MultiplexedCall) -> Result<Bytes, Status> {
