@@ -152,9 +152,9 @@ bench-builds: build ## Compare this build with the binary OLD, both under load a
 	@tools/setup.sh python3-venv jq:jq
 	@$(ENV) tools/bench-builds.sh $(OLD)
 
-bench-overhead: build ## Compare the processor time per request of this build and the binary OLD
+bench-overhead: build ## Compare the processor time per request with and without statistics, or with the binary OLD
 	@tools/setup.sh python3-venv jq:jq
-	@$(ENV) tools/bench-overhead.sh $(OLD)
+	@$(ENV) tools/bench-overhead.sh
 
 bench-grpc: build ## Compare the Rust client and unary gRPC calls with the Redis protocol
 	@$(ENV) tools/bench-grpc.sh

@@ -17,6 +17,7 @@ mod subject;
 mod traffic;
 mod waits;
 
+use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};
 
 pub use busy::BusyKey;
@@ -35,6 +36,16 @@ pub struct Activity {
     pub slow: SlowLog,
     /// The busy keys, and the rates of requests.
     pub sampler: Sampler,
+}
+
+/// Whether requests are traced and counted. `tools/bench-overhead.sh` turns this off to measure what
+/// it costs, because two different builds also differ in speed by the layout of their code.
+#[inline]
+#[must_use]
+pub fn is_enabled() -> bool {
+    static IS_ENABLED: LazyLock<bool> =
+        LazyLock::new(|| std::env::var_os("BRECCIA_BENCH_WITHOUT_STATISTICS").is_none());
+    *IS_ENABLED
 }
 
 /// The time since 1970 by the system clock, as in the machine's logs.

@@ -7,10 +7,10 @@
 
 use std::cell::RefCell;
 use std::future::poll_fn;
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::pin::Pin;
 use std::time::{Duration, Instant};
 
+use crate::is_enabled;
 use crate::stages::{Stage, Stages};
 use crate::subject::{Subject, truncated};
 use crate::waits::{Wait, Waits};
@@ -46,7 +46,7 @@ struct Naming {
 #[must_use = "the wait ends when this is dropped"]
 pub struct Waiting {
     stage: Stage,
-    began: Instant,
+    began: Option<Instant>,
     fingerprint: Option<u64>,
 }
 
@@ -94,16 +94,13 @@ pub fn on_blocked() {
 
 /// Begins a wait in one stage.
 pub fn wait(stage: Stage) -> Waiting {
-    Waiting { stage, began: Instant::now(), fingerprint: None }
+    Waiting { stage, began: is_enabled().then(Instant::now), fingerprint: None }
 }
 
 /// Begins a wait for the node to which an encoded request is forwarded.
 pub fn wait_for_peer(request: &[u8]) -> Waiting {
-    Waiting {
-        stage: Stage::Forward,
-        began: Instant::now(),
-        fingerprint: Some(fingerprint(request)),
-    }
+    let began = is_enabled().then(Instant::now);
+    Waiting { stage: Stage::Forward, began, fingerprint: began.map(|_| fingerprint(request)) }
 }
 
 /// Records a wait that was timed elsewhere.
@@ -119,15 +116,16 @@ pub fn on_waited_untimed(stage: Stage) {
 /// Returns a number that both nodes compute from an encoded forwarded request.
 #[must_use]
 pub fn fingerprint(request: &[u8]) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    (request.len(), request.get(..FINGERPRINT_BYTES).unwrap_or(request)).hash(&mut hasher);
-    hasher.finish()
+    let start = request.get(..FINGERPRINT_BYTES).unwrap_or(request);
+    (request.len() as u64) << u32::BITS | u64::from(crc32c::crc32c(start))
 }
 
 #[inline]
 fn change(change: impl FnOnce(&mut Trace)) {
-    // A future can be dropped while its thread is exiting.
-    let _ = CURRENT.try_with(|trace| change(&mut trace.borrow_mut()));
+    if is_enabled() {
+        // A future can be dropped while its thread is exiting.
+        let _ = CURRENT.try_with(|trace| change(&mut trace.borrow_mut()));
+    }
 }
 
 impl Trace {
@@ -185,7 +183,8 @@ impl Trace {
 
 impl Drop for Waiting {
     fn drop(&mut self) {
-        let (began, ended) = (self.began, Instant::now());
+        let Some(began) = self.began else { return };
+        let ended = Instant::now();
         let took = ended - began;
         change(|trace| {
             let waits = trace.waits.get_or_insert_default();

@@ -22,6 +22,9 @@ impl Handler for TracedRouter {
         method: Method,
         body: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, Refusal>> {
+        if !breccia_activity::is_enabled() {
+            return self.router.on_call(from, method, body);
+        }
         let (activity, began) = (Arc::clone(&self.activity), Instant::now());
         let responding = self.router.on_call(from, method, body.clone());
         Box::pin(async move {

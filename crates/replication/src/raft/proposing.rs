@@ -233,7 +233,8 @@ pub(crate) fn reply_to_proposals(
     now: Moment,
 ) {
     for entry in proposed {
-        let (wait, ProposedEntry { id, replies, .. }) = (entry.wait(now), entry);
+        let wait = breccia_activity::is_enabled().then(|| entry.wait(now));
+        let ProposedEntry { id, replies, .. } = entry;
         let found = applied.binary_search_by_key(&id.index, |(applied, _)| applied.index);
         let found = found.ok().and_then(|at| applied.get_mut(at));
         let result = match found {
@@ -243,6 +244,6 @@ pub(crate) fn reply_to_proposals(
             // A snapshot covers this index, so it is unknown which entry was applied there.
             None => Err(ProposeError::Unknown),
         };
-        replies.send_timed(result, Some(wait));
+        replies.send_timed(result, wait);
     }
 }
