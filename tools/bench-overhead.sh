@@ -32,7 +32,7 @@ load() { # SIDE PROTOCOL WORKLOAD PIPELINE OPTION...
   local target=$((port[$1] + 1))
   [ "$2" != resp ] || target=$((port[$1] + 4))
   taskset -c 1 "${binary[new]}" bench --target "$2://127.0.0.1:$target" --workload "$3" --pipeline "$4" \
-    --connections 50 --distribution uniform --warmup 0 --seconds 2 --json "${@:5}"
+    --connections 50 --distribution uniform --warmup 0 --seconds 3 --json "${@:5}"
 }
 
 measure() { # SIDE PROTOCOL WORKLOAD PIPELINE

@@ -1,6 +1,6 @@
 //! Samples requests, so that counting them costs almost nothing under load.
 //!
-//! Up to 200 requests a second are all counted. At higher rates, the gaps between samples grow
+//! Up to 100 requests a second are all counted. At higher rates, the gaps between samples grow
 //! with the rate, to a thousand requests on average. Each sample stands for the gap before it.
 
 use std::cell::Cell;
@@ -14,7 +14,7 @@ use crate::subject::Subject;
 use crate::traffic::{Period, Span, Traffic};
 
 /// The number of samples in each second at a steady rate.
-const SAMPLES_PER_SECOND: usize = 200;
+const SAMPLES_PER_SECOND: usize = 100;
 const MEAN_GAP_MAX: usize = 1_000;
 /// A gap ends after this time, so that the few requests after a burst are not skipped.
 const GAP_TIME_MAX: Duration = Duration::from_secs(1);
@@ -145,9 +145,9 @@ mod tests {
     #[test]
     fn the_gap_follows_the_rate_of_this_second_and_the_previous_one() {
         let mut rate = Rate::default();
-        let seconds_and_requests = [(7, 200), (7, 39_800), (8, 1), (9, 1), (9, 1 << 30), (11, 1)];
+        let seconds_and_requests = [(7, 100), (7, 39_900), (8, 1), (9, 1), (9, 1 << 30), (11, 1)];
         let gaps = seconds_and_requests.map(|(second, requests)| rate.add(second, requests));
-        assert_eq!(gaps, [1, 200, 200, 1, MEAN_GAP_MAX, 1]);
+        assert_eq!(gaps, [1, 400, 400, 1, MEAN_GAP_MAX, 1]);
     }
 
     #[test]

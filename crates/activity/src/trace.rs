@@ -78,10 +78,12 @@ pub fn finish(read: impl FnOnce(&Trace)) {
 pub fn name(table: &str, key: Option<&[u8]>, is_write: bool) {
     change(|trace| {
         if trace.naming.is_none() {
-            trace.names.clear();
-            trace.names.extend_from_slice(table.as_bytes());
-            trace.names.extend_from_slice(truncated(key.unwrap_or_default()));
             let (table_bytes, has_key) = (table.len(), key.is_some());
+            let key = truncated(key.unwrap_or_default());
+            trace.names.clear();
+            trace.names.reserve(table_bytes + key.len());
+            trace.names.extend_from_slice(table.as_bytes());
+            trace.names.extend_from_slice(key);
             trace.naming = Some(Naming { table_bytes, has_key, is_write });
         }
     });
