@@ -43,6 +43,12 @@ impl Expiries {
         self.bytes_by_bucket.range(..bucket).map(|(_, bytes)| bytes).sum()
     }
 
+    /// Keeps only the buckets that have expired.
+    pub(super) fn only_expired(mut self, now: Timestamp) -> Self {
+        self.bytes_by_bucket.split_off(&now.as_micros().div_euclid(BUCKET_MICROS));
+        self
+    }
+
     /// Forgets what has expired, because a compaction is about to drop it.
     pub(super) fn forget_expired(&mut self, now: Timestamp) {
         let bucket = now.as_micros().div_euclid(BUCKET_MICROS);
@@ -145,6 +151,8 @@ mod tests {
         expiries.note(minute(2), 5);
         assert_eq!(expiries.expired_bytes(minute(1)), 0);
         assert_eq!(expiries.expired_bytes(minute(2)), 10);
+        let copy = Expiries { bytes_by_bucket: expiries.bytes_by_bucket.clone() };
+        assert_eq!(copy.only_expired(minute(2)).expired_bytes(minute(9)), 10);
         expiries.forget_expired(minute(2));
         assert_eq!(expiries.expired_bytes(minute(9)), 5);
     }

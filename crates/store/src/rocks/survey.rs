@@ -1,8 +1,10 @@
 //! Estimates when the rows of a shard expire, from a sample of them.
 
+use breccia_types::TableId;
+
 use crate::engine::{Bounds, Cursor};
 use crate::error::StoreError;
-use crate::row;
+use crate::{key, row};
 
 use super::reclaim::Expiries;
 use super::shard::RocksShard;
@@ -26,7 +28,10 @@ pub(super) fn survey(shard: &RocksShard) -> Result<Expiries, StoreError> {
         {
             let bytes = (key.len() + stored.len()) as u64;
             sampled += bytes;
-            if let Ok(head) = row::decode_head(stored) {
+            // The shard's own records are not rows, and compactions never drop them.
+            if key::table_of(key) != Some(TableId::default())
+                && let Ok(head) = row::decode_head(stored)
+            {
                 expiring.extend(head.expires_at.map(|at| (at, bytes)));
             }
             rows.next();

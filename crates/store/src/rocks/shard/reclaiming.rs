@@ -123,10 +123,12 @@ impl RocksShard {
     pub(super) fn compact_in_steps(&self, range: &Bounds) {
         // Reset first, so that deletions made during the compaction count toward the next one.
         self.deleted.lock().forget(range);
+        let (horizon, mut may_overlap) = (self.obsolete.horizon.get(), false);
         if *range == Bounds::all() {
+            may_overlap = self.is_any_compaction_running();
             self.has_deletions.store(false, Ordering::Relaxed);
             self.hidden.lock().on_compaction();
-            self.expiries.lock().forget_expired(self.obsolete.horizon.get());
+            self.expiries.lock().forget_expired(horizon);
         }
         let failures = flush::background_failures(&self.database);
         steps::compact(self, range);
@@ -137,7 +139,17 @@ impl RocksShard {
             self.is_surveyed.store(false, Ordering::Relaxed);
             self.is_tidy.store(false, Ordering::Relaxed);
             self.old_versions.on_failed_compaction();
+        } else if may_overlap && let Ok(found) = survey(self) {
+            // A compaction that RocksDB began before the horizon advanced keeps expired rows, and
+            // its new files were not rewritten. Count those rows again for the next check.
+            self.expiries.lock().absorb(found.only_expired(horizon));
         }
+    }
+
+    /// Whether RocksDB is compacting any shard of the node.
+    fn is_any_compaction_running(&self) -> bool {
+        let running = self.database.property_int_value("rocksdb.num-running-compactions");
+        running.ok().flatten() != Some(0)
     }
 
     /// Brings the estimates of expiring rows and old versions up to date.
