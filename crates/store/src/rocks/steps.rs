@@ -1,7 +1,8 @@
 //! Compacts a range of a shard in steps.
 //!
 //! A compaction's input files exist until it finishes. Compacting a whole shard at once would
-//! therefore double its disk space, and no space is left when compaction is needed most.
+//! therefore double its disk space, and no space is left when compaction is needed most. A flush or
+//! a scan that is running when a step ends keeps that step's input files until it ends too.
 //!
 //! The steps cannot be compactions of consecutive key ranges. Each would flush the newest writes to
 //! a file that spans all keys, and merging that file would rewrite the whole last level every time.
