@@ -46,8 +46,8 @@ struct Naming {
 #[must_use = "the wait ends when this is dropped"]
 pub struct Waiting {
     stage: Stage,
+    /// `None` if the wait has been recorded, or if statistics are off.
     began: Option<Instant>,
-    fingerprint: Option<u64>,
 }
 
 /// Runs a future with a trace of its own. Call [`finish`] within the future, or directly after it
@@ -96,13 +96,21 @@ pub fn on_blocked() {
 
 /// Begins a wait in one stage.
 pub fn wait(stage: Stage) -> Waiting {
-    Waiting { stage, began: is_enabled().then(Instant::now), fingerprint: None }
+    Waiting { stage, began: is_enabled().then(Instant::now) }
 }
 
-/// Begins a wait for the node to which an encoded request is forwarded.
-pub fn wait_for_peer(request: &[u8]) -> Waiting {
-    let began = is_enabled().then(Instant::now);
-    Waiting { stage: Stage::Forward, began, fingerprint: began.map(|_| fingerprint(request)) }
+/// Like [`wait`], for a caller that has just read the clock.
+#[inline]
+pub const fn wait_from(stage: Stage, now: Instant) -> Waiting {
+    Waiting { stage, began: Some(now) }
+}
+
+/// Records the [`fingerprint`] of a request that another node was slow to respond to.
+pub fn on_slow_forward(took: Duration, fingerprint: u64) {
+    change(|trace| {
+        let waits = trace.waits.get_or_insert_default();
+        waits.forward = waits.forward.max(Some((took, fingerprint)));
+    });
 }
 
 /// Records a wait that was timed elsewhere.
@@ -150,7 +158,7 @@ impl Trace {
 
     #[inline]
     fn suspend(&mut self, suspended: &mut Option<Self>) {
-        if self.has_subject() || self.has_blocked || self.waits.is_some() {
+        if self.has_subject() || self.has_blocked || self.has_waited() {
             *suspended = Some(std::mem::replace(self, Self::EMPTY));
         }
     }
@@ -160,6 +168,13 @@ impl Trace {
     #[must_use]
     pub const fn has_subject(&self) -> bool {
         self.naming.is_some()
+    }
+
+    /// Whether the request has waited in any stage.
+    #[inline]
+    #[must_use]
+    pub const fn has_waited(&self) -> bool {
+        self.waits.is_some()
     }
 
     /// Returns the subject that was named first.
@@ -183,16 +198,29 @@ impl Trace {
     }
 }
 
-impl Drop for Waiting {
-    fn drop(&mut self) {
-        let Some(began) = self.began else { return };
-        let ended = Instant::now();
-        let took = ended - began;
+impl Waiting {
+    /// Ends the wait, for a caller that has just read the clock.
+    #[inline]
+    pub fn end_at(mut self, now: Instant) {
+        self.record(now);
+    }
+
+    #[inline]
+    fn record(&mut self, ended: Instant) {
+        let Some(began) = self.began.take() else { return };
         change(|trace| {
-            let waits = trace.waits.get_or_insert_default();
-            waits.add(&Wait { began, ended, stages: Stages::default().with(self.stage, took) });
-            waits.forward = waits.forward.max(self.fingerprint.map(|it| (took, it)));
+            let stages = Stages::default().with(self.stage, ended - began);
+            trace.waits.get_or_insert_default().add(&Wait { began, ended, stages });
         });
+    }
+}
+
+impl Drop for Waiting {
+    #[inline]
+    fn drop(&mut self) {
+        if self.began.is_some() {
+            self.record(Instant::now());
+        }
     }
 }
 
@@ -214,9 +242,10 @@ mod tests {
             name("first", Some(b"a long key"), true);
             name("ignored", None, false);
             on_blocked();
-            let waiting = wait_for_peer(b"request");
+            let waiting = wait(Stage::Forward);
             tokio::time::sleep(MILLISECOND).await;
             drop(waiting);
+            on_slow_forward(MILLISECOND, 1);
             drop(wait(Stage::Read));
             finish(|trace| {
                 assert_eq!(trace.subject(), Some(Subject::new("first", Some(b"a long key"), true)));
@@ -228,13 +257,26 @@ mod tests {
                 finish(|trace| {
                     assert_eq!(trace.subject(), Some(Subject::new("next", key, false)));
                     assert_eq!((trace.stages(LONG), trace.forward()), (Stages::default(), None));
-                    assert!(!trace.has_blocked);
+                    assert!(!trace.has_blocked && !trace.has_waited());
                 });
             }
             on_blocked();
             finish(|trace| assert_eq!(trace.subject(), None));
         }))
         .await;
+    }
+
+    #[test]
+    fn a_wait_with_given_times_counts_once_and_the_slowest_forward_is_kept() {
+        let began = Instant::now();
+        wait_from(Stage::Forward, began).end_at(began + 7 * MILLISECOND);
+        for (millis, fingerprint) in [(2, 30), (7, 10), (5, 20)] {
+            on_slow_forward(millis * MILLISECOND, fingerprint);
+        }
+        finish(|trace| {
+            assert_eq!(trace.stages(LONG), Stages::default().with(Stage::Forward, 7 * MILLISECOND));
+            assert_eq!(trace.forward(), Some(10));
+        });
     }
 
     #[tokio::test]

@@ -28,6 +28,7 @@ pub(crate) struct Waits {
 }
 
 impl Waits {
+    #[inline]
     pub(crate) fn add(&mut self, wait: &Wait) {
         if let Some(latest) = &self.latest {
             if wait.began >= latest.ended {

@@ -1,5 +1,6 @@
 //! Forwards a request to another node, and learns about the leader from the response.
 
+use breccia_activity::{Stage, trace};
 use breccia_transport::{Call, TransportError};
 use breccia_types::{NodeId, RequestError, ShardId};
 use bytes::Bytes;
@@ -20,7 +21,8 @@ impl RouterState {
         request: &ShardRequest,
         journey: &Journey,
     ) -> AttemptResult {
-        let time_left = request.deadline.saturating_duration_since(Instant::now());
+        let began = Instant::now();
+        let time_left = request.deadline.saturating_duration_since(began);
         if time_left.is_zero() {
             return AttemptResult::Failed(RequestError::DeadlineExceeded);
         }
@@ -42,9 +44,14 @@ impl RouterState {
             body: request.body.clone(),
         };
         let call = Call { method: METHOD, body: forwarded.encode(), timeout: time_left };
-        let waiting = breccia_activity::trace::wait_for_peer(&call.body);
+        let waiting = trace::wait_from(Stage::Forward, began.into_std());
         let replied = timeout_at(request.deadline, self.transport.call(to, call)).await;
-        drop(waiting);
+        let ended = Instant::now();
+        waiting.end_at(ended.into_std());
+        // The other node keeps the stages only of slow requests, so no other needs a fingerprint.
+        if self.activity.slow.is_slow(ended - began) {
+            trace::on_slow_forward(ended - began, trace::fingerprint(&forwarded.encode()));
+        }
         let attempt = match replied {
             Err(_) => AttemptResult::Failed(RequestError::DeadlineExceeded),
             Ok(Ok(reply)) => self.on_reply(to, request, reply),
@@ -53,7 +60,7 @@ impl RouterState {
         if let AttemptResult::Answered { by, .. } = attempt
             && !request.is_stale()
         {
-            self.leaders.show(request.shard, Hint { leader: by, epoch: forwarded.epoch });
+            self.leaders.show(request.shard, Hint { leader: by, epoch: forwarded.epoch }, ended);
         }
         attempt
     }

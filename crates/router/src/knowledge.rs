@@ -51,8 +51,8 @@ impl LeaderCache {
     }
 
     /// Records that the node named in the hint has confirmed its leadership.
-    pub(crate) fn show(&self, shard: ShardId, hint: Hint) {
-        self.0.lock().insert(shard, KnownLeader { hint, shown: Some(Instant::now()) });
+    pub(crate) fn show(&self, shard: ShardId, hint: Hint, now: Instant) {
+        self.0.lock().insert(shard, KnownLeader { hint, shown: Some(now) });
     }
 
     /// Removes the shard's entry if it names `node` as the leader.

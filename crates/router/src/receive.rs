@@ -1,5 +1,8 @@
 //! Serves requests that other nodes forward to this node.
 
+use std::pin::pin;
+
+use breccia_activity::{Trace, trace};
 use breccia_transport::{Duplex, Handler, Method, Peer, Refusal};
 use breccia_types::RequestError;
 use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
@@ -28,12 +31,19 @@ impl Handler for Router {
                 let text = format!("the router does not serve method {}", method.0);
                 return Err(Refusal(text.into()));
             }
-            let mut request = ForwardedRequest::decode(body)
+            let mut request = ForwardedRequest::decode(body.clone())
                 .map_err(|error| Refusal(error.to_string().into()))?;
             if !request.visited.contains(&from.node) {
                 request.visited.push(from.node);
             }
-            Ok(router.0.answer(request).await.encode())
+            let began = Instant::now();
+            let reply = trace::scope(pin!(router.0.answer(request, began))).await;
+            trace::finish(|trace| {
+                if trace.has_waited() {
+                    router.0.record_if_slow(&body, began, trace);
+                }
+            });
+            Ok(reply.encode())
         }
         .boxed()
     }
@@ -45,9 +55,16 @@ impl Handler for Router {
 }
 
 impl RouterState {
-    async fn answer(&self, request: ForwardedRequest) -> ForwardedReply {
+    /// Keeps the stages of a slow request, which complete the sender's record of it.
+    fn record_if_slow(&self, request: &[u8], began: Instant, trace: &Trace) {
+        let took = began.elapsed();
+        if self.activity.slow.is_slow(took) {
+            self.activity.slow.record_forwarded(trace::fingerprint(request), trace.stages(took));
+        }
+    }
+
+    async fn answer(&self, request: ForwardedRequest, now: Instant) -> ForwardedReply {
         let ForwardedRequest { shard, hops_left, visited, time_left, body, .. } = request;
-        let now = Instant::now();
         let deadline = now.checked_add(time_left).unwrap_or(now + REQUEST_DEADLINE_DEFAULT);
         let request = ShardRequest::new(shard, body, deadline);
         // Requests that run locally are bounded by the log's own queue.

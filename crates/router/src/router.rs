@@ -7,6 +7,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use breccia_activity::Activity;
 use breccia_ring::{Placement, ReplicaPlace};
 use breccia_transport::Transport;
 use breccia_types::limits::FORWARD_BYTES_WAITING_MAX;
@@ -70,6 +71,7 @@ pub(crate) struct RouterState {
     pub(crate) suspects: SuspectNodes,
     pub(crate) counters: RouterCounters,
     pub(crate) draws: RandomDraws,
+    pub(crate) activity: Arc<Activity>,
     /// One permit for each byte of the requests that may be waiting for other nodes.
     waiting: Semaphore,
 }
@@ -112,6 +114,20 @@ impl Router {
         placements: PlacementWatch,
         seed: u64,
     ) -> Self {
+        Self::with_activity(node, local, transport, placements, seed, Arc::default())
+    }
+
+    /// Like [`Router::new`], but records slow forwarded requests in the node's `activity`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_activity(
+        node: NodeId,
+        local: Arc<dyn LocalShards>,
+        transport: Arc<dyn Transport>,
+        placements: PlacementWatch,
+        seed: u64,
+        activity: Arc<Activity>,
+    ) -> Self {
         Self(Arc::new(RouterState {
             node,
             local,
@@ -121,6 +137,7 @@ impl Router {
             suspects: SuspectNodes::default(),
             counters: RouterCounters::default(),
             draws: RandomDraws::new(seed),
+            activity,
             waiting: Semaphore::new(FORWARD_BYTES_WAITING_MAX),
         }))
     }
@@ -294,7 +311,7 @@ impl Router {
     /// Records that a node has itself confirmed that it leads a shard.
     pub fn on_leader(&self, shard: ShardId, leader: NodeId) {
         let epoch = self.0.placements.borrow().epoch(shard);
-        self.0.leaders.show(shard, Hint { leader, epoch });
+        self.0.leaders.show(shard, Hint { leader, epoch }, Instant::now());
     }
 
     /// Records that a node is currently unreachable.

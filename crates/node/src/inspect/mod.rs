@@ -4,7 +4,6 @@
 //! tables and keys that the caller may not see.
 
 mod access;
-pub(crate) mod forwarded;
 pub(crate) mod protocol;
 mod replicas;
 mod requests;

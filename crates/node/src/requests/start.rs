@@ -39,12 +39,13 @@ pub(crate) fn start(shared: &NodeShared, options: Options) -> Handle {
         readers: readers(options.threads),
         read_limits: ReadLimits::new(options.threads),
     };
-    let router = Router::new(
+    let router = Router::with_activity(
         shared.id,
         Arc::new(local.clone()),
         Arc::clone(&shared.transport),
         shared.view.placements(),
         rand::random(),
+        Arc::clone(&shared.activity),
     );
     let ReduceConfig { reductions, threads, fan_in } = options.reduce;
     let threads = threads.unwrap_or(options.threads);

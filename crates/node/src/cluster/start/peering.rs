@@ -18,7 +18,6 @@ use crate::cluster::membership::{self, FailureDetector};
 use crate::cluster::missed::{is_known, watch_while_alone};
 use crate::cluster::{join, members};
 use crate::config::Peering;
-use crate::inspect::forwarded::TracedRouter;
 use crate::recovery::bans;
 use crate::redis::messenger::{METHOD as HUB, Messenger};
 use crate::requests;
@@ -46,14 +45,9 @@ impl Starting {
         let Options { discovery, is_secured, .. } = &self.options;
         discovery.serve(tcp, Arc::clone(&control.key_issuer), self.formation.clone(), *is_secured);
         let awaits_name = !discovery.peers.is_empty();
-        let (router, activity) = (requests.router.clone(), Arc::clone(&shared.activity));
         let methods = MethodTable::new()
             .serve(Replicas::METHODS, Access::Members, replicas.groups.handler())?
-            .serve(
-                FORWARDED.0..=FORWARDED.0,
-                Access::Members,
-                Arc::new(TracedRouter { router, activity }),
-            )?
+            .serve(FORWARDED.0..=FORWARDED.0, Access::Members, Arc::new(requests.router.clone()))?
             .serve(REDUCE.0..=REDUCE.0, Access::Members, Arc::new(requests.reducer.clone()))?
             .serve(HUB.0..=HUB.0, Access::Members, Arc::<Messenger>::clone(&shared.messenger))?
             .serve(JOIN.0..=JOIN.0, Access::Anyone, Arc::new(control.clone()))?
