@@ -49,7 +49,7 @@ impl RouterState {
         let ended = Instant::now();
         waiting.end_at(ended.into_std());
         // The other node keeps the stages only of slow requests, so no other needs a fingerprint.
-        if self.activity.slow.is_slow(ended - began) {
+        if self.activity.get().is_some_and(|activity| activity.slow.is_slow(ended - began)) {
             trace::on_slow_forward(ended - began, trace::fingerprint(&forwarded.encode()));
         }
         let attempt = match replied {

@@ -58,8 +58,10 @@ impl RouterState {
     /// Keeps the stages of a slow request, which complete the sender's record of it.
     fn record_if_slow(&self, request: &[u8], began: Instant, trace: &Trace) {
         let took = began.elapsed();
-        if self.activity.slow.is_slow(took) {
-            self.activity.slow.record_forwarded(trace::fingerprint(request), trace.stages(took));
+        if let Some(activity) = self.activity.get()
+            && activity.slow.is_slow(took)
+        {
+            activity.slow.record_forwarded(trace::fingerprint(request), trace.stages(took));
         }
     }
 

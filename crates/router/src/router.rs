@@ -4,8 +4,8 @@ mod rounds;
 mod splits;
 
 use std::future::Future;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use breccia_activity::Activity;
 use breccia_ring::{Placement, ReplicaPlace};
@@ -71,7 +71,7 @@ pub(crate) struct RouterState {
     pub(crate) suspects: SuspectNodes,
     pub(crate) counters: RouterCounters,
     pub(crate) draws: RandomDraws,
-    pub(crate) activity: Arc<Activity>,
+    pub(crate) activity: OnceLock<Arc<Activity>>,
     /// One permit for each byte of the requests that may be waiting for other nodes.
     waiting: Semaphore,
 }
@@ -114,20 +114,6 @@ impl Router {
         placements: PlacementWatch,
         seed: u64,
     ) -> Self {
-        Self::with_activity(node, local, transport, placements, seed, Arc::default())
-    }
-
-    /// Like [`Router::new`], but records slow forwarded requests in the node's `activity`.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_activity(
-        node: NodeId,
-        local: Arc<dyn LocalShards>,
-        transport: Arc<dyn Transport>,
-        placements: PlacementWatch,
-        seed: u64,
-        activity: Arc<Activity>,
-    ) -> Self {
         Self(Arc::new(RouterState {
             node,
             local,
@@ -137,9 +123,15 @@ impl Router {
             suspects: SuspectNodes::default(),
             counters: RouterCounters::default(),
             draws: RandomDraws::new(seed),
-            activity,
+            activity: OnceLock::new(),
             waiting: Semaphore::new(FORWARD_BYTES_WAITING_MAX),
         }))
+    }
+
+    /// Records slow forwarded requests in the node's `activity`. Only the first call has an effect.
+    #[doc(hidden)]
+    pub fn record_activity_in(&self, activity: Arc<Activity>) {
+        self.0.activity.get_or_init(|| activity);
     }
 
     /// Appends commands to a shard's log, consecutively and in this order, on whichever node leads

@@ -39,14 +39,16 @@ pub(crate) fn start(shared: &NodeShared, options: Options) -> Handle {
         readers: readers(options.threads),
         read_limits: ReadLimits::new(options.threads),
     };
-    let router = Router::with_activity(
+    let router = Router::new(
         shared.id,
         Arc::new(local.clone()),
         Arc::clone(&shared.transport),
         shared.view.placements(),
         rand::random(),
-        Arc::clone(&shared.activity),
     );
+    if breccia_activity::is_enabled() {
+        router.record_activity_in(Arc::clone(&shared.activity));
+    }
     let ReduceConfig { reductions, threads, fan_in } = options.reduce;
     let threads = threads.unwrap_or(options.threads);
     let local_reducer = LocalReducer::new(local.clone(), reductions, threads);
