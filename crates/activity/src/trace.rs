@@ -50,6 +50,15 @@ pub struct Waiting {
     began: Option<Instant>,
 }
 
+/// A subject that is passed to [`name`] when this is dropped, even if the request was canceled.
+#[derive(Debug)]
+#[must_use = "the subject is named when this is dropped"]
+pub struct DeferredName<'a> {
+    table: &'a str,
+    key: Option<&'a [u8]>,
+    is_write: bool,
+}
+
 /// Runs a future with a trace of its own. Call [`finish`] within the future, or directly after it
 /// has completed. Scopes cannot be nested: the inner one discards the trace of the outer one.
 pub fn scope<F: Future + Unpin>(mut future: F) -> impl Future<Output = F::Output> {
@@ -87,6 +96,17 @@ pub fn name(table: &str, key: Option<&[u8]>, is_write: bool) {
             trace.naming = Some(Naming { table_bytes, has_key, is_write });
         }
     });
+}
+
+/// Like [`name`], but takes effect when the result is dropped. This is cheaper for a request that
+/// waits, which then needs no buffer of its own for the names.
+#[inline]
+pub const fn name_later<'a>(
+    table: &'a str,
+    key: Option<&'a [u8]>,
+    is_write: bool,
+) -> DeferredName<'a> {
+    DeferredName { table, key, is_write }
 }
 
 /// Records that the client of the current request asked to wait.
@@ -224,11 +244,19 @@ impl Drop for Waiting {
     }
 }
 
+impl Drop for DeferredName<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        name(self.table, self.key, self.is_write);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::pin::pin;
 
     use tokio::task::yield_now;
+    use tokio::time::timeout;
 
     use super::*;
 
@@ -276,6 +304,18 @@ mod tests {
         finish(|trace| {
             assert_eq!(trace.stages(LONG), Stages::default().with(Stage::Forward, 7 * MILLISECOND));
             assert_eq!(trace.forward(), Some(10));
+        });
+    }
+
+    #[tokio::test]
+    async fn a_deferred_name_is_recorded_when_the_request_times_out() {
+        let request = async {
+            let _subject = name_later("table", Some(b"key"), true);
+            std::future::pending::<()>().await;
+        };
+        scope(pin!(async { timeout(MILLISECOND, request).await.unwrap_err() })).await;
+        finish(|trace| {
+            assert_eq!(trace.subject(), Some(Subject::new("table", Some(b"key"), true)));
         });
     }
 

@@ -28,7 +28,7 @@ impl Node {
         let key = self.row_formats().key(table, key)?;
         check_key(&key)?;
         self.check_keys(Right::Read, table, Keys::One(&key))?;
-        trace::name(&table.name, Some(&key), false);
+        let _subject = trace::name_later(&table.name, Some(&key), false);
         self.read_row(table, self.slot(table, &key), &key, None).await
     }
 

@@ -42,7 +42,7 @@ impl Node {
             self.check_write(table, &write)?;
             check(table, &write, self.clock())?;
             self.check_owner(table)?;
-            trace::name(&table.name, first_key(&write), true);
+            let _subject = trace::name_later(&table.name, first_key(&write), true);
             if let KvWrite::DeleteRange { .. } = write {
                 return self.write_everywhere(table, &write, request_id).await;
             }

@@ -56,9 +56,13 @@ fn spec_of(arguments: Arguments<'_>) -> Option<&'static Spec> {
 
 /// The first few different commands of a batch, such as `SET, GET`.
 fn names_of(batch: &CommandBatch) -> String {
-    let mut names = Vec::new();
-    for spec in batch.commands().filter_map(spec_of) {
-        if !names.contains(&spec.name) {
+    let mut names: Vec<&str> = Vec::new();
+    for arguments in batch.commands() {
+        // In an overload every batch is slow, so a repeated command is not looked up again.
+        if !names.iter().any(|name| name.as_bytes().eq_ignore_ascii_case(arguments.get(0)))
+            && let Some(spec) = spec_of(arguments)
+            && !names.contains(&spec.name)
+        {
             names.push(spec.name);
         }
         if names.len() == NAMES_MAX {
