@@ -10,10 +10,10 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::time::{Duration, Instant};
 
-use crate::is_enabled;
 use crate::stages::{Stage, Stages};
 use crate::subject::{Subject, truncated};
 use crate::waits::{Wait, Waits};
+use crate::{is_enabled, micros};
 
 /// The length of the start of a forwarded request, by which two nodes recognize it.
 const FINGERPRINT_BYTES: usize = 128;
@@ -31,7 +31,10 @@ pub struct Trace {
     naming: Option<Naming>,
     /// Whether the client asked to wait, as with `BLPOP`. Such a request is not slow.
     pub has_blocked: bool,
-    waits: Option<Waits>,
+    /// The time spent waiting for other nodes that were not slow, in microseconds.
+    fast_forwards: u64,
+    /// Boxed, because a trace is moved whenever its request is suspended or resumed.
+    waits: Option<Box<Waits>>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -49,6 +52,11 @@ pub struct Waiting {
     /// `None` if the wait has been recorded, or if statistics are off.
     began: Option<Instant>,
 }
+
+/// A wait for another node. If the request is canceled, it is recorded like any other wait.
+#[derive(Debug)]
+#[must_use = "the wait ends when this is dropped"]
+pub struct Forwarding(Waiting);
 
 /// A subject that is passed to [`name`] when this is dropped, even if the request was canceled.
 #[derive(Debug)]
@@ -119,18 +127,10 @@ pub fn wait(stage: Stage) -> Waiting {
     Waiting { stage, began: is_enabled().then(Instant::now) }
 }
 
-/// Like [`wait`], for a caller that has just read the clock.
+/// Begins a wait for the node to which a request is forwarded.
 #[inline]
-pub const fn wait_from(stage: Stage, now: Instant) -> Waiting {
-    Waiting { stage, began: Some(now) }
-}
-
-/// Records the [`fingerprint`] of a request that another node was slow to respond to.
-pub fn on_slow_forward(took: Duration, fingerprint: u64) {
-    change(|trace| {
-        let waits = trace.waits.get_or_insert_default();
-        waits.forward = waits.forward.max(Some((took, fingerprint)));
-    });
+pub const fn wait_for_peer(now: Instant) -> Forwarding {
+    Forwarding(Waiting { stage: Stage::Forward, began: Some(now) })
 }
 
 /// Records a wait that was timed elsewhere.
@@ -159,12 +159,13 @@ fn change(change: impl FnOnce(&mut Trace)) {
 }
 
 impl Trace {
-    const EMPTY: Self = Self { names: Vec::new(), naming: None, has_blocked: false, waits: None };
+    const EMPTY: Self =
+        Self { names: Vec::new(), naming: None, has_blocked: false, fast_forwards: 0, waits: None };
 
     #[inline]
-    const fn clear(&mut self) {
-        let Self { names: _, naming, has_blocked, waits } = self;
-        (*naming, *has_blocked) = (None, false);
+    fn clear(&mut self) {
+        let Self { names: _, naming, has_blocked, fast_forwards, waits } = self;
+        (*naming, *has_blocked, *fast_forwards) = (None, false, 0);
         *waits = None;
     }
 
@@ -194,7 +195,7 @@ impl Trace {
     #[inline]
     #[must_use]
     pub const fn has_waited(&self) -> bool {
-        self.waits.is_some()
+        self.fast_forwards > 0 || self.waits.is_some()
     }
 
     /// Returns the subject that was named first.
@@ -208,7 +209,8 @@ impl Trace {
     /// Returns the time in each stage, given the duration of the request.
     #[must_use]
     pub fn stages(&self, took: Duration) -> Stages {
-        self.waits.as_ref().map(|waits| waits.stages(took)).unwrap_or_default()
+        let fast_forwards = Duration::from_micros(self.fast_forwards);
+        self.waits.as_deref().unwrap_or(&Waits::default()).stages(took, fast_forwards)
     }
 
     /// Returns the fingerprint of the slowest request that was forwarded to another node.
@@ -218,19 +220,22 @@ impl Trace {
     }
 }
 
-impl Waiting {
-    /// Ends the wait, for a caller that has just read the clock.
+impl Forwarding {
+    /// Ends the wait for a node that was not slow. This is frequent, so the time is only added up.
     #[inline]
-    pub fn end_at(mut self, now: Instant) {
-        self.record(now);
+    pub fn end_fast(mut self, took: Duration) {
+        self.0.began = None;
+        change(|trace| trace.fast_forwards = trace.fast_forwards.saturating_add(micros(took)));
     }
 
-    #[inline]
-    fn record(&mut self, ended: Instant) {
-        let Some(began) = self.began.take() else { return };
+    /// Ends the wait for a node that was slow to respond to the request with this [`fingerprint`].
+    #[cold]
+    pub fn end_slow(mut self, took: Duration, fingerprint: u64) {
+        let Some(began) = self.0.began.take() else { return };
+        on_waited(&Wait::in_stage(Stage::Forward, began, began + took));
         change(|trace| {
-            let stages = Stages::default().with(self.stage, ended - began);
-            trace.waits.get_or_insert_default().add(&Wait { began, ended, stages });
+            let waits = trace.waits.get_or_insert_default();
+            waits.forward = waits.forward.max(Some((took, fingerprint)));
         });
     }
 }
@@ -238,8 +243,8 @@ impl Waiting {
 impl Drop for Waiting {
     #[inline]
     fn drop(&mut self) {
-        if self.began.is_some() {
-            self.record(Instant::now());
+        if let Some(began) = self.began {
+            on_waited(&Wait::in_stage(self.stage, began, Instant::now()));
         }
     }
 }
@@ -273,7 +278,8 @@ mod tests {
             let waiting = wait(Stage::Forward);
             tokio::time::sleep(MILLISECOND).await;
             drop(waiting);
-            on_slow_forward(MILLISECOND, 1);
+            wait_for_peer(Instant::now()).end_slow(Duration::ZERO, 1);
+            wait_for_peer(Instant::now()).end_fast(Duration::from_micros(1));
             drop(wait(Stage::Read));
             finish(|trace| {
                 assert_eq!(trace.subject(), Some(Subject::new("first", Some(b"a long key"), true)));
@@ -295,11 +301,10 @@ mod tests {
     }
 
     #[test]
-    fn a_wait_with_given_times_counts_once_and_the_slowest_forward_is_kept() {
+    fn of_concurrent_slow_forwards_the_slowest_counts_and_gives_the_fingerprint() {
         let began = Instant::now();
-        wait_from(Stage::Forward, began).end_at(began + 7 * MILLISECOND);
         for (millis, fingerprint) in [(2, 30), (7, 10), (5, 20)] {
-            on_slow_forward(millis * MILLISECOND, fingerprint);
+            wait_for_peer(began).end_slow(millis * MILLISECOND, fingerprint);
         }
         finish(|trace| {
             assert_eq!(trace.stages(LONG), Stages::default().with(Stage::Forward, 7 * MILLISECOND));
@@ -308,14 +313,32 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_deferred_name_is_recorded_when_the_request_times_out() {
+    async fn fast_forwards_add_up_while_the_request_is_suspended_between_them() {
+        scope(pin!(async {
+            for millis in [2, 7] {
+                let waiting = wait_for_peer(Instant::now());
+                yield_now().await;
+                waiting.end_fast(millis * MILLISECOND);
+            }
+        }))
+        .await;
+        finish(|trace| {
+            assert_eq!(trace.stages(LONG), Stages::default().with(Stage::Forward, 9 * MILLISECOND));
+            assert_eq!(trace.forward(), None);
+        });
+    }
+
+    #[tokio::test]
+    async fn a_deferred_name_and_a_forward_are_recorded_when_the_request_times_out() {
         let request = async {
             let _subject = name_later("table", Some(b"key"), true);
+            let _waiting = wait_for_peer(Instant::now());
             std::future::pending::<()>().await;
         };
         scope(pin!(async { timeout(MILLISECOND, request).await.unwrap_err() })).await;
         finish(|trace| {
             assert_eq!(trace.subject(), Some(Subject::new("table", Some(b"key"), true)));
+            assert!(trace.stages(LONG).micros(Stage::Forward) > 0);
         });
     }
 

@@ -15,6 +15,12 @@ pub struct Wait {
     pub stages: Stages,
 }
 
+impl Wait {
+    pub(crate) fn in_stage(stage: Stage, began: Instant, ended: Instant) -> Self {
+        Self { began, ended, stages: Stages::default().with(stage, ended - began) }
+    }
+}
+
 /// The waits of one request.
 #[derive(Debug, Default)]
 pub(crate) struct Waits {
@@ -44,8 +50,11 @@ impl Waits {
     }
 
     /// Divides the duration of the request into stages. Of concurrent waits, only the longest counts.
-    pub(crate) fn stages(&self, took: Duration) -> Stages {
+    /// `fast_forwards` is a sum of waits that can overlap, so it gets only the time that is left.
+    pub(crate) fn stages(&self, took: Duration, fast_forwards: Duration) -> Stages {
         let timed = self.latest.map_or(self.earlier, |latest| self.earlier.plus(latest.stages));
+        let left = took.saturating_sub(Duration::from_micros(timed.total()));
+        let timed = timed.with(Stage::Forward, fast_forwards.min(left));
         let total = Duration::from_micros(timed.total());
         let within = timed.without(total.saturating_sub(took));
         self.untimed.map_or(within, |stage| within.with(stage, took.saturating_sub(total)))
@@ -55,13 +64,12 @@ impl Waits {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::stages::Stage::{Fsync, Queue, Read, Replication, Retry, Service};
+    use crate::stages::Stage::{Forward, Fsync, Queue, Read, Replication, Retry, Service};
 
     const MILLISECOND: Duration = Duration::from_millis(1);
 
     fn wait(start: Instant, (began, ended, stage): (u32, u32, Stage)) -> Wait {
-        let (began, ended) = (start + MILLISECOND * began, start + MILLISECOND * ended);
-        Wait { began, ended, stages: Stages::default().with(stage, ended - began) }
+        Wait::in_stage(stage, start + MILLISECOND * began, start + MILLISECOND * ended)
     }
 
     #[test]
@@ -74,9 +82,19 @@ mod tests {
         ] {
             let mut waits = Waits::default();
             times.iter().for_each(|time| waits.add(&wait(start, *time)));
-            let stages = waits.stages(20 * MILLISECOND);
+            let stages = waits.stages(20 * MILLISECOND, Duration::ZERO);
             let found = [Retry, Read, Fsync, Service].map(|it| stages.micros(it) / 1_000);
             assert_eq!(found, expected, "{times:?}");
+        }
+    }
+
+    #[test]
+    fn fast_forwards_get_no_more_than_the_time_that_other_waits_leave() {
+        let mut waits = Waits::default();
+        waits.add(&wait(Instant::now(), (0, 5, Fsync)));
+        for (took, expected) in [(5, [5, 0]), (8, [5, 3]), (50, [5, 12])] {
+            let stages = waits.stages(took * MILLISECOND, 12 * MILLISECOND);
+            assert_eq!([Fsync, Forward].map(|it| stages.micros(it) / 1_000), expected);
         }
     }
 
@@ -87,7 +105,7 @@ mod tests {
         let mut waits = Waits { untimed: Some(Replication), ..Waits::default() };
         waits.add(&entry);
         for (took, expected) in [(8, [3, 5, 0]), (50, [30, 5, 15])] {
-            let stages = waits.stages(took * MILLISECOND);
+            let stages = waits.stages(took * MILLISECOND, Duration::ZERO);
             assert_eq!([Queue, Fsync, Replication].map(|it| stages.micros(it) / 1_000), expected);
         }
     }

@@ -1,6 +1,6 @@
 //! Forwards a request to another node, and learns about the leader from the response.
 
-use breccia_activity::{Stage, trace};
+use breccia_activity::trace;
 use breccia_transport::{Call, TransportError};
 use breccia_types::{NodeId, RequestError, ShardId};
 use bytes::Bytes;
@@ -44,13 +44,14 @@ impl RouterState {
             body: request.body.clone(),
         };
         let call = Call { method: METHOD, body: forwarded.encode(), timeout: time_left };
-        let waiting = trace::wait_from(Stage::Forward, began.into_std());
+        let waiting = trace::wait_for_peer(began.into_std());
         let replied = timeout_at(request.deadline, self.transport.call(to, call)).await;
         let ended = Instant::now();
-        waiting.end_at(ended.into_std());
+        let took = ended - began;
         // The other node keeps the stages only of slow requests, so no other needs a fingerprint.
-        if self.activity.get().is_some_and(|activity| activity.slow.is_slow(ended - began)) {
-            trace::on_slow_forward(ended - began, trace::fingerprint(&forwarded.encode()));
+        match self.activity.get().is_some_and(|activity| activity.slow.is_slow(took)) {
+            true => waiting.end_slow(took, trace::fingerprint(&forwarded.encode())),
+            false => waiting.end_fast(took),
         }
         let attempt = match replied {
             Err(_) => AttemptResult::Failed(RequestError::DeadlineExceeded),
