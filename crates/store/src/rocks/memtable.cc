@@ -1,5 +1,7 @@
 // A B+ tree that indexes the entries of a write buffer. See memtable.rs.
 
+#include <pthread.h>
+
 #include <algorithm>
 #include <cstddef>
 #include <cstdint>
@@ -10,6 +12,7 @@
 #include <shared_mutex>
 #include <string>
 
+#include "db/lookup_key.h"
 #include "memory/arena.h"
 #include "rocksdb/memtablerep.h"
 #include "rocksdb/utilities/object_registry.h"
@@ -108,6 +111,27 @@ struct Branch : Node {
   Node* children[kSlots + 1];
 };
 
+#ifdef __GLIBC__
+// A shared mutex that admits no new readers while a writer waits. glibc's default prefers readers,
+// so overlapping lookups could delay an insert indefinitely. A thread must not lock it twice.
+class SharedMutex {
+ public:
+  SharedMutex() = default;
+  SharedMutex(const SharedMutex&) = delete;
+  ~SharedMutex() { pthread_rwlock_destroy(&lock_); }
+
+  void lock() { pthread_rwlock_wrlock(&lock_); }
+  void unlock() { pthread_rwlock_unlock(&lock_); }
+  void lock_shared() { pthread_rwlock_rdlock(&lock_); }
+  void unlock_shared() { pthread_rwlock_unlock(&lock_); }
+
+ private:
+  pthread_rwlock_t lock_ = PTHREAD_RWLOCK_WRITER_NONRECURSIVE_INITIALIZER_NP;
+};
+#else
+using SharedMutex = std::shared_mutex;
+#endif
+
 class BTree final : public MemTableRep {
  public:
   explicit BTree(rocksdb::Allocator* allocator)
@@ -150,6 +174,13 @@ class BTree final : public MemTableRep {
     return cursor.Valid() && KeyOf(cursor.key()) == KeyOf(entry);
   }
 
+  // The inherited method allocates an iterator for each lookup, and never frees it.
+  void Get(const rocksdb::LookupKey& key, void* state, bool (*visit)(void*, Entry)) override {
+    Cursor cursor(*this);
+    cursor.Seek(key.internal_key(), nullptr);
+    while (cursor.Valid() && visit(state, cursor.key())) cursor.Next();
+  }
+
   uint64_t ApproximateNumEntries(const Slice& start, const Slice& end) override {
     const std::shared_lock lock(mutex_);
     return static_cast<uint64_t>(std::max(0.0, ShareBefore(end) - ShareBefore(start)) * size_);
@@ -189,15 +220,18 @@ class BTree final : public MemTableRep {
       Copy(leaf, tree_.CountBefore(leaf, key) - 1);
     }
 
-    void Seek(const Slice& key, const char* /* encoded */) override {
+    // The encoded key takes precedence, because batched lookups leave `plain` empty.
+    void Seek(const Slice& plain, Entry encoded) override {
+      const Slice key = encoded != nullptr ? KeyOf(encoded) : plain;
       const std::shared_lock lock(tree_.mutex_);
       const Node& leaf = tree_.LeafBefore(key);
       const int at = tree_.CountBefore(leaf, key);
       at == leaf.count && leaf.next != nullptr ? Copy(*leaf.next, 0) : Copy(leaf, at);
     }
 
-    void SeekForPrev(const Slice& key, const char* encoded) override {
-      Seek(key, encoded);
+    void SeekForPrev(const Slice& plain, Entry encoded) override {
+      const Slice key = encoded != nullptr ? KeyOf(encoded) : plain;
+      Seek(key, nullptr);
       if (!Valid()) SeekToLast();
       while (Valid() && Precedes(key, KeyOf(entries_[at_]))) Prev();
     }
@@ -317,7 +351,7 @@ class BTree final : public MemTableRep {
     parent.InsertAt(at, separator);
   }
 
-  mutable std::shared_mutex mutex_;
+  mutable SharedMutex mutex_;
   Node* root_;
   const Node* const first_;
   // The number of levels of branches.
