@@ -77,7 +77,7 @@ pub(crate) fn run(args: &NewArgs) -> Result<Exit> {
     write(&args.path.join("Cargo.toml"), &manifest(name, &source, features)?)?;
     write(&args.path.join(".gitignore"), "/target\n/breccia-data*\n")?;
     write(&args.path.join("rust-toolchain.toml"), include_str!("../../../../rust-toolchain.toml"))?;
-    let mut settings = include_str!("../../../../.cargo/config.toml").to_owned();
+    let mut settings = compiler_flags()?;
     if let Ok(folder) = Path::new(&source).canonicalize() {
         // Cargo also reads the settings of parent directories. It would pass each flag twice, and
         // therefore compile every crate again.
@@ -119,6 +119,14 @@ fn source_of(binary: &Path) -> Option<String> {
     installed.filter(is_source).or_else(checkout).map(|folder| folder.display().to_string())
 }
 
+/// The `[target]` sections of Breccia's own Cargo configuration. The other sections concern only
+/// Breccia's tests.
+fn compiler_flags() -> Result<String> {
+    let mut settings: toml::Table = include_str!("../../../../.cargo/config.toml").parse()?;
+    settings.retain(|section, _| section == "target");
+    Ok(format!("# The instruction set that Breccia and RocksDB are compiled for.\n{settings}"))
+}
+
 /// The `[env]` section with the variables that builds in a checkout use, such as the path of its
 /// compiled RocksDB.
 fn environment(checkout: &Path) -> Result<String> {
@@ -156,11 +164,16 @@ fn copy_build(build: &Path, target: &Path) {
 }
 
 /// The `dev` profile of `make run`. With an installed source there is no build to reuse, so the
-/// profile does not optimize Breccia's own crates, which shortens the first build.
+/// profile does not optimize Breccia's own crates, which shortens the first build. The exception is
+/// the Lua interpreter, whose unoptimized frames overflow the stack.
 fn profile(is_installed: bool) -> String {
     let (_, profile) = QUICK_MANIFEST.split_once("\n[profile.dev]").unwrap_or_default();
-    let is_omitted =
-        |line: &str| is_installed && line.starts_with("breccia-") && line.contains("opt-level");
+    let is_omitted = |line: &str| {
+        is_installed
+            && line.starts_with("breccia-")
+            && line.contains("opt-level")
+            && !line.starts_with("breccia-lua")
+    };
     profile.split_inclusive('\n').filter(|line| !is_omitted(line)).collect()
 }
 
@@ -277,6 +290,7 @@ mod tests {
             assert_eq!(breccia["features"].to_string(), features);
             // Cargo warns about settings for a package that is not built.
             assert!(manifest["profile"]["dev"]["package"].get("breccia-sql").is_none());
+            assert!(manifest["profile"]["dev"]["package"].get("breccia-lua").is_some());
         }
     }
 }
