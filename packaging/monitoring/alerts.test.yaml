@@ -40,3 +40,17 @@ tests:
         eval_time: 50h
         exp_samples:
           - { labels: '{alertname="BrecciaBackupOverdue", job="never"}', value: 1 }
+
+  - name: growing memory causes an alert before it reaches the bound, and a brief peak causes none
+    interval: 1m
+    input_series:
+      - { series: 'process_resident_memory_bytes{instance="leaking"}', values: 420+2x20 }
+      - { series: 'breccia_memory_resident_max_bytes{instance="leaking"}', values: 480x20 }
+      - { series: 'process_resident_memory_bytes{instance="peak"}', values: 200x16 470x3 }
+      - { series: 'breccia_memory_resident_max_bytes{instance="peak"}', values: 480x20 }
+      - { series: 'process_resident_memory_bytes{instance="another-program"}', values: 9000x20 }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="BrecciaResidentMemoryHigh", instance="leaking"}', value: 1 }

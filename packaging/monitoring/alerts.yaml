@@ -108,6 +108,14 @@ groups:
           summary: A shard is due for a split, but cannot be split
           description: Run `breccia doctor`, which reports the cause and what to do.
 
+      - alert: BrecciaResidentMemoryHigh
+        expr: process_resident_memory_bytes > 0.9 * breccia_memory_resident_max_bytes
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} uses nearly all the memory that its budget allows"
+          description: Look for very large values, many connections or a leak in a service. If memory keeps growing, restart the nodes one at a time.
+
       - alert: BrecciaRequestsWaitingForMemory
         expr: breccia_request_memory_waiting > 0
         for: 10m
@@ -144,7 +152,7 @@ groups:
         expr: sum by (job) (breccia_service_dead_letters + breccia_service_parked_calls) > 0
         labels: { severity: warning }
         annotations:
-          summary: Stored calls are waiting to be retried or dropped
+          summary: Pending calls are waiting to be retried or dropped
           description: Run `breccia calls` to list them.
 
       - alert: BrecciaEffectsHeld

@@ -168,7 +168,11 @@ pub fn cores() -> usize {
 
 /// The time since the machine booted, including the time that it was suspended.
 fn since_boot() -> Duration {
+    #[cfg(target_os = "linux")]
     let since = clock_gettime(ClockId::Boottime);
+    // On macOS, this clock continues while the machine is suspended.
+    #[cfg(not(target_os = "linux"))]
+    let since = clock_gettime(ClockId::Monotonic);
     let seconds = u64::try_from(since.tv_sec).unwrap_or(0);
     Duration::new(seconds, u32::try_from(since.tv_nsec).unwrap_or(0))
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwapOption;
+use breccia_resources::tasks::TaskMonitor;
 use breccia_types::{RequestError, ShardId};
 
 /// The remedy for a storage error that is not transient.
@@ -12,6 +13,9 @@ pub(crate) const RESTART: &str = "fix the cause, then restart the node";
 /// Whether the node accepts writes.
 #[derive(Debug, Default)]
 pub(crate) struct NodeHealth {
+    /// A failed task makes the node unhealthy, but does not make it reject writes: the same bug may
+    /// hit every node, and most requests do not need the task.
+    pub(crate) tasks: TaskMonitor,
     read_only: ArcSwapOption<String>,
     failed: ArcSwapOption<String>,
     is_banned: AtomicBool,

@@ -242,7 +242,7 @@ impl Node {
 
     /// Whether the node is ready for reads and writes. A ready node accepts writes, and each of its
     /// replicas is in service, has caught up since startup, and has heard from its leader (or, as
-    /// the leader, from a majority) in the last few seconds.
+    /// the leader, from a majority) in the last few seconds. None of its tasks has failed.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         let is_led = |shard: &LocalShard| {
@@ -256,6 +256,7 @@ impl Node {
         };
         !self.inner.shared.health.is_closing()
             && self.inner.shared.health.read_only().is_none()
+            && self.task_failure().is_none()
             && self
                 .inner
                 .shared

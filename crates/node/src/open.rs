@@ -63,7 +63,7 @@ impl Node {
             self.inner.as_ref();
         let routing = Arc::clone(&requests.local.routing);
         routing.set(WeakNode::new(&self.inner));
-        tasks.spawn(routing.watch(Arc::clone(shards), tasks.stop.clone()));
+        tasks.spawn("leadership-watch", routing.watch(Arc::clone(shards), tasks.stop.clone()));
         cluster::run(&self.inner);
         crate::redis::upkeep::run(&self.inner);
     }
@@ -93,7 +93,10 @@ impl Node {
         }
         // In a cluster, the shards may be led by other nodes or have no leader yet.
         let tasks = &self.inner.shared.tasks;
-        tasks.spawn(Self::keep_finishing_drops(Arc::downgrade(&self.inner), tasks.stop.clone()));
+        tasks.spawn(
+            "table-drops",
+            Self::keep_finishing_drops(Arc::downgrade(&self.inner), tasks.stop.clone()),
+        );
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use breccia_activity::Activity;
 use breccia_resources::memory::MemoryPool;
+use breccia_resources::tasks::TaskMonitor;
 use breccia_transport::{TcpTransport, Transport};
 use breccia_types::{NodeClock, NodeId};
 use tokio::task::JoinHandle;
@@ -49,13 +50,18 @@ impl NodeShared {
             Some(network) => Arc::new(network.clone()),
             None => Arc::new(Alone),
         };
-        let (shards, health, stop, running) = Default::default();
-        let tasks = Tasks { stop, running, network: network.clone() };
+        let health = Arc::new(NodeHealth::default());
+        let tasks = Tasks {
+            stop: CancellationToken::new(),
+            running: parking_lot::Mutex::default(),
+            monitor: health.tasks.clone(),
+            network: network.clone(),
+        };
         Self {
             id,
             clock: Arc::new(clock),
             view,
-            shards,
+            shards: ShardMap::default(),
             health,
             transport,
             network,
@@ -87,23 +93,28 @@ impl crate::Node {
 pub(crate) struct Tasks {
     pub(crate) stop: CancellationToken,
     running: parking_lot::Mutex<Vec<JoinHandle<()>>>,
+    monitor: TaskMonitor,
     /// The transport that other nodes are connected to; `None` for a standalone node.
     network: Option<TcpTransport>,
 }
 
 impl Tasks {
-    /// Spawns a task, which must exit on its own once `stop` is canceled.
-    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.running.lock().push(tokio::spawn(task));
+    /// Spawns a task, which must exit on its own once `stop` is canceled. If it panics, the node
+    /// becomes unhealthy and reports `name`.
+    pub(crate) fn spawn(
+        &self,
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
+        self.running.lock().push(tokio::spawn(self.monitor.watch(name, task)));
     }
 
     pub(crate) async fn end(&self) {
         self.stop.cancel();
         let running = std::mem::take(&mut *self.running.lock());
         for task in running {
-            if task.await.is_err() {
-                tracing::error!("a background task panicked");
-            }
+            // The monitor has caught any panic, so an error means that the runtime is stopping.
+            let _ = task.await;
         }
     }
 }

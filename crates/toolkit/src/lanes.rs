@@ -169,12 +169,13 @@ impl Lanes {
             waiters: Waiters::default(),
             has_missed_changes: AtomicBool::new(true),
         });
-        shared.while_leading(later::run);
-        shared.while_leading(timers::run);
-        shared.while_leading(sends::run);
-        shared.while_leading(waits::run);
-        shared.while_leading(effects::run);
-        tokio::spawn(indexes::run(shared.lead.clone(), Arc::clone(&shared.registry)));
+        shared.while_leading("service-scheduled-calls", later::run);
+        shared.while_leading("service-timers", timers::run);
+        shared.while_leading("service-sends", sends::run);
+        shared.while_leading("service-waits", waits::run);
+        shared.while_leading("service-effects", effects::run);
+        let indexing = indexes::run(shared.lead.clone(), Arc::clone(&shared.registry));
+        shared.spawn_monitored("service-indexes", indexing);
         Self(shared)
     }
 
@@ -215,13 +216,20 @@ async fn response(queued: Result<Receiver, RequestError>) -> Result<Response, Re
 }
 
 impl LaneState {
+    /// Starts a background task whose panic makes the node unhealthy, unless the node has closed.
+    fn spawn_monitored(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        if let Ok(node) = self.lead.node() {
+            tokio::spawn(node.task_monitor().watch(name, task));
+        }
+    }
+
     /// Runs a background task from when the services are open until the node loses leadership.
-    fn while_leading<F>(self: &Arc<Self>, run: fn(Arc<Self>) -> F)
+    fn while_leading<F>(self: &Arc<Self>, name: &'static str, run: fn(Arc<Self>) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
     {
         let shared = Arc::clone(self);
-        tokio::spawn(async move {
+        self.spawn_monitored(name, async move {
             let running = async {
                 while !shared.registry.is_open() {
                     tokio::time::sleep(LOOKED_EVERY).await;

@@ -17,6 +17,7 @@ mod import;
 mod interop;
 mod load;
 mod manual;
+mod memory;
 mod monitoring;
 mod peers;
 mod power;

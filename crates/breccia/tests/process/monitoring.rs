@@ -1,9 +1,11 @@
 //! The metrics that the manual, the alerting rules and the dashboard use.
 
 use std::collections::BTreeSet;
+use std::time::UNIX_EPOCH;
 
-use breccia_testkit::process::Cluster;
+use breccia_testkit::process::{Cluster, Node, peak_resident_bytes};
 use breccia_testkit::redis::blocking::Connection;
+use breccia_testkit::waiting::wait_for;
 
 const MANUAL: &str = include_str!("../../../../docs/operate.md");
 const ALERTS: &str = include_str!("../../../../packaging/monitoring/alerts.yaml");
@@ -11,7 +13,7 @@ const DASHBOARD: &str = include_str!("../../../../packaging/monitoring/dashboard
 
 fn metrics_in(text: &str) -> BTreeSet<&str> {
     let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
-    words.filter(|word| word.starts_with("breccia_")).collect()
+    words.filter(|word| word.starts_with("breccia_") || word.starts_with("process_")).collect()
 }
 
 #[test]
@@ -32,6 +34,26 @@ fn every_metric_in_the_manual_the_alerts_and_the_dashboard_exists() {
 
 #[test]
 fn the_rules_watch_the_metrics_that_the_manual_lists() {
-    let rows = MANUAL.lines().filter(|line| line.starts_with("| `breccia_"));
+    let rows = MANUAL
+        .lines()
+        .filter(|line| line.starts_with("| `breccia_") || line.starts_with("| `process_"));
     assert_eq!(rows.flat_map(metrics_in).collect::<BTreeSet<_>>(), metrics_in(ALERTS));
+}
+
+#[test]
+fn the_process_metrics_agree_with_the_operating_system() {
+    let now = || UNIX_EPOCH.elapsed().expect("after 1970").as_secs();
+    let before = now();
+    let (_folder, node) = Node::alone();
+    // The boot time and the time since then are each rounded down.
+    assert!((before - 2..=now()).contains(&node.metric("process_start_time_seconds")));
+    let resident = node.metric("process_resident_memory_bytes");
+    let peak = peak_resident_bytes(node.id()).expect("the node runs") as u64;
+    assert!(resident.abs_diff(peak) < peak / 2, "{resident} against a peak of {peak}");
+    let entries = |name| {
+        std::fs::read_dir(format!("/proc/{}/{name}", node.id())).expect("lists").count() as u64
+    };
+    wait_for("the threads agree", || node.metric("process_threads") == entries("task"));
+    // The scrape's own connection is counted.
+    wait_for("the descriptors agree", || node.metric("process_open_fds") == entries("fd") + 1);
 }

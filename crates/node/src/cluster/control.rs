@@ -158,6 +158,9 @@ pub(crate) enum Answer {
         /// Whether the node's storage has failed, so that it stores nothing until it is restarted.
         #[serde(default)]
         has_failed: bool,
+        /// The first background task that has failed on the node, and why.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        task_failure: Option<String>,
         /// Whether the node's clock is wrong.
         #[serde(default)]
         is_off_time: bool,

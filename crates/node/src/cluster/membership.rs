@@ -16,6 +16,7 @@ use breccia_membership::{
     NodeInfo, Sealing, StaticConfig, StaticMembership, View,
 };
 use breccia_replication::raft::Leadership;
+use breccia_resources::tasks::TaskMonitor;
 use breccia_service::meta::ClusterState;
 use breccia_transport::tcp::{LinkStatus, TcpTransport};
 use breccia_types::{Member, NodeId, ShardId};
@@ -279,6 +280,15 @@ pub(crate) fn address_of(member: &Member, view: Option<&View>) -> String {
             seen.info.peer_addr.to_string()
         }
         _ => member.peer.clone(),
+    }
+}
+
+/// Reports a failure if gossip ends before the node stops. Its library spawns its own task, so the
+/// only sign of a panic is that the channel of views closes.
+pub(crate) async fn report_exit(mut views: Views, monitor: TaskMonitor, stop: CancellationToken) {
+    stop.run_until_cancelled(async { while views.changed().await.is_ok() {} }).await;
+    if !stop.is_cancelled() {
+        monitor.record("gossip", "stopped unexpectedly");
     }
 }
 

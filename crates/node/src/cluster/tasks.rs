@@ -19,7 +19,7 @@ pub(crate) fn run(inner: &Arc<NodeInner>) {
     let stop = || tasks.stop.clone();
     let (shards, cluster) = (|| Arc::clone(&shared.shards), || Arc::clone(&shared.view));
     control.reporter.set(WeakNode::new(inner));
-    tasks.spawn(Arc::clone(&storage.replicas).follow(stop()));
+    tasks.spawn("replica-sync", Arc::clone(&storage.replicas).follow(stop()));
     let driver = Driver {
         node: shared.id,
         cluster: cluster(),
@@ -32,14 +32,15 @@ pub(crate) fn run(inner: &Arc<NodeInner>) {
         stuck_shards: Arc::clone(&own.stuck_shards),
         replace_after: own.options.replace_after,
     };
-    tasks.spawn(driver.run(stop()));
-    tasks.spawn(switch_sealed(WeakNode::new(inner), stop()));
-    tasks.spawn(follow_level(shards(), cluster(), shared.network.clone(), stop()));
-    tasks.spawn(Arc::clone(&own.follow_keys).run(stop()));
-    tasks.spawn(permission_sync::keep_current(meta.clone(), shards(), stop()));
-    tasks.spawn(scheduler::run(WeakNode::new(inner), cluster(), stop()));
+    tasks.spawn("placement-driver", driver.run(stop()));
+    tasks.spawn("split-switch", switch_sealed(WeakNode::new(inner), stop()));
+    tasks.spawn("feature-level", follow_level(shards(), cluster(), shared.network.clone(), stop()));
+    tasks.spawn("key-sync", Arc::clone(&own.follow_keys).run(stop()));
+    tasks.spawn("permission-sync", permission_sync::keep_current(meta.clone(), shards(), stop()));
+    tasks.spawn("backup-scheduler", scheduler::run(WeakNode::new(inner), cluster(), stop()));
     let health = Arc::clone(&shared.health);
-    tasks.spawn(members::register(member.subscribe(), meta.clone(), health, stop()));
+    tasks
+        .spawn("registration", members::register(member.subscribe(), meta.clone(), health, stop()));
 
     let Some(network) = &shared.network else { return };
     let rejoin = Rejoin {
@@ -48,14 +49,27 @@ pub(crate) fn run(inner: &Arc<NodeInner>) {
         replicas: Arc::clone(&storage.replicas),
         member: member.subscribe(),
     };
-    tasks.spawn(rejoin.run(stop()));
+    tasks.spawn("rejoin", rejoin.run(stop()));
     let (replicas, health) = (Arc::clone(&storage.replicas), Arc::clone(&shared.health));
-    tasks.spawn(bans::stop_if_banned(network.clone(), replicas, health, stop()));
+    tasks.spawn("ban-watch", bans::stop_if_banned(network.clone(), replicas, health, stop()));
     let (peers, views) = (network.peers(), own.views.clone());
-    tasks.spawn(members::follow_addresses(shared.id, cluster(), peers, views, stop()));
+    tasks.spawn(
+        "address-sync",
+        members::follow_addresses(shared.id, cluster(), peers, views, stop()),
+    );
 
     let Some(watching) = own.watching.lock().take() else { return };
-    tasks.spawn(watching.clone().keep_list(shared.id, cluster(), network.clone(), stop()));
+    if let Some(views) = own.views.clone() {
+        let monitor = shared.health.tasks.clone();
+        tasks.spawn("gossip-watch", membership::report_exit(views, monitor, stop()));
+    }
+    tasks.spawn(
+        "static-membership",
+        watching.clone().keep_list(shared.id, cluster(), network.clone(), stop()),
+    );
     let (member, data_dir) = (member.subscribe(), storage.options.data_dir.clone());
-    tasks.spawn(membership::tell(watching.membership, shards(), data_dir, member, stop()));
+    tasks.spawn(
+        "load-announcer",
+        membership::tell(watching.membership, shards(), data_dir, member, stop()),
+    );
 }

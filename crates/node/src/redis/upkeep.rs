@@ -35,9 +35,8 @@ pub(crate) fn run(inner: &Arc<NodeInner>) {
     let (tasks, node) = (&inner.shared.tasks, WeakNode::new(inner));
     let sweeping = tasks.stop.clone().run_until_cancelled_owned(keep_sweeping(node.clone()));
     let expiring = tasks.stop.clone().run_until_cancelled_owned(keep_expiring(node));
-    tasks.spawn(async {
-        tokio::join!(sweeping, expiring);
-    });
+    tasks.spawn("redis-sweep", async { sweeping.await.unwrap_or_default() });
+    tasks.spawn("redis-expiry", async { expiring.await.unwrap_or_default() });
 }
 
 async fn keep_sweeping(node: WeakNode) {

@@ -57,6 +57,7 @@ impl Node {
             let overview = self.overview().await?;
             let status = self.blocking_status().await?;
             let mut findings = self.node_findings(&status);
+            findings.extend(self.task_findings(&overview).await);
             findings.extend(self.recovery_finding());
             findings.extend(self.backup_findings());
             findings.extend(self.access_finding());
@@ -361,7 +362,7 @@ fn staying(overview: &ClusterOverview) -> usize {
 }
 
 /// The name of a node in findings, which is its peer address.
-fn name_of(node: &NodeOverview) -> String {
+pub(super) fn name_of(node: &NodeOverview) -> String {
     format!("node {}", node.member.peer)
 }
 

@@ -7,3 +7,4 @@ pub mod overview;
 mod services;
 pub mod status;
 mod storage;
+mod tasks;

@@ -63,9 +63,10 @@ impl Maintenance {
         watch.check_disk();
         let engine = Arc::clone(&watch.engine);
         let watch = Arc::new(watch);
-        let spawn = |name: &str, run: fn(&Watch, &Stop)| {
+        let spawn = |name: &'static str, run: fn(&Watch, &Stop)| {
             let (watch, stop) = (Arc::clone(&watch), Arc::clone(&stop));
-            std::thread::Builder::new().name(name.to_owned()).spawn(move || run(&watch, &stop))
+            let monitored = move || watch.health.tasks.run(name, || run(&watch, &stop));
+            std::thread::Builder::new().name(name.to_owned()).spawn(monitored)
         };
         let threads = vec![spawn("disk-watch", Watch::watch)?, spawn("reclaim", Watch::compact)?];
         Ok(Self { stop, engine, threads: Mutex::new(threads) })
@@ -78,9 +79,8 @@ impl Maintenance {
         self.engine.cancel_compactions();
         let threads = std::mem::take(&mut *self.threads.lock());
         for thread in threads {
-            if thread.join().is_err() {
-                tracing::error!("a maintenance thread panicked");
-            }
+            // The task monitor has caught and reported any panic.
+            let _ = thread.join();
         }
     }
 }

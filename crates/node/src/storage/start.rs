@@ -82,7 +82,7 @@ pub(crate) fn start(
         node: shared.id,
         cluster: Arc::clone(&shared.view),
         engine: Arc::clone(&engine),
-        groups: Replicas::new(Arc::clone(&log), config)?,
+        groups: Replicas::with_monitor(Arc::clone(&log), config, shared.health.tasks.clone())?,
         log: Arc::clone(&log),
         machines,
         shards: Arc::clone(&shared.shards),

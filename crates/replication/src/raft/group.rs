@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_resources::tasks::TaskMonitor;
 use breccia_types::{Command, LogIndex, ReplicaId, ShardId};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -39,10 +40,14 @@ pub struct RaftGroup {
 
 impl RaftGroup {
     /// Starts the replica's supervisor and waits for the first attempt to open it.
-    pub(crate) async fn start(supervisor: Supervisor) -> (Self, Result<(), OpenError>) {
+    pub(crate) async fn start(
+        supervisor: Supervisor,
+        monitor: &TaskMonitor,
+    ) -> (Self, Result<(), OpenError>) {
         let shared = Arc::clone(&supervisor.shared);
         let (first, opened) = oneshot::channel();
-        let supervisor = Mutex::new(Some(tokio::spawn(supervisor.run(first))));
+        let running = monitor.watch("raft-replica", supervisor.run(first));
+        let supervisor = Mutex::new(Some(tokio::spawn(running)));
         let lost = || Err(OpenError::Log { reason: "the replica's task exited".to_owned() });
         let opened = opened.await.unwrap_or_else(|_| lost());
         (Self { shared, supervisor }, opened)

@@ -13,6 +13,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use breccia_raft::{LONG_MESSAGE_BYTES, LogEntry, Message};
+use breccia_resources::tasks::TaskMonitor;
 use breccia_transport::{Duplex, Lane, Open, Transport};
 use breccia_types::{NodeId, ReplicaId, ShardId};
 use bytes::Bytes;
@@ -53,6 +54,7 @@ pub(crate) struct PeerMessage {
 pub(crate) struct Peers {
     transport: Arc<dyn Transport>,
     runtime: Handle,
+    monitor: TaskMonitor,
     /// Notified when messages to a node may have been lost.
     receiver: OnceLock<Weak<PeerReceiver>>,
     queues: Mutex<BTreeMap<(NodeId, IsLong), Arc<PeerQueue>>>,
@@ -98,9 +100,9 @@ impl PeerMessage {
 impl Peers {
     /// Creates the set without any queues. Must be called within the runtime that will run the
     /// sender tasks.
-    pub(crate) fn new(transport: Arc<dyn Transport>) -> Self {
+    pub(crate) fn new(transport: Arc<dyn Transport>, monitor: TaskMonitor) -> Self {
         let (receiver, queues) = (OnceLock::new(), Mutex::default());
-        Self { transport, runtime: Handle::current(), receiver, queues }
+        Self { transport, runtime: Handle::current(), monitor, receiver, queues }
     }
 
     /// Sets the receiver to notify when messages may have been lost.
@@ -129,7 +131,8 @@ impl Peers {
         let mut queues = self.queues.lock();
         let queue = queues.entry((node, is_long)).or_insert_with(|| {
             let queue = Arc::new(PeerQueue::default());
-            self.runtime.spawn(PeerSender::new(self, node, is_long, &queue).run());
+            let sending = PeerSender::new(self, node, is_long, &queue).run();
+            self.runtime.spawn(self.monitor.watch("raft-sender", sending));
             queue
         });
         Arc::clone(queue)

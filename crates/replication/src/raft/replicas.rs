@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use breccia_resources::tasks::TaskMonitor;
 use breccia_transport::{Handler, Method, Transport};
 use breccia_types::{NodeClock, ReplicaId, ShardId};
 use parking_lot::{Mutex, RwLock};
@@ -56,6 +57,7 @@ pub struct Replicas {
     log_budget: Arc<LogBudget>,
     groups: RwLock<BTreeMap<ShardId, Arc<RaftGroup>>>,
     ticker: Mutex<Option<JoinHandle<()>>>,
+    monitor: TaskMonitor,
     /// Held while a replica is being opened, removed or closed.
     opening: tokio::sync::Mutex<()>,
 }
@@ -70,6 +72,18 @@ impl Replicas {
     /// # Errors
     /// [`OpenError::Folder`] or [`OpenError::Timing`].
     pub fn new(log: Arc<SharedLog>, config: ReplicasConfig) -> Result<Self, OpenError> {
+        Self::with_monitor(log, config, TaskMonitor::default())
+    }
+
+    /// Creates an empty set of replicas, whose background tasks report panics to `monitor`.
+    ///
+    /// # Errors
+    /// As [`Replicas::new`].
+    pub fn with_monitor(
+        log: Arc<SharedLog>,
+        config: ReplicasConfig,
+        monitor: TaskMonitor,
+    ) -> Result<Self, OpenError> {
         if !config.timing.is_possible() {
             return Err(OpenError::Timing);
         }
@@ -78,11 +92,11 @@ impl Replicas {
         let incoming = emptied(&config.snapshots, "incoming").map_err(folder)?;
         let traffic = Arc::new(Traffic::new(config.traffic));
         let receiver = Arc::new(PeerReceiver::new(Arc::clone(&traffic), incoming));
-        let peers = Arc::new(Peers::new(config.transport));
+        let peers = Arc::new(Peers::new(config.transport, monitor.clone()));
         peers.report_to(&receiver);
         let heartbeat = config.timing.heartbeat;
         let ticking = ticker::run(Arc::downgrade(&receiver), Arc::downgrade(&log), heartbeat);
-        let ticker = Mutex::new(Some(tokio::spawn(ticking)));
+        let ticker = Mutex::new(Some(tokio::spawn(monitor.watch("raft-ticker", ticking))));
         let context = Arc::new(NodeContext {
             log,
             peers,
@@ -101,6 +115,7 @@ impl Replicas {
             log_budget: LogBudget::new(config.log_limits),
             groups: RwLock::default(),
             ticker,
+            monitor,
             opening: tokio::sync::Mutex::default(),
         })
     }
@@ -170,7 +185,7 @@ impl Replicas {
             receiver: Arc::clone(&self.receiver),
             log_budget: Arc::clone(&self.log_budget),
         };
-        let (group, opened) = RaftGroup::start(supervisor).await;
+        let (group, opened) = RaftGroup::start(supervisor, &self.monitor).await;
         if let Err(error) = opened {
             tracing::error!(%shard, %replica, %error, "cannot open a replica");
         }

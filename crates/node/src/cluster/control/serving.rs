@@ -149,6 +149,7 @@ impl Control {
             damaged: self.damaged(),
             is_read_only: self.health.read_only().is_some(),
             has_failed: self.health.failed().is_some(),
+            task_failure: self.health.tasks.failure().map(str::to_owned),
             is_off_time: self.clock.correction_micros() != 0,
             keys: self.key_issuer.keys.told(),
             // Read after the keys, so that a later registration sees at least those keys.

@@ -122,6 +122,7 @@ impl Answers {
             damaged,
             is_read_only,
             has_failed,
+            task_failure,
             is_off_time,
             keys,
             is_registering,
@@ -138,7 +139,8 @@ impl Answers {
         };
         self.storage.insert(node, storage);
         self.damaged.extend(damaged);
-        self.passed_over.extend((is_read_only || is_off_time).then_some(node));
+        let should_not_lead = is_read_only || is_off_time || task_failure.is_some();
+        self.passed_over.extend(should_not_lead.then_some(node));
         self.read_only.extend(is_read_only.then_some(node));
         for shard in shards {
             let known = self.led.get(&shard.shard);

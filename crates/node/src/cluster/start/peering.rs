@@ -61,7 +61,7 @@ impl Starting {
             // The transport's shutdown also stops the listener.
             let _ = stop.run_until_cancelled(listener.run()).await;
         };
-        tasks.spawn(listening);
+        tasks.spawn("peer-listener", listening);
         replicas.clean_up().await?;
         let own_address = membership::own_address(&self.member.peer, awaits_name).await;
         self.enter(tcp, &peering, replicas).await?;
@@ -81,11 +81,11 @@ impl Starting {
         // The first comparison usually settles the clock.
         clock.unsettle();
         clocks.compare(Duration::ZERO).await;
-        tasks.spawn(clocks.watch(tasks.stop.clone()));
+        tasks.spawn("clock-watch", clocks.watch(tasks.stop.clone()));
         if is_known(&peering) {
             let (cluster, health) = (Arc::clone(&self.cluster), Arc::clone(health));
             let watching = watch_while_alone(tcp.clone(), cluster, health, tasks.stop.clone());
-            tasks.spawn(watching);
+            tasks.spawn("isolation-watch", watching);
         }
         Ok(watching)
     }

@@ -1,8 +1,9 @@
-//! The metrics that `/metrics` serves. Every name starts with `breccia_`.
+//! The metrics that `/metrics` serves. Every name starts with `breccia_` or `process_`.
 
 mod connections;
 mod format;
 mod node;
+mod process;
 mod requests;
 mod services;
 
@@ -17,6 +18,7 @@ use prometheus_client::registry::Registry;
 pub(crate) use self::connections::Connections;
 pub(crate) use self::format::Format;
 use self::node::NodeCollector;
+use self::process::ProcessCollector;
 use self::requests::Requests;
 pub(crate) use self::requests::measure;
 use self::services::ServicesCollector;
@@ -36,15 +38,17 @@ impl Metrics {
         connections: Connections,
         others: Vec<Box<dyn Collector>>,
     ) -> Self {
-        let mut registry = Registry::with_prefix("breccia");
-        let requests = Requests::register(&mut registry, super::grpc::method_names(&services));
+        let mut root = Registry::default();
+        root.sub_registry_with_prefix("process").register_collector(Box::new(ProcessCollector));
+        let registry = root.sub_registry_with_prefix("breccia");
+        let requests = Requests::register(registry, super::grpc::method_names(&services));
         registry.register_collector(Box::new(connections));
         registry.register_collector(Box::new(NodeCollector::new(node.clone())));
         registry.register_collector(Box::new(ServicesCollector(node.clone(), services)));
         for other in others {
             registry.register_collector(other);
         }
-        Self { registry, requests }
+        Self { registry: root, requests }
     }
 
     /// Encodes all metrics as text. This queries the storage engine, so it may wait for the disk.

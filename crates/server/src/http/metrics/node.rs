@@ -8,6 +8,7 @@ use breccia_node::status::WriteStall;
 use breccia_node::{
     DiskSpace, Heard, Node, NodeMetrics, NodeStatus, RouterMetrics, ShardRole, ShardStatus, Watched,
 };
+use breccia_resources::budget::resident_bytes_max;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
@@ -73,6 +74,12 @@ fn encode_node(encoder: &mut DescriptorEncoder<'_>, status: &NodeStatus) -> fmt:
             "Total memory budget for the block cache, write buffers and all other uses",
             Some(Unit::Bytes),
             count(memory.budget_bytes),
+        ),
+        (
+            "memory_resident_max",
+            "Resident memory that a node with this budget stays below",
+            Some(Unit::Bytes),
+            count(resident_bytes_max(memory.budget_bytes)),
         ),
         (
             "memory_cache",

@@ -40,9 +40,16 @@ pub(super) async fn openapi() -> impl IntoResponse {
     ([(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))], OPENAPI)
 }
 
-/// Succeeds whenever the process is responding.
-pub(super) async fn live() -> Json<HealthBody> {
-    Json(HealthBody { status: "live" })
+/// Succeeds unless a background task has failed, which only a restart repairs.
+pub(super) async fn live(app: App) -> Result<Json<HealthBody>, Problem> {
+    check_tasks(&app)?;
+    Ok(Json(HealthBody { status: "live" }))
+}
+
+/// Health checks need no credentials, so they omit the panic's message, which may contain data.
+fn check_tasks(app: &App) -> Result<(), Problem> {
+    let detail = "a background task has failed, so the node must be restarted; /v1/doctor names it";
+    app.node.task_failure().map_or(Ok(()), |_| Err(Problem::not_ready(detail.to_owned())))
 }
 
 /// Succeeds if the node accepts all reads and writes.
@@ -50,6 +57,7 @@ pub(super) async fn ready(app: App) -> Result<Json<HealthBody>, Problem> {
     if app.node.is_ready() {
         return Ok(Json(HealthBody { status: "ready" }));
     }
+    check_tasks(&app)?;
     let status = app.status().await?;
     let quarantined = status.shards.iter().filter(|shard| shard.quarantined.is_some()).count();
     let detail = match status.read_only {

@@ -1,4 +1,4 @@
-//! gRPC and REST as their clients see them: a real node behind a real socket.
+//! gRPC, REST and the Redis protocol as their clients see them: a real node behind a real socket.
 
 #![allow(clippy::expect_used, clippy::indexing_slicing, clippy::panic)]
 
@@ -11,9 +11,12 @@ mod functions;
 mod grpc;
 mod import;
 mod maintenance;
+mod manual;
 mod members;
 mod multiplex;
 mod openapi;
+mod resp;
+mod resp_cluster;
 mod rest;
 mod scan;
 mod service_admin;

@@ -1,7 +1,5 @@
 //! The tables of the manual say what the code does.
 
-#![allow(clippy::expect_used, clippy::panic, clippy::indexing_slicing, reason = "tests panic")]
-
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -17,7 +15,7 @@ use breccia_types::time::CLOCK_JUMP_MAX;
 use breccia_types::version::VERSION_AHEAD_MAX;
 use breccia_types::wire::Reader;
 
-const ERRORS: &str = include_str!("../../types/testdata/errors-v1.hex");
+const ERRORS: &str = include_str!("../../../types/testdata/errors-v1.hex");
 
 /// The first cells of the rows of all tables under these headings.
 fn rows(page: &str, headings: &[&str], cells: usize) -> BTreeSet<String> {
@@ -119,7 +117,7 @@ fn every_limit_is_the_one_of_the_code() {
         ("threads of each kind", grouped(all::THREADS_MAX)),
         ("clock skew between nodes", time(CLOCK_JUMP_MAX)),
     ];
-    let page = include_str!("../../../docs/limits.md");
+    let page = include_str!("../../../../docs/limits.md");
     let headings = ["Rows and requests", "Redis protocol", "Functions", "Cluster"];
     let code = code.map(|(what, limit)| format!("| {what} | {limit}"));
     assert_same(rows(page, &headings, 2), code);
@@ -150,7 +148,7 @@ fn the_limits_of_connections_and_memory_are_those_of_the_code() {
             size(memory::PROGRESS_BYTES),
         ),
     ];
-    let page = rows(include_str!("../../../docs/limits.md"), &["Connections and memory"], 2);
+    let page = rows(include_str!("../../../../docs/limits.md"), &["Connections and memory"], 2);
     assert_same(page, code.map(|(what, limit)| format!("| {what} | {limit}")));
 }
 
@@ -167,7 +165,7 @@ fn every_error_code_has_its_statuses_and_a_remedy() {
         let actor = actor_name(error.actor());
         format!("| `{}` | {} | {:?} | {actor}", error.code(), codes.http.as_u16(), codes.grpc)
     });
-    let page = rows(include_str!("../../../docs/http.md"), &["Errors"], 4);
+    let page = rows(include_str!("../../../../docs/http.md"), &["Errors"], 4);
     assert_same(
         page.into_iter()
             .filter(|row| row.matches('|').count() == 4)

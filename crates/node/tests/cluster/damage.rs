@@ -1,7 +1,5 @@
 //! Data directories that are damaged or incomplete: refused, never opened as if all was well.
 
-#![allow(clippy::expect_used, reason = "tests fail by panicking")]
-
 use std::path::{Path, PathBuf};
 
 use breccia_node::{Node, OpenError};

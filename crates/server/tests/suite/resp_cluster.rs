@@ -1,7 +1,5 @@
 //! Clients of the Redis protocol that follow slots, against a cluster whose leaders change.
 
-#![allow(clippy::expect_used, clippy::panic)]
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -1,6 +1,5 @@
 //! The Redis protocol over a socket: bytes in, bytes out.
 
-#[path = "resp/collections.rs"]
 mod collections;
 
 use std::net::SocketAddr;
@@ -495,8 +494,8 @@ async fn a_server_that_ends_closes_idle_connections() -> Result<()> {
     client.expect_end().await
 }
 
-const VISITS: &str = include_str!("../../../examples/functions/text/visits.wat");
-const LOOKUP: &str = include_str!("../../../examples/functions/text/lookup.wat");
+const VISITS: &str = include_str!("../../../../examples/functions/text/visits.wat");
+const LOOKUP: &str = include_str!("../../../../examples/functions/text/lookup.wat");
 
 #[cfg(feature = "functions")]
 #[tokio::test(flavor = "multi_thread")]

@@ -1,7 +1,5 @@
 //! A whole node, embedded: the request vocabulary against a data directory.
 
-#![allow(clippy::expect_used, clippy::indexing_slicing, reason = "tests fail by panicking")]
-
 use std::path::Path;
 use std::time::Duration;
 
