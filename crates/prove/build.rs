@@ -1,6 +1,9 @@
-//! Generates the client of `examples/wallet`.
+//! Generates the clients of `examples/wallet` and `bench/ledger`.
 
 fn main() -> Result<(), breccia_build::Error> {
-    let folder = "../../examples/wallet/proto";
-    breccia_build::compile_clients(&[format!("{folder}/wallet.proto")], folder)
+    for (parent, name) in [("examples", "wallet"), ("bench", "ledger")] {
+        let folder = format!("../../{parent}/{name}/proto");
+        breccia_build::compile_clients(&[format!("{folder}/{name}.proto")], folder)?;
+    }
+    Ok(())
 }

@@ -29,3 +29,5 @@ pub mod nemesis;
 pub mod run;
 
 pub mod report;
+
+pub mod signals;

@@ -8,11 +8,11 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail};
 use breccia_prove::cluster::ClusterConfig;
 use breccia_prove::nemesis::{BACKUP_ARGUMENTS, Fault, Patience};
-use breccia_prove::run::{Extras, RunConfig, run_with};
+use breccia_prove::run::{Extras, RunConfig, Schedule, run_scheduled};
+use breccia_prove::signals::interrupted;
 use breccia_prove::workload::WorkloadConfig;
 use breccia_testkit::process::allow_many_files;
 use clap::Parser;
-use tokio::signal::unix::{SignalKind, signal};
 
 /// Set once the process has namespaces of its own.
 const INSIDE: &str = "BRECCIA_PROVE_INSIDE";
@@ -54,12 +54,15 @@ struct Arguments {
     /// How long to inject faults, in seconds
     #[arg(long, default_value_t = 60)]
     seconds: u64,
+    /// Inject the listed faults once each, in order, instead of at random for --seconds
+    #[arg(long, conflicts_with = "seconds")]
+    once: bool,
     /// Seed for the requests and the faults [default: random]
     #[arg(long)]
     seed: Option<u64>,
     /// Faults, separated by commas: kill, kill-all, terminate, pause, slow, partition, one-way,
-    /// link, disk, disks, wipe, clock, big, hog, lose, backup, or none [default: all that a cluster
-    /// of this size must survive]
+    /// link, disk, disks, wipe, clock, big, hog, lose, backup, split, or none [default: all that a
+    /// cluster of this size must survive]
     #[arg(long)]
     faults: Option<String>,
     /// Also allow faults that the cluster cannot survive, to verify that violations are detected
@@ -162,7 +165,8 @@ fn prove(arguments: &Arguments) -> Result<ExitCode> {
     let runtime = tokio::runtime::Runtime::new()?;
     let say = |line: &str| println!("{line}");
     let extras = Extras { wallet: arguments.wallet, redis: !arguments.strings_only };
-    let running = run_with(config, extras, say);
+    let schedule = if arguments.once { Schedule::EachOnce } else { Schedule::Random };
+    let running = run_scheduled(config, extras, schedule, say);
     let report = runtime.block_on(async {
         tokio::select! {
             report = running => report,
@@ -176,16 +180,6 @@ fn prove(arguments: &Arguments) -> Result<ExitCode> {
         std::fs::write(file, text).with_context(|| format!("cannot write {}", file.display()))?;
     }
     Ok(if report.findings.is_good() { ExitCode::SUCCESS } else { ExitCode::from(1) })
-}
-
-/// Waits until somebody wants it to end.
-async fn interrupted() -> Result<&'static str> {
-    let mut terminated = signal(SignalKind::terminate())?;
-    let mut interrupted = signal(SignalKind::interrupt())?;
-    tokio::select! {
-        _ = terminated.recv() => Ok("SIGTERM"),
-        _ = interrupted.recv() => Ok("SIGINT"),
-    }
 }
 
 /// Becomes the same command in namespaces of its own, where it may mount disks and connect

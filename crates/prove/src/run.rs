@@ -19,6 +19,8 @@ use crate::workload::{Counts, Workload, WorkloadConfig};
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// How long a key may take to be read at the end.
 const LAST_LOOK_WITHIN: Duration = Duration::from_secs(30);
+/// How long clients continue after the last of a fixed list of faults.
+const LOAD_AFTER_LAST_FAULT: Duration = Duration::from_secs(1);
 /// How many violations are told.
 const VIOLATIONS_MAX: usize = 3;
 
@@ -111,6 +113,15 @@ pub struct Extras {
     pub redis: bool,
 }
 
+/// How the faults of a run are chosen.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Schedule {
+    /// At random, for [`RunConfig::duration`]. A short run may omit some of its faults.
+    Random,
+    /// Each of [`RunConfig::faults`] once, in order, however long that takes.
+    EachOnce,
+}
+
 /// Runs all of it, without [`Extras`]. Tells what happens by `say`.
 ///
 /// # Errors
@@ -123,9 +134,18 @@ pub async fn run(config: RunConfig, say: impl FnMut(&str)) -> Result<Report> {
 ///
 /// # Errors
 /// If the cluster or the bank cannot be started; later problems are in the report.
-pub async fn run_with(
+pub async fn run_with(config: RunConfig, extras: Extras, say: impl FnMut(&str)) -> Result<Report> {
+    run_scheduled(config, extras, Schedule::Random, say).await
+}
+
+/// Like [`run_with`], with a choice of schedule.
+///
+/// # Errors
+/// If the cluster or the bank cannot be started; later problems are in the report.
+pub async fn run_scheduled(
     config: RunConfig,
     extras: Extras,
+    schedule: Schedule,
     mut say: impl FnMut(&str),
 ) -> Result<Report> {
     let bank = match extras.wallet {
@@ -165,7 +185,10 @@ pub async fn run_with(
     if extras.redis {
         running.start_redis(&cluster).await;
     }
-    running.until_the_end(&mut cluster).await;
+    match schedule {
+        Schedule::Random => running.until_the_end(&mut cluster).await,
+        Schedule::EachOnce => running.inject_each_once(&mut cluster).await,
+    }
     running.check_redis().await;
     running.audit().await;
     running.judge(&mut cluster).await;
@@ -210,11 +233,25 @@ impl Running<'_> {
         }
     }
 
+    fn planner(&self) -> Planner {
+        let RunConfig { workload, cluster, faults, .. } = self.config;
+        let shards = usize::try_from(cluster.shards).unwrap_or(1);
+        Planner::new(workload.seed, faults.clone(), cluster.nodes, shards)
+    }
+
+    async fn inject_each_once(&mut self, cluster: &mut Cluster) {
+        for step in self.planner().each_once() {
+            self.calm_until(Instant::now() + step.calm, cluster).await;
+            if !self.findings.is_over() {
+                self.fault(cluster, step).await;
+            }
+        }
+        self.calm_until(Instant::now() + LOAD_AFTER_LAST_FAULT, cluster).await;
+    }
+
     /// Has faults happen until the time is over, or something is found.
     async fn until_the_end(&mut self, cluster: &mut Cluster) {
-        let RunConfig { workload, cluster: nodes, faults, duration, .. } = self.config;
-        let shards = usize::try_from(nodes.shards).unwrap_or(1);
-        let mut planner = Planner::new(workload.seed, faults.clone(), nodes.nodes, shards);
+        let (duration, mut planner) = (&self.config.duration, self.planner());
         let end = Instant::now() + *duration;
         while Instant::now() < end && !self.findings.is_over() {
             let step = planner.next_step();

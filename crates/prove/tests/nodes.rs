@@ -6,9 +6,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::{Mutex, PoisonError};
 
-use breccia_testkit::process::program;
+use breccia_prove::nemesis::{Fault, Planner};
+use breccia_testkit::process::{program, run};
 
-/// One run at a time: nodes that starve would tell nothing.
+/// One run at a time: nodes that starve would tell nothing. Under nextest each test is a process,
+/// and `.config/nextest.toml` sets the limit instead.
 static TURN: Mutex<()> = Mutex::new(());
 
 /// The `breccia` binary that lies beside the tests' own.
@@ -16,27 +18,27 @@ fn breccia() -> PathBuf {
     std::env::var_os("BRECCIA_BINARY").map_or_else(|| program("breccia"), PathBuf::from)
 }
 
-fn prove(arguments: &[&str]) -> Output {
-    prove_with(&breccia(), arguments)
-}
-
-fn prove_with(binary: &Path, arguments: &[&str]) -> Output {
+/// Injects each of the faults once. A fault that is listed twice is injected twice.
+fn prove(binary: &Path, faults: &str, arguments: &[&str]) -> Output {
     let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
     Command::new(env!("CARGO_BIN_EXE_breccia-prove"))
         .arg("--binary")
         .arg(binary)
+        .args(["--once", "--faults", faults])
         .args(arguments)
         .output()
         .expect("breccia-prove runs")
 }
 
 #[track_caller]
-fn assert_kept(arguments: &[&str]) {
-    assert_good(&prove(arguments));
+fn assert_kept(faults: &str, arguments: &[&str]) {
+    assert_kept_by(&breccia(), faults, arguments);
 }
 
+/// Asserts that all faults were injected and all guarantees held, and returns the report.
 #[track_caller]
-fn assert_good(output: &Output) {
+fn assert_kept_by(binary: &Path, faults: &str, arguments: &[&str]) -> String {
+    let output = prove(binary, faults, arguments);
     let said = String::from_utf8_lossy(&output.stdout);
     let complained = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{said}\n{complained}");
@@ -44,21 +46,26 @@ fn assert_good(output: &Output) {
     for workload in ["queues", "transfers", "counters"] {
         assert!(said.contains(&format!("the {workload} passed their check")), "{said}");
     }
+    for fault in faults.split(',') {
+        let count = faults.split(',').filter(|listed| *listed == fault).count();
+        assert!(said.contains(&format!("| {fault} | {count} |")), "{fault} is missing: {said}");
+    }
+    said.into_owned()
 }
 
 #[test]
 fn a_node_killed_under_load_is_linearizable_and_durable_over_all_protocols() {
-    assert_kept(&["--seconds", "12", "--faults", "kill"]);
+    assert_kept("kill,kill,kill", &[]);
 }
 
 #[test]
 fn a_node_that_is_stopped_slowed_and_ended_is_linearizable_over_all_protocols() {
-    assert_kept(&["--seconds", "12", "--faults", "pause,slow,terminate"]);
+    assert_kept("pause,slow,terminate", &[]);
 }
 
 #[test]
 fn a_node_that_loses_its_data_breaks_its_promises_and_that_is_seen() {
-    let output = prove(&["--seconds", "10", "--faults", "wipe", "--beyond-promises"]);
+    let output = prove(&breccia(), "wipe,wipe,wipe", &["--beyond-promises"]);
     let said = String::from_utf8_lossy(&output.stdout);
     assert_eq!(output.status.code(), Some(1), "{said}");
     assert!(said.contains("No order of these operations explains"), "{said}");
@@ -70,73 +77,81 @@ fn a_node_that_loses_its_data_breaks_its_promises_and_that_is_seen() {
 
 #[test]
 fn three_nodes_of_which_leaders_are_killed_and_stopped_are_linearizable() {
-    assert_kept(&["--nodes", "3", "--seconds", "15", "--faults", "kill,kill-all,pause,terminate"]);
+    assert_kept("kill,kill-all,pause,terminate", &["--nodes", "3"]);
 }
 
 #[test]
 fn three_nodes_that_cannot_all_hear_each_other_are_linearizable() {
-    assert_kept(&["--nodes", "3", "--seconds", "15", "--faults", "partition,one-way,link"]);
+    assert_kept("partition,one-way,link", &["--nodes", "3"]);
 }
 
 #[test]
 fn three_nodes_of_which_two_have_a_full_disk_are_linearizable_and_go_on_when_there_is_room() {
-    assert_kept(&["--nodes", "3", "--seconds", "15", "--faults", "disks"]);
+    assert_kept("disks,disks", &["--nodes", "3"]);
 }
 
 #[test]
 fn three_nodes_of_which_one_has_a_wrong_clock_or_misses_long_values_lose_nothing() {
-    assert_kept(&["--nodes", "3", "--seconds", "25", "--faults", "clock,big"]);
+    assert_kept("clock,big", &["--nodes", "3"]);
 }
 
 #[test]
 fn three_nodes_of_which_one_loses_its_data_or_room_are_linearizable() {
-    assert_kept(&["--nodes", "3", "--seconds", "15", "--faults", "wipe,disk"]);
+    assert_kept("wipe,disk", &["--nodes", "3"]);
 }
 
 #[test]
 fn three_nodes_with_greedy_clients_keep_serving_within_their_memory_bound() {
-    assert_kept(&["--nodes", "3", "--seconds", "10", "--faults", "hog"]);
+    assert_kept("hog", &["--nodes", "3"]);
 }
 
 #[test]
 fn three_nodes_of_which_two_are_lost_recover_everything_in_the_log_of_the_third() {
-    assert_kept(&["--nodes", "3", "--seconds", "15", "--faults", "lose"]);
+    assert_kept("lose", &["--nodes", "3"]);
 }
 
 #[test]
 fn three_nodes_whose_splits_are_interrupted_are_linearizable() {
-    assert_kept(&["--nodes", "3", "--seconds", "15", "--faults", "split"]);
+    // The form of the fault decides whether a split is interrupted by a kill, a pause or nothing.
+    let kills_then_pauses = |seed: &u64| {
+        let steps = Planner::new(*seed, vec![Fault::Split; 2], 3, 4).each_once();
+        matches!(steps.iter().map(|step| step.form % 8).collect::<Vec<_>>()[..], [1..=3, 5..=7])
+    };
+    let seed = (0..1_000).find(kills_then_pauses).expect("a seed").to_string();
+    assert_kept("split,split", &["--nodes", "3", "--seed", &seed]);
 }
 
 #[test]
 fn backups_of_three_nodes_under_load_restore_one_instant_of_all_shards() {
-    assert_kept(&["--nodes", "3", "--seconds", "6", "--faults", "backup"]);
-    let arguments = ["--service", "--nodes", "3", "--seconds", "15"];
-    // With this seed, the first fault is `backup` and the second is `lose`.
-    let faults = ["--faults", "lose,backup", "--seed", "3"];
-    assert_good(&prove_with(&program("examples/register"), &[&arguments[..], &faults].concat()));
+    assert_kept("backup", &["--nodes", "3"]);
+}
+
+#[test]
+fn the_rows_and_calls_of_a_service_survive_a_restore_and_a_recovery() {
+    assert_kept_by(&program("examples/register"), "backup,lose", &["--service", "--nodes", "3"]);
 }
 
 #[test]
 fn the_calls_of_a_service_are_linearizable_while_leaders_are_killed_stopped_and_cut_off() {
-    let register = program("examples/register");
-    let arguments = ["--service", "--nodes", "3", "--seconds", "20"];
-    let faults = ["--faults", "kill,pause,partition,terminate"];
-    assert_good(&prove_with(&register, &[&arguments[..], &faults].concat()));
+    let faults = "kill,pause,partition,terminate";
+    assert_kept_by(&program("examples/register"), faults, &["--service", "--nodes", "3"]);
 }
 
 #[test]
 fn the_wallet_conserves_money_under_load_and_in_a_restored_backup() {
-    let arguments = ["--wallet", "--seconds", "3", "--rate", "100"];
-    // With this seed, the backup begins well before the end.
-    let faults = ["--faults", "backup", "--seed", "3"];
-    let output = prove_with(&program("wallet"), &[&arguments[..], &faults].concat());
-    assert_good(&output);
-    assert!(String::from_utf8_lossy(&output.stdout).contains("the audit passed"));
+    let report = assert_kept_by(&program("wallet"), "backup", &["--wallet", "--rate", "100"]);
+    assert!(report.contains("the audit passed"), "{report}");
 }
 
 #[test]
 fn three_nodes_that_replace_their_ca_all_the_time_are_linearizable() {
     let faults = "kill,kill-all,partition,wipe";
-    assert_kept(&["--tls", "--nodes", "3", "--seconds", "25", "--faults", faults]);
+    assert_kept(faults, &["--tls", "--nodes", "3"]);
+}
+
+#[test]
+fn every_family_of_the_soak_test_runs() {
+    let mut soak = Command::new(env!("CARGO_BIN_EXE_breccia-soak"));
+    let report = run(soak.arg("--smoke").arg("--binary").arg(program("ledger")), b"").ok();
+    assert_eq!(report.matches("requests succeeded").count(), 18, "{report}");
 }

@@ -52,8 +52,18 @@ impl Planner {
         if self.faults.is_empty() {
             return None;
         }
+        let fault = *self.faults.get(self.random.random_range(0..self.faults.len()))?;
+        Some(self.step_of(fault))
+    }
+
+    /// Plans each of the faults once, in their order.
+    #[must_use]
+    pub fn each_once(mut self) -> Vec<Step> {
+        std::mem::take(&mut self.faults).into_iter().map(|fault| self.step_of(fault)).collect()
+    }
+
+    fn step_of(&mut self, fault: Fault) -> Step {
         let random = &mut self.random;
-        let fault = *self.faults.get(random.random_range(0..self.faults.len()))?;
         // Leaders suffer more often than chance has it: that is where it hurts.
         let victim = match random.random_bool(0.6) {
             true => Victim::LeaderOf(random.random_range(0..self.shards.max(1))),
@@ -73,7 +83,7 @@ impl Planner {
                 random.random_range(3_000..8_000)
             }
         });
-        Some(Step { calm, fault, victim, hold, form: random.random_range(0..12) })
+        Step { calm, fault, victim, hold, form: random.random_range(0..12) }
     }
 }
 

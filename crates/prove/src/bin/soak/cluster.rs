@@ -1,0 +1,142 @@
+//! The three node processes, their data set, and the measurement of their resources.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use breccia_resources::usage::ProcessUsage;
+use breccia_testkit::process::{Node, in_folder, run, serve};
+use breccia_testkit::waiting::wait_for;
+use serde_json::Value;
+use tempfile::TempDir;
+use tokio::task::block_in_place;
+
+use crate::growth::{NodeSample, Sample};
+
+/// The number of rows in the table `prices`, and of the keys of each kind in other tables.
+pub(crate) const ROWS: u64 = 5_000;
+/// The initial number of shards.
+pub(crate) const SHARDS: u64 = 4;
+/// The smallest budget, so that caches and buffers are full soon.
+pub(crate) const MEMORY_BYTES: usize = 64 << 20;
+const NODES: usize = 3;
+const FUNCTIONS: [(&str, &str); 2] = [
+    ("visits", include_str!("../../../../../examples/functions/text/visits.wat")),
+    ("lookup", include_str!("../../../../../examples/functions/text/lookup.wat")),
+];
+
+/// The key and the value of a row of `prices`.
+pub(crate) fn row(number: u64) -> (String, String) {
+    let id = number % ROWS;
+    (format!("p{id:05}"), format!(r#"{{"id":"p{id:05}","shop":{},"cents":{number}}}"#, id % 20))
+}
+
+/// The running nodes. Dropping the cluster kills them and removes their data.
+pub(crate) struct Cluster {
+    nodes: Vec<Node>,
+    pub(crate) command_line: CommandLine,
+    directory: TempDir,
+}
+
+impl Cluster {
+    /// Starts the nodes, and creates the table, the functions and the backup schedule.
+    pub(crate) fn start(binary: &Path) -> Result<Self> {
+        let missing = || format!("cannot find the binary {}", binary.display());
+        let binary = binary.canonicalize().with_context(missing)?;
+        let directory = tempfile::Builder::new().prefix("breccia-soak-").tempdir()?;
+        let mut nodes: Vec<Node> = Vec::new();
+        for number in 0..NODES {
+            let home = directory.path().join(number.to_string());
+            fs::create_dir(&home)?;
+            let mut command = serve(in_folder(Command::new(&binary), &home), &["--log", "error"]);
+            command.args(["--memory", &MEMORY_BYTES.to_string(), "--backup-key", "none"]);
+            command.arg("--backup-url").arg(directory.path().join("backups"));
+            match nodes.first() {
+                Some(first) => command.args(["--join", &first.peer]),
+                None => command.args(["--shards", &SHARDS.to_string()]),
+            };
+            nodes.push(Node::launch(&home, command));
+        }
+        let server = nodes.first().context("no node was started")?.http.clone();
+        let command_line = CommandLine { binary, directory: directory.path().to_owned(), server };
+        wait_for("every node leads a shard", || command_line.all_nodes_lead().unwrap_or(false));
+        let rows: String = (0..ROWS).map(|number| row(number).1 + "\n").collect();
+        command_line.run("import prices - --key {id}", &rows)?;
+        for (name, source) in FUNCTIONS {
+            fs::write(directory.path().join("function.wat"), source)?;
+            command_line.run(&format!("fn deploy {name} function.wat"), "")?;
+        }
+        command_line.run("backup every 1d --keep 5s", "")?;
+        Ok(Self { nodes, command_line, directory })
+    }
+
+    /// Returns the nodes in turn for consecutive numbers.
+    pub(crate) fn node(&self, number: usize) -> Result<&Node> {
+        self.nodes.get(number % NODES).context("a node is missing")
+    }
+
+    /// Measures all nodes, after this number of requests of the current family.
+    pub(crate) fn sample(&self, requests: u64) -> Result<Sample> {
+        let measure = |(number, node): (usize, &Node)| {
+            let data = self.directory.path().join(format!("{number}/data"));
+            sample_node(node, &data).with_context(|| format!("node {number} has exited"))
+        };
+        let nodes = self.nodes.iter().enumerate().map(measure).collect::<Result<_>>()?;
+        let backup_bytes = disk_bytes(&self.directory.path().join("backups"));
+        Ok(Sample { requests, backup_bytes, nodes })
+    }
+}
+
+fn sample_node(node: &Node, data: &Path) -> Option<NodeSample> {
+    let usage = ProcessUsage::of(node.id());
+    let resident_bytes = usage.resident_bytes?;
+    let metrics = node.metrics();
+    let cache = metrics.lines().find_map(|line| line.strip_prefix("breccia_memory_cache_bytes "));
+    let entries = fs::read_dir(data).ok()?.flatten().filter(|entry| entry.file_name() != "log");
+    Some(NodeSample {
+        resident_bytes,
+        cache_bytes: cache?.parse().ok()?,
+        descriptors: usage.descriptors?,
+        threads: usage.threads?,
+        data_bytes: entries.map(|entry| disk_bytes(&entry.path())).sum(),
+        log_bytes: disk_bytes(&data.join("log")),
+        processor_micros: u64::try_from(usage.processor_time?.as_micros()).ok()?,
+        shards: metrics.matches("\nbreccia_shard_applied_index{").count() as u64,
+    })
+}
+
+/// The disk space of a file or directory. A file with several links counts in equal shares, and one
+/// that is deleted during the walk does not count.
+fn disk_bytes(path: &Path) -> u64 {
+    match fs::read_dir(path) {
+        Ok(entries) => entries.flatten().map(|entry| disk_bytes(&entry.path())).sum(),
+        Err(_) => fs::metadata(path).map_or(0, |file| file.blocks() * 512 / file.nlink().max(1)),
+    }
+}
+
+/// Runs client commands of the nodes' binary against the cluster.
+#[derive(Clone)]
+pub(crate) struct CommandLine {
+    binary: PathBuf,
+    directory: PathBuf,
+    server: String,
+}
+
+impl CommandLine {
+    /// Runs a command whose arguments are separated by spaces, and returns its output.
+    pub(crate) fn run(&self, arguments: &str, input: &str) -> Result<String> {
+        let mut command = in_folder(Command::new(&self.binary), &self.directory);
+        command.args(arguments.split(' ')).args(["--server", &self.server]);
+        let output = block_in_place(|| run(&mut command, input.as_bytes()));
+        ensure!(output.code == 0, "`{arguments}` failed: {}", output.err);
+        Ok(output.out)
+    }
+
+    fn all_nodes_lead(&self) -> Result<bool> {
+        let nodes: Vec<Value> = serde_json::from_str(&self.run("nodes --json", "")?)?;
+        let leads = |node: &&Value| node.get("leaders").and_then(Value::as_u64) > Some(0);
+        Ok(nodes.iter().filter(leads).count() == NODES)
+    }
+}

@@ -1,0 +1,167 @@
+//! `breccia-soak`, which finds leaks: resources that keep growing although the data does not.
+
+mod cluster;
+mod family;
+mod growth;
+mod redis;
+mod session;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow, ensure};
+use breccia_prove::signals::interrupted;
+use clap::{Parser, ValueEnum};
+use tokio::task::JoinSet;
+use tokio::time::{interval, sleep, timeout};
+
+use self::cluster::Cluster;
+use self::family::Family;
+use self::growth::{Allowance, Sample, Trend};
+use self::session::Session;
+
+const SAMPLES_PER_PERIOD: u32 = 60;
+/// How many periods a family gets for its resources to level off. Caches and buffers also grow, but
+/// only until they are full.
+const PERIODS_MAX: u32 = 3;
+const PERIOD_MIN: Duration = Duration::from_secs(20);
+const STEP_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Runs one family of requests after another on three nodes, with a data set of constant size.
+///
+/// Exits with 1, and names the family, if memory, file descriptors, threads, disk use or processor
+/// time per request keep growing. Exits with 2 if a request fails.
+#[derive(Debug, Parser)]
+#[command(name = "breccia-soak")]
+struct Arguments {
+    /// Path of the `ledger` program. Without `services` and `watches`, any breccia binary will do
+    #[arg(long)]
+    binary: PathBuf,
+    /// Total duration in seconds. A family whose resources grow runs up to three times as long
+    #[arg(long, default_value_t = 1800)]
+    seconds: u64,
+    /// The families to run, separated by commas [default: all]
+    #[arg(long, value_delimiter = ',', value_name = "FAMILY")]
+    only: Vec<Family>,
+    /// Only check that the requests of each family succeed
+    #[arg(long)]
+    smoke: bool,
+}
+
+#[tokio::main]
+async fn main() -> ExitCode {
+    let arguments = Arguments::parse();
+    let result = tokio::select! {
+        result = soak(&arguments) => result,
+        // Dropping the run kills its nodes and removes their data.
+        signal = interrupted() => signal.and_then(|name| Err(anyhow!("interrupted by {name}"))),
+    };
+    result.unwrap_or_else(|error| {
+        eprintln!("breccia-soak: {error:#}");
+        ExitCode::from(2)
+    })
+}
+
+async fn soak(arguments: &Arguments) -> Result<ExitCode> {
+    let is_chosen = |family: &Family| arguments.only.is_empty() || arguments.only.contains(family);
+    let families: Vec<_> = Family::value_variants().iter().copied().filter(is_chosen).collect();
+    let period = Duration::from_secs(arguments.seconds) / u32::try_from(families.len())?;
+    ensure!(period >= PERIOD_MIN, "--seconds must allow at least {PERIOD_MIN:?} for each family");
+    let cluster = Cluster::start(&arguments.binary)?;
+    if arguments.smoke {
+        return smoke_test(&cluster, &families).await.map(|()| ExitCode::SUCCESS);
+    }
+    println!("Each family runs for {} s. {}", period.as_secs(), Trend::LEGEND);
+    let (mut problems, mut history) = (Vec::new(), Vec::new());
+    for family in families {
+        let found = soak_family(&cluster, family, period, &mut history).await;
+        let found = found.with_context(|| format!("the family `{family}` failed"))?;
+        problems.extend(found.iter().map(|problem| format!("{family}: {problem}")));
+    }
+    // A leak that depends on time rather than on requests may be too slow to show in one period.
+    let overall = Trend::of(&history).problems(Allowance::WholeRun);
+    problems.extend(overall.iter().map(|problem| format!("the whole run: {problem}")));
+    if problems.is_empty() {
+        println!("\nPASSED: no resource kept growing");
+        return Ok(ExitCode::SUCCESS);
+    }
+    println!("\nFAILED:\n{}", problems.join("\n"));
+    Ok(ExitCode::FAILURE)
+}
+
+async fn smoke_test(cluster: &Cluster, families: &[Family]) -> Result<()> {
+    for &family in families {
+        let mut session = Session::open(cluster, 0).await?;
+        let requests = session.step(family, 0).await.context(family)?;
+        let problems = cluster.sample(requests)?.exceeded_bounds();
+        ensure!(problems.is_empty(), "{family}: {problems:?}");
+        println!("{family}: {requests} requests succeeded");
+    }
+    Ok(())
+}
+
+/// Runs a family until its resources level off, and otherwise returns the problems. Appends the
+/// samples to `history`.
+async fn soak_family(
+    cluster: &Cluster,
+    family: Family,
+    period: Duration,
+    history: &mut Vec<Sample>,
+) -> Result<Vec<String>> {
+    let (load, mut clients) = (Arc::new(Load::default()), JoinSet::new());
+    for client in 0..family.clients() {
+        let session = Session::open(cluster, client).await?;
+        clients.spawn(Arc::clone(&load).run(session, family, family.pause(period)));
+    }
+    let (mut samples, mut problems) = (Vec::new(), Vec::new());
+    for _ in 0..PERIODS_MAX {
+        let mut ticks = interval(period / SAMPLES_PER_PERIOD);
+        for _ in 0..SAMPLES_PER_PERIOD {
+            ticks.tick().await;
+            clients.try_join_next().transpose()?.transpose()?;
+            samples.push(cluster.sample(load.requests.load(Ordering::Relaxed))?);
+        }
+        let trend = Trend::of(&samples);
+        println!("{family:<12} {trend}");
+        problems = trend.problems(Allowance::Family { stores_ids: family.stores_request_ids() });
+        if problems.is_empty() {
+            break;
+        }
+    }
+    load.is_stopping.store(true, Ordering::Relaxed);
+    clients.join_all().await.into_iter().collect::<Result<()>>()?;
+    let exceeded = samples.iter().map(Sample::exceeded_bounds).rfind(|found| !found.is_empty());
+    problems.extend(exceeded.unwrap_or_default());
+    history.append(&mut samples);
+    Ok(problems)
+}
+
+/// The state that the clients of one family share.
+#[derive(Default)]
+struct Load {
+    steps: AtomicU64,
+    requests: AtomicU64,
+    is_stopping: AtomicBool,
+}
+
+impl Load {
+    async fn run(
+        self: Arc<Self>,
+        mut session: Session,
+        family: Family,
+        pause: Duration,
+    ) -> Result<()> {
+        while !self.is_stopping.load(Ordering::Relaxed) {
+            let step = session.step(family, self.steps.fetch_add(1, Ordering::Relaxed));
+            let requests = timeout(STEP_TIMEOUT, step).await.context("a request timed out")??;
+            self.requests.fetch_add(requests, Ordering::Relaxed);
+            if !pause.is_zero() {
+                sleep(pause).await;
+            }
+        }
+        Ok(())
+    }
+}
