@@ -7,6 +7,7 @@
 
 mod args;
 mod exit;
+mod help;
 mod program;
 
 mod collection;

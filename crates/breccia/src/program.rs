@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use breccia_toolkit::{AnyService, Services};
-use clap::Parser;
+use clap::{CommandFactory, FromArgMatches};
 
 use crate::args::{Cli, Command};
 use crate::commands::{
@@ -63,7 +63,9 @@ impl Program {
     /// are printed on standard error.
     #[must_use]
     pub fn run(self) -> ExitCode {
-        let cli = Cli::parse();
+        let mut command = crate::help::grouped(Cli::command());
+        let parsed = Cli::from_arg_matches_mut(&mut command.get_matches_mut());
+        let cli = parsed.unwrap_or_else(|error| error.format(&mut command).exit());
         match self.carry_out(cli.command) {
             Ok(exit) => exit.into(),
             Err(error) => {

@@ -1,4 +1,4 @@
-//! Managing the stored calls, the schema and the tables of services. The responses are the messages
+//! Managing the pending calls, the schema and the tables of services. The responses are the messages
 //! of the gRPC service `ServiceAdmin`.
 
 use breccia_api::v1;
@@ -14,7 +14,7 @@ pub use breccia_api::v1::{
 };
 
 impl Client {
-    /// Lists the stored calls that match a filter, earliest due first. The limit is 100 by default,
+    /// Lists the pending calls that match a filter, earliest due first. The limit is 100 by default,
     /// and at most 1,000.
     pub fn list_calls(
         &self,

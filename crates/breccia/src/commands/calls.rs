@@ -26,7 +26,7 @@ const TEXT_CHARS_SHOWN: usize = 200;
 /// Arguments of `calls`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Without a subcommand, this lists the stored calls that match all the given conditions, earliest \
+Without a subcommand, this lists the pending calls that match all the given conditions, earliest \
 due first. --json adds each call's full id, service, sender and request.
 
 A call is waiting (not due yet, or running), failing (it will be retried), parked (it has failed \

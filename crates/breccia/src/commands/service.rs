@@ -29,7 +29,7 @@ enum ServiceCommand {
     /// Check whether this program can start in the cluster, without changing anything
     Check,
     /// Allow this program to start in spite of one conflict. Its functions may then misread
-    /// existing rows or stored calls
+    /// existing rows or pending calls
     Accept {
         /// The name of the conflict, as `service check` prints it
         conflict: String,
