@@ -2,7 +2,7 @@
 //!
 //! C needs clang and lld. Rust needs a compiler with the target wasm32-unknown-unknown: the one
 //! of this workspace if it has that, else that of the operating system. `make test` installs
-//! both; without them a test says so and is passed over.
+//! both, or reports the tests as skipped.
 
 #![allow(clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 
@@ -79,10 +79,7 @@ fn is_there(command: &str) -> bool {
 
 #[test]
 fn a_function_in_c_counts() {
-    if !is_there("clang") || !is_there("wasm-ld") {
-        eprintln!("passed over: there is no clang, or no lld");
-        return;
-    }
+    assert!(is_there("clang") && is_there("wasm-ld"), "install clang and lld");
     let directory = tempfile::tempdir().expect("a directory");
     let module = directory.path().join("visits.wasm");
     let compiler = &mut Command::new("clang");
@@ -144,10 +141,7 @@ fn rust_examples() -> Option<BTreeMap<&'static str, Module>> {
 
 #[test]
 fn functions_in_rust_run_and_say_why_they_fail() {
-    let Some(modules) = rust_examples() else {
-        eprintln!("passed over: no rustc here has the target wasm32-unknown-unknown");
-        return;
-    };
+    let modules = rust_examples().expect("run `rustup target add wasm32-unknown-unknown`");
     let limits = FunctionLimits::default();
     let mut rows = Rows::default();
     let visits = &modules["visits"];

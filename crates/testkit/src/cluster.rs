@@ -176,8 +176,11 @@ pub async fn open_again(config: impl Fn() -> NodeConfig) -> Node {
 
 /// An address of loopback at which nobody listens, and none of those that are taken.
 pub fn free_address(taken: &[String]) -> String {
+    // Other tests could take the port before it is used, so each process has its own IP address.
+    let [_, high, middle, low] = std::process::id().to_be_bytes();
+    let host = std::net::Ipv4Addr::new(127, 128 | high, middle, low);
     loop {
-        let socket = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+        let socket = std::net::TcpListener::bind((host, 0)).expect("a port");
         let address = socket.local_addr().expect("an address").to_string();
         if !taken.contains(&address) {
             return address;

@@ -1,37 +1,35 @@
 //! What released versions wrote is read as it was written: the data directories of nodes that were
 //! killed while they served, and exports.
 
-use std::io::Write;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use breccia_testkit::process::{Node, Signal, breccia, run};
+use breccia_testkit::process::{Node, Signal, breccia, in_folder, program, run, serve};
 use breccia_testkit::redis::blocking::Connection;
+use breccia_testkit::waiting::wait_for;
 use serde_json::Value;
 use tempfile::TempDir;
 
 const FIRST: &str = "testdata/released-1";
 const SECOND: &str = "testdata/released-2";
+const THIRD: &str = "testdata/released-3";
 const ARGS: [&str; 4] = ["--memory", "64MiB", "--log", "warn"];
 
-/// The binaries of released versions that `BRECCIA_RELEASED` lists. Without any, it reports what
-/// goes untested.
-pub(crate) fn binaries(tested: &str) -> Vec<PathBuf> {
+/// The binaries of released versions that `BRECCIA_RELEASED` lists. There is at least one.
+pub(crate) fn binaries() -> Vec<PathBuf> {
     let listed = std::env::var_os("BRECCIA_RELEASED").unwrap_or_default();
     let paths = std::env::split_paths(&listed).filter(|path| !path.as_os_str().is_empty());
     let binaries: Vec<PathBuf> = paths.collect();
-    if binaries.is_empty() {
-        // Cargo hides what a passing test prints with `eprintln!`.
-        let reason = "BRECCIA_RELEASED lists no released binary";
-        let _ = writeln!(std::io::stderr(), "not tested: {tested}; {reason}");
-    }
+    assert!(!binaries.is_empty(), "BRECCIA_RELEASED lists no binary; see CONTRIBUTING.md");
     binaries
 }
 
-/// Unpacks the data directory of a version into a new folder.
-fn unpack(version: &Path) -> TempDir {
+/// Unpacks an archive of a version into a new folder.
+fn unpack(version: &Path, name: &str) -> TempDir {
     let folder = tempfile::tempdir().expect("a folder");
-    let archive = std::fs::read(version.join("data.tar.zst")).expect("the fixture");
+    let archive = std::fs::read(version.join(name)).expect("the fixture");
     let archive = zstd::decode_all(archive.as_slice()).expect("zstd");
     run(Command::new("tar").args(["-xf", "-"]).current_dir(folder.path()), &archive).ok();
     folder
@@ -59,7 +57,8 @@ fn json(text: &str) -> Value {
     serde_json::from_str(text).expect("JSON")
 }
 
-fn assert_tables_and_rows(node: &Node, version: &Path) {
+/// Compares all tables with the version's exports, except for the rows with the keys in `absent`.
+fn assert_tables_and_rows(node: &Node, version: &Path, absent: &[&str]) {
     let tables = json(&node.run(&["table", "list", "--json"]).ok());
     assert_includes(&tables, &json(&expected(version, "expected-tables.json")));
     let mut exports = 0;
@@ -67,6 +66,8 @@ fn assert_tables_and_rows(node: &Node, version: &Path) {
         let name = entry.expect("an entry").file_name().to_string_lossy().into_owned();
         let table = name.strip_prefix("expected-").and_then(|of| of.strip_suffix(".ndjson"));
         let Some(table) = table else { continue };
+        // File names avoid the colon of `redis:1`.
+        let table = &table.replace('+', ":");
         let exported = match table.strip_suffix("-versions") {
             Some(table) => node.run(&["export", table, "--versions"]),
             None => node.run(&["export", table]),
@@ -74,19 +75,21 @@ fn assert_tables_and_rows(node: &Node, version: &Path) {
         let exported = exported.ok();
         let mut rows: Vec<&str> = exported.lines().collect();
         rows.sort_unstable();
-        assert_eq!(rows, expected(version, &name).lines().collect::<Vec<_>>(), "{table}");
+        let expected = expected(version, &name);
+        let is_present = |row: &&str| !absent.iter().any(|key| json(row)["key"] == *key);
+        assert_eq!(rows, expected.lines().filter(is_present).collect::<Vec<_>>(), "{table}");
         exports += 1;
     }
-    assert_eq!(exports, 9);
+    assert_eq!(exports, if version == Path::new(THIRD) { 11 } else { 9 });
 }
 
 /// Opens the data of a version twice, as the kill left it and as this version has stored it, and
 /// returns the node of the second time.
 fn open_twice(version: &Path, check_more: impl Fn(&Node)) -> (TempDir, Node) {
-    let folder = unpack(version);
+    let folder = unpack(version, "data.tar.zst");
     let open = || {
         let node = Node::start_with(folder.path(), &ARGS);
-        assert_tables_and_rows(&node, version);
+        assert_tables_and_rows(&node, version, &[]);
         check_more(&node);
         node
     };
@@ -106,7 +109,15 @@ fn all_that_version_one_stored_is_read_as_it_was_written() {
 
 #[test]
 fn all_that_version_two_stored_is_read_as_it_was_written_and_its_grants_apply() {
-    let version = Path::new(SECOND);
+    assert_rows_and_grants(Path::new(SECOND));
+}
+
+#[test]
+fn all_that_version_three_stored_is_read_as_it_was_written_and_its_grants_apply() {
+    assert_rows_and_grants(Path::new(THIRD));
+}
+
+fn assert_rows_and_grants(version: &Path) {
     let (folder, node) = open_twice(version, |node| {
         let users = json(&node.run(&["user", "list", "--json"]).ok());
         assert_includes(&users, &json(&expected(version, "expected-users.json")));
@@ -127,7 +138,7 @@ fn all_that_version_two_stored_is_read_as_it_was_written_and_its_grants_apply() 
 #[test]
 fn exports_of_released_versions_are_imported_whole() {
     let (_folder, node) = Node::alone();
-    for (number, version) in [FIRST, SECOND].map(Path::new).into_iter().enumerate() {
+    for (number, version) in [FIRST, SECOND, THIRD].map(Path::new).into_iter().enumerate() {
         for format in ["csv", "ndjson"] {
             let table = format!("{format}-{number}");
             let export = expected(version, &format!("export.{format}"));
@@ -135,5 +146,58 @@ fn exports_of_released_versions_are_imported_whole() {
             let rows = node.run(&["export", &table, "--versions"]).ok();
             assert_eq!(rows, expected(version, "export.ndjson"), "{table}");
         }
+    }
+}
+
+#[test]
+fn an_encrypted_backup_of_version_three_is_restored() {
+    let version = Path::new(THIRD);
+    let folder = unpack(version, "backup.tar.zst");
+    let restore = ["--restore", "backup", "--backup-key", "backup.key"];
+    let node = Node::start_with(folder.path(), &[ARGS, restore].concat());
+    // These two rows were written after the backup.
+    assert_tables_and_rows(&node, version, &["scripted", "large"]);
+}
+
+/// Starts a bank that accepts all orders. Returns its address, and the requests that it receives.
+fn start_bank() -> (String, std::sync::mpsc::Receiver<String>) {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = listener.local_addr().expect("an address").to_string();
+    let (sender, requests) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        for stream in listener.incoming() {
+            let (mut stream, mut request) =
+                (BufReader::new(stream.expect("accepts")), String::new());
+            stream.read_line(&mut request).expect("reads");
+            stream.get_mut().write_all(b"HTTP/1.0 200 OK\r\n\r\n").expect("responds");
+            stream.read_to_string(&mut request).expect("reads");
+            sender.send(request).expect("the test is running");
+        }
+    });
+    (address, requests)
+}
+
+#[test]
+fn the_timer_and_the_effect_that_a_wallet_of_version_three_left_run_once() {
+    let folder = unpack(Path::new(THIRD), "wallet.tar.zst");
+    let (bank, requests) = start_bank();
+    // The second start replays the log, which has both the pending calls and their results.
+    for _ in 0..2 {
+        let mut wallet = serve(in_folder(Command::new(program("wallet")), folder.path()), &ARGS);
+        wallet.env("WALLET_BANK", &bank);
+        let node = Node::launch(folder.path(), wallet);
+        wait_for("no call is pending", || {
+            let pending = node.run(&["calls", "--json"]);
+            pending.code == 0 && json(&pending.out)["calls"] == json("[]")
+        });
+        let accounts = "anna\t{\"cents\":600,\"entries\":3}\nben\t{\"cents\":300,\"entries\":3}\n";
+        assert_eq!(node.run(&["scan", "accounts"]).ok(), accounts);
+        assert_eq!(node.run(&["scan", "holds"]).ok(), "");
+        node.end_by(Signal::KILL);
+    }
+    let requests: Vec<_> = requests.try_iter().collect();
+    let [payout] = &requests[..] else { panic!("expected one order: {requests:?}") };
+    for part in ["POST /payouts ", "Key: 0d8fb5ccb7986c90d6e426bc3b5610b8\r\n", "\r\n\r\n100 "] {
+        assert!(payout.contains(part), "{payout}");
     }
 }

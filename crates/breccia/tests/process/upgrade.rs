@@ -29,7 +29,7 @@ const DELIFEQ: [&str; 3] = ["DELIFEQ", "lock", "mine"];
 const DELIFEQ_LEVEL: u64 = 5;
 const ARGS: [&str; 4] = ["--memory", "64MiB", "--log", "warn"];
 /// The orders in which nodes are upgraded. The released versions take turns, so that a further
-/// release does not lengthen the test; with two, each node is upgraded first from each of them.
+/// release does not lengthen the tests.
 const ORDERS: [[usize; NODES]; 6] =
     [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]];
 
@@ -214,14 +214,44 @@ fn upgrade_in(order: [usize; NODES], released: &Path) {
     assert_eq!(held.get(&(0, raw::own(b"position"))), None, "one record says how far it is");
 }
 
-#[test]
-fn a_cluster_goes_to_this_version_in_any_order_under_load_and_replicas_stay_equal() {
-    let binaries = released::binaries("rolling upgrades");
-    let turns = ORDERS.len().max(binaries.len());
-    for (released, order) in binaries.iter().cycle().zip(ORDERS.into_iter().cycle()).take(turns) {
-        println!("upgrading from {} in the order {order:?}", released.display());
-        upgrade_in(order, released);
+/// Upgrades in one of the orders, from each released version whose turn it is.
+fn upgrade_in_turn(turn: usize) {
+    let binaries = released::binaries();
+    let turns = binaries.iter().cycle().take(ORDERS.len().max(binaries.len()));
+    for released in turns.skip(turn).step_by(ORDERS.len()) {
+        println!("upgrading from {}", released.display());
+        upgrade_in(ORDERS[turn], released);
     }
+}
+
+#[test]
+fn a_rolling_upgrade_under_load_keeps_replicas_equal_in_the_order_012() {
+    upgrade_in_turn(0);
+}
+
+#[test]
+fn a_rolling_upgrade_under_load_keeps_replicas_equal_in_the_order_021() {
+    upgrade_in_turn(1);
+}
+
+#[test]
+fn a_rolling_upgrade_under_load_keeps_replicas_equal_in_the_order_102() {
+    upgrade_in_turn(2);
+}
+
+#[test]
+fn a_rolling_upgrade_under_load_keeps_replicas_equal_in_the_order_120() {
+    upgrade_in_turn(3);
+}
+
+#[test]
+fn a_rolling_upgrade_under_load_keeps_replicas_equal_in_the_order_201() {
+    upgrade_in_turn(4);
+}
+
+#[test]
+fn a_rolling_upgrade_under_load_keeps_replicas_equal_in_the_order_210() {
+    upgrade_in_turn(5);
 }
 
 #[test]

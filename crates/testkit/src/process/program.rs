@@ -1,36 +1,48 @@
 //! Finds and runs the programs of this build, and captures their output.
 
+use std::fs;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::thread::{JoinHandle, spawn};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use super::running::Process;
 
 /// How long a node may take to start or to stop, and a command to end.
 pub(super) const DEADLINE: Duration = Duration::from_secs(180);
 
-/// A program of this build, or an example as `examples/NAME`. It is built first if it is not there.
+/// The path of a program of this build, or of an example as `examples/NAME`.
+///
+/// # Panics
+/// If the program is missing or may be stale. `cargo test -p` builds only one package's programs.
 pub fn program(name: &str) -> PathBuf {
     // Tests are in a folder beside it.
     let tests = std::env::current_exe().expect("the tests run");
-    let folder = tests.ancestors().nth(2).expect("the folder of the profile");
-    let program = folder.join(name);
-    if !program.exists() {
-        let mut cargo = Command::new(env!("CARGO"));
-        cargo.args(["build", "--workspace"]).args(match name.strip_prefix("examples/") {
-            Some(example) => ["--example", example],
-            None => ["--bin", name],
-        });
-        if folder.ends_with("release") {
-            cargo.arg("--release");
-        }
-        let target = folder.parent().expect("the target folder");
-        let built = cargo.env("CARGO_TARGET_DIR", target).status().expect("cargo runs");
-        assert!(built.success(), "cannot build {name}");
-    }
+    let program = tests.ancestors().nth(2).expect("the folder of the profile").join(name);
+    let is_set = |variable: &str| std::env::var_os(variable).is_some();
+    let was_just_built = is_set("PROGRAMS_BUILT") || is_set(&format!("CARGO_BIN_EXE_{name}"));
+    let built = last_modified(&program);
+    assert!(
+        built.is_some() && (was_just_built || built >= product_modified()),
+        "{} is missing or older than the sources: run this test with `make test ONLY=name`",
+        program.display()
+    );
     program
+}
+
+/// When a source file of the product's crates was last changed.
+fn product_modified() -> Option<SystemTime> {
+    let crates = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).ok()?.flatten();
+    let product = crates.filter(|it| it.file_name() != "testkit" && it.file_name() != "prove");
+    product.filter_map(|entry| last_modified(&entry.path().join("src"))).max()
+}
+
+fn last_modified(path: &Path) -> Option<SystemTime> {
+    match fs::read_dir(path) {
+        Ok(entries) => entries.flatten().filter_map(|entry| last_modified(&entry.path())).max(),
+        Err(_) => fs::metadata(path).ok()?.modified().ok(),
+    }
 }
 
 /// Has a command run in a folder, with an environment that says nothing to a node.

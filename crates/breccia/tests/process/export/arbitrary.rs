@@ -248,7 +248,7 @@ fn arbitrary_rows_come_back_from_every_format() {
 
 #[test]
 fn arbitrary_rows_come_back_from_the_exports_of_released_versions() {
-    for binary in released::binaries("exports of arbitrary rows by released versions") {
+    for binary in released::binaries() {
         check_exports_of(&binary, true);
     }
 }
