@@ -3,6 +3,7 @@
 
 #![allow(clippy::expect_used, reason = "tests fail by panicking")]
 
+#[path = "suite/bed/mod.rs"]
 mod bed;
 
 use breccia_store::Durability;

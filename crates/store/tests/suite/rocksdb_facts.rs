@@ -1,8 +1,6 @@
 //! What `rocks/export.rs` takes for granted of RocksDB. If this fails after an upgrade, rows
 //! need not be written anew any more, or must be for another reason.
 
-#![allow(clippy::expect_used, reason = "tests fail by panicking")]
-
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
     BottommostLevelCompaction, CompactOptions, DBCompressionType, DBWithThreadMode,

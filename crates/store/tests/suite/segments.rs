@@ -1,9 +1,5 @@
 //! What is kept of segments is never anything else than the rows of the snapshot that finds it.
 
-#![allow(clippy::expect_used, clippy::indexing_slicing, reason = "tests fail by panicking")]
-
-mod bed;
-
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -16,7 +12,7 @@ use bytes::Bytes;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use bed::{Bed, SHARD};
+use crate::bed::{Bed, SHARD};
 
 const KEYS: u8 = 120;
 type Pairs = Vec<(Vec<u8>, Vec<u8>)>;

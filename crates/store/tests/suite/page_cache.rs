@@ -1,9 +1,6 @@
 //! Reads that must not wait use the kernel's page cache, where the file system allows that.
 
 #![cfg(target_os = "linux")]
-#![allow(clippy::expect_used, reason = "tests fail by panicking")]
-
-mod bed;
 
 use std::fs::File;
 use std::io::IoSliceMut;
@@ -17,7 +14,7 @@ use rand::{RngExt, SeedableRng};
 use rustix::fs::{Advice, fadvise};
 use rustix::io::{ReadWriteFlags, preadv2};
 
-use bed::{SHARD, open};
+use crate::bed::{SHARD, open};
 
 fn data_file(directory: &Path) -> File {
     let paths = directory.read_dir().expect("lists").map(|entry| entry.expect("an entry").path());

@@ -1,7 +1,5 @@
 //! One suite for both engines: whatever RocksDB does, its in-memory twin does too.
 
-#![allow(clippy::expect_used, reason = "tests fail by panicking")]
-
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

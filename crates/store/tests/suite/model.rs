@@ -1,8 +1,6 @@
 //! Random commands against both engines and against a naive model: whatever is written,
 //! flushed, compacted or expired, all three show the same rows.
 
-#![allow(clippy::expect_used, clippy::indexing_slicing, reason = "tests fail by panicking")]
-
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;

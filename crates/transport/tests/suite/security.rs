@@ -7,8 +7,6 @@
     reason = "tests fail by panicking"
 )]
 
-mod support;
-
 use std::time::Duration;
 
 use breccia_tls::{Keyring, PeerTls};
@@ -16,9 +14,9 @@ use breccia_transport::tcp::{Rejection, Security, Timing};
 use breccia_transport::{TcpTransport, Transport, TransportError};
 use breccia_types::{Authorities, AuthorityId, NodeId};
 
-use support::service::{ECHO, SECRET, SLOW};
-use support::tcp::{CLUSTER, TcpNode, config, pair, start};
-use support::{A, B, bytes, call, eventually, soon, until};
+use crate::support::service::{ECHO, SECRET, SLOW};
+use crate::support::tcp::{CLUSTER, TcpNode, config, pair, start};
+use crate::support::{A, B, bytes, call, eventually, soon, until};
 
 fn keyring() -> Keyring {
     Keyring::new(CLUSTER).expect("keys")

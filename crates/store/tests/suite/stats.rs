@@ -1,16 +1,12 @@
 //! The figures of a range: exact on both engines, and estimated for large ranges on disk.
 
-#![allow(clippy::expect_used, reason = "tests fail by panicking")]
-
-mod bed;
-
 use breccia_store::{Durability, RangeStats, StatsQuery, key, row};
 use breccia_types::table::RowKind;
 use breccia_types::{Retention, TableId, Timestamp};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use bed::{Bed, SHARD, beds};
+use crate::bed::{Bed, SHARD, beds};
 
 const TABLE: TableId = TableId::new(20);
 const NOW: Timestamp = Timestamp::from_micros(100);

@@ -1,15 +1,11 @@
 //! Exports, imports and removals of shards, on both engines.
 
-#![allow(clippy::expect_used, clippy::indexing_slicing, reason = "tests fail by panicking")]
-
 use std::fs;
 
 use breccia_store::batch::Pending;
 use breccia_store::{Bounds, Durability, ExportFault, ShardBatch, StoreError};
 
-mod bed;
-
-use bed::{Bed, OTHER, SHARD, beds, contents, range, raw, stored};
+use crate::bed::{Bed, OTHER, SHARD, beds, contents, range, raw, stored};
 
 /// What becomes of a file's bytes; `None` if the file goes.
 type Damage = fn(Vec<u8>) -> Option<Vec<u8>>;
@@ -182,7 +178,7 @@ fn a_file_that_is_damaged_cut_or_missing_is_refused_by_name() {
             ];
             for damage in damages {
                 let copy = tempfile::tempdir().expect("a directory");
-                bed::copy_directory(&intact.path, copy.path());
+                crate::bed::copy_directory(&intact.path, copy.path());
                 let path = copy.path().join(&name);
                 match damage(fs::read(&path).expect("reads")) {
                     Some(bytes) => fs::write(&path, bytes).expect("writes"),

@@ -7,8 +7,6 @@
     reason = "tests fail by panicking"
 )]
 
-mod support;
-
 use std::time::Duration;
 
 use breccia_transport::{
@@ -18,8 +16,8 @@ use bytes::Bytes;
 use futures::future::join_all;
 use tokio::time::Instant;
 
-use support::service::{ECHO, ECHO_STREAM, NEVER, Service};
-use support::{A, B, call, open, peer, soon, until};
+use crate::support::service::{ECHO, ECHO_STREAM, NEVER, Service};
+use crate::support::{A, B, call, open, peer, soon, until};
 
 const SECOND: Duration = Duration::from_secs(1);
 

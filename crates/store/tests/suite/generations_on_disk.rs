@@ -1,7 +1,5 @@
 //! What lies in a data directory: old ones, what crashes leave, and how files are shared.
 
-#![allow(clippy::expect_used, clippy::indexing_slicing, reason = "tests fail by panicking")]
-
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -15,9 +13,7 @@ use breccia_types::{ShardId, TableId, Timestamp};
 use rocksdb::{ColumnFamilyDescriptor, DBWithThreadMode, IteratorMode, MultiThreaded, Options};
 use tempfile::TempDir;
 
-mod bed;
-
-use bed::{Bed, Export, OTHER, SHARD, contents, open, range, raw, stored, text};
+use crate::bed::{Bed, Export, OTHER, SHARD, contents, open, range, raw, stored, text};
 
 type Database = DBWithThreadMode<MultiThreaded>;
 
@@ -122,7 +118,7 @@ fn file_bytes(path: &Path) -> u64 {
 fn a_directory_of_the_time_before_generations_opens_as_it_is() {
     let fixture = Path::new("testdata/directory-v1");
     let directory = tempfile::tempdir().expect("a directory");
-    bed::copy_directory(fixture, directory.path());
+    crate::bed::copy_directory(fixture, directory.path());
     assert_eq!(families_of_shards(directory.path()), ["s3.g1"]);
     let row = key::row(TableId::new(7), b"k");
     for _ in 0..2 {
@@ -227,7 +223,7 @@ fn a_record_that_cannot_be_right_is_refused() {
         let directory = old_state();
         tamper(directory.path(), |database| put_record(database, "shard.3", record));
         let rules = Arc::new(RetentionRules::default());
-        RocksEngine::open(directory.path(), &bed::options(), rules).err()
+        RocksEngine::open(directory.path(), &crate::bed::options(), rules).err()
     };
     // Generation 2 is not there.
     assert!(matches!(open(PRESENT_2), Some(StoreError::Corrupt { shard: SHARD, .. })));

@@ -7,8 +7,6 @@
     reason = "tests fail by panicking"
 )]
 
-mod support;
-
 use std::time::Duration;
 
 use breccia_transport::tcp::{Config, DialError, Rejection, Timing};
@@ -16,9 +14,9 @@ use breccia_transport::{TcpTransport, Transport, TransportError};
 use breccia_types::{ClusterId, NodeId};
 use bytes::Bytes;
 
-use support::service::{ECHO, ECHO_STREAM, HELLO, WHO};
-use support::tcp::{CLUSTER, OTHER_CLUSTER, TcpNode, config, pair, start};
-use support::{A, B, call, eventually, open, peer, soon, until};
+use crate::support::service::{ECHO, ECHO_STREAM, HELLO, WHO};
+use crate::support::tcp::{CLUSTER, OTHER_CLUSTER, TcpNode, config, pair, start};
+use crate::support::{A, B, call, eventually, open, peer, soon, until};
 
 /// Why `to` cannot be reached.
 async fn reason(transport: &TcpTransport, to: NodeId) -> String {

@@ -1,9 +1,5 @@
 //! What is gone gives its room back, however it went.
 
-#![allow(clippy::expect_used, reason = "tests fail by panicking")]
-
-mod bed;
-
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::ops::Range;
@@ -16,7 +12,7 @@ use breccia_types::{ShardId, TableId, Timestamp};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use bed::{Bed, SHARD, contents, range, raw};
+use crate::bed::{Bed, SHARD, contents, range, raw};
 
 const LONG: usize = 100_000;
 const ROWS: u32 = 80;

@@ -7,8 +7,6 @@
     reason = "tests fail by panicking"
 )]
 
-mod support;
-
 use std::time::Duration;
 
 use breccia_transport::tcp::limits::{CALL_BYTES_PER_PEER_MAX, FRAME_BODY_BYTES_MAX};
@@ -21,10 +19,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Instant;
 
-use support::proxy::Proxy;
-use support::service::{ECHO, ECHO_STREAM, FLOOD_STREAM, LARGE, NEVER, SINK_STREAM, SLOW};
-use support::tcp::{config, hasty, pair, start};
-use support::{A, B, bytes, call, eventually, open, soon, until};
+use crate::support::proxy::Proxy;
+use crate::support::service::{ECHO, ECHO_STREAM, FLOOD_STREAM, LARGE, NEVER, SINK_STREAM, SLOW};
+use crate::support::tcp::{config, hasty, pair, start};
+use crate::support::{A, B, bytes, call, eventually, open, soon, until};
 
 #[tokio::test]
 async fn a_peer_that_accepts_and_never_greets_is_given_up_within_the_handshake_time() {

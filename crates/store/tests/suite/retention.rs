@@ -1,9 +1,5 @@
 //! Versions that retention hides free their space, even if nothing is written any more.
 
-#![allow(clippy::expect_used, reason = "tests fail by panicking")]
-
-mod bed;
-
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +9,7 @@ use breccia_types::{Retention, TableId, Timestamp};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use bed::{Bed, SHARD};
+use crate::bed::{Bed, SHARD};
 
 const TABLE: TableId = TableId::new(20);
 const KEEP_FOR: Retention =
@@ -43,7 +39,8 @@ impl Table {
     }
 
     fn open(directory: tempfile::TempDir, rules: Arc<RetentionRules>) -> Self {
-        let engine = RocksEngine::open(directory.path(), &bed::options(), Arc::clone(&rules));
+        let engine =
+            RocksEngine::open(directory.path(), &crate::bed::options(), Arc::clone(&rules));
         let bed = Bed::Rocks { engine: engine.expect("opens"), directory };
         drop(bed.shard(SHARD));
         Self { bed, rules }

@@ -1,7 +1,5 @@
 //! One suite for both databases of a log, and what only one of them can show.
 
-#![allow(clippy::expect_used, reason = "tests fail by panicking")]
-
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};

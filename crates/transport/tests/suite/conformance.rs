@@ -7,8 +7,6 @@
     reason = "tests fail by panicking"
 )]
 
-mod support;
-
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,12 +15,12 @@ use bytes::Bytes;
 use futures::future::join_all;
 use tokio::time::Instant;
 
-use support::service::{
+use crate::support::service::{
     COUNT_STREAM, ECHO, ECHO_STREAM, FLOOD_STREAM, GATED_STREAM, NEVER, PANIC, REFUSE,
     SHORT_STREAM, SLOW, Service, UNKNOWN, WHO,
 };
-use support::world::{InMemory, OverTcp, World};
-use support::{A, B, bytes, call, eventually, open, soon, until};
+use crate::support::world::{InMemory, OverTcp, World};
+use crate::support::{A, B, bytes, call, eventually, open, soon, until};
 
 macro_rules! conformance {
     ($($name:ident,)*) => {

@@ -1,8 +1,6 @@
 //! Random writes, flushes, compactions, snapshots, exports and imports on both engines
 //! against a naive model: every generation reads as the model says.
 
-#![allow(clippy::expect_used, clippy::indexing_slicing, reason = "tests fail by panicking")]
-
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -11,9 +9,7 @@ use breccia_store::{Bounds, Durability, ShardBatch, row};
 use bytes::Bytes;
 use proptest::prelude::*;
 
-mod bed;
-
-use bed::{Bed, SHARD, beds, contents, raw};
+use crate::bed::{Bed, SHARD, beds, contents, raw};
 
 #[derive(Debug, Clone)]
 enum Step {

@@ -1,12 +1,8 @@
 //! What a crash may take away, on both engines.
 
-#![allow(clippy::expect_used, reason = "tests fail by panicking")]
-
 use breccia_store::{Durability, ShardBatch, row};
 
-mod bed;
-
-use bed::{Bed, OTHER, SHARD, beds, contents, raw, stored, text};
+use crate::bed::{Bed, OTHER, SHARD, beds, contents, raw, stored, text};
 
 #[test]
 fn a_crash_takes_volatile_writes_away_up_to_the_last_flush() {
@@ -18,7 +14,7 @@ fn a_crash_takes_volatile_writes_away_up_to_the_last_flush() {
         bed.put(Durability::Volatile, "a", "lost");
         bed.put(Durability::Volatile, "c", "lost");
         bed.write(SHARD, Durability::Volatile, |batch| {
-            batch.delete_range(bed::range("b", "c"));
+            batch.delete_range(crate::bed::range("b", "c"));
         });
         assert_eq!(bed.get(SHARD, "a").as_deref(), Some("lost"));
         assert_eq!(bed.get(SHARD, "b"), None);

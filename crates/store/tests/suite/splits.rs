@@ -1,9 +1,5 @@
 //! Shards that are derived from a parent, on both engines.
 
-#![allow(clippy::expect_used, reason = "tests fail by panicking")]
-
-mod bed;
-
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
@@ -14,7 +10,7 @@ use breccia_store::{
 use breccia_types::{Partition, ShardId, Table, TableId, TableOptions, Timestamp};
 use bytes::Bytes;
 
-use bed::{Bed, OTHER, SHARD, beds, contents, range, raw, stored};
+use crate::bed::{Bed, OTHER, SHARD, beds, contents, range, raw, stored};
 
 const LOWER: RangeInclusive<u16> = 0..=4_999;
 const UPPER: RangeInclusive<u16> = 5_000..=16_383;

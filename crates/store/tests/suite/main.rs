@@ -1,0 +1,19 @@
+//! The storage engines and the log, through their public interfaces.
+
+#![allow(clippy::expect_used, clippy::indexing_slicing, clippy::panic, reason = "tests panic")]
+
+mod bed;
+mod conformance;
+mod durability;
+mod generation_model;
+mod generations;
+mod generations_on_disk;
+mod log;
+mod model;
+mod page_cache;
+mod retention;
+mod rocksdb_facts;
+mod segments;
+mod space;
+mod splits;
+mod stats;

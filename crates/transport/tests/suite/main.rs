@@ -1,0 +1,10 @@
+//! Calls and streams between nodes, over TCP and in memory.
+
+#![allow(clippy::expect_used, clippy::indexing_slicing, clippy::panic, reason = "tests panic")]
+
+mod conformance;
+mod faults;
+mod identity;
+mod security;
+mod support;
+mod tcp;
