@@ -19,12 +19,39 @@ BUILD_UNLESS_GIVEN = $(if $(BINARY),,build)
 # Builds two targets in parallel. make's job server limits their jobs to the number of processors.
 SIDE_BY_SIDE := $(MAKE) --no-print-directory -j$(shell nproc)
 
-.PHONY: help setup build run cluster install package image compose test-install test-deploy test-spark test format lint prove prove-splits simulate-placement bench bench-growth bench-large bench-builds bench-overhead bench-grpc bench-cluster bench-backup bench-tls bench-service bench-first-build bench-examples bench-questions bench-tpch bench-columns bench-collections example-wallet redis-suite redis-compare redis-libraries clean
+.PHONY: help setup build run cluster install package image compose test-install test-deploy test-spark test format lint soak sanitize prove prove-splits simulate-placement bench bench-growth bench-large bench-builds bench-overhead bench-grpc bench-cluster bench-backup bench-tls bench-service bench-first-build bench-examples bench-questions bench-tpch bench-columns bench-collections example-wallet redis-suite redis-compare redis-libraries clean
 
-help: ## List the targets
-	@grep -hE '^[a-z%-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 16
+help:
+	@sed -nE 's/^## (.*)/\n\1:/p; s/^([a-z%-]+):.*## /  \1\t/p' $(MAKEFILE_LIST) | sed 1d | expand -t 22
 
-setup: packages rocksdb ## Install missing build dependencies, and compile RocksDB once into a cache
+## Try Breccia
+
+run: start ## Start three nodes in one process with the flights sample, until Ctrl-C
+	@[ $(PROFILE) != quick ] || echo "run: this quick build runs slower than a release build;" \
+	  "for full speed, use: make run PROFILE=release" >&2
+	@exec $${CARGO_TARGET_DIR:-target}/$(PROFILE)/breccia \
+	  dev --nodes 3 --data $(DATA) --sample flights
+
+cluster: start ## Start three nodes as three processes, until Ctrl-C
+	@exec tools/cluster.sh $${CARGO_TARGET_DIR:-target}/$(PROFILE)/breccia $(DATA)-cluster
+
+example-wallet: build ## Run the wallet of the tutorial on three nodes, with its mock bank
+	@$(ENV) cargo build --release --locked -p wallet
+	@release=$${CARGO_TARGET_DIR:-target}/release; export WALLET_BANK=127.0.0.1:7500; \
+	  $$release/mock-bank $$WALLET_BANK & trap "kill $$! 2>/dev/null || true" EXIT; $$release/wallet dev --nodes 3
+
+example-%: build ## Run an example system on three nodes with its sample, such as example-facets
+	@$(ENV) cargo run --release --locked -p $* -- dev --nodes 3 --sample $(SAMPLE_$*)
+SAMPLE_crawl-scheduler = urls
+SAMPLE_facets = products
+SAMPLE_html-archive = pages
+SAMPLE_metrics = events
+SAMPLE_price-history = prices
+
+## Build and install
+
+setup: headers ## Install missing build dependencies, and compile RocksDB once into a cache
+	@+$(SIDE_BY_SIDE) rocksdb
 
 build: PROFILE := release
 build: start ## Build the release binaries
@@ -41,7 +68,7 @@ packages:
 
 rocksdb: headers
 headers rocksdb: packages
-	@+[ "$$(uname -m)" != x86_64 ] || { $(ENV) $(MAKE) --no-print-directory -f tools/rocksdb.mk DIR="$$rocksdb_cache" $@; }
+	@+[ "$$(uname -m)" != x86_64 ] || { $(ENV) $(MAKE) --silent -f tools/rocksdb.mk DIR="$$rocksdb_cache" $@; }
 
 # The crates of the binary, which compile alongside RocksDB because only the linker needs it.
 crates: $(if $(filter quick,$(PROFILE)),tools/quick/Cargo.lock)
@@ -50,15 +77,6 @@ crates: $(if $(filter quick,$(PROFILE)),tools/quick/Cargo.lock)
 # Cargo keeps these versions, and removes the packages that the quick build does not use.
 tools/quick/Cargo.lock: Cargo.lock
 	@cp $< $@
-
-run: start ## Start three nodes in one process with the flights sample, until Ctrl-C
-	@[ $(PROFILE) != quick ] || echo "run: this quick build runs slower than a release build;" \
-	  "for full speed, use: make run PROFILE=release" >&2
-	@exec $${CARGO_TARGET_DIR:-target}/$(PROFILE)/breccia \
-	  dev --nodes 3 --data $(DATA) --sample flights
-
-cluster: start ## Start three nodes as three processes, until Ctrl-C
-	@exec tools/cluster.sh $${CARGO_TARGET_DIR:-target}/$(PROFILE)/breccia $(DATA)-cluster
 
 install: build ## Install the binaries, their debug information and the source into PREFIX (/usr/local)
 	@tools/install.sh $(PREFIX)
@@ -79,37 +97,21 @@ compose: image ## Start three secured nodes with Docker Compose
 	@echo "The console is at https://localhost:7400/console; to sign in, create a token with:" \
 	  "docker compose -p breccia exec breccia-1 breccia token admin"
 
-test-deploy: image ## Test the image, the Compose file and the Helm chart, as root
-	@tools/setup.sh curl:curl iproute2:ip jq:jq openssl:openssl
-	@tools/test-deploy.sh
+clean: ## Remove the target directory, but keep the cache
+	@rm -rf target
 
-test-install: build ## Test every installation method in the manual
-	@tools/setup.sh dpkg-dev:dpkg-shlibdeps debootstrap:debootstrap qemu-user:qemu-x86_64 curl:curl
-	@tools/test-install.sh
+## Check a change
 
-test-spark: build ## Exchange Parquet files with PySpark in both directions
-	@tools/setup.sh python3-venv default-jre-headless:java
-	@tools/test-spark.sh
+test: packages ## Run the linters and the test suite; ONLY=text runs only the tests with that in their name
+	@tools/test-target.sh tools/test.sh
 
 format: ## Check the formatting
 	@cargo fmt --all --check
 
-lint: packages headers ## Run clippy and rustdoc, treating warnings as errors
-	@+ROCKSDB_FOLLOWS=1; $(ENV) cargo clippy --workspace --all-targets --locked -- -D warnings
-	@+ROCKSDB_FOLLOWS=1; $(ENV) RUSTDOCFLAGS=-Dwarnings cargo doc --workspace --no-deps --locked --quiet
+lint: headers ## Run clippy and rustdoc, treating warnings as errors
+	@tools/test-target.sh tools/lint.sh
 
-test: format packages headers ## Run every test: unit, property, conformance, wire, process
-	@tools/setup.sh curl:curl iproute2:ip redis-tools:redis-cli python3-redis lld:wasm-ld rustc:/usr/bin/rustc \
-	  libstd-rust-dev-wasm32 nodejs:node npm:npm python3-venv redis-server:redis-server
-	@tools/test-clients.sh
-	@tools/console.sh
-	@tools/moto.sh
-	@tools/interop.sh lint
-	@tools/redis-libraries.sh lint
-	@tools/check-monitoring.sh
-	@$(if $(CHROMIUM),,tools/setup.sh chromium:chromium || true) # without it, the web page tests explain what to do
-	@+$(SIDE_BY_SIDE) rocksdb lint
-	@$(ENV) cargo test --workspace --exclude breccia-bench --locked --no-fail-fast
+## Run long tests
 
 # SERVICE=1 makes two runs, of SECONDS each. SERVICE=register and SERVICE=wallet make one of them.
 SERVICES = $(if $(SERVICE),$(or $(filter register wallet,$(SERVICE)),register wallet))
@@ -127,19 +129,55 @@ prove: build ## Inject faults into a cluster under load for SECONDS (1800); opti
 	  $(PROVE)/wallet --wallet)
 
 prove-splits: setup ## Run the long tests of splits, such as a loss of power at every durable step
-	@$(ENV) cargo test --workspace --exclude breccia-bench --locked --test process --test splits -- \
-	  --ignored --nocapture --test-threads 1
+	@$(ENV) tools/test-target.sh cargo test --workspace --exclude breccia-bench --locked \
+	  --test process --test suite -- --ignored --nocapture --test-threads 1
+
+soak: build ## Look for leaks under every family of request for SECONDS (1800); option: ONLY=strings,sql
+	@$(ENV) cargo build --release --locked -p breccia -p breccia-load -p ledger --bin ledger
+	@$(ENV) cargo build --release --locked -p breccia-prove
+	@release=$${CARGO_TARGET_DIR:-target}/release; \
+	  $$release/breccia-soak --binary $$release/ledger --seconds $(SECONDS) $(if $(ONLY),--only $(ONLY))
+
+sanitize: setup ## Run Breccia's C++ under the address, leak and thread sanitizers
+	@tools/setup.sh libclang-rt-dev
+	@tools/sanitize.sh
 
 simulate-placement: ## Simulate the placement of 4,096 shards on 100 nodes
 	@$(ENV) cargo run --release --locked -p breccia-ring --example simulate
 
-bench-growth: build ## Grow a cluster under load from one shard to 32 on six nodes; MODE=reads measures reads of many rows
-	@tools/setup.sh jq:jq vmtouch:vmtouch
-	@$(ENV) tools/bench-growth.sh $(MODE)
+test-install: build ## Test every installation method in the manual
+	@tools/setup.sh dpkg-dev:dpkg-shlibdeps debootstrap:debootstrap qemu-user:qemu-x86_64 curl:curl
+	@tools/test-install.sh
+
+test-deploy: image ## Test the image, the Compose file and the Helm chart, as root
+	@tools/setup.sh curl:curl iproute2:ip jq:jq openssl:openssl
+	@tools/test-deploy.sh
+
+## Test against other programs
+
+redis-suite: build ## Run the applicable units of Redis's own test suite
+	@tools/redis-suite.sh
+
+redis-compare: $(BUILD_UNLESS_GIVEN) ## Compare the replies to random commands with Redis's; options: NODES=1, SEED, STEPS, ONLY
+	@NODES=$(NODES) tools/redis-compare.sh $(ONLY)
+
+redis-libraries: $(BUILD_UNLESS_GIVEN) ## Run Celery, RQ, BullMQ and Sidekiq while leaders are killed; options: JOBS, ONLY
+	@tools/setup.sh python3-venv nodejs:node npm:npm
+	@tools/redis-libraries.sh $(ONLY)
+
+test-spark: build ## Exchange Parquet files with PySpark in both directions
+	@tools/setup.sh python3-venv default-jre-headless:java
+	@tools/test-spark.sh
+
+## Run benchmarks
 
 bench: build ## Compare one node with Valkey and Kvrocks
 	@tools/setup.sh python3-venv redis-tools:redis-benchmark
 	@$(ENV) tools/bench.sh
+
+bench-growth: build ## Grow a cluster under load from one shard to 32 on six nodes; MODE=reads measures reads of many rows
+	@tools/setup.sh jq:jq vmtouch:vmtouch
+	@$(ENV) tools/bench-growth.sh $(MODE)
 
 bench-collections: $(BUILD_UNLESS_GIVEN) ## Compare collections with Valkey and Kvrocks; MODE=sizes compares small with large ones
 	@tools/bench-collections.sh $(MODE) $(ONLY)
@@ -180,19 +218,6 @@ bench-first-build: build ## Measure the first build of a new project, after make
 	@prefix=$$(mktemp -d); trap 'rm -rf "$$prefix"' EXIT; \
 	  tools/install.sh "$$prefix"; tools/bench-first-build.sh "$$prefix/bin/breccia"
 
-example-%: build ## Run an example system on three nodes with its sample, such as example-facets
-	@$(ENV) cargo run --release --locked -p $* -- dev --nodes 3 --sample $(SAMPLE_$*)
-SAMPLE_crawl-scheduler = urls
-SAMPLE_facets = products
-SAMPLE_html-archive = pages
-SAMPLE_metrics = events
-SAMPLE_price-history = prices
-
-example-wallet: build ## Run the wallet of the tutorial on three nodes, with its mock bank
-	@$(ENV) cargo build --release --locked -p wallet
-	@release=$${CARGO_TARGET_DIR:-target}/release; export WALLET_BANK=127.0.0.1:7500; \
-	  $$release/mock-bank $$WALLET_BANK & trap "kill $$! 2>/dev/null || true" EXIT; $$release/wallet dev --nodes 3
-
 bench-examples: build ## Compare the example systems with DuckDB and SQLite; option: PAGES (a directory of HTML)
 	@tools/setup.sh python3-venv
 	@$(ENV) cargo build --release --locked -p price-history -p html-archive -p metrics -p crawl-scheduler -p facets \
@@ -210,16 +235,3 @@ bench-tpch: build ## Compare the TPC-H queries with DuckDB, on one node and on t
 bench-columns: build ## Compare sums over columns that exceed memory with DuckDB; measure their cost to writes
 	@tools/setup.sh python3-venv redis-tools:redis-benchmark
 	@$(ENV) tools/bench-columns.sh
-
-redis-suite: build ## Run the applicable units of Redis's own test suite
-	@tools/redis-suite.sh
-
-redis-compare: $(BUILD_UNLESS_GIVEN) ## Compare the replies to random commands with Redis's; options: NODES=1, SEED, STEPS, ONLY
-	@NODES=$(NODES) tools/redis-compare.sh $(ONLY)
-
-redis-libraries: $(BUILD_UNLESS_GIVEN) ## Run Celery, RQ, BullMQ and Sidekiq while leaders are killed; options: JOBS, ONLY
-	@tools/setup.sh python3-venv nodejs:node npm:npm
-	@tools/redis-libraries.sh $(ONLY)
-
-clean: ## Remove the target directory, but keep the cache
-	@rm -rf target

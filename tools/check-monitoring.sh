@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Checks the alerting rules and the dashboard's queries with promtool. If promtool is not on the PATH,
 # it is unpacked from Debian's package into the cache. Installing that package would start a server.
+# With the argument `install`, the script ends after that step.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . tools/env.sh
@@ -15,6 +16,7 @@ if ! command -v promtool >/dev/null; then
   dpkg-deb --extract "$work"/prometheus_*.deb "$work/package"
   install -D -t "$breccia_cache/promtool" "$work/package/usr/bin/promtool"
 fi
+[ "${1:-}" != install ] || exit 0
 
 # promtool checks only rules, so each query becomes one.
 jq '[.panels[].targets[]?.expr | gsub("\\$__rate_interval"; "1m")] | to_entries

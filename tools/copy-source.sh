@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Copies what a project from `breccia new` needs without a checkout into a new directory: the source,
-# and the RocksDB and jemalloc libraries of the release build.
+# and the RocksDB and jemalloc libraries of a build, by default the release build.
 #
-#   tools/copy-source.sh DIR
+#   tools/copy-source.sh DIR [BUILD_DIR]
 set -euo pipefail
 umask 022
 out=$(realpath -m "$1")
@@ -16,11 +16,11 @@ tar -c --exclude=node_modules --exclude=target --exclude='breccia-data*' --mode=
 
 # `breccia new` runs tools/env.sh in the copy, and writes the variables into the project.
 printf '\n# The libraries that were installed with this source.\n' >>"$out/tools/env.sh"
-jemalloc=$(ls -t "${CARGO_TARGET_DIR:-target}"/release/build/tikv-jemalloc-sys-*/out/lib/libjemalloc_pic.a | sed -n 1p)
-install -m644 "$jemalloc" "$out/prebuilt"
+jemalloc=$(ls -t "${2:-${CARGO_TARGET_DIR:-target}/release}"/build/tikv-jemalloc-sys-*/out/lib/libjemalloc_pic.a | sed -n 1p)
+install -pm644 "$jemalloc" "$out/prebuilt"
 echo 'export JEMALLOC_OVERRIDE=$PWD/prebuilt/libjemalloc_pic.a' >>"$out/tools/env.sh"
 if [ -f "$rocksdb_cache/librocksdb.a" ]; then
-  install -m644 "$rocksdb_cache/librocksdb.a" "$out/prebuilt"
-  cp -r --no-preserve=mode "$rocksdb_cache/include" "$out/prebuilt"
+  install -pm644 "$rocksdb_cache/librocksdb.a" "$out/prebuilt"
+  cp -r --preserve=timestamps --no-preserve=mode "$rocksdb_cache/include" "$out/prebuilt"
   echo 'export ROCKSDB_LIB_DIR=$PWD/prebuilt ROCKSDB_INCLUDE_DIR=$PWD/prebuilt/include' >>"$out/tools/env.sh"
 fi

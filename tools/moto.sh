@@ -13,7 +13,7 @@ mkdir -p "$breccia_cache"
   flock 9 # tests may start several servers at once
   if cmp -s "$from" "$to/installed.txt"; then exit; fi
   python3 -m venv --clear "$to"
-  "$to/bin/pip" install --quiet --disable-pip-version-check --no-deps --requirement "$from"
+  "$to/bin/pip" install --quiet --disable-pip-version-check --no-deps --no-compile --requirement "$from"
   cp "$from" "$to/installed.txt"
 ) 9>"$to.lock" >&2 </dev/null
 

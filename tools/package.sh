@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
 # Builds a Debian package and an archive of the release binaries and the source, in target/package.
 #
-#   tools/package.sh [VERSION]
+#   tools/package.sh [VERSION | --test-build]
 #
+# With --test-build, it builds only an uncompressed package of the tests' binaries, in target/test-package.
 # DEBFULLNAME and DEBEMAIL name the maintainer of the package. DEBEMAIL may also be "Name <address>".
 # SOURCE_DATE_EPOCH dates the changelog; the default is the time of the last commit.
 set -euo pipefail
@@ -10,9 +11,13 @@ umask 022
 cd "$(dirname "$0")/.."
 
 target=$(realpath "${CARGO_TARGET_DIR:-target}")
+build=$target/release out=$target/package compression=xz
+if [ "${1:-}" = --test-build ]; then
+  build=$target/debug out=$target/test-package compression=none
+  shift
+fi
 version=${1:-$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -1)}
 architecture=$(dpkg --print-architecture)
-out=$target/package
 packager='The Breccia developers'
 address=${DEBEMAIL:-maintainers@breccia.invalid}
 if [[ $address =~ ^(.*[^\ ])\ *\<(.+)\>$ ]]; then
@@ -26,8 +31,8 @@ chmod 755 "$root"
 trap 'rm -rf "$root"' EXIT
 share=$root/usr/share
 
-install -Dst "$root/usr/bin" "$target/release/breccia" "$target/release/breccia-load"
-tools/copy-source.sh "$root/usr/lib/breccia"
+install -Dst "$root/usr/bin" "$build/breccia" "$build/breccia-load"
+tools/copy-source.sh "$root/usr/lib/breccia" "$build"
 install -Dm644 packaging/breccia.service "$root/usr/lib/systemd/system/breccia.service"
 install -Dm644 packaging/breccia.toml "$root/etc/breccia/breccia.toml"
 install -Dm644 -t "$share/breccia" packaging/monitoring/{alerts.yaml,dashboard.json}
@@ -52,7 +57,8 @@ done
 
 mkdir -p "$out"
 name=breccia-$version-linux-$(uname -m)
-tar -C "$root" --owner=0 --group=0 --transform "s,^usr,$name,S;s,^etc,$name/etc,S" -czf "$out/$name.tar.gz" usr etc
+[ $compression = none ] ||
+  tar -C "$root" --owner=0 --group=0 --transform "s,^usr,$name,S;s,^etc,$name/etc,S" -czf "$out/$name.tar.gz" usr etc
 
 # Debian has its own copy of the license. A version with a Debian revision changes the name of the changelog.
 rm "$share/doc/breccia/LICENSE"
@@ -87,5 +93,5 @@ Description: distributed key-value database on RocksDB
  One binary that speaks the Redis protocol, gRPC, REST and SQL, and runs
  functions on the nodes that hold the data.
 END
-dpkg-deb --root-owner-group -Zxz --build "$root" "$out/breccia_${version}_$architecture.deb" >/dev/null
-ls -sh "$out/$name.tar.gz" "$out/breccia_${version}_$architecture.deb"
+dpkg-deb --root-owner-group -Z$compression --build "$root" "$out/breccia_${version}_$architecture.deb" >/dev/null
+[ $compression = none ] || ls -sh "$out/$name.tar.gz" "$out/breccia_${version}_$architecture.deb"
