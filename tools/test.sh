@@ -64,7 +64,8 @@ build() {
 }
 
 run_tests() {
-  local -x PROGRAMS_BUILT=1
+  # PROGRAMS_BUILT tells breccia-testkit that the programs which tests start are current.
+  local -x PROGRAMS_BUILT=1 NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-$((2 * $(nproc)))}
   local name skips=()
   for name in "${skipped[@]}"; do skips+=(--skip "$name"); done
   if has_nextest; then
@@ -81,7 +82,7 @@ lint_scripts() {
     tools/console.sh && tools/interop.sh lint && tools/redis-libraries.sh lint
 }
 
-# Most cluster tests wait for timers, so these checks use the processor time that they leave.
+# These checks use the processor time that the tests leave, without delaying any test.
 check() {
   renice -n 19 -p $BASHPID >/dev/null
   phase "clippy and rustdoc, during the tests" tools/lint.sh
@@ -97,7 +98,7 @@ if [ -n "${STRICT:-${CI:-}}" ] && [ "${#unmet[@]}" -gt 0 ]; then
   exit 1
 fi
 report_unmet skipping
-has_nextest || echo "The tests run several times faster after \`cargo install --locked cargo-nextest\`."
+has_nextest || echo "The tests run faster after \`cargo install --locked cargo-nextest\`."
 [ -n "${ONLY:-}" ] || cargo fmt --all --check
 
 spawn install

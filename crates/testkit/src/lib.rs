@@ -9,6 +9,8 @@
 #[cfg(feature = "node")]
 pub mod cluster;
 
+pub mod data;
+
 #[cfg(feature = "faults")]
 pub mod faults;
 

@@ -6,6 +6,7 @@
 
 const assert = require('node:assert/strict');
 const { execFile, spawn } = require('node:child_process');
+const { randomUUID } = require('node:crypto');
 const { once } = require('node:events');
 const fs = require('node:fs');
 const http = require('node:http');
@@ -63,9 +64,11 @@ async function cli(...words) {
 }
 
 async function rest(method, route, body) {
+  // Leaders move while the cluster forms, and a node retries a write only if it has an id.
+  const id = route.includes('/rows/') ? { 'idempotency-key': randomUUID() } : {};
   const response = await fetch(`http://${nodes[0].http}${route}`, {
     method,
-    headers: { 'content-type': 'application/json' },
+    headers: { 'content-type': 'application/json', ...id },
     body: typeof body === 'object' ? JSON.stringify(body) : body,
   });
   assert.ok(response.ok, await response.text());

@@ -4,6 +4,7 @@ mod transient;
 
 use std::time::{Duration, Instant};
 
+use breccia_testkit::data::random_ascii;
 use breccia_testkit::process::{Node, Signal, SmallDisk};
 use breccia_testkit::redis::blocking::Connection;
 
@@ -14,16 +15,7 @@ const ROWS_MAX: u64 = 4_096;
 
 /// A value that does not compress and that only its row has.
 fn value(row: u64) -> String {
-    let mut state = row;
-    let mut value = Vec::with_capacity(VALUE_BYTES);
-    while value.len() < VALUE_BYTES {
-        // SplitMix64: quick, even if it is not optimised.
-        state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        value.extend((mixed ^ (mixed >> 31)).to_le_bytes().map(|byte| b'!' + byte % 94));
-    }
-    value.iter().map(|byte| char::from(*byte)).collect()
+    random_ascii(row, VALUE_BYTES)
 }
 
 fn set(connection: &mut Connection, row: u64) -> String {

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use breccia_testkit::data::random_ascii;
 use breccia_testkit::process::{Node, Signal, SmallDisk, start, wait_until_whole};
 use breccia_testkit::redis::blocking::Connection;
 use breccia_testkit::waiting::wait_for;
@@ -213,9 +214,9 @@ fn a_split_waits_for_enough_disk_space() {
     let folder = tempfile::tempdir().expect("a folder");
     let disk = SmallDisk::mount(folder.path(), 256);
     let node = disk.start_node(&["--shards", "1", "--disk-reserve", "8MiB", "--memory", "64MiB"]);
-    let (mut connection, mut random) = (Connection::open(&node.resp), StdRng::seed_from_u64(1));
+    let mut connection = Connection::open(&node.resp);
     for key in 0..300 {
-        let value: String = (0..100_000).map(|_| random.random_range('!'..='~')).collect();
+        let value = random_ascii(key, 100_000);
         assert_eq!(connection.ask(&["SET", &key.to_string(), &value]), "+OK");
     }
     split_to(&node, 2);

@@ -223,6 +223,10 @@ async fn a_reduction_that_nobody_waits_for_stops_on_every_node() {
     let cluster = Cluster::start_with(3, with_slow).await;
     let table = fill(&cluster.nodes[0]).await;
     cluster.spread().await;
+    // The nodes read at the same time only if the leaders stay, and the first node knows them.
+    cluster.at_rest().await;
+    cluster.spread().await;
+    readable(&cluster.nodes[0], &table).await;
     let slow = Slow { rows_per_second: 10 };
     let scope = Scope::default();
     let meter = Arc::default();

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
+use breccia_testkit::data::random_bytes;
 use bytes::Bytes;
 use futures::future::join_all;
 use http_body_util::Full;
@@ -64,15 +65,7 @@ impl Rows {
     async fn is_written(&self, targets: &Targets, node: usize, row: usize) -> bool {
         let lives = self.lives.map(|lives| format!("?ttl_ms={}", lives.as_millis()));
         let path = format!("{}{}", self.path(row), lives.unwrap_or_default());
-        // Of a pattern that no compression makes short.
-        let mut state = 0x9e37_79b9_7f4a_7c15_u64.wrapping_add(u64::try_from(row).unwrap_or(0));
-        let byte = |_| {
-            state ^= state << 13;
-            state ^= state >> 7;
-            state ^= state << 17;
-            state.to_le_bytes()[0]
-        };
-        let body = (0..self.bytes).map(byte).collect();
+        let body = random_bytes(row as u64, self.bytes);
         Self::ask(targets, node, Request::put(path), body).await == Some(200)
     }
 

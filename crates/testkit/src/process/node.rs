@@ -143,10 +143,14 @@ impl Node {
         self.process.id()
     }
 
-    /// Sends a signal to the process.
+    /// Sends a signal to the process. After `STOP`, waits until all its threads have stopped,
+    /// because on a busy machine they can serve further requests first.
     #[track_caller]
     pub fn signal(&self, signal: Signal) {
         self.process.signal(signal).expect("it runs");
+        if signal == Signal::STOP {
+            self.process.wait_until_stopped().expect("it is a child");
+        }
     }
 
     /// Sends a signal and waits until the process has ended.

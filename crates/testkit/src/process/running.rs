@@ -5,7 +5,9 @@ use std::process::{Child, Command, ExitStatus};
 use std::thread::park_timeout;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, prlimit};
+use rustix::process::{
+    Pid, Resource, Rlimit, Signal, WaitId, WaitIdOptions, kill_process, prlimit, waitid,
+};
 
 /// How often a process is looked at that is to end.
 const POLL_EVERY: Duration = Duration::from_millis(5);
@@ -39,6 +41,13 @@ impl Process {
     /// If it has ended.
     pub fn signal(&self, signal: Signal) -> io::Result<()> {
         Ok(kill_process(Pid::from_child(&self.0), signal)?)
+    }
+
+    /// Waits until the process has stopped or exited, without reaping it.
+    pub(super) fn wait_until_stopped(&self) -> io::Result<()> {
+        let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        waitid(WaitId::Pid(Pid::from_child(&self.0)), options)?;
+        Ok(())
     }
 
     /// Lowers its limit on open files.
