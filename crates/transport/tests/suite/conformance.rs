@@ -1,11 +1,4 @@
 //! What every transport does, whatever carries it.
-#![allow(
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    clippy::unwrap_used,
-    reason = "tests fail by panicking"
-)]
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,11 +1,4 @@
 //! Who may talk to whom over TCP, and what the others are told.
-#![allow(
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    clippy::unwrap_used,
-    reason = "tests fail by panicking"
-)]
 
 use std::time::Duration;
 

@@ -1,11 +1,4 @@
 //! Who may talk to whom once nodes have keys, and what happens while they get them.
-#![allow(
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    clippy::unwrap_used,
-    reason = "tests fail by panicking"
-)]
 
 use std::time::Duration;
 
