@@ -1,8 +1,7 @@
 #!/usr/bin/env bash
 # The phases of `make test`, which runs this script through tools/test-target.sh.
 #
-#   ONLY=text   runs only the tests whose name contains the text, and no linters. With cargo-nextest,
-#               the name of the package counts too.
+#   ONLY=text   runs only the tests whose name contains the text, and no linters.
 #   STRICT=1    fails instead of skipping tests that this machine cannot run; implied by CI.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -70,7 +69,7 @@ run_tests() {
   for name in "${skipped[@]}"; do skips+=(--skip "$name"); done
   if has_nextest; then
     cargo nextest run --binaries-metadata "$work/tests.json" --cargo-metadata "$work/cargo.json" \
-      ${ONLY:+-E "test(~$ONLY) | binary_id(~$ONLY)"} -- "${skips[@]}"
+      -- ${ONLY:+"$ONLY"} "${skips[@]}"
   else
     cargo test "${packages[@]}" --tests --no-fail-fast -- ${ONLY:+"$ONLY"} "${skips[@]}" | tee "$work/log" &&
       { grep -q '\. [1-9][0-9]* passed' "$work/log" || { echo "no test matches ${ONLY:-}" && false; }; }
