@@ -200,8 +200,11 @@ void WritesResumeAfterTransientErrors(const std::string& path) {
   files->fails = true;
   CHECK(!database->Flush({}).ok());
   CHECK_OK(database->Resume());
-  CHECK_OK(database->Put({}, "key", "before the failed compaction"));
-  CHECK_OK(database->Flush({}));
+  // A compaction only moves files whose key ranges do not overlap.
+  for (const char* value : {"first file", "second file"}) {
+    for (const char* key : {"a", "z"}) CHECK_OK(database->Put({}, key, value));
+    CHECK_OK(database->Flush({}));
+  }
   files->fails = true;
   CHECK(!database->CompactRange({}, nullptr, nullptr).ok());
   CHECK_OK(database->Put({}, "key", "afterward"));

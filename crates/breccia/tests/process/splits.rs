@@ -3,7 +3,6 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use breccia_testkit::data::random_ascii;
 use breccia_testkit::process::{Node, Signal, SmallDisk, start, wait_until_whole};
 use breccia_testkit::redis::blocking::Connection;
 use breccia_testkit::waiting::wait_for;
@@ -214,9 +213,9 @@ fn a_split_waits_for_enough_disk_space() {
     let folder = tempfile::tempdir().expect("a folder");
     let disk = SmallDisk::mount(folder.path(), 256);
     let node = disk.start_node(&["--shards", "1", "--disk-reserve", "8MiB", "--memory", "64MiB"]);
-    let mut connection = Connection::open(&node.resp);
+    let (mut connection, mut random) = (Connection::open(&node.resp), StdRng::seed_from_u64(1));
     for key in 0..300 {
-        let value = random_ascii(key, 100_000);
+        let value: String = (0..100_000).map(|_| random.random_range('!'..='~')).collect();
         assert_eq!(connection.ask(&["SET", &key.to_string(), &value]), "+OK");
     }
     split_to(&node, 2);
