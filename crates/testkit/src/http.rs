@@ -74,6 +74,8 @@ impl HttpConnection {
         deadline: Duration,
     ) -> Result<Reply, HttpError> {
         let sending = async {
+            // The connection's task may not yet have noticed that the previous response has ended.
+            self.0.ready().await?;
             let response = self.0.send_request(request).await?;
             let status = response.status().as_u16();
             let body = response.into_body().collect().await?.to_bytes();
