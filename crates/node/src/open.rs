@@ -44,8 +44,8 @@ impl Node {
     ///
     /// # Errors
     /// Returns an [`OpenError`], for example with
-    /// [`StoreError::InUse`](breccia_store::StoreError::InUse) if another process is using the
-    /// directory.
+    /// [`StoreError::InUse`](breccia_store::StoreError::InUse) if the directory is still in use
+    /// after a few seconds.
     pub fn open(config: NodeConfig) -> BoxFuture<'static, Result<Self, OpenError>> {
         Box::pin(async move {
             check(&config)?;

@@ -17,9 +17,9 @@ use crate::config::Storage;
 use crate::open::OpenError;
 use crate::storage::directory::{Directory, DirectoryError};
 
-/// How many times, and after what pause, a startup step is retried on a full disk.
-const FULL_DISK_RETRIES: usize = 15;
-const FULL_DISK_PAUSE: Duration = Duration::from_millis(300);
+/// How many times, and after what pause, a startup step is retried.
+const RETRIES: usize = 15;
+const RETRY_PAUSE: Duration = Duration::from_millis(300);
 
 /// A node's open databases.
 pub(crate) struct Databases {
@@ -44,6 +44,17 @@ impl Databases {
 }
 
 pub(crate) fn open_databases(
+    storage: &Storage,
+    memory_bytes: usize,
+    threads: usize,
+    rules: &Arc<RetentionRules>,
+) -> Result<Databases, OpenError> {
+    // Each attempt reads the identity file again, because the directory's owner may change it.
+    let is_in_use = |error: &OpenError| matches!(error, OpenError::Store(StoreError::InUse { .. }));
+    retry(|| try_open(storage, memory_bytes, threads, rules), is_in_use)
+}
+
+fn try_open(
     storage: &Storage,
     memory_bytes: usize,
     threads: usize,
@@ -82,12 +93,12 @@ pub(crate) fn open_databases(
             // Open the log first: on a full disk it releases its reserve, which the data needs.
             let log = RocksLog::open(&directory.log, &log_options)?;
             let open = || RocksEngine::open(&directory.database, &options, Arc::clone(rules));
-            let engine = retry_on_full_disk(open, StoreError::is_transient)?;
+            let engine = retry(open, StoreError::is_transient)?;
             let is_full = |error: &DirectoryError| {
                 matches!(error, DirectoryError::Io { source, .. }
                     if matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded))
             };
-            retry_on_full_disk(|| directory.begin_run(), is_full)?;
+            retry(|| directory.begin_run(), is_full)?;
             Ok(Databases {
                 id: directory.node,
                 incarnation: directory.incarnation,
@@ -101,16 +112,19 @@ pub(crate) fn open_databases(
     }
 }
 
-/// Retries a step for as long as a full disk may be temporary. A database that has just been opened
-/// may start a compaction, which fills a nearly full disk and deletes its output only a second
-/// after it has failed.
-fn retry_on_full_disk<T, E>(
+/// Retries a step for a few seconds while its error may be temporary:
+///
+/// - A database that has just been opened may start a compaction, which fills a nearly full disk
+///   and deletes its output only a second after it has failed.
+/// - A database stays locked until a killed process has exited, or until the last reader of a node
+///   that was shut down in this process has finished.
+fn retry<T, E>(
     mut step: impl FnMut() -> Result<T, E>,
-    is_full: impl Fn(&E) -> bool,
+    is_temporary: impl Fn(&E) -> bool,
 ) -> Result<T, E> {
-    for _ in 0..FULL_DISK_RETRIES {
+    for _ in 0..RETRIES {
         match step() {
-            Err(error) if is_full(&error) => std::thread::sleep(FULL_DISK_PAUSE),
+            Err(error) if is_temporary(&error) => std::thread::sleep(RETRY_PAUSE),
             result => return result,
         }
     }

@@ -59,6 +59,17 @@ async fn tables_rows_and_identity_survive_a_restart() {
 }
 
 #[tokio::test]
+async fn opening_waits_until_the_previous_node_has_released_the_directory() {
+    let (data, previous) = alone().await;
+    previous.shutdown().await;
+    let mut opening = Node::open(single(data.path()));
+    let early = tokio::time::timeout(Duration::from_millis(500), &mut opening).await;
+    assert!(early.is_err(), "the previous node still holds the directory");
+    drop(previous);
+    opening.await.expect("opens").shutdown().await;
+}
+
+#[tokio::test]
 async fn a_directory_in_use_or_with_other_shards_is_refused() {
     let (data, node) = alone().await;
     let error = Node::open(single(data.path())).await.err().expect("in use");

@@ -10,7 +10,7 @@ use std::time::Duration;
 use breccia_node::{IndexProgress, Node, NodeConfig, Severity};
 use breccia_service::upgrade::put_level;
 use breccia_store::{Durability, Engine, IfMissing, RocksEngine, RocksOptions, ShardBatch};
-use breccia_testkit::cluster::{SHARDS, single, split_all, trimmed, voting};
+use breccia_testkit::cluster::{SHARDS, open_again, single, split_all, trimmed, voting};
 use breccia_testkit::waiting::wait_until;
 use breccia_toolkit::limits::INDEX_STEP_ROWS;
 use breccia_toolkit::{
@@ -129,9 +129,13 @@ pub(crate) fn folder() -> TempDir {
 /// Opens a node that accepts no peers, and therefore stops faster.
 pub(crate) async fn alone(service: impl AnyService, folder: TempDir) -> Member {
     let services = Services::new([Arc::new(service) as Arc<dyn AnyService>]);
-    let mut config = NodeConfig { shards: Some(SHARDS), ..single(folder.path()) };
-    services.extend(&mut config);
-    let node = Node::open(config).await.expect("opens");
+    let config = || {
+        let mut config = NodeConfig { shards: Some(SHARDS), ..single(folder.path()) };
+        services.extend(&mut config);
+        config
+    };
+    // An index function that panics holds the database for as long as it prints its backtrace.
+    let node = open_again(config).await;
     services.open(&node).await.expect("opens the services");
     Member { calls: services.calls(node.clone()), node, folder }
 }
