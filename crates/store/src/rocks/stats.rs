@@ -4,7 +4,7 @@ use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
 
 use super::disable_perf_counters;
 use super::shard::RocksShard;
-use super::strata::{disk_bytes, scale, strata};
+use super::strata::{disk_bytes, disk_bytes_of_each, scale, strata};
 use crate::engine::{Bounds, ShardEngine};
 use crate::error::StoreError;
 use crate::stats::{RangeStats, StatsQuery};
@@ -38,14 +38,13 @@ fn estimate(shard: &RocksShard, query: &StatsQuery<'_>) -> Result<RangeStats, St
     for stratum in strata(shard, &query.bounds, STRATA, is_same_row(query))? {
         let (mut sample, unread) = read(shard, query, &stratum.bounds, SAMPLE_BYTES)?;
         if let Some(upper) = unread {
-            let sampled = match disk_bytes(shard, &Bounds { upper, ..stratum.bounds })? {
-                0 => sample.read_bytes(),
-                bytes => bytes,
-            };
+            let start = Bounds { lower: stratum.bounds.lower.clone(), upper };
+            let [sampled, whole] = disk_bytes_of_each(shard, [&start, &stratum.bounds])?;
+            let sampled = if sampled == 0 { sample.read_bytes() } else { sampled };
             let RangeStats { rows, bytes, expired_bytes, old_version_bytes, deletions, .. } =
                 &mut sample;
             for figure in [rows, bytes, expired_bytes, old_version_bytes, deletions] {
-                *figure = scale(*figure, sampled, stratum.disk_bytes.max(sampled));
+                *figure = scale(*figure, sampled, whole.max(sampled));
             }
         }
         total.add(sample);

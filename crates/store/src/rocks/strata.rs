@@ -72,14 +72,21 @@ pub(super) fn sampling_cursor<'a>(shard: &'a RocksShard, bounds: &Bounds) -> Roc
 
 /// The approximate size of a range in the shard's files. Reads only their indexes.
 pub(super) fn disk_bytes(shard: &RocksShard, bounds: &Bounds) -> Result<u64, StoreError> {
-    let ranges = [Range::new(&bounds.lower, &bounds.upper)];
+    disk_bytes_of_each(shard, [bounds]).map(|[bytes]| bytes)
+}
+
+/// Measures several ranges in the same set of files. Only such sizes can be compared, because a
+/// compaction may recompress the rows between two calls.
+pub(super) fn disk_bytes_of_each<const N: usize>(
+    shard: &RocksShard,
+    ranges: [&Bounds; N],
+) -> Result<[u64; N], StoreError> {
+    let ranges = ranges.map(|bounds| Range::new(&bounds.lower, &bounds.upper));
     let in_files = SizeApproximationFlags::INCLUDE_FILES;
     let sizes =
         shard.database().get_approximate_sizes_cf_with_flags(shard.family(), in_files, &ranges);
-    Ok(sizes
-        .map_err(|error| shard.error(&error, "estimating the size of a key range"))?
-        .into_iter()
-        .sum())
+    let sizes = sizes.map_err(|error| shard.error(&error, "estimating the size of a key range"))?;
+    Ok(std::array::from_fn(|index| sizes.get(index).copied().unwrap_or_default()))
 }
 
 /// The same share of `whole` as `part` is of `sample`.

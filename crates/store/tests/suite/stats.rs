@@ -1,5 +1,7 @@
 //! The figures of a range: exact on both engines, and estimated for large ranges on disk.
 
+use std::cell::Cell;
+
 use breccia_store::{Durability, RangeStats, StatsQuery, key, row};
 use breccia_types::table::RowKind;
 use breccia_types::{Retention, TableId, Timestamp};
@@ -66,6 +68,8 @@ fn the_estimate_of_a_large_compressible_table_is_near_its_exact_figures() {
         });
     }
     shard.flush().expect("flushes");
+    // Otherwise the files would depend on the progress of background compactions.
+    shard.compact(&key::bounds_of_prefix(TABLE, RowKind::Plain, &[]));
     bed.write(SHARD, Durability::Volatile, |batch| {
         (1..100_000).step_by(100).for_each(|number| batch.delete(raw(number)));
     });
@@ -76,4 +80,37 @@ fn the_estimate_of_a_large_compressible_table_is_near_its_exact_figures() {
     for (exact, estimated) in figures(&exact).into_iter().zip(figures(&estimate)) {
         assert!(exact.abs_diff(estimated) < exact / 5, "{estimated} instead of {exact}");
     }
+}
+
+#[test]
+fn a_compaction_during_an_estimate_does_not_distort_it() {
+    const ROWS: u64 = 20_000;
+    let (bed, mut random) = (Bed::rocks(), StdRng::seed_from_u64(1));
+    let shard = bed.shard(SHARD);
+    // The compaction merges two copies of each row, and so at least halves the size on disk.
+    for _ in 0..2 {
+        bed.write(SHARD, Durability::Volatile, |batch| {
+            for number in 0..ROWS {
+                let value = format!("{:0100}", random.random::<u128>());
+                let raw = key::row(TABLE, format!("{number:06}").as_bytes());
+                batch.put(raw, row::encode(value.as_bytes(), None));
+            }
+        });
+        shard.flush().expect("flushes");
+    }
+    let bounds = key::bounds_of_prefix(TABLE, RowKind::Plain, &[]);
+    let checks = Cell::new(0);
+    let may_continue = &|| {
+        // The first nine checks come before the sampling starts.
+        if checks.replace(checks.get() + 1) == 9 {
+            shard.compact(&bounds);
+        }
+        true
+    };
+    let before = stats(&bed, None, true);
+    let bounds = bounds.clone();
+    let query = StatsQuery { bounds, retention: None, now: NOW, is_exact: false, may_continue };
+    let estimate = shard.stats(&query).expect("counts");
+    assert!(estimate.is_estimate && estimate.disk_bytes < before.disk_bytes / 2, "{estimate:?}");
+    assert!(estimate.rows.abs_diff(ROWS) < ROWS / 5, "{} rows", estimate.rows);
 }
