@@ -9,6 +9,7 @@ use anyhow::{Context, Result};
 use clap::Args;
 
 use crate::exit::{Exit, Failure};
+use crate::output::write_line;
 
 /// Embeds a file of the example `stock`, of which the project is a copy.
 macro_rules! example {
@@ -28,10 +29,14 @@ const FILES: [(&str, &str); 5] = [
 
 /// The manifest of the workspace that `make run` builds.
 const QUICK_MANIFEST: &str = include_str!("../../../../tools/quick/Cargo.toml");
+/// A file that every checkout and every installed source has.
+const CRATE_MANIFEST: &str = "crates/breccia/Cargo.toml";
 /// The directory of a checkout into which `make run` compiles.
 const QUICK_BUILD: &str = "target/quick/cargo/debug";
 /// The directory of compiled C and C++ libraries, which only an installed source has.
 const PREBUILT: &str = "prebuilt";
+/// Cargo's build directories, after which no program may be named.
+const RESERVED_NAMES: [&str; 4] = ["build", "deps", "examples", "incremental"];
 
 /// Arguments of `new`.
 #[derive(Debug, Args)]
@@ -52,22 +57,13 @@ pub(crate) struct NewArgs {
 
 /// Writes a project.
 pub(crate) fn run(args: &NewArgs) -> Result<Exit> {
-    let name = args.path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    let is_name = name.starts_with(|c: char| c.is_ascii_alphabetic())
-        && name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_'));
-    if !is_name {
-        let reason = format!(
-            "{name:?} is not a valid project name: use a letter, followed by letters, digits, - \
-             and _"
-        );
-        return Err(Failure::usage(reason).into());
-    }
     if args.path.exists() {
         let path = args.path.display();
         return Err(Failure::fix(format!("{path} already exists: choose another directory")).into());
     }
+    let name = project_name(&args.path)?;
     let source = match &args.source {
-        Some(source) => source.clone(),
+        Some(source) => checked_source(source)?,
         None => env::current_exe().ok().and_then(|binary| source_of(&binary)).ok_or_else(|| {
             Failure::usage("cannot find the Breccia sources: use --source URL or --source DIR")
         })?,
@@ -95,14 +91,70 @@ pub(crate) fn run(args: &NewArgs) -> Result<Exit> {
     }
     copy_build(&Path::new(&source).join(QUICK_BUILD), &args.path.join("target"));
     if is_installed && !args.sql {
-        println!("SQL is omitted; to include it, add the feature \"sql\" to breccia in Cargo.toml");
+        write_line(
+            "SQL is omitted; to include it, add the feature \"sql\" to breccia in Cargo.toml",
+        )?;
     }
-    let path = args.path.display();
-    println!(
-        "created {path}; to run its service on three nodes:\n  cd {path}\n  \
-         cargo run -- dev --nodes 3"
-    );
+    if let Some(manifest) = enclosing_workspace(&args.path) {
+        write_line(&format!(
+            "the project is a workspace of its own; if a pattern in `members` of {} matches it, \
+             add it to `exclude` there",
+            manifest.display()
+        ))?;
+    }
+    let path = args.path.display().to_string();
+    write_line(&format!(
+        "created {path}; to run its service on three nodes:\n  cd {}\n  cargo run -- dev --nodes 3",
+        shell_word(&path)
+    ))?;
     Ok(Exit::Done)
+}
+
+fn project_name(path: &Path) -> Result<&str, Failure> {
+    let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+    let is_name = name.starts_with(|c: char| c.is_ascii_alphabetic())
+        && name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_'));
+    let reason = match is_name {
+        false => "use a letter, followed by letters, digits, - and _",
+        true if RESERVED_NAMES.contains(&name) => "Cargo reserves it",
+        true => return Ok(name),
+    };
+    Err(Failure::usage(format!("{name:?} is not a valid project name: {reason}")))
+}
+
+/// Accepts a URL, or a directory with Breccia's crates.
+fn checked_source(source: &str) -> Result<String, Failure> {
+    let directory = Path::new(source);
+    let problem = match directory.is_dir() {
+        true if !directory.join(CRATE_MANIFEST).is_file() => {
+            format!("is not a checkout of Breccia: it has no {CRATE_MANIFEST}")
+        }
+        false if !source.contains("://") => {
+            "is neither a directory nor a URL such as https://HOST/PATH or ssh://git@HOST/PATH"
+                .into()
+        }
+        _ => return Ok(source.to_owned()),
+    };
+    Err(Failure::usage(format!("--source {source:?} {problem}")))
+}
+
+/// The manifest of a workspace around the project that selects its members by a pattern.
+fn enclosing_workspace(project: &Path) -> Option<PathBuf> {
+    let has_pattern = |manifest: &PathBuf| {
+        let manifest: toml::Table = fs::read_to_string(manifest).ok()?.parse().ok()?;
+        Some(manifest.get("workspace")?.get("members")?.to_string().contains('*'))
+    };
+    let project = project.canonicalize().ok()?;
+    let mut manifests = project.ancestors().skip(1).map(|directory| directory.join("Cargo.toml"));
+    manifests.find(|manifest| has_pattern(manifest) == Some(true))
+}
+
+/// Quotes a path for a POSIX shell, if necessary.
+fn shell_word(path: &str) -> String {
+    match path.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c)) {
+        true => path.to_owned(),
+        false => format!("'{}'", path.replace('\'', r"'\''")),
+    }
 }
 
 fn write(path: &Path, content: &str) -> Result<()> {
@@ -114,7 +166,7 @@ fn write(path: &Path, content: &str) -> Result<()> {
 /// The source that was installed with `binary`, or else the checkout that contains it.
 fn source_of(binary: &Path) -> Option<String> {
     let installed = binary.ancestors().nth(2).map(|prefix| prefix.join("lib/breccia"));
-    let is_source = |folder: &PathBuf| folder.join("crates/breccia/Cargo.toml").is_file();
+    let is_source = |folder: &PathBuf| folder.join(CRATE_MANIFEST).is_file();
     let checkout = || binary.ancestors().map(Path::to_path_buf).find(is_source);
     installed.filter(is_source).or_else(checkout).map(|folder| folder.display().to_string())
 }
@@ -140,7 +192,7 @@ fn environment(checkout: &Path) -> Result<String> {
     let told = told.context("cannot run tools/env.sh")?;
     let told = String::from_utf8_lossy(&told.stdout).into_owned();
     let lines = told.lines().filter_map(|line| line.split_once('='));
-    let lines = lines.map(|(name, value)| format!("{name} = {value:?}\n"));
+    let lines = lines.map(|(name, value)| format!("{name} = {}\n", toml::Value::from(value)));
     Ok(format!("\n[env]\n{}", lines.collect::<String>()))
 }
 
@@ -184,9 +236,12 @@ fn manifest(name: &str, source: &str, features: Option<&str>) -> Result<String> 
     let of = |part: &str| match folder.is_dir() {
         true => {
             let path = folder.canonicalize()?.join("crates").join(part);
-            Ok::<_, std::io::Error>(format!("path = {:?}", path.display().to_string()))
+            Ok::<_, std::io::Error>(format!(
+                "path = {}",
+                toml::Value::from(path.display().to_string())
+            ))
         }
-        false => Ok(format!("git = {source:?}")),
+        false => Ok(format!("git = {}", toml::Value::from(source))),
     };
     let (mut breccia, build) = (of("breccia")?, of("build")?);
     if let Some(features) = features {
@@ -211,6 +266,7 @@ mod tests {
     fn a_project_takes_breccia_from_a_checkout_or_a_url() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("shop");
+        write(&folder.path().join(CRATE_MANIFEST), "").expect("writes");
         let source = Some(folder.path().display().to_string());
         run(&NewArgs { path: path.clone(), source: source.clone(), sql: false }).expect("writes");
         let written = fs::read_to_string(path.join("Cargo.toml")).expect("reads");
@@ -239,6 +295,7 @@ mod tests {
 
     /// Creates a project in `path`, and returns its manifest.
     fn create(path: &Path, source: &Path, sql: bool) -> toml::Table {
+        write(&source.join(CRATE_MANIFEST), "").expect("writes");
         let source = Some(source.display().to_string());
         run(&NewArgs { path: path.to_owned(), source, sql }).expect("writes");
         fs::read_to_string(path.join("Cargo.toml")).expect("reads").parse().expect("TOML")
@@ -291,6 +348,48 @@ mod tests {
             // Cargo warns about settings for a package that is not built.
             assert!(manifest["profile"]["dev"]["package"].get("breccia-sql").is_none());
             assert!(manifest["profile"]["dev"]["package"].get("breccia-lua").is_some());
+        }
+    }
+
+    #[test]
+    fn names_and_sources_that_cargo_would_reject_create_nothing() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let empty = folder.path().display().to_string();
+        for (name, source, expected) in [
+            ("build", "https://example.org/breccia.git", "Cargo reserves it"),
+            ("shop", "/nonexistent", "neither a directory nor a URL"),
+            ("shop", "git@example.org:breccia.git", "ssh://git@HOST/PATH"),
+            ("shop", "", "neither a directory nor a URL"),
+            ("shop", empty.as_str(), "not a checkout"),
+        ] {
+            let (path, source) = (folder.path().join(name), Some(source.to_owned()));
+            let args = NewArgs { path, source, sql: false };
+            let error = run(&args).expect_err("is rejected").to_string();
+            assert!(error.contains(expected) && !args.path.exists(), "{error}");
+        }
+    }
+
+    #[test]
+    fn unusual_characters_in_paths_are_quoted_for_toml_and_the_shell() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let name = "cafe\u{301} \"it's\" \\ $HOME";
+        let manifest = create(&folder.path().join("shop"), &folder.path().join(name), false);
+        let path = manifest["dependencies"]["breccia"]["path"].as_str().expect("a path");
+        assert!(path.ends_with(&format!("{name}/crates/breccia")), "{path}");
+        let script = format!("printf %s {}", shell_word(name));
+        let printed = Command::new("sh").args(["-c", &script]).output().expect("runs");
+        assert_eq!(printed.stdout, name.as_bytes());
+    }
+
+    #[test]
+    fn an_enclosing_workspace_is_reported_if_its_members_are_a_pattern() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let project = folder.path().join("crates/shop");
+        fs::create_dir_all(&project).expect("creates");
+        for (member, is_reported) in [("crates/*", true), ("crates/other", false)] {
+            let manifest = format!("[workspace]\nmembers = ['{member}']");
+            write(&folder.path().join("Cargo.toml"), &manifest).expect("writes");
+            assert_eq!(enclosing_workspace(&project).is_some(), is_reported);
         }
     }
 }
