@@ -55,6 +55,13 @@ fn may_stop(node: &NodeVersion) -> String {
     }
 }
 
+/// A key that orders releases, since several can have the same feature level. `None` for a node that
+/// is unreachable.
+fn release(node: &NodeVersion) -> Option<(u32, Vec<u64>)> {
+    let parts = node.version.as_deref().unwrap_or_default().split(['.', '-', '+']);
+    Some((node.level_known?, parts.map_while(|part| part.parse().ok()).collect()))
+}
+
 fn what_next(status: &UpgradeResponse) -> String {
     let level = status.level;
     if let Some(next) = status.next_level {
@@ -63,11 +70,14 @@ fn what_next(status: &UpgradeResponse) -> String {
              to enable it, after which older versions are rejected"
         );
     }
-    let newest = status.nodes.iter().filter_map(|node| node.level_known).max();
-    let is_old = |node: &&NodeVersion| node.level_known < newest;
+    let newest = status.nodes.iter().filter_map(release).max();
+    let is_old = |node: &&NodeVersion| release(node) < newest;
     let old: Vec<_> = status.nodes.iter().filter(is_old).collect();
+    // An unreachable node counts as old only if something else shows that an upgrade has begun.
+    let has_begun = status.nodes.iter().any(|node| node.level_known > Some(level))
+        || old.iter().any(|node| release(node).is_some());
     match old.iter().find(|node| node.needed_by.is_empty()).or(old.first()) {
-        Some(next) if newest > Some(level) => {
+        Some(next) if has_begun => {
             let many = status.nodes.len();
             format!(
                 "feature level {level}; {} of {many} nodes run the new version; upgrade next: {}",
@@ -76,5 +86,32 @@ fn what_next(status: &UpgradeResponse) -> String {
             )
         }
         _ => format!("feature level {level}, the highest that these versions support"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The advice for nodes a, b and c with these versions, which all support the cluster's level.
+    fn advice(versions: [Option<&str>; 3]) -> String {
+        let node = |(peer, version): (&str, Option<&str>)| NodeVersion {
+            peer: peer.to_owned(),
+            version: version.map(str::to_owned),
+            level_known: version.map(|_| 11),
+            ..NodeVersion::default()
+        };
+        let nodes = ["a", "b", "c"].into_iter().zip(versions).map(node).collect();
+        what_next(&UpgradeResponse { level: 11, nodes, ..UpgradeResponse::default() })
+    }
+
+    #[test]
+    fn an_upgrade_without_a_new_feature_level_names_the_next_node() {
+        let (old, new) = (Some("0.9.0"), Some("0.10.0"));
+        let next = "feature level 11; 1 of 3 nodes run the new version; upgrade next: b";
+        assert_eq!(advice([new, old, old]), next);
+        let done = "feature level 11, the highest that these versions support";
+        assert_eq!(advice([new, new, new]), done);
+        assert_eq!(advice([new, None, new]), done);
     }
 }
