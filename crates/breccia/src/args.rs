@@ -124,9 +124,9 @@ pub(crate) enum Command {
     Fn(FnArgs),
     /// Read the versions of a row, newest first
     History(HistoryArgs),
-    /// Import a CSV, TSV, NDJSON or JSON file into a table
+    /// Import CSV, TSV, JSON, Parquet or Excel files, or the keys of a Redis server
     Import(ImportArgs),
-    /// Write all rows of a table to standard output
+    /// Write the rows of a table to standard output, a directory or S3
     Export(ExportArgs),
     /// Benchmark a node, a Redis server or etcd
     Bench(BenchArgs),

@@ -22,19 +22,29 @@ const GROUPS: [(&str, &[&str]); 9] = [
 
 /// Replaces the list of commands in the help of `root` with one section for each task.
 pub(crate) fn grouped(root: Command) -> Command {
-    let (header, literal) = (root.get_styles().get_header(), root.get_styles().get_literal());
-    let width = root.get_subcommands().map(|command| command.get_name().len()).max().unwrap_or(0);
+    let header = root.get_styles().get_header();
     let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
-    for (task, names) in GROUPS {
-        template += &format!("\n{header}{task}:{header:#}\n");
-        for command in names.iter().filter_map(|name| root.find_subcommand(name)) {
-            let about = command.get_about().cloned().unwrap_or_default();
-            template += &format!("  {literal}{:width$}{literal:#}  {about}\n", command.get_name());
+    for line in command_list(&root).lines() {
+        let text = console::strip_ansi_codes(line);
+        let name = text.strip_prefix("  ").and_then(|text| text.split(' ').next());
+        if let Some((task, _)) = GROUPS.iter().find(|(_, names)| names.first() == name.as_ref()) {
+            template += &format!("\n{header}{task}:{header:#}\n");
         }
+        template += &format!("{line}\n");
     }
     template += "\nFor the options of a command, run `{bin} help COMMAND`.\n";
     template += &format!("\n{header}Options:{header:#}\n{{options}}{{after-help}}");
     root.help_template(template)
+}
+
+/// The commands in the order of their groups, which clap aligns and wraps for the terminal.
+fn command_list(root: &Command) -> String {
+    let names = GROUPS.iter().flat_map(|(_, names)| names.iter().copied());
+    let commands = names.filter_map(|name| {
+        Some(Command::new(name).about(root.find_subcommand(name)?.get_about()?.clone()))
+    });
+    let list = Command::new("list").subcommands(commands).disable_help_subcommand(true);
+    list.help_template("{subcommands}").render_help().ansi().to_string()
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! A node as a process: starting, stopping, dying, and refusing to start.
 
-use breccia_testkit::process::{Node, Signal, breccia, run_with, serve};
+use breccia_testkit::process::{Node, Signal, breccia, run, run_with, serve};
 use breccia_testkit::waiting::wait_for;
 
 #[test]
@@ -132,6 +132,14 @@ fn help_documents_the_exit_codes() {
     assert!(help.contains("Exit codes") && help.contains("BRECCIA_"), "{help}");
     assert_eq!(run_with(dir.path(), &["frobnicate"], b"").code, 2);
     assert!(run_with(dir.path(), &["completions", "bash"], b"").ok().contains("breccia"));
+}
+
+#[test]
+fn the_list_of_commands_fits_a_narrow_terminal() {
+    let dir = tempfile::tempdir().expect("dir");
+    let help = run(breccia(dir.path()).arg("-h").env("COLUMNS", "70"), b"").ok();
+    assert!(help.lines().all(|line| line.len() <= 70), "{help}");
+    assert!(help.contains("\nOther tools:\n  bench "), "{help}");
 }
 
 #[test]
