@@ -133,8 +133,11 @@ fn a_node_killed_with_a_full_disk_opens_again_however_much_its_log_replays() {
     let mut connection = Connection::open(&node.resp);
     // Several of the log's write buffers, each of which takes less room as a file.
     let value = "v".repeat(400);
-    for row in 0..30_000 {
-        assert_eq!(connection.ask(&["SET", &row.to_string(), &value]), "+OK");
+    let keys: Vec<_> = (0..30_000).map(|row| row.to_string()).collect();
+    for keys in keys.chunks(100) {
+        let sets: Vec<_> = keys.iter().map(|key| vec!["SET", key, &value]).collect();
+        connection.send(&sets).expect("sends");
+        sets.iter().for_each(|_| assert_eq!(connection.reply().expect("a reply"), "+OK"));
     }
     disk.fill_up();
     drop(connection);

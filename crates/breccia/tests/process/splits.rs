@@ -219,6 +219,8 @@ fn a_split_waits_for_enough_disk_space() {
         assert_eq!(connection.ask(&["SET", &key.to_string(), &value]), "+OK");
     }
     split_to(&node, 2);
+    // A later flush or compaction would take the space that remains above the reserve.
+    node.run(&["compact", "redis"]).ok();
     disk.fill_up_but(12 << 10);
     node.run(&["split", "--to", "4", "--no-wait"]).ok();
     let blocked = || node.run(&["doctor"]).out.contains("MiB free on node");
