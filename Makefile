@@ -102,7 +102,9 @@ clean: ## Remove the target directory, but keep the cache
 
 ## Check a change
 
-test: packages ## Run the linters and the test suite; ONLY=text runs only the tests with that in their name
+test: ## Run the linters and the test suite; ONLY=text runs only the tests with that in their name
+	@PATH=$$PATH:/usr/sbin:/sbin tools/setup.sh curl:curl iproute2:ip jq:jq lld:wasm-ld nodejs:node npm:npm \
+	  openssl:openssl python3-redis python3-venv redis-tools:redis-cli shellcheck:shellcheck
 	@tools/test-target.sh tools/test.sh
 
 format: ## Check the formatting

@@ -62,8 +62,10 @@ for package in g++:c++ clang:clang++ libclang-dev "$@"; do
 done
 [ "${#missing[@]}" -gt 0 ] || exit 0
 
-has_command apt-get || fail "install your distribution's equivalents of these Debian packages: ${missing[*]}" \
-  "if libclang is in an unusual place, set LIBCLANG_PATH to its directory"
+if ! has_command apt-get; then
+  is_present libclang-dev || say "if libclang is in an unusual place, set LIBCLANG_PATH to its directory"
+  fail "install your distribution's equivalents of these Debian packages: ${missing[*]}"
+fi
 say "missing packages: ${missing[*]}"
 if ! as_root apt-get update -qq || ! as_root env DEBIAN_FRONTEND=noninteractive \
   apt-get install -y -qq --no-install-recommends "${missing[@]}" >&2; then

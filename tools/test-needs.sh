@@ -33,8 +33,6 @@ report_unmet() {
 
 # Debian leaves the sbin directories out of an ordinary user's PATH.
 PATH=$PATH:/usr/sbin:/sbin:${breccia_cache:?}/bin
-tools/setup.sh curl:curl iproute2:ip jq:jq lld:wasm-ld nodejs:node npm:npm openssl:openssl \
-  python3-redis python3-venv redis-tools:redis-cli shellcheck:shellcheck
 for component in fmt clippy; do
   cargo "$component" --version &>/dev/null ||
     { echo "test: run \`rustup component add rustfmt clippy\`" >&2 && exit 1; }
