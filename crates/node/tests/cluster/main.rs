@@ -201,8 +201,17 @@ async fn a_node_that_was_to_join_and_did_not_founds_no_cluster_of_its_own() {
     let mut joining = config(directory.path(), &[]);
     let peering = joining.peering.as_mut().expect("it has peers");
     peering.join = vec![free_address(&[])];
+    let mut opening = Node::open(joining);
+    let is_recorded = async || {
+        let identity = std::fs::read_to_string(directory.path().join("node.json"));
+        identity.is_ok_and(|identity| identity.contains(r#""joining":true"#))
+    };
+    tokio::select! {
+        ended = &mut opening => panic!("the node did not wait: {:?}", ended.err()),
+        () = wait_until("the node has begun to join", is_recorded) => {}
+    }
     let patience = Duration::from_secs(2);
-    assert!(tokio::time::timeout(patience, Node::open(joining)).await.is_err(), "nobody is there");
+    assert!(tokio::time::timeout(patience, opening).await.is_err(), "nobody is there");
     let alone = || Node::open(config(directory.path(), &[]));
     let refused = loop {
         match alone().await.err().expect("refused") {

@@ -66,6 +66,8 @@ async fn only_a_failed_precondition_rejects_an_effect_and_every_attempt_has_the_
     }
     assert_ne!(bank.ids("panic"), bank.ids("unknown"));
     assert_eq!(bank.attempts("declined").len(), 1);
+    // An attempt is counted after its result is committed.
+    wait_until("the attempts are counted", async || calls.effect_metrics().succeeded >= 5).await;
     let metrics = calls.effect_metrics();
     assert_eq!((metrics.succeeded, metrics.rejected), (5, 1));
     assert!(metrics.failed >= 5);

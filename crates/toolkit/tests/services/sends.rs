@@ -178,10 +178,14 @@ async fn a_failing_send_delays_only_its_pair_and_its_caller_can_ask_again() {
         faults.add(fault);
         let held = letter("anna", &to, "insured", &["first", fault, "last"]);
         let caller = Caller { id: Some(RequestId::named(to.as_bytes())), ..Caller::default() };
+        // The first caller stays until the call has run, because a lane drops an abandoned call.
+        tokio::select! {
+            reply = call(calls, "PostAndWait", &held, caller) => panic!("{reply:?}"),
+            () = wait_until("the send is retried", async || faults.attempts(fault) >= 2) => {}
+        }
         let impatient = Caller { within: Some(Duration::from_millis(300)), ..caller };
         let error = call(calls, "PostAndWait", &held, impatient).await.expect_err("it waits");
         assert!(matches!(error, CallError::Node(_)), "{error}");
-        wait_until("the send is retried", async || faults.attempts(fault) >= 2).await;
         post(calls, letter("bert", &to, "send", &["other"])).await;
         arrive(calls, &to, &["first", "other"]).await;
         faults.remove(fault);
