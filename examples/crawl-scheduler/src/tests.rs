@@ -1,4 +1,5 @@
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use breccia::testing::Cluster;
@@ -54,14 +55,18 @@ async fn no_url_is_leased_twice_and_no_host_asked_early_when_a_leader_dies() -> 
     assert_eq!((added.pages, added.refused.len()), (3, 5), "{:?}", added.refused);
     let pages = (0..HOSTS).flat_map(sample::pages).collect();
     assert_eq!(crawl.put(Pages { pages }).await?.pages, HOSTS * 100);
+    let seen = Arc::new(Mutex::new(BTreeSet::<String>::new()));
     let workers: Vec<_> = (0..4)
         .map(|_| {
-            let crawl = crawl.clone();
+            let (crawl, seen) = (crawl.clone(), Arc::clone(&seen));
             tokio::spawn(async move {
                 let (mut leased, begun) = (Vec::new(), std::time::Instant::now());
-                while begun.elapsed() < Duration::from_secs(8) {
+                // A slow machine needs longer to reach every host.
+                let has_all = || seen.lock().unwrap().len() as u64 == HOSTS + 3;
+                while begun.elapsed() < Duration::from_secs(if has_all() { 8 } else { 60 }) {
                     // A node that dies may take an answer with it, and what it leased is due again later.
                     if let Ok(mut next) = crawl.next(wanted(5)).await {
+                        seen.lock().unwrap().extend(next.pages.iter().map(|it| it.host.clone()));
                         leased.append(&mut next.pages);
                     }
                 }

@@ -101,7 +101,7 @@ async fn while_leaders_move_no_row_is_missed_or_counts_twice() {
     let (nodes, stopped) = (cluster.nodes.clone(), Arc::clone(&stop));
     let moving = tokio::spawn(async move {
         let mut moves = 0_usize;
-        while !stopped.load(Ordering::Relaxed) {
+        while moves <= 10 || !stopped.load(Ordering::Relaxed) {
             nodes[moves % nodes.len()].hand_over().await;
             moves += 1;
         }
@@ -109,15 +109,15 @@ async fn while_leaders_move_no_row_is_missed_or_counts_twice() {
     });
     let mut answers = 0;
     let until = Instant::now() + Duration::from_secs(6);
-    while Instant::now() < until || answers < 20 {
+    while !moving.is_finished() {
         let node = &cluster.nodes[answers % cluster.nodes.len()];
         match reduce(node, &table, &sum(), &Scope::default()).await {
             Ok(reduction) => assert_whole(&reduction),
             Err(error) => assert_eq!(error.actor(), Actor::Retry, "{error}"),
         }
         answers += 1;
+        stop.store(Instant::now() >= until && answers >= 20, Ordering::Relaxed);
     }
-    stop.store(true, Ordering::Relaxed);
     let moves = moving.await.expect("moves");
     assert!(moves > 10, "leaders moved {moves} times under {answers} reductions");
     cluster.shut_down().await;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use breccia_testkit::waiting::wait_until;
 use breccia_toolkit::CallError;
 use breccia_types::RequestError;
 
@@ -75,6 +76,10 @@ async fn nothing_is_lost_or_counted_twice_while_leaders_change_and_one_dies() {
     // Without a word to the others.
     drop(members.remove(0));
     tokio::time::sleep(Duration::from_secs(5)).await;
+    wait_until("enough calls have succeeded", async || {
+        [&added, &taken].iter().all(|tally| tally.done.load(Ordering::Relaxed) > 100)
+    })
+    .await;
     stop.store(true, Ordering::Relaxed);
     for caller in callers {
         caller.await.expect("calls");

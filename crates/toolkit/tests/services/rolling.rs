@@ -5,6 +5,7 @@ use std::sync::{Arc, RwLock};
 use std::time::{Duration, Instant};
 
 use breccia_testkit::cluster::voting;
+use breccia_testkit::waiting::wait_until;
 use breccia_toolkit::{
     Caller, Calls, Partition, PartitionError, Plain, Result, Service, Snapshot, Tables, Transaction,
 };
@@ -158,6 +159,7 @@ async fn a_new_release_adds_a_field_while_the_old_one_still_writes_and_nothing_i
             member.node.hand_over().await;
         }
     }
+    wait_until("enough calls have succeeded", async || added.load(Ordering::Relaxed) > 500).await;
     stop.store(true, Ordering::Relaxed);
     for caller in adding {
         caller.await.expect("adds");
