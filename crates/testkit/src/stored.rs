@@ -3,8 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use breccia_store::{Bounds, Engine, IfMissing, RocksEngine, RocksOptions, key};
+use breccia_store::{Bounds, Engine, IfMissing, RocksEngine, RocksOptions, StoreError, key};
+
+use crate::waiting::PATIENCE;
 
 /// Values by shard and raw key.
 pub type Stored = BTreeMap<(u32, Vec<u8>), Vec<u8>>;
@@ -15,9 +18,7 @@ const APPLIED_BYTES: usize = 17;
 /// All that the shards in a data directory hold, but for the positions of their logs. Those also count entries
 /// without commands, which a node may have missed as it stopped.
 pub fn read(data: &Path) -> Stored {
-    let options =
-        RocksOptions { memory_bytes: 64 << 20, background_jobs: 2, new: IfMissing::Refuse };
-    let engine = RocksEngine::open(&data.join("db"), &options, Arc::default()).expect("opens");
+    let engine = open(data);
     let mut stored = Stored::new();
     for id in engine.shards() {
         let shard = engine.open_shard(id).expect("opens");
@@ -33,6 +34,21 @@ pub fn read(data: &Path) -> Stored {
         }
     }
     stored
+}
+
+/// Opens the database of a stopped node. Blocks until the node's last task has released it.
+pub fn open(data: &Path) -> RocksEngine {
+    let options =
+        RocksOptions { memory_bytes: 64 << 20, background_jobs: 2, new: IfMissing::Refuse };
+    let began = Instant::now();
+    loop {
+        match RocksEngine::open(&data.join("db"), &options, Arc::default()) {
+            Err(StoreError::InUse { .. }) if began.elapsed() < PATIENCE => {
+                std::thread::sleep(Duration::from_millis(20));
+            }
+            opened => return opened.expect("opens"),
+        }
+    }
 }
 
 /// Makes sure that all nodes hold the same, and returns it.

@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use breccia_node::{IndexProgress, Node, NodeConfig, Severity};
 use breccia_service::upgrade::put_level;
-use breccia_store::{Durability, Engine, IfMissing, RocksEngine, RocksOptions, ShardBatch};
+use breccia_store::{Durability, Engine, ShardBatch};
 use breccia_testkit::cluster::{SHARDS, open_again, single, split_all, trimmed, voting};
+use breccia_testkit::stored;
 use breccia_testkit::waiting::wait_until;
 use breccia_toolkit::limits::INDEX_STEP_ROWS;
 use breccia_toolkit::{
@@ -311,10 +312,7 @@ async fn before_the_upgrade() -> TempDir {
     let folder = folder();
     let config = NodeConfig { shards: Some(SHARDS), ..single(folder.path()) };
     Node::open(config).await.expect("opens").shutdown().await;
-    let options =
-        RocksOptions { memory_bytes: 64 << 20, background_jobs: 2, new: IfMissing::Refuse };
-    let engine = RocksEngine::open(&folder.path().join("db"), &options, Arc::default());
-    let engine = engine.expect("opens");
+    let engine = stored::open(folder.path());
     for shard in engine.shards() {
         let mut batch = ShardBatch::default();
         put_level(&mut batch, Level::RECOVERY);
