@@ -48,11 +48,12 @@ fn step(writer: u64, n: u64, filler: &str) -> [Vec<String>; COMMANDS] {
 }
 
 /// Writes step after step until the node is gone, or others that it needs.
-fn write(address: String, writer: u64, from: u64, filler: String) -> Writing {
+fn write(address: &str, writer: u64, from: u64, filler: String) -> Writing {
     let acknowledged = Arc::new(AtomicU64::new(from));
     let told = Arc::clone(&acknowledged);
+    // The node may be gone before the thread starts, if other writers have done enough by then.
+    let mut connection = Connection::open(address);
     let thread = std::thread::spawn(move || {
-        let mut connection = Connection::open(&address);
         let mut steps = from..from + PIPELINE;
         loop {
             let commands: Vec<_> = steps.clone().flat_map(|n| step(writer, n, &filler)).collect();
@@ -91,7 +92,7 @@ impl Load {
     ) -> u64 {
         let writers = (0..).zip(self.steps).zip(nodes.iter().cycle());
         let writing: Vec<_> = writers
-            .map(|((writer, from), node)| write(node.clone(), writer, from, self.filler.clone()))
+            .map(|((writer, from), node)| write(node, writer, from, self.filler.clone()))
             .collect();
         let total =
             || -> u64 { writing.iter().map(|one| one.acknowledged.load(Ordering::SeqCst)).sum() };
