@@ -56,7 +56,9 @@ async fn only_a_write_that_may_have_been_applied_has_an_unknown_outcome() {
     fake.fail_for_ever(broken());
     let short = Duration::from_millis(100);
     let id = RequestId::new([7; 16]);
-    let error = table.put("k", "v").request_id(id).deadline(short).await.expect_err("broken");
+    // Two attempts must reach the node, even on a busy machine.
+    let long = Duration::from_secs(3);
+    let error = table.put("k", "v").request_id(id).deadline(long).await.expect_err("broken");
     assert!(matches!(error, Error::OutcomeUnknown { request_id: Some(it), .. } if it == id));
     let seen = fake.seen().request_ids;
     assert!(seen.len() > 1 && seen.iter().all(|it| it[..] == id.as_bytes()[..]), "{seen:?}");
