@@ -116,9 +116,9 @@ async fn four() -> (Vec<Running>, ShardId, NodeId, NodeId) {
             let is_up = |replica: &breccia_node::ReplicaOverview| replica.lag == Some(0);
             shard.leader.is_some() && shard.replicas.len() == 3 && shard.replicas.iter().all(is_up)
         });
-        let holders: BTreeSet<_> =
-            shards.iter().flat_map(|shard| &shard.replicas).map(|replica| replica.node).collect();
-        if !is_settled || holders.len() < 4 {
+        // The driver keeps moving leaders until each node leads one shard.
+        let leaders: BTreeSet<_> = shards.iter().filter_map(|shard| shard.leader).collect();
+        if !is_settled || leaders.len() < 4 {
             continue;
         }
         let without = |shard: &breccia_node::ShardOverview| {
@@ -230,8 +230,12 @@ async fn after_a_leader_moved_a_client_that_follows_slots_finds_it_in_a_few_step
     let mut plain = Connection::open(&blind.address).await.expect("a connection");
     assert_eq!(plain.ask(&set).await.as_deref(), Some("+OK"));
     let old = nodes.iter().find(|node| node.id() == leader).expect("the leader");
-    old.node.hand_over().await;
-    wait_until("it is handed over", async || !old.node.leads(shard)).await;
+    // A transfer can time out, and the driver soon undoes one that succeeds.
+    wait_until("it is handed over", async || {
+        old.node.hand_over().await;
+        !old.node.leads(shard)
+    })
+    .await;
     for node in &nodes {
         let moves = follow(&node.address, &set).await;
         assert!(moves <= 3, "{moves} times");
