@@ -182,13 +182,17 @@ fn of_a_data_directory_and_its_copy_only_one_runs() {
     let first = cluster.nodes[0].peer.clone();
     let copy = tempfile::tempdir().expect("a folder");
     let from = cluster.folders[2].path().join("data");
+    // A running node could delete or replace files during the copy.
+    cluster.nodes[2].signal(Signal::STOP);
     let copied = std::process::Command::new("cp")
         .args(["-r"])
         .arg(&from)
         .arg(copy.path())
         .status()
         .expect("copies");
+    cluster.nodes[2].signal(Signal::CONT);
     assert!(copied.success());
+    cluster.wait_until_whole();
     for database in ["db", "log"] {
         // The lock is the other process's.
         let _ = std::fs::remove_file(copy.path().join("data").join(database).join("LOCK"));
