@@ -236,7 +236,8 @@ fn arriving_bytes(folder: &Path) -> u64 {
 fn wait_for_arrival(folder: &Path, bytes: u64) -> bool {
     let start = Instant::now();
     let mut seen = 0;
-    while start.elapsed() < Duration::from_secs(5) {
+    // The driver alone waits five seconds before it treats a silent node as replaced.
+    while start.elapsed() < Duration::from_secs(20) {
         let now = arriving_bytes(folder);
         if now > bytes || now < seen {
             return true;
