@@ -185,6 +185,8 @@ fn upgrade_in(order: [usize; NODES], released: &Path) {
         assert!(old.end_by(Signal::TERM).success());
         nodes.insert(at, Node::start_with(folders[at].path(), &ARGS));
         tell(&nodes);
+        let enough = 40 * (step as u64 + 1);
+        wait_for("the load keeps up", || load.acknowledged.load(Ordering::SeqCst) >= enough);
     }
     finish(&nodes, old_level);
     let (acknowledged, unknown) = load.end();
