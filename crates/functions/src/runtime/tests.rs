@@ -84,7 +84,8 @@ impl Shard for Rows {
 fn tight() -> FunctionLimits {
     FunctionLimits {
         fuel: 100_000,
-        time: Duration::from_millis(50),
+        // This is wall-clock time, which also passes while the thread is not scheduled.
+        time: Duration::from_secs(10),
         memory_bytes: 1 << 20,
         output_bytes: 1_000,
         rows: 10,
@@ -116,7 +117,10 @@ fn a_read_function_returns_what_it_was_given() {
 fn a_loop_without_an_end_is_stopped_by_time_when_it_reads_and_by_fuel_when_it_writes() {
     let spin = "(loop $again (br $again)) (i64.const 0)";
     let begun = Instant::now();
-    assert_eq!(read(&reading(spin)), Err(FunctionError::OutOfTime { limit_ms: 50 }));
+    let limits = FunctionLimits { time: Duration::from_millis(50), ..tight() };
+    let call = Call { keys: &[], args: &[], now: 7 };
+    let stopped = reading(spin).read(&limits, &mut Rows::default(), &call);
+    assert_eq!(stopped, Err(FunctionError::OutOfTime { limit_ms: 50 }));
     assert!(begun.elapsed() < Duration::from_secs(5));
     assert_eq!(write(&writing("", spin)), Err(FunctionError::OutOfFuel { limit: 100_000 }));
 }
