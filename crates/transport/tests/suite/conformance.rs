@@ -83,6 +83,11 @@ impl<W: World> Pair<W> {
         Self { world, a, service_a, service_b, _b: b }
     }
 
+    /// Establishes the connection without starting a handler.
+    async fn connect(&self) {
+        self.call(call(UNKNOWN, "")).await.unwrap_err();
+    }
+
     async fn call(&self, call: Call) -> Result<Bytes, TransportError> {
         soon(self.a.call(B, call)).await
     }
@@ -127,6 +132,7 @@ async fn the_handler_learns_who_calls<W: World>(pair: Pair<W>) {
 }
 
 async fn calls_are_answered_as_they_finish<W: World>(pair: Pair<W>) {
+    pair.connect().await;
     let start = Instant::now();
     let wait = |ms: u8| {
         let reply = pair.a.call(B, call(SLOW, vec![ms]));
@@ -142,6 +148,7 @@ async fn calls_are_answered_as_they_finish<W: World>(pair: Pair<W>) {
 }
 
 async fn a_call_times_out_and_its_handler_is_dropped<W: World>(pair: Pair<W>) {
+    pair.connect().await;
     let start = Instant::now();
     let timeout = Duration::from_millis(150);
     let outcome = pair.call(Call { timeout, ..call(NEVER, "") }).await;
@@ -324,10 +331,10 @@ async fn a_stopped_peer_loses_its_streams_and_calls<W: World>(mut pair: Pair<W>)
 async fn a_restarted_peer_is_reached_again_in_its_new_incarnation<W: World>(mut pair: Pair<W>) {
     assert!(pair.call(call(ECHO, "before")).await.is_ok());
     let mut duplex = pair.opened(open(ECHO_STREAM)).await;
+    assert!(next(&mut duplex).await.is_some_and(|header| header.is_ok()));
     pair.world.stop(B).await;
     let service = Service::new();
     let b = pair.world.start(B, 2, service.handler()).await;
-    assert!(next(&mut duplex).await.is_some_and(|header| header.is_ok()));
     assert_eq!(next(&mut duplex).await, Some(Err(TransportError::Lost { node: B })));
     let reply = eventually(|| async { pair.call(call(ECHO, "after")).await.ok() }).await;
     assert_eq!(reply, Bytes::from_static(b"after"));
