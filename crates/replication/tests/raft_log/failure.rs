@@ -12,7 +12,8 @@ use breccia_store::{
 };
 
 use crate::support::{
-    append, ballot, blank, blanks, eventually, group, log_id, open_default, policy, submit,
+    append, ballot, blank, blanks, eventually, fail_after_first_entry, group, log_id, open_default,
+    policy, submit,
 };
 
 /// A log that counts how often its hook was called.
@@ -66,8 +67,8 @@ async fn a_failed_background_sync_is_as_fatal() {
     let interval = policy(FsyncPolicy::Interval(Duration::from_millis(200)));
     let (log, calls) = counted(&store, &interval);
     let group = group(&log);
-    append(&group, vec![blank(1, 1)]).await;
-    store.fail(StoreError::Io { operation: "sync", detail: "told to".into() });
+    let error = StoreError::Io { operation: "sync", detail: "told to".into() };
+    fail_after_first_entry(&group, &store, error);
     eventually("the hook is called", || calls.load(Ordering::Relaxed) == 1).await;
     group.save_vote(ballot(2)).await.expect_err("is out of service");
     log.close();

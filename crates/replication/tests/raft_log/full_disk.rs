@@ -10,7 +10,8 @@ use futures::FutureExt;
 use parking_lot::Mutex;
 
 use crate::support::{
-    append, ballot, blank, eventually, group, open_default, open_to_fail, policy, positions, submit,
+    append, ballot, blank, eventually, fail_after_first_entry, group, open_default, open_to_fail,
+    policy, positions, submit,
 };
 
 fn full() -> StoreError {
@@ -117,8 +118,7 @@ async fn a_sync_in_the_background_waits_for_room_too() {
     let store = Arc::new(MemoryLog::default());
     let interval = policy(FsyncPolicy::Interval(Duration::from_millis(50)));
     let (log, events) = watched(&store, &interval);
-    append(&group(&log), vec![blank(1, 1)]).await;
-    store.fail(full());
+    fail_after_first_entry(&group(&log), &store, full());
     eventually("the log waits", || log.disk_full().is_some()).await;
     store.mend();
     eventually("it is synced", || store.unsynced() == 0 && *events.lock() == "nr").await;

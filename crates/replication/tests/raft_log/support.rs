@@ -13,7 +13,7 @@ use breccia_replication::FsyncPolicy;
 use breccia_replication::raft::log::{
     GroupLog, LogError, LogUser, SharedLog, SharedLogOptions, Supplied,
 };
-use breccia_store::{LogStore, MemoryLog, RocksLog, RocksLogOptions};
+use breccia_store::{LogStore, MemoryLog, RocksLog, RocksLogOptions, StoreError};
 use breccia_types::{LogIndex, ReplicaId, ShardId};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -209,6 +209,33 @@ pub(crate) fn submit(group: &Group, entries: Vec<LogEntry>) -> Flushed {
 
 pub(crate) async fn append(group: &Group, entries: Vec<LogEntry>) {
     submit(group, entries).await.expect("is written");
+}
+
+/// Queues a group's first entry, and makes the store fail once that entry is written. The writer's
+/// own thread injects the error, so no background sync can come in between.
+pub(crate) fn fail_after_first_entry(group: &Group, store: &Arc<MemoryLog>, error: StoreError) {
+    let changes = vec![Change::Append(vec![blank(1, 1)])];
+    let user: Arc<dyn LogUser> = Arc::new(FailAfterWrite { store: Arc::clone(store), error });
+    group.log.write(Write { number: WriteNumber::new(1), changes }, user).expect("is queued");
+}
+
+struct FailAfterWrite {
+    store: Arc<MemoryLog>,
+    error: StoreError,
+}
+
+impl LogUser for FailAfterWrite {
+    fn supply(&self) -> Supplied {
+        panic!("never asks");
+    }
+
+    fn on_durable(&self, _number: WriteNumber) {
+        self.store.fail(self.error.clone());
+    }
+
+    fn on_log_failed(&self, error: LogError) {
+        panic!("{error}");
+    }
 }
 
 pub(crate) fn entries(group: &Group) -> Vec<LogEntry> {
