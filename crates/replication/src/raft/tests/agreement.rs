@@ -12,6 +12,7 @@ async fn three_replicas_apply_every_acknowledged_command_once_in_one_order() {
     let cluster = Arc::new(Cluster::with_voters(3).await);
     let loads: Vec<_> = ["a", "b", "c", "d"].into_iter().map(|name| cluster.load(name)).collect();
     tokio::time::sleep(Duration::from_millis(500)).await;
+    wait_for("many commands are applied", async || cluster.content(1).commands.len() > 200).await;
     let mut acknowledged = Vec::new();
     for load in loads {
         acknowledged.extend(load.stop().await);
@@ -39,9 +40,12 @@ async fn a_group_of_one_voter_writes_well_under_a_second_after_its_start() {
 async fn proposals_keep_their_order_and_get_their_own_outcomes() {
     let cluster = Cluster::start(1).await;
     let group = cluster.group(cluster.leader().await).expect("a group");
+    // A log writer that keeps up with this thread would give each proposal its own entry.
+    cluster.disk(1).hold();
     let proposals: Vec<_> = (0..500)
         .map(|number| group.propose(vec![command(&format!("{number}a")), command("b")]))
         .collect();
+    cluster.disk(1).release();
     for (number, proposal) in proposals.into_iter().enumerate() {
         let outcomes = proposal.await.expect("outcomes");
         assert_eq!(outcomes, [Ok(format!("{number}a").into()), Ok("b".into())]);

@@ -110,6 +110,7 @@ async fn a_leader_that_appends_but_does_not_apply_gives_up_its_leadership() {
 async fn a_replica_whose_machine_fails_is_started_again_and_catches_up() {
     let cluster = Cluster::with_voters(3).await;
     let failing = cluster.leader().await % 3 + 1;
+    cluster.machines(failing).set(|faults| faults.delays_restart = true);
     cluster.machines(failing).set(|faults| faults.fails_apply = true);
     cluster.write("one").await;
     wait_for("the replica fails", async || {
@@ -117,6 +118,7 @@ async fn a_replica_whose_machine_fails_is_started_again_and_catches_up() {
         matches!(health, Some(GroupHealth::Restarting { .. }))
     })
     .await;
+    cluster.machines(failing).set(|faults| faults.delays_restart = false);
     cluster.write("two").await;
     assert_eq!(cluster.agree(&[1, 2, 3]).await, ["one", "two"]);
     wait_for("it is healthy", async || {

@@ -65,6 +65,7 @@ async fn a_replica_that_failed_and_goes_on_keeps_the_log_that_its_disk_lacks() {
     let cluster = cluster().await;
     outgrow(&cluster, LogIndex::new(20)).await;
     let node = cluster.leader().await % 3 + 1;
+    cluster.machines(node).set(|faults| faults.delays_restart = true);
     cluster.machines(node).set(|faults| faults.fails_apply = true);
     cluster.write("this is where it fails").await;
     wait_for("it fails", async || {
@@ -73,6 +74,7 @@ async fn a_replica_that_failed_and_goes_on_keeps_the_log_that_its_disk_lacks() {
     })
     .await;
     let failed_at = cluster.status(node).expect("a status").applied;
+    cluster.machines(node).set(|faults| faults.delays_restart = false);
     wait_for("its log is cut after that", async || {
         for _ in 0..5 {
             cluster.write(&format!("{:01000}", 0)).await;
@@ -151,6 +153,7 @@ async fn a_transfer_that_breaks_starts_again_and_leaves_no_files() {
 async fn an_interrupted_install_leaves_the_old_state_and_is_repeated() {
     let cluster = cluster().await;
     let (behind, written) = fall_behind(&cluster).await;
+    cluster.machines(behind).set(|faults| faults.delays_restart = true);
     cluster.machines(behind).set(|faults| faults.fails_install = true);
     cluster.start_node(behind).await;
     wait_for("the install fails", async || {
@@ -159,6 +162,7 @@ async fn an_interrupted_install_leaves_the_old_state_and_is_repeated() {
     })
     .await;
     let held = cluster.content(behind).commands;
+    cluster.machines(behind).set(|faults| faults.delays_restart = false);
     let applied = cluster.agree(&[1, 2, 3]).await;
     assert!(applied.starts_with(&held), "half a snapshot");
     assert_once(&applied, &written);

@@ -177,11 +177,20 @@ async fn a_follower_that_hears_only_a_deposed_leader_grows_old() {
     let there: Vec<_> = there.into_iter().filter(|node| !here.contains(node)).collect();
     cluster.net.cut(&here, &there);
     let since = Instant::now();
-    wait_for("the others elect", async || cluster.leaders().iter().any(|leader| *leader != old))
+    let majority = async {
+        wait_for("the others elect", async || {
+            cluster.leaders().iter().any(|leader| *leader != old)
+        })
         .await;
-    cluster.write("unknown to both").await;
+        cluster.write("unknown to both").await;
+    };
+    // The old leader steps down after two leases, which a repeated election can outlast.
+    let minority = async {
+        grows_old(&cluster, follower, since).await;
+        assert!(is_in_touch(&cluster, follower));
+    };
+    tokio::join!(majority, minority);
     grows_old(&cluster, follower, since).await;
-    assert!(is_in_touch(&cluster, follower));
     grows_old(&cluster, old, since).await;
     cluster.net.heal();
     for node in cluster.numbers() {

@@ -121,6 +121,10 @@ impl Cluster {
         self.nodes.lock().get(&number).expect("a node").clone()
     }
 
+    pub(crate) fn disk(&self, number: u64) -> Arc<MemoryLog> {
+        self.node(number).disk
+    }
+
     pub(crate) fn machines(&self, number: u64) -> ToyMachines {
         self.node(number).machines
     }

@@ -29,6 +29,9 @@ pub(crate) struct Faults {
     pub(crate) is_disk_full: bool,
     pub(crate) fails_install: bool,
     pub(crate) fails_apply: bool,
+    /// After `fails_install` or `fails_apply` has taken effect, the machine does not open until
+    /// this is cleared, so that a test cannot miss the restart.
+    pub(crate) delays_restart: bool,
     /// How many more times applying fails for lack of file descriptors.
     pub(crate) transient_failures: u32,
     /// The files of an export are not written before this is over.
@@ -97,6 +100,12 @@ impl MachineSource for ToyMachines {
         shard: ShardId,
         replica: ReplicaId,
     ) -> Result<Box<dyn ReplicaMachine>, ApplyError> {
+        let (faults, changed) = &*self.faults;
+        let mut faults = faults.lock();
+        while faults.delays_restart && !faults.fails_install && !faults.fails_apply {
+            changed.wait_for(&mut faults, Duration::from_secs(60));
+        }
+        drop(faults);
         self.disks.lock().entry((shard, replica)).or_default();
         Ok(Box::new(ToyMachine { machines: self.clone(), key: (shard, replica) }))
     }
