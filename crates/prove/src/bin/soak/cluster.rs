@@ -22,6 +22,8 @@ pub(crate) const SHARDS: u64 = 4;
 /// The smallest budget, so that caches and buffers are full soon.
 pub(crate) const MEMORY_BYTES: usize = 64 << 20;
 const NODES: usize = 3;
+/// The number of rows in the table `pages`, each of which has 4 KiB of random data.
+const PAGES: usize = 12_000;
 const FUNCTIONS: [(&str, &str); 2] = [
     ("visits", include_str!("../../../../../examples/functions/text/visits.wat")),
     ("lookup", include_str!("../../../../../examples/functions/text/lookup.wat")),
@@ -70,6 +72,17 @@ impl Cluster {
         }
         command_line.run("backup every 1d --keep 5s", "")?;
         Ok(Self { nodes, command_line, directory })
+    }
+
+    /// Adds enough incompressible rows for a leaked copy of a shard to exceed the tolerance.
+    pub(crate) fn import_pages(&self) -> Result<()> {
+        let page = |id| {
+            let words = [(); 256].map(|()| format!("{:032x}", rand::random::<u128>()));
+            format!("{{\"id\":{id},\"body\":\"{}\"}}\n", words.concat())
+        };
+        let pages: String = (0..PAGES).map(page).collect();
+        self.command_line.run("import pages - --key {id}", &pages)?;
+        self.command_line.run("compact pages", "").map(drop)
     }
 
     /// Returns the nodes in turn for consecutive numbers.

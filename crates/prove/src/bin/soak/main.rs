@@ -70,14 +70,23 @@ async fn soak(arguments: &Arguments) -> Result<ExitCode> {
     let families: Vec<_> = Family::value_variants().iter().copied().filter(is_chosen).collect();
     let period = Duration::from_secs(arguments.seconds) / u32::try_from(families.len())?;
     ensure!(period >= PERIOD_MIN, "--seconds must allow at least {PERIOD_MIN:?} for each family");
-    let cluster = Cluster::start(&arguments.binary)?;
+    let mut cluster = Cluster::start(&arguments.binary)?;
     if arguments.smoke {
         return smoke_test(&cluster, &families).await.map(|()| ExitCode::SUCCESS);
     }
     println!("Each family runs for {} s. {}", period.as_secs(), Trend::LEGEND);
     let (mut problems, mut history) = (Vec::new(), Vec::new());
     for family in families {
-        let found = soak_family(&cluster, family, period, &mut history).await;
+        let found = if family == Family::Splits {
+            // Both children of a split keep all of their parent's request ids, so the ids that
+            // earlier families have left would make the data set grow with every split.
+            drop(cluster);
+            cluster = Cluster::start(&arguments.binary)?;
+            cluster.import_pages()?;
+            soak_family(&cluster, family, period, &mut Vec::new()).await
+        } else {
+            soak_family(&cluster, family, period, &mut history).await
+        };
         let found = found.with_context(|| format!("the family `{family}` failed"))?;
         problems.extend(found.iter().map(|problem| format!("{family}: {problem}")));
     }
