@@ -4,8 +4,12 @@ use std::env;
 use std::error::Error;
 use std::path::Path;
 
-const SOURCES: [&str; 3] =
-    ["src/rocks/memtable.cc", "src/rocks/page_cache.cc", "src/rocks/resumable.cc"];
+const SOURCES: [&str; 4] = [
+    "src/rocks/memtable.cc",
+    "src/rocks/page_cache.cc",
+    "src/rocks/resumable.cc",
+    "src/rocks/verify.cc",
+];
 
 fn main() -> Result<(), Box<dyn Error>> {
     for source in SOURCES {

@@ -257,7 +257,12 @@ impl Sending<'_> {
             return Ok(piece);
         }
         let _permit = self.shared.in_flight.acquire().await.map_err(Error::internal)?;
-        let (contents, sha256) = self.read_piece(path, offset, bytes).await?;
+        let (contents, sha256) = self.read_piece(path.clone(), offset, bytes).await?;
+        if remembered.is_some_and(|earlier| earlier != sha256) {
+            let reason = "its contents have changed since an earlier backup, so it is damaged; run \
+                          `breccia check`";
+            return Err(Error::local(&path, &std::io::Error::other(reason)));
+        }
         if let Some(piece) = self.reuse(&sha256).await? {
             return Ok(piece);
         }

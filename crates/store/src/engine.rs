@@ -1,5 +1,6 @@
 //! The engine interface: ordered byte keys and values per shard, written in atomic batches.
 
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -162,17 +163,18 @@ pub trait ShardEngine: Reader + Send + Sync {
     /// [`Engine::import_shard`]. Volatile writes are flushed first. The files are immutable, and
     /// are hard links to the shard's files if the file system allows it.
     ///
-    /// An export takes as long as reading the new files, but its state is fixed much earlier.
+    /// An export reads and verifies every file, but its state is fixed much earlier.
     /// `on_settled` is called once at that point, and later writes are not part of the export.
     ///
     /// # Errors
-    /// [`StoreError::DiskFull`] or [`StoreError::Io`]. `into` then either does not exist or is not
-    /// a valid export.
+    /// [`StoreError::Corrupt`], [`StoreError::DiskFull`] or [`StoreError::Io`]. `into` then either
+    /// does not exist or is not a valid export.
     fn export(&self, into: &Path, on_settled: &mut dyn FnMut()) -> Result<(), StoreError>;
 
     /// As [`ShardEngine::export`]. An engine on disk that has to copy the rows instead of linking
     /// files calls the second function after each mebibyte, and gives up if that fails. It calls the
-    /// third after each full mebibyte that it reads for a checksum. Both may block.
+    /// third after each full mebibyte that it reads for a checksum. Both may block. Files that the
+    /// previous call verified are not read again.
     ///
     /// # Errors
     /// As [`ShardEngine::export`], or the error of the second function.
@@ -184,6 +186,18 @@ pub trait ShardEngine: Reader + Send + Sync {
         _on_read: &dyn Fn(),
     ) -> Result<(), StoreError> {
         self.export(into, on_settled)
+    }
+
+    /// Reads the shard's files from the disk, and verifies the checksums that were written with
+    /// them. After each file, the function receives its size in bytes, and may block or break off.
+    ///
+    /// # Errors
+    /// [`StoreError::Corrupt`], which names the first damaged file, or [`StoreError::Io`].
+    fn verify_files(
+        &self,
+        _on_file: &mut dyn FnMut(u64) -> ControlFlow<()>,
+    ) -> Result<ControlFlow<()>, StoreError> {
+        Ok(ControlFlow::Continue(()))
     }
 
     /// Takes a snapshot of the shard's current state.

@@ -60,6 +60,9 @@ pub enum ExportFault {
     /// Another kind of engine wrote the export.
     #[error("it was written by a different storage engine")]
     OtherEngine,
+    /// The file matches the manifest, but not the checksums from the time it was written.
+    #[error("it was already damaged on the node that it was copied from")]
+    DamagedAtSource,
 }
 
 /// The engine that wrote an export, which determines the format of its files.
@@ -100,19 +103,37 @@ pub(crate) struct FilePlacement {
     pub(crate) deletions: u64,
 }
 
+/// Checks a file against the checksums that the engine stored inside it when it was written.
+pub(crate) type Verify<'a> = &'a dyn Fn(&Path) -> Result<(), StoreError>;
+
+/// How the files of a new export are read.
+#[derive(Clone, Copy)]
+pub(crate) struct FileReader<'a> {
+    /// Called after each full chunk.
+    pub(crate) on_read: &'a dyn Fn(),
+    /// Called after each file, while that is still in the page cache.
+    pub(crate) verify: Verify<'a>,
+}
+
+impl FileReader<'static> {
+    /// The reader for files that contain no checksums.
+    pub(crate) const UNCHECKED: Self = Self { on_read: &|| {}, verify: &|_| Ok(()) };
+}
+
 impl Manifest {
     /// Turns `directory`, which contains these files, into an export that survives a power failure.
-    /// Only the files that are not `known` are read, and `on_read` is called after each full chunk.
+    /// Only the files that are not `known` are read.
     pub(crate) fn seal(
         directory: &Path,
         (kind, shard, comparator): (ExportKind, ShardId, &str),
         files: Vec<FilePlacement>,
         known: &Checksums,
-        on_read: &dyn Fn(),
+        reader: FileReader<'_>,
     ) -> Result<(), StoreError> {
+        let synced = files.iter().try_for_each(|file| sync_file(&directory.join(&file.name)));
+        synced.map_err(|error| export_error(&error))?;
+        let files = known.measure_all(directory, files, reader)?;
         let sealed = || {
-            files.iter().try_for_each(|file| sync_file(&directory.join(&file.name)))?;
-            let files = known.measure_all(directory, files, on_read)?;
             let manifest = Self { kind, shard, comparator: comparator.to_owned(), files };
             let mut file = File::create(directory.join(MANIFEST))?;
             file.write_all(&manifest.encode())?;
@@ -120,7 +141,7 @@ impl Manifest {
             sync_directory(directory)?;
             directory.parent().map_or(Ok(()), sync_directory)
         };
-        sealed().map_err(|error| StoreError::from_io(&error, "exporting a shard"))
+        sealed().map_err(|error| export_error(&error))
     }
 
     /// Reads and validates the manifest of an export, and checks the sizes of its files. `fits`
@@ -157,13 +178,21 @@ impl Manifest {
     ///
     /// # Errors
     /// [`StoreError::BadExport`], which names the first damaged file, or [`StoreError::Io`].
-    pub(crate) fn check_bytes(&self, directory: &Path) -> Result<(), StoreError> {
+    pub(crate) fn check_bytes(
+        &self,
+        directory: &Path,
+        verify: Verify<'_>,
+    ) -> Result<(), StoreError> {
         for ExportedFile { placement: FilePlacement { name, .. }, crc32c, .. } in &self.files {
             let (_, found) =
                 measure(&directory.join(name), &|| {}).map_err(|error| io_error(&error))?;
             if found != *crc32c {
                 return Err(bad(name, ExportFault::Checksum));
             }
+            verify(&directory.join(name)).map_err(|error| match error {
+                StoreError::Corrupt { .. } => bad(name, ExportFault::DamagedAtSource),
+                other => other,
+            })?;
         }
         Ok(())
     }
@@ -197,6 +226,10 @@ pub(crate) fn sync_file(path: &Path) -> io::Result<()> {
 
 pub(crate) fn io_error(error: &io::Error) -> StoreError {
     StoreError::from_io(error, "importing a shard")
+}
+
+fn export_error(error: &io::Error) -> StoreError {
+    StoreError::from_io(error, "exporting a shard")
 }
 
 fn bad(file: &str, fault: ExportFault) -> StoreError {

@@ -26,6 +26,7 @@ void breccia_register_page_cache();
 void breccia_register_resumable(const char* name, bool (*is_transient)(const char*, size_t, bool));
 void breccia_forbid_waiting();
 bool breccia_allow_waiting();
+int breccia_verify_file(const char* path, bool is_direct, char* message, size_t capacity);
 }
 
 #define CHECK(condition) Check(condition, #condition, __LINE__)
@@ -210,6 +211,21 @@ void WritesResumeAfterTransientErrors(const std::string& path) {
   CHECK_OK(database->Put({}, "key", "afterward"));
 }
 
+void ATruncatedFileFailsVerification(const std::string& path) {
+  const auto database = Open(OptionsWithExtensions(), path);
+  CHECK_OK(database->Put({}, "key", "value"));
+  CHECK_OK(database->Flush({}));
+  std::vector<rocksdb::LiveFileMetaData> files;
+  database->GetLiveFilesMetaData(&files);
+  const std::string file = path + "/" + files.at(0).relative_filename;
+  char message[8];
+  CHECK(breccia_verify_file(file.c_str(), false, message, sizeof message) == 0);
+  std::filesystem::resize_file(file, 100);
+  CHECK(breccia_verify_file(file.c_str(), false, message, sizeof message) == 1);
+  CHECK(std::string_view(message) == "Corrupt");
+  CHECK(breccia_verify_file("missing.sst", true, message, sizeof message) == 2);
+}
+
 }  // namespace
 
 // The only argument is an empty directory.
@@ -226,4 +242,5 @@ int main(int count, char** arguments) {
   ThreadsSeeTheirWritesDuringFlushes("threads");
   ALargeBlockIsReadOnlyIfWaitingIsAllowed("large");
   WritesResumeAfterTransientErrors("errors");
+  ATruncatedFileFailsVerification("verified");
 }

@@ -123,8 +123,11 @@ async fn a_file_is_read_again_only_if_its_identity_changes() {
     // Only a read could reveal this change.
     rewrite(b"new", 1);
     assert_eq!(cluster.back_up(2).await.unwrap().new_bytes, 0);
+    let again = cluster.request(&cluster.begin(3).await, LOW).reuse(false);
+    let error = cluster.upload(again).await.unwrap_err().to_string();
+    assert!(error.contains("so it is damaged"), "{error}");
     rewrite(b"new", 2);
-    assert_eq!(cluster.back_up(3).await.unwrap().new_bytes, 3);
+    assert_eq!(cluster.back_up(4).await.unwrap().new_bytes, 3);
 }
 
 #[tokio::test]

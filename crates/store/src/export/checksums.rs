@@ -1,14 +1,15 @@
 //! Remembers the checksums of immutable files, so that an export reads only new ones.
 
 use std::collections::HashMap;
+use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::SystemTime;
-use std::{fs, io};
 
 use parking_lot::Mutex;
 
-use super::{ExportedFile, FilePlacement, measure};
+use super::{ExportedFile, FilePlacement, FileReader, export_error, measure};
+use crate::error::StoreError;
 
 /// The lengths and checksums of the files of one export.
 #[derive(Default)]
@@ -31,21 +32,28 @@ impl Checksums {
         &self,
         directory: &Path,
         files: Vec<FilePlacement>,
-        on_read: &dyn Fn(),
-    ) -> io::Result<Vec<ExportedFile>> {
+        reader: FileReader<'_>,
+    ) -> Result<Vec<ExportedFile>, StoreError> {
+        let failed = |error| export_error(&error);
         let (mut latest, mut measured) = (HashMap::new(), Vec::with_capacity(files.len()));
         for placement in files {
             let path = directory.join(&placement.name);
-            let about = fs::metadata(&path)?;
+            let about = fs::metadata(&path).map_err(failed)?;
             let identity = FileIdentity {
                 name: placement.name.clone(),
                 device: about.dev(),
                 inode: about.ino(),
                 bytes: about.len(),
-                modified_at: about.modified()?,
+                modified_at: about.modified().map_err(failed)?,
             };
             let known = self.0.lock().get(&identity).copied();
-            let (bytes, crc32c) = known.map_or_else(|| measure(&path, on_read), Ok)?;
+            let read = || {
+                let measured = measure(&path, reader.on_read);
+                // Verifying second ensures that the checksum is that of an intact file.
+                (reader.verify)(&path)?;
+                measured.map_err(failed)
+            };
+            let (bytes, crc32c) = known.map_or_else(read, Ok)?;
             latest.insert(identity, (bytes, crc32c));
             measured.push(ExportedFile { placement, bytes, crc32c });
         }
@@ -67,7 +75,8 @@ mod tests {
         let files = vec![FilePlacement { name: "1.sst".to_owned(), ..FilePlacement::default() }];
         let reads = std::cell::Cell::new(0);
         let on_read = || reads.set(reads.get() + 1);
-        Checksums::default().measure_all(directory.path(), files, &on_read).expect("measures");
+        let reader = FileReader { on_read: &on_read, verify: &|_| Ok(()) };
+        Checksums::default().measure_all(directory.path(), files, reader).expect("measures");
         assert_eq!(reads.get(), 3);
     }
 
@@ -81,12 +90,13 @@ mod tests {
             file.set_modified(SystemTime::UNIX_EPOCH + Duration::from_secs(seconds)).expect("sets");
             let files =
                 vec![FilePlacement { name: "1.sst".to_owned(), ..FilePlacement::default() }];
-            known.measure_all(directory.path(), files, &|| {}).expect("measures")[0].crc32c
+            known.measure_all(directory.path(), files, FileReader::UNCHECKED).expect("measures")[0]
+                .crc32c
         };
         assert_eq!(checksum_after_writing(b"a", 1), crc32c::crc32c(b"a"));
         assert_eq!(checksum_after_writing(b"b", 1), crc32c::crc32c(b"a"), "is not read");
         assert_eq!(checksum_after_writing(b"b", 2), crc32c::crc32c(b"b"));
-        known.measure_all(directory.path(), Vec::new(), &|| {}).expect("measures");
+        known.measure_all(directory.path(), Vec::new(), FileReader::UNCHECKED).expect("measures");
         assert_eq!(checksum_after_writing(b"c", 2), crc32c::crc32c(b"c"));
     }
 }

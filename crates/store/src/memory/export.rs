@@ -8,7 +8,7 @@ use breccia_types::ShardId;
 use bytes::Bytes;
 
 use crate::error::StoreError;
-use crate::export::{Checksums, ExportKind, FilePlacement, Manifest, io_error};
+use crate::export::{Checksums, ExportKind, FilePlacement, FileReader, Manifest, io_error};
 
 use super::rows::Rows;
 
@@ -31,7 +31,7 @@ pub(super) fn write(shard: ShardId, rows: &Rows, into: &Path) -> Result<(), Stor
         (ExportKind::Memory, shard, COMPARATOR),
         vec![placement],
         &Checksums::default(),
-        &|| {},
+        FileReader::UNCHECKED,
     )
 }
 

@@ -49,7 +49,7 @@ impl Engine for MemoryEngine {
     }
 
     fn check_export(&self, shard: ShardId, from: &Path) -> Result<(), StoreError> {
-        export::open(shard, from)?.check_bytes(from)
+        export::open(shard, from)?.check_bytes(from, &|_| Ok(()))
     }
 
     fn import_shard(

@@ -23,9 +23,10 @@ use rocksdb::{LiveFile, Options, ReadOptions, SstFileWriter};
 
 use crate::engine::ShardEngine;
 use crate::error::StoreError;
-use crate::export::{Checksums, ExportKind, FilePlacement, Manifest};
+use crate::export::{Checksums, ExportKind, FilePlacement, FileReader, Manifest};
 
 use super::shard::RocksShard;
+use super::verify::{ReadFrom, verify_file};
 
 /// RocksDB's name for the key order of every family.
 pub(super) const COMPARATOR: &str = "leveldb.BytewiseComparator";
@@ -54,22 +55,25 @@ impl RocksShard {
         into: &Path,
         on_settled: &mut dyn FnMut(),
         may_copy: &dyn Fn() -> Result<(), StoreError>,
-        on_read: &dyn Fn(),
+        (known, on_read): (&Checksums, &dyn Fn()),
     ) -> Result<(), StoreError> {
         self.flush()?;
         if into.exists() {
             return Err(self.export_error(&io::Error::from(io::ErrorKind::AlreadyExists)));
         }
         self.remove(&unfinished(into))?;
-        let origin = (ExportKind::Rocks, self.family_name().shard, COMPARATOR);
+        let shard = self.family_name().shard;
+        let origin = (ExportKind::Rocks, shard, COMPARATOR);
+        let verify = |path: &Path| verify_file(shard, path, ReadFrom::PageCache);
+        let reader = FileReader { on_read, verify: &verify };
         let sealed = match self.link_files(into) {
             Ok(Some(placed)) => {
                 on_settled();
-                Manifest::seal(into, origin, placed, &self.checksums, on_read)
+                Manifest::seal(into, origin, placed, known, reader)
             }
             // Rewritten files reuse names and inodes, so their checksums are not remembered.
             Ok(None) => self.rewrite_files(into, on_settled, may_copy).and_then(|placed| {
-                Manifest::seal(into, origin, placed, &Checksums::default(), on_read)
+                Manifest::seal(into, origin, placed, &Checksums::default(), reader)
             }),
             Err(error) => Err(error),
         };
@@ -304,7 +308,7 @@ mod tests {
             (ExportKind::Rocks, shard, COMPARATOR),
             files,
             &Checksums::default(),
-            &|| {},
+            FileReader::UNCHECKED,
         )
         .expect("seals");
         let imported = engine.import_shard(shard, &into).expect("imports");

@@ -47,6 +47,7 @@ mod steps;
 mod strata;
 mod survey;
 mod torn;
+mod verify;
 mod wal;
 mod wal_check;
 
@@ -278,7 +279,8 @@ impl Engine for RocksEngine {
     }
 
     fn check_export(&self, shard: ShardId, from: &Path) -> Result<(), StoreError> {
-        import::open_export(shard, from)?.check_bytes(from)
+        let verify = |path: &Path| verify::verify_file(shard, path, verify::ReadFrom::PageCache);
+        import::open_export(shard, from)?.check_bytes(from, &verify)
     }
 
     fn import_shard(

@@ -2,6 +2,7 @@
 
 mod reclaiming;
 
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::OnceLock;
@@ -50,7 +51,7 @@ pub struct RocksShard {
     full: ReadOptions,
     rows: ShardRowCache,
     pub(super) segments: ShardSegments,
-    /// The checksums of the files that the latest export linked.
+    /// The checksums of the files that the latest backup linked.
     pub(super) checksums: Checksums,
     /// Whether a write since the last flush bypassed the write-ahead log.
     volatile: AtomicBool,
@@ -295,7 +296,7 @@ impl ShardEngine for RocksShard {
     }
 
     fn export(&self, into: &Path, on_settled: &mut dyn FnMut()) -> Result<(), StoreError> {
-        self.export_to(into, on_settled, &|| Ok(()), &|| {})
+        self.export_to(into, on_settled, &|| Ok(()), (&Checksums::default(), &|| {}))
     }
 
     fn export_checked(
@@ -305,7 +306,14 @@ impl ShardEngine for RocksShard {
         may_copy: &dyn Fn() -> Result<(), StoreError>,
         on_read: &dyn Fn(),
     ) -> Result<(), StoreError> {
-        self.export_to(into, on_settled, may_copy, on_read)
+        self.export_to(into, on_settled, may_copy, (&self.checksums, on_read))
+    }
+
+    fn verify_files(
+        &self,
+        on_file: &mut dyn FnMut(u64) -> ControlFlow<()>,
+    ) -> Result<ControlFlow<()>, StoreError> {
+        self.verify_live_files(on_file)
     }
 
     fn snapshot(&self) -> Box<dyn Reader + Send + '_> {

@@ -17,3 +17,4 @@ mod segments;
 mod space;
 mod splits;
 mod stats;
+mod verification;
