@@ -278,7 +278,12 @@ impl Replica {
             return Err(ChangeError::Silent { replica });
         }
         let lag = state.raft.log().last().index.get().saturating_sub(matched.get());
-        if lag > lag_max { Err(ChangeError::Behind { replica, lag }) } else { Ok(()) }
+        // A replica that is waiting for a snapshot lacks the data, however short the log is.
+        let needs_snapshot = matched < state.raft.log().base().index;
+        if lag > lag_max || needs_snapshot {
+            return Err(ChangeError::Behind { replica, lag });
+        }
+        Ok(())
     }
 
     /// Waits until `check` returns a result for this replica's state.

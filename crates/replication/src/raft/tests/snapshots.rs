@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use breccia_types::LogIndex;
 
 use super::support::{Cluster, Options, SHARD, assert_once, replica, wait_for};
-use crate::raft::GroupHealth;
+use crate::raft::{ChangeError, GroupHealth, ReplicaChange};
 
 const LOG_BYTES_MAX: u64 = 32 << 10;
 
@@ -176,4 +176,24 @@ async fn what_an_earlier_run_left_on_its_way_is_removed_at_the_start() {
     std::fs::create_dir_all(&left).expect("a folder");
     cluster.start_node(2).await;
     assert!(!left.exists());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_learner_is_not_promoted_before_its_snapshot_arrives_however_short_the_log_is() {
+    let options = Options { log_bytes_max: LOG_BYTES_MAX, ..Options::default() };
+    let cluster = Cluster::start_with(2, options).await;
+    outgrow(&cluster, LogIndex::new(20)).await;
+    cluster.machines(1).set(|faults| faults.exports_take_long = true);
+    cluster.add_learner(2).await;
+    let promote = ReplicaChange::Promote { replicas: [replica(2)].into() };
+    let (group, mut result) = (cluster.group(1).expect("a group"), Ok(()));
+    wait_for("the learner responds", async || {
+        let version = group.group_status().members.version;
+        result = group.change_replicas(promote.clone(), version).await.map(drop);
+        !matches!(result, Err(ChangeError::Silent { .. }))
+    })
+    .await;
+    cluster.machines(1).set(|faults| faults.exports_take_long = false);
+    assert!(matches!(result, Err(ChangeError::Behind { .. })), "{result:?}");
+    cluster.change(promote).await;
 }
