@@ -5,7 +5,7 @@ use breccia_client::admin::{NodeVersion, UpgradeResponse};
 use clap::{Args, ValueEnum};
 
 use crate::client::ServerArgs;
-use crate::exit::Exit;
+use crate::exit::{Exit, Failure};
 use crate::output::{write_json, write_line};
 use crate::table_view::TableView;
 
@@ -33,8 +33,18 @@ pub(crate) async fn run(args: UpgradeArgs) -> Result<Exit> {
     };
     if args.server.json {
         write_json(&status)?;
-        return Ok(Exit::Done);
+    } else {
+        write_status(&status)?;
     }
+    let old: Vec<_> = old_nodes(&status).iter().map(|node| node.peer.as_str()).collect();
+    if args.step == Some(Step::Finish) && !old.is_empty() {
+        let message = format!("the upgrade is not finished: first upgrade {}", old.join(", "));
+        return Err(Failure::new(Exit::Fix, message).into());
+    }
+    Ok(Exit::Done)
+}
+
+fn write_status(status: &UpgradeResponse) -> Result<()> {
     let mut view = TableView::new(&["node", "version", "supports level", "can be stopped now"]);
     for node in &status.nodes {
         let known =
@@ -43,8 +53,8 @@ pub(crate) async fn run(args: UpgradeArgs) -> Result<Exit> {
         view.row([node.peer.clone(), version, known, may_stop(node)]);
     }
     write_line(&view.to_string())?;
-    write_line(&what_next(&status))?;
-    Ok(Exit::Done)
+    write_line(&what_next(status))?;
+    Ok(())
 }
 
 fn may_stop(node: &NodeVersion) -> String {
@@ -62,6 +72,12 @@ fn release(node: &NodeVersion) -> Option<(u32, Vec<u64>)> {
     Some((node.level_known?, parts.map_while(|part| part.parse().ok()).collect()))
 }
 
+/// The nodes that run an older release than another node, or are unreachable.
+fn old_nodes(status: &UpgradeResponse) -> Vec<&NodeVersion> {
+    let newest = status.nodes.iter().filter_map(release).max();
+    status.nodes.iter().filter(|node| release(node) < newest).collect()
+}
+
 fn what_next(status: &UpgradeResponse) -> String {
     let level = status.level;
     if let Some(next) = status.next_level {
@@ -70,9 +86,7 @@ fn what_next(status: &UpgradeResponse) -> String {
              to enable it, after which older versions are rejected"
         );
     }
-    let newest = status.nodes.iter().filter_map(release).max();
-    let is_old = |node: &&NodeVersion| release(node) < newest;
-    let old: Vec<_> = status.nodes.iter().filter(is_old).collect();
+    let old = old_nodes(status);
     // An unreachable node counts as old only if something else shows that an upgrade has begun.
     let has_begun = status.nodes.iter().any(|node| node.level_known > Some(level))
         || old.iter().any(|node| release(node).is_some());

@@ -179,6 +179,10 @@ fn upgrade_in(order: [usize; NODES], released: &Path) {
     for (step, at) in order.into_iter().enumerate() {
         if let Some(asked) = step.checked_sub(1).and_then(|before| nodes.get(&order[before])) {
             wait_for("it may stop", || may_stop(asked, &nodes[&at].peer));
+            if step == 1 {
+                let early = asked.run(&["upgrade", "finish"]);
+                assert!(early.code == 4 && early.err.contains(&nodes[&at].peer), "{early:?}");
+            }
         }
         let old = nodes.remove(&at).expect("a node");
         tell(&nodes);
