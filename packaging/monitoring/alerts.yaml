@@ -1,4 +1,5 @@
-# Prometheus alerting rules for Breccia. See "Monitoring" in docs/operate.md.
+# Prometheus alerting rules for Breccia. See "Monitoring" in docs/operate.md for the setup, and
+# docs/troubleshooting.md for the remedies.
 #
 # The rules expect one scrape job for each cluster. BrecciaNodeDown expects its name to be `breccia`,
 # and BrecciaBackupOverdue expects at least one backup a day.
@@ -52,6 +53,13 @@ groups:
         annotations:
           summary: Node {{ $labels.node }} is down or unreachable
           description: Restart the node, or remove it with `breccia drain`.
+
+      - alert: BrecciaReplicaDamaged
+        expr: breccia_shard_damaged == 1
+        labels: { severity: warning }
+        annotations:
+          summary: Shard {{ $labels.shard }} on {{ $labels.instance }} has a damaged file
+          description: Check that node's disk. `breccia doctor` reports whether the replica can be rebuilt.
 
       - alert: BrecciaClockWrong
         expr: breccia_clock_correction_seconds != 0

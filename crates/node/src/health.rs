@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwapOption;
 use breccia_resources::tasks::TaskMonitor;
+use breccia_store::StoreError;
 use breccia_types::{RequestError, ShardId};
 
 /// The remedy for a storage error that is not transient.
@@ -28,6 +29,9 @@ pub(crate) struct NodeHealth {
 #[derive(Debug, Default)]
 pub(crate) struct ShardHealth {
     quarantined: ArcSwapOption<String>,
+    /// Damage that no request has run into. The replica stays in service until it is rebuilt,
+    /// because the shard may need its vote, or have no other copy.
+    damage: ArcSwapOption<String>,
 }
 
 impl NodeHealth {
@@ -113,6 +117,23 @@ impl NodeHealth {
 }
 
 impl ShardHealth {
+    /// Records the damage, if that is why background work on the replica has failed.
+    pub(crate) fn note_damage(&self, error: &StoreError) {
+        if let StoreError::Corrupt { shard, detail } = error
+            && self.damage.swap(Some(Arc::new(detail.clone()))).is_none()
+        {
+            tracing::error!(%shard, %detail, "the replica is damaged; run `breccia doctor`");
+        }
+    }
+
+    pub(crate) fn clear_damage(&self) {
+        self.damage.store(None);
+    }
+
+    pub(crate) fn damage(&self) -> Option<String> {
+        self.damage.load().as_deref().cloned()
+    }
+
     /// Takes the shard out of service.
     pub(crate) fn quarantine(&self, shard: ShardId, reason: String) {
         if self.quarantined.load().is_none() {

@@ -85,11 +85,13 @@ pub use cluster::driver::preview::{MoveAction, MovePlan, PlanOptions, PlannedMov
 pub use cluster::founding::FoundingError;
 pub use cluster::join::JoinError;
 pub use cluster::membership::{Heard, Watched};
-pub use cluster::upgrade::{NodeVersion, StopCheck, UpgradeStatus};
+pub use cluster::stopping::StopCheck;
+pub use cluster::upgrade::{NodeVersion, UpgradeStatus};
 pub use node::Node;
 pub use open::OpenError;
 pub use recovery::{RecoverOptions, RecoveredShard, Recovery};
 pub use report::overview::{ClusterOverview, NodeOverview, ReplicaOverview, ShardOverview};
+pub use report::status::DAMAGE_PREFIX;
 pub use report::status::{NodeMetrics, NodeStatus, ShardRole, ShardStatus};
 pub use requests::context::RequestContext;
 pub use requests::functions::{ModuleStore, NewFunction};

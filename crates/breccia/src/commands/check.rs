@@ -14,7 +14,8 @@ use crate::units::show_size;
 /// Arguments of `check`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Each replica reads all its rows while the shard continues to serve. The command exits with code 6 \
+Each replica verifies its files and reads all its rows while the shard continues to serve. A \
+replica with a damaged file is rebuilt even without --repair. The command exits with code 6 \
 if replicas differ, even if it repairs them, and with code 5 if a replica or a shard could not be \
 read. --timeout applies to each shard; its default is 24h.")]
 pub(crate) struct CheckArgs {

@@ -186,6 +186,7 @@ fn state(shard: &Shard) -> String {
     match (shard.leader.is_empty(), troubled) {
         (true, None) => "no leader".to_owned(),
         (true, Some(reason)) => format!("no leader: {reason}"),
+        (false, Some(reason)) if reason.starts_with(breccia_node::DAMAGE_PREFIX) => reason.clone(),
         (false, Some(reason)) => format!("out of service: {reason}"),
         (false, None) if shard.replicas.iter().any(|replica| replica.role.is_empty()) => {
             "a replica is unreachable".to_owned()

@@ -98,8 +98,11 @@ fn verdict(check: &SafeToStopResponse) -> String {
     let nodes: Vec<_> = check.unavailable.iter().map(|node| node.peer.as_str()).collect();
     let cause = match nodes.as_slice() {
         [] => "too few other nodes have a voting replica".to_owned(),
-        [node] => format!("{node} is down or behind"),
-        nodes => format!("{} are down or behind", nodes.join(", ")),
+        [node] => format!("{node} is down or behind, or is damaged; see `breccia doctor`"),
+        nodes => format!(
+            "{} are down or behind, or cannot reach each other; see `breccia doctor`",
+            nodes.join(", ")
+        ),
     };
     format!("no: {} would have no majority, because {cause}", list_shards(&check.needed_by))
 }

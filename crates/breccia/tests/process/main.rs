@@ -15,6 +15,7 @@ mod flights;
 mod full_disk;
 mod import;
 mod interop;
+mod links;
 mod load;
 mod manual;
 mod memory;

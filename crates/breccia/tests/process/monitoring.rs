@@ -41,6 +41,14 @@ fn the_rules_watch_the_metrics_that_the_manual_lists() {
 }
 
 #[test]
+fn every_alert_has_a_remedy_in_the_manual() {
+    let remedies = include_str!("../../../../docs/troubleshooting.md");
+    let alerts = ALERTS.lines().filter_map(|line| line.trim().strip_prefix("- alert: "));
+    let listed = remedies.split('`').skip(1).step_by(2).filter(|code| code.starts_with("Breccia"));
+    assert_eq!(alerts.collect::<BTreeSet<_>>(), listed.collect());
+}
+
+#[test]
 fn the_process_metrics_agree_with_the_operating_system() {
     let now = || UNIX_EPOCH.elapsed().expect("after 1970").as_secs();
     let before = now();

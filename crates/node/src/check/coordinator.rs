@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use breccia_ring::Role;
 use breccia_service::meta::ClusterState;
-use breccia_types::table::CALLS_TABLE_ID;
+use breccia_types::table::{CALLS_TABLE_ID, EXPIRIES_TABLE_ID, MEMBERS_TABLE_ID};
 use breccia_types::{Member, ReplicaId, RequestError, Right, ShardId, TableId};
 use futures::future::{BoxFuture, join_all};
 
@@ -16,8 +16,12 @@ use crate::cut::{Action, CutPlan, Target};
 use crate::node::Node;
 use crate::requests::context;
 
-/// The name under which a check lists the table of the calls that services have handled.
-const SERVICE_CALLS: &str = "(service calls)";
+/// The tables that are not in the catalog, and the names under which a check lists them.
+const INTERNAL_TABLES: [(TableId, &str); 3] = [
+    (CALLS_TABLE_ID, "(service calls)"),
+    (MEMBERS_TABLE_ID, "(members of Redis collections)"),
+    (EXPIRIES_TABLE_ID, "(Redis expiry notifications)"),
+];
 /// How far a learner may be behind its leader and still be compared.
 const BEHIND_MILLIS_MAX: u64 = 2_000;
 
@@ -35,7 +39,8 @@ impl Node {
     /// Every replica reads all of its rows, so a large shard needs a
     /// [`RequestContext`](crate::RequestContext) with a long deadline. Dropping the future stops
     /// the reads. With `repair`, each replica that is corrupt or differs from a majority is taken
-    /// out of service, and the placement driver then rebuilds it in the background.
+    /// out of service, and the placement driver then rebuilds it in the background. A replica with a
+    /// damaged file is rebuilt even without `repair`.
     ///
     /// # Errors
     /// [`RequestError::InvalidArgument`] if there is no such shard,
@@ -155,11 +160,12 @@ fn holders_of(state: &ClusterState, shard: ShardId) -> Result<Vec<Holder>, Reque
 /// The tables to compare, and their names. Tables that are being dropped are left out: no reader
 /// sees them, and the nodes no longer know their retention.
 fn tables_of(state: &ClusterState) -> (Vec<TableLayout>, BTreeMap<TableId, String>) {
-    let mut layouts = vec![TableLayout::OWN_RECORDS, TableLayout::plain(CALLS_TABLE_ID)];
-    let mut names = BTreeMap::from([
-        (OWN_RECORDS_ID, OWN_RECORDS.to_owned()),
-        (CALLS_TABLE_ID, SERVICE_CALLS.to_owned()),
-    ]);
+    let mut layouts = vec![TableLayout::OWN_RECORDS];
+    let mut names = BTreeMap::from([(OWN_RECORDS_ID, OWN_RECORDS.to_owned())]);
+    for (id, name) in INTERNAL_TABLES {
+        layouts.push(TableLayout::plain(id));
+        names.insert(id, name.to_owned());
+    }
     for table in state.tables.values() {
         layouts.push(TableLayout::of(table));
         names.insert(table.id, table.name.clone());

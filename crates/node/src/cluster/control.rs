@@ -19,6 +19,7 @@ use thiserror::Error;
 pub(crate) use self::serving::Control;
 use crate::backup::{BackupRequest, BackupResponse};
 use crate::cluster::driver::preview::{MovePlan, PlannedChange};
+use crate::cluster::probe::Probe;
 use crate::cut::{CutRequest, CutResponse};
 use crate::inspect::protocol::{InspectRequest, InspectResponse};
 use crate::node::Node;
@@ -63,6 +64,8 @@ pub(crate) enum Ask {
     Backlog,
     /// Report the node's wall-clock time.
     Clock,
+    /// Try to reach these nodes, and report the result.
+    Probe { peers: BTreeSet<NodeId> },
     /// Change the replicas of a shard that the node leads.
     Change {
         /// The shard.
@@ -189,6 +192,8 @@ pub(crate) enum Answer {
         /// The uncorrected wall-clock time, in microseconds since 1970.
         micros: i64,
     },
+    /// The response to [`Ask::Probe`].
+    Probe { probe: Probe },
     /// The node's status.
     Status {
         /// The complete status.
@@ -277,14 +282,15 @@ pub(crate) struct LedShard {
     pub(crate) members: MembersSeen,
     /// Whether the voters are being changed, or a change is not known to be committed.
     pub(crate) is_changing: bool,
-    /// The other replicas that responded recently, and how many entries each is behind.
+    /// The other replicas that responded recently, and how many entries each is behind:
+    /// `u64::MAX` if it needs a snapshot.
     pub(crate) answering: Vec<(ReplicaId, u64)>,
     /// The size of the leader's replica on disk.
     #[serde(default)]
     pub(crate) bytes: u64,
 }
 
-/// What the placement driver needs to know about a node to split shards.
+/// What the placement driver needs to know about a node's storage.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StorageReport {
     /// The free disk space above the reserve, if the node has a disk.
@@ -293,6 +299,9 @@ pub(crate) struct StorageReport {
     pub(crate) filled: Vec<ReplicaId>,
     /// The shards whose replicas on the node are not trimmed yet.
     pub(crate) untrimmed: Vec<ShardId>,
+    /// The node's replicas that have a damaged file, whether or not they are still in service.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) damaged_files: Vec<(ShardId, ReplicaId)>,
 }
 
 /// Why a control request failed.

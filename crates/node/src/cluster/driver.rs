@@ -41,6 +41,7 @@ mod key_rotation;
 mod leaders;
 mod look;
 pub(crate) mod preview;
+mod rebuilds;
 pub(crate) mod splits;
 mod steps;
 

@@ -5,7 +5,7 @@
 //! shard then raises that shard's level. From then on, nodes that do not support the level are
 //! rejected.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,10 +18,11 @@ use futures::future::{BoxFuture, join_all};
 use serde::Serialize;
 use tokio_util::sync::CancellationToken;
 
+use crate::cluster::probe::Probes;
+use crate::cluster::stopping::StopCheck;
 use crate::cluster::view::ClusterView;
 use crate::node::Node;
-use crate::report::overview::{ClusterOverview, ReplicaOverview, ShardOverview};
-use crate::report::status::ShardRole;
+use crate::report::overview::ClusterOverview;
 use crate::requests::context;
 use crate::requests::write::applied;
 use crate::storage::replicas::ShardMap;
@@ -30,8 +31,6 @@ use crate::storage::replicas::ShardMap;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// How long raising a shard's feature level may take before it is retried.
 const RAISED_WITHIN: Duration = Duration::from_secs(10);
-/// How many entries a replica may be behind and still count toward a majority.
-const LAG_MAX: u64 = 1_000;
 
 /// The progress of a cluster's upgrade.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -57,29 +56,16 @@ pub struct NodeVersion {
     pub needed_by: Vec<String>,
 }
 
-/// Whether a node can be stopped without making a shard unavailable.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct StopCheck {
-    /// The node.
-    pub member: Member,
-    /// The shards that would have no majority without the node. It is safe to stop if there are none.
-    pub needed_by: Vec<ShardId>,
-    /// The other nodes whose replicas of those shards are down or behind.
-    pub unavailable: Vec<Member>,
-}
-
 impl UpgradeStatus {
-    pub(crate) fn new(overview: &ClusterOverview) -> Self {
+    pub(crate) fn new(overview: &ClusterOverview, probes: &Probes) -> Self {
         let nodes = overview.nodes.iter().map(|node| {
             let status = node.status.as_ref();
             let member = node.member.clone();
-            let depends = |shard: &&ShardOverview| depends_on(shard, &member);
-            let needed_by = overview.shards.iter().filter(depends);
+            let StopCheck { needed_by, .. } = StopCheck::new(member.clone(), overview, probes);
             NodeVersion {
                 version: status.map(|status| status.version.clone()),
                 level_known: status.map(|status| status.level_known),
-                needed_by: needed_by.map(|shard| ShardId::new(shard.shard).to_string()).collect(),
+                needed_by: needed_by.iter().map(ToString::to_string).collect(),
                 member,
             }
         });
@@ -97,50 +83,7 @@ impl UpgradeStatus {
     }
 }
 
-/// Whether a node is a voter of a shard that would have no up-to-date majority without it.
-fn depends_on(shard: &ShardOverview, member: &Member) -> bool {
-    let voters = shard.replicas.iter().filter(|replica| replica.votes);
-    let serves = voters.clone().filter(|replica| is_up_to_date(replica));
-    let left = serves.filter(|replica| replica.node != member.node).count();
-    let is_here = shard.replicas.iter().any(|replica| replica.node == member.node && replica.votes);
-    is_here && left <= voters.count() / 2
-}
-
-/// Whether a replica is in service, and close enough to its leader to count toward a majority.
-fn is_up_to_date(replica: &ReplicaOverview) -> bool {
-    replica.role.is_some_and(|role| role != ShardRole::Stopped)
-        && replica.trouble.is_none()
-        && replica.lag.is_none_or(|lag| lag <= LAG_MAX)
-}
-
 impl Node {
-    /// Checks whether every shard would keep its majority if a node were stopped now. `name` is the
-    /// node's id or one of its addresses.
-    ///
-    /// # Errors
-    /// [`RequestError::InvalidArgument`] if there is no such node, or as [`Node::overview`].
-    pub fn check_stop<'a>(
-        &'a self,
-        name: &'a str,
-    ) -> BoxFuture<'a, Result<StopCheck, RequestError>> {
-        Box::pin(async move {
-            self.check_right(Right::Observe)?;
-            let member = self.member_called(name)?;
-            let overview = self.overview().await?;
-            let needing = overview.shards.iter().filter(|shard| depends_on(shard, &member));
-            let lagging = needing.clone().flat_map(|shard| &shard.replicas);
-            let lagging = lagging.filter(|it| it.votes && !is_up_to_date(it));
-            let lagging: BTreeSet<_> = lagging.map(|replica| replica.node).collect();
-            let others = overview.nodes.iter().map(|node| &node.member);
-            let others = others.filter(|it| it.node != member.node && lagging.contains(&it.node));
-            Ok(StopCheck {
-                needed_by: needing.map(|shard| ShardId::new(shard.shard)).collect(),
-                unavailable: others.cloned().collect(),
-                member,
-            })
-        })
-    }
-
     /// Returns the cluster's feature level, as far as this node knows.
     #[must_use]
     pub fn cluster_level(&self) -> Level {
@@ -152,7 +95,11 @@ impl Node {
     /// # Errors
     /// As [`Node::overview`].
     pub fn upgrade_status(&self) -> BoxFuture<'_, Result<UpgradeStatus, RequestError>> {
-        Box::pin(async move { Ok(UpgradeStatus::new(&self.overview().await?)) })
+        Box::pin(async move {
+            let overview = self.overview().await?;
+            let probes = Probes::collect(&self.inner.shared, &overview).await;
+            Ok(UpgradeStatus::new(&overview, &probes))
+        })
     }
 
     /// Raises the cluster to the highest feature level that all nodes support, and returns the new
@@ -247,46 +194,4 @@ pub(crate) async fn follow_level(
 /// speaks the protocol version with the same number.
 pub(crate) fn require_level_of(network: &TcpTransport, level: Level) {
     network.require_version(u8::try_from(level.get()).unwrap_or(u8::MAX));
-}
-
-#[cfg(test)]
-mod tests {
-    use breccia_types::NodeId;
-
-    use super::*;
-
-    fn replica(node: u64, lag: Option<u64>) -> ReplicaOverview {
-        let role = lag.map(|_| ShardRole::Follower);
-        let node = NodeId::new(node);
-        ReplicaOverview { node, votes: true, role, lag, behind_millis: None, trouble: None }
-    }
-
-    #[test]
-    fn a_node_may_be_stopped_while_the_others_are_a_majority_that_is_up_to_date() {
-        let (here, late, silent) = (Some(0), Some(LAG_MAX + 1), None);
-        let table = [
-            (vec![here], true),
-            (vec![here, here], true),
-            (vec![here, here, here], false),
-            (vec![here, here, late], true),
-            (vec![here, silent, here], true),
-            (vec![silent, here, here], false),
-            (vec![here, here, silent, here, here], false),
-        ];
-        for (lags, expected) in table {
-            let replicas = (1..).zip(&lags).map(|(node, lag)| replica(node, *lag)).collect();
-            let shard = ShardOverview {
-                shard: 0,
-                slot_first: 0,
-                slot_last: 1,
-                leader: None,
-                replicas,
-                status: None,
-            };
-            let member = Member { node: NodeId::new(1), ..Member::default() };
-            assert_eq!(depends_on(&shard, &member), expected, "{lags:?}");
-            let other = Member { node: NodeId::new(9), ..Member::default() };
-            assert!(!depends_on(&shard, &other), "it does not hold the shard");
-        }
-    }
 }

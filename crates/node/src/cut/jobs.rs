@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::num::NonZeroU64;
+use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use breccia_replication::raft::Pin;
-use breccia_store::{ShardEngine, StoreError};
+use breccia_store::StoreError;
 use breccia_types::{ShardId, Timestamp};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -186,10 +187,8 @@ impl Job {
         let timestamp = reached.ok_or_else(canceled)??;
         let (job, path) = (Arc::clone(self), into.clone());
         let working = tokio::task::spawn_blocking(move || match action {
-            Action::Export => job.export(pin, data.engine().as_ref(), path),
-            Action::Digest { tables } => {
-                job.digest(pin, data.engine().as_ref(), timestamp, &tables)
-            }
+            Action::Export => job.export(pin, &data, path),
+            Action::Digest { tables } => job.digest(pin, &data, timestamp, &tables),
         });
         match self.cancel.run_until_cancelled(working).await {
             Some(result) => result.map_err(Failure::unavailable)?,
@@ -201,8 +200,8 @@ impl Job {
         }
     }
 
-    fn export(&self, pin: Pin, engine: &dyn ShardEngine, into: PathBuf) -> Result<Stage, Failure> {
-        let export = ExportGuard(into);
+    fn export(&self, pin: Pin, data: &ShardData, into: PathBuf) -> Result<Stage, Failure> {
+        let (export, engine) = (ExportGuard(into), data.engine());
         let mut pin = Some(pin);
         let mut settled = Err(Failure::unavailable("the export did not report its state"));
         let mut on_settled = || {
@@ -221,6 +220,10 @@ impl Job {
         };
         let exported = engine.export_checked(export.path(), &mut on_settled, &may_copy, &pace);
         if pin.is_some() || settled.is_ok() {
+            // A canceled export loses its files, which is not damage.
+            if let (Err(error), false) = (&exported, self.cancel.is_cancelled()) {
+                data.health.note_damage(error);
+            }
             exported?;
         }
         settled.map(|()| Stage::Exported(export))
@@ -243,16 +246,24 @@ impl Job {
     fn digest(
         &self,
         pin: Pin,
-        engine: &dyn ShardEngine,
+        data: &ShardData,
         timestamp: Timestamp,
         tables: &[TableLayout],
     ) -> Result<Stage, Failure> {
-        let view = ShardView::capture(engine, timestamp)?;
+        let (engine, note_damage) = (data.engine(), |it: &StoreError| data.health.note_damage(it));
+        let view = ShardView::capture(engine.as_ref(), timestamp).inspect_err(note_damage)?;
         self.settle(pin)?;
         let is_abandoned = || {
             self.cancel.is_cancelled() || self.collected_at.lock().elapsed() > COLLECTED_EVERY_MAX
         };
-        view.digests(tables, &is_abandoned)?.map(Stage::Digested).ok_or_else(canceled)
+        // The digests cover only visible rows, and may come from caches.
+        let mut on_file = |_| match is_abandoned() {
+            true => ControlFlow::Break(()),
+            false => ControlFlow::Continue(()),
+        };
+        data.verify_files(&mut on_file)?.continue_value().ok_or_else(canceled)?;
+        let digests = view.digests(tables, &is_abandoned).inspect_err(note_damage)?;
+        digests.map(Stage::Digested).ok_or_else(canceled)
     }
 
     /// Lets the replica continue. Fails if it had already continued, so that the captured state may
@@ -281,7 +292,7 @@ impl Stage {
 }
 
 impl ExportGuard {
-    /// The directory, with the contents that [`ShardEngine::export`] wrote.
+    /// The directory, with the contents that [`breccia_store::ShardEngine::export`] wrote.
     pub(crate) fn path(&self) -> &Path {
         &self.0
     }

@@ -11,9 +11,11 @@ use futures::future::BoxFuture;
 use serde::Serialize;
 
 use crate::cluster::membership::Heard;
+use crate::cluster::probe::Probes;
 use crate::cluster::upgrade::UpgradeStatus;
 use crate::health::RESTART;
 use crate::node::Node;
+use crate::report::faults::{damage_findings, damage_of, link_findings};
 use crate::report::overview::{ClusterOverview, NodeOverview, ShardOverview};
 use crate::report::status::{NodeStatus, StrandedShard};
 use crate::report::storage::{is_storage_failure, read_only_advice, stall_finding};
@@ -67,8 +69,11 @@ impl Node {
             findings.extend(self.service_findings(&overview).await);
             findings.extend(self.split_findings().await);
             findings.extend(node_list_findings(&overview));
-            findings.extend(upgrade_finding(&UpgradeStatus::new(&overview)));
+            let probes = Probes::collect(&self.inner.shared, &overview).await;
+            findings.extend(link_findings(&overview, &probes));
+            findings.extend(upgrade_finding(&UpgradeStatus::new(&overview, &probes)));
             for shard in &overview.shards {
+                findings.extend(damage_findings(&overview, shard));
                 findings.extend(shard_findings(&overview, shard));
             }
             let told = overview.nodes.iter().filter_map(|node| node.status.as_ref());
@@ -380,7 +385,7 @@ fn shard_findings(overview: &ClusterOverview, shard: &ShardOverview) -> Vec<Find
         let subject = ShardId::new(shard.shard).to_string();
         findings.push(Finding { severity, subject, message, advice: advice.to_owned() });
     };
-    for replica in &shard.replicas {
+    for replica in shard.replicas.iter().filter(|replica| damage_of(replica).is_none()) {
         let node = replica.node;
         if let Some(reason) = &replica.trouble {
             let severity =
@@ -415,7 +420,7 @@ fn shard_findings(overview: &ClusterOverview, shard: &ShardOverview) -> Vec<Find
             find(
                 Severity::Warning,
                 format!("the replica on {node} is {seconds} s and {lag} entries behind"),
-                "wait: it is catching up; if it does not, check the disk and the log of that node",
+                "wait: it is catching up; if it does not, check that node's disk, network and log",
             );
         }
     }

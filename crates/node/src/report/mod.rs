@@ -2,6 +2,7 @@
 
 pub(crate) mod backlog;
 pub mod doctor;
+mod faults;
 mod overdue;
 pub mod overview;
 mod services;

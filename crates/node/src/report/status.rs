@@ -13,6 +13,9 @@ use serde::{Deserialize, Serialize};
 use crate::node::{LocalShard, Node, WeakNode};
 use crate::storage::maintenance::{DiskSpace, disk_space};
 
+/// The start of [`ShardStatus::trouble`] for a replica that has a damaged file but is in service.
+pub const DAMAGE_PREFIX: &str = "damaged: ";
+
 /// The status of a node and its replicas.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NodeStatus {
@@ -270,7 +273,8 @@ impl Node {
                 GroupHealth::Quarantined { reason } => Some(reason.clone()),
                 _ => shard.data.health.quarantined(),
             },
-            trouble: trouble_of(&group.health),
+            trouble: trouble_of(&group.health)
+                .or_else(|| Some(format!("{DAMAGE_PREFIX}{}", shard.data.health.damage()?))),
             level: level_of(shard.data.engine().as_ref()).unwrap_or_default(),
             is_untrimmed: !shard.data.is_trimmed(),
         }

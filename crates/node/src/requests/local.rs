@@ -224,16 +224,17 @@ impl LocalExecutor {
         read: &KvRead,
     ) -> Result<KvReadReply, LocalError> {
         if let ReadOperation::Get { key, as_of: None } = &read.operation
-            && let Some(row) = self.get_cached(found, read.table, key)?
+            && let Some(row) =
+                self.get_cached(found, read.table, key).map_err(|it| found.or_retry(it))?
         {
             return Ok(KvReadReply::Row(row));
         }
         let _waiting = trace::wait(Stage::Read);
         let permit = self.read_limits.enter(&read.operation).await;
-        let (found, read, now) = (found.clone(), read.clone(), self.clock.now());
-        let reading = tokio::task::spawn_blocking(move || (found.read(&read, now), permit));
+        let (shard, read, now) = (found.clone(), read.clone(), self.clock.now());
+        let reading = tokio::task::spawn_blocking(move || (shard.read(&read, now), permit));
         let (reply, permit) = reading.await.map_err(malformed)?;
-        let reply = reply?;
+        let reply = reply.map_err(|error| found.or_retry(error))?;
         if let Some(permit) = permit {
             permit.finish(reply_bytes(&reply));
         }
@@ -269,7 +270,7 @@ impl LocalExecutor {
                 read = read_from(snapshot.as_ref(), found.data.dropped());
             }
             read.map_err(|error| match error {
-                ServiceError::Store(error) => LocalError::Failed(found.on_read_error(&error)),
+                ServiceError::Store(error) => found.or_retry(found.on_read_error(&error)),
                 ServiceError::Refused(error) => LocalError::Failed(error),
                 error => malformed(error),
             })
@@ -292,7 +293,8 @@ impl LocalExecutor {
         let shards = self.shards.load();
         let found = shards.get(&shard).filter(|found| self.may_read_at_once(found));
         let Some(found) = found else { return Ok(None) };
-        let row = self.get_cached(found, table, key)?;
+        // The slow path knows whether another replica can serve a read that has failed here.
+        let Ok(row) = self.get_cached(found, table, key) else { return Ok(None) };
         found.data.check_table(table.id)?;
         Ok(row)
     }
@@ -346,6 +348,16 @@ impl LocalExecutor {
 }
 
 impl LocalShard {
+    /// Converts the error of a read. If the read has taken this replica out of service and the shard
+    /// has other voters, the router retries it on one of them.
+    pub(crate) fn or_retry(&self, error: RequestError) -> LocalError {
+        let has_others = || self.group.group_status().members.voters.len() > 1;
+        match self.data.health.quarantined() {
+            Some(reason) if has_others() => LocalError::NotNow { reason },
+            _ => LocalError::Failed(error),
+        }
+    }
+
     /// Whether this replica has every write that was acknowledged more than `max` ago.
     fn lacks_at_most(&self, max: Duration) -> bool {
         self.group.staleness().is_some_and(|age| age <= max)

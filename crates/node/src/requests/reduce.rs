@@ -307,10 +307,9 @@ impl LocalReducer {
                 Err(_) => meter.take_back(rows.told()),
             }
             drop(thread);
-            checked
+            checked.map_err(|error| found.or_retry(error))
         });
-        let part = reading.await.map_err(internal)??;
-        Ok(part)
+        reading.await.map_err(internal)?
     }
 }
 

@@ -1,6 +1,6 @@
-//! Background maintenance: monitors free disk space, and reclaims the space of deleted and expired
-//! rows. Each task has its own thread, because a compaction can be slow and needs disk space
-//! itself.
+//! Background maintenance: monitors free disk space, reclaims the space of deleted and expired
+//! rows, and runs the scrub. Each task has its own thread, because a compaction can be slow and
+//! needs disk space itself.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -20,6 +20,7 @@ use parking_lot::{Condvar, Mutex};
 use crate::health::{NodeHealth, RESTART};
 use crate::node::LocalShard;
 use crate::storage::replica::LocalMachines;
+use crate::storage::scrub;
 
 /// How often free disk space is checked.
 const DISK_INTERVAL: Duration = Duration::from_secs(1);
@@ -68,7 +69,11 @@ impl Maintenance {
             let monitored = move || watch.health.tasks.run(name, || run(&watch, &stop));
             std::thread::Builder::new().name(name.to_owned()).spawn(monitored)
         };
-        let threads = vec![spawn("disk-watch", Watch::watch)?, spawn("reclaim", Watch::compact)?];
+        let threads = vec![
+            spawn("disk-watch", Watch::watch)?,
+            spawn("reclaim", Watch::compact)?,
+            spawn("scrub", Watch::scrub)?,
+        ];
         Ok(Self { stop, engine, threads: Mutex::new(threads) })
     }
 
@@ -135,6 +140,15 @@ impl Watch {
                     tracing::warn!(%error, "cannot reclaim the space of purged log entries");
                 }
                 reclaimed = Instant::now();
+            }
+        }
+    }
+
+    fn scrub(&self, stop: &Stop) {
+        let (replicas, wait) = (|| self.machines.shards.read().clone(), |pause| stop.wait(pause));
+        while !stop.wait(scrub::PAUSE) {
+            if let Err(error) = scrub::run_pass(&*self.engine, &replicas, self.clock.now(), &wait) {
+                tracing::warn!(%error, "cannot record the progress of the scrub");
             }
         }
     }
@@ -213,7 +227,8 @@ impl Watch {
             let is_due = !data.is_trimmed()
                 && !data.is_sealed()
                 && placement.split_into(data.id).is_none()
-                && data.health.quarantined().is_none();
+                && data.health.quarantined().is_none()
+                && data.health.damage().is_none();
             if !is_due || self.health.is_disk_full() {
                 continue;
             }
@@ -235,7 +250,9 @@ impl Watch {
     fn reclaim(&self, stop: &Stop) {
         for shard in self.shards.load().values() {
             let engine = shard.data.engine();
-            if shard.data.health.quarantined().is_some() || shard.data.is_sealed() {
+            // A compaction that reads a damaged block stops the writes of the whole database.
+            let health = &shard.data.health;
+            if health.quarantined().or(health.damage()).is_some() || shard.data.is_sealed() {
                 continue;
             }
             // The horizon also applies to the compactions that RocksDB starts on its own.

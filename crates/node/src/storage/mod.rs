@@ -6,6 +6,7 @@ pub(crate) mod directory;
 pub(crate) mod maintenance;
 pub(crate) mod replica;
 pub(crate) mod replicas;
+mod scrub;
 mod start;
 
 pub(crate) use start::{Handle, Options, start};

@@ -1,6 +1,7 @@
 //! A shard's replica on this node: its data, and the state machine that its log drives.
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
@@ -58,7 +59,7 @@ impl Drop for ClosedToWrites<'_> {
 }
 
 impl ShardData {
-    fn new(id: ShardId, engine: Arc<dyn ShardEngine>, marks: Arc<RowMarks>) -> Self {
+    pub(super) fn new(id: ShardId, engine: Arc<dyn ShardEngine>, marks: Arc<RowMarks>) -> Self {
         let data = Self {
             id,
             health: ShardHealth::default(),
@@ -117,6 +118,21 @@ impl ShardData {
     /// The current generation of the data.
     pub(crate) fn engine(&self) -> Arc<dyn ShardEngine> {
         Arc::clone(&self.engine.load())
+    }
+
+    /// Calls [`ShardEngine::verify_files`], and records the result in the replica's health.
+    pub(crate) fn verify_files(
+        &self,
+        on_file: &mut dyn FnMut(u64) -> ControlFlow<()>,
+    ) -> Result<ControlFlow<()>, StoreError> {
+        let was_damaged = self.health.damage().is_some();
+        let verified = self.engine().verify_files(on_file);
+        match &verified {
+            Ok(ControlFlow::Continue(())) if was_damaged => self.health.clear_damage(),
+            Ok(_) => {}
+            Err(error) => self.health.note_damage(error),
+        }
+        verified
     }
 
     /// A feature level that the shard has reached. The current level may be higher.
@@ -343,6 +359,7 @@ impl ReplicaMachine for LocalMachine {
         // The import has replaced the data even if it is invalid, and a reopened state machine must
         // use the new generation.
         data.marks.around_replacement(|| data.engine.store(Arc::new(imported)));
+        data.health.clear_damage();
         self.machine = machine?;
         self.publish();
         Ok(())
@@ -386,6 +403,11 @@ impl ReplicaStore for LocalStore {
     }
 
     fn export(&self, into: &Path, on_settled: &mut dyn FnMut(Bytes)) -> Result<(), ApplyError> {
+        if let Some(damage) = self.data.health.damage() {
+            return Err(ApplyError::Storage {
+                reason: format!("the replica is damaged: {damage}"),
+            });
+        }
         // The store creates the directory itself.
         std::fs::remove_dir(into).map_err(|error| ApplyError::Storage {
             reason: format!("cannot replace {}: {error}", into.display()),
@@ -395,9 +417,11 @@ impl ReplicaStore for LocalStore {
             || ApplyError::Quarantined { reason: "the replica has not been initialized".into() };
         let position = position.ok_or_else(never_filled)?;
         let engine = self.data.engine();
-        // A failed export only affects the copy, so the node's health does not change.
+        // Unless it finds damage, a failed export only affects the copy.
         let exported = engine.export(into, &mut || on_settled(position.clone()));
-        exported.map_err(|error| storage_failed(&error))
+        exported
+            .inspect_err(|it| self.data.health.note_damage(it))
+            .map_err(|it| storage_failed(&it))
     }
 
     fn check(&self, from: &Path) -> Result<(), ApplyError> {

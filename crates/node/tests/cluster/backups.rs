@@ -20,11 +20,11 @@ use crate::support::{assert_rows, put};
 /// The size of the incompressible rows that `fill` writes.
 const FILL_BYTES: u64 = 64 * 16_384;
 
-fn settings(store: &Path, key: &BackupKey) -> BackupConfig {
+pub(crate) fn settings(store: &Path, key: &BackupKey) -> BackupConfig {
     BackupConfig::new(BackupLocation::directory(store), Some(key.clone()))
 }
 
-fn new_key() -> BackupKey {
+pub(crate) fn new_key() -> BackupKey {
     BackupKey::generate().expect("a key")
 }
 
@@ -68,7 +68,7 @@ async fn outcome(node: &Node, number: u64) -> Result<CompletedBackup, String> {
     status.outcome(number).expect("ended").cloned().map_err(|failed| failed.reason.clone())
 }
 
-async fn back_up(node: &Node) -> Result<CompletedBackup, String> {
+pub(crate) async fn back_up(node: &Node) -> Result<CompletedBackup, String> {
     outcome(node, node.start_backup().await.expect("starts")).await
 }
 
@@ -77,7 +77,7 @@ async fn drill(node: &Node, number: u64) -> Drill {
     status.last_drill.expect("a drill")
 }
 
-async fn listed(node: &Node) -> Vec<u64> {
+pub(crate) async fn listed(node: &Node) -> Vec<u64> {
     let listing = node.list_backups().await.expect("lists");
     listing.backups.iter().map(|backup| backup.number).collect()
 }

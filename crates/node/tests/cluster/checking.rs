@@ -12,6 +12,7 @@ use breccia_store::{
 };
 use breccia_testkit::cluster::{Cluster, SHARDS, config, open_again};
 use breccia_testkit::waiting::wait_until;
+use breccia_types::table::MEMBERS_TABLE_ID;
 use breccia_types::{NodeId, RequestError, Retention, ShardId, Table, TableKind, TableOptions};
 use bytes::Bytes;
 
@@ -84,7 +85,8 @@ async fn replicas_are_equal_while_all_kinds_of_tables_are_written_and_dropped() 
     cluster.shut_down().await;
 }
 
-/// Changes the value of a row in the data of a stopped node, and returns the row's shard.
+/// Changes the value of a row in the data of a stopped node, adds a member of a Redis collection to
+/// the row's shard, and returns that shard.
 async fn alter(data: &Path, table: &Table, key: &[u8]) -> ShardId {
     let options =
         RocksOptions { memory_bytes: 64 << 20, background_jobs: 2, new: IfMissing::Refuse };
@@ -104,6 +106,7 @@ async fn alter(data: &Path, table: &Table, key: &[u8]) -> ShardId {
     let shard = engine.shards().into_iter().find(has_row).expect("a shard has the row");
     let mut batch = ShardBatch::default();
     batch.put(raw, row::encode(b"altered", None));
+    batch.put(breccia_store::key::row(MEMBERS_TABLE_ID, &[0; 12]), row::encode(b"extra", None));
     engine.write(&[(shard, batch)], Durability::Synced).expect("writes");
     engine.flush().expect("flushes");
     shard
@@ -145,7 +148,7 @@ async fn a_replica_that_was_altered_on_disk_is_found_and_rebuilt() {
     for repair in [false, true] {
         let check = first.check(shard, repair).await.expect("checks");
         assert_eq!(outliers(&check), [(id, "differs", repair)]);
-        assert_eq!(check.differing_tables, ["t"]);
+        assert_eq!(check.differing_tables, ["(members of Redis collections)", "t"]);
     }
     let audit = std::fs::read_to_string(cluster.directories[0].path().join("audit/changes.ndjson"));
     let expected = format!("rebuild the replica of shard {shard} on node {id}");

@@ -10,6 +10,7 @@
 mod backups;
 mod checking;
 mod clocks;
+mod corruption;
 mod counting;
 mod damage;
 mod deadlines;

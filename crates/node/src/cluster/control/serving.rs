@@ -1,6 +1,6 @@
 //! Serves the requests of the control protocol.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use crate::access::key_exchange::KeyIssuer;
 use crate::cluster::admission::Admission;
 use crate::cluster::driver::preview::LatestLook;
 use crate::cluster::driver::splits::DeclinedSplits;
+use crate::cluster::probe::Probe;
 use crate::health::NodeHealth;
 use crate::node::{LocalShard, Node};
 use crate::report::status::Reporter;
@@ -83,6 +84,7 @@ impl Control {
                 Answer::NotDone { reason: "a node cannot request keys from itself".to_owned() }
             }
             Ask::Clock => Answer::Clock { micros: self.clock.uncorrected().as_micros() },
+            Ask::Probe { peers } => self.probe(peers).await,
             Ask::Status => self.report_status().await,
             Ask::Backlog => {
                 let serve = |node: Node| async move { node.serve_backlog().await };
@@ -132,6 +134,11 @@ impl Control {
                 None => Answer::NotDone { reason: format!("this node has no replica of {shard}") },
             },
         }
+    }
+
+    async fn probe(&self, peers: BTreeSet<NodeId>) -> Answer {
+        let serve = |node: Node| async move { Ok(Probe::run(&node.inner.shared, peers).await) };
+        self.on_node(serve, |probe| Answer::Probe { probe }).await
     }
 
     async fn report_status(&self) -> Answer {
@@ -202,7 +209,9 @@ impl Control {
         let children = children.filter_map(|child| shards.get(child));
         let filled = children.filter(|held| held.group.group_status().applied.get() > 0);
         let untrimmed = shards.values().filter(|held| !held.data.is_trimmed());
+        let damaged = shards.values().filter(|held| held.data.health.damage().is_some());
         StorageReport {
+            damaged_files: damaged.map(|held| (held.id(), held.group.replica())).collect(),
             spare_bytes: self.health.spare_bytes(),
             filled: filled.map(|held| held.group.replica()).collect(),
             untrimmed: untrimmed.map(LocalShard::id).collect(),
@@ -258,13 +267,17 @@ impl LedShard {
         let status = &local.group.group_status();
         let is_recent = |since: Option<Duration>| since.is_some_and(|age| age < ANSWERED_WITHIN);
         let answering = status.peers.iter().filter(|peer| is_recent(peer.since_heard));
+        let answering = answering.map(|peer| {
+            let needs_snapshot = peer.matched.unwrap_or_default() < status.purged;
+            (peer.replica, if needs_snapshot { u64::MAX } else { peer.lag })
+        });
         (status.role == Role::Leader && is_recent(status.since_contact)).then(|| Self {
             shard: status.shard,
             replica: status.replica,
             term: status.term,
             members: MembersSeen::of(status),
             is_changing: status.members.is_changing,
-            answering: answering.map(|peer| (peer.replica, peer.lag)).collect(),
+            answering: answering.collect(),
             bytes: local.data.disk_bytes(),
         })
     }

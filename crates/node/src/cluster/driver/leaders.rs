@@ -33,8 +33,10 @@ impl Driver {
         let avoided: BTreeSet<_> = look.draining.union(&look.passed_over).copied().collect();
         self.move_meta_off(&avoided, look).await;
         let fit = look.answering.difference(&avoided).copied().collect();
-        let moves = transfers(&look.led, &fit, &look.read_only, &watch.unmoved);
-        let is_full = moves.len() == TRANSFERS_PER_LOOK;
+        let mut moves = transfers(&look.led, &fit, &look.read_only, &watch.unmoved);
+        moves.retain(|it| look.damaged_files.iter().all(|(shard, _)| *shard != it.shard));
+        moves.extend(look.led.values().filter_map(|led| to_intact_replica(look, &fit, led)));
+        let is_full = moves.len() >= TRANSFERS_PER_LOOK;
         for (Transfer { shard, to, .. }, answer) in self.transfer_all(moves).await {
             match answer {
                 Ok(()) => {
@@ -82,6 +84,24 @@ impl Driver {
             }
         }
     }
+}
+
+/// Moves the leadership of a shard with a damaged replica to an intact one on a `fit` node, because
+/// the leader is the source of snapshots.
+fn to_intact_replica(
+    look: &Look,
+    fit: &BTreeSet<NodeId>,
+    (leader, led): &(NodeId, LedShard),
+) -> Option<Transfer> {
+    let is_damaged = |replica| look.damaged_files.contains(&(led.shard, replica));
+    let can_lead = |replica, node| !is_damaged(replica) && fit.contains(node);
+    if !led.members.ids().any(is_damaged) || can_lead(led.replica, leader) {
+        return None;
+    }
+    let mut voters = led.members.voters.iter();
+    let (to, _) =
+        voters.find(|(voter, node)| can_lead(*voter, node) && led.has_caught_up(*voter))?;
+    Some(Transfer { leader: *leader, shard: led.shard, to: *to })
 }
 
 /// Returns the next transfers that spread the leaders of the data shards across the `fit` nodes. A

@@ -15,6 +15,7 @@ use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::Driver;
+use super::rebuilds::next_rebuild;
 use crate::cluster::control::{Answer, Ask, LedShard, MembersSeen, StorageReport};
 
 /// How long a node may take to report the shards that it leads.
@@ -63,11 +64,14 @@ pub(super) struct Look {
     pub(super) draining: BTreeSet<NodeId>,
     /// Nodes that have left, and must be removed from the members.
     pub(super) left: BTreeSet<NodeId>,
-    /// Nodes that should lead no shards, because they reject writes or their clock is wrong.
+    /// Nodes that should lead no shards, because they reject writes or are otherwise unhealthy.
     pub(super) passed_over: BTreeSet<NodeId>,
     /// Nodes that reject writes.
     pub(super) read_only: BTreeSet<NodeId>,
+    /// The replicas that are out of service because of damage.
     pub(super) damaged: BTreeSet<(ShardId, ReplicaId)>,
+    /// The replicas that have a damaged file, whether or not they are still in service.
+    pub(super) damaged_files: BTreeSet<(ShardId, ReplicaId)>,
     /// The keys of the nodes that responded, except nodes that are registering a new node.
     pub(super) keys: BTreeMap<NodeId, KeysHeld>,
     /// The free disk space above the reserve, for the nodes that reported it.
@@ -220,6 +224,7 @@ impl Look {
         let unsettled = nodes(&|member| {
             absent.contains(&member.node) && is_missed(member.node) && !votes(member.node)
         });
+        let trimming = storage.iter().filter(|(_, report)| !report.untrimmed.is_empty());
         Self {
             led,
             answering,
@@ -230,6 +235,7 @@ impl Look {
             draining,
             left,
             damaged,
+            damaged_files: storage.values().flat_map(|it| &it.damaged_files).copied().collect(),
             passed_over,
             read_only,
             keys,
@@ -239,11 +245,7 @@ impl Look {
                 .collect(),
             filled: storage.values().flat_map(|it| &it.filled).copied().collect(),
             untrimmed: storage.values().flat_map(|it| &it.untrimmed).copied().collect(),
-            trimming: storage
-                .iter()
-                .filter(|it| !it.1.untrimmed.is_empty())
-                .map(|it| *it.0)
-                .collect(),
+            trimming: trimming.map(|(node, _)| *node).collect(),
             bytes: watch.bytes.clone(),
             state,
         }
@@ -261,7 +263,8 @@ impl Look {
             PlacementOf::Meta => self.wanted_meta(),
             PlacementOf::Shards => self.wanted()?,
         };
-        let damaged = self.damaged.iter();
+        let rebuilds = self.rebuilds();
+        let damaged = self.damaged.iter().chain(&rebuilds);
         let damaged =
             damaged.filter(|(shard, _)| (*shard == ShardId::META) == (of == PlacementOf::Meta));
         let goal = Goal {
@@ -273,6 +276,17 @@ impl Look {
             damaged: &damaged.map(|(_, replica)| *replica).collect(),
         };
         Ok(planner(self.placement(of), goal))
+    }
+
+    /// The replicas that are still in service, but should now be rebuilt. In each shard, a replica
+    /// that is out of service comes first.
+    fn rebuilds(&self) -> Vec<(ShardId, ReplicaId)> {
+        let writable = self.answering.difference(&self.read_only).copied().collect();
+        let shards = self.led.values().map(|(_, led)| led);
+        shards
+            .filter(|led| self.damaged.iter().all(|(shard, _)| *shard != led.shard))
+            .filter_map(|led| Some((led.shard, next_rebuild(led, &self.damaged_files, &writable)?)))
+            .collect()
     }
 
     pub(super) fn placement(&self, of: PlacementOf) -> &Placement {

@@ -220,6 +220,11 @@ impl Look {
                 return for_now(format!("node {node} is being drained"));
             } else if !self.answering.contains(&place.node) {
                 return for_now(format!("node {node} is not responding"));
+            } else if self.damaged_files.contains(&(shard, place.replica)) {
+                return until(
+                    format!("its replica on node {node} is damaged"),
+                    "run `breccia doctor`",
+                );
             } else if led.is_changing || !led.has_caught_up(place.replica) {
                 return for_now(format!("its replica on node {node} is being copied or is behind"));
             } else if placement.splits().iter().any(is_there) {

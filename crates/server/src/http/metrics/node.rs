@@ -6,7 +6,8 @@ use std::time::Duration;
 use breccia_node::backup::BackupTimes;
 use breccia_node::status::WriteStall;
 use breccia_node::{
-    DiskSpace, Heard, Node, NodeMetrics, NodeStatus, RouterMetrics, ShardRole, ShardStatus, Watched,
+    DAMAGE_PREFIX, DiskSpace, Heard, Node, NodeMetrics, NodeStatus, RouterMetrics, ShardRole,
+    ShardStatus, Watched,
 };
 use breccia_resources::budget::resident_bytes_max;
 use prometheus_client::collector::Collector;
@@ -260,7 +261,7 @@ fn encode_routing(encoder: &mut DescriptorEncoder<'_>, metrics: RouterMetrics) -
 }
 
 fn encode_shards(encoder: &mut DescriptorEncoder<'_>, shards: &[ShardStatus]) -> fmt::Result {
-    let gauges: [Gauge<ShardStatus>; 9] = [
+    let gauges: [Gauge<ShardStatus>; 10] = [
         ("shard_leader", "1 if this node leads the shard", None, |shard| {
             u64::from(shard.role == ShardRole::Leader)
         }),
@@ -270,6 +271,9 @@ fn encode_shards(encoder: &mut DescriptorEncoder<'_>, shards: &[ShardStatus]) ->
             None,
             |shard| u64::from(shard.quarantined.is_some()),
         ),
+        ("shard_damaged", "1 if the replica has a damaged file but is in service", None, |shard| {
+            u64::from(shard.trouble.as_ref().is_some_and(|it| it.starts_with(DAMAGE_PREFIX)))
+        }),
         ("shard_replicas", "Number of nodes that hold the shard", None, |shard| {
             count(shard.voters + shard.learners)
         }),

@@ -1,0 +1,70 @@
+//! Decides when to rebuild a replica that has a damaged file but is still in service.
+//!
+//! Such a replica still votes, and most of its rows are intact. It is therefore removed only while
+//! the shard can do without it.
+
+use std::collections::BTreeSet;
+
+use breccia_types::{NodeId, ReplicaId, ShardId};
+
+use crate::cluster::control::LedShard;
+
+/// Returns the one of the `damaged` replicas of a shard that can be rebuilt now, if any. `writable`
+/// are the nodes that respond and accept writes.
+pub(super) fn next_rebuild(
+    led: &LedShard,
+    damaged: &BTreeSet<(ShardId, ReplicaId)>,
+    writable: &BTreeSet<NodeId>,
+) -> Option<ReplicaId> {
+    let is_damaged = |replica: &ReplicaId| damaged.contains(&(led.shard, *replica));
+    let voters = || led.members.voters.iter().map(|(replica, _)| *replica);
+    // Without an intact voter, there is nothing to copy.
+    if led.is_changing || voters().all(|voter| is_damaged(&voter)) {
+        return None;
+    }
+    let is_available = |(replica, node): &(ReplicaId, NodeId)| {
+        led.has_caught_up(*replica) && writable.contains(node)
+    };
+    let can_spare_voter = voters().count() >= 3 && led.members.voters.iter().all(is_available);
+    let learners = led.members.learners.iter().map(|(replica, _)| *replica);
+    learners.chain(voters().filter(|_| can_spare_voter)).find(is_damaged)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::control::MembersSeen;
+
+    /// Decides for replicas 1 to 4, of which the first lead and vote, and the others are learners.
+    fn decide(voters: u64, damaged: &[u64], behind: u64, read_only: u64) -> Option<u64> {
+        let (shard, place) = (ShardId::new(0), |it| (ReplicaId::new(it), NodeId::new(it)));
+        let learners = (voters + 1..=4).map(place).collect();
+        let voters = (1..=voters).map(place).collect();
+        let lag = |it| (ReplicaId::new(it), if it == behind { u64::MAX } else { 0 });
+        let led = LedShard {
+            shard,
+            replica: ReplicaId::new(1),
+            term: 1,
+            members: MembersSeen { version: (1, 1), voters, learners },
+            is_changing: false,
+            answering: (2..=4).map(lag).collect(),
+            bytes: 0,
+        };
+        let damaged = damaged.iter().map(|it| (shard, ReplicaId::new(*it))).collect();
+        let writable = (1..=4).filter(|it| *it != read_only).map(NodeId::new).collect();
+        next_rebuild(&led, &damaged, &writable).map(ReplicaId::get)
+    }
+
+    #[test]
+    fn a_replica_is_rebuilt_only_while_the_shard_can_do_without_it() {
+        assert_eq!(decide(3, &[], 0, 0), None);
+        assert_eq!(decide(3, &[1], 0, 0), Some(1));
+        assert_eq!(decide(3, &[2, 3], 0, 0), Some(2), "one at a time");
+        assert_eq!(decide(2, &[2], 0, 0), None, "the first rebuild has not finished");
+        assert_eq!(decide(3, &[1, 2, 3], 0, 0), None, "no voter is intact");
+        assert_eq!(decide(3, &[2], 3, 0), None, "another voter is behind");
+        assert_eq!(decide(3, &[2], 0, 3), None, "another voter has a full disk");
+        assert_eq!(decide(1, &[2], 0, 0), Some(2), "a learner");
+        assert_eq!(decide(1, &[1, 2], 0, 0), None);
+    }
+}

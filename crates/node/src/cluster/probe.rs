@@ -1,0 +1,96 @@
+//! Asks every node what an overview cannot show: which other nodes it can reach, and which of its
+//! replicas have not caught up since it started.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use breccia_transport::Transport;
+use breccia_types::{NodeId, ShardId};
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::time::{sleep, timeout};
+
+use crate::cluster::control::{Answer, Ask, AskError, ask};
+use crate::report::overview::ClusterOverview;
+use crate::shared::NodeShared;
+
+/// How long a node keeps trying to reach another one, which may just have restarted.
+const LINK_TIMEOUT: Duration = Duration::from_secs(3);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What one node reports.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Probe {
+    /// The nodes to which it cannot send requests.
+    pub(crate) unreachable: BTreeSet<NodeId>,
+    /// The shards whose replicas on the node have not caught up since they were opened.
+    pub(crate) starting: BTreeSet<ShardId>,
+}
+
+/// The reports of the nodes. A node of version 0.2.0 or earlier has none.
+#[derive(Debug, Default)]
+pub(crate) struct Probes(pub(crate) BTreeMap<NodeId, Probe>);
+
+impl Probe {
+    /// Probes this node's replicas, and its links to `peers`.
+    pub(crate) async fn run(node: &NodeShared, mut peers: BTreeSet<NodeId>) -> Self {
+        peers.remove(&node.id);
+        let probing: Vec<_> =
+            peers.iter().map(|to| reaches(node.transport.as_ref(), *to)).collect();
+        let reached = join_all(probing).await;
+        let unreachable = peers.into_iter().zip(reached).filter(|(_, is_reached)| !is_reached);
+        let shards = node.shards.load();
+        let starting = shards.iter().filter(|(_, local)| local.group.staleness().is_none());
+        Self {
+            unreachable: unreachable.map(|(peer, _)| peer).collect(),
+            starting: starting.map(|(shard, _)| *shard).collect(),
+        }
+    }
+}
+
+async fn reaches(transport: &dyn Transport, to: NodeId) -> bool {
+    let trying = async {
+        while let Err(AskError::Transport(_)) = ask(transport, to, &Ask::Clock, LINK_TIMEOUT).await
+        {
+            sleep(RETRY_PAUSE).await;
+        }
+    };
+    timeout(LINK_TIMEOUT, trying).await.is_ok()
+}
+
+impl Probes {
+    /// Probes the nodes that responded to an overview.
+    pub(crate) async fn collect(own: &NodeShared, overview: &ClusterOverview) -> Self {
+        let running = overview.nodes.iter().filter(|node| node.status.is_some());
+        let peers: BTreeSet<_> = running.map(|node| node.member.node).collect();
+        let probing: Vec<_> = peers.iter().map(|to| request(own, *to, peers.clone())).collect();
+        let reports = join_all(probing).await;
+        Self(peers.into_iter().zip(reports).filter_map(|(id, it)| Some((id, it?))).collect())
+    }
+
+    /// Whether `from` has reported that it cannot reach `to`.
+    pub(crate) fn is_blocked(&self, from: NodeId, to: NodeId) -> bool {
+        self.0.get(&from).is_some_and(|probe| probe.unreachable.contains(&to))
+    }
+
+    /// Whether two nodes can reach each other. Replication needs both directions.
+    pub(crate) fn are_linked(&self, one: NodeId, other: NodeId) -> bool {
+        !self.is_blocked(one, other) && !self.is_blocked(other, one)
+    }
+
+    /// Whether a replica has not caught up since it was opened.
+    pub(crate) fn is_starting(&self, node: NodeId, shard: ShardId) -> bool {
+        self.0.get(&node).is_some_and(|probe| probe.starting.contains(&shard))
+    }
+}
+
+async fn request(own: &NodeShared, to: NodeId, peers: BTreeSet<NodeId>) -> Option<Probe> {
+    if to == own.id {
+        return Some(Probe::run(own, peers).await);
+    }
+    match ask(own.transport.as_ref(), to, &Ask::Probe { peers }, PROBE_TIMEOUT).await {
+        Ok(Answer::Probe { probe }) => Some(probe),
+        _ => None,
+    }
+}

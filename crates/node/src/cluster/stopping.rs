@@ -1,0 +1,155 @@
+//! Decides whether a node can be stopped without making a shard unavailable.
+
+use std::collections::BTreeSet;
+
+use breccia_types::{Member, NodeId, RequestError, Right, ShardId};
+use futures::future::BoxFuture;
+
+use crate::cluster::probe::Probes;
+use crate::node::Node;
+use crate::report::overview::{ClusterOverview, ReplicaOverview, ShardOverview};
+use crate::report::status::ShardRole;
+
+/// How many entries a replica may be behind and still count toward a majority.
+const LAG_MAX: u64 = 1_000;
+/// How old a replica's data may be. Even a few entries take long to arrive if they are large.
+const BEHIND_MILLIS_MAX: u64 = 5_000;
+
+/// Whether a node can be stopped without making a shard unavailable.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StopCheck {
+    /// The node.
+    pub member: Member,
+    /// The shards that would have no majority without the node. It is safe to stop if there are none.
+    pub needed_by: Vec<ShardId>,
+    /// The other nodes whose replicas of those shards are down, behind, damaged, or disconnected
+    /// from each other.
+    pub unavailable: Vec<Member>,
+}
+
+impl Node {
+    /// Checks whether every shard would keep its majority if a node were stopped now. `name` is the
+    /// node's id or one of its addresses.
+    ///
+    /// # Errors
+    /// [`RequestError::InvalidArgument`] if there is no such node, or as [`Node::overview`].
+    pub fn check_stop<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<StopCheck, RequestError>> {
+        Box::pin(async move {
+            self.check_right(Right::Observe)?;
+            let member = self.member_called(name)?;
+            let overview = self.overview().await?;
+            let probes = Probes::collect(&self.inner.shared, &overview).await;
+            Ok(StopCheck::new(member, &overview, &probes))
+        })
+    }
+}
+
+impl StopCheck {
+    pub(super) fn new(member: Member, overview: &ClusterOverview, probes: &Probes) -> Self {
+        let (mut needed_by, mut unhealthy) = (Vec::new(), BTreeSet::new());
+        for shard in &overview.shards {
+            if let Some(nodes) = obstacles(shard, member.node, probes) {
+                needed_by.push(ShardId::new(shard.shard));
+                unhealthy.extend(nodes);
+            }
+        }
+        let members = overview.nodes.iter().map(|node| &node.member);
+        let unavailable = members.filter(|it| unhealthy.contains(&it.node)).cloned().collect();
+        Self { member, needed_by, unavailable }
+    }
+}
+
+/// Returns `None` if a shard can elect a leader without the node, and otherwise the nodes of its
+/// other voters that are unhealthy.
+fn obstacles(shard: &ShardOverview, stopping: NodeId, probes: &Probes) -> Option<Vec<NodeId>> {
+    let voters = || shard.replicas.iter().filter(|replica| replica.votes);
+    let others = || voters().filter(|replica| replica.node != stopping);
+    let healthy = || others().filter(|it| is_healthy(it, ShardId::new(shard.shard), probes));
+    let votes_for = |node| healthy().filter(|voter| probes.are_linked(voter.node, node)).count();
+    if others().count() == voters().count()
+        || healthy().any(|candidate| votes_for(candidate.node) * 2 > voters().count())
+    {
+        return None;
+    }
+    let is_fine =
+        |node| healthy().any(|it| it.node == node) && votes_for(node) == healthy().count();
+    Some(others().map(|replica| replica.node).filter(|node| !is_fine(*node)).collect())
+}
+
+/// Whether a replica is intact, in service, and close enough to its leader to take over.
+fn is_healthy(replica: &ReplicaOverview, shard: ShardId, probes: &Probes) -> bool {
+    replica.role.is_some_and(|role| role != ShardRole::Stopped)
+        && replica.trouble.is_none()
+        && replica.lag.is_none_or(|lag| lag <= LAG_MAX)
+        && replica.behind_millis.is_none_or(|millis| millis <= BEHIND_MILLIS_MAX)
+        // Until a replica has caught up once, it reports the time since it was opened.
+        && (replica.lag == Some(0) || !probes.is_starting(replica.node, shard))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::probe::Probe;
+
+    /// A shard on nodes 1, 2 and so on, whose replicas have these lags. `None` means no response.
+    fn shard(lags: &[Option<u64>]) -> ShardOverview {
+        let replica = |(node, &lag): (u64, &Option<u64>)| {
+            let (node, role) = (NodeId::new(node), lag.map(|_| ShardRole::Follower));
+            ReplicaOverview { node, votes: true, role, lag, behind_millis: None, trouble: None }
+        };
+        let replicas = (1..).zip(lags).map(replica).collect();
+        ShardOverview {
+            shard: 0,
+            slot_first: 0,
+            slot_last: 1,
+            leader: None,
+            replicas,
+            status: None,
+        }
+    }
+
+    fn stop(node: u64, shard: &ShardOverview, of_second: &Probe) -> Option<Vec<u64>> {
+        let probes = Probes([(NodeId::new(2), of_second.clone())].into());
+        Some(obstacles(shard, NodeId::new(node), &probes)?.into_iter().map(NodeId::get).collect())
+    }
+
+    #[test]
+    fn a_node_may_be_stopped_while_the_others_are_a_majority_that_is_up_to_date() {
+        let (here, late, silent) = (Some(0), Some(LAG_MAX + 1), None);
+        let table = [
+            (vec![here], Some(vec![])),
+            (vec![here, here], Some(vec![])),
+            (vec![here, here, here], None),
+            (vec![here, here, late], Some(vec![3])),
+            (vec![here, silent, here], Some(vec![2])),
+            (vec![silent, here, here], None),
+            (vec![here, here, silent, here, here], None),
+        ];
+        for (lags, expected) in table {
+            assert_eq!(stop(1, &shard(&lags), &Probe::default()), expected, "{lags:?}");
+            assert_eq!(stop(9, &shard(&lags), &Probe::default()), None, "it has no replica");
+        }
+    }
+
+    #[test]
+    fn voters_with_a_one_way_link_are_not_a_majority() {
+        let blocked = Probe { unreachable: [NodeId::new(3)].into(), ..Probe::default() };
+        let answers = [1, 2, 3].map(|node| stop(node, &shard(&[Some(0); 3]), &blocked));
+        assert_eq!(answers, [Some(vec![2, 3]), None, None]);
+        assert_eq!(stop(1, &shard(&[Some(0); 5]), &blocked), None);
+    }
+
+    #[test]
+    fn a_small_lag_counts_if_it_is_old_or_the_replica_has_never_caught_up() {
+        let mut shard = shard(&[Some(0), Some(5), Some(0)]);
+        assert_eq!(stop(1, &shard, &Probe::default()), None);
+        let starting = Probe { starting: [ShardId::new(0)].into(), ..Probe::default() };
+        assert_eq!(stop(1, &shard, &starting), Some(vec![2]));
+        shard.replicas[1].behind_millis = Some(44_000);
+        assert_eq!(stop(1, &shard, &Probe::default()), Some(vec![2]));
+    }
+}
