@@ -221,7 +221,11 @@ fn a_split_waits_for_enough_disk_space() {
     split_to(&node, 2);
     // A later flush or compaction would take the space that remains above the reserve.
     node.run(&["compact", "redis"]).ok();
-    disk.fill_up_but(12 << 10);
+    // The disk must not be full even briefly, because the node would then try to free space.
+    let fill = "fallocate --length $(($(stat -f -c '%a * %S' .) - (12 << 20))) filler";
+    let script = format!("cd /proc/{}/cwd/data && {fill}", node.id());
+    let filled = std::process::Command::new("sh").args(["-c", &script]).status();
+    assert!(filled.expect("runs").success());
     node.run(&["split", "--to", "4", "--no-wait"]).ok();
     let blocked = || node.run(&["doctor"]).out.contains("MiB free on node");
     wait_for("doctor names the obstacle", blocked);
