@@ -19,7 +19,7 @@ use serde::Serialize;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::probe::Probes;
-use crate::cluster::stopping::StopCheck;
+pub use crate::cluster::stopping::StopCheck;
 use crate::cluster::view::ClusterView;
 use crate::node::Node;
 use crate::report::overview::ClusterOverview;
