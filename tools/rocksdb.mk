@@ -28,7 +28,7 @@ unused := $(unused)|persistent_cache|secondary_index|simulator_cache|sorted_run_
 unused := $(unused)|transactions/[^s]
 
 # Cold code: options, names and statistics, and features that are referenced but never used.
-cold := db/blob|db/compaction/(compaction_picker_(fifo|univ)|compaction_service|sst_part)|db/coro
+cold := db/compaction/(compaction_picker_(fifo|univ)|compaction_service|sst_part)|db/coro
 cold := $(cold)|db/db_impl/(compacted|db_impl_(debug|exp|fol|open|read|sec))|db/(conv|db_info|event|exp|ext)
 cold := $(cold)|db/(import|internal_stats|malloc|manifest_ops|periodic_task|repair)|env/(env_[ce]|fs_[or]|mock)
 cold := $(cold)|logging|memtable/(hash|vector|wbwi)|monitoring/(in_mem|persist|thread)|options|port/stack
@@ -46,7 +46,8 @@ $(DIR)/units/ready:
 	@{ grep -vE 'util/build_version.cc|^utilities/($(unused))' \
 	  $(DIR)/crate/rocksdb_lib_sources.txt; echo build_version.cc; } > $(DIR)/units/all
 	@cd $(DIR)/units && for part in "hot -v" cold; do set -- $$part && grep -E $${2:-} '^($(cold))' all | \
-	  sed 's/.*/#include "&"/' | split -l 40 -d --additional-suffix .cc - $$1-; done
+	  sed '\,^db/blob/,d; s/.*/#include "&"/' | split -l 40 -d --additional-suffix .cc - $$1-; done
+	@cd $(DIR)/units && sed -n 's,^db/blob/.*,#include "&",p' all > hot-blob.cc
 	@touch $@
 
 $(DIR)/units/hot-%.o: level := -O2

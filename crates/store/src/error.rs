@@ -19,7 +19,10 @@ pub enum StoreError {
         detail: String,
     },
     /// The log is damaged, so no shard of this node can be trusted.
-    #[error("the log is corrupt: {detail}")]
+    #[error(
+        "the log is corrupt: {detail}; in a cluster, restart this node with an empty data \
+         directory, and otherwise restore a backup"
+    )]
     CorruptLog {
         /// The damage that the database found.
         detail: String,

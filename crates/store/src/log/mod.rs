@@ -9,6 +9,7 @@ use crate::engine::{Bounds, Durability, Usage, WriteStall};
 use crate::error::StoreError;
 
 mod memory;
+mod range_size;
 mod reserve;
 mod rocks;
 

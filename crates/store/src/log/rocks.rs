@@ -9,12 +9,12 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rocksdb::{
     BlockBasedOptions, BoundColumnFamily, Cache, ColumnFamilyDescriptor, DBCompressionType,
-    DBRawIteratorWithThreadMode, DBRecoveryMode, FlushOptions, Options, Range, ReadOptions,
-    SizeApproximationFlags, WriteBatch, WriteOptions,
+    DBRawIteratorWithThreadMode, DBRecoveryMode, FlushOptions, Options, ReadOptions, WriteBatch,
+    WriteOptions,
 };
 
 use super::reserve::Reserve;
-use super::{LogOp, LogRow, LogStore, ScanLimits};
+use super::{LogOp, LogRow, LogStore, ScanLimits, range_size};
 use crate::claim::Claim;
 use crate::engine::{Bounds, Durability, Usage, WriteStall};
 use crate::error::StoreError;
@@ -292,13 +292,7 @@ impl LogStore for RocksLog {
     }
 
     fn range_bytes(&self, bounds: &Bounds) -> Result<u64, StoreError> {
-        let counted = SizeApproximationFlags::INCLUDE_MEMTABLE
-            | SizeApproximationFlags::INCLUDE_FILES
-            | SizeApproximationFlags::INCLUDE_BLOB_FILES;
-        let ranges = [Range::new(&bounds.lower, &bounds.upper)];
-        self.database
-            .get_approximate_sizes_cf_with_flags(&self.family()?, counted, &ranges)
-            .map(|sizes| sizes.into_iter().sum())
+        range_size::estimate(&self.database, &self.family()?, bounds)
             .map_err(|error| log_error(&error, "estimating the size of the log"))
     }
 

@@ -159,7 +159,7 @@ impl RocksEngine {
             tracing::warn!(%error, "cannot remove the staging directory of a shard import");
         }
         let imported = imported?;
-        // RocksDB does not sync the directory into which it has linked the files.
+        // `page_cache.cc` has synced each link, but RocksDB copies files that it cannot link.
         if let Err(error) = sync_directory(&self.path) {
             self.drop_family(family);
             return Err(io_error(&error));

@@ -1,4 +1,5 @@
 // A file system whose reads fail instead of waiting for the disk, on request. See page_cache.rs.
+// A database has only one file system, so this one also makes the links of an import durable.
 
 #include <fcntl.h>
 #include <sys/stat.h>
@@ -127,6 +128,21 @@ class FileSystem final : public rocksdb::FileSystemWrapper {
     if (descriptor < 0) return Failure("While opening a file for reading", path);
     *file = std::make_unique<File>(path, descriptor);
     return IOStatus::OK();
+  }
+
+  // An import links files from a staging directory inside the database, and RocksDB then names them
+  // in its manifest without syncing the database's directory. If a power failure kept the manifest
+  // but lost a link, the database would not open. The links of an export need no such order.
+  IOStatus LinkFile(const std::string& from, const std::string& to, const IOOptions& options,
+                    IODebugContext* debug) override {
+    IOStatus status = target()->LinkFile(from, to, options, debug);
+    const std::string parent = to.substr(0, to.find_last_not_of('/', to.rfind('/')) + 1) + '/';
+    if (!status.ok() || !from.starts_with(parent)) return status;
+    std::unique_ptr<rocksdb::FSDirectory> directory;
+    status = NewDirectory(parent, options, &directory, debug);
+    if (status.ok()) status = directory->Fsync(options, debug);
+    if (!status.ok()) unlink(to.c_str());
+    return status;
   }
 
   void SupportedOps(int64_t& supported) override {

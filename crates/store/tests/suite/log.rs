@@ -105,6 +105,26 @@ fn what_a_range_takes_is_estimated() {
 }
 
 #[test]
+fn a_few_large_entries_are_not_mistaken_for_the_many_small_ones_of_another_range() {
+    for (store, _directory) in beds() {
+        for (prefix, rows, bytes) in [("a", 50, 100_000), ("b", 2_000, 600), ("c", 20_000, 94)] {
+            let value = "v".repeat(bytes);
+            let ops: Vec<_> =
+                (0..rows).map(|at| put(&format!("{prefix}{at:05}"), &value)).collect();
+            store.write(&ops, Durability::Buffered).expect("writes");
+        }
+        for _ in 0..2 {
+            assert_eq!(store.range_bytes(&bounds("a", "b")), Ok(50 * 100_006));
+            assert_eq!(store.range_bytes(&bounds("b", "c")), Ok(2_000 * 606));
+            store.flush().expect("flushes");
+        }
+        // This range has too many rows to be counted completely.
+        let long = store.range_bytes(&bounds("c", "d")).expect("estimates");
+        assert!((1_800_000..4_000_000).contains(&long), "{long}");
+    }
+}
+
+#[test]
 fn a_loss_of_power_keeps_what_was_synced_and_perhaps_what_follows_it() {
     let log = MemoryLog::default();
     log.write(&[put("a", "1")], Durability::Buffered).expect("writes");

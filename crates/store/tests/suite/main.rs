@@ -8,6 +8,7 @@ mod durability;
 mod generation_model;
 mod generations;
 mod generations_on_disk;
+mod link_order;
 mod log;
 mod model;
 mod page_cache;
