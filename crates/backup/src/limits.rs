@@ -36,8 +36,22 @@ pub(crate) const KEY_FILE_BYTES_MAX: u64 = 4096;
 /// How long one request to S3 may take, unless `AWS_TIMEOUT` is set.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How often a request to S3 is retried.
-pub(crate) const RETRIES_MAX: usize = 5;
+/// How often a request to S3 is retried, unless `AWS_MAX_ATTEMPTS` is set. The pauses add up to
+/// about 45 seconds, which outlasts a restart of the server.
+pub(crate) const RETRIES_MAX: usize = 25;
+
+/// The longest pause before a retry.
+pub(crate) const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);
+
+/// The factor by which a random pause may exceed the previous one. With the library's factor of 2,
+/// pauses shrink as often as they grow, and their sum is unpredictable.
+pub(crate) const RETRY_PAUSE_GROWTH: f64 = 10.0;
+
+/// How often the request that tests an endpoint is retried, after short pauses.
+pub(crate) const PROBE_RETRIES_MAX: usize = 5;
+
+/// The time after which the request that tests an endpoint is no longer retried.
+pub(crate) const PROBE_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The time after which a request to S3 is no longer retried.
 pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(90);

@@ -1,5 +1,7 @@
 //! Access to the objects in a directory or in S3, with deadlines and classified errors.
 
+mod s3;
+
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::sync::Arc;
@@ -7,16 +9,15 @@ use std::sync::Arc;
 use breccia_types::Timestamp;
 use bytes::Bytes;
 use futures::future::try_join_all;
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
-use object_store::{ClientOptions, ListResult, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
+use object_store::{ListResult, ObjectStore, ObjectStoreExt, PutMode};
 use tokio::sync::OnceCell;
 
+use self::s3::Purpose;
 use crate::limits::{
-    CREATE_TRIES_MAX, OPERATION_TIMEOUT, RECORD_BYTES_MAX, REQUEST_TIMEOUT, REQUESTS_IN_FLIGHT_MAX,
-    RETRIES_MAX, RETRY_TIMEOUT,
+    CREATE_TRIES_MAX, OPERATION_TIMEOUT, RECORD_BYTES_MAX, REQUESTS_IN_FLIGHT_MAX,
 };
 use crate::location::Root;
 use crate::throttle::Throttle;
@@ -27,6 +28,8 @@ use crate::{Error, Location};
 pub(crate) struct Store {
     pub(crate) location: Location,
     backend: OnceCell<Arc<dyn ObjectStore>>,
+    /// The client for all writes, once the server has asked for checksums.
+    checksummed: OnceCell<Arc<dyn ObjectStore>>,
 }
 
 /// The result of reading an object.
@@ -47,7 +50,7 @@ pub(crate) struct Entry {
 
 impl Store {
     pub(crate) fn new(location: Location) -> Self {
-        Self { location, backend: OnceCell::new() }
+        Self { location, backend: OnceCell::new(), checksummed: OnceCell::new() }
     }
 
     /// Creates the root if it is a directory. Reading never creates it.
@@ -57,9 +60,27 @@ impl Store {
     }
 
     pub(crate) async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Error> {
+        self.write(name, &bytes, PutMode::Overwrite).await?.map_err(|error| self.classify(&error))
+    }
+
+    /// Writes an object, with a checksum if the server requires one. The inner error is the store's.
+    async fn write(
+        &self,
+        name: &str,
+        bytes: &Bytes,
+        mode: PutMode,
+    ) -> Result<object_store::Result<()>, Error> {
         let (backend, path) = (self.existing_backend().await?, self.path(name)?);
-        let put = self.in_time(backend.put(&path, bytes.into())).await?;
-        put.map(drop).map_err(|error| self.classify(&error))
+        if !self.checksummed.initialized() {
+            let put = backend.put_opts(&path, bytes.clone().into(), mode.clone().into());
+            match self.in_time(put).await? {
+                Err(error) if s3::asks_for_checksum(&error) => {}
+                result => return Ok(result.map(drop)),
+            }
+        }
+        let backend = self.checksummed.get_or_try_init(|| self.client(Purpose::ChecksummedWrites));
+        let put = backend.await?.put_opts(&path, bytes.clone().into(), mode.into());
+        Ok(self.in_time(put).await?.map(drop))
     }
 
     /// Writes a new object at the rate of `throttle`. A directory may share its disk with the
@@ -92,11 +113,11 @@ impl Store {
     /// Writes an object unless it exists. Returns whether the object now has these contents, so
     /// that a retry after a lost response has the same result.
     pub(crate) async fn create(&self, name: &str, bytes: Bytes) -> Result<bool, Error> {
-        let (backend, path) = (self.existing_backend().await?, self.path(name)?);
         let mut tries = 0;
         loop {
-            let put = backend.put_opts(&path, bytes.clone().into(), PutMode::Create.into());
-            let Err(error) = self.in_time(put).await? else { return Ok(true) };
+            let Err(error) = self.write(name, &bytes, PutMode::Create).await? else {
+                return Ok(true);
+            };
             match self.get(name, RECORD_BYTES_MAX).await? {
                 Found::Bytes(found) => return Ok(found == bytes),
                 Found::TooLarge(_) => return Ok(false),
@@ -209,12 +230,23 @@ impl Store {
                 return Ok(None);
             }
         }
-        let connecting = self.backend.get_or_try_init(|| {
-            let location = self.location.clone();
-            // Connecting resolves a path or reads the system's certificates.
-            blocking(move || connect(&location))
-        });
-        self.in_time(connecting).await?.map(Some)
+        self.in_time(self.backend.get_or_try_init(|| self.connect())).await?.map(Some)
+    }
+
+    async fn connect(&self) -> Result<Arc<dyn ObjectStore>, Error> {
+        if matches!(self.location.root, Root::S3 { .. })
+            && let Err(error) = self.client(Purpose::Probe).await?.head(&Path::default()).await
+            && s3::is_unanswered(&error)
+        {
+            return Err(self.classify(&error));
+        }
+        self.client(Purpose::General).await
+    }
+
+    async fn client(&self, purpose: Purpose) -> Result<Arc<dyn ObjectStore>, Error> {
+        let location = self.location.clone();
+        // Building a client resolves a path or reads the system's certificates.
+        blocking(move || build_client(&location, purpose)).await
     }
 
     async fn on_disk<T: Send + 'static>(
@@ -308,43 +340,19 @@ impl Drop for PartialFile {
     }
 }
 
-fn connect(location: &Location) -> Result<Arc<dyn ObjectStore>, Error> {
-    let invalid = |error: object_store::Error| Error::InvalidLocation {
-        url: location.to_string(),
-        reason: error.to_string(),
-    };
-    let (bucket, prefix) = match &location.root {
+fn build_client(location: &Location, purpose: Purpose) -> Result<Arc<dyn ObjectStore>, Error> {
+    let invalid = |reason| Error::InvalidLocation { url: location.to_string(), reason };
+    match &location.root {
         Root::Directory(path) => {
-            let directory = LocalFileSystem::new_with_prefix(path).map_err(invalid)?;
-            return Ok(Arc::new(directory.with_fsync(true).with_automatic_cleanup(true)));
+            let directory = LocalFileSystem::new_with_prefix(path)
+                .map_err(|error| invalid(error.to_string()))?;
+            Ok(Arc::new(directory.with_fsync(true).with_automatic_cleanup(true)))
         }
-        Root::S3 { bucket, prefix } => (bucket, prefix),
-    };
-    let retry = RetryConfig {
-        max_retries: RETRIES_MAX,
-        retry_timeout: RETRY_TIMEOUT,
-        ..Default::default()
-    };
-    let mut builder = AmazonS3Builder::new()
-        .with_client_options(ClientOptions::new().with_timeout(REQUEST_TIMEOUT))
-        .with_retry(retry);
-    for (name, value) in location.s3_options.clone().unwrap_or_else(aws_variables) {
-        match name.to_ascii_lowercase().parse::<AmazonS3ConfigKey>() {
-            Ok(key) => builder = builder.with_config(key, value),
-            Err(error) if location.s3_options.is_some() => return Err(invalid(error)),
-            // The environment may contain variables for other programs.
-            Err(_) => {}
+        Root::S3 { bucket, prefix } => {
+            let bucket = s3::client(bucket, location.s3_options.as_deref(), purpose);
+            Ok(Arc::new(PrefixStore::new(bucket.map_err(invalid)?, prefix.clone())))
         }
     }
-    let bucket = builder.with_bucket_name(bucket).build().map_err(invalid)?;
-    Ok(Arc::new(PrefixStore::new(bucket, prefix.clone())))
-}
-
-fn aws_variables() -> Vec<(String, String)> {
-    std::env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
-        .filter(|(name, _)| name.starts_with("AWS_"))
-        .collect()
 }
 
 fn remove_temporary_files(folder: &std::path::Path) -> io::Result<()> {

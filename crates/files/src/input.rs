@@ -118,7 +118,8 @@ fn list_local(directory: &Path, pattern: &str) -> io::Result<Vec<Input>> {
 }
 
 fn list_objects(bucket: &str, key: &str, credentials: Credentials) -> io::Result<Vec<Input>> {
-    let (store, (prefix, pattern)) = (s3::connect(bucket, credentials)?, split_pattern(key));
+    let store = s3::connect(bucket, credentials, s3::DOWNLOAD_TIMEOUT)?;
+    let (prefix, pattern) = split_pattern(key);
     let path = object_store::path::Path::parse(prefix).map_err(io::Error::other)?;
     if pattern.is_empty() && !prefix.is_empty() && !prefix.ends_with('/') {
         let (own, path) = (Arc::clone(&store), path.clone());

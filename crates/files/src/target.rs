@@ -15,6 +15,10 @@ use crate::s3::{self, Credentials, Started};
 pub(crate) const COMPLETION_MARKER: &str = "_SUCCESS";
 /// The bytes of one upload request. S3 allows 10,000 of them for an object.
 const CHUNK_BYTES: usize = 16 << 20;
+const _: () = assert!(
+    CHUNK_BYTES as u64 * 8 <= s3::UPLOAD_TIMEOUT.as_secs() * 500_000,
+    "a chunk must not time out at 0.5 Mbit/s"
+);
 
 /// A place that was empty when the export started.
 #[derive(Debug, Clone)]
@@ -39,7 +43,8 @@ impl Target {
         let store: Arc<dyn ObjectStore> = match place.to_str().and_then(s3::split) {
             Some((bucket, prefix)) => {
                 let prefix = Path::parse(prefix).map_err(io::Error::other)?;
-                Arc::new(PrefixStore::new(s3::connect(bucket, credentials)?, prefix))
+                let bucket = s3::connect(bucket, credentials, s3::UPLOAD_TIMEOUT)?;
+                Arc::new(PrefixStore::new(bucket, prefix))
             }
             None => {
                 std::fs::create_dir_all(place)?;

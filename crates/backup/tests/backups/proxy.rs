@@ -13,6 +13,8 @@ use tokio::sync::mpsc::UnboundedSender;
 
 /// The longest wait for anything in the proxy.
 const PATIENCE: Duration = Duration::from_secs(120);
+const CHECKSUM_REQUIRED: &str = "HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n\
+    Content-MD5 OR x-amz-checksum- HTTP header is required";
 
 #[derive(Clone)]
 pub(crate) enum Fault {
@@ -20,6 +22,12 @@ pub(crate) enum Fault {
     Status(&'static str),
     /// Forwards the request, but responds with an error.
     LoseResponse,
+    /// Closes the connection without a response.
+    Disconnect,
+    /// Rejects a request without a checksum, like a bucket with Object Lock.
+    RequireChecksum,
+    /// Rejects a request with a checksum, like a server that does not know the header.
+    RejectChecksum,
     /// Never responds.
     Hang,
     /// Closes the connection before the last bytes of the response.
@@ -124,8 +132,12 @@ fn serve(mut client: TcpStream, server: SocketAddr, rule: &Mutex<Option<Rule>>) 
     let status = |status| {
         format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n").into_bytes()
     };
+    let has_checksum = || String::from_utf8_lossy(&request).contains("\r\nx-amz-checksum-sha256:");
     let response = match fault {
-        None => forward(server, &request)?,
+        Some(Fault::RequireChecksum) if !has_checksum() => CHECKSUM_REQUIRED.into(),
+        Some(Fault::RejectChecksum) if has_checksum() => status("400 Bad Request"),
+        None | Some(Fault::RequireChecksum | Fault::RejectChecksum) => forward(server, &request)?,
+        Some(Fault::Disconnect) => return Ok(()),
         Some(Fault::Status(text)) => status(text),
         Some(Fault::LoseResponse) => {
             forward(server, &request)?;

@@ -8,6 +8,7 @@ use crate::cluster::{Cluster, ID, LOW, hour, key};
 use crate::proxy::{Fault, S3};
 
 const ONLY_THE_LAST: Retention = Retention::new(Duration::ZERO, Duration::ZERO);
+const ONE_RETRY: (&str, &str) = ("AWS_MAX_ATTEMPTS", "2");
 
 fn connect(s3: &S3, url: &str, options: &[(&str, &str)]) -> Cluster {
     let mut cluster = Cluster::new(None);
@@ -56,9 +57,38 @@ async fn passing_faults_are_retried() {
 }
 
 #[tokio::test]
-async fn a_store_that_keeps_rejecting_writes_is_reported_with_the_cause() {
+async fn an_outage_is_waited_out_unless_the_endpoint_has_never_responded() {
     let s3 = S3::start();
     let cluster = connect(&s3, "s3://backups", &[]);
+    s3.inject("", "", Fault::Disconnect, 6);
+    let error = cluster.repository.only_cluster().await.unwrap_err();
+    assert!(matches!(error, Error::Unreachable { .. }) && s3.is_spent(), "{error}");
+
+    cluster.back_up(1).await.unwrap();
+    s3.inject("", "", Fault::Disconnect, 6);
+    assert_eq!(cluster.repository.only_cluster().await, Ok(ID));
+    assert!(s3.is_spent());
+}
+
+#[tokio::test]
+async fn servers_may_require_or_reject_checksums_and_need_no_bulk_deletion() {
+    let s3 = S3::start();
+    let cluster = connect(&s3, "s3://backups", &[ONE_RETRY]);
+    for (number, fault) in [(1, Fault::RejectChecksum), (2, Fault::RequireChecksum)] {
+        s3.inject("PUT", "", fault, usize::MAX);
+        cluster.write(LOW, "1.sst", format!("rows {number}").as_bytes());
+        cluster.back_up(number).await.unwrap();
+    }
+    s3.inject("POST", "", Fault::Status("501 Not Implemented"), usize::MAX);
+    cluster.repository.prune(ID, ONLY_THE_LAST, hour(9)).await.unwrap();
+    assert_eq!(cluster.listed().await, [2]);
+    assert_eq!(cluster.restore(2).await.unwrap(), cluster.contents());
+}
+
+#[tokio::test]
+async fn a_store_that_keeps_rejecting_writes_is_reported_with_the_cause() {
+    let s3 = S3::start();
+    let cluster = connect(&s3, "s3://backups", &[ONE_RETRY]);
     let causes = [("403 Forbidden", "is read-only"), ("507 Insufficient Storage", "is full")];
     for (number, (status, cause)) in (1..).zip(causes) {
         s3.inject("PUT", "/data/", Fault::Status(status), usize::MAX);
@@ -76,14 +106,14 @@ async fn a_store_that_keeps_rejecting_writes_is_reported_with_the_cause() {
 #[tokio::test]
 async fn a_store_that_keeps_hanging_or_returning_too_little_is_unreachable_and_not_damaged() {
     let s3 = S3::start();
-    let cluster = connect(&s3, "s3://backups", &[]);
+    let cluster = connect(&s3, "s3://backups", &[ONE_RETRY]);
     cluster.back_up(1).await.unwrap();
     s3.inject("GET", "/data/", Fault::Short, usize::MAX);
     let error = cluster.restore(1).await.unwrap_err();
     assert!(matches!(error, Error::Unreachable { .. }), "{error}");
 
-    s3.inject("", "", Fault::Hang, usize::MAX);
-    let impatient = connect(&s3, "s3://backups", &[("AWS_TIMEOUT", "100ms")]);
+    s3.inject("GET", "", Fault::Hang, usize::MAX);
+    let impatient = connect(&s3, "s3://backups", &[("AWS_TIMEOUT", "100ms"), ONE_RETRY]);
     let error = impatient.back_up(2).await.unwrap_err();
     assert!(matches!(error, Error::Unreachable { .. }), "{error}");
 }
