@@ -64,6 +64,25 @@ helm upgrade breccia packaging/helm --reuse-values --set nodes=5 >>"$work/helm.l
 mkdir "$work/secret"
 jq -r '.[0].secret' <<<"$before" | base64 -d >"$work/secret/secret"
 mapfile -t arguments < <(jq -r '.[1].spec.containers[0].args[]' <<<"$before")
+jq -e '.[1].spec.containers[0] | .readinessProbe.httpGet.path == "/health/serving" and
+  .livenessProbe.httpGet.path == "/health/live" and .startupProbe == null and
+  .lifecycle.preStop.sleep.seconds > 0' <<<"$before" >/dev/null
+
+step "the values for backups, a restore and IPv6 reach the pods"
+helm install restored packaging/helm --set image=breccia,ipv6=true,serviceAccountName=role \
+  --set backup.url=s3://new,backup.keySecret=key,restore.url=s3://old --set-json restore.backup=1000000 \
+  --set 'envFrom[0].secretRef.name=s3' >>"$work/helm.log" 2>&1
+kubectl get statefulset/restored -o json | jq -e '.spec.template.spec |
+  (.volumes[] | select(.secret.secretName == "key").name) as $volume |
+  .serviceAccountName == "role" and (.containers[0] | (.env | from_entries) as $settings |
+    ["--restore=s3://old", "--backup=1000000", "--http=[::]:7400", "--peer=[::]:7401"] - .args == [] and
+    .envFrom[0].secretRef.name == "s3" and $settings.BRECCIA_BACKUP_URL == "s3://new" and
+    $settings.BRECCIA_BACKUP_KEY == (.volumeMounts[] | select(.name == $volume).mountPath + "/key"))' >/dev/null
+render() { helm template packaging/helm --set image=breccia "$@" 2>&1; }
+[[ $(render --set restore.backup=7) = *"restore.backup must be"* ]]
+[[ $(render --set restore.url=s3://old,restore.backup=seven) = *"restore.backup must be"* ]]
+older=$(render --kube-version 1.29.0 --set backup=null,restore=null,ipv6=null)
+[[ $older != *preStop* ]]
 kill -9 "${servers[@]}"
 wait "${servers[@]}" 2>/dev/null || true
 

@@ -61,9 +61,9 @@ check_rows() {
 step "three pods start, and their names resolve 30 seconds later"
 for pod in 0 1 2; do start $pod $((10 + pod)); done
 sleep 30
-for pod in 0 1 2; do probe $pod live; probe $pod ready 503; done
+for pod in 0 1 2; do probe $pod live; probe $pod serving 503; done
 publish_names
-for pod in 0 1 2; do await probe $pod ready; done
+for pod in 0 1 2; do await probe $pod serving; done
 token=$(ask 1 token admin 2>/dev/null)
 ask 2 cert ca >"$work/ca.pem"
 cluster=$(call "${hosts[0]}" /v1/nodes | jq -r .cluster)
@@ -86,7 +86,7 @@ for pod in 2 1 0; do
   stop TERM $pod
   start $pod $((20 + pod))
   publish_names
-  await probe $pod ready
+  await probe $pod serving
   sleep 10
 done
 touch "$work/enough"
@@ -119,7 +119,7 @@ start 0 40
 publish_names
 sleep 10
 probe 0 live
-probe 0 ready 503
+probe 0 serving 503
 for pod in 1 2; do start $pod $((40 + pod)); done
 publish_names
 await is_healthy 3

@@ -11,6 +11,7 @@ memoryMiB: 2048
 cpu: "1"
 
 storage:
+  # To change this later, see "Grow the volumes" in docs/deploy.md.
   size: 20Gi
   # By default, the cluster's default class.
   className: ""
@@ -25,7 +26,25 @@ existingSecret: ""
 # Additional names for the nodes' certificates, such as that of a load balancer.
 tlsNames: []
 
-# Further settings, as environment variables such as BRECCIA_BACKUP_URL, and the volumes that they need.
+# Whether the nodes listen on IPv6. Set this if IPv6 is the cluster's only or primary address family.
+ipv6: false
+
+# An existing ServiceAccount for the pods, such as one with an IAM role for backups.
+serviceAccountName: ""
+
+backup:
+  # Where backups are stored, such as s3://BUCKET/PREFIX.
+  url: ""
+  # An existing Secret whose key `key` has the file from `breccia backup key`. A restore uses it too.
+  keySecret: ""
+
+restore:
+  # The store from which a new cluster is restored. Later starts ignore it.
+  url: ""
+  # The number of the backup. By default, the newest.
+  backup: ""
+
+# Further settings, as environment variables such as AWS_REGION, and the volumes that they need.
 env: []
 envFrom: []
 volumes: []

@@ -1,6 +1,13 @@
 {{- if lt (int .Values.memoryMiB) 1536 }}
 {{- fail "memoryMiB must be a number of at least 1536" }}
 {{- end }}
+{{- /* With --reuse-values, a release from an older chart lacks these groups. */}}
+{{- $backup := .Values.backup | default dict }}
+{{- $restore := .Values.restore | default dict }}
+{{- if and $restore.backup (or (not $restore.url) (lt (int64 $restore.backup) 1)) }}
+{{- fail "restore.backup must be the number of a backup, and needs restore.url" }}
+{{- end }}
+{{- $host := ternary "[::]" "0.0.0.0" (eq (toString .Values.ipv6) "true") }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -19,6 +26,9 @@ spec:
       labels: {{- include "breccia.labels" . | nindent 8 }}
       annotations: {{ toJson .Values.podAnnotations }}
     spec:
+      {{- with .Values.serviceAccountName }}
+      serviceAccountName: {{ . | quote }}
+      {{- end }}
       automountServiceAccountToken: false
       # The variables of a Service named breccia would look like settings.
       enableServiceLinks: false
@@ -51,17 +61,29 @@ spec:
           args:
             - serve
             - --data=/var/lib/breccia/data
-            - --http=0.0.0.0:7400
-            - --resp=0.0.0.0:7379
-            - --peer=0.0.0.0:7401
+            - --http={{ $host }}:7400
+            - --resp={{ $host }}:7379
+            - --peer={{ $host }}:7401
             - --advertise=$(POD_NAME).{{ include "breccia.domain" . }}
             - --peers={{ include "breccia.peers" . }}
             - --secret=/run/secrets/breccia/secret
             - {{ print "--tls-names=" (include "breccia.tlsNames" .) | quote }}
             - --memory={{ div .Values.memoryMiB 2 }}MiB
+            {{- with $restore.url }}
+            - {{ print "--restore=" . | quote }}
+            {{- end }}
+            {{- with $restore.backup }}
+            - --backup={{ int64 . }}
+            {{- end }}
           env:
             - name: POD_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            {{- with $backup.url }}
+            - { name: BRECCIA_BACKUP_URL, value: {{ . | quote }} }
+            {{- end }}
+            {{- if $backup.keySecret }}
+            - { name: BRECCIA_BACKUP_KEY, value: /run/secrets/breccia-backup/key }
+            {{- end }}
             {{- range .Values.env }}
             - {{ toJson . }}
             {{- end }}
@@ -71,12 +93,19 @@ spec:
             - { name: redis, containerPort: 7379 }
             - { name: peer, containerPort: 7401 }
             - { name: gossip, containerPort: 7401, protocol: UDP }
+          {{- if semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version }}
+          # New connections arrive until every proxy has learned that the pod is terminating.
+          lifecycle:
+            preStop: { sleep: { seconds: 5 } }
+          {{- end }}
+          # This also succeeds during a restore, which can take hours.
           livenessProbe:
             httpGet: { scheme: HTTPS, port: https, path: /health/live }
             timeoutSeconds: 5
             failureThreshold: 6
+          # With /health/ready, one unavailable shard would remove every pod from the Service.
           readinessProbe:
-            httpGet: { scheme: HTTPS, port: https, path: /health/ready }
+            httpGet: { scheme: HTTPS, port: https, path: /health/serving }
             periodSeconds: 3
             timeoutSeconds: 3
           resources:
@@ -90,6 +119,9 @@ spec:
             - { name: data, mountPath: /var/lib/breccia }
             - { name: secret, mountPath: /run/secrets/breccia, readOnly: true }
             - { name: tmp, mountPath: /tmp }
+            {{- if $backup.keySecret }}
+            - { name: breccia-backup-key, mountPath: /run/secrets/breccia-backup, readOnly: true }
+            {{- end }}
             {{- range .Values.volumeMounts }}
             - {{ toJson . }}
             {{- end }}
@@ -98,6 +130,10 @@ spec:
           secret: { secretName: {{ .Values.existingSecret | default .Release.Name | quote }} }
         - name: tmp
           emptyDir: {}
+        {{- with $backup.keySecret }}
+        - name: breccia-backup-key
+          secret: { secretName: {{ . | quote }} }
+        {{- end }}
         {{- range .Values.volumes }}
         - {{ toJson . }}
         {{- end }}
