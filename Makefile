@@ -118,7 +118,7 @@ lint: headers ## Run clippy and rustdoc, treating warnings as errors
 # SERVICE=1 makes two runs, of SECONDS each. SERVICE=register and SERVICE=wallet make one of them.
 SERVICES = $(if $(SERVICE),$(or $(filter register wallet,$(SERVICE)),register wallet))
 PROVE = $${CARGO_TARGET_DIR:-target}/release/breccia-prove --nodes $(NODES) --seconds $(SECONDS) --room \
-  $(if $(filter-out 1 2,$(NODES)),--gap-max-ms 3000) \
+  $(if $(filter-out 1 2,$(NODES)),--gap-max-ms 3000 --advice --overlap) \
   $(if $(TLS),--tls) $(if $(SEED),--seed $(SEED)) $(if $(FAULTS),--faults $(FAULTS)) \
   --binary $${CARGO_TARGET_DIR:-target}/release
 

@@ -19,13 +19,20 @@ impl Cluster {
         faults::Cluster::start(config, ready_within).await.map(Self)
     }
 
-    /// See [`faults::Cluster::start_with`].
+    /// See [`faults::Cluster::start_with`] and [`faults::Cluster::start_with_sync_faults`].
     pub(crate) async fn start_with(
         config: ClusterConfig,
         environment: &[(String, String)],
+        has_sync_faults: bool,
         ready_within: Duration,
     ) -> Result<Self> {
-        faults::Cluster::start_with(config, environment, ready_within).await.map(Self)
+        let started = match has_sync_faults {
+            true => {
+                faults::Cluster::start_with_sync_faults(config, environment, ready_within).await
+            }
+            false => faults::Cluster::start_with(config, environment, ready_within).await,
+        };
+        started.map(Self)
     }
 
     /// What clients need to know.

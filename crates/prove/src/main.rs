@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use breccia_prove::cluster::ClusterConfig;
-use breccia_prove::nemesis::{BACKUP_ARGUMENTS, Fault, Patience};
-use breccia_prove::run::{Extras, RunConfig, Schedule, run_scheduled};
+use breccia_prove::nemesis::{BACKUP_ARGUMENTS, Drills, Fault, Patience};
+use breccia_prove::run::{Extras, RunConfig, Schedule, run_drills};
 use breccia_prove::signals::interrupted;
 use breccia_prove::workload::WorkloadConfig;
 use breccia_testkit::process::allow_many_files;
@@ -61,10 +61,17 @@ struct Arguments {
     #[arg(long)]
     seed: Option<u64>,
     /// Faults, separated by commas: kill, kill-all, terminate, pause, slow, partition, one-way,
-    /// link, disk, disks, wipe, clock, big, hog, lose, backup, split, or none [default: all that a
-    /// cluster of this size must survive]
+    /// link, disk, disks, wipe, clock, big, hog, lose, backup, split, corrupt, slow-disk,
+    /// hung-disk, one-way-link, or none [default: all that a cluster of this size must survive]
     #[arg(long)]
     faults: Option<String>,
+    /// During lasting faults, require that `doctor` names them, and that writes continue when a
+    /// node is stopped after `safe-to-stop` has said yes
+    #[arg(long)]
+    advice: bool,
+    /// Inject a second fault during some lasting faults; with --once, the next one in the list
+    #[arg(long)]
+    overlap: bool,
     /// Also allow faults that the cluster cannot survive, to verify that violations are detected
     #[arg(long)]
     beyond_promises: bool,
@@ -107,6 +114,15 @@ impl Arguments {
             bail!("{fault} requires at least three nodes, or --beyond-promises");
         }
         Ok(faults)
+    }
+
+    fn drills(&self) -> Result<Drills> {
+        if (self.advice || self.overlap) && self.nodes < 3 {
+            bail!("--advice and --overlap require at least three nodes");
+        }
+        let mut drills = Drills::default();
+        (drills.advice, drills.overlap) = (self.advice, self.overlap);
+        Ok(drills)
     }
 
     fn config(&self) -> Result<RunConfig> {
@@ -166,20 +182,20 @@ fn prove(arguments: &Arguments) -> Result<ExitCode> {
     let say = |line: &str| println!("{line}");
     let extras = Extras { wallet: arguments.wallet, redis: !arguments.strings_only };
     let schedule = if arguments.once { Schedule::EachOnce } else { Schedule::Random };
-    let running = run_scheduled(config, extras, schedule, say);
-    let report = runtime.block_on(async {
+    let running = run_drills(config, extras, schedule, arguments.drills()?, say);
+    let ended = runtime.block_on(async {
         tokio::select! {
             report = running => report,
             // Dropping the run ends its nodes and removes what they kept.
             signal = interrupted() => Err(anyhow!("interrupted by {}", signal?)),
         }
     })?;
-    let text = report.to_string();
+    let text = ended.to_string();
     println!("\n{text}");
     if let Some(file) = &arguments.report {
         std::fs::write(file, text).with_context(|| format!("cannot write {}", file.display()))?;
     }
-    Ok(if report.findings.is_good() { ExitCode::SUCCESS } else { ExitCode::from(1) })
+    Ok(if ended.report.findings.is_good() { ExitCode::SUCCESS } else { ExitCode::from(1) })
 }
 
 /// Becomes the same command in namespaces of its own, where it may mount disks and connect

@@ -4,11 +4,42 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use crate::nemesis::Fault;
-use crate::run::{Report, RunConfig};
+use crate::nemesis::{AdviceCounts, Fault};
+use crate::run::{DrillReport, Report, RunConfig};
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.summary(f)?;
+        self.found(f)
+    }
+}
+
+impl fmt::Display for DrillReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.report.summary(f)?;
+        let mut pairs: BTreeMap<_, usize> = BTreeMap::new();
+        for pair in &self.pairs {
+            *pairs.entry(pair).or_default() += 1;
+        }
+        if !pairs.is_empty() {
+            writeln!(f, "\n| overlapping faults | count |\n|---|---|")?;
+        }
+        for ((first, second), count) in pairs {
+            writeln!(f, "| {first} + {second} | {count} |")?;
+        }
+        if self.advice != AdviceCounts::default() {
+            let AdviceCounts { yes, no, diagnoses } = self.advice;
+            writeln!(f, "\n| advice checked | count |\n|---|---|")?;
+            writeln!(f, "| safe-to-stop said yes, and writes continued after the stop | {yes} |")?;
+            writeln!(f, "| safe-to-stop said no, and yes after the fault | {no} |")?;
+            writeln!(f, "| doctor named the node and the cause | {diagnoses} |")?;
+        }
+        self.report.found(f)
+    }
+}
+
+impl Report {
+    fn summary(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let RunConfig { cluster, workload, faults, .. } = &self.config;
         let verdict = if self.findings.is_good() { "all guarantees held" } else { "FAILED" };
         writeln!(f, "# Fault test of a cluster of {} nodes: {verdict}\n", cluster.nodes)?;
@@ -30,12 +61,9 @@ impl fmt::Display for Report {
             writeln!(f, "- logs and data are kept in {}", kept.display())?;
         }
         self.outcomes(f)?;
-        self.faults(f)?;
-        self.found(f)
+        self.faults(f)
     }
-}
 
-impl Report {
     fn outcomes(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "\n| protocol | completed | rejected | unknown |\n|---|---|---|---|")?;
         for (protocol, counts) in &self.counts {

@@ -10,7 +10,9 @@ use tokio::time::sleep;
 use crate::checker::{Counterexample, Verdict, check};
 use crate::cluster::{Cluster, ClusterConfig};
 use crate::history::{Key, Operation, Protocol};
-use crate::nemesis::{Fault, Happened, Patience, Planner, Step, check_room, inject};
+use crate::nemesis::{
+    AdviceCounts, Drill, Drills, Fault, Happened, Incident, Patience, Planner, check_room, inject,
+};
 use crate::redis::RedisWorkloads;
 use crate::wallet::{Bank, Wallet};
 use crate::workload::{Counts, Workload, WorkloadConfig};
@@ -102,6 +104,18 @@ pub struct Report {
     pub kept: Option<PathBuf>,
 }
 
+/// A run with [`Drills`] that has ended.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct DrillReport {
+    /// The findings, and the faults that were injected alone.
+    pub report: Report,
+    /// The faults that overlapped, each pair in the order in which it began.
+    pub pairs: Vec<(Fault, Fault)>,
+    /// How much advice was checked.
+    pub advice: AdviceCounts,
+}
+
 /// The workloads that run beside the clients whose histories are checked.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Extras {
@@ -146,16 +160,31 @@ pub async fn run_scheduled(
     config: RunConfig,
     extras: Extras,
     schedule: Schedule,
-    mut say: impl FnMut(&str),
+    say: impl FnMut(&str),
 ) -> Result<Report> {
+    Ok(run_drills(config, extras, schedule, Drills::default(), say).await?.report)
+}
+
+/// Like [`run_scheduled`], with overlapping faults and tests of the advice to operators.
+///
+/// # Errors
+/// If the cluster or the bank cannot be started; later problems are in the report.
+pub async fn run_drills(
+    config: RunConfig,
+    extras: Extras,
+    schedule: Schedule,
+    drills: Drills,
+    mut say: impl FnMut(&str),
+) -> Result<DrillReport> {
     let bank = match extras.wallet {
         true => Some(Bank::open(config.cluster.has_network).await?),
         false => None,
     };
     let start = Instant::now();
     let environment = Vec::from_iter(bank.as_ref().map(Bank::variable));
-    let mut cluster =
-        Cluster::start_with(config.cluster.clone(), &environment, config.patience.ready).await?;
+    let delays_syncs = config.faults.iter().any(|fault| fault.delays_syncs());
+    let (nodes, ready) = (config.cluster.clone(), config.patience.ready);
+    let mut cluster = Cluster::start_with(nodes, &environment, delays_syncs, ready).await?;
     let starting = cluster.until_whole(config.patience.whole).await;
     say(&format!(
         "started {} nodes in {} after {:.1} s",
@@ -171,6 +200,8 @@ pub async fn run_scheduled(
         redis: None,
         findings: Findings::default(),
         happened: Vec::new(),
+        pairs: Vec::new(),
+        advice: AdviceCounts::default(),
         say: &mut say,
     };
     if let Err(error) = starting {
@@ -186,13 +217,13 @@ pub async fn run_scheduled(
         running.start_redis(&cluster).await;
     }
     match schedule {
-        Schedule::Random => running.until_the_end(&mut cluster).await,
-        Schedule::EachOnce => running.inject_each_once(&mut cluster).await,
+        Schedule::Random => running.until_the_end(&mut cluster, drills).await,
+        Schedule::EachOnce => running.inject_each_once(&mut cluster, drills).await,
     }
     running.check_redis().await;
     running.audit().await;
     running.judge(&mut cluster).await;
-    let Running { workload, mut findings, happened, .. } = running;
+    let Running { workload, mut findings, happened, pairs, advice, .. } = running;
     // Whatever becomes of the data, what was found is told.
     let kept = match findings.is_good() {
         true => cluster.discard().await.map(|()| None),
@@ -203,7 +234,8 @@ pub async fn run_scheduled(
         None
     });
     let counts = workload.counts();
-    Ok(Report { counts, took: start.elapsed(), happened, findings, kept, config })
+    let report = Report { counts, took: start.elapsed(), happened, findings, kept, config };
+    Ok(DrillReport { report, pairs, advice })
 }
 
 struct Running<'a> {
@@ -212,6 +244,8 @@ struct Running<'a> {
     redis: Option<RedisWorkloads>,
     findings: Findings,
     happened: Vec<Happened>,
+    pairs: Vec<(Fault, Fault)>,
+    advice: AdviceCounts,
     say: &'a mut dyn FnMut(&str),
 }
 
@@ -239,52 +273,64 @@ impl Running<'_> {
         Planner::new(workload.seed, faults.clone(), cluster.nodes, shards)
     }
 
-    async fn inject_each_once(&mut self, cluster: &mut Cluster) {
-        for step in self.planner().each_once() {
-            self.calm_until(Instant::now() + step.calm, cluster).await;
+    async fn inject_each_once(&mut self, cluster: &mut Cluster, drills: Drills) {
+        for incident in self.planner().each_incident_once(drills) {
+            self.calm_until(Instant::now() + incident.first.calm, cluster).await;
             if !self.findings.is_over() {
-                self.fault(cluster, step).await;
+                self.fault(cluster, incident).await;
             }
         }
         self.calm_until(Instant::now() + LOAD_AFTER_LAST_FAULT, cluster).await;
     }
 
     /// Has faults happen until the time is over, or something is found.
-    async fn until_the_end(&mut self, cluster: &mut Cluster) {
+    async fn until_the_end(&mut self, cluster: &mut Cluster, drills: Drills) {
         let (duration, mut planner) = (&self.config.duration, self.planner());
         let end = Instant::now() + *duration;
         while Instant::now() < end && !self.findings.is_over() {
-            let step = planner.next_step();
-            let calm = step.map_or(*duration, |step| step.calm);
+            let next = planner.next_incident(drills);
+            let calm = next.map_or(*duration, |incident| incident.first.calm);
             self.calm_until((Instant::now() + calm).min(end), cluster).await;
-            if let Some(step) = step.filter(|_| Instant::now() < end && !self.findings.is_over()) {
-                self.fault(cluster, step).await;
+            if let Some(incident) =
+                next.filter(|_| Instant::now() < end && !self.findings.is_over())
+            {
+                self.fault(cluster, incident).await;
             }
         }
     }
 
-    async fn fault(&mut self, cluster: &mut Cluster, step: Step) {
-        match inject(cluster, &mut self.workload, step, self.config.patience).await {
-            Ok(happened) => {
-                let Happened { fault, node, gap } = &happened;
-                (self.say)(&format!(
-                    "{:>7.1} s  {fault:<9} on node {node}, {:.1} s; longest time without a write \
-                     {:.2} s (shard {}); {} operations",
-                    self.workload.clock().now().since_start().as_secs_f64(),
-                    step.hold.as_secs_f64(),
-                    gap.length.as_secs_f64(),
-                    gap.shard,
-                    self.workload.counts().iter().map(|(_, counts)| counts.answered).sum::<u64>(),
-                ));
-                let gap_max = self.config.gap_max.filter(|_| fault.spares_a_majority());
-                if gap_max.is_some_and(|max| gap.length > max) {
-                    let length = gap.length;
-                    self.trouble(format!("{fault} on node {node}: {length:?} without a write"));
-                }
-                self.happened.push(happened);
-            }
-            Err(error) => self.trouble(format!("{error:#}")),
+    async fn fault(&mut self, cluster: &mut Cluster, incident: Incident) {
+        let (workload, counts) = (&mut self.workload, &mut self.advice);
+        let (patience, start) = (self.config.patience, Instant::now());
+        let injected = match incident.is_drill() {
+            true => Drill { cluster, workload, patience, counts }.run(incident).await,
+            false => inject(cluster, workload, incident.first, patience).await,
+        };
+        let happened = match injected {
+            Ok(happened) => happened,
+            Err(error) => return self.trouble(format!("{error:#}")),
+        };
+        let Happened { fault, node, gap } = happened;
+        (self.say)(&format!(
+            "{:>7.1} s  {fault:<12} on node {node}{}, healthy after {:.1} s; longest time without \
+             a write {:.2} s (shard {}); {} operations",
+            self.workload.clock().now().since_start().as_secs_f64(),
+            incident.second.map(|it| format!(" with {}", it.fault)).unwrap_or_default(),
+            start.elapsed().as_secs_f64(),
+            gap.length.as_secs_f64(),
+            gap.shard,
+            self.workload.counts().iter().map(|(_, counts)| counts.answered).sum::<u64>(),
+        ));
+        if let Some(second) = incident.second {
+            // Two faults may leave no majority, so their gap has no limit.
+            return self.pairs.push((fault, second.fault));
         }
+        let gap_max = self.config.gap_max.filter(|_| fault.spares_a_majority());
+        let allowed = fault.leaders_move_within().unwrap_or_default();
+        if gap_max.is_some_and(|max| gap.length > max.max(allowed)) {
+            self.trouble(format!("{fault} on node {node}: {:?} without a write", gap.length));
+        }
+        self.happened.push(happened);
     }
 
     /// Waits, while keys are judged that are no longer in use and nodes are looked after.

@@ -2,6 +2,9 @@
 
 #![allow(clippy::expect_used, clippy::panic, reason = "tests panic")]
 
+#[path = "nodes/disks.rs"]
+mod disks;
+
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::{Mutex, PoisonError};
@@ -83,6 +86,23 @@ fn three_nodes_of_which_leaders_are_killed_and_stopped_are_linearizable() {
 #[test]
 fn three_nodes_that_cannot_all_hear_each_other_are_linearizable() {
     assert_kept("partition,one-way,link", &["--nodes", "3"]);
+}
+
+#[test]
+fn the_advice_is_right_for_a_one_way_link_and_for_damage_that_overlaps_a_kill() {
+    let arguments = ["--nodes", "3", "--advice", "--overlap", "--rate", "100", "--seed", "1"];
+    let output = prove(&breccia(), "one-way-link,corrupt,kill,terminate", &arguments);
+    let said = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{said}\n{}", String::from_utf8_lossy(&output.stderr));
+    let count = |row: &str| {
+        let line = said.lines().find(|line| line.starts_with(&format!("| {row}")))?;
+        line.split('|').nth(2)?.trim().parse::<usize>().ok()
+    };
+    let counts = ["one-way-link", "corrupt + kill", "doctor named"].map(count);
+    assert_eq!(counts, [1, 1, 4].map(Some), "{said}");
+    // The link makes the third node indispensable, and a node that is down both of the others.
+    assert!(count("safe-to-stop said no") >= Some(5), "{said}");
+    assert!(count("safe-to-stop said yes") >= Some(1), "{said}");
 }
 
 #[test]

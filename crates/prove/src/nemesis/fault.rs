@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::time::Duration;
 
 use thiserror::Error;
 
@@ -42,6 +43,14 @@ pub enum Fault {
     Backup,
     /// Shards are split, while nodes are killed or paused. Some splits overlap the next fault.
     Split,
+    /// A byte is inverted in a live data file of a node, whose replica must then be rebuilt.
+    Corrupt,
+    /// Each sync of a node takes a second longer.
+    SlowDisk,
+    /// The syncs of a node block.
+    HungDisk,
+    /// A node cannot connect to one other node, which can still connect to it.
+    OneWayLink,
 }
 
 /// There is no such fault.
@@ -54,7 +63,7 @@ pub struct UnknownFault {
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 21] = [
         Self::Kill,
         Self::KillAll,
         Self::Terminate,
@@ -72,6 +81,10 @@ impl Fault {
         Self::Lose,
         Self::Backup,
         Self::Split,
+        Self::Corrupt,
+        Self::SlowDisk,
+        Self::HungDisk,
+        Self::OneWayLink,
     ];
 
     /// Its name on the command line.
@@ -95,6 +108,10 @@ impl Fault {
             Self::Lose => "lose",
             Self::Backup => "backup",
             Self::Split => "split",
+            Self::Corrupt => "corrupt",
+            Self::SlowDisk => "slow-disk",
+            Self::HungDisk => "hung-disk",
+            Self::OneWayLink => "one-way-link",
         }
     }
 
@@ -105,13 +122,46 @@ impl Fault {
     /// Whether it cuts links between nodes.
     #[must_use]
     pub const fn needs_network(self) -> bool {
-        matches!(self, Self::Partition | Self::OneWay | Self::Link)
+        matches!(self, Self::Partition | Self::OneWay | Self::Link | Self::OneWayLink)
     }
 
     /// Whether it fills disks.
     #[must_use]
     pub const fn needs_small_disks(self) -> bool {
         matches!(self, Self::Disk | Self::Disks)
+    }
+
+    /// Whether the fault delays syncs.
+    pub(crate) const fn delays_syncs(self) -> bool {
+        matches!(self, Self::SlowDisk | Self::HungDisk)
+    }
+
+    /// Whether the victim keeps responding, so that an operator depends on `doctor` to find the
+    /// fault. The diagnosis of such a fault is checked in every run.
+    pub(crate) const fn is_hidden(self) -> bool {
+        self.delays_syncs() || matches!(self, Self::Corrupt | Self::OneWayLink)
+    }
+
+    /// Whether the fault can be held while advice is tested or a second fault begins.
+    pub(crate) const fn is_lasting(self) -> bool {
+        self.can_be_second()
+            || matches!(self, Self::Terminate | Self::Wipe | Self::Clock | Self::Corrupt)
+    }
+
+    /// Whether the fault is lasting and needs no healthy cluster to begin.
+    pub(crate) const fn can_be_second(self) -> bool {
+        self.needs_network()
+            || self.delays_syncs()
+            || matches!(self, Self::Kill | Self::Pause | Self::Disk)
+    }
+
+    /// How long the victim of a disk fault may keep its leaders, and thus hold up writes.
+    pub(crate) const fn leaders_move_within(self) -> Option<Duration> {
+        match self {
+            Self::HungDisk => Some(Duration::from_secs(5)),
+            Self::SlowDisk => Some(Duration::from_secs(30)),
+            _ => None,
+        }
     }
 
     /// Whether enough nodes are left to take writes meanwhile.
@@ -132,6 +182,10 @@ impl Fault {
             | Self::Wipe
             | Self::Clock
             | Self::Lose
+            | Self::Corrupt
+            | Self::SlowDisk
+            | Self::HungDisk
+            | Self::OneWayLink
             | Self::Big => nodes >= 3,
             _ => true,
         }

@@ -5,10 +5,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use tokio::time::sleep;
 
+use super::advice::AdviceCounts;
 use super::backup::back_up_and_restore;
+use super::drill::Drill;
 use super::fault::Fault;
 use super::hog::hog;
-use super::plan::{Step, Victim};
+use super::plan::{Incident, Step, Victim};
 use super::rows::{BALLAST_WITHIN, ROWS_WITHIN, Rows, exhaust};
 use crate::cluster::{Cluster, Fill};
 use crate::workload::{Gap, Workload};
@@ -16,15 +18,13 @@ use crate::workload::{Gap, Workload};
 /// How long before the end of a fault the node is asked what it should not answer from memory,
 /// and for how long.
 const PROBE_BEFORE: Duration = Duration::from_millis(400);
-const PROBE_FOR: Duration = Duration::from_millis(1_500);
+pub(super) const PROBE_FOR: Duration = Duration::from_millis(1_500);
 /// The slices of a slow node.
 const STANDS: Duration = Duration::from_millis(60);
 const RUNS: Duration = Duration::from_millis(30);
 /// Rows that live for long, of which a node with a wrong clock must not lose any.
 const LASTING: Rows = Rows { name: "lasting", count: 40, bytes: 100, lives: Some(LASTS) };
 const LASTS: Duration = Duration::from_secs(600);
-/// How far a wrong clock is off, in seconds: hours and days, ahead and behind.
-const CLOCKS_OFF: [i64; 4] = [2 * 3_600, -2 * 3_600, 3 * 24 * 3_600, -3 * 24 * 3_600];
 /// Long values that a node misses, and how soon it must have them when it is back: one that was lost
 /// on its way is not to be waited for until it is certain.
 const BIG_BYTES: [usize; 4] = [1 << 20, 8 << 20, 24 << 20, 64 << 20];
@@ -97,7 +97,7 @@ pub async fn inject(
 }
 
 /// The node that it happens to.
-async fn victim(cluster: &Cluster, victim: Victim) -> usize {
+pub(super) async fn victim(cluster: &Cluster, victim: Victim) -> usize {
     match victim {
         Victim::Node(node) => node,
         Victim::LeaderOf(shard) => {
@@ -144,7 +144,7 @@ impl Injection<'_> {
             }
             Fault::Slow => self.slow_down().await,
             Fault::Partition | Fault::OneWay | Fault::Link => {
-                for (from, to) in self.cuts() {
+                for (from, to) in self.step.cuts(node, self.cluster.len()) {
                     self.cluster.cut(from, to)?;
                 }
                 self.hold_and_probe().await;
@@ -171,6 +171,15 @@ impl Injection<'_> {
                     .await
             }
             Fault::Split => self.split().await,
+            Fault::Corrupt | Fault::SlowDisk | Fault::HungDisk | Fault::OneWayLink => {
+                let Self { cluster, workload, patience, step, .. } = self;
+                let counts = &mut AdviceCounts::default();
+                let drill = Drill { cluster, workload, patience: *patience, counts };
+                drill
+                    .run(Incident::of(Step { victim: Victim::Node(node), ..*step }))
+                    .await
+                    .map(drop)
+            }
         }
     }
 
@@ -224,7 +233,7 @@ impl Injection<'_> {
         }
         // The first acknowledgment may still be for a write that the killed nodes had committed.
         for _ in 0..2 {
-            self.until_written().await?;
+            until_written(self.workload, self.patience).await?;
         }
         sleep(self.step.hold).await;
         for node in &lost {
@@ -253,8 +262,7 @@ impl Injection<'_> {
     async fn set_clock_wrong(&mut self) -> Result<()> {
         let targets = self.cluster.targets(self.patience.writable);
         LASTING.write(&targets, ROWS_WITHIN).await?;
-        let form = usize::try_from(self.step.form).unwrap_or(0);
-        let off = CLOCKS_OFF.get(form % CLOCKS_OFF.len()).copied().unwrap_or(0);
+        let off = self.step.clock_ahead();
         self.cluster.kill(self.node).await?;
         self.cluster.set_clock(self.node, off)?;
         self.cluster.start_node(self.node)?;
@@ -304,31 +312,13 @@ impl Injection<'_> {
         Ok(())
     }
 
-    /// The directions that are cut.
-    fn cuts(&self) -> Vec<(usize, usize)> {
-        let node = self.node;
-        let others: Vec<usize> = (0..self.cluster.len()).filter(|other| *other != node).collect();
-        let out = others.iter().map(|other| (node, *other));
-        let into = others.iter().map(|other| (*other, node));
-        match (self.step.fault, self.step.form % 2) {
-            (Fault::OneWay, 0) => out.collect(),
-            (Fault::OneWay, _) => into.collect(),
-            (Fault::Link, _) => {
-                let position = usize::try_from(self.step.form).unwrap_or(0) % others.len().max(1);
-                let other = others.get(position).copied().unwrap_or(node);
-                vec![(node, other), (other, node)]
-            }
-            _ => out.chain(into).collect(),
-        }
-    }
-
     async fn fill_disks(&mut self, nodes: &[usize]) -> Result<()> {
         let done = self.work_without_room(nodes).await;
         done.and(nodes.iter().try_for_each(|node| self.cluster.empty_disk(*node)))
     }
 
     async fn work_without_room(&mut self, nodes: &[usize]) -> Result<()> {
-        let fill = if self.step.form.is_multiple_of(2) { Fill::Full } else { Fill::Low };
+        let fill = self.step.fill();
         for node in nodes {
             self.cluster.fill_disk(*node, fill)?;
         }
@@ -346,24 +336,32 @@ impl Injection<'_> {
         Ok(())
     }
 
-    /// Waits until every node and shard is as before the fault.
     async fn until_well(&mut self) -> Result<()> {
-        for node in 0..self.cluster.len() {
-            self.cluster.until_ready(node, self.patience.ready).await?;
-        }
-        self.cluster.until_whole(self.patience.whole).await?;
-        self.until_written().await
+        until_well(self.cluster, self.workload, self.patience).await
     }
+}
 
-    /// Waits until every shard has acknowledged another write.
-    async fn until_written(&self) -> Result<()> {
-        let (start, since) = (Instant::now(), self.workload.clock().now());
-        while !self.workload.is_written_since(since) {
-            if start.elapsed() > self.patience.writable {
-                bail!("a shard accepted no write within {:?}", self.patience.writable);
-            }
-            sleep(POLL_EVERY).await;
-        }
-        Ok(())
+/// Waits until every node and shard is as before the fault.
+pub(super) async fn until_well(
+    cluster: &mut Cluster,
+    workload: &Workload,
+    patience: Patience,
+) -> Result<()> {
+    for node in 0..cluster.len() {
+        cluster.until_ready(node, patience.ready).await?;
     }
+    cluster.until_whole(patience.whole).await?;
+    until_written(workload, patience).await
+}
+
+/// Waits until every shard has acknowledged another write.
+async fn until_written(workload: &Workload, patience: Patience) -> Result<()> {
+    let (start, since) = (Instant::now(), workload.clock().now());
+    while !workload.is_written_since(since) {
+        if start.elapsed() > patience.writable {
+            bail!("a shard accepted no write within {:?}", patience.writable);
+        }
+        sleep(POLL_EVERY).await;
+    }
+    Ok(())
 }

@@ -19,8 +19,12 @@ const UNKNOWN_COUNTS: u32 = 25;
 /// The shard that a key is in, if shards share the slots evenly.
 #[must_use]
 pub fn shard_of(key: &Key, shards: u32) -> u32 {
-    let slot = u32::from(crc16(key.as_str().as_bytes())) % SLOTS;
-    slot * shards / SLOTS
+    slot_of(key.as_str()) * shards / SLOTS
+}
+
+/// The slot of a key that has no hash tag.
+pub(crate) fn slot_of(key: &str) -> u32 {
+    u32::from(crc16(key.as_bytes())) % SLOTS
 }
 
 /// The first key in a shard, of so many, that is named by this number or a later one.

@@ -17,8 +17,8 @@ use tokio::task::JoinSet;
 
 use self::client::Client;
 use self::keys::Keys;
-pub(crate) use self::keys::key_in_shard;
 pub use self::keys::shard_of;
+pub(crate) use self::keys::{key_in_shard, slot_of};
 use self::progress::Progress;
 pub use self::progress::{Counts, Gap};
 use crate::clients::{Driver, Targets};

@@ -4,12 +4,15 @@
 //! keep its logs and data.
 
 mod authority;
+mod damage;
 mod disk;
 mod network;
 mod node;
+mod operator;
 mod overview;
 mod recovery;
 mod splits;
+mod syncs;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -26,7 +29,9 @@ use self::disk::SmallDisk;
 pub use self::network::CLIENTS;
 use self::network::Network;
 use self::node::Node;
+pub use self::operator::Operator;
 pub use self::overview::ShardLeader;
+pub use self::syncs::Syncs;
 use crate::process::{Signal, peak_resident_bytes, reset_peak_resident_bytes};
 
 /// The memory budget of each node, in bytes.
@@ -103,6 +108,10 @@ impl Cluster {
         environment: &[(String, String)],
         ready_within: Duration,
     ) -> Result<Self> {
+        Self::set_up(config, environment)?.start_all(ready_within).await
+    }
+
+    fn set_up(config: ClusterConfig, environment: &[(String, String)]) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("breccia-prove-").tempdir()?;
         let network = match config.has_network {
             true => Some(Network::set_up(config.nodes).context("cannot set up the network")?),
@@ -122,20 +131,23 @@ impl Cluster {
             let data = home.join(if config.has_small_disks { "disk/data" } else { "data" });
             nodes.push(Node::new(number, home, data, at, environment.to_vec()));
         }
-        let mut cluster = Self { config, nodes, network, disks, folder, rotating: None };
-        for number in 0..cluster.nodes.len() {
+        Ok(Self { config, nodes, network, disks, folder, rotating: None })
+    }
+
+    async fn start_all(mut self, ready_within: Duration) -> Result<Self> {
+        for number in 0..self.nodes.len() {
             if number > 0 {
-                cluster.join(number, ready_within).await?;
+                self.join(number, ready_within).await?;
                 continue;
             }
-            cluster.start_node(number)?;
-            cluster.until_ready(number, ready_within).await?;
-            if cluster.config.has_tls {
-                authority::secure(&cluster.node(0)?.address).await?;
+            self.start_node(number)?;
+            self.until_ready(number, ready_within).await?;
+            if self.config.has_tls {
+                authority::secure(&self.node(0)?.address).await?;
             }
         }
-        cluster.rotating = cluster.config.has_tls.then(|| Rotating::start(cluster.addresses()));
-        Ok(cluster)
+        self.rotating = self.config.has_tls.then(|| Rotating::start(self.addresses()));
+        Ok(self)
     }
 
     /// Starts a node without data, with a join token if it needs one. It keeps that for later starts, as in a
@@ -179,6 +191,12 @@ impl Cluster {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.nodes.is_empty()
+    }
+
+    /// Whether a node has been started, and has not been stopped since.
+    #[must_use]
+    pub fn is_started(&self, number: usize) -> bool {
+        self.nodes.get(number).and_then(Node::id).is_some()
     }
 
     /// Starts a node that does not run.
@@ -293,7 +311,24 @@ impl Cluster {
         self.network()?.cut(from, to)
     }
 
-    /// Lets all nodes reach each other.
+    /// Blocks what one node sends to the peer port of another, as a firewall would. Unlike with
+    /// [`Cluster::cut`], connections in the opposite direction keep working.
+    ///
+    /// # Errors
+    /// If there is no network of its own.
+    pub fn block_peer_port(&self, from: usize, to: usize) -> Result<()> {
+        self.network()?.change_port_rule("add", from, to)
+    }
+
+    /// Undoes [`Cluster::block_peer_port`].
+    ///
+    /// # Errors
+    /// If the port is not blocked.
+    pub fn unblock_peer_port(&self, from: usize, to: usize) -> Result<()> {
+        self.network()?.change_port_rule("delete", from, to)
+    }
+
+    /// Undoes every [`Cluster::cut`].
     ///
     /// # Errors
     /// If there is no network of its own.
@@ -407,6 +442,10 @@ impl Cluster {
 
     fn node(&mut self, number: usize) -> Result<&mut Node> {
         self.nodes.get_mut(number).with_context(|| format!("there is no node {number}"))
+    }
+
+    fn node_at(&self, number: usize) -> Result<&Node> {
+        self.nodes.get(number).with_context(|| format!("there is no node {number}"))
     }
 
     fn network(&self) -> Result<&Network> {

@@ -13,6 +13,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
+use super::PEER_PORT;
 use super::disk::run;
 use crate::process::Namespace;
 
@@ -58,6 +59,12 @@ impl Network {
         let (address, link) = (Self::address(to).to_string(), link_to(to));
         let entry = ["lladdr", NOBODY, "dev", &link, "nud", "permanent"];
         self.inside(from, &[&["neighbour", "replace", &address], &entry[..]].concat())
+    }
+
+    /// Adds or deletes the routing rule that keeps one node from the peer port of another.
+    pub(super) fn change_port_rule(&self, action: &str, from: usize, to: usize) -> Result<()> {
+        let (address, port) = (Self::address(to).to_string(), PEER_PORT.to_string());
+        self.inside(from, &["rule", action, "to", &address, "dport", &port, "unreachable"])
     }
 
     /// Takes all cuts back.

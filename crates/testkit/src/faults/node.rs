@@ -11,6 +11,7 @@ use anyhow::{Context, Result, bail};
 use tokio::time::sleep;
 
 use super::network::Network;
+use super::syncs::MARKERS;
 use super::{
     Address, ClusterConfig, HTTP_PORT, MEMORY_BUDGET_BYTES, OPEN_FILES_MAX, PEER_PORT, POLL_EVERY,
     RESP_PORT,
@@ -47,8 +48,10 @@ pub(super) struct Node {
     pub(super) number: usize,
     pub(super) address: Address,
     pub(super) peer: SocketAddr,
-    home: PathBuf,
-    data: PathBuf,
+    pub(super) home: PathBuf,
+    pub(super) data: PathBuf,
+    /// The library that delays its syncs, if it is to be preloaded.
+    pub(super) sync_library: Option<PathBuf>,
     /// How far its clock is ahead, in seconds.
     pub(super) clock_ahead: i64,
     /// Whether it joins others when it has no data. The first node founds the cluster, but
@@ -78,6 +81,7 @@ impl Node {
             peer: SocketAddr::new(at, PEER_PORT),
             home,
             data,
+            sync_library: None,
             clock_ahead: 0,
             joins: number > 0,
             token: None,
@@ -102,10 +106,17 @@ impl Node {
             None => Command::new(&config.binary),
         };
         let mut command = in_folder(command, &self.home);
+        let mut libraries = Vec::new();
+        if let Some(library) = &self.sync_library {
+            libraries.push(library.clone());
+            command.envs(MARKERS.map(|(_, name)| (name, self.home.join(name))));
+        }
         if self.clock_ahead != 0 {
-            command
-                .env("LD_PRELOAD", wrong_clock(&self.home)?)
-                .env("CLOCK_AHEAD", self.clock_ahead.to_string());
+            libraries.push(wrong_clock(&self.home)?);
+            command.env("CLOCK_AHEAD", self.clock_ahead.to_string());
+        }
+        if !libraries.is_empty() {
+            command.env("LD_PRELOAD", std::env::join_paths(libraries)?);
         }
         command
             .args(self.arguments(config, peers))
