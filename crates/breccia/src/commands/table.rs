@@ -252,7 +252,7 @@ async fn alter(
 }
 
 /// A table as a JSON document.
-fn document(table: &TableDescription) -> Value {
+pub(super) fn document(table: &TableDescription) -> Value {
     let TableOptions { kind, partition, ttl, retention, columns, key_template } = &table.options;
     let columns = columns.iter().map(|column| {
         json!({

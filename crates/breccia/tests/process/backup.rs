@@ -1,5 +1,7 @@
 //! Backups from the command line: made by `dev`, read without a cluster, and restored.
 
+mod tables;
+
 use std::fs;
 use std::net::TcpListener;
 use std::path::Path;

@@ -19,7 +19,7 @@ use futures::future::BoxFuture;
 use super::blocking::Blocking;
 use super::error::RestoreError;
 use super::scratch::Scratch;
-use super::source::{BackupSource, Fetcher};
+use super::source::{BackupSource, Fetcher, OnProgress};
 use crate::requests::members::MemberPage;
 
 /// The maximum number of rows in a page. The usual limit on the bytes of a page also applies.
@@ -33,9 +33,36 @@ pub struct BackupTable {
     fetcher: Fetcher,
     scratch: Blocking<Scratch>,
     table: Arc<Table>,
+    service: Option<String>,
 }
 
+/// Tables, each with the service that owns it, if any.
+type OwnedTables = Vec<(Arc<Table>, Option<String>)>;
+
 impl BackupTable {
+    /// Returns the description of a backup, and its tables in the order of their names, each with
+    /// the service that owns it, if any. Only the meta shard is fetched, into a temporary directory
+    /// in `scratch_dir`.
+    ///
+    /// # Errors
+    /// A [`RestoreError`] if the backup cannot be read.
+    pub fn list(
+        source: BackupSource,
+        scratch_dir: impl Into<PathBuf>,
+    ) -> BoxFuture<'static, Result<(Summary, OwnedTables), RestoreError>> {
+        let scratch_dir = scratch_dir.into();
+        Box::pin(async move {
+            let mut fetcher = source.open().await?;
+            let scratch = Blocking::with_room_for(scratch_dir, &fetcher, &[], Some(0)).await?;
+            let state = scratch.load_state(&mut fetcher).await;
+            scratch.close().await;
+            let state = state?;
+            let owned =
+                |table: &Arc<Table>| (Arc::clone(table), state.owners.get(&table.id).cloned());
+            Ok((fetcher.summary().clone(), state.tables.values().map(owned).collect()))
+        })
+    }
+
     /// Opens the table with this name. A temporary directory is created in `scratch_dir`, whose
     /// disk needs room for the largest shard.
     ///
@@ -55,10 +82,11 @@ impl BackupTable {
                 // Every Redis database exists, even before its table is first used.
                 let database = || Database::named(&name).map(|database| database.table().into());
                 let table = state.tables.remove(&name).or_else(database);
-                table.ok_or(RestoreError::UnknownTable { backup, name })
+                let table = table.ok_or(RestoreError::UnknownTable { backup, name })?;
+                Ok((state.owners.remove(&table.id), table))
             });
             match found {
-                Ok(table) => Ok(Self { fetcher, scratch, table }),
+                Ok((service, table)) => Ok(Self { fetcher, scratch, table, service }),
                 Err(error) => {
                     scratch.close().await;
                     Err(error)
@@ -71,6 +99,17 @@ impl BackupTable {
     #[must_use]
     pub fn description(&self) -> &Table {
         &self.table
+    }
+
+    /// Returns the service that owned the table at the time of the backup, if any.
+    #[must_use]
+    pub fn service(&self) -> Option<&str> {
+        self.service.as_deref()
+    }
+
+    /// Reports to `on_progress` how much of the backup has been fetched while the table is read.
+    pub fn report_to(&mut self, on_progress: OnProgress) {
+        self.fetcher.on_progress = Some(on_progress);
     }
 
     /// Returns the description of the backup.
@@ -113,7 +152,9 @@ impl BackupTable {
         operation: fn(Scan) -> ReadOperation,
         page_of: fn(KvReadReply) -> Option<Page<R>>,
     ) -> BackupPages<R> {
-        let Self { fetcher, scratch, table } = self;
+        let Self { mut fetcher, scratch, table, .. } = self;
+        // The meta shard was read when the table was opened.
+        fetcher.finish_shard();
         BackupPages {
             shards: fetcher.data_shards().into(),
             loaded: None,
@@ -172,6 +213,7 @@ impl<R: Send + 'static> BackupPages<R> {
                 self.scan.cursor = page.cursor;
                 if self.scan.cursor.is_none() {
                     self.shards.pop_front();
+                    self.fetcher.finish_shard();
                 }
                 if !page.rows.is_empty() {
                     return Ok(Some(page.rows));

@@ -93,9 +93,21 @@ pub(super) async fn list(args: &ServerArgs) -> Result<ListBackupsResponse> {
     Ok(server.ask(server.list_backups()).await?)
 }
 
+/// The output of `backup status`.
+#[derive(serde::Serialize)]
+struct Status {
+    cluster: Option<String>,
+    #[serde(flatten)]
+    backups: BackupStatusResponse,
+}
+
 pub(super) async fn status(args: &ServerArgs) -> Result<Exit> {
     let server = args.connect().await?;
-    print(args.json, &server.ask(server.backup_status()).await?, report::status)?;
+    let (status, nodes) =
+        tokio::join!(server.ask(server.backup_status()), server.ask(server.nodes()));
+    // The status is useful even without the ID.
+    let status = Status { cluster: nodes.ok().map(|nodes| nodes.cluster), backups: status? };
+    print(args.json, &status, |it| report::status(it.cluster.as_deref(), &it.backups))?;
     Ok(Exit::Done)
 }
 

@@ -1,9 +1,11 @@
-//! `backup`: makes, schedules and tests backups, and reads them without a cluster.
+//! `backup`: makes, schedules and tests backups, reads them without a cluster, and restores tables.
 
 mod cluster;
 mod report;
+mod restore;
 mod schedule;
 pub(crate) mod store;
+mod tables;
 
 use std::path::{Path, PathBuf};
 
@@ -11,8 +13,10 @@ use anyhow::Result;
 use breccia_node::backup::BackupKey;
 use clap::{Args, Subcommand};
 
+use self::restore::RestoreArgs;
 use self::schedule::EveryArgs;
 use self::store::{ExportArgs, StoreArgs, VerifyArgs};
+use self::tables::TablesArgs;
 use crate::client::ServerArgs;
 use crate::exit::{Exit, Failure};
 use crate::output::{write_json, write_line};
@@ -20,8 +24,8 @@ use crate::output::{write_json, write_line};
 /// Arguments of `backup`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Every node needs the same --backup-url and --backup-key. To restore a backup, start a node with an \
-empty data directory and `breccia serve --restore URL`.")]
+Every node needs the same --backup-url and --backup-key. To restore a whole cluster, start a node \
+with an empty data directory and `breccia serve --restore URL`.")]
 pub(crate) struct BackupArgs {
     #[command(subcommand)]
     command: BackupCommand,
@@ -48,6 +52,10 @@ enum BackupCommand {
     Drill,
     /// Restore every shard of a backup in turn and read every row; needs no cluster
     Verify(VerifyArgs),
+    /// List the tables in a backup, with their options and columns; needs no cluster
+    Tables(TablesArgs),
+    /// Restore one table of a backup into the running cluster
+    Restore(RestoreArgs),
     /// Write the rows of one table in a backup to standard output; needs no cluster
     Export(ExportArgs),
 }
@@ -70,6 +78,8 @@ pub(crate) async fn run(args: BackupArgs) -> Result<Exit> {
         BackupCommand::Status => cluster::status(server).await,
         BackupCommand::Drill => cluster::drill(server).await,
         BackupCommand::Verify(args) => store::verify(args, server.json).await,
+        BackupCommand::Tables(args) => tables::run(args, server.json).await,
+        BackupCommand::Restore(args) => restore::run(args, server).await,
         BackupCommand::Export(args) => store::export(args).await,
     }
 }

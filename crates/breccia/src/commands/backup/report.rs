@@ -55,13 +55,14 @@ pub(super) fn list(list: &ListBackupsResponse) -> String {
             if backup.key_fingerprint.is_some() { "yes" } else { "no" }.to_owned(),
         ]);
     }
-    let usable = if list.backups.is_empty() { "no backups".to_owned() } else { view.to_string() };
-    let unusable = list.unusable.iter();
-    let unusable = unusable.map(|it| format!("backup {} is unusable: {}", it.number, it.reason));
-    [usable].into_iter().chain(unusable).collect::<Vec<_>>().join("\n")
+    let readable = (!list.backups.is_empty()).then(|| view.to_string());
+    let others = list.unusable.iter();
+    let others = others.map(|it| format!("cannot open backup {}: {}", it.number, it.reason));
+    let lines: Vec<_> = readable.into_iter().chain(others).collect();
+    if lines.is_empty() { "no backups".to_owned() } else { lines.join("\n") }
 }
 
-pub(super) fn status(status: &BackupStatusResponse) -> String {
+pub(super) fn status(cluster: Option<&str>, status: &BackupStatusResponse) -> String {
     let none = || "none".to_owned();
     let running = status.running.map(|backup| {
         let (done, all) = (show_size(backup.done_bytes), show_size(backup.bytes));
@@ -80,6 +81,7 @@ pub(super) fn status(status: &BackupStatusResponse) -> String {
     let drilled = status.last_drill.as_ref();
     let drilled = drilled.map(|last| format!("{}, {}", second(last.ended_at_micros), drill(last)));
     let lines = [
+        ("cluster", cluster.map(str::to_owned)),
         ("store", Some(status.url.clone().unwrap_or_else(none))),
         ("schedule", Some(schedule(status.schedule))),
         ("next backup", status.next_due_at_micros.map(second)),

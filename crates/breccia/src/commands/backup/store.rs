@@ -12,7 +12,7 @@ use breccia_node::restore::{
     RestoreError, VerifyOptions,
 };
 use breccia_server::http::backup_list;
-use breccia_types::kv;
+use breccia_types::{TableKind, kv};
 use bytes::Bytes;
 use clap::Args;
 use indicatif::ProgressBar;
@@ -62,9 +62,11 @@ pub(super) struct VerifyArgs {
 #[command(
     allow_missing_positional = true,
     after_help = "\
-The output has the formats of `breccia export`, so `breccia import` restores it, but keys are in \
-order only within a shard. Each shard is restored into the directory TMPDIR, which needs room for \
-the largest one."
+The output has the formats of `breccia export`, but keys are in order only within a shard. Each \
+shard is restored into the directory TMPDIR, which needs room for the largest one.
+
+To restore a table, use `breccia backup restore`. An export lacks the table's options, and when it \
+is imported into a versioned table, newer versions and deletions hide its rows."
 )]
 pub(super) struct ExportArgs {
     /// The number of the backup [default: the newest]
@@ -84,7 +86,7 @@ impl StoreArgs {
         self.backup_url.is_some() || self.backup_key.is_some() || self.config.is_some()
     }
 
-    fn open(self) -> Result<Repository> {
+    pub(super) fn open(self) -> Result<Repository> {
         let Self { backup_url, backup_key, config } = self;
         let settings = layered(Settings { backup_url, backup_key, ..Settings::default() }, config)?;
         let url = settings.backup_url.ok_or_else(|| {
@@ -101,16 +103,29 @@ impl StoreArgs {
 pub(super) async fn list(args: StoreArgs) -> Result<ListBackupsResponse> {
     let store = args.open()?;
     let failed = |error: BackupError| Failure::new(store_exit(&error), error.to_string());
-    let cluster = store.only_cluster().await.map_err(failed)?;
-    Ok(backup_list(&store.list(cluster).await.map_err(failed)?))
+    let cluster = match store.only_cluster().await {
+        Ok(cluster) => cluster,
+        Err(error) => Err(several_clusters(&store, &error).await.unwrap_or_else(|| failed(error)))?,
+    };
+    let listing = store.list(cluster).await.map_err(failed)?;
+    if listing.unusable.iter().any(|(_, error)| matches!(error, BackupError::KeyRequired { .. })) {
+        eprintln!("the store has encrypted backups; to read them, use --backup-key FILE");
+    }
+    Ok(backup_list(&listing))
 }
 
 pub(super) async fn verify(args: VerifyArgs, is_json: bool) -> Result<Exit> {
-    let source = BackupSource::new(args.store.open()?, args.backup);
+    let store = args.store.open()?;
+    let source = BackupSource::new(store.clone(), args.backup);
     let bar = progress::spinner("opening the backup");
     let mut options = VerifyOptions::new(std::env::temp_dir());
     options.on_progress = Some(show_progress(&bar, "verifying"));
-    let verifying = async { Ok(restore::verify(source, options).await.map_err(verify_failure)?) };
+    let verifying = async {
+        match restore::verify(source, options).await {
+            Err(error) if error.is_damage() => Err(verify_failure(error).into()),
+            result => Ok(explained(&store, result).await?),
+        }
+    };
     let verified = until_signal(verifying).await;
     bar.finish_and_clear();
     let verified = verified?;
@@ -151,8 +166,16 @@ async fn write_table(
     bar: &ProgressBar,
 ) -> Result<()> {
     let prefix = selection.prefix()?;
-    let table = BackupTable::open(source, name, std::env::temp_dir()).await.map_err(failure)?;
+    let table = open_table(&source, name).await?;
     let options = table.description().options.clone();
+    if options.kind == TableKind::Versioned {
+        bar.suspend(|| {
+            eprintln!(
+                "note: if you import these rows into a table that has newer versions or deletions, \
+                 they stay hidden; to restore the table, use `breccia backup restore`"
+            );
+        });
+    }
     let mut writer = RowWriter::new(selection, name, &options)?;
     match selection.versions(&options) {
         Versions::Latest => {
@@ -185,6 +208,17 @@ async fn write_table(
     writer.finish(bar)
 }
 
+/// Opens a table of a backup, with its temporary directory in `TMPDIR`.
+pub(super) async fn open_table(source: &BackupSource, name: &str) -> Result<BackupTable, Failure> {
+    match BackupTable::open(source.clone(), name, std::env::temp_dir()).await {
+        Err(error @ RestoreError::UnknownTable { backup, .. }) => Err(Failure::fix(format!(
+            "{error}; see `breccia backup tables {backup}`, or choose another backup from \
+             `breccia backup list`"
+        ))),
+        result => explained(&source.repository, result).await,
+    }
+}
+
 /// Writes the parts of a large Redis collection whose row is on the last page.
 async fn write_collection(
     pages: &mut BackupPages<kv::Row>,
@@ -203,7 +237,7 @@ async fn write_collection(
 
 /// Cancels `work` at a signal. The signal would otherwise end the process and leave decrypted rows
 /// in the temporary directory.
-async fn until_signal<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+pub(super) async fn until_signal<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     let mut signals = Signals::listen()?;
     tokio::select! {
         result = work => result,
@@ -220,6 +254,40 @@ pub(crate) fn show_progress(bar: &ProgressBar, verb: &'static str) -> OnProgress
         progress::go_on(&bar, Some(fetched.total_bytes), &label);
         bar.set_position(fetched.done_bytes);
     })
+}
+
+/// Converts an error as [`failure`] does. If the store has several clusters, the message also
+/// describes the newest backup of each.
+pub(crate) async fn explained<T>(
+    store: &Repository,
+    result: Result<T, RestoreError>,
+) -> Result<T, Failure> {
+    if let Err(RestoreError::Backup { cause, .. }) = &result
+        && let Some(failure) = several_clusters(store, cause).await
+    {
+        return Err(failure);
+    }
+    result.map_err(failure)
+}
+
+/// Describes the clusters to choose from, if the error is that the store has several.
+async fn several_clusters(store: &Repository, error: &BackupError) -> Option<Failure> {
+    let BackupError::SeveralClusters { store: url, clusters } = error else { return None };
+    let mut lines = vec![format!(
+        "{url} contains backups of several clusters; use one of these URLs (`breccia backup \
+         status` shows the ID of a running cluster):"
+    )];
+    for cluster in clusters {
+        let newest = match store.open(*cluster, None).await {
+            Ok(backup) => {
+                let taken = report::second(backup.summary().taken_at.as_micros());
+                format!("newest backup: {} of {taken}", backup.summary().number)
+            }
+            Err(error) => error.to_string(),
+        };
+        lines.push(format!("  {url}/{cluster}  {newest}"));
+    }
+    Some(Failure::fix(lines.join("\n")))
 }
 
 /// Converts an error of reading a backup to a message and an exit code.

@@ -40,6 +40,7 @@ use self::inference::COLUMNS_MAX;
 use self::lines::Numbered;
 use self::report::Report;
 use self::send::Allowed;
+pub(crate) use self::send::{MESSAGE_BYTES, MESSAGE_ROWS_MAX};
 use self::table::RowForm;
 pub(crate) use self::table::existing;
 use crate::client::{Server, ServerArgs};

@@ -25,9 +25,9 @@ use crate::collection::is_redis;
 use crate::exported::{Content, ExportedRow};
 
 /// The maximum number of rows in a message.
-const MESSAGE_ROWS_MAX: usize = 2_000;
+pub(crate) const MESSAGE_ROWS_MAX: usize = 2_000;
 /// Bytes of keys and values after which a message is sent.
-const MESSAGE_BYTES: usize = 512 << 10;
+pub(crate) const MESSAGE_BYTES: usize = 512 << 10;
 /// Messages that wait to be sent.
 const MESSAGES_WAITING_MAX: usize = 4;
 /// The delay after which a partly filled message is sent, because a pipe may stall for a long time.

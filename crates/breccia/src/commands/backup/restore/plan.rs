@@ -1,0 +1,223 @@
+//! Decides whether a table can be restored under a name, and how the target is prepared.
+
+use breccia_types::table::check_name;
+use breccia_types::{Partition, Right, TableKind, TableOptions};
+
+use crate::collection::is_redis;
+use crate::exit::Failure;
+
+/// A table in a backup or in the cluster.
+#[derive(Debug, Clone)]
+pub(super) struct Definition {
+    pub(super) name: String,
+    pub(super) options: TableOptions,
+    /// The service that owns the table.
+    pub(super) service: Option<String>,
+}
+
+/// The table that has the target's name in the cluster.
+#[derive(Debug)]
+pub(super) struct Existing {
+    pub(super) definition: Definition,
+    /// Whether the table has no rows, versions or deletions.
+    pub(super) is_empty: bool,
+}
+
+/// The way to obtain an empty target.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Preparation {
+    Create,
+    /// Uses the existing table, which is empty.
+    Keep,
+    /// Deletes each row, because a client cannot create a Redis database or a service's table.
+    Clear,
+    /// Drops the table and creates it again.
+    Recreate,
+}
+
+/// The way to restore a table.
+#[derive(Debug)]
+pub(super) struct Plan {
+    /// The target's name.
+    pub(super) name: String,
+    /// The options that the target has after the restore.
+    pub(super) options: TableOptions,
+    pub(super) preparation: Preparation,
+    /// The permissions that the user needs on the whole target.
+    pub(super) rights: Vec<Right>,
+    /// The ways in which the result differs from the original.
+    pub(super) notes: Vec<&'static str>,
+}
+
+impl Plan {
+    pub(super) fn new(
+        original: &Definition,
+        name: &str,
+        existing: Option<&Existing>,
+        may_replace: bool,
+    ) -> Result<Self, Failure> {
+        let current = existing.map(|existing| &existing.definition);
+        check_names(original, name).map_err(Failure::fix)?;
+        check_services(original, name, existing).map_err(Failure::fix)?;
+        let has_service = current.is_some_and(|current| current.service.is_some());
+        let (options, notes) = target_options(original, current);
+        let has_options = current.is_some_and(|current| current.options == options);
+        let preparation = match existing {
+            None => Preparation::Create,
+            Some(it) if it.is_empty && (has_options || is_redis(name)) => Preparation::Keep,
+            Some(existing) if !may_replace => return Err(occupied(existing)),
+            Some(_) if has_service || is_redis(name) => Preparation::Clear,
+            Some(_) => Preparation::Recreate,
+        };
+        let mut rights = vec![if has_service { Right::Admin } else { Right::Write }];
+        if !has_options || preparation == Preparation::Recreate {
+            rights.push(Right::Manage);
+        }
+        Ok(Self { name: name.to_owned(), options, preparation, rights, notes })
+    }
+
+    pub(super) const fn is_destructive(&self) -> bool {
+        matches!(self.preparation, Preparation::Clear | Preparation::Recreate)
+    }
+}
+
+fn check_names(original: &Definition, name: &str) -> Result<(), String> {
+    let from = &original.name;
+    match (is_redis(from), is_redis(name)) {
+        (true, true) => Ok(()),
+        (true, false) => Err(format!(
+            "{from} is a Redis database, so --as must name one too: redis, or redis:1 to redis:15"
+        )),
+        (false, true) => {
+            Err(format!("{name} is a Redis database, but {from} is not: give --as another name"))
+        }
+        (false, false) => check_name(name).map_err(|error| error.to_string()),
+    }
+}
+
+fn check_services(
+    original: &Definition,
+    name: &str,
+    existing: Option<&Existing>,
+) -> Result<(), String> {
+    let Definition { name: from, options, service } = original;
+    if options.partition == Partition::SECOND_COMPONENT {
+        return Err(format!(
+            "{from} is an index: restore the table that it indexes, which also updates the index"
+        ));
+    }
+    let owned = existing.and_then(|it| Some((it, it.definition.service.as_ref()?)));
+    let Some((Existing { definition: current, is_empty }, owner)) = owned else {
+        return match service {
+            Some(service) if from == name => Err(format!(
+                "{name} belongs to the service {service}, which has no such table in this cluster: \
+                 restart the nodes with a release that declares it, or copy its stored bytes with \
+                 --as NAME"
+            )),
+            _ => Ok(()),
+        };
+    };
+    let is_same = from == name
+        && *service == current.service
+        && (&options.kind, options.partition) == (&current.options.kind, current.options.partition);
+    if !is_same {
+        return Err(format!(
+            "{name} belongs to the service {owner}, and the table in the backup has another name, \
+             owner or kind: use --as with a new name"
+        ));
+    }
+    if options.kind == TableKind::Versioned && !is_empty {
+        return Err(format!(
+            "{name} has versions or deletions that could hide the restored rows, and --replace \
+             cannot remove them from a service's table: use --as NAME, or run `breccia backup \
+             verify` and `breccia table drop {name} --service {owner}`, restart the nodes, and \
+             restore again"
+        ));
+    }
+    Ok(())
+}
+
+/// Returns the options of the restored table, and notes on how it differs from the original.
+fn target_options(
+    original: &Definition,
+    current: Option<&Definition>,
+) -> (TableOptions, Vec<&'static str>) {
+    let (mut options, mut notes) = (original.options.clone(), Vec::new());
+    match current {
+        Some(current) if current.service.is_some() => {
+            if current.options != options {
+                notes.push("the table keeps the service's current options and columns");
+            }
+            notes.push("check that the service's other tables still agree with this one");
+            options = current.options.clone();
+        }
+        // Each database has its own slot.
+        Some(current) if is_redis(&current.name) => options.partition = current.options.partition,
+        _ if original.service.is_some() => {
+            notes.push("the copy belongs to no service, so it has stored bytes and no columns");
+            options.columns.clear();
+        }
+        _ => {}
+    }
+    if matches!(options.kind, TableKind::Monoid(_)) && options.ttl.is_some() {
+        notes.push("in a monoid table, the time to live of each row restarts at the restore");
+    }
+    (options, notes)
+}
+
+fn occupied(existing: &Existing) -> Failure {
+    let Definition { name, options, .. } = &existing.definition;
+    let problem = match options.kind {
+        _ if existing.is_empty => "other options or columns than in the backup",
+        TableKind::Versioned => "versions or deletions, which could hide the restored rows",
+        _ => "rows",
+    };
+    Failure::fix(format!(
+        "table {name} exists and has {problem}: use --as NAME to restore under another name, or \
+         --replace to discard the current table"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Preparation::{Clear, Create, Keep, Recreate};
+    use super::*;
+
+    /// Parses `NAME KIND [SERVICE]`.
+    fn table(text: &str) -> Definition {
+        let words: Vec<_> = text.split(' ').collect();
+        let options = TableOptions { kind: words[1].parse().unwrap(), ..TableOptions::default() };
+        Definition { name: words[0].into(), options, service: words.get(2).map(|it| (*it).into()) }
+    }
+
+    #[test]
+    fn a_target_is_emptied_only_with_replace_and_only_if_it_can_hold_the_original() {
+        let (absent, empty, full) = (None, Some(true), Some(false));
+        for (original, target, state, expected) in [
+            ("t plain", "t plain", absent, [Some(Create); 2]),
+            ("t plain", "t plain", empty, [Some(Keep); 2]),
+            ("t plain", "t plain", full, [None, Some(Recreate)]),
+            ("t plain", "t versioned", empty, [None, Some(Recreate)]),
+            ("t plain", "1 plain", absent, [None; 2]),
+            ("t plain", "redis plain", empty, [None; 2]),
+            ("redis plain", "t plain", absent, [None; 2]),
+            ("redis plain", "redis:1 plain", empty, [Some(Keep); 2]),
+            ("redis plain", "redis plain", full, [None, Some(Clear)]),
+            ("t plain s", "t plain s", full, [None, Some(Clear)]),
+            ("t plain s", "t plain", absent, [None; 2]),
+            ("t plain s", "copy plain", absent, [Some(Create); 2]),
+            ("t plain s", "u plain s", empty, [None; 2]),
+            ("t plain", "t plain s", empty, [None; 2]),
+            ("t versioned s", "t versioned s", empty, [Some(Keep); 2]),
+            ("t versioned s", "t versioned s", full, [None; 2]),
+        ] {
+            let existing = state.map(|is_empty| Existing { definition: table(target), is_empty });
+            let found = [false, true].map(|replace| {
+                let plan =
+                    Plan::new(&table(original), &table(target).name, existing.as_ref(), replace);
+                plan.ok().map(|plan| plan.preparation)
+            });
+            assert_eq!(found, expected, "{original} into {target}");
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! Turns a table in a backup into the rows of an import.
+
+use anyhow::{Context, Result};
+use breccia_client::{Expiry, ImportRow};
+use breccia_node::restore::{BackupPages, BackupTable};
+use breccia_store::collection::json::has_members;
+use breccia_types::kv::{Row, RowVersion};
+use breccia_types::limits::VALUE_BYTES_MAX;
+use breccia_types::time::{Clock, SystemClock};
+use breccia_types::{TableKind, Timestamp};
+use bytes::Bytes;
+
+use super::sender::Sender;
+use crate::client::set;
+use crate::commands::backup::store::failure;
+use crate::exit::Failure;
+use crate::payload;
+
+/// The outcome of copying a table. In a versioned table, each version and deletion counts as a row.
+#[derive(Debug, Default)]
+pub(super) struct Copied {
+    pub(super) rows: u64,
+    /// The number of rows that were left out, because they have expired since the backup.
+    pub(super) expired: u64,
+    /// The rows of the Redis collections that were sent in several parts.
+    pub(super) collections: Vec<Row>,
+}
+
+impl Copied {
+    /// Counts a row, and returns whether it must be sent.
+    fn admit(&mut self, expires_at: Option<Timestamp>) -> bool {
+        let is_live = expires_at.is_none_or(|at| at > SystemClock.wall());
+        self.rows += u64::from(is_live);
+        self.expired += u64::from(!is_live);
+        is_live
+    }
+}
+
+/// Sends everything that the table contains.
+pub(super) async fn copy(table: BackupTable, sender: &mut Sender<'_>) -> Result<Copied> {
+    let copied = match table.description().options.kind {
+        TableKind::Versioned => copy_versions(table, sender).await?,
+        TableKind::Plain | TableKind::Monoid(_) => copy_rows(table, sender).await?,
+    };
+    sender.flush().await?;
+    Ok(copied)
+}
+
+async fn copy_versions(table: BackupTable, sender: &mut Sender<'_>) -> Result<Copied> {
+    let (ttl, mut copied) = (table.description().options.ttl, Copied::default());
+    let mut pages = table.versions(Bytes::new()).map_err(failure)?;
+    while let Some(page) = pages.next_page().await.map_err(failure)? {
+        for RowVersion { key, version, value } in page {
+            if copied.admit(ttl.map(|ttl| version.saturating_add(ttl))) {
+                let (bytes, row) = match value {
+                    Some(value) => (key.len() + value.len(), ImportRow::put(key, value)),
+                    None => (key.len(), ImportRow::delete(key)),
+                };
+                sender.add(bytes, row.version(version)).await?;
+            }
+        }
+    }
+    Ok(copied)
+}
+
+async fn copy_rows(table: BackupTable, sender: &mut Sender<'_>) -> Result<Copied> {
+    let is_monoid = matches!(table.description().options.kind, TableKind::Monoid(_));
+    let (mut pages, mut copied) = (table.rows(Bytes::new()), Copied::default());
+    while let Some(page) = pages.next_page().await.map_err(failure)? {
+        for row in page {
+            if !copied.admit(row.expires_at) {
+                continue;
+            }
+            let bytes = row.key.len() + row.value.len();
+            if is_monoid {
+                // A state replaces the row, so a retry cannot count it twice.
+                check_size(&row.key, &row.value)?;
+                sender.add(bytes, ImportRow::put_state(row.key, row.value)).await?;
+            } else if row.version.is_none() || has_members(&row.value) {
+                sender.add(bytes, put(&row, row.value.clone())?).await?;
+            } else if copy_collection(&mut pages, &row, sender).await? > 1 {
+                let (key, value) = (row.key.to_vec().into(), row.value.to_vec().into());
+                copied.collections.push(Row { key, value, ..row });
+            }
+        }
+    }
+    Ok(copied)
+}
+
+/// Sends a large Redis collection whose row is on the last page. Returns the number of its parts.
+async fn copy_collection(
+    pages: &mut BackupPages<Row>,
+    row: &Row,
+    sender: &mut Sender<'_>,
+) -> Result<u64> {
+    let (mut next, mut parts) = (Some(Bytes::new()), 0);
+    while let Some(cursor) = next {
+        let page = pages.members(&row.key, &cursor).await.map_err(failure)?;
+        let page = page.context("the backup has a collection without members")?;
+        sender.add(row.key.len() + page.part.len(), put(row, page.part)?).await?;
+        (next, parts) = (page.cursor, parts + 1);
+    }
+    Ok(parts)
+}
+
+fn put(row: &Row, value: Bytes) -> Result<ImportRow, Failure> {
+    check_size(&row.key, &value)?;
+    // Without an explicit expiry, a permanent row would get the table's time to live.
+    let expiry = row.expires_at.map_or(Expiry::Never, Expiry::At);
+    Ok(set(ImportRow::put(row.key.clone(), value).expiry(expiry), row.version, ImportRow::version))
+}
+
+/// Rejects a value that a node would reject, such as a huge member of a collection after escaping.
+fn check_size(key: &[u8], value: &[u8]) -> Result<(), Failure> {
+    if value.len() <= VALUE_BYTES_MAX {
+        return Ok(());
+    }
+    Err(Failure::fix(format!(
+        "key {} needs a write of more than {VALUE_BYTES_MAX} bytes, so only `breccia serve \
+         --restore` can restore it",
+        payload::show(key)
+    )))
+}

@@ -1,0 +1,100 @@
+//! Inspects, prepares and checks the table that a restore writes to.
+
+use anyhow::Result;
+use breccia_client::{ImportRow, Table};
+use breccia_types::{RequestError, TableKind, TableOptions, kv};
+use futures::TryStreamExt;
+use serde::Deserialize;
+
+use super::plan::{Definition, Existing, Plan, Preparation};
+use super::sender::Sender;
+use crate::client::Server;
+use crate::commands::access::signed_in_user;
+use crate::commands::import::existing;
+use crate::exit::{Exit, Failure};
+use crate::payload;
+
+/// Describes the table with this name, if the cluster has one.
+pub(super) async fn inspect(server: &Server, name: &str) -> Result<Option<Existing>, Failure> {
+    let Some(options) = existing(server, name).await? else { return Ok(None) };
+    let service = match options.partition.has_components() {
+        true => server.ask(server.table_owner(name)).await?.service,
+        false => None,
+    };
+    let scan = server.rows_of(name).scan().page_rows(1).limit(1);
+    let is_empty = match options.kind {
+        TableKind::Versioned => server.ask(scan.version_pages().try_next()).await?.is_none(),
+        _ => server.ask(scan.pages().try_next()).await?.is_none(),
+    };
+    let definition = Definition { name: name.to_owned(), options, service };
+    Ok(Some(Existing { definition, is_empty }))
+}
+
+/// Rejects a user who could drop the table, for example, but could not finish the restore.
+pub(super) async fn check_permissions(server: &Server, plan: &Plan) -> Result<(), Failure> {
+    let Some(user) = signed_in_user(server).await else { return Ok(()) };
+    let lacking =
+        plan.rights.iter().find(|right| !user.prefixes(**right, &plan.name).contains(&""));
+    let Some(&right) = lacking else { return Ok(()) };
+    let table = Some(plan.name.clone());
+    Err(Failure::fix(RequestError::NotPermitted { user: user.name, right, table }.to_string()))
+}
+
+/// Returns the target, empty and with the planned options.
+pub(super) async fn prepare(server: &Server, plan: &Plan) -> Result<Table, Failure> {
+    let Plan { name, options, preparation, .. } = plan;
+    if *preparation == Preparation::Recreate {
+        server.ask(server.drop_table(name)).await?;
+    }
+    if matches!(preparation, Preparation::Create | Preparation::Recreate) {
+        return server.ask(server.create_table(name, options.clone())).await;
+    }
+    let table = server.ask(server.table(name)).await?;
+    if table.description().options != *options {
+        let TableOptions { columns, key_template, .. } = options;
+        server.ask(server.set_columns(name, columns, key_template.clone())).await?;
+    }
+    if *preparation == Preparation::Clear {
+        let mut sender = Sender::new(server, &table);
+        let mut rows = table.scan().exact_keys().unordered().rows();
+        while let Some(row) = server.ask(rows.try_next()).await? {
+            // The key would otherwise keep the values of its whole page in memory.
+            sender.add(row.key.len(), ImportRow::delete(row.key.to_vec())).await?;
+        }
+        sender.flush().await?;
+    }
+    Ok(table)
+}
+
+/// Detects the actions of other clients that silently discard restored data: replacing the table,
+/// and writing to a Redis collection between two of its parts.
+pub(super) async fn check_undisturbed(
+    server: &Server,
+    table: &Table,
+    collections: &[kv::Row],
+) -> Result<()> {
+    #[derive(Deserialize)]
+    struct Collection {
+        count: u64,
+    }
+    let count = |value: &[u8]| serde_json::from_slice(value).map(|it: Collection| it.count);
+    let disturbed = |action: &str| {
+        Err(Failure::new(Exit::Retry, format!("another client {action} during the restore")).into())
+    };
+    let current = server.ask(server.table(&table.description().name)).await?;
+    if current.description().id != table.description().id {
+        return disturbed("replaced the table");
+    }
+    for original in collections {
+        let is_intact = match server.ask(table.get(&original.key)).await? {
+            Some(row) => {
+                row.version == original.version && count(&row.value)? == count(&original.value)?
+            }
+            None => original.expires_at.is_some(),
+        };
+        if !is_intact {
+            return disturbed(&format!("changed the collection {}", payload::show(&original.key)));
+        }
+    }
+    Ok(())
+}
