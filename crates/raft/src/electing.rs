@@ -26,6 +26,9 @@ pub(crate) struct Campaign {
     since: Moment,
 }
 
+/// The longest extra wait for votes, in lease periods.
+const BACKOFF_LEASES_MAX: u32 = 4;
+
 impl Raft {
     pub(crate) fn tick_electing(&mut self) {
         if self.now < self.election_due {
@@ -37,6 +40,12 @@ impl Raft {
         let is_promised = self.writes.is_promise_durable();
         if !is_voter || !may_vote || !is_promised || !self.may_campaign || self.is_installing {
             return;
+        }
+        // A majority may need a voter whose disk is much slower than this replica's.
+        if matches!(&self.role_state, RoleState::Campaigning(it) if it.why != VoteReason::PreVote) {
+            let lease = self.pace.lease;
+            self.election_backoff =
+                (self.election_backoff * 2).clamp(lease, lease * BACKOFF_LEASES_MAX);
         }
         self.campaign(VoteReason::PreVote);
     }
@@ -102,7 +111,7 @@ impl Raft {
             ..
         }) = self.role_state
         {
-            self.await_votes(self.now.since(since) * 2);
+            self.await_votes(self.now.since(since) * 2 + self.election_backoff);
         }
     }
 
@@ -129,7 +138,7 @@ impl Raft {
     pub(crate) fn on_vote(&mut self, from: ReplicaId, request: &VoteRequest) {
         let VoteRequest { ballot, last, why } = *request;
         self.term_seen = self.term_seen.max(ballot.term);
-        let is_up_to_date = last >= self.log.last();
+        let is_up_to_date = last >= self.log.last() && !self.distrusts(from);
         let is_free = why == VoteReason::Transfer || !self.counts_on_a_leader();
         let granted = ballot > self.promised && is_up_to_date && is_free;
         if granted && why != VoteReason::PreVote {

@@ -1,5 +1,7 @@
 //! The follower's side of log replication.
 
+use std::time::Duration;
+
 use breccia_types::{LogIndex, ReplicaId};
 
 use crate::ballot::{Ballot, LogId};
@@ -34,7 +36,7 @@ impl FollowerState {
 impl Raft {
     /// Handles an append request, unless the replica has promised itself to a later ballot.
     pub(crate) fn on_append(&mut self, from: ReplicaId, append: Append) {
-        if !self.accept_leader(from, append.ballot) {
+        if self.disputes(&append) || !self.accept_leader(from, append.ballot) {
             return;
         }
         let Append { previous, entries, committed, sent, .. } = append;
@@ -78,6 +80,7 @@ impl Raft {
             self.follow(Some(from));
         }
         self.heard = Some(self.now);
+        self.election_backoff = Duration::ZERO;
         self.election_due = self.now.after(self.pace.lease + self.draw(self.pace.spread));
         true
     }
@@ -100,8 +103,8 @@ impl Raft {
             if entry.id.index <= base || self.log.has(entry.id) {
                 continue;
             }
-            if entry.id.index <= self.log.last().index && !self.truncate_from(entry.id.index) {
-                break;
+            if entry.id.index <= self.log.last().index {
+                self.truncate_from(entry.id.index);
             }
             self.append(entry);
             is_new = true;
@@ -109,19 +112,12 @@ impl Raft {
         Ok(AcceptedEntries { upto, is_new })
     }
 
-    /// Truncates the log from index `first`, where it conflicts with the leader's. Returns `false`
-    /// if that entry is committed, which happens only if some replica has lost data that it had
-    /// promised.
-    fn truncate_from(&mut self, first: LogIndex) -> bool {
-        if first <= self.committed {
-            self.contradicted = Some(first);
-            return false;
-        }
+    /// Truncates the log from the uncommitted entry `first`, which conflicts with the leader's.
+    fn truncate_from(&mut self, first: LogIndex) {
         let last = previous(first);
         self.log.truncate(last);
         self.members.truncate(last);
         self.writes.truncate(self.log.last());
-        true
     }
 
     /// Appends an entry to the log.

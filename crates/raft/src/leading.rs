@@ -1,6 +1,7 @@
 //! The leader's role: accepting proposals and advancing the commit index.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use breccia_types::{LogIndex, ReplicaId};
 use bytes::Bytes;
@@ -60,6 +61,7 @@ impl Raft {
             handover: None,
             next_membership: None,
         }));
+        self.election_backoff = Duration::ZERO;
         self.update_peers(first);
         self.enter(Content::Blank);
     }
@@ -198,6 +200,12 @@ impl Raft {
         leading.handover = Some(LeadershipTransfer { to, until, is_notified: false });
         self.hand_over();
         true
+    }
+
+    /// Whether this replica is the leader, and is transferring its leadership.
+    #[must_use]
+    pub fn is_transferring(&self) -> bool {
+        matches!(&self.role_state, RoleState::Leading(leading) if leading.handover.is_some())
     }
 
     fn hand_over(&mut self) {

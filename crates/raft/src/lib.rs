@@ -41,6 +41,7 @@ mod moment;
 mod raft;
 
 mod changing;
+mod divergence;
 mod electing;
 mod following;
 mod leading;

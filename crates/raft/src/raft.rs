@@ -5,6 +5,7 @@ use std::time::Duration;
 use breccia_types::{LogIndex, ReplicaId};
 
 use crate::ballot::{Ballot, LogId};
+use crate::divergence::Dispute;
 use crate::electing::Campaign;
 use crate::following::FollowerState;
 use crate::leading::LeaderState;
@@ -42,12 +43,15 @@ pub struct Raft {
     /// that this replica granted before it restarted.
     pub(crate) votes_from: Moment,
     pub(crate) may_campaign: bool,
+    /// The extra time that voters get, because earlier elections since the last leader timed out.
+    pub(crate) election_backoff: Duration,
     /// Whether a snapshot is being installed.
     pub(crate) is_installing: bool,
     /// Whether the log is currently unable to accept entries.
     pub(crate) is_full: bool,
     /// Index of a committed entry that conflicts with a leader's entry.
     pub(crate) contradicted: Option<LogIndex>,
+    pub(crate) dispute: Option<Dispute>,
     pub(crate) outbox: Vec<Envelope>,
     /// Messages that are withheld until the promise that they carry is durable.
     pub(crate) held: Vec<Envelope>,
@@ -134,9 +138,11 @@ impl Raft {
             election_due: now,
             votes_from: if was_used { now.after(pace.lease) } else { now },
             may_campaign: true,
+            election_backoff: Duration::ZERO,
             is_installing: false,
             is_full: false,
             contradicted: None,
+            dispute: None,
             outbox: Vec::new(),
             held: Vec::new(),
         };

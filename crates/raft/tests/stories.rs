@@ -531,3 +531,57 @@ fn the_first_election_of_a_child_needs_no_timeout_even_if_its_first_requests_are
     let now = group.now();
     assert!(!group.replicas.get_mut(&2).expect("a replica").raft.campaign_first(now));
 }
+
+/// 3 commits entries with 1, which then returns from an older disk image, and commits others with 2.
+#[test]
+fn the_history_of_the_majority_continues_after_a_disk_was_reverted() {
+    let mut group = Group::start(3);
+    let commit = |group: &mut Group, leader: u64, absent: u64| {
+        let arrives = |from, envelope: &Envelope| from != absent && envelope.to != id(absent);
+        while !group.replicas[&leader].raft.takes_proposals() {
+            group.step(&[leader], arrives);
+        }
+        let now = group.now();
+        let raft = &mut group.replicas.get_mut(&leader).expect("a replica").raft;
+        let entry = raft.propose(now, Bytes::from_static(b"write")).expect("leads");
+        (0..500).for_each(|_| group.step(&[leader], arrives));
+        assert_eq!(group.replicas[&leader].raft.committed(), entry.index);
+        entry
+    };
+    let lost = commit(&mut group, 3, 2);
+    let reverted = Replica::start(1, &membership(&[&[1, 2, 3]], 3), Log::default(), group.now());
+    group.replicas.insert(1, reverted);
+    let kept = commit(&mut group, 2, 3);
+    assert!(lost.index == kept.index && lost > kept, "the minority's log looks more recent");
+
+    let end = group.millis + 30_000;
+    while group.replicas[&3].raft.contradicted().is_none() {
+        assert!(group.millis < end, "the minority never stops");
+        group.step(&[1, 2, 3], |_, _| true);
+    }
+    let leader = group.leader().expect("a leader");
+    commit(&mut group, leader, 3);
+    for number in [1, 2] {
+        let raft = &group.replicas[&number].raft;
+        assert!(raft.log().has(kept) && raft.contradicted().is_none());
+    }
+}
+
+#[test]
+fn a_fast_replica_is_elected_by_a_much_slower_one() {
+    let mut group = Group::start(3);
+    group.replicas.remove(&3);
+    group.replicas.get_mut(&2).expect("a replica").syncs = false;
+    let mut syncing_since = None;
+    while group.leader().is_none() {
+        assert!(group.millis < 15_000, "no leader is elected");
+        group.step(&[1], |_, _| true);
+        let (now, millis) = (group.now(), group.millis);
+        let slow = group.replicas.get_mut(&2).expect("a replica");
+        if !slow.on_the_way.is_empty() && millis - *syncing_since.get_or_insert(millis) >= 1_200 {
+            syncing_since = None;
+            slow.sync(now);
+            group.settle(2);
+        }
+    }
+}

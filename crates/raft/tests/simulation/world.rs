@@ -336,7 +336,7 @@ impl World {
             self.reads.remove(&id);
             return;
         };
-        assert_eq!(raft.contradicted(), None, "seed {}", self.seed);
+        assert!(!raft.has_seen_divergence(), "seed {}", self.seed);
         let reads = self.reads.entry(id).or_default();
         reads.retain(|read| {
             let Some(index) = raft.read(now, read.asked, read.trust) else {
