@@ -76,6 +76,7 @@ kubectl get statefulset/restored -o json | jq -e '.spec.template.spec |
   (.volumes[] | select(.secret.secretName == "key").name) as $volume |
   .serviceAccountName == "role" and (.containers[0] | (.env | from_entries) as $settings |
     ["--restore=s3://old", "--backup=1000000", "--http=[::]:7400", "--peer=[::]:7401"] - .args == [] and
+    any(.args[]; . == "--restore-nodes=3") and
     .envFrom[0].secretRef.name == "s3" and $settings.BRECCIA_BACKUP_URL == "s3://new" and
     $settings.BRECCIA_BACKUP_KEY == (.volumeMounts[] | select(.name == $volume).mountPath + "/key"))' >/dev/null
 render() { helm template packaging/helm --set image=breccia "$@" 2>&1; }

@@ -21,7 +21,7 @@ const FILES: [&str; 14] = [
 ];
 
 /// The messages that REST and `--json` serialize as JSON, under their protobuf field names.
-const AS_JSON: [&str; 60] = [
+const AS_JSON: [&str; 64] = [
     "NodeStatus",
     "MemoryStatus",
     "ShardStatus",
@@ -42,6 +42,8 @@ const AS_JSON: [&str; 60] = [
     "SafeToStopResponse",
     "RecoverResponse",
     "RecoveredShard",
+    "RecoveryBackup",
+    "StepDownResponse",
     "CheckResponse",
     "CheckedReplica",
     "SplitResponse",
@@ -73,6 +75,8 @@ const AS_JSON: [&str; 60] = [
     "UnusableBackup",
     "SetScheduleResponse",
     "StartDrillResponse",
+    "CancelBackupResponse",
+    "PinBackupResponse",
     "VerifyBackupResponse",
     "StoredCall",
     "FailedShard",

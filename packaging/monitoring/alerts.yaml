@@ -61,6 +61,22 @@ groups:
           summary: Shard {{ $labels.shard }} on {{ $labels.instance }} has a damaged file
           description: Check that node's disk. `breccia doctor` reports whether the replica can be rebuilt.
 
+      - alert: BrecciaDiskHung
+        expr: breccia_disk_hung == 1
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: The disk of {{ $labels.instance }} does not complete writes
+          description: The node's replicas do not count toward a majority. Repair the disk, or replace the node.
+
+      - alert: BrecciaDiskSlow
+        expr: histogram_quantile(0.5, rate(breccia_log_sync_seconds_bucket[5m])) > 0.1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Most syncs on {{ $labels.instance }} take over 100 ms
+          description: Check the volume's I/O limits, and what else uses the disk.
+
       - alert: BrecciaClockWrong
         expr: breccia_clock_correction_seconds != 0
         labels: { severity: warning }

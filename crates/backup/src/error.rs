@@ -156,6 +156,15 @@ pub enum Error {
         /// The backup that cannot complete.
         number: u64,
     },
+    /// The store records a recovery in which this node took no part.
+    #[error(
+        "{store} records a `breccia recover` that this node does not know of, so the node must not \
+         change backups; the cluster continues on other nodes, so stop this one"
+    )]
+    Fenced {
+        /// The store.
+        store: String,
+    },
     /// This node cannot see the marker that the coordinator wrote.
     #[error(
         "this node does not see the start of backup {number} in {store}; all nodes must use the \

@@ -17,6 +17,25 @@ pub(crate) fn data(cluster: ClusterId) -> String {
     format!("{cluster}/data")
 }
 
+/// Returns the folder with the markers, the lists and `done` of one backup.
+pub(crate) fn records(cluster: ClusterId, number: u64) -> String {
+    format!("{cluster}/backups/{number}")
+}
+
+/// Returns the folder that has an object for each node that a recovery has banned.
+pub(crate) fn bans(cluster: ClusterId) -> String {
+    format!("{cluster}/banned")
+}
+
+/// Returns the folder that has an object for each backup that retention must keep.
+pub(crate) fn pins(cluster: ClusterId) -> String {
+    format!("{cluster}/pinned")
+}
+
+pub(crate) fn pin(cluster: ClusterId, number: u64) -> String {
+    format!("{cluster}/pinned/{number}")
+}
+
 /// Returns the name of a marker, a list or `done`.
 pub(crate) fn record(cluster: ClusterId, number: u64, name: &str) -> String {
     format!("{cluster}/backups/{number}/{name}")

@@ -28,6 +28,7 @@ mod upload;
 
 mod reading;
 
+mod protection;
 mod pruning;
 mod retention;
 

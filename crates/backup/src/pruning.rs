@@ -60,10 +60,14 @@ impl Repository {
                 opened => opened?,
             };
             last.check_present().await?;
-            let plan = self.plan(&last, retention, now).await?;
+            let mut plan = self.plan(&last, retention, now).await?;
+            let pins = self.pins(cluster).await?;
             for number in plan.expired.iter().chain(&plan.incomplete) {
-                self.delete_records(cluster, *number).await?;
+                if pins.contains(number) || !self.delete_records(cluster, *number).await? {
+                    plan.kept.push(*number);
+                }
             }
+            plan.expired.retain(|number| !plan.kept.contains(number));
             let needed = self.find_needed(cluster, &plan.kept).await?;
             let mut pruned = Pruned { backups: plan.expired, ..Pruned::default() };
             for number in self.numbers_in(&layout::data(cluster)).await? {
@@ -90,7 +94,7 @@ impl Repository {
                 Ok(None) => plan.incomplete.push(number),
                 Err(Error::NewerFormat { .. }) => plan.kept.push(number),
                 Err(Error::Damaged { .. }) => {
-                    let entries = self.store.entries(&records_folder(cluster, number)).await?;
+                    let entries = self.store.entries(&layout::records(cluster, number)).await?;
                     let old =
                         entries.iter().all(|e| retention.has_passed(e.modified_at, true, now));
                     if old { &mut plan.expired } else { &mut plan.kept }.push(number);
@@ -106,9 +110,10 @@ impl Repository {
     }
 
     /// Deletes the markers before `done`, so that a late coordinator notices the deletion, and
-    /// `done` before the lists, so that a complete backup never lacks a list.
-    async fn delete_records(&self, cluster: ClusterId, number: u64) -> Result<(), Error> {
-        let folder = records_folder(cluster, number);
+    /// `done` before the lists, so that a complete backup never lacks a list. Returns `false` if the
+    /// backup has just been pinned.
+    async fn delete_records(&self, cluster: ClusterId, number: u64) -> Result<bool, Error> {
+        let folder = layout::records(cluster, number);
         let (mut markers, mut lists) = (Vec::new(), Vec::new());
         for entry in self.store.entries(&folder).await? {
             let object = layout::record(cluster, number, &entry.name);
@@ -119,10 +124,15 @@ impl Repository {
             }
         }
         self.store.delete(&markers).await?;
+        if self.is_pinned(cluster, number).await? {
+            // Without a marker, the backup could not be pinned again.
+            let marker = layout::record(cluster, number, &format!("{}pin", layout::MARKER_PREFIX));
+            return self.store.put(&marker, "begun\n".into()).await.map(|()| false);
+        }
         self.store.delete(&[layout::done(cluster, number)]).await?;
         self.store.sync_folder(&folder).await?;
         self.store.delete(&lists).await?;
-        self.store.delete_temporary(&folder).await
+        self.store.delete_temporary(&folder).await.map(|()| true)
     }
 
     async fn find_needed(&self, cluster: ClusterId, kept: &[u64]) -> Result<Needed, Error> {
@@ -172,8 +182,4 @@ impl Repository {
         self.store.delete(&unneeded).await?;
         self.store.delete_temporary(&folder).await
     }
-}
-
-fn records_folder(cluster: ClusterId, number: u64) -> String {
-    format!("{}/{number}", layout::backups(cluster))
 }

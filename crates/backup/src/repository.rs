@@ -1,5 +1,6 @@
 //! Finding and opening the backups in a store.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -33,6 +34,8 @@ pub struct Listing {
     /// The numbers of the backups that have another key, a newer format or a damaged `done` object,
     /// each with the reason.
     pub unusable: Vec<(u64, Error)>,
+    /// The numbers of the backups that are exempt from retention.
+    pub pinned: BTreeSet<u64>,
 }
 
 impl Repository {
@@ -112,6 +115,7 @@ impl Repository {
                     }
                 }
             }
+            listing.pinned = self.pins(cluster).await?;
             Ok(listing)
         })
     }

@@ -28,6 +28,7 @@ use crate::commands::slow::SlowArgs;
 use crate::commands::split::SplitArgs;
 use crate::commands::sql::SqlArgs;
 use crate::commands::stats::StatsArgs;
+use crate::commands::step_down::StepDownArgs;
 use crate::commands::table::TableArgs;
 use crate::commands::upgrade::UpgradeArgs;
 use crate::exit::EXIT_HELP;
@@ -66,6 +67,8 @@ pub(crate) enum Command {
     Compact(CompactArgs),
     /// Move all shards off a node, so that you can remove it
     Drain(DrainArgs),
+    /// Move the leaders off a node, which keeps its replicas
+    StepDown(StepDownArgs),
     /// Show or change how many replicas each shard has
     Replicas(ReplicasArgs),
     /// Split a shard, or show or change when shards are split

@@ -10,7 +10,17 @@ const GROUPS: [(&str, &[&str]); 9] = [
     ("Inspect a cluster", &["doctor", "status", "nodes", "shards", "stats", "slow"]),
     (
         "Maintain a cluster",
-        &["join-token", "plan", "safe-to-stop", "drain", "replicas", "split", "compact", "upgrade"],
+        &[
+            "join-token",
+            "plan",
+            "safe-to-stop",
+            "step-down",
+            "drain",
+            "replicas",
+            "split",
+            "compact",
+            "upgrade",
+        ],
     ),
     ("Back up and recover", &["backup", "check", "recover"]),
     (

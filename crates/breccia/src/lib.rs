@@ -6,6 +6,7 @@
 //! "API stability" in `docs/rust.md`.
 
 mod args;
+mod confirm;
 mod exit;
 mod help;
 mod program;

@@ -11,7 +11,7 @@ use crate::args::{Cli, Command};
 use crate::commands::{
     access, backup, bench, calls, cert, check, cluster, compact, completions, export, function,
     import, login, manual, new, operate, plan, recover, reduce, rows, scan, service, slow, split,
-    sql, stats, table, upgrade,
+    sql, stats, step_down, table, upgrade,
 };
 use crate::exit::{Exit, exit_of};
 use crate::serve::sample::{Sample, Samples};
@@ -100,6 +100,7 @@ impl Program {
             Command::Shards(args) => wait(cluster::shards(args)),
             Command::Doctor(args) => wait(cluster::doctor(args)),
             Command::Drain(args) => wait(operate::drain(args)),
+            Command::StepDown(args) => wait(step_down::run(args)),
             Command::Replicas(args) => wait(operate::replicas(args)),
             Command::Stats(args) => wait(stats::run(args)),
             Command::Slow(args) => wait(slow::run(args)),

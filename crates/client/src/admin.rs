@@ -1,5 +1,5 @@
 //! Inspecting and operating a cluster. The responses are the messages of the gRPC services `Admin`,
-//! `Operations`, `Maintenance` and `Splits`.
+//! `Operations`, `Maintenance`, `Leadership` and `Splits`.
 
 use breccia_api::v1;
 
@@ -11,9 +11,9 @@ pub use breccia_api::v1::{
     BlockedSplit, CheckRequest, CheckResponse, CheckedReplica, ConfigureResponse, DoctorResponse,
     DrainResponse, Finding, MemoryStatus, NewShard, NodeMetrics, NodeName, NodeStatus, NodeSummary,
     NodeVersion, NodesResponse, PlanRequest, PlanResponse, PlannedMove, RecoverRequest,
-    RecoverResponse, RecoveredShard, Replica, SafeToStopResponse, Severity, Shard, ShardStatus,
-    ShardsResponse, SplitPolicyRequest, SplitResponse, SplitStatusResponse, StuckShard,
-    UpgradeResponse,
+    RecoverResponse, RecoveredShard, RecoveryBackup, Replica, SafeToStopResponse, Severity, Shard,
+    ShardStatus, ShardsResponse, SplitPolicyRequest, SplitResponse, SplitStatusResponse,
+    StepDownResponse, StuckShard, UpgradeResponse,
 };
 
 /// A request `Q` with the response `A` that is always safe to retry.
@@ -75,6 +75,17 @@ impl Client {
     fn set_drained(&self, node: &str, drained: bool) -> Order<v1::DrainRequest, DrainResponse> {
         let message = v1::DrainRequest { node: node.to_owned(), stay: !drained };
         Call::new(self, "/breccia.v1.Admin/Drain", None, message)
+    }
+
+    /// Keeps leaders off a node, which keeps its replicas, or with `undo` allows them again. Returns
+    /// immediately; [`Client::shards`] shows the leaders.
+    pub fn step_down(
+        &self,
+        node: &str,
+        undo: bool,
+    ) -> Order<v1::StepDownRequest, StepDownResponse> {
+        let message = v1::StepDownRequest { node: node.to_owned(), undo };
+        Call::new(self, "/breccia.v1.Leadership/StepDown", None, message)
     }
 
     /// Sets the target number of replicas per shard, from 1 to 9, which applies as far as there are

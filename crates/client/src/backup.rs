@@ -1,4 +1,5 @@
-//! Making and inspecting backups. The responses are the messages of the gRPC service `Backups`.
+//! Making and inspecting backups. The responses are the messages of the gRPC services `Backups` and
+//! `BackupControl`.
 
 use breccia_api::v1;
 
@@ -7,9 +8,9 @@ use crate::request::Request;
 use crate::service::{Call, Repeats, Sets};
 
 pub use breccia_api::v1::{
-    BackupSchedule, BackupStatusResponse, CompletedBackup, FailedBackup, ListBackupsResponse,
-    RestoreDrill, RunningBackup, SetScheduleResponse, StartBackupResponse, StartDrillResponse,
-    StoredBackup, UnusableBackup, VerifyBackupResponse,
+    BackupSchedule, BackupStatusResponse, CancelBackupResponse, CompletedBackup, FailedBackup,
+    ListBackupsResponse, PinBackupResponse, RestoreDrill, RunningBackup, SetScheduleResponse,
+    StartBackupResponse, StartDrillResponse, StoredBackup, UnusableBackup, VerifyBackupResponse,
 };
 
 impl Client {
@@ -47,6 +48,23 @@ impl Client {
             None,
             v1::SetScheduleRequest { schedule },
         )
+    }
+
+    /// Cancels the running backup, if there is one.
+    pub fn cancel_backup(
+        &self,
+    ) -> Request<Call<v1::CancelBackupRequest, CancelBackupResponse, Sets>> {
+        Call::new(self, "/breccia.v1.BackupControl/CancelBackup", None, v1::CancelBackupRequest {})
+    }
+
+    /// Exempts a complete backup from retention or, if `pinned` is false, ends the exemption.
+    pub fn pin_backup(
+        &self,
+        number: u64,
+        pinned: bool,
+    ) -> Request<Call<v1::PinBackupRequest, PinBackupResponse, Sets>> {
+        let request = v1::PinBackupRequest { number, undo: !pinned };
+        Call::new(self, "/breccia.v1.BackupControl/PinBackup", None, request)
     }
 
     /// Requests a restore drill, and returns its number immediately. Poll [`Client::backup_status`]

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use breccia_activity::SLOW_THRESHOLD_DEFAULT;
 use breccia_replication::FsyncPolicy;
+use breccia_ring::Weight;
 use breccia_service::{Reductions, Service};
 use breccia_types::limits::{
     COPY_BYTES_PER_SECOND_DEFAULT, MEMORY_BYTES_DEFAULT, QUERY_DISK_BYTES_DEFAULT,
@@ -15,6 +16,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::cluster::discovery::Discovery;
 use crate::requests::route::Routes;
+use crate::restore::ClusterRestore;
 
 /// The default for [`NodeConfig::replace_after`].
 pub const REPLACE_AFTER_DEFAULT: Duration = Duration::from_secs(10 * 60);
@@ -81,6 +83,12 @@ pub struct NodeConfig {
     pub peering: Option<Peering>,
     /// How a new node that has [`NodeConfig::peering`] but nothing to join finds its cluster.
     pub discovery: Discovery,
+    /// The backup from which a new cluster is formed. Every node needs the same value and a data
+    /// directory, and fetches its shards during [`Node::wait_until_formed`](crate::Node::wait_until_formed),
+    /// before which it must serve no requests.
+    pub restore: Option<ClusterRestore>,
+    /// The node's share of replicas and leaders, relative to the weights of the other nodes.
+    pub weight: Weight,
     /// Whether nodes must authenticate each other. If so, a cluster that this node bootstraps has a
     /// CA, and the node does not join a cluster without one. A cluster also gets a CA when it
     /// leaves `open` mode.
@@ -140,6 +148,8 @@ impl NodeConfig {
             shards: None,
             peering: None,
             discovery: Discovery::default(),
+            restore: None,
+            weight: Weight::default(),
             is_secured: false,
             tls_names: Vec::new(),
             replicas: None,

@@ -8,6 +8,8 @@ use breccia_resources::tasks::TaskMonitor;
 use breccia_store::StoreError;
 use breccia_types::{RequestError, ShardId};
 
+use crate::storage::disk_health::DiskHealth;
+
 /// The remedy for a storage error that is not transient.
 pub(crate) const RESTART: &str = "fix the cause, then restart the node";
 
@@ -17,6 +19,9 @@ pub(crate) struct NodeHealth {
     /// A failed task makes the node unhealthy, but does not make it reject writes: the same bug may
     /// hit every node, and most requests do not need the task.
     pub(crate) tasks: TaskMonitor,
+    pub(crate) disk: DiskHealth,
+    /// Whether all replicas have been up to date at some time since the start.
+    pub(crate) has_caught_up: AtomicBool,
     read_only: ArcSwapOption<String>,
     failed: ArcSwapOption<String>,
     is_banned: AtomicBool,

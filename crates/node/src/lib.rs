@@ -21,6 +21,8 @@
 //! - `cluster`: bootstrapping, joining, membership, the placement driver and upgrades.
 //! - `access`: users, permission checks, the keys of the cluster CA and the audit log.
 //! - `report`: status, the cluster overview and `doctor`. It reads the state of the others.
+//! - `admin`: the methods of [`Node`] for the folders below, which it checks permissions for and
+//!   delegates to. Except for `check`, those folders do not depend on [`Node`].
 //! - `inspect`: statistics of tables and requests, and compactions on request.
 //! - `recovery`: continuing from the surviving replicas after a majority is lost.
 //! - `split`: splitting a shard while it serves requests.
@@ -31,7 +33,7 @@
 //! handle, and [`Node::open`] starts them in the order above, after a first step of `cluster` that
 //! bootstraps a cluster if necessary and creates the transport. The state of `access` is part of
 //! the handle of `cluster`. `shared.rs` holds the state that the components share, including the
-//! health of the node (`health.rs`). The folders are not layers: they import each other.
+//! health of the node (`health.rs`). The components are not layers: they import each other.
 //!
 //! [`Node::write`] checks a write and finds its shard. The shard's `RaftGroup` orders the write and
 //! passes the entry to each replica. There, a service decides what to write and what to reply, and
@@ -49,6 +51,7 @@ pub mod open;
 pub mod restore;
 
 mod access;
+mod admin;
 mod cluster;
 mod cut;
 mod health;
@@ -57,13 +60,14 @@ mod redis;
 mod reexports;
 mod report;
 mod requests;
+mod rpc;
 mod shared;
 mod split;
 mod storage;
 
 pub use breccia_membership::Load;
 pub use breccia_replication::FsyncPolicy;
-pub use breccia_ring::Placement;
+pub use breccia_ring::{Placement, Weight};
 pub use breccia_router::{Consistency, RouterMetrics};
 pub use breccia_tls::SharedSecret;
 pub use cluster::discovery::Discovery;
@@ -89,13 +93,14 @@ pub use cluster::stopping::StopCheck;
 pub use cluster::upgrade::{NodeVersion, UpgradeStatus};
 pub use node::Node;
 pub use open::OpenError;
-pub use recovery::{RecoverOptions, RecoveredShard, Recovery};
+pub use recovery::{RecoverOptions, RecoveredShard, Recovery, RecoveryBackup};
 pub use report::overview::{ClusterOverview, NodeOverview, ReplicaOverview, ShardOverview};
 pub use report::status::DAMAGE_PREFIX;
 pub use report::status::{NodeMetrics, NodeStatus, ShardRole, ShardStatus};
 pub use requests::context::RequestContext;
 pub use requests::functions::{ModuleStore, NewFunction};
-pub use requests::members::{ImportedPart, MemberPage};
+pub use requests::member_page::MemberPage;
+pub use requests::members::ImportedPart;
 pub use requests::named::Named;
 pub use requests::reduce::{ReduceMetrics, Reduction};
 pub use requests::route::{Lead, LeadError, Routes};

@@ -3,22 +3,18 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use breccia_replication::raft::{Leadership, PeerStatus, RaftGroup, Role};
+use breccia_replication::raft::{Leadership, PeerStatus, Role};
 use breccia_ring::{Placement, slot_of};
 use breccia_router::Consistency;
 use breccia_service::RowFormats;
-use breccia_store::StoreError;
 use breccia_types::{Member, NodeClock, NodeId, RequestError, ShardId, Slot, Table, Timestamp};
 use futures::future::{BoxFuture, join_all};
 
 use crate::access::identity::Identity;
 use crate::shared::NodeShared;
-use crate::storage::replica::ShardData;
+use crate::storage::local::LocalShard;
 use crate::{cluster, requests, storage};
 
-/// How long a follower may go without contact with its leader, or a leader with a majority, before
-/// the shard is reported as leaderless. This is longer than an election takes.
-pub(crate) const LEADERLESS_AFTER: Duration = Duration::from_secs(3);
 /// How long leadership transfers may delay a shutdown.
 const HAND_OVER_WITHIN: Duration = Duration::from_secs(3);
 /// How long a shutdown waits for pending responses to other nodes to be sent.
@@ -72,15 +68,8 @@ pub(crate) struct NodeInner {
     pub(crate) requests: requests::Handle,
     pub(crate) storage: storage::Handle,
     pub(crate) cuts: crate::cut::Cuts,
-    pub(crate) backups: crate::backup::Backups,
+    pub(crate) backups: Arc<crate::backup::Backups>,
     pub(crate) inspections: crate::inspect::Turns,
-}
-
-/// This node's replica of one shard: its data and its Raft group.
-#[derive(Clone)]
-pub(crate) struct LocalShard {
-    pub(crate) data: Arc<ShardData>,
-    pub(crate) group: Arc<RaftGroup>,
 }
 
 impl Node {
@@ -242,20 +231,19 @@ impl Node {
 
     /// Whether the node is ready for reads and writes. A ready node accepts writes, and each of its
     /// replicas is in service, has caught up since startup, and has heard from its leader (or, as
-    /// the leader, from a majority) in the last few seconds. None of its tasks has failed.
+    /// the leader, from a majority) in the last few seconds. None of its tasks has failed, and its
+    /// disk is not hung.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         let is_led = |shard: &LocalShard| {
-            let heard = shard.group.since_contact();
             // A learner that is behind is no reason to send clients to another node.
             let has_caught_up = shard.group.staleness().is_some()
                 || shard.group.group_status().role == Role::Learner;
-            shard.has_leader()
-                && has_caught_up
-                && heard.is_some_and(|since| since < LEADERLESS_AFTER)
+            shard.is_in_contact() && has_caught_up
         };
         !self.inner.shared.health.is_closing()
             && self.inner.shared.health.read_only().is_none()
+            && !self.is_disk_hung()
             && self.task_failure().is_none()
             && self
                 .inner
@@ -316,30 +304,5 @@ impl Node {
     pub(crate) fn shards(&self) -> Vec<LocalShard> {
         let shards = self.inner.shared.shards.load();
         shards.iter().filter(|(id, _)| **id != ShardId::META).map(|(_, s)| s.clone()).collect()
-    }
-}
-
-impl LocalShard {
-    pub(crate) fn id(&self) -> ShardId {
-        self.data.id
-    }
-
-    fn has_leader(&self) -> bool {
-        matches!(self.group.leadership(), Leadership::Own | Leadership::Other(Some(_)))
-    }
-
-    fn is_led_here(&self) -> bool {
-        self.group.leadership() == Leadership::Own
-    }
-
-    /// Converts the error of a failed read, and takes the replica out of service if it is damaged.
-    pub(crate) fn on_read_error(&self, error: &StoreError) -> RequestError {
-        match error {
-            StoreError::Corrupt { .. } | StoreError::UnknownFormat { .. } => {
-                self.data.health.quarantine(self.id(), error.to_string());
-                RequestError::ShardUnavailable { shard: self.id(), reason: error.to_string() }
-            }
-            error => RequestError::Storage { reason: error.to_string() },
-        }
     }
 }

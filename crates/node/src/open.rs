@@ -25,10 +25,11 @@ use futures::future::BoxFuture;
 use crate::cluster::join::JoinError;
 use crate::cluster::view::ClusterView;
 use crate::config::NodeConfig;
-use crate::node::{LocalShard, Node, NodeInner, WeakNode};
+use crate::node::{Node, NodeInner, WeakNode};
 use crate::recovery::bans;
 use crate::shared::NodeShared;
 use crate::storage::databases::{latest_timestamp, open_databases};
+use crate::storage::local::LocalShard;
 use crate::{cluster, requests, storage};
 
 pub use self::error::OpenError;
@@ -88,7 +89,9 @@ impl Node {
 
     /// Resumes table drops that a crash interrupted.
     async fn resume_drops(&self) {
-        if self.stands_alone() && self.refresh().await.is_ok() {
+        let is_restoring =
+            self.inner.shared.view.state().is_some_and(|it| it.pending_restore().is_some());
+        if self.stands_alone() && !is_restoring && self.refresh().await.is_ok() {
             self.finish_drops().await;
         }
         // In a cluster, the shards may be led by other nodes or have no leader yet.
@@ -118,10 +121,11 @@ async fn start(config: NodeConfig) -> Result<NodeInner, OpenError> {
     let data_dir = databases.directory.as_ref().map(|directory| directory.path.clone());
     let scratch = databases.open_scratch(config.query_disk_bytes);
 
-    let discovery = config.discovery;
     let options = cluster::Options {
         peering,
-        discovery,
+        discovery: config.discovery,
+        restore: config.restore,
+        weight: config.weight,
         shards,
         replicas,
         replace_after,
@@ -172,6 +176,9 @@ async fn start(config: NodeConfig) -> Result<NodeInner, OpenError> {
 fn check(config: &NodeConfig) -> Result<(), OpenError> {
     if config.memory_bytes < MEMORY_BYTES_MIN {
         return Err(OpenError::Memory { bytes: config.memory_bytes });
+    }
+    if config.restore.is_some() && config.storage == crate::Storage::Memory {
+        return Err(crate::restore::RestoreError::NoDirectory.into());
     }
     if let Some(count) = config.shards {
         Placement::even(Epoch::new(1), count)?;

@@ -16,4 +16,6 @@ pub use consensus::{
     ShardConsensus,
 };
 pub use fsync::FsyncPolicy;
-pub use raft::log::{GroupKey, LogError, LogEvent, SharedLog, SharedLogCounters, SharedLogOptions};
+pub use raft::log::{
+    GroupKey, LogError, LogEvent, SharedLog, SharedLogCounters, SharedLogOptions, SyncTimes,
+};

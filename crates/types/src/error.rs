@@ -124,9 +124,9 @@ pub enum RequestError {
     #[error("the cursor is not valid for this scan; restart the scan without a cursor")]
     InvalidCursor,
     /// An argument is not valid, and no more specific error applies.
-    #[error("{argument} is not valid: {reason}")]
+    #[error("{argument}{}{reason}", if argument.is_empty() { "" } else { " is not valid: " })]
     InvalidArgument {
-        /// The name of the argument.
+        /// The name of the argument; empty if the request is valid, but cannot be carried out.
         argument: &'static str,
         /// The problem with the argument.
         reason: String,
@@ -329,6 +329,12 @@ pub fn join_parts<T>(
 }
 
 impl RequestError {
+    /// The error for a valid request that the state of the cluster does not allow.
+    #[must_use]
+    pub fn rejected(reason: impl Into<String>) -> Self {
+        Self::InvalidArgument { argument: "", reason: reason.into() }
+    }
+
     /// Creates a [`RequestError::Internal`].
     pub fn internal(reason: impl std::fmt::Display) -> Self {
         Self::Internal { reason: reason.to_string() }

@@ -47,8 +47,10 @@ impl Level {
     pub const REDIS_COLLECTIONS: Self = Self(10);
     /// Level 11: shards can be split.
     pub const SPLITS: Self = Self(11);
+    /// Level 12: nodes can have weights and step down, and several nodes can restore a backup.
+    pub const NODE_PREFERENCES: Self = Self(12);
     /// The highest level that this build supports.
-    pub const KNOWN: Self = Self::SPLITS;
+    pub const KNOWN: Self = Self::NODE_PREFERENCES;
 
     /// Creates a level from its number.
     #[must_use]

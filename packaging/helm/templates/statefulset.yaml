@@ -71,6 +71,7 @@ spec:
             - --memory={{ div .Values.memoryMiB 2 }}MiB
             {{- with $restore.url }}
             - {{ print "--restore=" . | quote }}
+            - --restore-nodes={{ int $.Values.nodes }}
             {{- end }}
             {{- with $restore.backup }}
             - --backup={{ int64 . }}

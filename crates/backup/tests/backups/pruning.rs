@@ -4,7 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use breccia_backup::{Error, Pruned, Retention};
-use breccia_types::Timestamp;
+use breccia_types::{NodeId, Timestamp};
 
 use crate::cluster::{Cluster, ID, LOW, hour, key};
 
@@ -100,4 +100,36 @@ async fn a_damaged_backup_expires_by_the_time_of_its_objects_and_a_newer_format_
     let pruned = prune(&cluster, 1, Timestamp::MAX).await.unwrap();
     assert_eq!((pruned.backups, pruned.pieces), (vec![2], 1));
     assert_eq!(cluster.objects("data/1").len(), 3);
+}
+
+#[tokio::test]
+async fn a_pinned_backup_stays_whole_until_it_is_unpinned() {
+    let cluster = Cluster::new(None);
+    change_and_back_up(&cluster, 1).await;
+    let first = cluster.contents();
+    cluster.repository.pin(ID, 1).await.unwrap();
+    change_and_back_up(&cluster, 2).await;
+    change_and_back_up(&cluster, 3).await;
+    assert_eq!(prune(&cluster, 1, hour(99)).await.unwrap().backups, [2]);
+    assert_eq!(cluster.restore(1).await.unwrap(), first);
+    assert!(matches!(cluster.repository.pin(ID, 2).await, Err(Error::NoSuchBackup { .. })));
+    cluster.repository.unpin(ID, 1).await.unwrap();
+    assert_eq!(prune(&cluster, 1, hour(99)).await.unwrap().backups, [1]);
+}
+
+#[tokio::test]
+async fn a_ban_pins_the_last_backup_once_and_excludes_nodes_that_do_not_know_it() {
+    let cluster = Cluster::new(None);
+    let fence = |bans: &[u64]| {
+        cluster.repository.fence(ID, bans.iter().copied().map(NodeId::new).collect())
+    };
+    change_and_back_up(&cluster, 1).await;
+    cluster.begin(2).await;
+    fence(&[1, 2]).await.unwrap();
+    change_and_back_up(&cluster, 3).await;
+    for other_side in [&[][..], &[3], &[1]] {
+        assert!(matches!(fence(other_side).await, Err(Error::Fenced { .. })));
+    }
+    fence(&[1, 2]).await.unwrap();
+    assert_eq!(cluster.repository.list(ID).await.unwrap().pinned, [1].into());
 }

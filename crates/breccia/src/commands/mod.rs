@@ -28,5 +28,6 @@ pub(crate) mod slow;
 pub(crate) mod split;
 pub(crate) mod sql;
 pub(crate) mod stats;
+pub(crate) mod step_down;
 pub(crate) mod table;
 pub(crate) mod upgrade;

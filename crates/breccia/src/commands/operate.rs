@@ -10,6 +10,7 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use crate::client::{Server, ServerArgs};
+use crate::confirm::confirm;
 use crate::exit::{Exit, Failure};
 use crate::output::write_line;
 use crate::progress;
@@ -39,6 +40,9 @@ pub(crate) struct DrainArgs {
 pub(crate) struct ReplicasArgs {
     /// The new number of replicas, 1 to 9. Omit it to show the current number
     replicas: Option<u32>,
+    /// Do not ask on a terminal before copies are discarded
+    #[arg(long)]
+    yes: bool,
     #[command(flatten)]
     server: ServerArgs,
 }
@@ -101,6 +105,13 @@ async fn until_empty(server: &Server, node: &str, spinner: &ProgressBar) -> Resu
     let (mut shards_left, mut changed) = (None, Instant::now());
     loop {
         let left = what_is_left(server, node).await?;
+        if matches!(left, Left::Process)
+            && let Some(number) = backup_needing(server, node).await?
+        {
+            spinner.set_message(format!("waiting for backup {number}"));
+            sleep(POLL).await;
+            continue;
+        }
         let Left::Shards(shards) = left else { return Ok(left) };
         spinner.set_message(format!("{shards} shards left"));
         if shards_left != Some(shards) {
@@ -109,6 +120,16 @@ async fn until_empty(server: &Server, node: &str, spinner: &ProgressBar) -> Resu
             return Ok(left);
         }
         sleep(POLL).await;
+    }
+}
+
+/// The running backup, if it would fail without the node.
+async fn backup_needing(server: &Server, node: &str) -> Result<Option<u64>, Failure> {
+    match server.ask(server.safe_to_stop(node)).await {
+        Ok(check) => Ok(check.backup),
+        Err(failure) if failure.exit() == Exit::Retry => Err(failure),
+        // The node has just been removed, or the server is too old to make backups.
+        Err(_) => Ok(None),
     }
 }
 
@@ -132,6 +153,12 @@ async fn what_is_left(server: &Server, node: &str) -> Result<Left> {
 /// Shows or sets the number of replicas of each shard.
 pub(crate) async fn replicas(args: ReplicasArgs) -> Result<Exit> {
     let server = args.server.connect().await?;
+    if let Some(new) = args.replicas.filter(|new| *new > 0 && !args.yes)
+        && let old = server.ask(server.replicas(None)).await?.replicas
+        && new < old
+    {
+        confirm(&format!("Keep only {new} of the {old} copies of every row?")).await?;
+    }
     let replicas = server.ask(server.replicas(args.replicas)).await?.replicas;
     if args.server.json {
         write_line(&json!({ "replicas": replicas }).to_string())?;

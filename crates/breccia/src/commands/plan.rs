@@ -79,7 +79,7 @@ fn summary(plan: &PlanResponse) -> String {
     }
 }
 
-/// Exits with 0 if the node can be stopped, and with 1 if some shard needs it.
+/// Exits with 0 if the node can be stopped, and with 1 if a shard or a backup needs it.
 pub(crate) async fn safe_to_stop(args: SafeToStopArgs) -> Result<Exit> {
     let server = args.server.connect().await?;
     let check = server.ask(server.safe_to_stop(&args.node)).await?;
@@ -95,10 +95,15 @@ fn verdict(check: &SafeToStopResponse) -> String {
     if check.safe {
         return "yes: every shard keeps its majority".to_owned();
     }
+    if let Some(number) = check.backup.filter(|_| check.needed_by.is_empty()) {
+        return format!(
+            "no: backup {number} would fail; wait for it, or run `breccia backup cancel`"
+        );
+    }
     let nodes: Vec<_> = check.unavailable.iter().map(|node| node.peer.as_str()).collect();
     let cause = match nodes.as_slice() {
         [] => "too few other nodes have a voting replica".to_owned(),
-        [node] => format!("{node} is down or behind, or is damaged; see `breccia doctor`"),
+        [node] => format!("{node} is down or behind, or its disk is failing; see `breccia doctor`"),
         nodes => format!(
             "{} are down or behind, or cannot reach each other; see `breccia doctor`",
             nodes.join(", ")

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use anyhow::Result;
 use breccia_client::admin::{RecoverRequest, RecoverResponse, RecoveredShard};
-use breccia_types::Timestamp;
 use clap::Args;
 
 use crate::client::ServerArgs;
@@ -12,7 +11,7 @@ use crate::exit::Exit;
 use crate::output::{write_json, write_line};
 use crate::progress;
 use crate::table_view::TableView;
-use crate::units::show_instant;
+use crate::units::show_second;
 
 /// The default timeout. Replicas may have a long log to apply.
 const RECOVER_WITHIN: Duration = Duration::from_secs(5 * 60);
@@ -55,7 +54,7 @@ pub(crate) async fn run(args: RecoverArgs) -> Result<Exit> {
         }
         write_line(&view.to_string())?;
     }
-    for line in conclusion(&recovery) {
+    for line in about_backups(&recovery).into_iter().chain(conclusion(&recovery)) {
         write_line(&line)?;
     }
     Ok(Exit::Done)
@@ -65,12 +64,34 @@ fn loss(shard: &RecoveredShard) -> String {
     match (&shard.source, shard.complete_until_micros) {
         (None, _) => "all rows".to_owned(),
         (Some(_), None) => "any write".to_owned(),
-        (Some(_), Some(micros)) => {
-            // Rounded down, so that the statement remains true.
-            let second = Timestamp::from_micros(micros - micros.rem_euclid(1_000_000));
-            format!("writes after {}", show_instant(second))
-        }
+        // Rounded down, so that the statement remains true.
+        (Some(_), Some(micros)) => format!("writes after {}", show_second(micros)),
     }
+}
+
+fn about_backups(recovery: &RecoverResponse) -> Option<String> {
+    Some(match (&recovery.backup_failure, &recovery.backup, recovery.recovered) {
+        (Some(reason), _, true) => format!(
+            "The backup store does not know of the ban yet, and the cluster keeps trying: {reason}."
+        ),
+        (Some(reason), _, false) => format!("A backup may be newer, but cannot be read: {reason}."),
+        (None, None, _) => return None,
+        (None, Some(backup), true) => format!(
+            "Backup {0} is pinned; when you no longer need it, run `breccia backup unpin {0}`.",
+            backup.number
+        ),
+        (None, Some(backup), false) => {
+            let comparison = match backup.newer_than.join(", ").as_str() {
+                "" => "is older than the surviving replicas".to_owned(),
+                shards => format!(
+                    "may have writes that the survivors lack, in {shards}: consider restoring it \
+                     instead"
+                ),
+            };
+            let taken_at = show_second(backup.taken_at_micros);
+            format!("Backup {} of {taken_at} {comparison}. A recovery pins it.", backup.number)
+        }
+    })
 }
 
 fn conclusion(recovery: &RecoverResponse) -> Vec<String> {

@@ -16,7 +16,7 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use breccia_node::{Discovery, FsyncPolicy, cores};
+use breccia_node::{Discovery, FsyncPolicy, Weight, cores};
 use breccia_resources::budget;
 use breccia_types::limits::{
     MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, REPLICAS_MAX, SHARDS_MAX, THREADS_MAX,
@@ -53,6 +53,7 @@ pub(crate) struct Config {
     pub(crate) advertise: Option<String>,
     /// The failure domain; may be empty.
     pub(crate) zone: String,
+    pub(crate) weight: Weight,
     /// How the node detects which other nodes are alive.
     pub(crate) membership: MembershipChoice,
     /// The shard count, if it was given.
@@ -94,6 +95,12 @@ impl Settings {
             && !(1..=SHARDS_MAX).contains(&shards)
         {
             return Err(Failure::usage(format!("--shards {shards}: use 1 to {SHARDS_MAX}")));
+        }
+        if let Some(weight) = self.weight.filter(|weight| Weight::new(*weight).is_none()) {
+            return Err(Failure::usage(format!(
+                "--weight {weight}: use 1 to {}",
+                Weight::MAX.get()
+            )));
         }
         if let Some(replicas) = self.replicas
             && !(1..=REPLICAS_MAX).contains(&replicas)
@@ -155,6 +162,7 @@ impl Settings {
             membership: self.membership()?,
             shards: self.shards,
             replicas: self.replicas,
+            weight: self.weight.and_then(Weight::new).unwrap_or_default(),
             memory_bytes: memory_bytes(self.memory.as_deref())?,
             threads,
             disk_reserve_bytes: disk_reserve_bytes

@@ -17,6 +17,7 @@ use std::process;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use breccia_node::restore::ClusterRestore;
 use breccia_node::{Node, ShardRole};
 use breccia_resources::budget;
 use breccia_server::{Certificate, Extensions, http, resp};
@@ -90,8 +91,11 @@ pub(crate) fn run(args: ServeArgs, program: &Program) -> Result<Exit> {
     let ended = runtime.block_on(async {
         let mut signals = Signals::listen()?;
         let starting = async {
-            args.restore.run(&config, program).await?;
-            let mut running = Running::start(&config, program).await?;
+            let with_peers = args.restore.with_peers(&config)?;
+            if with_peers.is_none() {
+                args.restore.run(&config, program).await?;
+            }
+            let mut running = Running::start_from(with_peers, &config, program).await?;
             restore::finish(running.node(), &config).await;
             if let Err(error) = running.wait_for_services().await {
                 running.shut_down().await;
@@ -193,11 +197,20 @@ impl Running {
     /// # Errors
     /// If the data directory or an address cannot be used.
     pub(crate) async fn start(config: &Config, program: &Program) -> Result<Self> {
+        Self::start_from(None, config, program).await
+    }
+
+    /// Like [`Running::start`], for a cluster that may first have to be restored.
+    async fn start_from(
+        restore: Option<ClusterRestore>,
+        config: &Config,
+        program: &Program,
+    ) -> Result<Self> {
         // Bind first, so that a node that cannot serve neither joins nor bootstraps a cluster.
         let listeners = Listeners::bind(config).await?;
         let extensions = Extensions::default().with_services(program.services());
         let extensions = extensions.with_page(program.html());
-        let node = open::open_node(config, &extensions, &listeners).await?;
+        let node = open::open_node(config, &extensions, &listeners, restore).await?;
         warn_if_open(config, &node);
         let serving = Self::serve(node.clone(), config, extensions.clone(), listeners).await;
         match serving {

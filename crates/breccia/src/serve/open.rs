@@ -1,39 +1,50 @@
 //! Opens the node of a process, and prepares it for clients.
 
 use anyhow::{Context, Result};
+use breccia_node::restore::ClusterRestore;
 use breccia_node::{Node, NodeConfig, OpenError, Peering, StartingKeys};
 use breccia_server::{Extensions, http};
 
 use super::config::{Config, belongs_to_cluster};
 use super::first_admin::require_users;
 use super::{Listeners, cannot_listen};
+use crate::commands::backup::store::{explained, failure};
 
 /// Opens the node. If that depends on other nodes, health checks are answered meanwhile.
 pub(super) async fn open_node(
     config: &Config,
     extensions: &Extensions,
     listeners: &Listeners,
+    restore: Option<ClusterRestore>,
 ) -> Result<Node> {
     let joins = !config.join.is_empty() && !belongs_to_cluster(&config.data);
     if !joins && config.discovery.peers.is_empty() {
-        return open(config, extensions).await;
+        return open(config, extensions, restore).await;
     }
     let names = config.advertise.iter().chain(&config.tls_names).cloned().collect();
     let keys = StartingKeys::read(&config.data, names);
     tokio::select! {
-        node = open(config, extensions) => node,
+        node = open(config, extensions, restore) => node,
         never = http::answer_while_starting(&listeners.http, listeners.tls.clone(), keys) => match never {},
     }
 }
 
-async fn open(config: &Config, extensions: &Extensions) -> Result<Node> {
+async fn open(
+    config: &Config,
+    extensions: &Extensions,
+    restore: Option<ClusterRestore>,
+) -> Result<Node> {
     let backups = config.backup.load()?;
     let mut chosen = node_config(config);
+    chosen.restore.clone_from(&restore);
     extensions.extend(&mut chosen);
     let node = Node::open(chosen).await;
     let node = match node {
         Err(OpenError::Listen(error)) => {
             return Err(cannot_listen("--peer", &error.address, &error.source).into());
+        }
+        Err(OpenError::Restore(error)) if let Some(restore) = &restore => {
+            explained(&restore.source.repository, Err(error)).await?
         }
         node => node.with_context(|| format!("cannot open {}", config.data.display()))?,
     };
@@ -60,12 +71,16 @@ async fn prepare(node: &Node, config: &Config) -> Result<()> {
     if config.requires_users {
         require_users(node, &config.data).await?;
     }
-    Ok(node.wait_until_formed().await?)
+    match node.wait_until_formed().await {
+        Err(OpenError::Restore(error)) => Err(failure(error).into()),
+        formed => Ok(formed?),
+    }
 }
 
 fn node_config(config: &Config) -> NodeConfig {
     let mut chosen = NodeConfig::new(&config.data);
     chosen.shards = config.shards;
+    chosen.weight = config.weight;
     chosen.replicas = config.replicas;
     chosen.peering = Some(Peering {
         listen: config.peer.to_string(),

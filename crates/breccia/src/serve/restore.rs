@@ -5,13 +5,13 @@ use std::fs;
 use anyhow::Result;
 use breccia_node::Node;
 use breccia_node::restore::{
-    BackupSource, Repository, RestoreOptions, Restored, restore, was_restored,
+    BackupSource, ClusterRestore, Repository, RestoreOptions, Restored, restore, was_restored,
 };
 use clap::Args;
 
 use super::config::{Config, open_store};
 use super::first_admin::save_restored_admin;
-use crate::commands::backup::store::{failure, show_progress};
+use crate::commands::backup::store::{explained, show_progress};
 use crate::exit::Failure;
 use crate::program::Program;
 use crate::progress;
@@ -25,12 +25,17 @@ const FINISHED_FILE: &str = "restored.finished";
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
     /// Restore a backup from this store into the empty data directory, and serve it as a new
-    /// cluster. An encrypted backup needs --backup-key
+    /// cluster. With --peers, each node fetches its own shards. An encrypted backup needs
+    /// --backup-key
     #[arg(long, value_name = "URL")]
     restore: Option<String>,
     /// The number of the backup to restore [default: the newest]
     #[arg(long, value_name = "N", requires = "restore")]
     backup: Option<u64>,
+    /// The number of nodes among which a restore with --peers divides the shards [default: the
+    /// number of peers]
+    #[arg(long, value_name = "N", requires = "restore", value_parser = clap::value_parser!(u32).range(1..))]
+    restore_nodes: Option<u32>,
 }
 
 impl RestoreArgs {
@@ -38,31 +43,41 @@ impl RestoreArgs {
         self.restore.is_some()
     }
 
-    /// Restores the backup, if one is requested. Must be called before anything is created in the
-    /// data directory.
+    /// The restore that this node carries out together with its peers, if that is requested.
+    pub(super) fn with_peers(&self, config: &Config) -> Result<Option<ClusterRestore>> {
+        let peers = u32::try_from(config.discovery.peers.len())?;
+        let Some(url) = self.restore.as_ref().filter(|_| peers > 0) else { return Ok(None) };
+        let nodes = self.restore_nodes.unwrap_or(peers).max(peers);
+        Ok(Some(ClusterRestore::new(self.source(url, config)?, nodes)))
+    }
+
+    fn source(&self, url: &str, config: &Config) -> Result<BackupSource> {
+        let (location, key) = open_store(url, config.backup.key.as_deref())?;
+        Ok(BackupSource::new(Repository::new(location, key), self.backup))
+    }
+
+    /// Restores the backup on this node alone, if one is requested. Must be called before anything is
+    /// created in the data directory.
     pub(super) async fn run(&self, config: &Config, program: &Program) -> Result<Option<Restored>> {
         let Some(url) = &self.restore else { return Ok(None) };
         if !config.join.is_empty() {
             let message = "--restore creates a new cluster, so it cannot be combined with --join: \
-                           restore on one node, and let the others join that node";
+                           restore on one node and let the others join it, or use --peers";
             return Err(Failure::usage(message).into());
         }
-        if !config.discovery.peers.is_empty() {
-            let message = "--restore creates a new cluster, so it cannot be combined with --peers: \
-                           restore on one node without --peers, and start the others as usual";
-            return Err(Failure::usage(message).into());
+        if self.restore_nodes.is_some() {
+            return Err(Failure::usage("--restore-nodes needs `serve` with --peers").into());
         }
-        let (location, key) = open_store(url, config.backup.key.as_deref())?;
-        let source = BackupSource::new(Repository::new(location, key), self.backup);
+        let source = self.source(url, config)?;
         let bar = progress::spinner("opening the backup");
         let mut options = RestoreOptions::new(&config.data);
         options.is_secured = config.requires_users;
         options.disk_reserve_bytes = config.disk_reserve_bytes;
         options.on_progress = Some(show_progress(&bar, "restoring"));
         tracing::info!("restoring a backup; the node serves when the restore is complete");
-        let restored = restore(source, options).await;
+        let restored = restore(source.clone(), options).await;
         bar.finish_and_clear();
-        let restored = restored.map_err(failure)?;
+        let restored = explained(&source.repository, restored).await?;
         report(&restored, !program.services().is_empty());
         Ok(Some(restored))
     }

@@ -27,6 +27,11 @@ pub(crate) fn show_instant(instant: Timestamp) -> String {
     instant::show(instant)
 }
 
+/// Formats microseconds since 1970, rounded down to the second.
+pub(crate) fn show_second(micros: i64) -> String {
+    show_instant(Timestamp::from_micros(micros.saturating_sub(micros.rem_euclid(1_000_000))))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

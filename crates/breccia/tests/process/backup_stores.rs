@@ -44,6 +44,7 @@ pub(crate) fn breccia_with_s3(folder: &Path, endpoint: &str) -> Command {
         ("AWS_ALLOW_HTTP", "true"),
         ("AWS_ACCESS_KEY_ID", "test"),
         ("AWS_SECRET_ACCESS_KEY", "test"),
+        ("AWS_MAX_ATTEMPTS", "2"),
         // These two override any HTTP proxy that the environment names.
         ("AWS_PROXY_URL", endpoint),
         ("AWS_PROXY_EXCLUDES", "127.0.0.1"),

@@ -238,6 +238,10 @@ fn action(write: &MetaWrite) -> String {
                 policy.above_bytes.map_or("never".to_owned(), |it| format!("above {it} bytes"));
             format!("split shards {above}, and up to {} shards", policy.shards_min)
         }
+        MetaWrite::SetWeight { node, weight } => format!("give node {node} the weight {weight}"),
+        MetaWrite::StepDown { node, undo: false } => format!("keep leaders off node {node}"),
+        MetaWrite::StepDown { node, undo: true } => format!("let node {node} lead again"),
+        MetaWrite::FinishRestore => "finish the restore".to_owned(),
         MetaWrite::Ban { .. } => "ban lost nodes".to_owned(),
         MetaWrite::Place { .. } => "move replicas".to_owned(),
         MetaWrite::CreateTable { name, .. } | MetaWrite::CreateServiceTable { name, .. } => {
@@ -277,11 +281,11 @@ fn of_backups(change: &BackupChange) -> String {
             let (interval, daily) = (schedule.interval_seconds, daily.unwrap_or_default());
             format!("back up every {interval} s, keep {keep}{daily}")
         }
+        BackupChange::Fail { number, .. } => format!("cancel backup {number}"),
         BackupChange::Request => "start a backup".to_owned(),
         BackupChange::RequestDrill => "start a restore drill".to_owned(),
         BackupChange::Begin { .. }
         | BackupChange::Complete { .. }
-        | BackupChange::Fail { .. }
         | BackupChange::Retain { .. }
         | BackupChange::EndDrill { .. } => "record the progress of backups".to_owned(),
     }

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use breccia_backup::{Repository, Uploader};
 
-use super::{BackupKey, BackupLocation};
-use crate::node::Node;
+use super::{BackupKey, BackupLocation, Backups};
 
 /// Where a node sends its part of each backup. All nodes need the same location and key.
 #[derive(Debug, Clone)]
@@ -21,9 +20,9 @@ pub struct BackupConfig {
 }
 
 /// The store of a node that has backup settings.
-pub(super) struct Store {
-    pub(super) repository: Repository,
-    pub(super) uploader: Uploader,
+pub(crate) struct Store {
+    pub(crate) repository: Repository,
+    pub(crate) uploader: Uploader,
     bandwidth_bytes_per_second: Option<u64>,
 }
 
@@ -39,28 +38,24 @@ impl BackupConfig {
 }
 
 impl Store {
-    pub(super) fn url(&self) -> String {
+    pub(crate) fn url(&self) -> String {
         self.repository.location().to_string()
     }
 }
 
-impl Node {
-    /// Lets this node take part in backups and drills. Call this right after [`Node::open`].
-    ///
-    /// The call does not contact the store, so an unreachable store cannot keep a node from
-    /// starting. Another call replaces the settings for the backups that begin after it.
-    pub fn enable_backups(&self, config: BackupConfig) {
+impl Backups {
+    pub(crate) fn enable(&self, config: BackupConfig) {
         let repository = Repository::new(config.location, config.key);
         let bandwidth_bytes_per_second = config.bandwidth_bytes_per_second;
         let uploader = Uploader::new(repository.clone(), bandwidth_bytes_per_second);
         let store = Store { repository, uploader, bandwidth_bytes_per_second };
-        self.inner.backups.store.store(Some(Arc::new(store)));
+        self.store.store(Some(Arc::new(store)));
     }
 
     /// The limit of the rate at which a backup reads files before it uploads them, in bytes per
     /// second. It is twice the bandwidth, because a checksum costs less than an upload.
-    pub(crate) fn backup_read_rate(&self) -> Option<NonZeroU64> {
-        let bandwidth = self.inner.backups.store.load().as_ref()?.bandwidth_bytes_per_second?;
+    pub(crate) fn read_rate(&self) -> Option<NonZeroU64> {
+        let bandwidth = self.store.load().as_ref()?.bandwidth_bytes_per_second?;
         NonZeroU64::new(bandwidth.saturating_mul(2))
     }
 }

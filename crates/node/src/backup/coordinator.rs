@@ -9,15 +9,16 @@ use breccia_service::meta::backups::{BackupChange, CompleteRecord};
 use breccia_types::{NodeId, ShardId};
 use futures::future::try_join_all;
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::config::Store;
-use super::decision::choose_replicas;
 use super::protocol::{Job, JobOutput, ShardToUpload};
 use super::scheduler::{Coordinator, INTERRUPTED};
 use super::{BackupError, BackupProgress, BackupSchedule};
 use crate::cut::CutId;
 
+/// How long a backup waits for the highest number in the store.
+const NUMBER_WITHIN: Duration = Duration::from_secs(3);
 /// How long a backup waits for every shard to have a leader. An election takes less time.
 const LEADERS_WITHIN: Duration = Duration::from_secs(10);
 const LEADERS_POLL: Duration = Duration::from_millis(250);
@@ -31,15 +32,15 @@ impl Coordinator {
         // The store is ahead of the record if a recovery has lost the end of the meta shard's log.
         let found = async {
             let store = self.store()?;
-            let latest = store.repository.latest_number(state.id).await;
+            // If the store hangs, the backup must still begin, so that it can be seen and canceled.
+            let latest = timeout(NUMBER_WITHIN, store.repository.latest_number(state.id)).await;
+            let latest = latest.unwrap_or(Ok(0));
             Ok((latest.map_err(|error| error.to_string())?, store))
         };
         let found: Result<_, String> = found.await;
         let stored = found.as_ref().map_or(0, |(latest, _)| *latest);
         let number = stored.max(state.backups.latest).saturating_add(1);
-        if !self.node()?.leads(ShardId::META)
-            || !self.record(BackupChange::Begin { number }).await?
-        {
+        if !self.leads() || !self.record(BackupChange::Begin { number }).await? {
             return Ok(());
         }
         tracing::info!(number, "beginning a backup");
@@ -66,8 +67,12 @@ impl Coordinator {
     }
 
     pub(super) async fn give_up(&self, number: u64, reason: String) -> Result<(), String> {
-        tracing::error!(number, reason, "a backup failed");
-        self.record(BackupChange::Fail { number, reason }).await.map(drop)
+        let recorded = self.record(BackupChange::Fail { number, reason: reason.clone() }).await;
+        // Otherwise the backup was canceled, or another coordinator has reported its failure.
+        if recorded != Ok(false) {
+            tracing::error!(number, reason, "a backup failed");
+        }
+        recorded.map(drop)
     }
 
     /// Puts a complete backup into the store.
@@ -78,13 +83,14 @@ impl Coordinator {
         let nodes: BTreeSet<_> = chosen.values().copied().collect();
         let probing: Vec<_> = nodes.iter().map(|node| self.probe(*node, store)).collect();
         try_join_all(probing).await?;
+        self.fence(store).await?;
         let attempt = store.repository.begin(state.id, number).await;
         let attempt = attempt.map_err(|error| error.to_string())?;
 
         let (cut, guard) = loop {
-            let cut = self.node()?.cut_for_backup(chosen.clone()).await;
+            let cut = self.cuts.cut_for_backup(chosen.clone()).await;
             // No split begins during a backup, but one may have begun just before it.
-            let placement = self.node()?.placement();
+            let placement = self.meta.cluster.placement();
             match cut {
                 Err(_) if chosen.keys().any(|shard| placement.has_ended(*shard)) => {
                     chosen = self.choose(&state).await?;
@@ -105,6 +111,7 @@ impl Coordinator {
             let slots = after.placement.slots_ever(receipt.shard).filter(|_| !is_meta);
             completion.add(receipt, slots);
         }
+        self.fence(store).await?;
         let summary = store.repository.complete(completion).await;
         let summary = summary.map_err(|error| self.explain(&error, &chosen))?;
         Ok(CompleteRecord {
@@ -123,8 +130,7 @@ impl Coordinator {
         let last = state.backups.complete.as_ref().map_or(&[][..], |last| &last.replicas);
         let deadline = Instant::now() + LEADERS_WITHIN;
         loop {
-            let overview = self.node()?.overview().await.map_err(|error| error.to_string())?;
-            match choose_replicas(&overview.shards, last) {
+            match (self.choose_sources)(last.to_vec()).await {
                 Err(_) if Instant::now() < deadline => tokio::time::sleep(LEADERS_POLL).await,
                 chosen => return chosen,
             }
@@ -150,9 +156,7 @@ impl Coordinator {
                 sum.done_bytes += report.done_bytes;
                 sum.new_bytes += report.new_bytes;
             }
-            if let Ok(node) = self.node() {
-                *node.inner.backups.coordinated.lock() = (number, sum);
-            }
+            *self.backups.coordinated.lock() = (number, sum);
         };
         let mut all = Vec::new();
         for output in self.run_jobs(jobs, &on_progress).await? {
@@ -181,8 +185,15 @@ impl Coordinator {
             return Ok(());
         };
         let retention = Retention::new(keep, keep_daily.unwrap_or_default());
-        let now = self.node()?.clock().now();
-        let pruning = store.repository.prune(state.id, retention, now);
+        let now = self.clock.now();
+        let pruning = async {
+            self.fence(store).await?;
+            store
+                .repository
+                .prune(state.id, retention, now)
+                .await
+                .map_err(|error| error.to_string())
+        };
         let is_unchanged = |state: &ClusterState| state.backups.schedule == schedule;
         let failure = match self.while_leading(is_unchanged, pruning).await {
             None => return Ok(()),
@@ -192,7 +203,7 @@ impl Coordinator {
             }
             Some(Err(error)) => {
                 tracing::error!(%error, "cannot delete old backups");
-                Some(error.to_string())
+                Some(error)
             }
         };
         if failure != state.backups.retention_failure {

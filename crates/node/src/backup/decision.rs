@@ -7,19 +7,19 @@ use std::time::Duration;
 use breccia_service::meta::backups::{BackupRecord, DrillResult};
 use breccia_types::{NodeId, ShardId, Timestamp};
 
-use crate::report::overview::{ReplicaOverview, ShardOverview};
-use crate::report::status::ShardRole;
+use super::CANCELED;
 
 /// The pause after a scheduled backup has failed. It doubles with each further failure.
 const BACKOFF_MIN: Duration = Duration::from_secs(10);
 const BACKOFF_MAX: Duration = Duration::from_secs(15 * 60);
 /// The time between two drills.
-pub(super) const DRILL_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
+pub(crate) const DRILL_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 /// The pause before a drill that did not pass is repeated on the same backup.
 const DRILL_BACKOFF: Duration = Duration::from_secs(60 * 60);
-/// How far a replica may be behind its leader and still send a shard. Each replica stores its rows
-/// in different files, so a brief delay must not cause the choice of another one.
-const BEHIND_MAX: Duration = Duration::from_secs(5);
+
+/// The longest pause after a backup that took most of its interval. Splits, drains and restarts wait
+/// for backups, and would otherwise never get their turn.
+const PAUSE_MAX: Duration = Duration::from_secs(10 * 60);
 
 /// What the coordinator does next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,7 +56,10 @@ pub(super) fn next_work(record: &BackupRecord, has_settings: bool, now: Timestam
 pub(super) fn backup_due_at(record: &BackupRecord) -> Option<Timestamp> {
     let interval = Duration::from_secs(record.schedule?.interval_seconds);
     let regular = match &record.complete {
-        Some(last) => last.taken_at.saturating_add(interval),
+        Some(last) => {
+            let took = Duration::from_millis(last.duration_millis);
+            last.taken_at.saturating_add(interval.max(took + (took / 2).min(PAUSE_MAX)))
+        }
         None => record.scheduled_at,
     };
     let (Some(failure), Some(doublings)) =
@@ -65,7 +68,8 @@ pub(super) fn backup_due_at(record: &BackupRecord) -> Option<Timestamp> {
         return Some(regular);
     };
     let backoff = BACKOFF_MIN.saturating_mul(2_u32.saturating_pow(doublings));
-    Some(regular.max(failure.failed_at.saturating_add(backoff.min(BACKOFF_MAX).min(interval))))
+    let pause = if failure.reason == CANCELED { interval } else { backoff.min(BACKOFF_MAX) };
+    Some(regular.max(failure.failed_at.saturating_add(pause.min(interval))))
 }
 
 fn drill_due_at(record: &BackupRecord) -> Option<Timestamp> {
@@ -100,53 +104,5 @@ pub(super) fn node_to_drill(spare_bytes: &BTreeMap<NodeId, u64>, bytes: u64) -> 
     (*spare >= bytes.saturating_mul(2)).then_some(*node)
 }
 
-/// Chooses the node that sends each shard: the same as for the `last` backup if possible, and
-/// otherwise the follower that sends the fewest shards. A leader is the last choice, because its
-/// shard's writes wait while it links its files.
-pub(super) fn choose_replicas(
-    shards: &[ShardOverview],
-    last: &[(ShardId, NodeId)],
-) -> Result<BTreeMap<ShardId, NodeId>, String> {
-    let last: BTreeMap<_, _> = last.iter().copied().collect();
-    let mut chosen = BTreeMap::new();
-    let mut open = Vec::new();
-    for overview in shards {
-        let shard = ShardId::new(overview.shard);
-        if overview.leader.is_none() {
-            return Err(format!("shard {shard} has no leader; see `breccia doctor`"));
-        }
-        let current = overview.replicas.iter().filter(|replica| is_current(replica));
-        let nodes: Vec<_> = current.map(|replica| replica.node).collect();
-        match last.get(&shard).filter(|node| nodes.contains(node)) {
-            Some(node) => chosen.extend([(shard, *node)]),
-            None => open.push((shard, overview.leader, nodes)),
-        }
-    }
-    let mut loads = BTreeMap::<NodeId, usize>::new();
-    for node in chosen.values() {
-        *loads.entry(*node).or_default() += 1;
-    }
-    for (shard, leader, nodes) in open {
-        let cost = |node: &NodeId| (leader == Some(*node), loads.get(node).copied(), *node);
-        let node = nodes.into_iter().min_by_key(cost).ok_or_else(|| {
-            format!("shard {shard} has no replica that is current and intact; see `breccia doctor`")
-        })?;
-        *loads.entry(node).or_default() += 1;
-        chosen.insert(shard, node);
-    }
-    Ok(chosen)
-}
-
-fn is_current(replica: &ReplicaOverview) -> bool {
-    let is_recent = replica.behind_millis.is_some_and(|it| Duration::from_millis(it) <= BEHIND_MAX);
-    replica.trouble.is_none()
-        && match replica.role {
-            Some(ShardRole::Leader) => true,
-            Some(ShardRole::Follower) => is_recent,
-            // A learner may be about to be removed, or may still be waiting for its snapshot.
-            Some(ShardRole::Learner | ShardRole::Stopped) | None => false,
-        }
-}
-
 #[cfg(test)]
-pub(super) mod tests;
+pub(crate) mod tests;

@@ -7,15 +7,9 @@ use futures::future::{BoxFuture, join_all};
 
 use super::config::Store;
 use super::decision::{node_to_drill, shard_to_drill};
-use super::disk::Disk;
-use super::protocol::{Job, JobOutput};
+use super::protocol::{Job, JobOutput, Worker};
 use super::scheduler::Coordinator;
-use crate::node::Node;
-use crate::restore::{BackupSource, VerifyOptions, verify};
-
-/// Where in the data directory a drill keeps its files. The node empties this directory when it
-/// starts, so a crash leaves nothing behind.
-const SCRATCH_DIRECTORY: &str = "snapshots/incoming";
+use crate::restore::{BackupSource, verify};
 
 impl Coordinator {
     /// Has a node carry out the next drill, and records the result. A drill that is interrupted is
@@ -38,7 +32,7 @@ impl Coordinator {
                 tracing::error!(backup, %shard, reason, "a restore drill failed");
             }
         }
-        let drill = DrillRecord { backup, shard, ended_at: self.node()?.clock().now(), result };
+        let drill = DrillRecord { backup, shard, ended_at: self.clock.now(), result };
         let number = record.drills.saturating_add(1);
         self.record(BackupChange::EndDrill { number, drill }).await.map(drop)
     }
@@ -77,16 +71,16 @@ impl Coordinator {
 
 /// Returns the work of a drill on this node. It fails if the disk gets near its reserve.
 pub(super) fn drill_here(
-    node: &Node,
+    worker: &Worker,
     store: &Store,
     backup: u64,
     shard: ShardId,
 ) -> Result<BoxFuture<'static, Result<JobOutput, String>>, String> {
     let mut source = BackupSource::new(store.repository.clone(), Some(backup));
-    source.cluster = Some(node.known_state().map_err(|error| error.to_string())?.id);
-    let mut options = verify_options(node);
+    source.cluster = Some(worker.view.known_state().map_err(|error| error.to_string())?.id);
+    let mut options = worker.verify_options.clone();
     options.shard = Some(shard);
-    let disk = Disk::of(node);
+    let disk = worker.disk.clone();
     Ok(Box::pin(async move {
         let result = tokio::select! {
             verified = verify(source, options) => match verified {
@@ -99,15 +93,6 @@ pub(super) fn drill_here(
         };
         Ok(JobOutput::Drilled { result })
     }))
-}
-
-/// Returns the settings for verifying all shards on this node's disk.
-pub(super) fn verify_options(node: &Node) -> VerifyOptions {
-    let storage = &node.inner.storage.options;
-    let scratch = storage.data_dir.as_ref().map(|data| data.join(SCRATCH_DIRECTORY));
-    let mut options = VerifyOptions::new(scratch.unwrap_or_else(std::env::temp_dir));
-    options.disk_reserve_bytes = storage.disk_reserve_bytes;
-    options
 }
 
 /// Only damage counts against the backup. Sending the shard again would not help if, for example,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_backup::{Attempt, Progress, Receipt, Upload};
+use breccia_service::meta::ClusterState;
 use futures::FutureExt;
 use futures::future::try_join_all;
 use parking_lot::Mutex;
@@ -13,11 +14,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::BackupProgress;
 use super::config::Store;
-use super::disk::{Disk, Usage};
 use super::drill::drill_here;
-use super::protocol::{BackupResponse, Job, JobId, JobOutput, ShardToUpload};
-use crate::cut::{CutId, ExportGuard};
-use crate::node::Node;
+use super::protocol::{BackupResponse, Job, JobId, JobOutput, ShardToUpload, Worker};
+use crate::cut::{CutId, CutParticipant, ExportGuard};
+use crate::storage::space::Usage;
 
 /// How long a job lasts without being polled.
 pub(super) const LEASE: Duration = Duration::from_secs(30);
@@ -41,34 +41,45 @@ struct JobState {
 
 impl Jobs {
     /// Starts a job, unless it has been started already.
-    pub(super) fn start(self: &Arc<Self>, node: &Node, id: JobId, job: Job) -> Result<(), String> {
-        let store = node.inner.backups.store()?;
+    pub(super) fn start(
+        self: &Arc<Self>,
+        worker: &Worker,
+        id: JobId,
+        job: Job,
+    ) -> Result<(), String> {
+        let store = worker.backups.store()?;
         let uploads = match &job {
             Job::Upload { attempt, .. } => Some(attempt.number),
             Job::Drill { .. } => None,
         };
-        let state = Arc::new(JobState::new(uploads, node.inner.shared.tasks.stop.child_token()));
+        let state = Arc::new(JobState::new(uploads, worker.cuts.stop.child_token()));
         let work = match job {
             Job::Upload { attempt, cut, shards } => {
-                let (node, state) = (node.clone(), Arc::clone(&state));
+                let (Worker { cuts, disk, view, .. }, state) = (worker.clone(), Arc::clone(&state));
                 async move {
-                    let disk = Disk::of(&node);
+                    let has_ended = |it: &ClusterState| {
+                        it.backups.latest >= attempt.number
+                            && !it.backups.is_running(attempt.number)
+                    };
                     let paths: Vec<_> =
-                        shards.iter().map(|it| node.export_path(cut, it.shard)).collect();
+                        shards.iter().map(|it| cuts.export_path(cut, it.shard)).collect();
                     let uploading = async {
-                        let exports = take_exports(node, cut, shards).await?;
+                        let exports = take_exports(&cuts, cut, shards).await?;
                         state.upload(&store, &attempt, exports).await
                     };
                     // Dropping `uploading` cancels the exports, and removes their files.
                     let receipts = tokio::select! {
                         receipts = uploading => receipts,
                         reason = disk.until_exports_endanger_writes(&paths) => Err(reason),
+                        _ = view.wait_until(Duration::MAX, has_ended) => {
+                            Err("the backup has ended".to_owned())
+                        }
                     };
                     receipts.map(|receipts| JobOutput::Uploaded { receipts })
                 }
                 .boxed()
             }
-            Job::Drill { backup, shard } => drill_here(node, &store, backup, shard)?,
+            Job::Drill { backup, shard } => drill_here(worker, &store, backup, shard)?,
         };
         self.spawn(id, state, work)
     }
@@ -130,6 +141,11 @@ impl Jobs {
         BackupResponse::Polled { progress, outcome }
     }
 
+    /// Whether a job belongs to this backup, even if only its outcome is left to be fetched.
+    pub(super) fn has_upload(&self, number: u64) -> bool {
+        self.0.lock().values().any(|job| job.uploads == Some(number))
+    }
+
     pub(super) fn end(&self, id: JobId) {
         if let Some(job) = self.0.lock().get(&id) {
             job.stop.cancel();
@@ -139,11 +155,11 @@ impl Jobs {
 
 /// Claims all exports at once, because unclaimed ones expire.
 async fn take_exports(
-    node: Node,
+    cuts: &CutParticipant,
     cut: CutId,
     shards: Vec<ShardToUpload>,
 ) -> Result<Vec<(ShardToUpload, ExportGuard)>, String> {
-    let taking: Vec<_> = shards.iter().map(|it| node.take_export(cut, it.shard)).collect();
+    let taking: Vec<_> = shards.iter().map(|it| cuts.take_export(cut, it.shard)).collect();
     let exports = try_join_all(taking).await?;
     Ok(shards.into_iter().zip(exports).collect())
 }

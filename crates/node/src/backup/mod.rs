@@ -5,7 +5,7 @@
 //!
 //! # Source layout
 //!
-//! A request only changes the record of backups in the meta shard (`requests.rs`). The leader of
+//! A request only changes the record of backups in the meta shard (`admin/`). The leader of
 //! the meta shard follows that record (`scheduler.rs`), and coordinates one backup
 //! (`coordinator.rs`) or one drill (`drill.rs`) at a time. It starts jobs on the nodes and polls
 //! them (`protocol.rs`), and a job stops when it is no longer polled (`jobs.rs`). A new leader
@@ -13,19 +13,15 @@
 //! one begins with a new number.
 
 mod config;
-mod requests;
 mod status;
 
 mod coordinator;
-mod decision;
+pub(crate) mod decision;
 mod drill;
-pub(crate) mod scheduler;
+mod scheduler;
 
-mod disk;
 mod jobs;
 mod protocol;
-
-mod findings;
 
 use std::sync::Arc;
 
@@ -37,8 +33,9 @@ pub use breccia_backup::{
     ShardSummary, Summary as BackupSummary,
 };
 pub use config::BackupConfig;
-pub(crate) use disk::Disk;
-pub(crate) use protocol::{BackupRequest, BackupResponse};
+pub(crate) use config::Store;
+pub(crate) use protocol::{BackupRequest, BackupResponse, Worker};
+pub(crate) use scheduler::{CANCELED, Coordinator};
 pub use status::{
     BackupProgress, BackupSchedule, BackupStatus, BackupTimes, CompletedBackup, Drill,
     FailedBackup, RunningBackup,
@@ -52,11 +49,16 @@ pub(crate) struct Backups {
     /// The number and the progress of the latest backup that this node has coordinated.
     coordinated: Mutex<(u64, BackupProgress)>,
     /// Held during a requested verification, so that this node runs one at a time.
-    verifying: tokio::sync::Mutex<()>,
+    pub(crate) verifying: tokio::sync::Mutex<()>,
 }
 
 impl Backups {
-    fn store(&self) -> Result<Arc<config::Store>, String> {
+    /// Whether this node is still sending shards of a backup.
+    pub(crate) fn is_uploading(&self, number: u64) -> bool {
+        self.jobs.has_upload(number)
+    }
+
+    pub(crate) fn store(&self) -> Result<Arc<config::Store>, String> {
         self.store.load_full().ok_or_else(|| {
             "no backup settings; start every node with the same --backup-url and --backup-key"
                 .to_owned()

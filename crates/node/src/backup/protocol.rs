@@ -1,18 +1,18 @@
 //! The requests that a coordinator sends to the nodes, and how a node serves them.
 
-use std::time::Duration;
+use std::sync::Arc;
 
 use breccia_backup::{Attempt, Receipt};
 use breccia_service::meta::backups::DrillResult;
-use breccia_types::{NodeId, ShardId};
+use breccia_types::ShardId;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
-use super::BackupProgress;
-use super::disk::Disk;
-use crate::cluster::control::{Answer, Ask, AskError};
-use crate::cut::CutId;
-use crate::node::Node;
+use super::{BackupProgress, Backups};
+use crate::cluster::view::ClusterView;
+use crate::cut::{CutId, CutParticipant};
+use crate::restore::VerifyOptions;
+use crate::storage::space::Disk;
 
 /// The random id of a job, which the coordinator chooses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -95,32 +95,31 @@ impl JobId {
     }
 }
 
-impl Node {
-    pub(super) async fn ask_backup(
-        &self,
-        to: NodeId,
-        request: BackupRequest,
-        timeout: Duration,
-    ) -> Result<BackupResponse, AskError> {
-        match self.ask_node(to, Ask::Backup { request }, timeout).await? {
-            Answer::Backup { response } => Ok(response),
-            _ => Err(AskError::NotDone { reason: "unexpected response".to_owned() }),
-        }
-    }
+/// This node's part in backups and drills.
+#[derive(Clone)]
+pub(crate) struct Worker {
+    pub(crate) backups: Arc<Backups>,
+    pub(crate) view: Arc<ClusterView>,
+    pub(crate) cuts: CutParticipant,
+    pub(crate) disk: Disk,
+    /// The settings for verifying all shards on this node's disk.
+    pub(crate) verify_options: VerifyOptions,
+}
 
-    pub(crate) fn serve_backup(
+impl Worker {
+    pub(crate) fn serve(
         &self,
         request: BackupRequest,
     ) -> BoxFuture<'_, Result<BackupResponse, String>> {
         Box::pin(async move {
-            let backups = &self.inner.backups;
+            let backups = &self.backups;
             Ok(match request {
                 BackupRequest::Probe => {
                     let store = backups.store()?;
                     let probe = Probe {
                         url: store.url(),
                         key_fingerprint: store.repository.key_fingerprint(),
-                        spare_bytes: Disk::of(self).spare_bytes().await?,
+                        spare_bytes: self.disk.spare_bytes().await?,
                     };
                     BackupResponse::Probed { probe }
                 }

@@ -1,24 +1,26 @@
 //! The task that coordinates backups and drills while its node leads the meta shard.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_service::meta::backups::BackupChange;
 use breccia_service::meta::{ClusterState, MetaReply, MetaWrite};
-use breccia_types::{NodeId, ShardId};
-use futures::future::{join_all, try_join_all};
+use breccia_types::{NodeClock, NodeId, ShardId};
+use futures::future::{BoxFuture, join, join_all, try_join_all};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::BackupProgress;
 use super::config::Store;
 use super::decision::{Work, next_work};
 use super::jobs::LEASE;
 use super::protocol::{BackupRequest, BackupResponse, Job, JobId, JobOutput, Probe};
-use crate::cluster::control::AskError;
-use crate::cluster::view::ClusterView;
-use crate::node::{Node, WeakNode};
+use super::{BackupProgress, Backups};
+use crate::cluster::meta::MetaLog;
+use crate::cut::CutCoordinator;
+use crate::rpc::{AskError, Rpc};
+use crate::storage::local::LocalShard;
+use crate::storage::replicas::ShardMap;
 
 /// How often the task checks whether work is due, and whether its node still leads.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -38,28 +40,69 @@ const _: () = assert!(SILENCE_MAX.as_secs() + RESPONSE_WITHIN.as_secs() < LEASE.
 pub(super) const INTERRUPTED: &str =
     "its coordinator stopped, or lost the leadership of the meta shard";
 
-/// Coordinates backups and drills. The reference to the node is weak, so that a long backup does
-/// not keep a node open that its owner has dropped.
-pub(super) struct Coordinator(WeakNode);
+/// The failure of a backup that an operator has canceled.
+pub(crate) const CANCELED: &str = "it was canceled";
 
-/// Does the work that is due, until stopped.
-pub(crate) async fn run(node: WeakNode, view: Arc<ClusterView>, stop: CancellationToken) {
-    let coordinator = Coordinator(node);
-    let mut changes = view.changes();
-    let working = async {
-        loop {
-            // A change and a timeout both start the next check.
-            let _ = tokio::time::timeout(CHECK_INTERVAL, changes.changed()).await;
-            if let Err(reason) = coordinator.work().await {
-                tracing::warn!(reason, "cannot coordinate backups; retrying");
-                tokio::time::sleep(RESPONSE_WITHIN).await;
-            }
-        }
-    };
-    stop.run_until_cancelled(Box::pin(working)).await;
+/// Chooses the node that sends each shard, given the choice of the last backup.
+pub(crate) type ChooseSources = Box<
+    dyn Fn(Vec<(ShardId, NodeId)>) -> BoxFuture<'static, Result<BTreeMap<ShardId, NodeId>, String>>
+        + Send
+        + Sync,
+>;
+
+/// Coordinates backups and drills.
+pub(crate) struct Coordinator {
+    pub(crate) node: NodeId,
+    pub(crate) started: std::time::Instant,
+    pub(crate) backups: Arc<Backups>,
+    pub(crate) meta: MetaLog,
+    pub(crate) shards: ShardMap,
+    pub(crate) clock: Arc<NodeClock>,
+    pub(crate) cuts: CutCoordinator,
+    pub(crate) rpc: Rpc<BackupRequest, BackupResponse>,
+    pub(crate) choose_sources: ChooseSources,
 }
 
 impl Coordinator {
+    /// Does the work that is due, until stopped.
+    pub(crate) async fn run(self, stop: CancellationToken) {
+        let mut changes = self.meta.cluster.changes();
+        let working = async {
+            loop {
+                // A change and a timeout both start the next check.
+                let _ = tokio::time::timeout(CHECK_INTERVAL, changes.changed()).await;
+                if let Err(reason) = self.work().await {
+                    tracing::warn!(reason, "cannot coordinate backups; retrying");
+                    tokio::time::sleep(RESPONSE_WITHIN).await;
+                }
+            }
+        };
+        stop.run_until_cancelled(Box::pin(join(working, self.publish_bans()))).await;
+    }
+
+    /// Records the bans of a recovery that could not reach the store. The next backup would do that
+    /// too, but may be a day away.
+    async fn publish_bans(&self) {
+        let mut published = BTreeSet::new();
+        loop {
+            tokio::time::sleep(RESPONSE_WITHIN).await;
+            let bans = self.meta.cluster.bans();
+            if let Some(store) = self.store().ok().filter(|_| self.leads() && bans != published) {
+                match self.fence(&store).await {
+                    Ok(()) => published = bans,
+                    Err(reason) => tracing::warn!(reason, "cannot record a ban in the store"),
+                }
+            }
+        }
+    }
+
+    /// Fails if a recovery has continued the cluster without this node.
+    pub(super) async fn fence(&self, store: &Store) -> Result<(), String> {
+        let view = &self.meta.cluster;
+        let cluster = view.known_state().map_err(|error| error.to_string())?.id;
+        store.repository.fence(cluster, view.bans()).await.map_err(|error| error.to_string())
+    }
+
     async fn work(&self) -> Result<(), String> {
         if self.due_work().is_none() {
             return Ok(());
@@ -77,32 +120,30 @@ impl Coordinator {
     }
 
     fn due_work(&self) -> Option<(Work, Arc<ClusterState>)> {
-        let node = self.node().ok().filter(|node| node.leads(ShardId::META))?;
-        let has_settings = node.inner.backups.store().is_ok();
-        if !has_settings && node.inner.started.elapsed() < SETTINGS_WITHIN {
+        let has_settings = self.backups.store().is_ok();
+        if !self.leads() || !has_settings && self.started.elapsed() < SETTINGS_WITHIN {
             return None;
         }
-        let state = node.inner.shared.view.state()?;
-        Some((next_work(&state.backups, has_settings, node.clock().now())?, state))
+        let state = self.meta.cluster.state()?;
+        Some((next_work(&state.backups, has_settings, self.clock.now())?, state))
     }
 
-    pub(super) fn node(&self) -> Result<Node, String> {
-        self.0.upgrade().map(Node::of).ok_or_else(|| INTERRUPTED.to_owned())
+    /// Whether this node leads the meta shard.
+    pub(super) fn leads(&self) -> bool {
+        self.shards.load().get(&ShardId::META).is_some_and(LocalShard::is_led_here)
     }
 
     pub(super) async fn current_state(&self) -> Result<Arc<ClusterState>, String> {
-        self.node()?.current_state().await.map_err(|error| error.to_string())
+        self.meta.current_state().await.map_err(|error| error.to_string())
     }
 
     pub(super) fn store(&self) -> Result<Arc<Store>, String> {
-        let node = self.node()?;
-        node.inner.backups.store().map_err(|reason| self.blame(node.id(), &reason))
+        self.backups.store().map_err(|reason| self.blame(self.node, &reason))
     }
 
     /// Changes the record. Returns `false` if another coordinator has superseded this one.
     pub(super) async fn record(&self, change: BackupChange) -> Result<bool, String> {
-        let meta = self.node()?.inner.cluster.meta.clone();
-        let reply = meta.change(&MetaWrite::Backup { change }).await;
+        let reply = self.meta.change(&MetaWrite::Backup { change }).await;
         Ok(reply.map_err(|error| error.to_string())? == MetaReply::Done)
     }
 
@@ -113,11 +154,8 @@ impl Coordinator {
         is_valid: impl Fn(&ClusterState) -> bool,
         work: impl Future<Output = T>,
     ) -> Option<T> {
-        let holds = |node: Node| {
-            node.leads(ShardId::META) && node.known_state().is_ok_and(|state| is_valid(&state))
-        };
         let deposed = async {
-            while self.node().is_ok_and(holds) {
+            while self.leads() && self.meta.cluster.state().is_some_and(|state| is_valid(&state)) {
                 tokio::time::sleep(CHECK_INTERVAL).await;
             }
         };
@@ -133,7 +171,7 @@ impl Coordinator {
         let reason = match self.ask(node, BackupRequest::Probe).await {
             Ok(BackupResponse::Probed { probe }) => {
                 match mismatch(&probe, &own.url(), own.repository.key_fingerprint().as_deref()) {
-                    Some(reason) => format!("{reason} on {}", self.name_of(self.node()?.id())),
+                    Some(reason) => format!("{reason} on {}", self.name_of(self.node)),
                     None => return Ok(probe.spare_bytes),
                 }
             }
@@ -197,8 +235,7 @@ impl Coordinator {
     }
 
     async fn ask(&self, to: NodeId, request: BackupRequest) -> Result<BackupResponse, AskError> {
-        let node = self.node().map_err(|reason| AskError::NotDone { reason })?;
-        node.ask_backup(to, request, RESPONSE_WITHIN).await
+        (self.rpc)(to, request, RESPONSE_WITHIN).await
     }
 
     /// Attributes a failure to a node.
@@ -207,7 +244,7 @@ impl Coordinator {
     }
 
     fn name_of(&self, node: NodeId) -> String {
-        let member = self.node().ok().and_then(|own| own.member(node));
+        let member = self.meta.cluster.member(node);
         match member.filter(|member| !member.peer.is_empty()) {
             Some(member) => format!("node {}", member.peer),
             None => format!("node {node}"),

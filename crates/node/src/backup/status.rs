@@ -135,7 +135,7 @@ impl BackupSchedule {
         Self { interval, keep: None, keep_daily: None }
     }
 
-    pub(super) fn of(record: ScheduleRecord) -> Self {
+    pub(crate) fn of(record: ScheduleRecord) -> Self {
         Self {
             interval: Duration::from_secs(record.interval_seconds),
             keep: record.keep_seconds.map(Duration::from_secs),
@@ -143,7 +143,7 @@ impl BackupSchedule {
         }
     }
 
-    pub(super) fn to_record(self) -> ScheduleRecord {
+    pub(crate) fn to_record(self) -> ScheduleRecord {
         ScheduleRecord {
             interval_seconds: self.interval.as_secs(),
             keep_seconds: self.keep.map(|keep| keep.as_secs()),
@@ -170,7 +170,7 @@ impl BackupStatus {
         self.last_drill.as_ref().filter(|drill| drill.number >= number)
     }
 
-    pub(super) fn of(record: &BackupRecord, url: Option<String>, progress: BackupProgress) -> Self {
+    pub(crate) fn of(record: &BackupRecord, url: Option<String>, progress: BackupProgress) -> Self {
         let running = |began_at| RunningBackup { number: record.latest, began_at, progress };
         Self {
             url,

@@ -81,7 +81,7 @@ impl Node {
         let (tables, mut names) = tables_of(&state);
         let targets = holders.iter().map(|it| Target { shard, node: it.member.node }).collect();
         let plan = CutPlan { targets, action: Action::Digest { tables }, needs_all: false };
-        let made = self.make_cut(&plan).await;
+        let made = self.cut_coordinator().make_cut(&plan).await;
         let made = made.map_err(|reason| RequestError::ShardUnavailable { shard, reason })?;
         let mut reading = Vec::with_capacity(holders.len());
         for holder in &holders {
@@ -90,7 +90,7 @@ impl Node {
             let left_out = made.left_out.get(&target).cloned();
             reading.push(async move {
                 let digests = match left_out {
-                    None => self.collect_digests(cut, target).await,
+                    None => self.cut_coordinator().collect_digests(cut, target).await,
                     Some(failure) => Err(failure),
                 };
                 Reading { is_voter, digests }
@@ -121,7 +121,7 @@ impl Node {
         let node = self.clone();
         let repairing = tokio::spawn(async move {
             let Target { shard, node: holder } = target;
-            let result = node.request_quarantine(target, replica).await;
+            let result = node.cut_coordinator().request_quarantine(target, replica).await;
             if let Err(failure) = &result {
                 tracing::warn!(%shard, %holder, reason = failure.reason, "cannot start a repair");
             }

@@ -14,11 +14,11 @@ use breccia_types::{ClusterId, KeysHeld, Member, NodeId, ReplicaId, ShardId};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
-use thiserror::Error;
 
 pub(crate) use self::serving::Control;
 use crate::backup::{BackupRequest, BackupResponse};
 use crate::cluster::driver::preview::{MovePlan, PlannedChange};
+pub(crate) use crate::cluster::led::{LedShard, MembersSeen};
 use crate::cluster::probe::Probe;
 use crate::cut::{CutRequest, CutResponse};
 use crate::inspect::protocol::{InspectRequest, InspectResponse};
@@ -26,7 +26,9 @@ use crate::node::Node;
 use crate::recovery::protocol::{RecoveryRequest, RecoveryResponse};
 use crate::report::backlog::ShardBacklog;
 use crate::report::status::NodeStatus;
+pub(crate) use crate::rpc::AskError;
 use crate::split::{BlockedSplit, SplitAt, SplitOutcome, SplitStatus};
+use crate::storage::disk_health::DiskReport;
 
 /// The transport method for [`Ask::Join`], which a node may call before it belongs to a cluster.
 pub(crate) const JOIN: Method = Method(0x50);
@@ -64,6 +66,8 @@ pub(crate) enum Ask {
     Backlog,
     /// Report the node's wall-clock time.
     Clock,
+    /// Report the state of the node's disk.
+    Disk,
     /// Try to reach these nodes, and report the result.
     Probe { peers: BTreeSet<NodeId> },
     /// Change the replicas of a shard that the node leads.
@@ -192,6 +196,8 @@ pub(crate) enum Answer {
         /// The uncorrected wall-clock time, in microseconds since 1970.
         micros: i64,
     },
+    /// The response to [`Ask::Disk`].
+    Disk { disk: DiskReport },
     /// The response to [`Ask::Probe`].
     Probe { probe: Probe },
     /// The node's status.
@@ -264,32 +270,6 @@ pub(crate) enum Change {
     Remove { replica: ReplicaId },
 }
 
-/// The replicas of a shard according to its leader's log.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct MembersSeen {
-    /// The term and index of the entry that established this membership.
-    pub(crate) version: (u64, u64),
-    pub(crate) voters: Vec<(ReplicaId, NodeId)>,
-    pub(crate) learners: Vec<(ReplicaId, NodeId)>,
-}
-
-/// A shard, as its leader sees it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct LedShard {
-    pub(crate) shard: ShardId,
-    pub(crate) replica: ReplicaId,
-    pub(crate) term: u64,
-    pub(crate) members: MembersSeen,
-    /// Whether the voters are being changed, or a change is not known to be committed.
-    pub(crate) is_changing: bool,
-    /// The other replicas that responded recently, and how many entries each is behind:
-    /// `u64::MAX` if it needs a snapshot.
-    pub(crate) answering: Vec<(ReplicaId, u64)>,
-    /// The size of the leader's replica on disk.
-    #[serde(default)]
-    pub(crate) bytes: u64,
-}
-
 /// What the placement driver needs to know about a node's storage.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StorageReport {
@@ -302,20 +282,11 @@ pub(crate) struct StorageReport {
     /// The node's replicas that have a damaged file, whether or not they are still in service.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) damaged_files: Vec<(ShardId, ReplicaId)>,
-}
-
-/// Why a control request failed.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub(crate) enum AskError {
-    /// The request or its response was not delivered.
-    #[error(transparent)]
-    Transport(#[from] TransportError),
-    /// The request was delivered, but was not carried out.
-    #[error("{reason}")]
-    NotDone {
-        /// The reason for the failure.
-        reason: String,
-    },
+    /// The node's replicas that do not keep up with their leaders.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) lagging: Vec<(ShardId, ReplicaId)>,
+    #[serde(default)]
+    pub(crate) disk: DiskReport,
 }
 
 /// Sends a control request to another node.
@@ -330,8 +301,7 @@ pub(crate) async fn ask(
     let answer = match answered {
         Ok(answer) => answer,
         Err(TransportError::Refused { refusal, .. }) => {
-            let reason = String::from_utf8_lossy(&refusal.0).into_owned();
-            return Err(AskError::NotDone { reason });
+            return Err(AskError::refused(&String::from_utf8_lossy(&refusal.0)));
         }
         Err(error) => return Err(error.into()),
     };

@@ -42,6 +42,7 @@ mod leaders;
 mod look;
 pub(crate) mod preview;
 mod rebuilds;
+mod restores;
 pub(crate) mod splits;
 mod steps;
 
@@ -144,8 +145,12 @@ impl Driver {
         if self.follow_the_logs(&look).await? {
             return Ok(true);
         }
-        // A split comes before moves, so that smaller shards are copied.
-        if self.split_shards(&look, watch).await? {
+        let has_placed = match look.state.pending_restore() {
+            Some(record) => self.continue_restore(&look, record, watch).await?,
+            // A split comes before moves, so that smaller shards are copied.
+            None => self.split_shards(&look, watch).await?,
+        };
+        if has_placed {
             return Ok(true);
         }
         let plans = self.plan(&look)?;
@@ -168,6 +173,9 @@ impl Driver {
         let mut plans = Vec::new();
         let mut stuck_shards = BTreeMap::new();
         for of in [PlacementOf::Meta, PlacementOf::Shards] {
+            if of == PlacementOf::Shards && look.is_unplaced() {
+                continue;
+            }
             let plan = look.plan(of, Plan::next).map_err(RequestError::internal)?;
             stuck_shards.extend(plan.stuck.iter().map(|(shard, stuck)| (real(of, *shard), *stuck)));
             plans.push(Planned { of, steps: plan.steps });

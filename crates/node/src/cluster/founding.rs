@@ -73,7 +73,7 @@ pub(crate) fn found_if_new(
     let meta = engine.open_shard(ShardId::META)?;
     if let Some(state) = ClusterState::load(meta.as_ref())? {
         let present = u32::try_from(state.placement.shard_count()).unwrap_or(u32::MAX);
-        return match shards {
+        return match shards.filter(|_| state.restore.is_none()) {
             Some(asked) if asked != present && state.placement.has_initial_shards() => {
                 Err(FoundingError::ShardCount { asked, present })
             }

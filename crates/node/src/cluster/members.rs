@@ -1,14 +1,15 @@
 //! Keeps the transport's addresses of other nodes current, and registers this node's own addresses
-//! in the meta shard.
+//! and weight in the meta shard.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_membership::View;
+use breccia_ring::Weight;
 use breccia_service::meta::{ClusterState, MetaRefusal, MetaReply, MetaWrite};
 use breccia_transport::tcp::Peers;
-use breccia_types::{Member, NodeId};
+use breccia_types::{Level, Member, NodeId};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -128,4 +129,31 @@ async fn register_once(meta: &MetaLog, member: Member, health: &NodeHealth) -> b
             false
         }
     }
+}
+
+/// Records this node's weight in the meta shard whenever it differs, until stopped.
+pub(crate) async fn report_weight(
+    node: NodeId,
+    weight: Weight,
+    meta: MetaLog,
+    stop: CancellationToken,
+) {
+    let is_due = |state: &ClusterState| {
+        // A restore waits for every weight, including the default, before it places the shards.
+        let default = state.pending_restore().is_none().then(Weight::default);
+        state.level >= Level::NODE_PREFERENCES
+            && state.members.contains_key(&node)
+            && state.weight(node).or(default) != Some(weight)
+    };
+    let reporting = async {
+        while meta.cluster.wait_until(Duration::MAX, is_due).await {
+            if let Err(error) =
+                meta.change(&MetaWrite::SetWeight { node, weight: weight.get() }).await
+            {
+                tracing::debug!(%error, "cannot record this node's weight; will retry");
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    };
+    stop.run_until_cancelled(reporting).await;
 }

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_router::{Consistency, Router, ShardRead};
-use breccia_service::meta::{self, MetaReply, MetaWrite};
+use breccia_service::meta::{self, ClusterState, MetaReply, MetaWrite};
 use breccia_types::{Command, LogIndex, RequestError, RequestId, ShardId};
 use bytes::Bytes;
 use tokio::time::Instant;
 
 use crate::cluster::view::ClusterView;
 use crate::requests::context;
-use crate::requests::write::applied;
+use crate::requests::outcome::applied;
 
 /// How long this node's replica may take to catch up with the meta shard, unless the client has
 /// extended the deadline.
@@ -58,6 +58,12 @@ impl MetaLog {
     /// Waits until this node has applied every change that was committed before the call.
     pub(crate) async fn refresh(&self) -> Result<(), RequestError> {
         self.catch_up(Consistency::Linearizable).await
+    }
+
+    /// Returns a state with every change that was committed before the call.
+    pub(crate) async fn current_state(&self) -> Result<Arc<ClusterState>, RequestError> {
+        self.refresh().await?;
+        self.cluster.known_state()
     }
 
     /// Waits until this node has applied every change that a read with this consistency must see.

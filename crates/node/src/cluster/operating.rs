@@ -1,11 +1,14 @@
-//! Operator commands that change the cluster: draining nodes and setting the number of replicas.
+//! Operator commands that change the cluster: draining nodes, moving leaders off them, and setting
+//! the number of replicas.
 
 use breccia_service::meta::{MetaRefusal, MetaReply, MetaWrite, Settings};
 use breccia_types::limits::REPLICAS_MAX;
-use breccia_types::{Member, MemberStatus, RequestError, Right};
+use breccia_types::{Level, Member, MemberStatus, RequestError, Right};
 use futures::future::BoxFuture;
 
 use crate::cluster::meta::unexpected;
+use crate::cluster::upgrade::upgrade_unfinished;
+use crate::cluster::view::is_called;
 use crate::node::Node;
 
 impl Node {
@@ -34,6 +37,39 @@ impl Node {
                 MetaReply::Refused { refusal: MetaRefusal::LastNode } => {
                     Err(invalid_node(name, "is the last active node; add another node first"))
                 }
+                other => Err(unexpected(&other)),
+            }
+        })
+    }
+
+    /// Keeps leaders off a node or, with `undo`, allows them again, and returns that member. The node
+    /// keeps its replicas, and still leads the shards that no other node can lead.
+    ///
+    /// # Errors
+    /// [`RequestError::InvalidArgument`] if there is no such node, no other node could lead, or the
+    /// cluster's upgrade is unfinished; any error of writing to the meta shard.
+    pub fn step_down<'a>(
+        &'a self,
+        name: &'a str,
+        undo: bool,
+    ) -> BoxFuture<'a, Result<Member, RequestError>> {
+        Box::pin(async move {
+            self.check_right(Right::Operate)?;
+            let state = self.inner.cluster.meta.current_state().await?;
+            let member = self.member_called(name)?;
+            if state.level < Level::NODE_PREFERENCES {
+                return Err(upgrade_unfinished());
+            }
+            let mut others = state.members.keys().filter(|other| **other != member.node);
+            if !undo && others.all(|other| state.has_stepped_down(*other)) {
+                return Err(RequestError::rejected(format!(
+                    "{name} is the last node that may lead; add a node, or run `breccia step-down \
+                     --undo` for another one"
+                )));
+            }
+            match self.change_audited(&MetaWrite::StepDown { node: member.node, undo }).await? {
+                MetaReply::Done => Ok(member),
+                MetaReply::Refused { .. } => Err(unknown_node(name)),
                 other => Err(unexpected(&other)),
             }
         })
@@ -84,12 +120,4 @@ fn unknown_node(name: &str) -> RequestError {
 
 fn invalid_node(name: &str, reason: &str) -> RequestError {
     RequestError::InvalidArgument { argument: "node", reason: format!("{name:?} {reason}") }
-}
-
-pub(crate) fn is_called(member: &Member, name: &str) -> bool {
-    let Member { node, peer, http, resp, .. } = member;
-    let addresses = [peer, http, resp].into_iter().filter(|address| !address.is_empty());
-    addresses.into_iter().any(|address| address == name)
-        || node.to_string() == name
-        || node.to_cluster_name() == name
 }

@@ -1,5 +1,4 @@
-//! Asks every node what an overview cannot show: which other nodes it can reach, and which of its
-//! replicas have not caught up since it started.
+//! Asks every node what an overview cannot show, above all which other nodes it can reach.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,8 +10,10 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::control::{Answer, Ask, AskError, ask};
+use crate::node::NodeInner;
 use crate::report::overview::ClusterOverview;
-use crate::shared::NodeShared;
+use crate::storage::disk_health::DiskReport;
+use crate::storage::local::LocalShard;
 
 /// How long a node keeps trying to reach another one, which may just have restarted.
 const LINK_TIMEOUT: Duration = Duration::from_secs(3);
@@ -21,11 +22,19 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What one node reports.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub(crate) struct Probe {
     /// The nodes to which it cannot send requests.
     pub(crate) unreachable: BTreeSet<NodeId>,
     /// The shards whose replicas on the node have not caught up since they were opened.
     pub(crate) starting: BTreeSet<ShardId>,
+    /// The shards in which the node has seen conflicting histories.
+    pub(crate) diverged: BTreeSet<ShardId>,
+    pub(crate) disk: DiskReport,
+    /// The running backup, if it would fail without the node.
+    pub(crate) backup: Option<u64>,
+    /// Whether the node did not respond to the probe, so that its links are unknown.
+    pub(crate) is_silent: bool,
 }
 
 /// The reports of the nodes. A node of version 0.2.0 or earlier has none.
@@ -34,7 +43,8 @@ pub(crate) struct Probes(pub(crate) BTreeMap<NodeId, Probe>);
 
 impl Probe {
     /// Probes this node's replicas, and its links to `peers`.
-    pub(crate) async fn run(node: &NodeShared, mut peers: BTreeSet<NodeId>) -> Self {
+    pub(crate) async fn run(inner: &NodeInner, mut peers: BTreeSet<NodeId>) -> Self {
+        let node = &inner.shared;
         peers.remove(&node.id);
         let probing: Vec<_> =
             peers.iter().map(|to| reaches(node.transport.as_ref(), *to)).collect();
@@ -42,7 +52,15 @@ impl Probe {
         let unreachable = peers.into_iter().zip(reached).filter(|(_, is_reached)| !is_reached);
         let shards = node.shards.load();
         let starting = shards.iter().filter(|(_, local)| local.group.staleness().is_none());
+        let diverged = shards.values().filter(|local| local.group.has_seen_divergence());
+        let coordinates = shards.get(&ShardId::META).is_some_and(LocalShard::is_led_here);
+        let running = node.view.state().filter(|state| state.backups.running_since.is_some());
+        let backup = running.map(|state| state.backups.latest);
         Self {
+            diverged: diverged.map(LocalShard::id).collect(),
+            disk: node.health.disk.report(),
+            backup: backup.filter(|number| coordinates || inner.backups.is_uploading(*number)),
+            is_silent: false,
             unreachable: unreachable.map(|(peer, _)| peer).collect(),
             starting: starting.map(|(shard, _)| *shard).collect(),
         }
@@ -61,7 +79,7 @@ async fn reaches(transport: &dyn Transport, to: NodeId) -> bool {
 
 impl Probes {
     /// Probes the nodes that responded to an overview.
-    pub(crate) async fn collect(own: &NodeShared, overview: &ClusterOverview) -> Self {
+    pub(crate) async fn collect(own: &NodeInner, overview: &ClusterOverview) -> Self {
         let running = overview.nodes.iter().filter(|node| node.status.is_some());
         let peers: BTreeSet<_> = running.map(|node| node.member.node).collect();
         let probing: Vec<_> = peers.iter().map(|to| request(own, *to, peers.clone())).collect();
@@ -76,7 +94,11 @@ impl Probes {
 
     /// Whether two nodes can reach each other. Replication needs both directions.
     pub(crate) fn are_linked(&self, one: NodeId, other: NodeId) -> bool {
-        !self.is_blocked(one, other) && !self.is_blocked(other, one)
+        let is_silent = |node| self.0.get(&node).is_some_and(|probe| probe.is_silent);
+        !is_silent(one)
+            && !is_silent(other)
+            && !self.is_blocked(one, other)
+            && !self.is_blocked(other, one)
     }
 
     /// Whether a replica has not caught up since it was opened.
@@ -85,12 +107,13 @@ impl Probes {
     }
 }
 
-async fn request(own: &NodeShared, to: NodeId, peers: BTreeSet<NodeId>) -> Option<Probe> {
-    if to == own.id {
+async fn request(own: &NodeInner, to: NodeId, peers: BTreeSet<NodeId>) -> Option<Probe> {
+    if to == own.shared.id {
         return Some(Probe::run(own, peers).await);
     }
-    match ask(own.transport.as_ref(), to, &Ask::Probe { peers }, PROBE_TIMEOUT).await {
+    match ask(own.shared.transport.as_ref(), to, &Ask::Probe { peers }, PROBE_TIMEOUT).await {
         Ok(Answer::Probe { probe }) => Some(probe),
-        _ => None,
+        Err(error) if error.is_unsupported() => None,
+        _ => Some(Probe { is_silent: true, ..Probe::default() }),
     }
 }

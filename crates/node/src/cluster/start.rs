@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use breccia_ring::Weight;
 use breccia_transport::TcpTransport;
 use breccia_transport::tcp::{Config as TransportConfig, Timing};
 use breccia_types::{Member, MemberStatus};
@@ -36,6 +37,7 @@ use crate::access::sign_in::Passwords;
 use crate::config::Peering;
 use crate::open::OpenError;
 use crate::report::status::Reporter;
+use crate::restore::ClusterRestore;
 use crate::shared::NodeShared;
 use crate::storage::databases::Databases;
 use crate::storage::directory::Directory;
@@ -44,6 +46,8 @@ use crate::{requests, storage};
 pub(crate) struct Options {
     pub(crate) peering: Option<Peering>,
     pub(crate) discovery: Discovery,
+    pub(crate) restore: Option<ClusterRestore>,
+    pub(crate) weight: Weight,
     pub(crate) shards: Option<u32>,
     pub(crate) replicas: Option<u8>,
     pub(crate) replace_after: Duration,

@@ -6,14 +6,9 @@ use breccia_types::{Member, NodeId, RequestError, Right, ShardId};
 use futures::future::BoxFuture;
 
 use crate::cluster::probe::Probes;
+use crate::cluster::replica_health::ReplicaHealth;
 use crate::node::Node;
 use crate::report::overview::{ClusterOverview, ReplicaOverview, ShardOverview};
-use crate::report::status::ShardRole;
-
-/// How many entries a replica may be behind and still count toward a majority.
-const LAG_MAX: u64 = 1_000;
-/// How old a replica's data may be. Even a few entries take long to arrive if they are large.
-const BEHIND_MILLIS_MAX: u64 = 5_000;
 
 /// Whether a node can be stopped without making a shard unavailable.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,11 +16,13 @@ const BEHIND_MILLIS_MAX: u64 = 5_000;
 pub struct StopCheck {
     /// The node.
     pub member: Member,
-    /// The shards that would have no majority without the node. It is safe to stop if there are none.
+    /// The shards that would have no majority without the node.
     pub needed_by: Vec<ShardId>,
     /// The other nodes whose replicas of those shards are down, behind, damaged, or disconnected
     /// from each other.
     pub unavailable: Vec<Member>,
+    /// The number of the running backup, if it would fail without the node.
+    pub backup: Option<u64>,
 }
 
 impl Node {
@@ -42,24 +39,42 @@ impl Node {
             self.check_right(Right::Observe)?;
             let member = self.member_called(name)?;
             let overview = self.overview().await?;
-            let probes = Probes::collect(&self.inner.shared, &overview).await;
+            let probes = Probes::collect(&self.inner, &overview).await;
             Ok(StopCheck::new(member, &overview, &probes))
         })
     }
 }
 
 impl StopCheck {
+    /// Whether neither a shard nor a backup needs the node.
+    #[must_use]
+    pub const fn is_safe(&self) -> bool {
+        self.needed_by.is_empty() && self.backup.is_none()
+    }
+
     pub(super) fn new(member: Member, overview: &ClusterOverview, probes: &Probes) -> Self {
         let (mut needed_by, mut unhealthy) = (Vec::new(), BTreeSet::new());
-        for shard in &overview.shards {
-            if let Some(nodes) = obstacles(shard, member.node, probes) {
+        let read_only = |node| {
+            let found = overview.nodes.iter().find(|it| it.member.node == node);
+            found?.status.as_ref()?.read_only.clone()
+        };
+        for mut shard in overview.shards.iter().cloned() {
+            // A node that rejects writes may be unable to store the next entry. Such nodes can
+            // still be stopped in turn, because that may be how their disks are enlarged.
+            if read_only(member.node).is_none() {
+                for replica in &mut shard.replicas {
+                    replica.trouble = replica.trouble.take().or_else(|| read_only(replica.node));
+                }
+            }
+            if let Some(nodes) = obstacles(&shard, member.node, probes) {
                 needed_by.push(ShardId::new(shard.shard));
                 unhealthy.extend(nodes);
             }
         }
         let members = overview.nodes.iter().map(|node| &node.member);
         let unavailable = members.filter(|it| unhealthy.contains(&it.node)).cloned().collect();
-        Self { member, needed_by, unavailable }
+        let backup = probes.0.get(&member.node).and_then(|probe| probe.backup);
+        Self { member, needed_by, unavailable, backup }
     }
 }
 
@@ -82,10 +97,7 @@ fn obstacles(shard: &ShardOverview, stopping: NodeId, probes: &Probes) -> Option
 
 /// Whether a replica is intact, in service, and close enough to its leader to take over.
 fn is_healthy(replica: &ReplicaOverview, shard: ShardId, probes: &Probes) -> bool {
-    replica.role.is_some_and(|role| role != ShardRole::Stopped)
-        && replica.trouble.is_none()
-        && replica.lag.is_none_or(|lag| lag <= LAG_MAX)
-        && replica.behind_millis.is_none_or(|millis| millis <= BEHIND_MILLIS_MAX)
+    ReplicaHealth::reported(replica).is_healthy()
         // Until a replica has caught up once, it reports the time since it was opened.
         && (replica.lag == Some(0) || !probes.is_starting(replica.node, shard))
 }
@@ -94,6 +106,7 @@ fn is_healthy(replica: &ReplicaOverview, shard: ShardId, probes: &Probes) -> boo
 mod tests {
     use super::*;
     use crate::cluster::probe::Probe;
+    use crate::report::status::ShardRole;
 
     /// A shard on nodes 1, 2 and so on, whose replicas have these lags. `None` means no response.
     fn shard(lags: &[Option<u64>]) -> ShardOverview {
@@ -119,7 +132,7 @@ mod tests {
 
     #[test]
     fn a_node_may_be_stopped_while_the_others_are_a_majority_that_is_up_to_date() {
-        let (here, late, silent) = (Some(0), Some(LAG_MAX + 1), None);
+        let (here, late, silent) = (Some(0), Some(1_001), None);
         let table = [
             (vec![here], Some(vec![])),
             (vec![here, here], Some(vec![])),
@@ -151,5 +164,11 @@ mod tests {
         assert_eq!(stop(1, &shard, &starting), Some(vec![2]));
         shard.replicas[1].behind_millis = Some(44_000);
         assert_eq!(stop(1, &shard, &Probe::default()), Some(vec![2]));
+    }
+
+    #[test]
+    fn a_node_whose_links_are_unknown_does_not_count() {
+        let silent = Probe { is_silent: true, ..Probe::default() };
+        assert!(stop(1, &shard(&[Some(0); 3]), &silent).is_some());
     }
 }

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use crate::access::permission_sync;
-use crate::backup::scheduler;
+use crate::cluster::disk_monitor::DiskMonitor;
 use crate::cluster::driver::Driver;
 use crate::cluster::join::Rejoin;
 use crate::cluster::upgrade::follow_level;
 use crate::cluster::{Handle, members, membership};
-use crate::node::{NodeInner, WeakNode};
+use crate::node::{Node, NodeInner, WeakNode};
 use crate::recovery::bans;
 use crate::split::seal::switch_sealed;
 
@@ -16,6 +16,7 @@ use crate::split::seal::switch_sealed;
 pub(crate) fn run(inner: &Arc<NodeInner>) {
     let NodeInner { shared, cluster: own, storage, .. } = inner.as_ref();
     let (tasks, Handle { meta, member, control, .. }) = (&shared.tasks, own);
+    let node = Node::of(Arc::clone(inner));
     let stop = || tasks.stop.clone();
     let (shards, cluster) = (|| Arc::clone(&shared.shards), || Arc::clone(&shared.view));
     control.reporter.set(WeakNode::new(inner));
@@ -33,16 +34,33 @@ pub(crate) fn run(inner: &Arc<NodeInner>) {
         replace_after: own.options.replace_after,
     };
     tasks.spawn("placement-driver", driver.run(stop()));
-    tasks.spawn("split-switch", switch_sealed(WeakNode::new(inner), stop()));
+    tasks.spawn("split-switch", switch_sealed(node.splitter(), stop()));
     tasks.spawn("feature-level", follow_level(shards(), cluster(), shared.network.clone(), stop()));
     tasks.spawn("key-sync", Arc::clone(&own.follow_keys).run(stop()));
     tasks.spawn("permission-sync", permission_sync::keep_current(meta.clone(), shards(), stop()));
-    tasks.spawn("backup-scheduler", scheduler::run(WeakNode::new(inner), cluster(), stop()));
+    tasks.spawn("backup-scheduler", node.backup_coordinator().run(stop()));
     let health = Arc::clone(&shared.health);
     tasks
         .spawn("registration", members::register(member.subscribe(), meta.clone(), health, stop()));
 
+    if let Some(data_dir) = storage.options.data_dir.clone() {
+        let (health, transport) = (Arc::clone(&shared.health), Arc::clone(&shared.transport));
+        let replicas = Arc::clone(&storage.replicas);
+        tasks.spawn(
+            "disk-monitor",
+            DiskMonitor { data_dir, health, replicas, transport }.run(stop()),
+        );
+    }
+    let reporting = members::report_weight(shared.id, own.options.weight, meta.clone(), stop());
+    tasks.spawn("weight", reporting);
+    run_networked(inner);
+}
+
+/// Starts the tasks that a standalone node does not need.
+fn run_networked(NodeInner { shared, cluster: own, storage, .. }: &NodeInner) {
     let Some(network) = &shared.network else { return };
+    let (tasks, member) = (&shared.tasks, &own.member);
+    let (stop, cluster) = (|| tasks.stop.clone(), || Arc::clone(&shared.view));
     let rejoin = Rejoin {
         transport: Arc::clone(&shared.transport),
         cluster: cluster(),
@@ -70,6 +88,6 @@ pub(crate) fn run(inner: &Arc<NodeInner>) {
     let (member, data_dir) = (member.subscribe(), storage.options.data_dir.clone());
     tasks.spawn(
         "load-announcer",
-        membership::tell(watching.membership, shards(), data_dir, member, stop()),
+        membership::tell(watching.membership, Arc::clone(&shared.shards), data_dir, member, stop()),
     );
 }

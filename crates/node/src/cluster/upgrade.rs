@@ -24,7 +24,7 @@ use crate::cluster::view::ClusterView;
 use crate::node::Node;
 use crate::report::overview::ClusterOverview;
 use crate::requests::context;
-use crate::requests::write::applied;
+use crate::requests::outcome::applied;
 use crate::storage::replicas::ShardMap;
 
 /// How often a node checks whether the shards that it leads are below the cluster's feature level.
@@ -97,13 +97,14 @@ impl Node {
     pub fn upgrade_status(&self) -> BoxFuture<'_, Result<UpgradeStatus, RequestError>> {
         Box::pin(async move {
             let overview = self.overview().await?;
-            let probes = Probes::collect(&self.inner.shared, &overview).await;
+            let probes = Probes::collect(&self.inner, &overview).await;
             Ok(UpgradeStatus::new(&overview, &probes))
         })
     }
 
     /// Raises the cluster to the highest feature level that all nodes support, and returns the new
-    /// status. This cannot be undone: from then on, older versions are rejected.
+    /// status. This cannot be undone: from then on, older versions are rejected. Nothing
+    /// changes while the nodes support different levels.
     ///
     /// # Errors
     /// [`RequestError::InvalidArgument`] if a node does not respond or was started during the call,
@@ -117,6 +118,10 @@ impl Node {
             if status.level_known.is_none() {
                 return Err(unanswered(&status));
             }
+            // Raising the level part of the way would be irreversible, and finish nothing.
+            if status.nodes.iter().any(|node| node.level_known != status.level_known) {
+                return Ok(status);
+            }
             let Some((next, state)) = status.next_level().zip(state) else { return Ok(status) };
             let deadline = context::write_deadline();
             let raise = raise_cluster_to(next, &state);
@@ -126,7 +131,7 @@ impl Node {
                 let reason =
                     "a node was started in the meantime; run `breccia upgrade finish` again"
                         .to_owned();
-                return Err(RequestError::InvalidArgument { argument: "finish", reason });
+                return Err(RequestError::rejected(reason));
             }
             self.audit(format!("finish the upgrade to level {next}")).await;
             self.refresh().await?;
@@ -134,6 +139,11 @@ impl Node {
             Ok(status)
         })
     }
+}
+
+/// The error for a request that needs a higher feature level than the cluster has.
+pub(crate) fn upgrade_unfinished() -> RequestError {
+    RequestError::rejected("the cluster's upgrade is not finished; run `breccia upgrade finish`")
 }
 
 /// The error for nodes that do not respond, whose supported feature level is therefore unknown.
@@ -144,7 +154,7 @@ fn unanswered(status: &UpgradeStatus) -> RequestError {
         "no response from {}; restart each such node, or remove it with `breccia drain`",
         silent.join(", ")
     );
-    RequestError::InvalidArgument { argument: "finish", reason }
+    RequestError::rejected(reason)
 }
 
 /// Rejects nodes that do not support the cluster's feature level, and raises the shards that this

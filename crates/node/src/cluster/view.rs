@@ -145,6 +145,14 @@ impl ClusterView {
         self.state.load_full()
     }
 
+    /// The state, or an error until this node has received it.
+    pub(crate) fn known_state(&self) -> Result<Arc<ClusterState>, RequestError> {
+        self.state().ok_or_else(|| RequestError::ShardUnavailable {
+            shard: ShardId::META,
+            reason: "this node has not received the cluster state yet".to_owned(),
+        })
+    }
+
     /// The placement of the data shards. Until this node has a state, it has epoch 0 and no
     /// replicas.
     pub(crate) fn placement(&self) -> Arc<Placement> {
@@ -184,4 +192,13 @@ impl ClusterView {
         let state = self.state.load();
         state.as_ref().map_or_else(Vec::new, |state| state.tables.values().cloned().collect())
     }
+}
+
+/// Whether `name` is a member's id or one of its addresses.
+pub(crate) fn is_called(member: &Member, name: &str) -> bool {
+    let Member { node, peer, http, resp, .. } = member;
+    let addresses = [peer, http, resp].into_iter().filter(|address| !address.is_empty());
+    addresses.into_iter().any(|address| address == name)
+        || node.to_string() == name
+        || node.to_cluster_name() == name
 }

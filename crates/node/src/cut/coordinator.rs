@@ -1,9 +1,10 @@
 //! Coordinates a cut: sends the rounds, and retries void attempts.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use breccia_types::{NodeId, ReplicaId, ShardId};
+use breccia_types::{NodeClock, NodeId, ReplicaId, ShardId};
 use futures::future::join_all;
 use tokio::runtime::Handle;
 
@@ -11,8 +12,8 @@ use super::jobs::{COLLECT_WAIT, SETTLED_WITHIN};
 use super::protocol::{Action, CutRequest, CutResponse, Failure, FailureKind, LogEnd, Prepared};
 use super::{Cut, CutId};
 use crate::check::digest::TableDigest;
-use crate::cluster::control::{Answer, Ask};
-use crate::node::{Node, WeakNode};
+use crate::cluster::view::ClusterView;
+use crate::rpc::Rpc;
 
 /// The number of attempts at a cut. With their pauses, they outlast an election.
 const ATTEMPTS_MAX: u32 = 12;
@@ -22,6 +23,13 @@ const PAUSE: Duration = Duration::from_millis(100);
 const RESPONSE_WITHIN: Duration = Duration::from_secs(4);
 /// How long a node may take to flush its chosen replicas.
 const FLUSHED_WITHIN: Duration = Duration::from_secs(120);
+
+/// Makes cuts, and collects their results.
+pub(crate) struct CutCoordinator {
+    pub(crate) view: Arc<ClusterView>,
+    pub(crate) clock: Arc<NodeClock>,
+    pub(crate) rpc: Rpc<CutRequest, CutResponse>,
+}
 
 /// A replica that takes part in a cut.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,8 +57,7 @@ pub(crate) struct MadeCut {
 
 /// Tells the nodes to abandon a cut when it is dropped.
 pub(crate) struct CutGuard {
-    /// Weak, because a backup holds the guard for a long time.
-    coordinator: WeakNode,
+    rpc: Rpc<CutRequest, CutResponse>,
     cut: CutId,
     nodes: BTreeSet<NodeId>,
 }
@@ -70,7 +77,7 @@ type NodeResults<T> = Vec<Result<T, Failure>>;
 /// The results of one round.
 type Results<T> = PerTarget<Result<T, Failure>>;
 
-impl Node {
+impl CutCoordinator {
     /// Makes a cut. A chosen replica counts as unavailable if it cannot be prepared, or if it has
     /// voided two attempts.
     pub(crate) async fn make_cut(&self, plan: &CutPlan) -> Result<MadeCut, String> {
@@ -116,7 +123,7 @@ impl Node {
         let targets: Vec<Target> = prepared.iter().map(|(target, _)| *target).collect();
         let cut = CutId(rand::random());
         let nodes = leaders.iter().chain(&targets).map(|target| target.node).collect();
-        let guard = CutGuard { coordinator: WeakNode::new(&self.inner), cut, nodes };
+        let guard = CutGuard { rpc: Arc::clone(&self.rpc), cut, nodes };
         let began = Instant::now();
 
         let close = |shards| CutRequest::Close { cut, shards };
@@ -126,7 +133,7 @@ impl Node {
         };
         let closed = self.round(&leaders, RESPONSE_WITHIN, close, closed).await;
         let ends = self.all_succeeded(closed).map_err(Void::without_culprits)?;
-        let timestamp = ends.iter().map(|end| end.timestamp).fold(self.clock().now(), Ord::max);
+        let timestamp = ends.iter().map(|end| end.timestamp).fold(self.clock.now(), Ord::max);
         let ends: BTreeMap<ShardId, LogEnd> = ends.into_iter().map(|it| (it.shard, it)).collect();
         let ends_of = |shards: Vec<ShardId>| -> Vec<LogEnd> {
             shards.iter().filter_map(|shard| ends.get(shard).copied()).collect()
@@ -191,7 +198,8 @@ impl Node {
     }
 
     fn describe_failure(&self, Target { shard, node }: Target, failure: &Failure) -> String {
-        let address = self.member(node).map(|member| member.peer).filter(|peer| !peer.is_empty());
+        let address =
+            self.view.member(node).map(|member| member.peer).filter(|peer| !peer.is_empty());
         let node = address.unwrap_or_else(|| node.to_string());
         format!("the replica of shard {shard} on node {node}: {}", failure.reason)
     }
@@ -236,11 +244,7 @@ impl Node {
         request: CutRequest,
         within: Duration,
     ) -> Result<CutResponse, Failure> {
-        match self.ask_node(node, Ask::Cut { request }, within).await {
-            Ok(Answer::Cut { response }) => Ok(response),
-            Ok(_) => Err(unexpected()),
-            Err(error) => Err(Failure::unavailable(error)),
-        }
+        (self.rpc)(node, request, within).await.map_err(Failure::unavailable)
     }
 }
 
@@ -288,14 +292,9 @@ impl Void {
 impl Drop for CutGuard {
     fn drop(&mut self) {
         let Ok(runtime) = Handle::try_current() else { return };
-        let Some(coordinator) = self.coordinator.upgrade().map(Node::of) else { return };
         for node in std::mem::take(&mut self.nodes) {
-            let (coordinator, request) =
-                (coordinator.clone(), CutRequest::Abandon { cut: self.cut });
-            runtime.spawn(async move {
-                // If the request is lost, the node's part of the cut expires.
-                let _ = coordinator.ask_about_cut(node, request, RESPONSE_WITHIN).await;
-            });
+            // If the request is lost, the node's part of the cut expires.
+            runtime.spawn((self.rpc)(node, CutRequest::Abandon { cut: self.cut }, RESPONSE_WITHIN));
         }
     }
 }

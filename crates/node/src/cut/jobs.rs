@@ -19,11 +19,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::CutId;
 use super::pace::Pace;
-use super::protocol::{Action, Failure, LogEnd};
-use crate::backup::Disk;
+use super::protocol::{Action, CutParticipant, Failure, LogEnd};
 use crate::check::digest::{ShardView, TableDigest, TableLayout};
-use crate::node::Node;
 use crate::storage::replica::ShardData;
+use crate::storage::space::Disk;
 
 /// How long a node waits for an action to capture its state. This is longer than a pin lasts.
 pub(super) const SETTLED_WITHIN: Duration = Duration::from_secs(10);
@@ -38,7 +37,7 @@ const EXPORTED_WITHIN: Duration = Duration::from_secs(6 * 60 * 60);
 const RESULT_KEPT: Duration = Duration::from_secs(10 * 60);
 
 /// The actions that this node runs for cuts.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Cuts {
     jobs: Arc<Mutex<Jobs>>,
     pace: Arc<Pace>,
@@ -74,7 +73,7 @@ enum Stage {
 #[derive(Debug)]
 pub(crate) struct ExportGuard(PathBuf);
 
-impl Node {
+impl CutParticipant {
     /// Pins this node's replica at the end of a log, and starts the action in the background.
     pub(super) fn start_job(
         &self,
@@ -83,23 +82,23 @@ impl Node {
         action: &Action,
     ) -> Result<(), Failure> {
         let (key, local) = ((cut, end.shard), self.replica_in_service(end.shard)?);
-        let mut running = self.inner.cuts.jobs.lock();
+        let mut running = self.cuts.jobs.lock();
         if running.contains_key(&key) {
             return Ok(());
         }
         let pin = local.group.pin(cut.token(), end.index)?;
         let job = Arc::new(Job {
             stage: watch::Sender::new(Stage::Pinned),
-            cancel: self.inner.shared.tasks.stop.child_token(),
+            cancel: self.stop.child_token(),
             collected_at: Mutex::new(Instant::now()),
-            disk: Disk::of(self),
-            pace: Arc::clone(&self.inner.cuts.pace),
-            read_rate: self.backup_read_rate(),
+            disk: self.disk.clone(),
+            pace: Arc::clone(&self.cuts.pace),
+            read_rate: self.read_rate,
         });
         running.insert(key, Arc::clone(&job));
         drop(running);
         let into = self.export_path(cut, end.shard);
-        let (jobs, data, action) = (Arc::clone(&self.inner.cuts.jobs), local.data, action.clone());
+        let (jobs, data, action) = (Arc::clone(&self.cuts.jobs), local.data, action.clone());
         tokio::spawn(async move {
             let result = job.run(pin, data, action, into).await;
             job.stage.send_replace(result.unwrap_or_else(Stage::Failed));

@@ -32,11 +32,9 @@ use breccia_types::{NodeId, ShardId, Timestamp};
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use coordinator::{CutGuard, CutPlan, Target};
+pub(crate) use coordinator::{CutCoordinator, CutGuard, CutPlan, Target};
 pub(crate) use jobs::{Cuts, ExportGuard};
-pub(crate) use protocol::{Action, CutRequest, CutResponse, Failure, FailureKind};
-
-use crate::node::Node;
+pub(crate) use protocol::{Action, CutParticipant, CutRequest, CutResponse, Failure, FailureKind};
 
 /// The random id of one attempt at a cut.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -52,7 +50,7 @@ pub(crate) struct Cut {
     pub(crate) held: Duration,
 }
 
-impl Node {
+impl CutCoordinator {
     /// Cuts the shards, and has the chosen replica of each export its files at the cut. When this
     /// returns, the contents of all exports are fixed, but their files may not be complete yet.
     /// Dropping the guard stops and removes the exports that have not been taken.
@@ -70,7 +68,9 @@ impl Node {
             Ok((made.cut, made.guard))
         })
     }
+}
 
+impl CutParticipant {
     /// Waits until this node's export of a shard is complete, and takes ownership of it. An export
     /// that is not taken within ten minutes of its completion is removed, and so is one whose wait
     /// is dropped.
@@ -83,14 +83,14 @@ impl Node {
         shard: ShardId,
     ) -> BoxFuture<'_, Result<ExportGuard, String>> {
         Box::pin(async move {
-            let taken = self.inner.cuts.take_export(cut, shard).await;
+            let taken = self.cuts.take_export(cut, shard).await;
             taken.map_err(|failure| format!("cannot export shard {shard}: {}", failure.reason))
         })
     }
 
     /// The directory in which this node exports a shard for a cut.
     pub(crate) fn export_path(&self, cut: CutId, shard: ShardId) -> PathBuf {
-        self.inner.storage.replicas.groups.exports_directory().join(format!("cut-{cut}-{shard}"))
+        self.exports_directory.join(format!("cut-{cut}-{shard}"))
     }
 }
 

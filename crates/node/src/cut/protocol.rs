@@ -1,14 +1,20 @@
 //! The requests of a cut, and how a node serves them.
 
+use std::num::NonZeroU64;
+use std::path::PathBuf;
+
 use breccia_replication::raft::{CutError, Leadership};
 use breccia_store::StoreError;
 use breccia_types::{LogIndex, NodeId, ReplicaId, ShardId, Timestamp};
 use futures::future::{BoxFuture, join_all};
 use serde::{Deserialize, Serialize};
+use tokio_util::sync::CancellationToken;
 
-use super::CutId;
+use super::{CutId, Cuts};
 use crate::check::digest::{TableDigest, TableLayout};
-use crate::node::{LocalShard, Node};
+use crate::storage::local::LocalShard;
+use crate::storage::replicas::ShardMap;
+use crate::storage::space::Disk;
 
 /// A step of a cut or a check, for the shards that it concerns on one node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -123,14 +129,25 @@ impl From<StoreError> for Failure {
     }
 }
 
-impl Node {
+/// This node's part in cuts.
+#[derive(Clone)]
+pub(crate) struct CutParticipant {
+    pub(crate) node: NodeId,
+    pub(crate) shards: ShardMap,
+    pub(crate) cuts: Cuts,
+    pub(crate) exports_directory: PathBuf,
+    pub(crate) disk: Disk,
+    /// The limit of the rate at which exports read, in bytes per second.
+    pub(crate) read_rate: Option<NonZeroU64>,
+    /// Canceled when the node stops.
+    pub(crate) stop: CancellationToken,
+}
+
+impl CutParticipant {
     /// Serves a request from the coordinator of a cut, which may be this node.
-    pub(crate) fn serve_cut(
-        &self,
-        request: CutRequest,
-    ) -> BoxFuture<'_, Result<CutResponse, String>> {
+    pub(crate) fn serve(&self, request: CutRequest) -> BoxFuture<'_, Result<CutResponse, String>> {
         Box::pin(async move {
-            let cuts = &self.inner.cuts;
+            let cuts = &self.cuts;
             Ok(match request {
                 CutRequest::Prepare { shards, flush } => {
                     CutResponse::Prepared(self.prepare_replicas(&shards, flush).await)
@@ -154,7 +171,7 @@ impl Node {
                 }
                 CutRequest::Abandon { cut } => {
                     cuts.cancel(cut);
-                    let shards = self.inner.shared.shards.load();
+                    let shards = self.shards.load();
                     shards.values().for_each(|local| local.group.abandon_cut(cut.token()));
                     done([])
                 }
@@ -181,7 +198,7 @@ impl Node {
         // Leaders may have changed during the flushes.
         let describe = |local: LocalShard| {
             let leader = match local.group.leadership() {
-                Leadership::Own => Some(self.id()),
+                Leadership::Own => Some(self.node),
                 Leadership::Other(hint) => hint.map(|hint| hint.node),
                 Leadership::Stopped => return Err(CutError::Stopped.into()),
             };
@@ -226,7 +243,7 @@ impl Node {
     }
 
     fn local_replica(&self, shard: ShardId) -> Result<LocalShard, Failure> {
-        let found = self.inner.shared.shards.load().get(&shard).cloned();
+        let found = self.shards.load().get(&shard).cloned();
         found.ok_or_else(|| Failure::unavailable("the node has no replica of the shard"))
     }
 }

@@ -81,13 +81,17 @@ async fn a_cut_never_has_the_second_of_two_dependent_writes_without_the_first() 
         let mut chosen: BTreeMap<ShardId, NodeId> =
             shards.into_iter().zip(holders.map(Node::id)).collect();
         chosen.insert(ShardId::META, first.id());
-        let (cut, _guard) = first.cut_for_backup(chosen).await.expect("cuts");
+        let (cut, _guard) = first.cut_coordinator().cut_for_backup(chosen).await.expect("cuts");
         let mut counters = Vec::new();
         for ((shard, holder), key) in shards.into_iter().zip(holders).zip(&keys) {
-            let export = holder.take_export(cut.id, shard).await.expect("exports");
+            let export =
+                holder.cut_participant().take_export(cut.id, shard).await.expect("exports");
             let path = export.path().to_owned();
             counters.push(counter_in(&engine, shard, &path, &key::row(table.id, key)));
-            assert!(holder.take_export(cut.id, shard).await.is_err(), "it is taken only once");
+            assert!(
+                holder.cut_participant().take_export(cut.id, shard).await.is_err(),
+                "it is taken only once"
+            );
             drop(export);
             wait_until("the export is removed", async || !path.exists()).await;
         }
@@ -104,8 +108,8 @@ async fn an_export_that_was_not_taken_is_removed_when_the_guard_is_dropped() {
     let directory = tempfile::tempdir().expect("a directory");
     let node = open(&directory.path().join("a"), None).await;
     let chosen = BTreeMap::from([(ShardId::META, node.id())]);
-    let (cut, guard) = node.cut_for_backup(chosen).await.expect("cuts");
-    let path = node.export_path(cut.id, ShardId::META);
+    let (cut, guard) = node.cut_coordinator().cut_for_backup(chosen).await.expect("cuts");
+    let path = node.cut_participant().export_path(cut.id, ShardId::META);
     assert!(path.exists());
     drop(guard);
     wait_until("the export is removed", async || !path.exists()).await;

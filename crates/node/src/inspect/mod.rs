@@ -3,18 +3,16 @@
 //! Each node keeps its own figures. The node that receives a request collects them, and removes the
 //! tables and keys that the caller may not see.
 
-mod access;
+mod collector;
 pub(crate) mod protocol;
 mod replicas;
-mod requests;
-mod tables;
+mod reports;
 
-pub use access::AuditRecord;
 pub use breccia_activity::{BusyKey, Period, SlowRequest, Span, Stage, Stages};
 pub use breccia_store::RangeStats;
-pub(crate) use replicas::Turns;
-pub use requests::SlowEntry;
-pub use tables::{CompactedReplica, TableStats};
+pub(crate) use collector::Collector;
+pub(crate) use replicas::{Inspector, Turns};
+pub use reports::{AuditRecord, CompactedReplica, SlowEntry, TableStats};
 
 /// Results from several nodes or shards, some of which may not have responded.
 #[derive(Debug, Clone, PartialEq, Eq)]

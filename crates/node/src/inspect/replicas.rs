@@ -7,37 +7,47 @@ use breccia_service::applied::read_applied;
 use breccia_store::{Bounds, RangeStats, ShardEngine, StatsQuery, StoreError, key};
 use breccia_types::redis::Database;
 use breccia_types::table::{MEMBERS_TABLE_ID, RowKind};
-use breccia_types::{ShardId, Table, TableId, Timestamp};
+use breccia_types::{NodeClock, ShardId, Table, TableId, Timestamp};
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::protocol::InspectResponse;
-use crate::node::{LocalShard, Node};
+use crate::cluster::view::ClusterView;
+use crate::storage::local::LocalShard;
 use crate::storage::maintenance::reclaim;
+use crate::storage::replicas::ShardMap;
 
 /// How long a compaction waits for the shard's log to reach the present, and how often it checks.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(2);
 const CAUGHT_UP_POLL: Duration = Duration::from_millis(20);
 
 /// Limits each kind of work to one thread of the node at a time.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Turns {
     estimating: Arc<Mutex<()>>,
     counting: Arc<Mutex<()>>,
     compacting: Arc<Mutex<()>>,
 }
 
-impl Node {
+/// Inspects this node's replicas.
+pub(crate) struct Inspector {
+    pub(crate) shards: ShardMap,
+    pub(crate) view: Arc<ClusterView>,
+    pub(crate) clock: Arc<NodeClock>,
+    pub(crate) turns: Turns,
+}
+
+impl Inspector {
     /// Returns the figures of tables in a replica. Dropping the future stops the reads.
-    pub(super) async fn count_replica(
+    pub(crate) async fn count_replica(
         &self,
         shard: ShardId,
         tables: &[TableId],
         is_exact: bool,
     ) -> Result<Vec<RangeStats>, String> {
-        let Turns { estimating, counting, .. } = &self.inner.inspections;
+        let Turns { estimating, counting, .. } = &self.turns;
         let turn = Arc::clone(if is_exact { counting } else { estimating }).lock_owned().await;
-        let (engine, now) = (self.replica(shard)?.data.engine(), self.clock().now());
+        let (engine, now) = (self.replica(shard)?.data.engine(), self.clock.now());
         let tables: Vec<_> = tables.iter().map(|id| self.table_with(*id)).collect();
         let stop = CancellationToken::new();
         let _stop_on_drop = stop.clone().drop_guard();
@@ -64,16 +74,19 @@ impl Node {
     }
 
     /// Compacts the keys with a prefix in a replica. Once begun, the compaction runs to its end.
-    pub(super) async fn compact_replica(
+    pub(crate) async fn compact_replica(
         &self,
         shard: ShardId,
         table: TableId,
         prefix: &[u8],
         after_micros: i64,
     ) -> Result<InspectResponse, String> {
-        let turn = Arc::clone(&self.inner.inspections.compacting).lock_owned().await;
+        let turn = Arc::clone(&self.turns.compacting).lock_owned().await;
         let table = self.table_with(table).ok_or("this node does not know the table")?;
         let replica = self.replica(shard)?;
+        if replica.data.health.damage().is_some() {
+            return Err("the replica is damaged; see `breccia doctor`".to_owned());
+        }
         let catching_up = catch_up(&replica, Timestamp::from_micros(after_micros));
         // After a timeout, the compaction merely keeps the rows that expired most recently.
         let _ = tokio::time::timeout(CAUGHT_UP_WITHIN, catching_up).await;
@@ -92,14 +105,15 @@ impl Node {
     }
 
     fn replica(&self, shard: ShardId) -> Result<LocalShard, String> {
-        let found = self.inner.requests.local.get(shard).ok();
+        let found = self.shards.load().get(&shard).cloned();
+        let found = found.filter(|it| it.data.health.quarantined().is_none());
         let found =
             found.filter(|it| !it.data.is_sealed() && it.group.group_status().applied.get() > 0);
         found.ok_or_else(|| format!("the node has no working replica of {shard}"))
     }
 
     fn table_with(&self, id: TableId) -> Option<Arc<Table>> {
-        self.known_tables().into_iter().find(|table| table.id == id)
+        self.view.tables().into_iter().find(|table| table.id == id)
     }
 }
 

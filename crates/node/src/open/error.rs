@@ -12,6 +12,7 @@ use thiserror::Error;
 use crate::access::keys::KeysError;
 use crate::cluster::founding::FoundingError;
 use crate::cluster::join::JoinError;
+use crate::restore::RestoreError;
 use crate::storage::directory::DirectoryError;
 use crate::storage::replicas::HoldError;
 
@@ -25,6 +26,9 @@ pub enum OpenError {
     /// A cluster cannot be bootstrapped in the data directory.
     #[error(transparent)]
     Founding(#[from] FoundingError),
+    /// The cluster cannot be restored from its backup.
+    #[error(transparent)]
+    Restore(#[from] RestoreError),
     /// The cluster state in the meta shard cannot be read.
     #[error(transparent)]
     Meta(#[from] MetaError),

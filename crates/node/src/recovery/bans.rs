@@ -10,12 +10,12 @@ use std::time::Duration;
 use breccia_store::{Engine, StoreError};
 use breccia_transport::TcpTransport;
 use breccia_transport::tcp::Rejection;
-use breccia_types::{NodeId, RequestError, ShardId};
+use breccia_types::NodeId;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
+use super::Survivor;
 use crate::health::NodeHealth;
-use crate::node::Node;
 use crate::storage::replicas::{HoldError, LocalReplicas};
 
 /// The name of the node's record of its bans: a JSON array of node ids.
@@ -76,28 +76,16 @@ pub(crate) async fn stop_if_banned(
     }
 }
 
-impl Node {
+impl Survivor {
     /// Bans nodes on this node.
     pub(super) async fn ban(&self, nodes: Vec<NodeId>) -> Result<(), HoldError> {
-        let shared = &self.inner.shared;
-        store(&self.inner.storage.engine, nodes.clone()).await?;
-        if let Some(network) = &shared.network {
+        store(&self.replicas.engine, nodes.clone()).await?;
+        if let Some(network) = &self.network {
             nodes.iter().for_each(|node| network.peers().ban(*node));
         }
         tracing::warn!(?nodes, "banned nodes that were declared lost");
         // Last, because a survey reports the ban as soon as it is in the view.
-        shared.view.add_bans(nodes);
+        self.replicas.cluster.add_bans(nodes);
         Ok(())
-    }
-
-    /// Rejects a change of the catalog before a recovery has skipped the table ids that the lost
-    /// nodes may have assigned.
-    pub(crate) fn check_not_recovering(&self) -> Result<(), RequestError> {
-        if !self.inner.shared.view.is_recovering() {
-            return Ok(());
-        }
-        let reason =
-            "a recovery is in progress; if it was interrupted, run `breccia recover` again";
-        Err(RequestError::ShardUnavailable { shard: ShardId::META, reason: reason.to_owned() })
     }
 }

@@ -3,21 +3,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use breccia_backup::Repository;
 use breccia_ring::Placement;
 use breccia_service::meta::{MetaWrite, PlacementOf};
 use breccia_service::upgrade::raise_cluster_to;
-use breccia_transport::TransportError;
-use breccia_types::{Level, Member, NodeId, RequestError, Right, ShardId};
+use breccia_transport::{TcpTransport, TransportError};
+use breccia_types::{Level, Member, NodeId, RequestError, ShardId, Table};
 use futures::future::{BoxFuture, join_all};
 use tokio::time::Instant;
 
+use super::backups::{newest_backup, protect_backups};
 use super::decision::{ClusterSurvey, Step, Verdict};
 use super::protocol::{NodeSurvey, RecoveryRequest, RecoveryResponse};
 use super::{RecoverOptions, RecoveredShard, Recovery};
-use crate::cluster::control::{Answer, Ask, AskError, ask};
-use crate::cluster::operating::is_called;
-use crate::node::Node;
+use crate::cluster::meta::MetaLog;
+use crate::cluster::view::is_called;
 use crate::requests::context::{self, RequestContext};
+use crate::rpc::{AskError, Rpc};
 
 /// How long a node may take to respond to a survey.
 const SURVEY_WITHIN: Duration = Duration::from_secs(5);
@@ -35,56 +37,71 @@ struct Census {
     responses: BTreeMap<NodeId, Result<NodeSurvey, AskError>>,
 }
 
-impl Node {
-    /// Continues from the surviving replicas after nodes were lost for good, and bans those nodes.
-    ///
-    /// Acknowledged writes that only the lost nodes had are lost. The call returns when every shard
-    /// has a leader, and can be repeated if it is interrupted. Unless the options confirm the
-    /// recovery, the call only returns the plan.
-    ///
-    /// # Errors
-    /// [`RequestError::InvalidArgument`] if a lost node responds, another node does not, or a shard
-    /// has no copy left and may not be emptied; [`RequestError::ShardUnavailable`] if a shard has no
-    /// leader by the deadline.
-    pub fn recover(
-        &self,
-        options: RecoverOptions,
-    ) -> BoxFuture<'_, Result<Recovery, RequestError>> {
-        Box::pin(async move {
-            self.check_right(Right::Admin)?;
-            if self.inner.shared.health.is_banned() {
-                // Reports the ban.
-                self.inner.shared.health.check_write(true)?;
+/// Coordinates one recovery.
+pub(crate) struct Coordinator {
+    /// This node.
+    pub(crate) member: Member,
+    pub(crate) meta: MetaLog,
+    pub(crate) network: Option<TcpTransport>,
+    pub(crate) rpc: Rpc<RecoveryRequest, RecoveryResponse>,
+    /// The store of backups, if this node has backup settings.
+    pub(crate) backups: Option<Repository>,
+    pub(crate) caller: Box<dyn Caller>,
+}
+
+/// What a recovery does in the name of the user who has requested it.
+pub(crate) trait Caller: Send + Sync {
+    /// Adds an action to the audit log.
+    fn audit(&self, action: String) -> BoxFuture<'_, ()>;
+    /// Removes a table from the catalog.
+    fn begin_drop<'a>(&'a self, table: &'a Table) -> BoxFuture<'a, Result<(), RequestError>>;
+    /// Deletes the rows of a table from every shard.
+    fn remove_rows<'a>(&'a self, table: &'a Table) -> BoxFuture<'a, Result<(), RequestError>>;
+}
+
+impl Coordinator {
+    /// Plans a recovery and, if the options confirm it, carries it out.
+    pub(crate) async fn recover(&self, options: RecoverOptions) -> Result<Recovery, RequestError> {
+        let census = self.take_census().await;
+        let named = census.resolve(&options.lost)?;
+        // A ban is permanent, so an interrupted recovery is finished as well.
+        let banned = census.responses.values().flatten().flat_map(|survey| &survey.bans);
+        let lost = named.iter().chain(banned).copied().collect();
+        let survey = census.survey(&lost)?;
+        let newest = survey.survivors.values().map(|node| node.level).max();
+        let mut recovery = Recovery {
+            lost: named.iter().map(|node| census.member(*node)).collect(),
+            shards: survey.shards().filter_map(|shard| census.describe(&survey, shard)).collect(),
+            raised_level: (newest < Some(Level::RECOVERY)).then_some(Level::RECOVERY),
+            backup: None,
+            backup_failure: None,
+        };
+        check_plan(&recovery, &survey, &options)?;
+        if survey.has_damaged_meta(self.member.node) {
+            let reason = "this node's replica is damaged; run the recovery on another node";
+            let reason = reason.to_owned();
+            return Err(RequestError::ShardUnavailable { shard: ShardId::META, reason });
+        }
+        let cluster = self.meta.cluster.known_state()?.id;
+        if let Some(store) = &self.backups {
+            match newest_backup(store, cluster, &recovery.shards).await {
+                Ok(backup) => recovery.backup = backup,
+                Err(reason) => recovery.backup_failure = Some(reason),
             }
-            let census = self.take_census().await;
-            let named = census.resolve(&options.lost)?;
-            // A ban is permanent, so an interrupted recovery is finished as well.
-            let banned = census.responses.values().flatten().flat_map(|survey| &survey.bans);
-            let lost = named.iter().chain(banned).copied().collect();
-            let survey = census.survey(&lost)?;
-            let newest = survey.survivors.values().map(|node| node.level).max();
-            let mut recovery = Recovery {
-                lost: named.iter().map(|node| census.member(*node)).collect(),
-                shards: survey
-                    .shards()
-                    .filter_map(|shard| census.describe(&survey, shard))
-                    .collect(),
-                raised_level: (newest < Some(Level::RECOVERY)).then_some(Level::RECOVERY),
-            };
-            check_plan(&recovery, &survey, &options)?;
-            if survey.has_damaged_meta(self.id()) {
-                let reason = "this node's replica is damaged; run the recovery on another node";
-                let reason = reason.to_owned();
-                return Err(RequestError::ShardUnavailable { shard: ShardId::META, reason });
+        }
+        if options.is_confirmed {
+            let names: Vec<_> = named.iter().map(NodeId::to_string).collect();
+            let empty = if options.allows_empty { ", allowing empty shards" } else { "" };
+            self.caller
+                .audit(format!("recover from the loss of {}{empty}", names.join(", ")))
+                .await;
+            recovery.shards = self.carry_out(&lost, options.allows_empty).await?;
+            if let Some(store) = &self.backups {
+                let bans = self.meta.cluster.bans();
+                recovery.backup_failure = protect_backups(store, cluster, bans).await.err();
             }
-            if options.is_confirmed {
-                let names: Vec<_> = named.iter().map(NodeId::to_string).collect();
-                let empty = if options.allows_empty { ", allowing empty shards" } else { "" };
-                self.audit(format!("recover from the loss of {}{empty}", names.join(", "))).await;
-                recovery.shards = self.carry_out(&lost, options.allows_empty).await?;
-            }
-            Ok(recovery)
-        })
+        }
+        Ok(recovery)
     }
 
     /// Takes steps until every shard has a leader. Returns the shards that needed recovery.
@@ -94,10 +111,18 @@ impl Node {
         allows_empty: bool,
     ) -> Result<Vec<RecoveredShard>, RequestError> {
         let deadline = context::deadline() - DEADLINE_MARGIN;
-        let mut recovered = BTreeMap::new();
+        let (mut recovered, mut surveyed_at) = (BTreeMap::new(), Instant::now());
         loop {
             let census = self.take_census().await;
-            let survey = census.survey(lost)?;
+            let survey = match census.survey(lost) {
+                // A node may be restarting, or may have joined since the meta shard has a leader.
+                Err(_) if Instant::now() < deadline.min(surveyed_at + STEP_WITHIN) => {
+                    tokio::time::sleep(PAUSE).await;
+                    continue;
+                }
+                survey => survey?,
+            };
+            surveyed_at = Instant::now();
             let step = survey.next_step(allows_empty);
             if let Step::Force(forces) = &step {
                 let shards = forces.iter().filter_map(|it| census.describe(&survey, it.shard));
@@ -141,7 +166,7 @@ impl Node {
                     placement: next.map_err(RequestError::internal)?.encode(),
                 };
                 // If the placement has changed in the meantime, the next survey shows it.
-                self.inner.cluster.meta.change(&write).await?;
+                self.meta.change(&write).await?;
             }
             Step::NoCopy(shard) => return Err(no_copy(*shard)),
             Step::Wait(shard) => return Err(unfinished(*shard, "it has no leader yet")),
@@ -156,14 +181,14 @@ impl Node {
         census: &Census,
         survey: &ClusterSurvey,
     ) -> Result<(), RequestError> {
-        self.refresh().await?;
+        self.meta.refresh().await?;
         // The end of the log may have added members, whose versions must be checked first.
-        let state = self.inner.shared.view.state();
+        let state = self.meta.cluster.state();
         let state = state.filter(|it| it.members.keys().all(|id| census.members.contains_key(id)));
         let state = state.ok_or_else(|| unfinished(ShardId::META, "its members are changing"))?;
         if state.level < Level::RECOVERY {
             let raise = vec![raise_cluster_to(Level::RECOVERY, &state)];
-            self.inner.requests.router.write(ShardId::META, raise, context::deadline()).await?;
+            self.meta.router.write(ShardId::META, raise, context::deadline()).await?;
             return Ok(());
         }
         // A node that had only just rejoined may not find its own replica in the placement.
@@ -173,20 +198,23 @@ impl Node {
         {
             let (from_epoch, placement) = (placement.epoch().get(), next.encode());
             let write = MetaWrite::Place { of: PlacementOf::Meta, from_epoch, placement };
-            return self.inner.cluster.meta.change(&write).await.map(drop);
+            return self.meta.change(&write).await.map(drop);
         }
         let members = survey.lost.iter().map(|node| census.member(*node)).collect();
-        self.inner.cluster.meta.change(&MetaWrite::Ban { members }).await.map(drop)
+        self.meta.change(&MetaWrite::Ban { members }).await.map(drop)
     }
 
     /// Surveys this node and its peers, and then every member that a surveyed node knows of. A peer
     /// that is missing from this node's members may have joined while this node was down.
     async fn take_census(&self) -> Census {
-        let peers = self.inner.shared.network.as_ref().map(|network| network.peers());
+        let peers = self.network.as_ref().map(|network| network.peers());
         let known = peers.iter().flat_map(|peers| peers.all()).map(|(node, _)| node);
-        let mut unasked: BTreeSet<_> = known.chain([self.id()]).collect();
+        let mut unasked: BTreeSet<_> = known.chain([self.member.node]).collect();
         let mut census = Census::default();
-        census.members.extend(self.members().into_iter().map(|member| (member.node, member)));
+        census
+            .members
+            .extend(self.meta.cluster.state().into_iter().flat_map(|it| it.members.clone()));
+        census.members.insert(self.member.node, self.member.clone());
         while !unasked.is_empty() {
             let asking = unasked.iter().map(|node| self.survey_node(*node));
             for (node, response) in unasked.iter().zip(join_all(asking).await) {
@@ -199,24 +227,30 @@ impl Node {
             let members: Vec<_> = census.members.values().filter(is_unasked).collect();
             if let Some(peers) = &peers {
                 let unknown = members.iter().filter(|member| peers.address(member.node).is_none());
-                let unknown = unknown.filter(|it| !self.inner.shared.view.is_banned(it.node));
+                let unknown = unknown.filter(|it| !self.meta.cluster.is_banned(it.node));
                 unknown.for_each(|member| peers.set(member.node, &member.peer));
             }
             unasked = members.iter().map(|member| member.node).collect();
         }
         // A peer that no node lists as a member, not even itself, has left or has not joined yet.
         census.responses.retain(|node, _| census.members.contains_key(node));
+        // A new node has no data, and cannot finish joining before the recovery has recorded its ban.
+        let placement = self.meta.cluster.placement();
+        census.responses.retain(|node, response| {
+            !matches!(response, Err(AskError::Transport(TransportError::NotAMember { .. })))
+                || placement.held_by(*node).next().is_some()
+        });
         census
     }
 
     async fn survey_node(&self, node: NodeId) -> Result<NodeSurvey, AskError> {
-        if self.inner.shared.view.is_banned(node) {
+        if self.meta.cluster.is_banned(node) {
             let reason = "it is banned".to_owned();
             return Err(TransportError::Unreachable { node, reason }.into());
         }
-        match self.ask_survivor(node, RecoveryRequest::Survey, SURVEY_WITHIN).await? {
+        match (self.rpc)(node, RecoveryRequest::Survey, SURVEY_WITHIN).await? {
             RecoveryResponse::Survey(survey) => Ok(survey),
-            _ => Err(unexpected_response()),
+            _ => Err(AskError::unexpected()),
         }
     }
 
@@ -226,29 +260,10 @@ impl Node {
         requests: Vec<(NodeId, RecoveryRequest)>,
     ) -> Result<Vec<RecoveryResponse>, RequestError> {
         let asking = requests.into_iter().map(|(node, request)| async move {
-            let response = self.ask_survivor(node, request, STEP_WITHIN).await;
+            let response = (self.rpc)(node, request, STEP_WITHIN).await;
             response.map_err(|error| unfinished(ShardId::META, &format!("node {node}: {error}")))
         });
         join_all(asking).await.into_iter().collect()
-    }
-
-    async fn ask_survivor(
-        &self,
-        node: NodeId,
-        request: RecoveryRequest,
-        within: Duration,
-    ) -> Result<RecoveryResponse, AskError> {
-        if node == self.id() {
-            return self
-                .serve_recovery(request)
-                .await
-                .map_err(|reason| AskError::NotDone { reason });
-        }
-        let transport = self.inner.shared.transport.as_ref();
-        match ask(transport, node, &Ask::Recover { request }, within).await? {
-            Answer::Recover { response } => Ok(response),
-            _ => Err(unexpected_response()),
-        }
     }
 }
 
@@ -260,20 +275,20 @@ impl Census {
         for name in names {
             let mut named = self.members.values().filter(|it| is_called(it, name)).peekable();
             if named.peek().is_none() {
-                return Err(invalid_lost(format!(
+                return Err(RequestError::rejected(format!(
                     "{name:?} is not a node of this cluster; `breccia nodes` lists them"
                 )));
             }
             let silent: Vec<_> = named.map(|it| it.node).filter(|it| self.is_silent(*it)).collect();
             if silent.is_empty() {
-                return Err(invalid_lost(format!(
+                return Err(RequestError::rejected(format!(
                     "{name} responds, so it is not lost; leave it out, or stop it for good first"
                 )));
             }
             lost.extend(silent);
         }
         if lost.is_empty() {
-            return Err(invalid_lost("name at least one lost node".to_owned()));
+            return Err(RequestError::rejected("name at least one lost node".to_owned()));
         }
         Ok(lost)
     }
@@ -294,7 +309,7 @@ impl Census {
         for (node, response) in self.responses.iter().filter(|(node, _)| !lost.contains(node)) {
             let name = self.members.get(node).map_or("", |member| &member.peer);
             let survey = response.clone().map_err(|error| {
-                invalid_lost(match error {
+                RequestError::rejected(match error {
                     AskError::Transport(error) => format!(
                         "{name} does not respond ({error}); start it, or add it to the lost nodes"
                     ),
@@ -307,7 +322,8 @@ impl Census {
             survivors.insert(*node, survey);
         }
         let newest = survivors.values().max_by_key(|survey| survey.applied);
-        let newest = newest.ok_or_else(|| invalid_lost("no node would be left".to_owned()))?;
+        let newest =
+            newest.ok_or_else(|| RequestError::rejected("no node would be left".to_owned()))?;
         let placement = Placement::decode(newest.placement.clone().into());
         let placement = placement.map_err(RequestError::internal)?;
         Ok(ClusterSurvey { lost: lost.clone(), survivors, placement })
@@ -342,7 +358,7 @@ fn check_plan(
 ) -> Result<(), RequestError> {
     let is_banned = |node| survey.survivors.values().any(|survey| survey.bans.contains(node));
     if plan.shards.is_empty() && !survey.is_interrupted() && !survey.lost.iter().all(is_banned) {
-        return Err(invalid_lost(
+        return Err(RequestError::rejected(
             "every shard still has a majority, so no recovery is needed; remove a failed node with \
              `breccia drain`"
                 .to_owned(),
@@ -354,12 +370,8 @@ fn check_plan(
     without_copy.find(|shard| is_fatal(*shard)).map_or(Ok(()), |shard| Err(no_copy(shard)))
 }
 
-fn invalid_lost(reason: String) -> RequestError {
-    RequestError::InvalidArgument { argument: "lost", reason }
-}
-
 fn no_copy(shard: ShardId) -> RequestError {
-    invalid_lost(if shard == ShardId::META {
+    RequestError::rejected(if shard == ShardId::META {
         "no other node has an intact copy of the meta shard, so the cluster cannot be recovered"
             .to_owned()
     } else {
@@ -373,8 +385,4 @@ fn no_copy(shard: ShardId) -> RequestError {
 fn unfinished(shard: ShardId, cause: &str) -> RequestError {
     let reason = format!("{cause}; run `breccia recover` again to finish the recovery");
     RequestError::ShardUnavailable { shard, reason }
-}
-
-fn unexpected_response() -> AskError {
-    AskError::NotDone { reason: "the node sent an unexpected response".to_owned() }
 }

@@ -11,11 +11,13 @@
 //!    Until then the placement driver is paused, and no tables are created.
 //! 4. The best replica of every other shard without a majority becomes the only voter.
 //! 5. The tables of the shards are reconciled with the catalog (`tables.rs`).
+//! 6. The store of backups records the ban, and keeps its newest backup (`backups.rs`).
 //!
 //! The placement driver then copies the new memberships from the logs, removes the lost nodes, and
 //! adds replicas as it always does. Each step is atomic and shows up in the next survey, so there
 //! is no progress to record: an interrupted recovery is finished by running it again.
 
+mod backups;
 pub(crate) mod bans;
 mod coordinator;
 mod decision;
@@ -23,6 +25,9 @@ pub(crate) mod protocol;
 mod tables;
 
 use breccia_types::{Level, Member, ShardId, Timestamp};
+
+pub(crate) use coordinator::{Caller, Coordinator};
+pub(crate) use protocol::Survivor;
 
 /// A request to recover from the loss of nodes; see [`Node::recover`](crate::Node::recover).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -46,6 +51,22 @@ pub struct Recovery {
     pub shards: Vec<RecoveredShard>,
     /// The feature level to which the recovery raises the cluster, if it was lower.
     pub raised_level: Option<Level>,
+    /// The newest backup, if there is one and it could be read.
+    pub backup: Option<RecoveryBackup>,
+    /// Why the backup store could not be read or, after a recovery, could not be protected.
+    pub backup_failure: Option<String>,
+}
+
+/// The newest backup at the time of a recovery, which the recovery pins.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RecoveryBackup {
+    /// The backup's number.
+    pub number: u64,
+    /// The instant that the backup captures.
+    pub taken_at: Timestamp,
+    /// The shards for which the backup may have writes that the surviving replica lacks.
+    pub newer_than: Vec<ShardId>,
 }
 
 /// A shard that has lost its majority.

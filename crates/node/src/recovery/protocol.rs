@@ -1,14 +1,19 @@
 //! The requests that the coordinator of a recovery sends to the surviving nodes, and their handlers.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use breccia_replication::raft::{Ballot, ForcedMembership, GroupHealth, LogId, LogSummary};
 use breccia_service::applied::read_applied;
-use breccia_types::{Level, LogIndex, Member, NodeId, ReplicaId, ShardId, TableId, Timestamp};
+use breccia_transport::TcpTransport;
+use breccia_types::{
+    Level, LogIndex, Member, NodeClock, NodeId, ReplicaId, ShardId, TableId, Timestamp,
+};
 use serde::{Deserialize, Serialize};
 
 use super::tables::TableSurvey;
-use crate::node::{LocalShard, Node};
+use crate::storage::local::LocalShard;
+use crate::storage::replicas::LocalReplicas;
 
 /// A request to a surviving node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -135,12 +140,17 @@ impl From<LogSummary> for LogSurvey {
     }
 }
 
-impl Node {
+/// This node's part in a recovery.
+#[derive(Clone)]
+pub(crate) struct Survivor {
+    pub(crate) replicas: Arc<LocalReplicas>,
+    pub(crate) clock: Arc<NodeClock>,
+    pub(crate) network: Option<TcpTransport>,
+}
+
+impl Survivor {
     /// Handles a request from the coordinator of a recovery.
-    pub(crate) async fn serve_recovery(
-        &self,
-        request: RecoveryRequest,
-    ) -> Result<RecoveryResponse, String> {
+    pub(crate) async fn serve(&self, request: RecoveryRequest) -> Result<RecoveryResponse, String> {
         let node = self.clone();
         let blocking = match request {
             RecoveryRequest::Ban { nodes } => {
@@ -163,15 +173,14 @@ impl Node {
 
     /// May block on the disk.
     fn survey(&self) -> Result<NodeSurvey, String> {
-        let shared = &self.inner.shared;
-        let state = shared.view.state().ok_or("it does not know its cluster yet")?;
-        let shards = shared.shards.load_full();
+        let state = self.replicas.cluster.state().ok_or("it does not know its cluster yet")?;
+        let shards = self.replicas.shards.load_full();
         Ok(NodeSurvey {
             applied: state.applied,
             level: state.level,
             members: state.members.values().chain(state.banned.values()).cloned().collect(),
             recorded_bans: state.banned.keys().copied().collect(),
-            bans: shared.view.bans(),
+            bans: self.replicas.cluster.bans(),
             placement: state.placement.encode(),
             replicas: shards.values().map(|shard| self.survey_replica(shard)).collect(),
         })
@@ -180,9 +189,9 @@ impl Node {
     fn survey_replica(&self, shard: &LocalShard) -> ReplicaSurvey {
         let group = &shard.group;
         // Before the log is read, so that a snapshot shows up in one or the other.
-        let is_receiving = self.inner.storage.replicas.groups.is_receiving_snapshot(shard.id());
+        let is_receiving = self.replicas.groups.is_receiving_snapshot(shard.id());
         let is_given_up = matches!(group.group_status().health, GroupHealth::Quarantined { .. });
-        let caught_up = group.staleness().map(|age| self.clock().now().saturating_sub(age));
+        let caught_up = group.staleness().map(|age| self.clock.now().saturating_sub(age));
         // Timestamps increase along the log, so no earlier write can be missing.
         let applied = read_applied(shard.data.engine().as_ref()).ok();
         let last_write = applied.map(|applied| applied.stamp).filter(|at| *at != Timestamp::MIN);
@@ -192,14 +201,14 @@ impl Node {
             is_damaged: is_given_up || shard.data.health.quarantined().is_some(),
             is_serving: group.may_read(),
             is_receiving,
-            complete_until: caught_up.max(last_write),
+            complete_until: caught_up.max(last_write).max(group.logged_until()),
             log: group.log_summary().map(LogSurvey::from),
         }
     }
 
     fn force(&self, force: Force) -> Result<(), String> {
         let Force { shard, replica, last, term_seen, survivors, .. } = force;
-        let shards = self.inner.shared.shards.load();
+        let shards = self.replicas.shards.load();
         let held = shards.get(&shard).filter(|held| held.group.replica() == replica);
         let held = held.ok_or_else(|| format!("it no longer holds {replica} of {shard}"))?;
         let last = LogId::new(Ballot::new(last.term, last.leader), last.index);

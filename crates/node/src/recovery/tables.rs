@@ -5,15 +5,14 @@
 
 use std::collections::BTreeSet;
 
-use breccia_service::meta::MetaWrite;
 use breccia_store::{Bounds, Reader, StoreError, key};
 use breccia_types::redis::Database;
 use breccia_types::table::FIRST_USER_TABLE_ID;
-use breccia_types::{NodeId, RequestError, Table, TableId, TableOptions};
+use breccia_types::{NodeId, RequestError, ShardId, Table, TableId, TableOptions};
 use serde::{Deserialize, Serialize};
 
 use super::protocol::{RecoveryRequest, RecoveryResponse};
-use crate::node::Node;
+use super::{Coordinator, Survivor};
 
 /// The tables on which some shards disagree with the catalog.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,7 +23,7 @@ pub(crate) struct TableSurvey {
     dropped: BTreeSet<TableId>,
 }
 
-impl Node {
+impl Coordinator {
     /// Finishes the drops that only some shards know of, and deletes the rows of tables whose
     /// creation was lost. No request can reach those rows, because their table ids were skipped.
     pub(super) async fn reconcile_tables(&self, nodes: Vec<NodeId>) -> Result<(), RequestError> {
@@ -41,34 +40,37 @@ impl Node {
         for id in found.unknown.difference(&self.catalog().await?) {
             tracing::warn!(table = %id, "deleting the rows of a table that is not in the catalog");
             let table = Table { id: *id, name: id.to_string(), options: TableOptions::default() };
-            self.remove_rows(&table).await?;
+            self.caller.remove_rows(&table).await?;
         }
-        let tables = self.inner.shared.view.tables();
+        let tables = self.meta.cluster.tables();
         for table in tables.iter().filter(|table| found.dropped.contains(&table.id)) {
             // The drop goes by name, which a user may have given to a new table in the meantime.
             if !self.catalog().await?.contains(&table.id) {
                 continue;
             }
             tracing::warn!(table = %table.name, "finishing a drop that the catalog had lost");
-            self.change_audited(&MetaWrite::BeginDrop { name: table.name.clone() }).await?;
-            self.remove_rows(table).await?;
+            self.caller.begin_drop(table).await?;
+            self.caller.remove_rows(table).await?;
         }
         Ok(())
     }
 
     /// The ids of all tables that exist now.
     async fn catalog(&self) -> Result<BTreeSet<TableId>, RequestError> {
-        self.refresh().await?;
-        Ok(self.inner.shared.view.tables().iter().map(|table| table.id).collect())
+        self.meta.refresh().await?;
+        Ok(self.meta.cluster.tables().iter().map(|table| table.id).collect())
     }
+}
 
+impl Survivor {
     /// Compares the shards that this node leads with a catalog. Blocks.
     pub(super) fn survey_tables(
         &self,
         catalog: &BTreeSet<TableId>,
     ) -> Result<TableSurvey, StoreError> {
         let mut survey = TableSurvey::default();
-        for shard in self.shards().iter().filter(|shard| self.leads(shard.id())) {
+        let shards = self.replicas.shards.load_full();
+        for shard in shards.values().filter(|it| it.id() != ShardId::META && it.is_led_here()) {
             let dropped = shard.data.dropped();
             survey.dropped.extend(catalog.iter().filter(|table| dropped.contains(**table)));
             survey
@@ -99,7 +101,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::config::NodeConfig;
+    use crate::{Node, NodeConfig};
 
     #[tokio::test]
     async fn shards_and_catalog_agree_on_the_tables_afterward() {
@@ -115,7 +117,7 @@ mod tests {
         let drop = KvWrite::DropTable { table: dropped.to_ref() };
         node.write_everywhere(&dropped, &drop, None).await.expect("drops");
 
-        node.reconcile_tables(vec![node.id()]).await.expect("reconciles");
+        node.recovery_coordinator().reconcile_tables(vec![node.id()]).await.expect("reconciles");
         let names: Vec<_> = node.known_tables().iter().map(|table| table.name.clone()).collect();
         assert_eq!(names, ["kept", "redis"]);
         let shards = node.shards();

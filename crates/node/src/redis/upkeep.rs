@@ -13,7 +13,8 @@ use breccia_types::{Level, RequestError, ShardId, Slot, Timestamp};
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
-use crate::node::{LocalShard, Node, NodeInner, WeakNode};
+use crate::node::{Node, NodeInner, WeakNode};
+use crate::storage::local::LocalShard;
 
 /// How often a node looks for collections to sweep.
 const SWEEP_EVERY: Duration = Duration::from_secs(2);

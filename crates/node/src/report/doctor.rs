@@ -12,12 +12,17 @@ use serde::Serialize;
 
 use crate::cluster::membership::Heard;
 use crate::cluster::probe::Probes;
+use crate::cluster::replica_health::ReplicaHealth;
 use crate::cluster::upgrade::UpgradeStatus;
 use crate::health::RESTART;
 use crate::node::Node;
-use crate::report::faults::{damage_findings, damage_of, link_findings};
+use crate::report::faults::{
+    connection_findings, damage_findings, damage_of, disk_findings, divergence_finding,
+    link_findings,
+};
 use crate::report::overview::{ClusterOverview, NodeOverview, ShardOverview};
-use crate::report::status::{NodeStatus, StrandedShard};
+use crate::report::settings::setting_findings;
+use crate::report::status::{HUNG, NodeStatus, StrandedShard};
 use crate::report::storage::{is_storage_failure, read_only_advice, stall_finding};
 
 /// The severity of a finding.
@@ -46,9 +51,6 @@ pub struct Finding {
     pub advice: String,
 }
 
-/// How far a replica may be behind before it is reported.
-const BEHIND_MAX: Duration = Duration::from_secs(5);
-
 impl Node {
     /// Checks this node and the cluster, and returns the findings, the most severe first.
     ///
@@ -56,7 +58,9 @@ impl Node {
     /// Fails if this node cannot determine its own status.
     pub fn doctor(&self) -> BoxFuture<'_, Result<Vec<Finding>, RequestError>> {
         Box::pin(async move {
-            let overview = self.overview().await?;
+            let (mut overview, view) = (self.overview().await?, &self.inner.shared.view);
+            // Banned nodes remain members for a while, but need no attention.
+            overview.nodes.retain(|node| !view.is_banned(node.member.node));
             let status = self.blocking_status().await?;
             let mut findings = self.node_findings(&status);
             findings.extend(self.task_findings(&overview).await);
@@ -65,13 +69,22 @@ impl Node {
             findings.extend(self.access_finding());
             findings.extend(self.authority_finding());
             findings.extend(self.clock_findings());
-            findings.extend(self.connection_findings());
+            let state = view.known_state()?;
+            findings.extend(
+                self.inner.shared.network.iter().flat_map(|it| connection_findings(it, &state)),
+            );
+            findings.extend(setting_findings(&overview, &state, self.inner.cluster.options.weight));
             findings.extend(self.service_findings(&overview).await);
             findings.extend(self.split_findings().await);
             findings.extend(node_list_findings(&overview));
-            let probes = Probes::collect(&self.inner.shared, &overview).await;
+            let probes = Probes::collect(&self.inner, &overview).await;
             findings.extend(link_findings(&overview, &probes));
-            findings.extend(upgrade_finding(&UpgradeStatus::new(&overview, &probes)));
+            findings.extend(disk_findings(&overview, &probes));
+            findings.extend(divergence_finding(&probes));
+            // The level of a replica that is still empty says nothing about an upgrade.
+            let upgrade =
+                UpgradeStatus { level: state.level, ..UpgradeStatus::new(&overview, &probes) };
+            findings.extend(upgrade_finding(&upgrade));
             for shard in &overview.shards {
                 findings.extend(damage_findings(&overview, shard));
                 findings.extend(shard_findings(&overview, shard));
@@ -209,25 +222,6 @@ impl Node {
             });
         }
         findings
-    }
-
-    /// Reports connections to or from other nodes that were rejected.
-    fn connection_findings(&self) -> Vec<Finding> {
-        let Some(network) = &self.inner.shared.network else { return Vec::new() };
-        let rejected = network.status().rejected;
-        let finding = |rejected: breccia_transport::tcp::RejectedConnection| Finding {
-            severity: Severity::Warning,
-            subject: "node".into(),
-            message: format!(
-                "a connection with {} was rejected: {}",
-                rejected.address, rejected.rejection
-            ),
-            advice:
-                "check that each node has its own data directory, and that all addresses belong \
-                     to nodes of one cluster"
-                    .into(),
-        };
-        rejected.into_iter().map(finding).collect()
     }
 }
 
@@ -387,7 +381,7 @@ fn shard_findings(overview: &ClusterOverview, shard: &ShardOverview) -> Vec<Find
     };
     for replica in shard.replicas.iter().filter(|replica| damage_of(replica).is_none()) {
         let node = replica.node;
-        if let Some(reason) = &replica.trouble {
+        if let Some(reason) = replica.trouble.as_ref().filter(|it| *it != HUNG) {
             let severity =
                 if shard.leader.is_some() { Severity::Warning } else { Severity::Critical };
             let is_only = shard.replicas.len() == 1;
@@ -415,7 +409,10 @@ fn shard_findings(overview: &ClusterOverview, shard: &ShardOverview) -> Vec<Find
             find(severity, message, advice);
         }
         let behind = replica.behind_millis.map(Duration::from_millis).unwrap_or_default();
-        if shard.leader.is_some() && behind > BEHIND_MAX && replica.trouble.is_none() {
+        if shard.leader.is_some()
+            && !ReplicaHealth::reported(replica).is_recent()
+            && replica.trouble.is_none()
+        {
             let (seconds, lag) = (behind.as_secs(), replica.lag.unwrap_or(0));
             find(
                 Severity::Warning,

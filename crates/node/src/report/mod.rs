@@ -1,11 +1,14 @@
 //! Reports on the state of the node and its cluster, for operators and for programs.
 
 pub(crate) mod backlog;
+mod backups;
 pub mod doctor;
 mod faults;
 mod overdue;
 pub mod overview;
 mod services;
+mod serving;
+mod settings;
 pub mod status;
 mod storage;
 mod tasks;

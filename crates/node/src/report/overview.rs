@@ -10,8 +10,9 @@ use serde::Serialize;
 
 use crate::cluster::control::{Answer, Ask, AskError, ask};
 use crate::cluster::membership::Heard;
-use crate::node::{LEADERLESS_AFTER, Node};
+use crate::node::Node;
 use crate::report::status::{NodeStatus, ShardRole, ShardStatus};
+use crate::storage::local::LEADERLESS_AFTER;
 
 /// How long a node may take to report its status.
 const STATUS_WITHIN: Duration = Duration::from_secs(2);

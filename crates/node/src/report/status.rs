@@ -3,6 +3,7 @@
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+pub use breccia_replication::SyncTimes;
 use breccia_replication::raft::{GroupHealth, GroupStatus, Role};
 use breccia_router::RouterMetrics;
 use breccia_service::upgrade::level_of;
@@ -10,11 +11,15 @@ pub use breccia_store::WriteStall;
 use breccia_types::{Level, NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 
-use crate::node::{LocalShard, Node, WeakNode};
+use crate::node::{Node, WeakNode};
+use crate::storage::local::LocalShard;
 use crate::storage::maintenance::{DiskSpace, disk_space};
 
 /// The start of [`ShardStatus::trouble`] for a replica that has a damaged file but is in service.
 pub const DAMAGE_PREFIX: &str = "damaged: ";
+
+/// The [`ShardStatus::trouble`] of the replicas on a hung disk.
+pub(super) const HUNG: &str = "its disk is hung";
 
 /// The status of a node and its replicas.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -273,7 +278,10 @@ impl Node {
                 GroupHealth::Quarantined { reason } => Some(reason.clone()),
                 _ => shard.data.health.quarantined(),
             },
-            trouble: trouble_of(&group.health)
+            trouble: self
+                .is_disk_hung()
+                .then(|| HUNG.to_owned())
+                .or_else(|| trouble_of(&group.health))
                 .or_else(|| Some(format!("{DAMAGE_PREFIX}{}", shard.data.health.damage()?))),
             level: level_of(shard.data.engine().as_ref()).unwrap_or_default(),
             is_untrimmed: !shard.data.is_trimmed(),
@@ -304,6 +312,18 @@ impl Node {
     #[must_use]
     pub fn disk_space(&self) -> Option<DiskSpace> {
         disk_space(self.inner.storage.options.data_dir.as_ref()?).ok()
+    }
+
+    /// Whether a write or sync has been waiting for this node's disk for two seconds or more.
+    #[must_use]
+    pub fn is_disk_hung(&self) -> bool {
+        self.inner.shared.health.disk.report().is_hung
+    }
+
+    /// Returns the durations of the log's syncs since the node was opened.
+    #[must_use]
+    pub fn sync_times(&self) -> SyncTimes {
+        self.inner.storage.log.sync_times()
     }
 
     /// Whether RocksDB is holding writes back, for each of the databases `data` and `log`.

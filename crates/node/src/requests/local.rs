@@ -20,10 +20,10 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, TryFutureExt};
 
 use crate::health::NodeHealth;
-use crate::node::LocalShard;
 use crate::requests::memory::{ReadLimits, reply_bytes};
 use crate::requests::route::LocalRoutes;
 use crate::requests::workers::WorkerPool;
+use crate::storage::local::LocalShard;
 use crate::storage::replicas::ShardMap;
 
 /// How recently a replica must have heard from its leader for clients to be redirected to that

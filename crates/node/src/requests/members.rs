@@ -4,24 +4,15 @@ use breccia_redis::reply::Reply;
 use breccia_redis::transfer::{PART_MEMBERS_MAX, export_command, import_command};
 use breccia_types::access::Keys;
 use breccia_types::redis::Database;
-use breccia_types::strings::{StringReply, StringWrite};
+use breccia_types::strings::StringWrite;
 use breccia_types::{RequestError, Right, Table, Timestamp};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
 use crate::node::Node;
 use crate::requests::check::check_key;
-use crate::requests::write::no_reply;
-
-/// One page of the members of a Redis collection.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MemberPage {
-    /// A JSON object with `type`, `version` and `members`. Every page has the version that the
-    /// collection had when the first page was read.
-    pub part: Bytes,
-    /// The cursor of the next page, or `None` on the last page.
-    pub cursor: Option<Bytes>,
-}
+use crate::requests::member_page::{MemberPage, rejection};
+use crate::requests::outcome::no_reply;
 
 /// A part of a Redis collection that is to be imported.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -90,38 +81,9 @@ impl Node {
     }
 }
 
-impl MemberPage {
-    /// Decodes the reply to an [`export_command`].
-    pub(crate) fn of(reply: &StringReply) -> Result<Option<Self>, RequestError> {
-        match Reply::of(reply) {
-            Some(Reply::Null) => Ok(None),
-            Some(Reply::Array(pair)) => match <[Reply; 2]>::try_from(pair) {
-                Ok([Reply::Text(part), Reply::Null]) => Ok(Some(Self { part, cursor: None })),
-                Ok([Reply::Text(part), Reply::Text(cursor)]) => {
-                    Ok(Some(Self { part, cursor: Some(cursor) }))
-                }
-                _ => Err(no_reply()),
-            },
-            Some(Reply::Error(text)) => Err(rejection("key", &text)),
-            _ => Err(no_reply()),
-        }
-    }
-}
-
 fn database_of(table: &Table) -> Result<Database, RequestError> {
     Database::of_table(table.id).ok_or_else(|| RequestError::InvalidArgument {
         argument: "table",
         reason: "only the tables redis and redis:1 to redis:15 have collections".to_owned(),
     })
-}
-
-/// Converts an error of the Redis protocol, which starts with its code.
-fn rejection(argument: &'static str, text: &str) -> RequestError {
-    let reason = match text.split_once(' ') {
-        Some(("ERR", "invalid cursor")) => return RequestError::InvalidCursor,
-        Some(("ERR", reason)) => reason,
-        Some(("WRONGTYPE", _)) => "it holds a string, which has no members",
-        _ => text,
-    };
-    RequestError::InvalidArgument { argument, reason: reason.to_owned() }
 }

@@ -14,10 +14,11 @@ use breccia_types::{RequestError, Right, ShardId, Slot, Table, Timestamp};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
-use crate::node::{LocalShard, Node};
+use crate::node::Node;
 use crate::requests::check::{check_key, needs};
 use crate::requests::context;
 use crate::requests::memory::reply_bytes;
+use crate::storage::local::LocalShard;
 
 impl Node {
     /// Returns the row with this key. In a versioned table, returns its newest version.

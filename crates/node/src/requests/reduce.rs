@@ -21,9 +21,10 @@ use futures::future::{BoxFuture, FutureExt, ready};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use crate::node::{LocalShard, Node};
+use crate::node::Node;
 use crate::requests::check::check_key;
 use crate::requests::local::LocalExecutor;
+use crate::storage::local::LocalShard;
 
 /// Partials up to this total size are combined directly on a runtime thread.
 const COMBINED_AT_ONCE_BYTES: usize = 64 << 10;

@@ -16,11 +16,12 @@ use thiserror::Error;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::node::{LocalShard, Node, WeakNode};
+use crate::node::{Node, WeakNode};
 use crate::requests::context::write_deadline;
 use crate::requests::local::LocalExecutor;
+use crate::requests::outcome::no_reply;
 use crate::requests::tenures::{RouteHandler, Tenures, too_long};
-use crate::requests::write::no_reply;
+use crate::storage::local::LocalShard;
 use crate::storage::replicas::ShardMap;
 
 /// How long a leader may go without contact with a majority before its tenures end. Together with

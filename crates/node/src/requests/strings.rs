@@ -16,7 +16,8 @@ use futures::future::{BoxFuture, FutureExt, join_all};
 
 use crate::node::Node;
 use crate::requests::check::check_key;
-use crate::requests::write::{ShardCommands, applied, no_reply};
+use crate::requests::outcome::{applied, no_reply};
+use crate::requests::write::ShardCommands;
 
 impl Node {
     /// Queues string writes in order, and returns a future for their replies in the same order. All

@@ -8,14 +8,14 @@ use breccia_router::{Followed, Written};
 use breccia_service::kv;
 use breccia_types::kv::{KvReply, KvWrite};
 use breccia_types::{
-    Command, Outcome, Rejected, RequestError, RequestId, ShardId, Slot, Table, TableId, join_parts,
+    Command, Outcome, RequestError, RequestId, ShardId, Slot, Table, TableId, join_parts,
 };
-use bytes::Bytes;
 use futures::future::{BoxFuture, Either, join_all, ready};
 
 use crate::node::Node;
 use crate::requests::check::{check, slot_of_write};
 use crate::requests::context;
+use crate::requests::outcome::{applied, no_reply};
 
 /// The commands for one shard, and the slot of each, by which it follows a split. A command without
 /// a slot is for the whole shard.
@@ -165,16 +165,6 @@ impl Node {
     }
 }
 
-pub(crate) fn applied(shard: ShardId, outcome: Option<Outcome>) -> Result<Bytes, RequestError> {
-    match outcome {
-        Some(Ok(encoded)) => Ok(encoded),
-        Some(Err(Rejected::TooMuch { .. })) => Err(RequestError::Busy { shard }),
-        Some(Err(Rejected::RequestIdReused { .. })) => Err(RequestError::RequestIdReused),
-        Some(Err(rejected)) => Err(RequestError::Internal { reason: rejected.to_string() }),
-        None => Err(no_reply()),
-    }
-}
-
 fn reply_of(
     shard: ShardId,
     table: TableId,
@@ -189,10 +179,6 @@ fn reply_of(
         }
         reply => Ok(reply),
     }
-}
-
-pub(crate) fn no_reply() -> RequestError {
-    RequestError::Internal { reason: "a command has no reply".to_owned() }
 }
 
 fn first_key(write: &KvWrite) -> Option<&[u8]> {

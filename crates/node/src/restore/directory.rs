@@ -45,6 +45,15 @@ pub(super) struct Record {
     pub(super) is_secured: bool,
 }
 
+impl Record {
+    pub(super) fn write(&self, data_dir: &Path) -> io::Result<()> {
+        let mut file = File::create(data_dir.join(RECORD_FILE))?;
+        file.write_all(&serde_json::to_vec(self)?)?;
+        file.sync_all()?;
+        sync_directory(data_dir)
+    }
+}
+
 /// The contents of a directory that a restore accepts.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Contents {
@@ -56,7 +65,8 @@ pub(super) enum Contents {
     Restored(Record),
 }
 
-/// Returns whether a node's data directory was created by [`restore`](super::restore).
+/// Returns whether a node's data directory was created by [`restore`](super::restore), or has
+/// bootstrapped a cluster from a [`ClusterRestore`](super::ClusterRestore).
 #[must_use]
 pub fn was_restored(data_dir: &Path) -> bool {
     data_dir.join(RECORD_FILE).exists()
@@ -159,14 +169,11 @@ impl Claim {
     pub(super) fn complete(self, node: NodeId, record: &Record) -> Result<(), RestoreError> {
         let Self { path, mut marker } = self;
         let mut complete = || {
-            let mut file = File::create(path.join(RECORD_FILE))?;
-            file.write_all(&serde_json::to_vec(record)?)?;
-            file.sync_all()?;
+            record.write(&path)?;
             // An earlier attempt may have been interrupted after it wrote its identity.
             marker.set_len(0)?;
             marker.write_all(&restored_identity(node, record.cluster)?)?;
             marker.sync_all()?;
-            sync_directory(&path)?;
             fs::rename(path.join(RESTORING_FILE), path.join(IDENTITY_FILE))?;
             sync_directory(&path)
         };

@@ -9,6 +9,7 @@ use breccia_types::{ClusterId, Level, ShardId};
 use thiserror::Error;
 
 use crate::access::keys::KeysError;
+use crate::storage::replicas::HoldError;
 
 /// Why a backup cannot be restored, verified or read. The message says what to do.
 #[derive(Debug, Error)]
@@ -104,6 +105,21 @@ pub enum RestoreError {
         /// The number of the requested backup.
         asked: u64,
     },
+    /// The node has found a cluster that was not restored on several nodes.
+    #[error(
+        "this node belongs to an existing cluster, so nothing was restored; start it without \
+         --restore, or stop all nodes in --peers and start them with empty data directories"
+    )]
+    ClusterExists,
+    /// The node's cluster is being restored, but the node was not given the backup.
+    #[error("the cluster is being restored; start this node with the --restore of the others")]
+    SourceRequired,
+    /// The node keeps its data in memory.
+    #[error("a restore needs a data directory")]
+    NoDirectory,
+    /// A restored replica cannot be opened.
+    #[error(transparent)]
+    Replica(#[from] HoldError),
     /// Another restore into the data directory is running.
     #[error("another restore into {path} is running; wait for it to finish, or stop it")]
     InUse {
@@ -183,6 +199,13 @@ impl BackupShard {
                 self.unreadable(format!("file {file}: {fault}"))
             }
             StoreError::Corrupt { .. } | StoreError::UnknownFormat { .. } => self.unreadable(error),
+            error => error.into(),
+        }
+    }
+
+    pub(super) fn replica_error(self, error: HoldError) -> RestoreError {
+        match error {
+            HoldError::Store(error) => self.store_error(error),
             error => error.into(),
         }
     }

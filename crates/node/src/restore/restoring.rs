@@ -132,7 +132,7 @@ pub fn restore(
 }
 
 /// Checks that `source` names nothing other than the backup from which `path` was restored.
-fn check_same_source(
+pub(super) fn check_same_source(
     record: &Record,
     source: &BackupSource,
     path: PathBuf,

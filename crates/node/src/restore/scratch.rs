@@ -14,8 +14,8 @@ use tempfile::TempDir;
 use super::blocking::Blocking;
 use super::error::{BackupShard, RestoreError};
 use super::source::Fetcher;
-use crate::storage::databases::allow_many_files;
 use crate::storage::maintenance::{default_reserve, disk_space};
+use crate::storage::open_files::allow_many_files;
 
 /// The name prefix of scratch directories.
 pub(super) const SCRATCH_PREFIX: &str = "backup-scratch.";

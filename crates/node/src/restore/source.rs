@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use breccia_backup::{Backup, Progress, Repository, Summary};
 use breccia_types::{ClusterId, Level, ShardId};
+use futures::future::BoxFuture;
 
+use super::blocking::on_disk;
 use super::error::{BackupShard, RestoreError};
 
 /// The interval between progress reports while a shard is fetched.
@@ -129,7 +131,38 @@ impl Fetcher {
     /// Fetches the files of a shard into a directory, and verifies the hashes of their pieces.
     pub(super) async fn fetch(&mut self, shard: ShardId, into: &Path) -> Result<(), RestoreError> {
         self.report.shard = shard;
-        let mut fetching = self.backup.fetch(shard, into, &self.progress);
+        self.follow(self.backup.fetch(shard, into, &self.progress)).await
+    }
+
+    /// Like [`Fetcher::fetch`], but keeps the files that an interrupted call has completed.
+    pub(super) async fn fetch_missing(
+        &mut self,
+        shard: ShardId,
+        into: &Path,
+    ) -> Result<(), RestoreError> {
+        self.report.shard = shard;
+        let files = self.explain(self.backup.files(shard).await).await?;
+        let (mut missing, path): (Vec<_>, _) =
+            (files.into_iter().map(|it| it.name).collect(), into.to_owned());
+        let listing = on_disk(move || {
+            for entry in std::fs::read_dir(&path).into_iter().flatten().flatten() {
+                // A file gets its name only once it is complete and durable.
+                match missing.iter().position(|name| entry.file_name() == name.as_str()) {
+                    Some(index) => drop(missing.swap_remove(index)),
+                    None => std::fs::remove_file(entry.path()).map_err(RestoreError::at(&path))?,
+                }
+            }
+            Ok(missing)
+        });
+        let missing = listing.await?;
+        self.follow(self.backup.fetch_files(shard, &missing, into, &self.progress)).await
+    }
+
+    /// Reports the progress of a fetch until it ends.
+    async fn follow(
+        &self,
+        mut fetching: BoxFuture<'_, Result<(), breccia_backup::Error>>,
+    ) -> Result<(), RestoreError> {
         loop {
             self.report();
             if let Ok(fetched) = tokio::time::timeout(REPORT_EVERY, &mut fetching).await {
@@ -150,9 +183,12 @@ impl Fetcher {
         }
     }
 
-    async fn explain(&self, result: Result<(), breccia_backup::Error>) -> Result<(), RestoreError> {
+    async fn explain<T>(
+        &self,
+        result: Result<T, breccia_backup::Error>,
+    ) -> Result<T, RestoreError> {
         match result {
-            Ok(()) => Ok(()),
+            Ok(value) => Ok(value),
             Err(cause) => Err(explained(&self.repository, self.summary().cluster, cause).await),
         }
     }

@@ -20,7 +20,7 @@ use super::blocking::Blocking;
 use super::error::RestoreError;
 use super::scratch::Scratch;
 use super::source::{BackupSource, Fetcher, OnProgress};
-use crate::requests::members::MemberPage;
+use crate::requests::member_page::MemberPage;
 
 /// The maximum number of rows in a page. The usual limit on the bytes of a page also applies.
 const PAGE_ROWS: usize = 5_000;

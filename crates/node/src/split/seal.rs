@@ -5,13 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_replication::ShardConsensus;
-use breccia_replication::raft::Leadership;
 use breccia_ring::LogPoint;
 use breccia_router::{Consistency, ShardRead};
 use breccia_service::commit::indexes;
 use breccia_service::meta::{ClusterState, MetaWrite, PlacementOf};
 use breccia_service::split::{seal, sealed_at};
-use breccia_store::SlotRules;
 use breccia_types::{Level, RequestError, ShardId};
 use bytes::Bytes;
 use futures::future::{join_all, try_join_all};
@@ -21,8 +19,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::point::{HeavySlot, halve, middle};
 use super::{BlockedSplit, SPLIT_WITHIN, SplitAt, SplitOutcome};
-use crate::cluster::control::{Ask, LedShard};
-use crate::node::{LocalShard, Node, WeakNode};
+use crate::cluster::led::LedShard;
+use crate::cluster::meta::MetaLog;
+use crate::rpc::Rpc;
+use crate::storage::deriving::slot_rules;
+use crate::storage::local::LocalShard;
+use crate::storage::replicas::LocalReplicas;
 
 /// How long a node may take to link the files for the children.
 const PREPARED_WITHIN: Duration = Duration::from_secs(30);
@@ -31,27 +33,31 @@ const STEP_WITHIN: Duration = Duration::from_secs(10);
 /// How often a node looks for sealed shards whose leadership it has taken over.
 const LOOKED_EVERY: Duration = Duration::from_millis(250);
 
-/// The partition rules of all tables that may have rows.
-pub(crate) fn slot_rules(state: &ClusterState) -> SlotRules {
-    SlotRules::of(state.tables.values().map(Arc::as_ref).chain(&state.dropping))
+/// This node's part in splits.
+pub(crate) struct Splitter {
+    pub(crate) replicas: Arc<LocalReplicas>,
+    pub(crate) meta: MetaLog,
+    /// Calls [`Splitter::prepare`] on a member.
+    pub(crate) prepare_on: Rpc<(ShardId, [ShardId; 2]), ()>,
 }
 
-impl Node {
+impl Splitter {
     /// Splits a shard that this node leads, and waits until the children serve requests.
-    pub(crate) async fn split_here(
+    pub(crate) async fn split(
         &self,
         shard: ShardId,
         at: SplitAt,
     ) -> Result<SplitOutcome, BlockedSplit> {
         let for_now = |reason: &dyn ToString| BlockedSplit::for_now(shard, reason.to_string());
-        if let Some(service) = self.inner.storage.options.services.preventing_splits() {
+        if let Some(service) = self.replicas.machines.services.preventing_splits() {
             let advice = "implement `Service::supports_splits` for it";
             let reason = format!("{service} does not support splits");
             return Err(BlockedSplit::until(shard, reason, advice));
         }
-        let local = self.inner.requests.local.get(shard).map_err(|error| for_now(&error))?;
-        let state =
-            self.inner.shared.view.state().ok_or_else(|| for_now(&"the node is starting"))?;
+        let local = self.replicas.shards.load().get(&shard).cloned();
+        let local = local.ok_or_else(|| for_now(&"its leader has changed"))?;
+        local.data.health.check(shard).map_err(|error| for_now(&error))?;
+        let state = self.meta.cluster.state().ok_or_else(|| for_now(&"the node is starting"))?;
         let given = if let SplitAt::Slot(slot) = at { Some(slot) } else { None };
         let slots = state.placement.check_split(shard, given).map_err(|error| for_now(&error))?;
         let at = match given {
@@ -60,9 +66,9 @@ impl Node {
         };
 
         // If another split takes these ids first, the pause is longer.
-        let prepare = Ask::PrepareSplit { shard, children: self.placement().next_children() };
+        let prepare = (shard, self.meta.cluster.placement().next_children());
         let holders = state.placement.replicas(shard).iter();
-        let preparing = holders.map(|it| self.ask_node(it.node, prepare.clone(), PREPARED_WITHIN));
+        let preparing = holders.map(|it| (self.prepare_on)(it.node, prepare, PREPARED_WITHIN));
         try_join_all(preparing).await.map_err(|error| for_now(&error))?;
 
         let began = Instant::now();
@@ -76,12 +82,12 @@ impl Node {
     }
 
     /// Links the files of this node's replica for its children, so that the pause is short.
-    pub(crate) async fn prepare_split(
+    pub(crate) async fn prepare(
         &self,
         shard: ShardId,
         children: [ShardId; 2],
     ) -> Result<(), String> {
-        let engine = Arc::clone(&self.inner.storage.replicas.engine);
+        let engine = Arc::clone(&self.replicas.engine);
         let unused = Arc::downgrade(&engine);
         // If the split does not happen, the links would keep the shard's old files.
         tokio::spawn(async move {
@@ -93,7 +99,7 @@ impl Node {
     }
 
     async fn seal(&self, local: &LocalShard, at: u16) -> Result<(), String> {
-        self.inner.shared.health.check_write(false).map_err(|error| error.to_string())?;
+        self.replicas.machines.health.check_write(false).map_err(|error| error.to_string())?;
         if local.data.level() < Level::SPLITS {
             return Err("it has not reached the cluster's feature level yet".to_owned());
         }
@@ -112,9 +118,9 @@ impl Node {
 
     /// Waits until [`switch_sealed`] has replaced a sealed shard, and both children serve reads.
     async fn await_children(&self, parent: ShardId, at: u16) -> Result<SplitOutcome, RequestError> {
-        let view = &self.inner.shared.view;
+        let view = &self.meta.cluster;
         view.wait_until(STEP_WITHIN, |state| state.placement.has_ended(parent)).await;
-        let placement = self.placement();
+        let placement = self.meta.cluster.placement();
         let (Some(slots), &[lower, upper]) =
             (placement.slots_ever(parent), placement.successors(parent).as_slice())
         else {
@@ -124,7 +130,7 @@ impl Node {
         let deadline = Instant::now() + STEP_WITHIN;
         let (service, consistency) = (indexes::SERVICE_ID, Consistency::Linearizable);
         let read = ShardRead { service, request: Bytes::new(), consistency };
-        let router = &self.inner.requests.router;
+        let router = &self.meta.router;
         // The split cannot fail any more, and a read that times out shows in the pause.
         join_all([lower, upper].map(|child| router.read(child, read.clone(), deadline))).await;
         let slots = [(*slots.start(), at - 1), (at, *slots.end())];
@@ -139,7 +145,7 @@ impl Node {
 
     /// Takes the next step for a shard that this node leads, if it is being split.
     async fn continue_split(&self, local: &LocalShard) -> Result<(), RequestError> {
-        let (shard, placement) = (local.id(), self.placement());
+        let (shard, placement) = (local.id(), self.meta.cluster.placement());
         let split = placement.splits().iter().find(|split| split.parent == shard);
         match (local.data.is_sealed(), split) {
             (true, None) if !placement.has_ended(shard) => self.switch(local).await,
@@ -163,7 +169,7 @@ impl Node {
         let (Some(at), Some(led)) = (at, led) else { return Ok(()) };
         let (term, index) = led.members.version;
         // Another change of the placement may come first, or another leader's switch.
-        while let present = self.placement()
+        while let present = self.meta.cluster.placement()
             && !present.has_ended(shard)
         {
             let followed =
@@ -171,20 +177,20 @@ impl Node {
             let next = followed.as_ref().unwrap_or(&present).after_split(shard, at);
             let placement = next.map_err(RequestError::internal)?.encode();
             let (of, from_epoch) = (PlacementOf::Shards, present.epoch().get());
-            self.inner.cluster.meta.change(&MetaWrite::Place { of, from_epoch, placement }).await?;
+            self.meta.change(&MetaWrite::Place { of, from_epoch, placement }).await?;
         }
         Ok(())
     }
 }
 
 /// Finishes the splits of the sealed shards that this node leads, until stopped.
-pub(crate) async fn switch_sealed(node: WeakNode, stop: CancellationToken) {
-    let machines = node.upgrade().map(|node| Arc::clone(&node.storage.replicas.machines));
-    let Some(mut sealed) = machines.map(|machines| machines.sealed.subscribe()) else { return };
+pub(crate) async fn switch_sealed(splitter: Splitter, stop: CancellationToken) {
+    let mut sealed = splitter.replicas.machines.sealed.subscribe();
     while stop.run_until_cancelled(timeout(LOOKED_EVERY, sealed.changed())).await.is_some() {
-        let Some(node) = node.upgrade().map(Node::of) else { return };
-        for local in node.shards().iter().filter(|it| it.group.leadership() == Leadership::Own) {
-            if let Some(Err(error)) = stop.run_until_cancelled(node.continue_split(local)).await {
+        let shards = splitter.replicas.shards.load_full();
+        for local in shards.values().filter(|it| it.id() != ShardId::META && it.is_led_here()) {
+            if let Some(Err(error)) = stop.run_until_cancelled(splitter.continue_split(local)).await
+            {
                 tracing::warn!(shard = %local.id(), %error, "cannot finish a split; will retry");
             }
         }
@@ -218,7 +224,7 @@ async fn choose_slot(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::NodeConfig;
+    use crate::{Node, NodeConfig};
 
     #[tokio::test]
     async fn a_preparation_that_no_split_follows_is_discarded() {
@@ -232,7 +238,7 @@ mod tests {
             files.filter(|file| file.is_file() && file.nlink() > 1).count()
         };
         let children = node.placement().next_children();
-        node.prepare_split(ShardId::new(0), children).await.expect("prepares");
+        node.splitter().prepare(ShardId::new(0), children).await.expect("prepares");
         assert!(links() > 0);
         tokio::time::pause();
         tokio::time::advance(SPLIT_WITHIN).await;

@@ -11,11 +11,11 @@ use breccia_store::{
     RocksLogOptions, RocksOptions, Scratch, StoreError,
 };
 use breccia_types::{NodeId, Timestamp};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::config::Storage;
 use crate::open::OpenError;
 use crate::storage::directory::{Directory, DirectoryError};
+use crate::storage::open_files::allow_many_files;
 
 /// How many times, and after what pause, a startup step is retried.
 const RETRIES: usize = 15;
@@ -129,16 +129,6 @@ fn retry<T, E>(
         }
     }
     step()
-}
-
-/// Raises the limit on open files to the hard limit. RocksDB needs thousands of files, and the
-/// default soft limit only exists for programs that use `select`.
-pub(crate) fn allow_many_files() {
-    let limit = getrlimit(Resource::Nofile);
-    let raised = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
-    if let Err(error) = raised {
-        tracing::warn!(%error, "cannot raise the limit on open files");
-    }
 }
 
 /// The latest timestamp that any shard has applied. Damaged shards are skipped.

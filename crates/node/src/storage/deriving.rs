@@ -3,16 +3,17 @@
 //! A child's replica is either derived or opened empty, once, before it exchanges any message. An
 //! empty one is filled by a snapshot, like any new replica.
 
+use std::sync::Arc;
+
 use breccia_replication::raft::founding_position;
 use breccia_ring::{ReplicaPlace, Role, Split};
 use breccia_service::applied::read_position;
 use breccia_service::meta::ClusterState;
 use breccia_service::split::{Child, sealed_at};
-use breccia_store::{Applied, SlotFilter, StoreError};
+use breccia_store::{Applied, SlotFilter, SlotRules, StoreError};
 use breccia_types::{ReplicaId, ShardId};
 
 use super::replica::LocalMachines;
-use crate::split::seal::slot_rules;
 
 /// Whether a child's replica can be opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,4 +86,9 @@ pub(super) fn split_founding(
     let split = state.placement.split_into(shard)?;
     let own = split.founders(shard).into_iter().find(|place| place.replica == replica)?;
     Some((split.clone(), own))
+}
+
+/// The partition rules of all tables that may have rows.
+pub(crate) fn slot_rules(state: &ClusterState) -> SlotRules {
+    SlotRules::of(state.tables.values().map(Arc::as_ref).chain(&state.dropping))
 }

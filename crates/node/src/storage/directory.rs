@@ -7,6 +7,8 @@
 //! <data>/log/        the log's RocksDB database
 //! <data>/snapshots/  snapshots on their way to and from other nodes
 //! <data>/scratch/    cached columns and spilled rows of queries, removed at each start
+//! <data>/disk-probe  a block that is synced twice a second, to compare the disks of nodes
+//! <data>/restore/    the files of shards that are being fetched from a backup
 //! ```
 //!
 //! A directory of any other format is rejected. So is one that has the file `RESTORING` instead of
@@ -28,6 +30,8 @@ pub(crate) const RESTORING_FILE: &str = "RESTORING";
 pub(crate) const DATABASE_DIRECTORY: &str = "db";
 const LOG_DIRECTORY: &str = "log";
 const SNAPSHOTS_DIRECTORY: &str = "snapshots";
+/// A place for temporary files. The node empties it when it starts, so a crash leaves nothing behind.
+pub(crate) const TEMPORARY_DIRECTORY: &str = "snapshots/incoming";
 const SCRATCH_DIRECTORY: &str = "scratch";
 
 /// A data directory that belongs to this node.

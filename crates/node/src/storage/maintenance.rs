@@ -18,7 +18,7 @@ use futures::FutureExt;
 use parking_lot::{Condvar, Mutex};
 
 use crate::health::{NodeHealth, RESTART};
-use crate::node::LocalShard;
+use crate::storage::local::LocalShard;
 use crate::storage::replica::LocalMachines;
 use crate::storage::scrub;
 
@@ -209,7 +209,7 @@ impl Watch {
     fn make_room(&self) {
         for shard in self.shards.load().values() {
             let engine = shard.data.engine();
-            if engine.has_deletions() {
+            if engine.has_deletions() && shard.data.health.damage().is_none() {
                 tracing::info!(
                     shard = %shard.id(),
                     "compacting to reclaim the space of deleted rows"

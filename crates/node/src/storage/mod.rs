@@ -1,12 +1,16 @@
 //! Local storage: the node's data directory, its databases and the replicas in them.
 
 pub(crate) mod databases;
-mod deriving;
+pub(crate) mod deriving;
 pub(crate) mod directory;
+pub(crate) mod disk_health;
+pub(crate) mod local;
 pub(crate) mod maintenance;
+pub(crate) mod open_files;
 pub(crate) mod replica;
 pub(crate) mod replicas;
 mod scrub;
+pub(crate) mod space;
 mod start;
 
 pub(crate) use start::{Handle, Options, start};

@@ -19,8 +19,8 @@ use thiserror::Error;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::view::ClusterView;
-use crate::node::LocalShard;
 use crate::storage::deriving::{Readiness, split_founding};
+use crate::storage::local::LocalShard;
 use crate::storage::replica::LocalMachines;
 
 /// The name of the node record that maps each local shard to its replica id, as JSON.
@@ -175,6 +175,43 @@ impl LocalReplicas {
         Ok(())
     }
 
+    /// The replicas that this node must fetch from a backup before it opens them: those that are
+    /// alone in their shards, and have never been opened.
+    pub(crate) fn awaiting_backup(
+        &self,
+        state: &ClusterState,
+    ) -> Result<BTreeMap<ShardId, ReplicaId>, StoreError> {
+        if state.pending_restore().is_none() {
+            return Ok(BTreeMap::new());
+        }
+        let (mut awaiting, held) = (replicas_on(self.node, state), self.held()?);
+        awaiting.retain(|shard, replica| {
+            state.placement.replicas(*shard).len() == 1 && held.get(shard) != Some(replica)
+        });
+        Ok(awaiting)
+    }
+
+    /// Creates the data of a replica that is [awaiting a backup](Self::awaiting_backup), and opens
+    /// it. After a crash before the replica is claimed, [`Self::clean_up`] removes that data.
+    pub(crate) async fn open_restored(
+        &self,
+        (shard, replica): (ShardId, ReplicaId),
+        import: impl FnOnce(&dyn Engine) -> Result<(), StoreError> + Send + 'static,
+    ) -> Result<(), HoldError> {
+        let _changing = self.changing.lock().await;
+        let Some(state) = self.cluster.state() else { return Ok(()) };
+        if self.awaiting_backup(&state)?.get(&shard) != Some(&replica) {
+            return Ok(());
+        }
+        self.keep_what_is_known().await?;
+        if self.held()?.contains_key(&shard) {
+            self.remove(shard).await?;
+        }
+        let engine = Arc::clone(&self.engine);
+        tokio::task::spawn_blocking(move || import(engine.as_ref())).await??;
+        self.open(shard, replica).await
+    }
+
     /// Records that a shard's data on this node belongs to a replica. Any data of an earlier replica
     /// is removed first.
     async fn claim(&self, shard: ShardId, replica: ReplicaId) -> Result<(), HoldError> {
@@ -275,7 +312,7 @@ impl LocalReplicas {
     }
 
     /// Flushes the meta shard, so that the cluster state is on disk before the node acts on it.
-    async fn keep_what_is_known(&self) -> Result<(), HoldError> {
+    pub(crate) async fn keep_what_is_known(&self) -> Result<(), HoldError> {
         let engine = Arc::clone(&self.engine);
         let keeping =
             tokio::task::spawn_blocking(move || engine.open_shard(ShardId::META)?.flush());
@@ -286,7 +323,8 @@ impl LocalReplicas {
     /// reports which replica has replaced it, because this node receives the placement only through
     /// that replica.
     fn wanted(&self, state: &ClusterState) -> Result<BTreeMap<ShardId, ReplicaId>, StoreError> {
-        let mut wanted = replicas_on(self.node, state);
+        let (mut wanted, awaiting) = (replicas_on(self.node, state), self.awaiting_backup(state)?);
+        wanted.retain(|shard, _| !awaiting.contains_key(shard));
         if let Some(meta) = self.held()?.get(&ShardId::META) {
             wanted.insert(ShardId::META, *meta);
         }

@@ -347,3 +347,30 @@ async fn starting_a_backup_and_setting_the_schedule_need_their_permissions() {
     drop(handles);
     cluster.shut_down().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_node_may_stop_while_it_works_on_a_backup_until_that_is_canceled() {
+    let store = tempfile::tempdir().expect("a directory");
+    let mut config = settings(store.path(), &new_key());
+    config.bandwidth_bytes_per_second = Some(1_024);
+    let cluster = three_nodes(&config).await;
+    let node = &cluster.nodes[0];
+    fill(node).await;
+    let number = node.start_backup().await.expect("starts");
+    let check = async |of: &Node| node.check_stop(&of.peer_address()).await.expect("checks");
+    for other in &cluster.nodes {
+        wait_until("the backup needs it", async || check(other).await.backup == Some(number)).await;
+        assert!(!check(other).await.is_safe());
+    }
+    assert_eq!(cluster.nodes[1].cancel_backup().await, Ok(Some(number)));
+    assert_eq!(outcome(node, number).await, Err("it was canceled".to_owned()));
+    assert_eq!(node.cancel_backup().await, Ok(None));
+    assert!(check(&cluster.nodes[1]).await.is_safe());
+    assert!(!warnings(node).await.contains("failed"));
+
+    config.bandwidth_bytes_per_second = None;
+    enable(&cluster, &config);
+    let next = back_up(node).await.expect("completes").number;
+    assert_eq!(listed(node).await, [next]);
+    cluster.shut_down().await;
+}

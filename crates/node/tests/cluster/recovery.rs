@@ -1,7 +1,9 @@
 //! Recovery from the permanent loss of a majority.
 
 use std::path::Path;
+use std::time::Duration;
 
+use breccia_node::backup::BackupSchedule;
 use breccia_node::{JoinError, Node, NodeConfig, OpenError, RecoverOptions, Recovery};
 use breccia_store::StoreError;
 use breccia_testkit::cluster::{Cluster, SHARDS, config, open_again, settled, shut_down};
@@ -9,6 +11,7 @@ use breccia_testkit::waiting::wait_until;
 use breccia_types::{RequestError, ShardId, TableOptions};
 use tempfile::TempDir;
 
+use crate::backups::{back_up, listed, new_key, settings};
 use crate::support::{assert_rows, key, put};
 
 /// A node that is stopped, with the directory that it left.
@@ -240,4 +243,48 @@ async fn a_running_node_stops_serving_when_it_learns_that_it_is_banned() {
     put(&survivor_node, &table, 1).await;
     assert_rows(&survivor_node, &table, 0..2).await;
     shut_down([&one, &other, &survivor_node]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recovery_names_and_keeps_a_newer_backup_and_locks_the_lost_nodes_out_of_the_store() {
+    let store = tempfile::tempdir().expect("a directory");
+    let backups = settings(store.path(), &new_key());
+    let mut schedule = BackupSchedule::every(Duration::from_hours(1));
+    schedule.keep = Some(Duration::ZERO);
+    let mut cluster = Cluster::start(0).await;
+    for _ in 0..3 {
+        // The lost nodes return at their addresses, which no other test may take meanwhile.
+        let address = breccia_testkit::cluster::free_address(&[]);
+        cluster
+            .join_with(&|it| it.peering.as_mut().expect("peers").listen.clone_from(&address))
+            .await;
+    }
+    cluster.settled(3, 0).await;
+    let behind = stop(&mut cluster, &[2]).await;
+    cluster.nodes.iter().for_each(|node| node.enable_backups(backups.clone()));
+    let newer = back_up(&cluster.nodes[0]).await.expect("completes").number;
+    cluster.nodes[0].set_backup_schedule(Some(schedule)).await.expect("schedules");
+    let lost = stop(&mut cluster, &[1, 0]).await;
+
+    let survivor = reopen(behind[0].directory.path()).await;
+    survivor.enable_backups(backups.clone());
+    let plan = survivor.recover(plan_for(&lost)).await.expect("a plan");
+    let backup = plan.backup.expect("the plan names the backup");
+    assert_eq!((backup.number, backup.newer_than.len()), (newer, plan.shards.len()));
+    assert_eq!(survivor.recover(confirmed(&lost)).await.expect("recovers").backup_failure, None);
+    let findings = format!("{:?}", survivor.doctor().await.expect("findings"));
+    assert!(!findings.contains("does not respond") && !findings.contains("upgrade"), "{findings}");
+    back_up(&survivor).await.expect("completes");
+    survivor.set_backup_schedule(Some(schedule)).await.expect("schedules");
+    let last = back_up(&survivor).await.expect("completes").number;
+    wait_until("retention has run", async || listed(&survivor).await == [newer, last]).await;
+    survivor.shutdown().await;
+
+    let returning = lost.iter().map(|node| open_again(|| at_its_address(node)));
+    let returned = futures::future::join_all(returning).await;
+    returned.iter().for_each(|node| node.enable_backups(backups.clone()));
+    assert!(back_up(&returned[0]).await.expect_err("is rejected").contains("breccia recover"));
+    assert!(returned[0].pin_backup(newer, false).await.is_err());
+    assert_eq!(listed(&returned[0]).await, [newer, last]);
+    shut_down(&returned).await;
 }

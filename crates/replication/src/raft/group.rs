@@ -151,6 +151,27 @@ impl RaftGroup {
         }
     }
 
+    /// Starts to transfer leadership to a voter, unless a transfer is pending. This neither waits
+    /// for the result nor needs the local disk.
+    pub fn begin_transfer(&self, to: ReplicaId) {
+        if let Some(replica) = self.shared.replica() {
+            replica.on(|state, now| state.raft.is_transferring() || state.raft.transfer(now, to));
+        }
+    }
+
+    /// Whether the replica has seen a leader whose log conflicts with a committed entry.
+    #[must_use]
+    pub fn has_seen_divergence(&self) -> bool {
+        self.shared.has_seen_divergence.load(std::sync::atomic::Ordering::Relaxed)
+    }
+
+    /// A time before which every acknowledged write is in the replica's log, whether or not it has
+    /// been applied; `None` if the end of the log does not show one. May block on the disk.
+    #[must_use]
+    pub fn logged_until(&self) -> Option<breccia_types::Timestamp> {
+        recovery::logged_until(&self.shared)
+    }
+
     /// Summarizes the replica's log for a recovery; `None` if the replica is not running.
     #[must_use]
     pub fn log_summary(&self) -> Option<LogSummary> {

@@ -2,10 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use breccia_raft::{ChangeRefused, ForcedMembership, LogId, Role};
-use breccia_types::ReplicaId;
+use breccia_raft::{ChangeRefused, Content, ForcedMembership, LogId, Role};
+use breccia_types::{LogIndex, ReplicaId, Timestamp};
 
+use super::codec::decode_payload;
 use super::shared::ReplicaShared;
+
+/// How many entries at the end of a log are searched for a timestamp.
+const ENTRIES_SEARCHED_MAX: usize = 64;
 
 /// The facts about a replica's log that determine whether its group can elect a leader, and from
 /// which replica the group should continue if it cannot.
@@ -39,6 +43,20 @@ pub(super) fn summarize(shared: &ReplicaShared) -> Option<LogSummary> {
             voter_sets: raft.membership().membership.voter_sets().to_vec(),
         }
     }))
+}
+
+pub(super) fn logged_until(shared: &ReplicaShared) -> Option<Timestamp> {
+    let replica = shared.replica()?;
+    let last = replica.inspect(|state| state.raft.log().last().index);
+    for index in (1..=last.get()).rev().take(ENTRIES_SEARCHED_MAX).map(LogIndex::new) {
+        let entry = replica.log.read(index..index.next(), usize::MAX).ok()?.pop()?;
+        if let Content::Commands(payload) = &entry.content {
+            // A deposed leader appends entries for this long before it steps down.
+            let margin = shared.timing.reply_timeout();
+            return Some(decode_payload(index, payload).ok()?.stamp.saturating_sub(margin));
+        }
+    }
+    None
 }
 
 pub(super) fn force_sole_voter(

@@ -155,6 +155,14 @@ impl Replica {
 
     /// Performs the actions that `Raft` has requested.
     fn handle_ready(&self, state: &mut ReplicaState) {
+        if state.raft.has_seen_divergence()
+            && !self.shared.has_seen_divergence.swap(true, Ordering::Relaxed)
+        {
+            tracing::error!(
+                shard = %self.shared.shard,
+                "the replicas have conflicting histories; run `breccia doctor`"
+            );
+        }
         if let Some(index) = state.raft.contradicted() {
             let reason = format!("a leader's log conflicts with committed entry {index}");
             return self.fail(&ApplyError::Quarantined { reason });

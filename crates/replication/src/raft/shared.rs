@@ -51,6 +51,8 @@ pub(crate) struct ReplicaShared {
     pub(crate) queue: ProposalQueue,
     /// Held during a membership change or leadership transfer, so that only one runs at a time.
     pub(crate) changing: tokio::sync::Mutex<()>,
+    /// Whether any run has seen a leader whose log conflicts with a committed entry.
+    pub(crate) has_seen_divergence: AtomicBool,
     replica: RwLock<Option<Arc<Replica>>>,
     health: Mutex<GroupHealth>,
     /// Whether the health is [`GroupHealth::NoRoom`]. Kept separately because every proposal checks
@@ -74,6 +76,7 @@ impl ReplicaShared {
             clock,
             queue: ProposalQueue::new(budget),
             changing: tokio::sync::Mutex::default(),
+            has_seen_divergence: AtomicBool::new(false),
             replica: RwLock::new(None),
             health: Mutex::new(GroupHealth::Running),
             is_disk_full: AtomicBool::new(false),

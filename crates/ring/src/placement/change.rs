@@ -118,6 +118,17 @@ impl Placement {
         Ok(next)
     }
 
+    /// Like [`Placement::after_restart_on`], for a voter that begins a new log after the data of a
+    /// backup, so that positions in any earlier log no longer apply.
+    ///
+    /// # Errors
+    /// [`StepError::NoSuchShard`].
+    pub fn after_restore_on(&self, shard: ShardId, node: NodeId) -> Result<Self, StepError> {
+        let mut next = self.after_restart_on(shard, node)?;
+        next.place_mut(shard).ok_or(StepError::NoSuchShard { shard })?.as_of = LogPoint::default();
+        Ok(next)
+    }
+
     /// Returns the placement in which `replica` is a voter of a shard, in place of any other replica
     /// on its node. Returns `None` if the replica is placed already, or there is no such shard.
     #[must_use]

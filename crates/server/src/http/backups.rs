@@ -43,6 +43,15 @@ pub(super) async fn set_schedule(
     Ok(v1::SetScheduleResponse { schedule })
 }
 
+pub(super) async fn pin(
+    app: &App,
+    number: u64,
+    pinned: bool,
+) -> Result<v1::PinBackupResponse, RequestError> {
+    app.node.pin_backup(number, pinned).await?;
+    Ok(v1::PinBackupResponse { number, pinned })
+}
+
 pub(super) async fn verify(
     app: &App,
     number: Option<u64>,
@@ -68,6 +77,7 @@ pub fn backup_list(listing: &BackupListing) -> v1::ListBackupsResponse {
         shards: u64::try_from(backup.shards.len()).unwrap_or(u64::MAX),
         bytes: backup.size_bytes,
         new_bytes: backup.new_bytes,
+        pinned: listing.pinned.contains(&backup.number),
         version: backup.version.clone(),
         key_fingerprint: backup.key_fingerprint.clone(),
     });

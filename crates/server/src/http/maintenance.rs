@@ -42,10 +42,20 @@ pub(super) async fn safe_to_stop(
     let check = app.node.check_stop(node).await?;
     Ok(v1::SafeToStopResponse {
         node: Some(name(&check.member)),
-        safe: check.needed_by.is_empty(),
+        safe: check.is_safe(),
+        backup: check.backup,
         needed_by: check.needed_by.iter().map(ToString::to_string).collect(),
         unavailable: check.unavailable.iter().map(name).collect(),
     })
+}
+
+pub(super) async fn step_down(
+    app: &App,
+    node: &str,
+    undo: bool,
+) -> Result<v1::StepDownResponse, RequestError> {
+    let member = app.node.step_down(node, undo).await?;
+    Ok(v1::StepDownResponse { node: Some(name(&member)), stepped_down: !undo })
 }
 
 pub(super) async fn recover(
@@ -67,6 +77,12 @@ pub(super) async fn recover(
         lost: recovery.lost.iter().map(name).collect(),
         shards: shards.collect(),
         raised_level: recovery.raised_level.map(|level| u32::from(level.get())),
+        backup: recovery.backup.map(|backup| v1::RecoveryBackup {
+            number: backup.number,
+            taken_at_micros: backup.taken_at.as_micros(),
+            newer_than: backup.newer_than.iter().map(ToString::to_string).collect(),
+        }),
+        backup_failure: recovery.backup_failure,
     })
 }
 

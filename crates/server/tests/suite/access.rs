@@ -27,9 +27,9 @@ use tonic_prost::ProstCodec;
 use crate::support::{JSON, NDJSON, PATIENCE, Running};
 
 /// What load balancers ask.
-const FOR_STRANGERS: [&str; 2] = ["GET /health/live", "GET /health/ready"];
+const FOR_STRANGERS: [&str; 3] = ["GET /health/live", "GET /health/serving", "GET /health/ready"];
 /// What says nothing, or only what its caller may see.
-const FOR_ALL_USERS: [&str; 10] = [
+const FOR_ALL_USERS: [&str; 11] = [
     "GET /",
     "GET /openapi.json",
     "GET /v1/functions",
@@ -40,6 +40,7 @@ const FOR_ALL_USERS: [&str; 10] = [
     "DELETE /v1/session",
     "GET /health/live",
     "GET /health/ready",
+    "GET /health/serving",
 ];
 /// What a user with any permission needs in order to find leaders.
 const FOR_ROUTING: [&str; 2] = ["GET /v1/nodes", "GET /v1/shards"];

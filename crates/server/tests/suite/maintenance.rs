@@ -93,6 +93,20 @@ async fn a_backup_is_made_listed_drilled_and_scheduled() {
     let drill = run(&server, "/v1/backups/drill", "last_drill").await;
     assert_eq!((&drill["backup"], &drill["failure"]), (&backup["number"], &Value::Null), "{drill}");
 
+    let pin = format!("/v1/backups/pin?number={}", backup["number"]);
+    for (method, is_pinned) in [("PUT", true), ("DELETE", false)] {
+        assert_eq!(server.send(method, &pin, &[], b"").await.ok()["pinned"], is_pinned);
+        assert_eq!(server.get("/v1/backups").await.ok()["backups"][0]["pinned"], is_pinned);
+        server
+            .send(method, "/v1/backups/pin?number=9", &[], b"")
+            .await
+            .problem(400, "invalid-argument");
+    }
+    assert_eq!(
+        server.send("POST", "/v1/backups/cancel", &[], b"").await.ok()["number"],
+        Value::Null
+    );
+
     let seconds = backup["taken_at_micros"].as_i64().expect("a time") / 1_000_000;
     let metrics = server.get("/metrics").await;
     let gauge = format!("\nbreccia_backup_last_timestamp_seconds {seconds}\n");

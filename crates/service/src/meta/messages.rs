@@ -157,6 +157,22 @@ pub enum MetaWrite {
         /// The number of the database.
         number: u8,
     },
+    /// Records the weight with which a node was started.
+    SetWeight {
+        /// The node.
+        node: NodeId,
+        /// The node's relative capacity.
+        weight: u32,
+    },
+    /// Keeps leaders off a node, or allows them again.
+    StepDown {
+        /// The node.
+        node: NodeId,
+        /// Whether the node may lead again.
+        undo: bool,
+    },
+    /// Records that every shard of a restored cluster has its replicas.
+    FinishRestore,
     /// Sets when shards are split automatically.
     SetSplitPolicy {
         /// The new policy.

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 pub mod backups;
 mod messages;
+mod preferences;
 mod records;
 pub mod restore;
 mod schemas;
@@ -28,6 +29,7 @@ mod users;
 #[doc(hidden)]
 pub use messages::PlacementOf as Placed;
 pub use messages::{MetaRefusal, MetaReply, MetaWrite, PlacementOf};
+pub use preferences::NodePreferences;
 pub use schemas::{StoredIndex, StoredSchema};
 pub use state::{ClusterState, Founding, MetaError, Settings, SplitPolicy, read_module};
 pub(crate) use state::{digest_of_members, members_in};
@@ -95,6 +97,9 @@ impl Service for MetaService {
             Ok(MetaWrite::OpenDatabase { .. } | MetaWrite::SetKeyspaceEvents { .. }) => {
                 Level::REDIS_COLLECTIONS
             }
+            Ok(
+                MetaWrite::SetWeight { .. } | MetaWrite::StepDown { .. } | MetaWrite::FinishRestore,
+            ) => Level::NODE_PREFERENCES,
             Ok(MetaWrite::SetSplitPolicy { .. }) => Level::SPLITS,
             Ok(MetaWrite::Ban { .. } | MetaWrite::Backup { .. }) => Level::RECOVERY,
             _ => Level::INITIAL,
@@ -166,6 +171,13 @@ fn apply(transaction: &mut Transaction<'_>, write: MetaWrite) -> Result<MetaRepl
         MetaWrite::Register { member } => register(&mut records, member)?,
         MetaWrite::Remove { node } => remove(&mut records, node)?,
         MetaWrite::Mark { node, status } => mark(&mut records, node, status)?,
+        MetaWrite::SetWeight { node, weight } => {
+            preferences::change(&mut records, node, |it| it.weight = Some(weight))?
+        }
+        MetaWrite::StepDown { node, undo } => {
+            preferences::change(&mut records, node, |it| it.has_stepped_down = !undo)?
+        }
+        MetaWrite::FinishRestore => records.finish_restore().map(|()| None)?,
         MetaWrite::Configure { settings } => {
             let mut cluster = records.cluster()?;
             cluster.settings = settings;

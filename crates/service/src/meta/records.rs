@@ -4,6 +4,7 @@
 //! mc          -> cluster: format, cluster id, settings, next table id, number of tables
 //! mm | node, u64 BE      -> a member
 //! mb | node, u64 BE      -> a node that a recovery has banned
+//! mn | node, u64 BE      -> a node's weight, and whether it has stepped down
 //! mt | table name        -> a table
 //! md | table id, u32 BE  -> a table that was dropped, with rows left in some shards
 //! mo | table id, u32 BE  -> the service that owns the table
@@ -16,6 +17,7 @@
 //! mg          -> when shards are split automatically
 //! mk          -> the CAs that authenticate nodes, without their private keys
 //! mB          -> the schedule of backups, and the latest backups and drills
+//! mR          -> the backup from which several nodes restore or restored the cluster
 //! mp          -> the placement of the shards, as `breccia-ring` encodes it
 //! mq          -> the placement of the meta shard
 //! ```
@@ -30,12 +32,15 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::backups::BackupRecord;
+use super::restore::RestoreRecord;
 use super::state::{MetaError, Settings};
-use super::{PlacementOf, StoredSchema, decode, encode};
+use super::{NodePreferences, PlacementOf, StoredSchema, decode, encode};
 
 pub(super) const CLUSTER: &[u8] = b"mc";
 pub(super) const MEMBERS: &[u8] = b"mm";
 pub(super) const BANNED: &[u8] = b"mb";
+pub(super) const PREFERENCES: &[u8] = b"mn";
+pub(super) const RESTORE: &[u8] = b"mR";
 pub(super) const TABLES: &[u8] = b"mt";
 pub(super) const DROPPING: &[u8] = b"md";
 pub(super) const OWNERS: &[u8] = b"mo";
@@ -92,6 +97,22 @@ impl<'r, 't> Records<'r, 't> {
 
     pub(super) fn delete_member(&mut self, node: NodeId) {
         self.0.delete_own(&member(node));
+        self.0.delete_own(&preferences(node));
+    }
+
+    pub(super) fn preferences(&self, node: NodeId) -> Result<Option<NodePreferences>, MetaError> {
+        self.get(&preferences(node))
+    }
+
+    pub(super) fn put_preferences(&mut self, of: &NodePreferences) {
+        self.put(&preferences(of.node), of);
+    }
+
+    pub(super) fn finish_restore(&mut self) -> Result<(), MetaError> {
+        if let Some(record) = self.get(RESTORE)? {
+            self.put(RESTORE, &RestoreRecord { shard_bytes: Vec::new(), ..record });
+        }
+        Ok(())
     }
 
     pub(super) fn is_banned(&self, node: NodeId) -> Result<bool, MetaError> {
@@ -231,6 +252,10 @@ impl<'r, 't> Records<'r, 't> {
 
 pub(super) fn member(node: NodeId) -> Vec<u8> {
     [MEMBERS, &node.get().to_be_bytes()].concat()
+}
+
+fn preferences(node: NodeId) -> Vec<u8> {
+    [PREFERENCES, &node.get().to_be_bytes()].concat()
 }
 
 fn banned(node: NodeId) -> Vec<u8> {

@@ -7,7 +7,8 @@
 use breccia_ring::Placement;
 use breccia_store::{Bounds, Reader, ShardBatch, key};
 use breccia_types::table::RowKind;
-use breccia_types::{Authorities, ClusterId, Member, TableId};
+use breccia_types::{Authorities, ClusterId, Member, ShardId, TableId, Timestamp};
+use serde::{Deserialize, Serialize};
 
 use super::records::{self, ClusterRecord};
 use super::{Founding, MetaError, decode, encode};
@@ -27,6 +28,30 @@ const KEPT: [&[u8]; 10] = [
 ];
 /// The size at which a batch of copied records ends, in bytes.
 const BATCH_BYTES: usize = 4 << 20;
+
+/// The backup from which the nodes of a cluster fetch, or once fetched, their shards.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreRecord {
+    /// The URL or absolute path of the store.
+    pub store: String,
+    /// The cluster that made the backup.
+    pub from_cluster: ClusterId,
+    /// The backup's number.
+    pub backup: u64,
+    /// The time of the backup.
+    pub taken_at: Timestamp,
+    /// The number of nodes that must join before the shards are placed.
+    pub nodes: u32,
+    /// The size of each data shard in the backup. The list is emptied when the restore finishes.
+    pub shard_bytes: Vec<(ShardId, u64)>,
+}
+
+impl RestoreRecord {
+    /// Adds the record to the batch that bootstraps the cluster.
+    pub fn put(&self, batch: &mut ShardBatch) {
+        batch.put(key::own(records::RESTORE), encode(self).to_vec());
+    }
+}
 
 /// The parts of a restored cluster's state that do not come from the backup.
 #[derive(Debug, Clone, PartialEq)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use breccia_ring::Placement;
+use breccia_ring::{Placement, Weight};
 use breccia_store::transaction::own_records;
 use breccia_store::{Reader, ShardBatch, StoreError, Transaction, key};
 use breccia_types::access::TokenId;
@@ -20,7 +20,8 @@ use thiserror::Error;
 
 use super::backups::BackupRecord;
 use super::records::{self, ClusterRecord};
-use super::{PlacementOf, StoredSchema, decode, encode};
+use super::restore::RestoreRecord;
+use super::{NodePreferences, PlacementOf, StoredSchema, decode, encode};
 use crate::machine::read_applied;
 use crate::service::WriteError;
 use crate::upgrade;
@@ -70,6 +71,10 @@ pub struct ClusterState {
     pub meta_placement: Arc<Placement>,
     /// The schedule of backups, and the latest backups and drills.
     pub backups: BackupRecord,
+    /// The placement settings of the nodes that have any.
+    pub preferences: BTreeMap<NodeId, NodePreferences>,
+    /// The source of a cluster that is or was restored on several nodes.
+    pub restore: Option<RestoreRecord>,
 }
 
 /// The settings that an operator chooses for the whole cluster.
@@ -225,7 +230,11 @@ impl ClusterState {
         let policy = shard.get(&key::own(records::SPLIT_POLICY))?;
         let authorities = shard.get(&key::own(records::AUTHORITIES))?;
         let backups = shard.get(&key::own(records::BACKUPS))?;
+        let restore = shard.get(&key::own(records::RESTORE))?;
+        let preferences = load_all::<NodePreferences>(shard, records::PREFERENCES)?;
         Ok(Some(Self {
+            preferences: preferences.into_iter().map(|it| (it.node, it)).collect(),
+            restore: restore.map(|stored| decode(&stored)).transpose()?,
             level,
             applied: read_applied(shard)?.index,
             id: cluster.id,
@@ -248,6 +257,24 @@ impl ClusterState {
             meta_placement: load_placement(shard, PlacementOf::Meta)?,
             backups: backups.map(|stored| decode(&stored)).transpose()?.unwrap_or_default(),
         }))
+    }
+
+    /// The weight that a node has reported, if it has.
+    #[must_use]
+    pub fn weight(&self, node: NodeId) -> Option<Weight> {
+        Weight::new(self.preferences.get(&node)?.weight?)
+    }
+
+    /// Whether an operator has moved the leaders off a node.
+    #[must_use]
+    pub fn has_stepped_down(&self, node: NodeId) -> bool {
+        self.preferences.get(&node).is_some_and(|it| it.has_stepped_down)
+    }
+
+    /// The restore that must finish before the cluster serves clients, if there is one.
+    #[must_use]
+    pub fn pending_restore(&self) -> Option<&RestoreRecord> {
+        self.restore.as_ref().filter(|record| !record.shard_bytes.is_empty())
     }
 }
 

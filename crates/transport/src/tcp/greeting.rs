@@ -151,10 +151,7 @@ pub enum Rejection {
     },
     /// Two processes claim to be the same incarnation of the same node, so the node's data
     /// directory was copied. Stop one of them and remove its directory.
-    #[error(
-        "{node} (incarnation {incarnation}) is running at both {seen_at} and {found_at}: its \
-         data directory was copied"
-    )]
+    #[error("{node} (incarnation {incarnation}) {}", describe_twin(seen_at, found_at))]
     Twin {
         /// The node.
         node: NodeId,
@@ -186,6 +183,18 @@ pub enum Rejection {
         /// The banned node.
         node: NodeId,
     },
+}
+
+fn describe_twin(seen_at: &str, found_at: &str) -> String {
+    match seen_at == found_at {
+        true => format!(
+            "has already run at {seen_at}: its data directory was reverted to an older copy; start \
+             it with an empty data directory"
+        ),
+        false => {
+            format!("is running at both {seen_at} and {found_at}: its data directory was copied")
+        }
+    }
 }
 
 impl Hello {

@@ -88,6 +88,32 @@ async fn poll<T>(
     }
 }
 
+pub(super) async fn cancel(args: &ServerArgs) -> Result<Exit> {
+    let server = args.connect().await?;
+    print(args.json, &server.ask(server.cancel_backup()).await?, |canceled| {
+        match canceled.number {
+            Some(number) => format!("canceled backup {number}"),
+            None => "no backup is running".to_owned(),
+        }
+    })?;
+    Ok(Exit::Done)
+}
+
+pub(super) async fn pin(args: &ServerArgs, number: u64, is_pinned: bool) -> Result<Exit> {
+    let server = args.connect().await?;
+    print(
+        args.json,
+        &server.ask(server.pin_backup(number, is_pinned)).await?,
+        |_| match is_pinned {
+            true => {
+                format!("backup {number} is kept until you run `breccia backup unpin {number}`")
+            }
+            false => format!("backup {number} is subject to retention"),
+        },
+    )?;
+    Ok(Exit::Done)
+}
+
 pub(super) async fn list(args: &ServerArgs) -> Result<ListBackupsResponse> {
     let server = args.connect().await?;
     Ok(server.ask(server.list_backups()).await?)

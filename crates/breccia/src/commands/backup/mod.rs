@@ -42,6 +42,20 @@ enum BackupCommand {
     },
     /// Make a backup, and wait until it is complete
     Now,
+    /// Cancel the running backup
+    Cancel,
+    /// Exempt a backup from retention
+    Pin {
+        /// The number of the backup
+        #[arg(value_name = "N")]
+        number: u64,
+    },
+    /// Make a pinned backup subject to retention again
+    Unpin {
+        /// The number of the backup
+        #[arg(value_name = "N")]
+        number: u64,
+    },
     /// Set or remove the schedule, and say how long backups are kept
     Every(EveryArgs),
     /// List the complete backups. With --backup-url, this needs no cluster
@@ -66,6 +80,9 @@ pub(crate) async fn run(args: BackupArgs) -> Result<Exit> {
     match args.command {
         BackupCommand::Key { file } => create_key(&file, server.json),
         BackupCommand::Now => cluster::now(server).await,
+        BackupCommand::Cancel => cluster::cancel(server).await,
+        BackupCommand::Pin { number } => cluster::pin(server, number, true).await,
+        BackupCommand::Unpin { number } => cluster::pin(server, number, false).await,
         BackupCommand::Every(args) => schedule::every(args, server).await,
         BackupCommand::List(args) => {
             let list = match args.is_given() {

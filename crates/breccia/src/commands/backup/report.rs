@@ -5,10 +5,9 @@ use std::time::Duration;
 use breccia_client::backup::{
     BackupSchedule, BackupStatusResponse, CompletedBackup, ListBackupsResponse, RestoreDrill,
 };
-use breccia_types::Timestamp;
 
 use crate::table_view::TableView;
-use crate::units::{show_duration, show_instant, show_size};
+use crate::units::{show_duration, show_second, show_size};
 
 pub(super) fn completed(backup: &CompletedBackup) -> String {
     format!(
@@ -45,14 +44,15 @@ pub(super) fn schedule(schedule: Option<BackupSchedule>) -> String {
 }
 
 pub(super) fn list(list: &ListBackupsResponse) -> String {
-    let mut view = TableView::new(&["backup", "taken", "size", "new", "encrypted"]);
+    let mut view = TableView::new(&["backup", "taken", "size", "new", "encrypted", "pinned"]);
     for backup in &list.backups {
         view.row([
             backup.number.to_string(),
-            second(backup.taken_at_micros),
+            show_second(backup.taken_at_micros),
             show_size(backup.bytes),
             show_size(backup.new_bytes),
             if backup.key_fingerprint.is_some() { "yes" } else { "no" }.to_owned(),
+            if backup.pinned { "yes" } else { "no" }.to_owned(),
         ]);
     }
     let readable = (!list.backups.is_empty()).then(|| view.to_string());
@@ -69,22 +69,28 @@ pub(super) fn status(cluster: Option<&str>, status: &BackupStatusResponse) -> St
         format!(
             "backup {} since {}: {done} of {all}",
             backup.number,
-            second(backup.began_at_micros)
+            show_second(backup.began_at_micros)
         )
     });
     let complete = status.last_complete.map_or_else(none, |backup| {
-        format!("{}, {}", second(backup.taken_at_micros), completed(&backup))
+        format!("{}, {}", show_second(backup.taken_at_micros), completed(&backup))
     });
     let failure = status.last_failure.as_ref().map(|backup| {
-        format!("{}, backup {}: {}", second(backup.failed_at_micros), backup.number, backup.reason)
+        format!(
+            "{}, backup {}: {}",
+            show_second(backup.failed_at_micros),
+            backup.number,
+            backup.reason
+        )
     });
     let drilled = status.last_drill.as_ref();
-    let drilled = drilled.map(|last| format!("{}, {}", second(last.ended_at_micros), drill(last)));
+    let drilled =
+        drilled.map(|last| format!("{}, {}", show_second(last.ended_at_micros), drill(last)));
     let lines = [
         ("cluster", cluster.map(str::to_owned)),
         ("store", Some(status.url.clone().unwrap_or_else(none))),
         ("schedule", Some(schedule(status.schedule))),
-        ("next backup", status.next_due_at_micros.map(second)),
+        ("next backup", status.next_due_at_micros.map(show_second)),
         ("running", running),
         ("last backup", Some(complete)),
         ("last failure", failure),
@@ -92,9 +98,4 @@ pub(super) fn status(cluster: Option<&str>, status: &BackupStatusResponse) -> St
     ];
     let lines = lines.into_iter().filter_map(|(name, text)| Some(format!("{name:<14}{}", text?)));
     lines.collect::<Vec<_>>().join("\n")
-}
-
-/// Formats microseconds since 1970, rounded down to the second.
-pub(super) fn second(micros: i64) -> String {
-    show_instant(Timestamp::from_micros(micros.saturating_sub(micros.rem_euclid(1_000_000))))
 }

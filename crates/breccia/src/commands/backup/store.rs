@@ -18,7 +18,7 @@ use clap::Args;
 use indicatif::ProgressBar;
 use serde_json::json;
 
-use super::{print, report};
+use super::print;
 use crate::collection::omits_members;
 use crate::commands::export::{RowWriter, Selection};
 use crate::exit::{Exit, Failure};
@@ -26,7 +26,7 @@ use crate::exported::csv::Versions;
 use crate::progress;
 use crate::serve::config::{Settings, open_store};
 use crate::serve::{Signals, layered};
-use crate::units::show_size;
+use crate::units::{show_second, show_size};
 
 /// The options that select a store.
 #[derive(Debug, Args)]
@@ -143,7 +143,7 @@ pub(super) async fn verify(args: VerifyArgs, is_json: bool) -> Result<Exit> {
         format!(
             "backup {} of {} is intact: read {rows} rows in {} shards ({})",
             backup.number,
-            report::second(backup.taken_at.as_micros()),
+            show_second(backup.taken_at.as_micros()),
             verified.shards.len(),
             show_size(backup.size_bytes),
         )
@@ -280,7 +280,7 @@ async fn several_clusters(store: &Repository, error: &BackupError) -> Option<Fai
     for cluster in clusters {
         let newest = match store.open(*cluster, None).await {
             Ok(backup) => {
-                let taken = report::second(backup.summary().taken_at.as_micros());
+                let taken = show_second(backup.summary().taken_at.as_micros());
                 format!("newest backup: {} of {taken}", backup.summary().number)
             }
             Err(error) => error.to_string(),
@@ -296,6 +296,8 @@ pub(crate) fn failure(error: RestoreError) -> Failure {
         RestoreError::Backup { cause, .. } => store_exit(cause),
         RestoreError::Level { .. }
         | RestoreError::UnknownTable { .. }
+        | RestoreError::ClusterExists
+        | RestoreError::SourceRequired
         | RestoreError::NotEmpty { .. }
         | RestoreError::OtherSource { .. }
         | RestoreError::OtherBackup { .. } => Exit::Fix,

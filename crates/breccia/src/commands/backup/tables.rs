@@ -6,13 +6,14 @@ use breccia_types::{Partition, Table, TableOptions};
 use clap::Args;
 use serde_json::{Value, json};
 
+use super::print;
 use super::store::{StoreArgs, explained, until_signal};
-use super::{print, report};
 use crate::commands::table;
 use crate::exit::Exit;
 use crate::progress;
 use crate::table_view::TableView;
 use crate::units::show_duration;
+use crate::units::show_second;
 
 /// Arguments of `backup tables`.
 #[derive(Debug, Args)]
@@ -44,7 +45,7 @@ pub(super) async fn run(args: TablesArgs, is_json: bool) -> Result<Exit> {
         for (table, service) in &tables {
             view.row(cells(table, service.as_deref()));
         }
-        let taken = report::second(backup.taken_at.as_micros());
+        let taken = show_second(backup.taken_at.as_micros());
         format!("backup {} of {taken}\n{view}", backup.number)
     })?;
     Ok(Exit::Done)

@@ -133,6 +133,10 @@ settings! {
     #[arg(value_name = "NAME")]
     zone: Option<String>;
 
+    /// The node's share of replicas and leaders, relative to the other nodes: 1 to 1000
+    #[arg(value_name = "N")]
+    weight: Option<u32>, default_note = breccia_node::Weight::default().get();
+
     /// How nodes detect which other nodes are alive: by gossip over UDP on the port of --peer or,
     /// where UDP is blocked, by their TCP connections alone
     #[arg(value_name = "KIND")]

@@ -2,11 +2,11 @@ use breccia_service::meta::backups::{BackupChange, CompleteRecord, DrillRecord, 
 
 use super::*;
 
-pub(in crate::backup) const HOUR: u32 = 3_600;
+pub(crate) const HOUR: u32 = 3_600;
 
 /// An event in the history of a record.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::backup) enum Event {
+pub(crate) enum Event {
     Hourly,
     Request,
     RequestDrill,
@@ -22,12 +22,12 @@ use Event::{
     Begin, Complete, DrillFails, DrillIsNotRun, DrillPasses, Fail, Hourly, Request, RequestDrill,
 };
 
-pub(in crate::backup) fn at(seconds: u32) -> Timestamp {
+pub(crate) fn at(seconds: u32) -> Timestamp {
     Timestamp::from_micros(i64::from(seconds) * 1_000_000)
 }
 
 /// Returns the record after these events, all of which happen at time 0.
-pub(in crate::backup) fn after(events: &[Event]) -> BackupRecord {
+pub(crate) fn after(events: &[Event]) -> BackupRecord {
     let mut record = BackupRecord::default();
     for event in events {
         if matches!(event, Complete | Fail) {
@@ -137,54 +137,12 @@ fn a_drill_runs_on_the_node_with_the_most_space_if_that_is_enough() {
     assert_eq!(node_to_drill(&BTreeMap::new(), 0), None);
 }
 
-/// Three shards with followers on the nodes 1 to 3.
-fn shards() -> Vec<ShardOverview> {
-    let replica = |node| ReplicaOverview {
-        node: NodeId::new(node),
-        votes: true,
-        role: Some(ShardRole::Follower),
-        lag: Some(0),
-        behind_millis: Some(0),
-        trouble: None,
-    };
-    let shard = |shard| ShardOverview {
-        shard,
-        slot_first: 0,
-        slot_last: 0,
-        leader: Some(NodeId::new(1)),
-        replicas: (1..=3).map(replica).collect(),
-        status: None,
-    };
-    (0..3).map(shard).collect()
-}
-
 #[test]
-fn replicas_are_those_of_the_last_backup_if_they_are_fit_and_otherwise_spread() {
-    type Change = fn(&mut ReplicaOverview);
-    let table: [(&[u64], Change, [u64; 3]); 7] = [
-        (&[], |_| {}, [2, 3, 2]),
-        (&[3, 3, 3], |_| {}, [3, 3, 3]),
-        (&[9, 1], |_| {}, [2, 1, 3]),
-        (&[3, 1, 3], |it| it.trouble = Some("damaged".to_owned()), [2, 1, 3]),
-        (&[3, 1, 3], |it| it.behind_millis = Some(5_001), [2, 1, 3]),
-        (&[3, 1, 3], |it| it.role = None, [2, 1, 3]),
-        (&[3, 1, 3], |it| it.role = Some(ShardRole::Learner), [2, 1, 3]),
-    ];
-    for (last, change, expected) in table {
-        let mut shards = shards();
-        change(&mut shards[0].replicas[2]);
-        let last: Vec<_> =
-            (0..).zip(last).map(|(s, n)| (ShardId::new(s), NodeId::new(*n))).collect();
-        let chosen = choose_replicas(&shards, &last).expect("a choice");
-        assert_eq!(chosen.values().map(|node| node.get()).collect::<Vec<_>>(), expected);
-    }
-}
-
-#[test]
-fn a_shard_without_a_leader_or_a_fit_replica_is_named() {
-    let mut shards = shards();
-    shards[2].replicas.clear();
-    assert!(choose_replicas(&shards, &[]).expect_err("none").contains("s2 has no replica"));
-    shards[1].leader = None;
-    assert!(choose_replicas(&shards, &[]).expect_err("none").contains("s1 has no leader"));
+fn a_long_backup_is_followed_by_a_pause_and_a_canceled_one_by_the_whole_interval() {
+    let mut record = after(&[Hourly, Complete]);
+    record.complete.as_mut().expect("a backup").duration_millis = u64::from(2 * HOUR) * 1_000;
+    assert_eq!(backup_due_at(&record), Some(at(2 * HOUR + 600)));
+    let mut record = after(&[Hourly, Fail]);
+    record.failure.as_mut().expect("a failure").reason = CANCELED.to_owned();
+    assert_eq!(backup_due_at(&record), Some(at(HOUR)));
 }

@@ -1,10 +1,9 @@
 //! Serves the requests of the control protocol.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
-use breccia_replication::raft::{ChangeError, GroupStatus, RaftGroup, ReplicaChange, Role};
+use breccia_replication::raft::{ChangeError, RaftGroup, ReplicaChange};
 use breccia_transport::{Duplex, Handler, Method, Peer, Refusal};
 use breccia_types::{NodeClock, NodeId, ReplicaId, ShardId};
 use bytes::Bytes;
@@ -16,9 +15,11 @@ use crate::cluster::admission::Admission;
 use crate::cluster::driver::preview::LatestLook;
 use crate::cluster::driver::splits::DeclinedSplits;
 use crate::cluster::probe::Probe;
+use crate::cluster::replica_health::ReplicaHealth;
 use crate::health::NodeHealth;
-use crate::node::{LocalShard, Node};
+use crate::node::Node;
 use crate::report::status::Reporter;
+use crate::storage::local::LocalShard;
 use crate::storage::replicas::ShardMap;
 
 /// Serves control requests.
@@ -84,6 +85,7 @@ impl Control {
                 Answer::NotDone { reason: "a node cannot request keys from itself".to_owned() }
             }
             Ask::Clock => Answer::Clock { micros: self.clock.uncorrected().as_micros() },
+            Ask::Disk => Answer::Disk { disk: self.health.disk.report() },
             Ask::Probe { peers } => self.probe(peers).await,
             Ask::Status => self.report_status().await,
             Ask::Backlog => {
@@ -95,11 +97,12 @@ impl Control {
             }
             Ask::Split { shard, at } => Answer::Split { result: self.split(shard, at).await },
             Ask::Seal { shard, at } => {
-                let serve = |node: Node| async move { Ok(node.split_here(shard, at).await) };
+                let serve = |node: Node| async move { Ok(node.splitter().split(shard, at).await) };
                 self.on_node(serve, |result| Answer::Split { result }).await
             }
             Ask::PrepareSplit { shard, children } => {
-                let serve = |node: Node| async move { node.prepare_split(shard, children).await };
+                let serve =
+                    |node: Node| async move { node.splitter().prepare(shard, children).await };
                 self.on_node(serve, |()| Answer::Done).await
             }
             Ask::SplitStatus => self.split_status_answer(),
@@ -108,15 +111,15 @@ impl Control {
                 None => Answer::NotDone { reason: format!("this node has no replica of {shard}") },
             },
             Ask::Recover { request } => {
-                let serve = |node: Node| async move { node.serve_recovery(request).await };
+                let serve = |node: Node| async move { node.survivor().serve(request).await };
                 self.on_node(serve, |response| Answer::Recover { response }).await
             }
             Ask::Cut { request } => {
-                let serve = |node: Node| async move { node.serve_cut(request).await };
+                let serve = |node: Node| async move { node.cut_participant().serve(request).await };
                 self.on_node(serve, |response| Answer::Cut { response }).await
             }
             Ask::Backup { request } => {
-                let serve = |node: Node| async move { node.serve_backup(request).await };
+                let serve = |node: Node| async move { node.backup_worker().serve(request).await };
                 self.on_node(serve, |response| Answer::Backup { response }).await
             }
             Ask::Inspect { request } => {
@@ -137,7 +140,7 @@ impl Control {
     }
 
     async fn probe(&self, peers: BTreeSet<NodeId>) -> Answer {
-        let serve = |node: Node| async move { Ok(Probe::run(&node.inner.shared, peers).await) };
+        let serve = |node: Node| async move { Ok(Probe::run(&node.inner, peers).await) };
         self.on_node(serve, |probe| Answer::Probe { probe }).await
     }
 
@@ -210,7 +213,11 @@ impl Control {
         let filled = children.filter(|held| held.group.group_status().applied.get() > 0);
         let untrimmed = shards.values().filter(|held| !held.data.is_trimmed());
         let damaged = shards.values().filter(|held| held.data.health.damage().is_some());
+        let disk = self.health.disk.report();
+        let lagging = shards.values().filter(|held| !ReplicaHealth::local(held, &disk).keeps_up());
         StorageReport {
+            lagging: lagging.map(|held| (held.id(), held.group.replica())).collect(),
+            disk,
             damaged_files: damaged.map(|held| (held.id(), held.group.replica())).collect(),
             spare_bytes: self.health.spare_bytes(),
             filled: filled.map(|held| held.group.replica()).collect(),
@@ -243,42 +250,4 @@ async fn change_replicas(
         Change::Remove { replica } => ReplicaChange::Remove { replica },
     };
     group.change_replicas(change, status.members.version).await.map(|_| ())
-}
-
-impl MembersSeen {
-    fn of(status: &GroupStatus) -> Self {
-        let list = |of: &BTreeMap<ReplicaId, NodeId>| of.iter().map(|(r, n)| (*r, *n)).collect();
-        Self {
-            version: status.members.version.position(),
-            voters: list(&status.members.voters),
-            learners: list(&status.members.learners),
-        }
-    }
-}
-
-/// How recently a replica must have responded to its leader to count as responding. A leader counts
-/// as leading only if a majority has responded within this time.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
-
-impl LedShard {
-    /// Returns `None` unless this replica leads the shard and a majority has confirmed that
-    /// recently.
-    pub(crate) fn of(local: &LocalShard) -> Option<Self> {
-        let status = &local.group.group_status();
-        let is_recent = |since: Option<Duration>| since.is_some_and(|age| age < ANSWERED_WITHIN);
-        let answering = status.peers.iter().filter(|peer| is_recent(peer.since_heard));
-        let answering = answering.map(|peer| {
-            let needs_snapshot = peer.matched.unwrap_or_default() < status.purged;
-            (peer.replica, if needs_snapshot { u64::MAX } else { peer.lag })
-        });
-        (status.role == Role::Leader && is_recent(status.since_contact)).then(|| Self {
-            shard: status.shard,
-            replica: status.replica,
-            term: status.term,
-            members: MembersSeen::of(status),
-            is_changing: status.members.is_changing,
-            answering: answering.collect(),
-            bytes: local.data.disk_bytes(),
-        })
-    }
 }

@@ -25,17 +25,23 @@ pub(super) struct Transfer {
 }
 
 impl Driver {
-    /// Spreads leaders evenly across the nodes that respond and accept writes, a few at a time.
+    /// Spreads leaders across the healthy nodes in proportion to their weights, a few at a time.
     /// Returns whether more transfers may be due immediately.
     pub(super) async fn spread_leaders(&self, look: &Look, watch: &mut Watch) -> bool {
         let now = Instant::now();
         watch.unmoved.retain(|_, since| now.duration_since(*since) < TRANSFER_PAUSE);
-        let avoided: BTreeSet<_> = look.draining.union(&look.passed_over).copied().collect();
-        self.move_meta_off(&avoided, look).await;
-        let fit = look.answering.difference(&avoided).copied().collect();
-        let mut moves = transfers(&look.led, &fit, &look.read_only, &watch.unmoved);
+        let state = &look.state;
+        let mut avoided = &look.draining | &look.passed_over;
+        avoided.extend(state.members.keys().filter(|node| state.has_stepped_down(**node)));
+        // A backup fails if the meta shard changes its leader, so planned moves wait for it.
+        let is_backing_up = state.backups.running_since.is_some();
+        self.move_meta_off(if is_backing_up { &look.passed_over } else { &avoided }, look).await;
+        let fit: BTreeSet<_> = look.answering.difference(&avoided).copied().collect();
+        let weights = fit.iter().map(|node| (*node, state.weight(*node).unwrap_or_default()));
+        let mut moves = transfers(&look.led, &weights.collect(), &look.read_only, &watch.unmoved);
         moves.retain(|it| look.damaged_files.iter().all(|(shard, _)| *shard != it.shard));
-        moves.extend(look.led.values().filter_map(|led| to_intact_replica(look, &fit, led)));
+        let movable = look.led.values().filter(|(_, led)| !watch.unmoved.contains_key(&led.shard));
+        moves.extend(movable.filter_map(|led| to_intact_replica(look, &fit, led)));
         let is_full = moves.len() >= TRANSFERS_PER_LOOK;
         for (Transfer { shard, to, .. }, answer) in self.transfer_all(moves).await {
             match answer {
@@ -73,7 +79,7 @@ impl Driver {
         let voters = led.members.voters.iter();
         let passed_over: Vec<_> =
             voters.filter(|(_, node)| avoided.contains(node)).map(|(voter, _)| *voter).collect();
-        let Some(to) = led.heir(&passed_over) else { return };
+        let Some(to) = led.heir(&passed_over).filter(|to| led.has_caught_up(*to)) else { return };
         let question = Ask::Transfer { shard: ShardId::META, to };
         match self.ask(*leader, question, CHANGE_WITHIN).await {
             Ok(_) => {
@@ -108,7 +114,7 @@ fn to_intact_replica(
 /// shard whose last transfer failed stays in place, unless its leader is read-only.
 fn transfers(
     led: &BTreeMap<ShardId, (NodeId, LedShard)>,
-    fit: &BTreeSet<NodeId>,
+    fit: &BTreeMap<NodeId, Weight>,
     read_only: &BTreeSet<NodeId>,
     unmoved: &BTreeMap<ShardId, Instant>,
 ) -> Vec<Transfer> {
@@ -116,13 +122,12 @@ fn transfers(
     let choices = data.map(|(shard, (leader, led))| {
         let stays = unmoved.contains_key(shard) && !read_only.contains(leader);
         let can_lead = |(replica, node): &&(ReplicaId, NodeId)| {
-            node == leader || (!stays && led.answers(*replica) && fit.contains(node))
+            node == leader || (!stays && led.has_caught_up(*replica) && fit.contains_key(node))
         };
         let voters = led.members.voters.iter().filter(can_lead).map(|(_, node)| *node).collect();
         (*shard, LeaderChoice { voters, leader: Some(*leader) })
     });
-    let weights = fit.iter().map(|node| (*node, Weight::default())).collect();
-    let spread = spread_leaders(&choices.collect(), &weights);
+    let spread = spread_leaders(&choices.collect(), fit);
     let moves = spread.into_iter().filter_map(|(shard, node)| {
         let (leader, led) = led.get(&shard)?;
         let to = led.members.voters.iter().find(|(_, of)| *of == node);
@@ -161,7 +166,8 @@ mod tests {
             (false, true, false, true),
             (false, true, true, true),
         ] {
-            let fit = is_fit.then_some(own.1).into_iter().chain([other.1]).collect();
+            let fit = is_fit.then_some(own.1).into_iter().chain([other.1]);
+            let fit = fit.map(|node| (node, Weight::default())).collect();
             let read_only = is_read_only.then_some(own.1).into_iter().collect();
             let unmoved = has_failed.then(|| (shard, Instant::now())).into_iter().collect();
             let moves = transfers(&led, &fit, &read_only, &unmoved);

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_ring::{
-    Assignment, Goal, HashRing, Intake, Placement, Plan, ReplicaPlace, RingError, RingNode, Role,
-    Weight,
+    Assignment, Goal, HashRing, Intake, Placement, Plan, RingError, RingNode, Role,
 };
 use breccia_service::meta::{ClusterState, PlacementOf};
 use breccia_types::{KeysHeld, Level, Member, MemberStatus, NodeId, ReplicaId, ShardId};
@@ -16,7 +15,7 @@ use tokio::time::Instant;
 
 use super::Driver;
 use super::rebuilds::next_rebuild;
-use crate::cluster::control::{Answer, Ask, LedShard, MembersSeen, StorageReport};
+use crate::cluster::control::{Answer, Ask, LedShard, StorageReport};
 
 /// How long a node may take to report the shards that it leads.
 const REPORT_WITHIN: Duration = Duration::from_secs(1);
@@ -39,6 +38,8 @@ pub(super) struct Watch {
     pub(super) unmoved: BTreeMap<ShardId, Instant>,
     /// When the next split may be attempted, after one has failed.
     pub(super) split_from: Option<Instant>,
+    /// What a restore was last reported to be waiting for.
+    pub(super) restore_obstacle: String,
     /// The size that each shard's leader last reported.
     bytes: BTreeMap<ShardId, u64>,
 }
@@ -66,6 +67,8 @@ pub(super) struct Look {
     pub(super) left: BTreeSet<NodeId>,
     /// Nodes that should lead no shards, because they reject writes or are otherwise unhealthy.
     pub(super) passed_over: BTreeSet<NodeId>,
+    /// Nodes whose disks are hung. They respond, but store nothing.
+    pub(super) hung: BTreeSet<NodeId>,
     /// Nodes that reject writes.
     pub(super) read_only: BTreeSet<NodeId>,
     /// The replicas that are out of service because of damage.
@@ -111,16 +114,26 @@ impl Driver {
         let mut answers = Answers::default();
         for (node, answer) in join_all(asked).await {
             if let Ok(answer) = answer {
-                answers.take(node, answer);
+                answers.take(node, answer, &state.placement);
             }
         }
+        answers.mark_lagging();
         let heard = watch.note(&answers, &state, now);
         Look::new((state, answers), watch, (now, self.replace_after, &heard))
     }
 }
 
 impl Answers {
-    fn take(&mut self, node: NodeId, answer: Answer) {
+    /// Makes the replicas that report themselves as unhealthy count as far behind, so that they are
+    /// neither promoted nor made leaders.
+    fn mark_lagging(&mut self) {
+        for (shard, replica) in self.storage.values().flat_map(|report| &report.lagging) {
+            let followers = self.led.get_mut(shard).into_iter().flat_map(|it| &mut it.1.answering);
+            followers.filter(|(id, _)| id == replica).for_each(|(_, lag)| *lag = u64::MAX);
+        }
+    }
+
+    fn take(&mut self, node: NodeId, answer: Answer, placement: &Placement) {
         let Answer::Led {
             shards,
             damaged,
@@ -141,12 +154,18 @@ impl Answers {
         } else {
             self.answering.insert(node)
         };
-        self.storage.insert(node, storage);
         self.damaged.extend(damaged);
-        let should_not_lead = is_read_only || is_off_time || task_failure.is_some();
+        let should_not_lead =
+            is_read_only || is_off_time || task_failure.is_some() || storage.disk.is_avoided;
+        self.storage.insert(node, storage);
         self.passed_over.extend(should_not_lead.then_some(node));
         self.read_only.extend(is_read_only.then_some(node));
-        for shard in shards {
+        // A restore may have started a shard again on other nodes while this node was down.
+        let is_placed = |led: &LedShard| {
+            led.shard == ShardId::META
+                || placement.replicas(led.shard).iter().any(|place| led.members.has(place.replica))
+        };
+        for shard in shards.into_iter().filter(is_placed) {
             let known = self.led.get(&shard.shard);
             if known.is_none_or(|(_, known)| known.term < shard.term) {
                 self.led.insert(shard.shard, (node, shard));
@@ -170,6 +189,7 @@ impl Watch {
         let heard: BTreeSet<_> = heard.filter(|node| !answers.failed.contains(node)).collect();
         self.heard.extend(answering.chain(heard.iter().map(|node| (*node, now))));
         self.bytes.extend(answers.led.iter().map(|(shard, (_, led))| (*shard, led.bytes)));
+        self.bytes.extend(state.restore.iter().flat_map(|it| it.shard_bytes.iter().copied()));
         self.bytes.retain(|shard, _| state.placement.slot_range(*shard).is_some());
         self.heard.retain(|node, _| state.members.contains_key(node));
         self.answered.retain(|node, _| state.members.contains_key(node));
@@ -245,6 +265,7 @@ impl Look {
                 .collect(),
             filled: storage.values().flat_map(|it| &it.filled).copied().collect(),
             untrimmed: storage.values().flat_map(|it| &it.untrimmed).copied().collect(),
+            hung: storage.iter().filter(|it| it.1.disk.is_hung).map(|it| *it.0).collect(),
             trimming: trimming.map(|(node, _)| *node).collect(),
             bytes: watch.bytes.clone(),
             state,
@@ -270,7 +291,7 @@ impl Look {
         let goal = Goal {
             wanted: &wanted,
             lost: &self.lost,
-            absent: &self.absent,
+            absent: &(&self.absent | &self.hung),
             draining: &self.emptied(of),
             retiring: &self.retiring(of),
             damaged: &damaged.map(|(_, replica)| *replica).collect(),
@@ -306,7 +327,7 @@ impl Look {
             .values()
             .map(|member| RingNode {
                 id: member.node,
-                weight: Weight::default(),
+                weight: self.state.weight(member.node).unwrap_or_default(),
                 zone: member.zone.clone(),
                 intake: if open(&member.node) { Intake::Open } else { Intake::Draining },
             })
@@ -350,49 +371,6 @@ impl Look {
         let nodes: BTreeSet<_> =
             self.state.members.keys().copied().filter(|node| !away(node)).collect();
         Assignment::new(META_VOTERS_MAX, vec![nodes])
-    }
-}
-
-impl LedShard {
-    /// Whether another replica responded to the leader recently.
-    pub(super) fn answers(&self, replica: ReplicaId) -> bool {
-        self.answering.iter().any(|(answering, _)| *answering == replica)
-    }
-
-    /// The nodes whose replicas responded to the leader recently.
-    pub(super) fn nodes_that_answer(&self) -> impl Iterator<Item = NodeId> {
-        let members = self.members.voters.iter().chain(&self.members.learners);
-        members.filter(|(replica, _)| self.answers(*replica)).map(|(_, node)| *node)
-    }
-
-    /// The most up-to-date responding voter that is not among `leaving`.
-    pub(super) fn heir(&self, leaving: &[ReplicaId]) -> Option<ReplicaId> {
-        let votes = |replica| self.members.voters.iter().any(|(voter, _)| *voter == replica);
-        let heirs = self.answering.iter();
-        let heirs = heirs.filter(|(heir, _)| votes(*heir) && !leaving.contains(heir));
-        heirs.min_by_key(|(_, lag)| *lag).map(|(heir, _)| *heir)
-    }
-}
-
-impl MembersSeen {
-    pub(crate) fn places(&self) -> Vec<ReplicaPlace> {
-        let place = |role| {
-            move |(replica, node): &(ReplicaId, NodeId)| ReplicaPlace {
-                replica: *replica,
-                node: *node,
-                role,
-            }
-        };
-        let voters = self.voters.iter().map(place(Role::Voter));
-        voters.chain(self.learners.iter().map(place(Role::Learner))).collect()
-    }
-
-    pub(super) fn ids(&self) -> impl Iterator<Item = ReplicaId> {
-        self.voters.iter().chain(&self.learners).map(|(replica, _)| *replica)
-    }
-
-    pub(super) fn has(&self, replica: ReplicaId) -> bool {
-        self.ids().any(|member| member == replica)
     }
 }
 

@@ -173,6 +173,12 @@ impl Driver {
                     next = next.after(&step).unwrap_or(next);
                     continue;
                 }
+                // The leader of the meta shard coordinates the backup.
+                First::HandOver(_)
+                    if of == PlacementOf::Meta && look.state.backups.running_since.is_some() =>
+                {
+                    continue;
+                }
                 First::HandOver(to) => {
                     handovers.push(Transfer { leader: *leader, shard, to });
                     continue;

@@ -11,6 +11,8 @@ use crate::cluster::discovery::Discovered;
 use crate::cluster::founding::{Wanted, found_if_new};
 use crate::cluster::join::JoinError;
 use crate::cluster::missed::{check_not_missed, is_known};
+use crate::restore::{Founder, was_restored};
+use crate::storage::directory::DirectoryError;
 
 impl Starting {
     /// Bootstraps a cluster, unless the node belongs to one or is configured to join one.
@@ -35,17 +37,18 @@ impl Starting {
             self.discover(begun.is_some()).await?;
         }
         let joins = self.options.peering.as_ref().is_some_and(|peering| !peering.join.is_empty());
+        let bootstraps = is_new && !joins && begun.is_none() && never_joined.is_none();
         if let Some(peering) = &self.options.peering
             && is_known(peering)
-            && is_new
-            && !joins
-            && begun.is_none()
-            && never_joined.is_none()
+            && bootstraps
         {
             check_not_missed(peering, self.member.node).await?;
             tracing::info!(
                 "bootstrapping a new cluster; to join an existing one instead, start with --join"
             );
+        }
+        if bootstraps {
+            self.restore_catalog(databases).await?;
         }
         let founding = tokio::task::spawn_blocking(move || {
             let meta = engine.open_shard(ShardId::META)?;
@@ -80,6 +83,25 @@ impl Starting {
             }
         }
         Ok(())
+    }
+
+    /// Bootstraps the cluster from a backup, if one is configured.
+    async fn restore_catalog(&self, engine: &Arc<dyn Engine>) -> Result<(), OpenError> {
+        let Some(data_dir) = self.directory.as_ref().map(|it| it.path.clone()) else {
+            return Ok(());
+        };
+        match &self.options.restore {
+            Some(restore) => {
+                let (engine, keys) = (Arc::clone(engine), Arc::clone(&self.keys));
+                let (member, is_secured) = (self.member.clone(), self.options.is_secured);
+                let founder = Founder { member, data_dir, engine, keys, is_secured };
+                Ok(Box::pin(restore.bootstrap(founder)).await?)
+            }
+            None if was_restored(&data_dir) => {
+                Err(DirectoryError::Restoring { path: data_dir }.into())
+            }
+            None => Ok(()),
+        }
     }
 
     /// Lets a new node find a cluster to join among its peers, unless it was given one.

@@ -18,6 +18,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use breccia_store::{LogStore, ScanLimits, WriteStall};
 use breccia_types::{ReplicaId, ShardId};
@@ -25,12 +26,14 @@ use parking_lot::Mutex;
 
 use crate::fsync::FsyncPolicy;
 use group::state::GroupLogState;
+use latency::Latency;
 use queue::LogQueue;
 use tail::TailBudget;
 use writer::LogShared;
 
 mod error;
 mod group;
+mod latency;
 mod queue;
 mod record;
 mod rounds;
@@ -40,6 +43,7 @@ mod writer;
 
 pub use error::{Damage, LogError};
 pub use group::GroupLog;
+pub use latency::SyncTimes;
 pub use queue::{LogUser, Supplied};
 pub use record::{GroupKey, Record};
 pub use writer::{LogEvent, SharedLogCounters};
@@ -83,6 +87,7 @@ impl SharedLog {
             store,
             queue: LogQueue::default(),
             counters: SharedLogCounters::default(),
+            latency: Latency::default(),
             disk_full: Mutex::default(),
         });
         let writer = writer::start(Arc::clone(&shared), options.fsync, Box::new(on_event))?;
@@ -181,6 +186,18 @@ impl SharedLog {
     #[must_use]
     pub fn write_stall(&self) -> WriteStall {
         self.shared.store.write_stall()
+    }
+
+    /// How long the current write or sync has been waiting for the disk; zero if there is none.
+    #[must_use]
+    pub fn pending_for(&self) -> Duration {
+        self.shared.latency.pending_for()
+    }
+
+    /// The durations of the syncs since the log was opened.
+    #[must_use]
+    pub fn sync_times(&self) -> SyncTimes {
+        self.shared.latency.sync_times()
     }
 
     /// The log's activity counters.

@@ -11,6 +11,7 @@ use breccia_store::{Durability, LogStore, StoreError};
 use parking_lot::Mutex;
 
 use super::error::LogError;
+use super::latency::Latency;
 use super::queue::{LogBatch, LogQueue, QueuedOperation, Supplied, SyncRequirement, WaitOutcome};
 use super::rounds::RoundPacer;
 use crate::fsync::FsyncPolicy;
@@ -65,6 +66,7 @@ pub(super) struct LogShared {
     pub(super) store: Arc<dyn LogStore>,
     pub(super) queue: LogQueue,
     pub(super) counters: SharedLogCounters,
+    pub(super) latency: Latency,
     /// The transient error that the log is waiting out, if any. In the meantime, the log writes at
     /// most the few records that keep the groups in service.
     pub(super) disk_full: Mutex<Option<String>>,
@@ -172,7 +174,7 @@ impl LogWriter {
             changes.append(&mut operation.changes);
         }
         self.count(&batch, durability);
-        if let Err(error) = self.persist(|store| store.write(&changes, durability)) {
+        if let Err(error) = self.persist(durability, |store| store.write(&changes, durability)) {
             self.fail(batch.operations, error);
             return;
         }
@@ -192,10 +194,14 @@ impl LogWriter {
     /// for as long as the log is open. Recovery rewrites whatever a failed fsync may have lost.
     fn persist(
         &mut self,
+        durability: Durability,
         write: impl Fn(&dyn LogStore) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         loop {
-            let Err(error) = write(self.shared.store.as_ref()) else { return Ok(()) };
+            let LogShared { latency, store, .. } = self.shared.as_ref();
+            let written =
+                latency.measure(durability == Durability::Synced, || write(store.as_ref()));
+            let Err(error) = written else { return Ok(()) };
             let Some(reason) = error.transient_reason() else { return Err(error) };
             self.on_disk_full(&reason);
             self.wait_for_recovery(error)?;
@@ -286,7 +292,7 @@ impl LogWriter {
 
     fn sync(&mut self) {
         self.shared.counters.fsyncs.fetch_add(1, Ordering::Relaxed);
-        match self.persist(LogStore::sync) {
+        match self.persist(Durability::Synced, LogStore::sync) {
             Ok(()) => self.on_synced(),
             Err(error) => self.fail(Vec::new(), error),
         }

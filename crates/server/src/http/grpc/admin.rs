@@ -1,7 +1,8 @@
-//! The gRPC services `Admin`, `Operations`, `Maintenance` and `Splits`.
+//! The gRPC services `Admin`, `Operations`, `Maintenance`, `Leadership` and `Splits`.
 
 use breccia_api::v1;
 use breccia_api::v1::admin_server::Admin;
+use breccia_api::v1::leadership_server::Leadership;
 use breccia_api::v1::maintenance_server::Maintenance;
 use breccia_api::v1::operations_server::Operations;
 use breccia_api::v1::splits_server::Splits;
@@ -36,6 +37,12 @@ impl Maintenance for App {
         safe_to_stop [Observe]: v1::SafeToStopRequest => v1::SafeToStopResponse,
         recover [Admin]: v1::RecoverRequest => v1::RecoverResponse,
         check [Operate]: v1::CheckRequest => v1::CheckResponse,
+    }
+}
+
+impl Leadership for App {
+    methods! {
+        step_down [Operate]: v1::StepDownRequest => v1::StepDownResponse,
     }
 }
 
@@ -115,6 +122,13 @@ async fn safe_to_stop(
     request: Request<v1::SafeToStopRequest>,
 ) -> Result<v1::SafeToStopResponse> {
     maintenance::safe_to_stop(&app, &request.get_ref().node).await
+}
+
+async fn step_down(
+    app: App,
+    request: Request<v1::StepDownRequest>,
+) -> Result<v1::StepDownResponse> {
+    maintenance::step_down(&app, &request.get_ref().node, request.get_ref().undo).await
 }
 
 async fn recover(app: App, request: Request<v1::RecoverRequest>) -> Result<v1::RecoverResponse> {

@@ -1,6 +1,7 @@
-//! The gRPC service `Backups`.
+//! The gRPC services `Backups` and `BackupControl`.
 
 use breccia_api::v1;
+use breccia_api::v1::backup_control_server::BackupControl;
 use breccia_api::v1::backups_server::Backups;
 use breccia_types::RequestError;
 use tonic::Request;
@@ -19,6 +20,27 @@ impl Backups for App {
         start_drill [Operate]: v1::StartDrillRequest => v1::StartDrillResponse,
         verify_backup [Operate]: v1::VerifyBackupRequest => v1::VerifyBackupResponse,
     }
+}
+
+impl BackupControl for App {
+    methods! {
+        cancel_backup [Operate]: v1::CancelBackupRequest => v1::CancelBackupResponse,
+        pin_backup [Operate]: v1::PinBackupRequest => v1::PinBackupResponse,
+    }
+}
+
+async fn cancel_backup(
+    app: App,
+    _: Request<v1::CancelBackupRequest>,
+) -> Result<v1::CancelBackupResponse> {
+    Ok(v1::CancelBackupResponse { number: app.node.cancel_backup().await? })
+}
+
+async fn pin_backup(
+    app: App,
+    request: Request<v1::PinBackupRequest>,
+) -> Result<v1::PinBackupResponse> {
+    backups::pin(&app, request.get_ref().number, !request.get_ref().undo).await
 }
 
 async fn start_backup(

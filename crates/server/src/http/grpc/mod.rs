@@ -54,11 +54,13 @@ use axum::Router;
 use axum::http::{Extensions, HeaderMap, header};
 use breccia_api::v1::access_server::AccessServer;
 use breccia_api::v1::admin_server::AdminServer;
+use breccia_api::v1::backup_control_server::BackupControlServer;
 use breccia_api::v1::backups_server::BackupsServer;
 #[cfg(feature = "functions")]
 use breccia_api::v1::functions_server::FunctionsServer;
 use breccia_api::v1::import_server::ImportServer;
 use breccia_api::v1::key_value_server::KeyValueServer;
+use breccia_api::v1::leadership_server::LeadershipServer;
 use breccia_api::v1::maintenance_server::MaintenanceServer;
 use breccia_api::v1::operations_server::OperationsServer;
 use breccia_api::v1::service_admin_server::ServiceAdminServer;
@@ -129,6 +131,8 @@ pub(crate) fn router(app: &App) -> Router {
         .add_service(bounded!(AdminServer::new(app.clone())))
         .add_service(bounded!(OperationsServer::new(app.clone())))
         .add_service(bounded!(MaintenanceServer::new(app.clone())))
+        .add_service(bounded!(LeadershipServer::new(app.clone())))
+        .add_service(bounded!(BackupControlServer::new(app.clone())))
         .add_service(bounded!(SplitsServer::new(app.clone())))
         .add_service(bounded!(StatisticsServer::new(app.clone())))
         .add_service(bounded!(BackupsServer::new(app.clone())))

@@ -11,7 +11,7 @@ use breccia_node::{
 };
 use breccia_resources::budget::resident_bytes_max;
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
@@ -39,6 +39,7 @@ impl Collector for NodeCollector {
         let status = self.node.status();
         encode_node(&mut encoder, &status)?;
         encode_disk(&mut encoder, self.node.disk_space())?;
+        encode_syncs(&mut encoder, &self.node)?;
         encode_backups(&mut encoder, self.node.backup_times())?;
         encode_blocked_splits(&mut encoder, self.node.blocked_splits())?;
         encode_stalls(&mut encoder, &self.node.write_stalls())?;
@@ -115,6 +116,20 @@ fn encode_disk(encoder: &mut DescriptorEncoder<'_>, space: Option<DiskSpace>) ->
         gauge.encode(encoder.encode_descriptor(name, help, unit, MetricType::Gauge)?)?;
     }
     Ok(())
+}
+
+fn encode_syncs(encoder: &mut DescriptorEncoder<'_>, node: &Node) -> fmt::Result {
+    let help = "1 if a write or sync has been waiting for the disk for two seconds";
+    let descriptor = encoder.encode_descriptor("disk_hung", help, None, MetricType::Gauge)?;
+    ConstGauge::new(u64::from(node.is_disk_hung())).encode(descriptor)?;
+    let times = node.sync_times();
+    // The library writes the largest float as `+Inf`.
+    let seconds = |bound: Option<Duration>| bound.map_or(f64::MAX, |it| it.as_secs_f64());
+    let buckets: Vec<_> = times.buckets().map(|(bound, count)| (seconds(bound), count)).collect();
+    let (sum, count) = (times.total().as_secs_f64(), buckets.iter().map(|it| it.1).sum());
+    let (help, unit) = ("Duration of the synced writes of the log", Some(&Unit::Seconds));
+    let mut histogram = encoder.encode_descriptor("log_sync", help, unit, MetricType::Histogram)?;
+    histogram.encode_histogram::<NoLabelSet>(sum, count, &buckets, None)
 }
 
 fn encode_backups(encoder: &mut DescriptorEncoder<'_>, times: BackupTimes) -> fmt::Result {

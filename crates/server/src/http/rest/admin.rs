@@ -61,6 +61,20 @@ pub(super) async fn mark(
     Ok(Json(MarkedBody { id: member.node.to_cluster_name(), leaving: body.leaving }))
 }
 
+pub(super) async fn step_down(
+    app: App,
+    PathParts(node): PathParts<String>,
+) -> Result<Json<v1::StepDownResponse>, Problem> {
+    Ok(Json(maintenance::step_down(&app, &node, false).await?))
+}
+
+pub(super) async fn undo_step_down(
+    app: App,
+    PathParts(node): PathParts<String>,
+) -> Result<Json<v1::StepDownResponse>, Problem> {
+    Ok(Json(maintenance::step_down(&app, &node, true).await?))
+}
+
 /// The cluster-wide settings.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

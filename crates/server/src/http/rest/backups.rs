@@ -65,3 +65,28 @@ pub(super) async fn verify(
 ) -> Result<Json<v1::VerifyBackupResponse>, Problem> {
     Ok(Json(backups::verify(&app, params.number).await?))
 }
+
+pub(super) async fn cancel(app: App) -> Result<Json<v1::CancelBackupResponse>, Problem> {
+    Ok(Json(v1::CancelBackupResponse { number: app.node.cancel_backup().await? }))
+}
+
+/// The backup to pin or unpin.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct PinParams {
+    number: u64,
+}
+
+pub(super) async fn pin(
+    app: App,
+    Params(params): Params<PinParams>,
+) -> Result<Json<v1::PinBackupResponse>, Problem> {
+    Ok(Json(backups::pin(&app, params.number, true).await?))
+}
+
+pub(super) async fn unpin(
+    app: App,
+    Params(params): Params<PinParams>,
+) -> Result<Json<v1::PinBackupResponse>, Problem> {
+    Ok(Json(backups::pin(&app, params.number, false).await?))
+}

@@ -21,7 +21,7 @@ const WELCOME: &str = "Breccia serves gRPC and REST here.\n\n\
     /v1/status       shows the status of this node\n\
     /v1/doctor       lists findings for operators\n\
     /metrics         is for Prometheus\n\
-    /health/ready    is for load balancers\n\n\
+    /health/serving  is for load balancers\n\n\
     gRPC has server reflection: try `grpcurl -plaintext <address> list`.\n";
 
 #[derive(Debug, Serialize)]
@@ -52,6 +52,12 @@ fn check_tasks(app: &App) -> Result<(), Problem> {
     app.node.task_failure().map_or(Ok(()), |_| Err(Problem::not_ready(detail.to_owned())))
 }
 
+/// Succeeds if the node has caught up since its start, and can serve some requests.
+pub(super) async fn serving(app: App) -> Result<Json<HealthBody>, Problem> {
+    app.node.check_serving().map_err(|reason| Problem::not_ready(reason.to_owned()))?;
+    Ok(Json(HealthBody { status: "serving" }))
+}
+
 /// Succeeds if the node accepts all reads and writes.
 pub(super) async fn ready(app: App) -> Result<Json<HealthBody>, Problem> {
     if app.node.is_ready() {
@@ -62,6 +68,7 @@ pub(super) async fn ready(app: App) -> Result<Json<HealthBody>, Problem> {
     let quarantined = status.shards.iter().filter(|shard| shard.quarantined.is_some()).count();
     let detail = match status.read_only {
         Some(reason) => format!("the node is read-only: {reason}"),
+        None if app.node.is_disk_hung() => "the node's disk is hung".to_owned(),
         None if quarantined > 0 => {
             format!("{quarantined} shards are out of service; see /v1/doctor for what to do")
         }

@@ -67,6 +67,7 @@ fn data_routes() -> Vec<Route> {
         Route::at("/metrics").get(Observe, pages::metrics),
         Route::at("/health/live").get(None, pages::live),
         Route::at("/health/ready").get(None, pages::ready),
+        Route::at("/health/serving").get(None, pages::serving),
         Route::at("/v1/tables").get(None, tables::list).post(Manage, tables::create),
         Route::at("/v1/tables/{table}")
             .get(None, tables::describe)
@@ -119,6 +120,9 @@ fn operator_routes() -> Vec<Route> {
         Route::at("/v1/nodes").get(None, admin::nodes),
         Route::at("/v1/nodes/{node}").put(Operate, admin::mark),
         Route::at("/v1/nodes/{node}/safe-to-stop").get(Observe, admin::safe_to_stop),
+        Route::at("/v1/nodes/{node}/step-down")
+            .put(Operate, admin::step_down)
+            .delete(Operate, admin::undo_step_down),
         Route::at("/v1/plan").post(Observe, admin::plan),
         Route::at("/v1/splits").get(Observe, admin::split_status).post(Operate, admin::split),
         Route::at("/v1/splits/policy").put(Operate, admin::set_split_policy),
@@ -129,6 +133,8 @@ fn operator_routes() -> Vec<Route> {
         Route::at("/v1/backups/schedule")
             .put(Admin, backups::set_schedule)
             .delete(Admin, backups::remove_schedule),
+        Route::at("/v1/backups/cancel").post(Operate, backups::cancel),
+        Route::at("/v1/backups/pin").put(Operate, backups::pin).delete(Admin, backups::unpin),
         Route::at("/v1/backups/drill").post(Operate, backups::drill),
         Route::at("/v1/backups/verify").post(Operate, backups::verify),
         Route::at("/v1/calls").get(Admin, service_admin::list_calls),

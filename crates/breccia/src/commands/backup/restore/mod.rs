@@ -8,24 +8,23 @@ mod rows;
 mod sender;
 mod target;
 
-use std::io::{self, IsTerminal};
-
-use anyhow::{Context, Result};
+use anyhow::Result;
 use breccia_node::restore::{BackupSource, BackupTable, Summary};
 use breccia_types::TableKind;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressFinish};
 use serde_json::json;
-use tokio::sync::oneshot;
 
 use self::plan::{Definition, Plan};
 use self::rows::Copied;
 use self::sender::Sender;
+use super::print;
 use super::store::{StoreArgs, open_table, show_progress, until_signal};
-use super::{print, report};
 use crate::client::{Server, ServerArgs};
+use crate::confirm::confirm;
 use crate::exit::{Exit, Failure, exit_of};
 use crate::progress;
+use crate::units::show_second;
 
 /// Arguments of `backup restore`.
 #[derive(Debug, Args)]
@@ -98,27 +97,17 @@ async fn prepare(args: RestoreArgs, server: &Server) -> Result<(BackupTable, Pla
     if !plan.is_destructive() {
         return Ok((table, plan));
     }
-    if !args.yes && io::stdin().is_terminal() && io::stderr().is_terminal() {
-        confirm(name, table.backup()).await?;
+    if !args.yes {
+        let (number, taken) =
+            (table.backup().number, show_second(table.backup().taken_at.as_micros()));
+        confirm(&format!("Discard all rows of {name}, and restore backup {number} of {taken}?"))
+            .await?;
     }
     // A newer backup may complete while this one is being checked.
     (source.cluster, source.number) = (Some(table.backup().cluster), Some(table.backup().number));
     table.report_to(show_progress(&spinner("checking the backup"), "checking"));
     rows::copy(table, &mut Sender::discarding()).await?;
     Ok((open_table(&source, &args.table).await?, plan))
-}
-
-async fn confirm(name: &str, backup: &Summary) -> Result<()> {
-    let (number, taken) = (backup.number, report::second(backup.taken_at.as_micros()));
-    eprint!("Discard all rows of {name}, and restore backup {number} of {taken}? [y/N] ");
-    let (sender, answer) = oneshot::channel();
-    // After a signal, the runtime would wait for a blocking task, but not for a thread.
-    std::thread::spawn(move || sender.send(io::stdin().lines().next()));
-    let answer = answer.await?.transpose().context("cannot read the answer")?;
-    match answer.unwrap_or_default().trim().to_lowercase().as_str() {
-        "y" | "yes" => Ok(()),
-        _ => Err(Failure::fix("the restore was not confirmed").into()),
-    }
 }
 
 async fn carry_out(server: &Server, mut table: BackupTable, plan: &Plan) -> Result<Copied> {
@@ -149,7 +138,7 @@ fn print_result(copied: &Copied, plan: &Plan, backup: &Summary, is_json: bool) -
     });
     print(is_json, &document, |_| {
         let unit = if plan.options.kind == TableKind::Versioned { "versions" } else { "rows" };
-        let (number, taken) = (backup.number, report::second(backup.taken_at.as_micros()));
+        let (number, taken) = (backup.number, show_second(backup.taken_at.as_micros()));
         let mut lines = vec![format!(
             "restored {rows} {unit} into {} from backup {number} of {taken}",
             plan.name

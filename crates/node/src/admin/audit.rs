@@ -5,30 +5,10 @@ use std::sync::Arc;
 
 use breccia_types::{RequestError, Right};
 use futures::future::BoxFuture;
-use serde::{Deserialize, Serialize};
 
-use super::Gathered;
-use super::protocol::{InspectRequest, InspectResponse};
+use crate::inspect::protocol::{InspectRequest, InspectResponse};
+use crate::inspect::{AuditRecord, Gathered};
 use crate::node::Node;
-
-/// A line of a node's audit log.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct AuditRecord {
-    /// The time, in the format of RFC 3339.
-    pub time: String,
-    /// The address at which the node serves gRPC and REST.
-    #[serde(default)]
-    pub node: String,
-    /// The user who made the request.
-    pub user: String,
-    /// The client's IP address, if it is known.
-    pub from: Option<String>,
-    /// What was requested.
-    pub action: String,
-    /// `done`, `refused` or `unknown`.
-    pub outcome: String,
-}
 
 impl Node {
     /// Returns up to `limit` of the latest changes and rejections on all nodes, newest first.
@@ -42,7 +22,7 @@ impl Node {
         Box::pin(async move {
             self.check_right(Right::Admin)?;
             let Gathered { items, missing } =
-                self.inspect_all(InspectRequest::Audit { limit }).await;
+                self.collector().inspect_all(InspectRequest::Audit { limit }).await;
             let mut records = Vec::new();
             for (member, response) in items {
                 let InspectResponse::Audit(some) = response else { continue };
@@ -61,7 +41,8 @@ impl Node {
     pub fn token_uses(&self) -> BoxFuture<'_, Result<Gathered<(String, i64)>, RequestError>> {
         Box::pin(async move {
             self.check_right(Right::Admin)?;
-            let Gathered { items, missing } = self.inspect_all(InspectRequest::TokenUses).await;
+            let Gathered { items, missing } =
+                self.collector().inspect_all(InspectRequest::TokenUses).await;
             let mut latest = BTreeMap::new();
             for (_, response) in items {
                 let InspectResponse::TokenUses(uses) = response else { continue };

@@ -6,7 +6,6 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::node::Node;
 use crate::storage::maintenance::{DiskSpace, default_reserve, disk_space};
 
 /// How often a job checks the free disk space.
@@ -24,21 +23,19 @@ pub(crate) struct Disk {
 
 /// The size of the files in some directories.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Usage {
-    pub(super) bytes: u64,
+pub(crate) struct Usage {
+    pub(crate) bytes: u64,
     /// The size of the files without another link, which occupy space of their own.
     held_bytes: u64,
 }
 
 impl Disk {
-    pub(crate) fn of(node: &Node) -> Self {
-        let options = &node.inner.storage.options;
-        let path = options.data_dir.clone().unwrap_or_else(std::env::temp_dir);
-        Self { path, reserve_bytes: options.disk_reserve_bytes }
+    pub(crate) fn new(data_dir: Option<PathBuf>, reserve_bytes: Option<u64>) -> Self {
+        Self { path: data_dir.unwrap_or_else(std::env::temp_dir), reserve_bytes }
     }
 
     /// Returns how many bytes can be written before the disk is near its reserve.
-    pub(super) async fn spare_bytes(&self) -> Result<u64, String> {
+    pub(crate) async fn spare_bytes(&self) -> Result<u64, String> {
         let path = self.path.clone();
         let space = blocking(move || disk_space(&path)).await.map_err(|error| {
             format!("cannot get the free disk space of {}: {error}", self.path.display())
@@ -52,7 +49,7 @@ impl Disk {
     }
 
     /// Returns once the disk is near its reserve.
-    pub(super) async fn until_near_reserve(&self) {
+    pub(crate) async fn until_near_reserve(&self) {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             if self.spare_bytes().await == Ok(0) {
@@ -63,7 +60,7 @@ impl Disk {
 
     /// Returns why a backup is given up, once the disk is near its reserve while these exports
     /// hold copied rows, or files that compactions have replaced.
-    pub(super) async fn until_exports_endanger_writes(&self, exports: &[PathBuf]) -> String {
+    pub(crate) async fn until_exports_endanger_writes(&self, exports: &[PathBuf]) -> String {
         loop {
             self.until_near_reserve().await;
             let Usage { held_bytes, .. } = Usage::of(exports.to_vec()).await;
@@ -81,7 +78,7 @@ impl Disk {
 impl Usage {
     /// Measures directories. Files that cannot be read do not count, because an upload removes each
     /// file when it has been sent.
-    pub(super) async fn of(directories: Vec<PathBuf>) -> Self {
+    pub(crate) async fn of(directories: Vec<PathBuf>) -> Self {
         let measure = move || {
             let mut usage = Self::default();
             directories.iter().for_each(|directory| usage.add(directory));

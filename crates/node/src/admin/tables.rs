@@ -1,46 +1,19 @@
 //! Coordinates the statistics and the compaction of tables across their shards.
 
 use std::cmp::Reverse;
-use std::sync::Arc;
 
 use breccia_store::RangeStats;
-use breccia_types::{NodeId, RequestError, Right, ShardId, Table, TableId};
+use breccia_types::{RequestError, Right, ShardId};
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{self, StreamExt};
 
-use super::protocol::{InspectRequest, InspectResponse};
-use super::{Gathered, Missing};
+use crate::inspect::protocol::{InspectRequest, InspectResponse};
+use crate::inspect::{CompactedReplica, Gathered, Missing, TableStats};
 use crate::node::Node;
 use crate::requests::context;
 
 /// The number of shards that are counted at a time.
 const SHARDS_AT_ONCE: usize = 8;
-
-/// The contents of a table, on one replica of each shard.
-#[derive(Debug, Clone)]
-#[non_exhaustive]
-pub struct TableStats {
-    /// The table.
-    pub table: Arc<Table>,
-    /// The sum over the shards. Its largest rows are those whose keys the caller may read.
-    pub total: RangeStats,
-    /// The figures of each shard, without the largest rows.
-    pub shards: Vec<(ShardId, RangeStats)>,
-}
-
-/// The result of compacting one replica.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct CompactedReplica {
-    /// The shard.
-    pub shard: ShardId,
-    /// The peer address of the replica's node.
-    pub node: String,
-    /// The approximate size of the compacted keys on disk before the compaction.
-    pub before_bytes: u64,
-    /// Their approximate size on disk afterward.
-    pub after_bytes: u64,
-}
 
 impl Node {
     /// Counts the rows and bytes of the named table, or of all tables that the caller may see,
@@ -62,7 +35,9 @@ impl Node {
             };
             tables.retain(|table| self.sees(&table.name));
             let ids: Vec<_> = tables.iter().map(|table| table.id).collect();
-            let count = |shard| self.count_shard(shard, &ids, is_exact).map(move |it| (shard, it));
+            let collector = self.collector();
+            let count =
+                |shard| collector.count_shard(shard, &ids, is_exact).map(move |it| (shard, it));
             let counting: Vec<_> =
                 self.all_shards().into_iter().map(|it| count(it).boxed()).collect();
             let counted: Vec<_> = stream::iter(counting).buffered(SHARDS_AT_ONCE).collect().await;
@@ -91,27 +66,6 @@ impl Node {
             *key = self.row_formats().show_key(&to.table, std::mem::take(key).into()).into();
         }
         to.total.add(stats);
-    }
-
-    /// Asks one replica after another, until one responds.
-    async fn count_shard(
-        &self,
-        shard: ShardId,
-        tables: &[TableId],
-        is_exact: bool,
-    ) -> Result<Vec<RangeStats>, String> {
-        let mut failure = "the shard has no replicas".to_owned();
-        for node in self.holders(shard) {
-            let request = InspectRequest::Stats { shard, tables: tables.to_vec(), is_exact };
-            // A replica that hangs must leave time for the next one, and for the response.
-            let within = context::time_left().mul_f32(if is_exact { 0.9 } else { 0.5 });
-            match self.inspect(node, request, within).await {
-                Ok(InspectResponse::Stats(stats)) => return Ok(stats),
-                Ok(_) => {}
-                Err(reason) => failure = reason,
-            }
-        }
-        Err(failure)
     }
 
     /// Rewrites the files that hold the keys with a prefix, to free the space of deleted, expired
@@ -143,11 +97,11 @@ impl Node {
                 let after_micros = self.clock().now().as_micros();
                 let request =
                     InspectRequest::Compact { shard, table, prefix: prefix.to_vec(), after_micros };
-                for holder in self.holders(shard) {
+                for holder in self.collector().holders(shard) {
                     let node = self.member(holder).map(|member| member.peer).unwrap_or_default();
                     let part = format!("{shard} on {node}");
                     let within = context::time_left().mul_f32(0.9);
-                    match self.inspect(holder, request.clone(), within).await {
+                    match self.collector().inspect(holder, request.clone(), within).await {
                         Ok(InspectResponse::Compacted { before_bytes, after_bytes }) => {
                             items.push(CompactedReplica { shard, node, before_bytes, after_bytes });
                         }
@@ -158,12 +112,5 @@ impl Node {
             }
             Ok(Gathered { items, missing })
         })
-    }
-
-    /// The nodes that hold a shard: its leader, its other voters, and then its learners.
-    fn holders(&self, shard: ShardId) -> Vec<NodeId> {
-        let (mut places, leader) = (self.placement().replicas(shard).to_vec(), self.leader(shard));
-        places.sort_by_key(|it| (Some(it.node) != leader, it.role != breccia_ring::Role::Voter));
-        places.into_iter().map(|place| place.node).collect()
     }
 }

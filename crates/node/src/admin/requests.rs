@@ -3,23 +3,16 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 
-use breccia_activity::{BusyKey, Period, SlowRequest, Span, Stages};
+use breccia_activity::{BusyKey, Period, Span, Stages};
 use breccia_types::{RequestError, Right};
 use futures::future::BoxFuture;
 
-use super::Gathered;
-use super::protocol::{InspectRequest, InspectResponse};
+use crate::inspect::protocol::{InspectRequest, InspectResponse};
+use crate::inspect::{Gathered, SlowEntry};
 use crate::node::Node;
 
-/// A slow request, and the node that received it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct SlowEntry {
-    /// The address at which that node serves gRPC and REST.
-    pub node: String,
-    /// The request. Its stages include those on the node to which it was forwarded.
-    pub request: SlowRequest,
-}
+/// The number of busy keys that each node reports.
+const BUSY_KEYS_MAX: usize = 200;
 
 impl Node {
     /// Returns up to `limit` of the latest slow requests of all nodes, newest first. Tables that the
@@ -34,7 +27,7 @@ impl Node {
         Box::pin(async move {
             self.check_right(Right::Observe)?;
             let Gathered { items, missing } =
-                self.inspect_all(InspectRequest::Slow { limit }).await;
+                self.collector().inspect_all(InspectRequest::Slow { limit }).await;
             let (mut entries, mut remote) = (Vec::new(), HashMap::<u64, Vec<Stages>>::new());
             for (member, response) in items {
                 let InspectResponse::Slow { requests, forwarded } = response else { continue };
@@ -73,7 +66,7 @@ impl Node {
         Box::pin(async move {
             self.check_right(Right::Observe)?;
             let Gathered { items, missing } =
-                self.inspect_all(InspectRequest::Busy { table }).await;
+                self.collector().inspect_all(InspectRequest::Busy { table }).await;
             let mut sums = BTreeMap::<_, (u64, u64)>::new();
             for (_, response) in items {
                 let InspectResponse::Busy(keys) = response else { continue };
@@ -107,12 +100,48 @@ impl Node {
             let mut members = self.members();
             members.retain(|it| node.as_ref().is_none_or(|id| *id == it.node.to_cluster_name()));
             let Gathered { items, missing } =
-                self.inspect_members(members, InspectRequest::Traffic { span }).await;
+                self.collector().inspect_members(members, InspectRequest::Traffic { span }).await;
             let periods = items.into_iter().flat_map(|(_, response)| match response {
                 InspectResponse::Traffic(periods) => periods,
                 _ => Vec::new(),
             });
             Ok(Gathered { items: Period::combine(periods), missing })
+        })
+    }
+
+    pub(crate) async fn serve_inspection(
+        &self,
+        request: InspectRequest,
+    ) -> Result<InspectResponse, String> {
+        let activity = self.activity();
+        Ok(match request {
+            InspectRequest::Slow { limit } => {
+                let mut requests = activity.slow.requests();
+                requests.truncate(limit);
+                InspectResponse::Slow { requests, forwarded: activity.slow.forwarded() }
+            }
+            InspectRequest::Busy { table } => {
+                let mut keys = activity.sampler.busy_keys();
+                keys.retain(|key| table.as_ref().is_none_or(|table| *table == key.table));
+                keys.sort_unstable_by_key(|key| Reverse(key.reads + key.writes));
+                keys.truncate(BUSY_KEYS_MAX);
+                InspectResponse::Busy(keys)
+            }
+            InspectRequest::Traffic { span } => {
+                InspectResponse::Traffic(activity.sampler.traffic(span))
+            }
+            InspectRequest::TokenUses => {
+                InspectResponse::TokenUses(self.inner.cluster.token_uses.list())
+            }
+            InspectRequest::Audit { limit } => {
+                InspectResponse::Audit(self.audit_tail(limit).await?)
+            }
+            InspectRequest::Stats { shard, tables, is_exact } => InspectResponse::Stats(
+                self.inspector().count_replica(shard, &tables, is_exact).await?,
+            ),
+            InspectRequest::Compact { shard, table, prefix, after_micros } => {
+                self.inspector().compact_replica(shard, table, &prefix, after_micros).await?
+            }
         })
     }
 }

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use breccia_service::meta::backups::{BackupRecord, DrillResult};
-use breccia_types::Timestamp;
+use breccia_types::{Level, Timestamp};
 
-use super::decision::DRILL_INTERVAL;
+use crate::backup::CANCELED;
+use crate::backup::decision::DRILL_INTERVAL;
 use crate::node::Node;
 use crate::report::doctor::{Finding, Severity};
 
@@ -16,6 +17,12 @@ const LATENESS_MIN: Duration = Duration::from_secs(10 * 60);
 impl Node {
     pub(crate) fn backup_findings(&self) -> Vec<Finding> {
         let Some(state) = self.inner.shared.view.state() else { return Vec::new() };
+        if state.level < Level::RECOVERY {
+            let advice = "copy the data with `breccia export` before `breccia upgrade finish`, \
+                          which enables backups";
+            let finding = warning("cannot make backups at its feature level".to_owned(), advice);
+            return vec![Finding { severity: Severity::Info, ..finding }];
+        }
         findings(&state.backups, self.inner.backups.store().is_ok(), self.clock().now())
     }
 }
@@ -31,6 +38,7 @@ fn findings(record: &BackupRecord, has_settings: bool, now: Timestamp) -> Vec<Fi
         missing_setup(record, has_settings),
         failed_backup(record),
         overdue_backup(record, now),
+        slow_backup(record),
         failed_retention(record),
         failed_drill(record).or_else(|| overdue_drill(record, now)),
         suspect_shards(record),
@@ -50,7 +58,10 @@ fn missing_setup(record: &BackupRecord, has_settings: bool) -> Option<Finding> {
 }
 
 fn failed_backup(record: &BackupRecord) -> Option<Finding> {
-    let failure = record.failure.as_ref().filter(|_| record.failures_in_a_row > 0)?;
+    let failure = record
+        .failure
+        .as_ref()
+        .filter(|it| record.failures_in_a_row > 0 && it.reason != CANCELED)?;
     let message = format!("backup {} failed: {}", failure.number, failure.reason);
     Some(warning(message, "fix the cause, then run `breccia backup now`"))
 }
@@ -68,6 +79,19 @@ fn overdue_backup(record: &BackupRecord, now: Timestamp) -> Option<Finding> {
         let advice = "run `breccia backup now` to see its progress or the cause; if backups take \
                       longer than their interval, raise --backup-bandwidth or the interval";
         warning(message, advice)
+    })
+}
+
+fn slow_backup(record: &BackupRecord) -> Option<Finding> {
+    let (interval, last) = (record.schedule?.interval_seconds, record.complete.as_ref()?);
+    let took = last.duration_millis / 1_000;
+    (took > interval).then(|| {
+        let message = format!(
+            "backup {} took {took} s, which is longer than the interval of {interval} s; splits \
+             and drains wait for backups",
+            last.number
+        );
+        warning(message, "raise --backup-bandwidth, or the interval with `breccia backup every`")
     })
 }
 

@@ -8,14 +8,12 @@ use breccia_service::meta::{ClusterState, MetaReply, MetaWrite};
 use breccia_types::{Level, RequestError, Right, ShardId};
 use futures::future::BoxFuture;
 
-use super::config::Store;
-use super::disk::Disk;
-use super::drill::verify_options;
-use super::protocol::{BackupRequest, BackupResponse};
-use super::{
-    BackupError, BackupListing, BackupProgress, BackupSchedule, BackupStatus, BackupTimes,
+use crate::backup::{
+    BackupConfig, BackupError, BackupListing, BackupProgress, BackupRequest, BackupResponse,
+    BackupSchedule, BackupStatus, BackupTimes, CANCELED, Store, Worker,
 };
 use crate::cluster::meta::unexpected;
+use crate::cluster::upgrade::upgrade_unfinished;
 use crate::node::Node;
 use crate::requests::context;
 use crate::restore::{BackupSource, RestoreError, Verified, verify};
@@ -24,6 +22,14 @@ use crate::restore::{BackupSource, RestoreError, Verified, verify};
 const PROGRESS_WITHIN: Duration = Duration::from_secs(2);
 
 impl Node {
+    /// Lets this node take part in backups and drills. Call this right after [`Node::open`].
+    ///
+    /// The call does not contact the store, so an unreachable store cannot keep a node from
+    /// starting. Another call replaces the settings for the backups that begin after it.
+    pub fn enable_backups(&self, config: BackupConfig) {
+        self.inner.backups.enable(config);
+    }
+
     /// Requests a backup, and returns its number. The backup runs in the background, after any
     /// backup or drill that is running, and has every write that was acknowledged before the call.
     ///
@@ -42,6 +48,56 @@ impl Node {
         })
     }
 
+    /// Cancels the running backup, and returns its number; `None` if no backup is running. Requires
+    /// the `operate` permission.
+    ///
+    /// # Errors
+    /// Any error of writing to the meta shard.
+    pub fn cancel_backup(&self) -> BoxFuture<'_, Result<Option<u64>, RequestError>> {
+        Box::pin(async move {
+            self.check_right(Right::Operate)?;
+            let state = self.inner.cluster.meta.current_state().await?;
+            let number = state.backups.latest;
+            if !state.backups.is_running(number) {
+                return Ok(None);
+            }
+            let change = BackupChange::Fail { number, reason: CANCELED.to_owned() };
+            let reply = self.change_audited(&MetaWrite::Backup { change }).await?;
+            Ok((reply == MetaReply::Done).then_some(number))
+        })
+    }
+
+    /// Exempts a complete backup from retention, which requires the `operate` permission, or ends
+    /// the exemption, which requires `admin`.
+    ///
+    /// # Errors
+    /// [`RequestError::InvalidArgument`] if this node has no backup settings, the backup does not
+    /// exist or the cluster's upgrade is unfinished; [`RequestError::Storage`] if the store fails.
+    pub fn pin_backup(
+        &self,
+        number: u64,
+        is_pinned: bool,
+    ) -> BoxFuture<'_, Result<(), RequestError>> {
+        Box::pin(async move {
+            self.check_right(if is_pinned { Right::Operate } else { Right::Admin })?;
+            let (store, view) = (self.backup_store()?, &self.inner.shared.view);
+            let state = view.known_state()?;
+            // A coordinator of an older version would ignore the pin.
+            if is_pinned && state.level < Level::NODE_PREFERENCES {
+                return Err(upgrade_unfinished());
+            }
+            let repository = &store.repository;
+            in_time(&store, repository.fence(state.id, view.bans())).await?;
+            let (verb, changing) = match is_pinned {
+                true => ("pin", repository.pin(state.id, number)),
+                false => ("unpin", repository.unpin(state.id, number)),
+            };
+            in_time(&store, changing).await?;
+            self.audit(format!("{verb} backup {number}")).await;
+            Ok(())
+        })
+    }
+
     /// Requests a restore drill of one shard of the newest backup, and returns the drill's number.
     ///
     /// Poll [`Node::backup_status`] until [`BackupStatus::drill`] has the result. Requires the
@@ -54,7 +110,9 @@ impl Node {
             self.check_right(Right::Operate)?;
             self.backup_store()?;
             if self.state_for_backups().await?.backups.complete.is_none() {
-                return Err(rejected("the cluster has no backup yet; run `breccia backup now`"));
+                return Err(RequestError::rejected(
+                    "the cluster has no backup yet; run `breccia backup now`",
+                ));
             }
             self.request_number(BackupChange::RequestDrill).await
         })
@@ -94,7 +152,7 @@ impl Node {
     pub fn backup_status(&self) -> BoxFuture<'_, Result<BackupStatus, RequestError>> {
         Box::pin(async move {
             self.check_right(Right::Observe)?;
-            let state = self.current_state().await?;
+            let state = self.inner.cluster.meta.current_state().await?;
             let progress = match state.backups.running_since {
                 Some(_) => self.progress_of(state.backups.latest).await,
                 None => None,
@@ -113,14 +171,8 @@ impl Node {
     pub fn list_backups(&self) -> BoxFuture<'_, Result<BackupListing, RequestError>> {
         Box::pin(async move {
             self.check_right(Right::Observe)?;
-            let (store, cluster) = (self.backup_store()?, self.known_state()?.id);
-            let listing = store.repository.list(cluster);
-            let reason = match tokio::time::timeout_at(context::deadline(), listing).await {
-                Ok(Ok(listing)) => return Ok(listing),
-                Ok(Err(error)) => error.to_string(),
-                Err(_) => format!("the backup store {} did not respond in time", store.url()),
-            };
-            Err(RequestError::Storage { reason })
+            let (store, cluster) = (self.backup_store()?, self.inner.shared.view.known_state()?.id);
+            in_time(&store, store.repository.list(cluster)).await
         })
     }
 
@@ -140,7 +192,7 @@ impl Node {
         Box::pin(async move {
             self.check_right(Right::Operate)?;
             let mut source = BackupSource::new(self.backup_store()?.repository.clone(), number);
-            source.cluster = Some(self.known_state()?.id);
+            source.cluster = Some(self.inner.shared.view.known_state()?.id);
             let verifying = self.verify_in_turn(source);
             let verified = tokio::time::timeout_at(context::deadline(), verifying).await;
             verified.map_err(|_| RequestError::DeadlineExceeded)?
@@ -149,9 +201,9 @@ impl Node {
 
     async fn verify_in_turn(&self, source: BackupSource) -> Result<Verified, RequestError> {
         let _turn = self.inner.backups.verifying.lock().await;
-        let disk = Disk::of(self);
+        let Worker { disk, verify_options, .. } = self.backup_worker();
         tokio::select! {
-            verified = verify(source, verify_options(self)) => {
+            verified = verify(source, verify_options) => {
                 verified.map_err(|error| not_verified(&error))
             }
             () = disk.until_near_reserve() => {
@@ -174,13 +226,16 @@ impl Node {
     }
 
     fn backup_store(&self) -> Result<Arc<Store>, RequestError> {
-        self.inner.backups.store().map_err(|reason| rejected(&format!("this node has {reason}")))
+        self.inner
+            .backups
+            .store()
+            .map_err(|reason| RequestError::rejected(format!("this node has {reason}")))
     }
 
     async fn state_for_backups(&self) -> Result<Arc<ClusterState>, RequestError> {
-        let state = self.current_state().await?;
+        let state = self.inner.cluster.meta.current_state().await?;
         if state.level < Level::RECOVERY {
-            return Err(rejected(&format!(
+            return Err(RequestError::rejected(format!(
                 "backups need feature level {}, but the cluster uses level {}; run `breccia \
                  upgrade finish`",
                 Level::RECOVERY,
@@ -188,19 +243,6 @@ impl Node {
             )));
         }
         Ok(state)
-    }
-
-    /// Returns a state with every change that was committed before the call.
-    pub(super) async fn current_state(&self) -> Result<Arc<ClusterState>, RequestError> {
-        self.inner.cluster.meta.refresh().await?;
-        self.known_state()
-    }
-
-    pub(super) fn known_state(&self) -> Result<Arc<ClusterState>, RequestError> {
-        self.inner.shared.view.state().ok_or_else(|| RequestError::ShardUnavailable {
-            shard: ShardId::META,
-            reason: "this node has not received the cluster state yet".to_owned(),
-        })
     }
 
     async fn request_number(&self, change: BackupChange) -> Result<u64, RequestError> {
@@ -213,11 +255,27 @@ impl Node {
     async fn progress_of(&self, number: u64) -> Option<BackupProgress> {
         let (coordinator, request) =
             (self.leader(ShardId::META)?, BackupRequest::Progress { number });
-        match self.ask_backup(coordinator, request, PROGRESS_WITHIN).await {
+        match self.backup_rpc()(coordinator, request, PROGRESS_WITHIN).await {
             Ok(BackupResponse::Progress { progress }) => Some(progress),
             _ => None,
         }
     }
+}
+
+/// Waits for an operation on the store until the request's deadline.
+async fn in_time<T>(
+    store: &Store,
+    operation: BoxFuture<'_, Result<T, BackupError>>,
+) -> Result<T, RequestError> {
+    let reason = match tokio::time::timeout_at(context::deadline(), operation).await {
+        Ok(Ok(result)) => return Ok(result),
+        Ok(Err(error @ BackupError::NoSuchBackup { .. })) => {
+            return Err(RequestError::rejected(error.to_string()));
+        }
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => format!("the backup store {} did not respond in time", store.url()),
+    };
+    Err(RequestError::Storage { reason })
 }
 
 fn check_schedule(schedule: &BackupSchedule) -> Result<(), RequestError> {
@@ -241,12 +299,8 @@ fn not_verified(error: &RestoreError) -> RequestError {
                 BackupError::NoBackups { .. } | BackupError::NoSuchBackup { .. }
             ) =>
         {
-            rejected(&reason)
+            RequestError::rejected(reason)
         }
         _ => RequestError::Storage { reason },
     }
-}
-
-fn rejected(reason: &str) -> RequestError {
-    RequestError::InvalidArgument { argument: "the request", reason: reason.to_owned() }
 }

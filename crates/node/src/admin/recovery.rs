@@ -1,0 +1,60 @@
+//! The request to recover from a lost majority.
+
+use breccia_service::meta::MetaWrite;
+use breccia_types::{RequestError, Right, ShardId, Table};
+use futures::future::BoxFuture;
+
+use crate::node::Node;
+use crate::recovery::{Caller, RecoverOptions, Recovery};
+
+impl Node {
+    /// Continues from the surviving replicas after nodes were lost for good, and bans those nodes.
+    ///
+    /// Acknowledged writes that only the lost nodes had are lost. The call returns when every shard
+    /// has a leader, and can be repeated if it is interrupted. Unless the options confirm the
+    /// recovery, the call only returns the plan.
+    ///
+    /// # Errors
+    /// [`RequestError::InvalidArgument`] if a lost node responds, another node does not, or a shard
+    /// has no copy left and may not be emptied; [`RequestError::ShardUnavailable`] if a shard has no
+    /// leader by the deadline.
+    pub fn recover(
+        &self,
+        options: RecoverOptions,
+    ) -> BoxFuture<'_, Result<Recovery, RequestError>> {
+        Box::pin(async move {
+            self.check_right(Right::Admin)?;
+            if self.inner.shared.health.is_banned() {
+                // Reports the ban.
+                self.inner.shared.health.check_write(true)?;
+            }
+            self.recovery_coordinator().recover(options).await
+        })
+    }
+
+    /// Rejects a change of the catalog before a recovery has skipped the table ids that the lost
+    /// nodes may have assigned.
+    pub(crate) fn check_not_recovering(&self) -> Result<(), RequestError> {
+        if !self.inner.shared.view.is_recovering() {
+            return Ok(());
+        }
+        let reason =
+            "a recovery is in progress; if it was interrupted, run `breccia recover` again";
+        Err(RequestError::ShardUnavailable { shard: ShardId::META, reason: reason.to_owned() })
+    }
+}
+
+impl Caller for Node {
+    fn audit(&self, action: String) -> BoxFuture<'_, ()> {
+        Box::pin(Self::audit(self, action))
+    }
+
+    fn begin_drop<'a>(&'a self, table: &'a Table) -> BoxFuture<'a, Result<(), RequestError>> {
+        let write = MetaWrite::BeginDrop { name: table.name.clone() };
+        Box::pin(async move { self.change_audited(&write).await.map(drop) })
+    }
+
+    fn remove_rows<'a>(&'a self, table: &'a Table) -> BoxFuture<'a, Result<(), RequestError>> {
+        Box::pin(Self::remove_rows(self, table))
+    }
+}

@@ -1,0 +1,176 @@
+//! The requests of users about splits.
+
+use std::time::Duration;
+
+use breccia_service::meta::{MetaReply, MetaWrite};
+use breccia_types::id::SLOT_COUNT;
+use breccia_types::limits::SPLIT_ABOVE_BYTES_MIN;
+use breccia_types::{Level, RequestError, Right, ShardId};
+use futures::future::BoxFuture;
+use tokio::time::{Instant, sleep};
+
+use crate::cluster::control::{Answer, Ask};
+use crate::cluster::meta::unexpected;
+use crate::cluster::upgrade::upgrade_unfinished;
+use crate::node::Node;
+use crate::report::doctor::{Finding, Severity};
+use crate::split::{BlockedSplit, SPLIT_WITHIN, SplitAt, SplitOutcome, SplitPolicy, SplitStatus};
+
+/// How long a requested split waits for an obstacle that usually passes by itself.
+const OBSTACLE_PATIENCE: Duration = Duration::from_secs(8);
+/// The pause before a split is requested again.
+const PAUSE: Duration = Duration::from_millis(100);
+/// How long the leader of the meta shard may take to report on splits.
+const STATUS_WITHIN: Duration = Duration::from_secs(2);
+
+impl Node {
+    /// Splits a shard into two while it serves requests. `at` becomes the first slot of the upper
+    /// one; by default, each gets half of the data.
+    ///
+    /// # Errors
+    /// [`RequestError::InvalidArgument`] with the reason why the shard cannot be split. If the
+    /// reason is a lost response, the split may still complete.
+    pub fn split(
+        &self,
+        shard: ShardId,
+        at: Option<u16>,
+    ) -> BoxFuture<'_, Result<SplitOutcome, RequestError>> {
+        Box::pin(async move {
+            self.check_right(Right::Operate)?;
+            self.check_split_level().await?;
+            let request = Ask::Split { shard, at: at.map_or(SplitAt::Half, SplitAt::Slot) };
+            let deadline = Instant::now() + OBSTACLE_PATIENCE;
+            let blocked = loop {
+                let blocked = match self.ask_driver(request.clone(), SPLIT_WITHIN).await {
+                    Ok(Answer::Split { result: Ok(outcome) }) => {
+                        self.audit(format!("split shard {shard}")).await;
+                        return self.refresh().await.map(|()| outcome);
+                    }
+                    Ok(Answer::Split { result: Err(blocked) }) => blocked,
+                    Ok(other) => return Err(unexpected(&other)),
+                    Err(reason) => BlockedSplit::for_now(shard, reason),
+                };
+                if blocked.advice.is_some() || Instant::now() >= deadline {
+                    break blocked;
+                }
+                sleep(PAUSE).await;
+            };
+            let advice = blocked.advice.as_deref().unwrap_or("retry later");
+            let reason = format!("{shard} was not split: {}; {advice}", blocked.reason);
+            Err(RequestError::rejected(reason))
+        })
+    }
+
+    /// Returns the conditions under which shards are split automatically.
+    ///
+    /// # Errors
+    /// Any error of reading the meta shard.
+    pub async fn split_policy(&self) -> Result<SplitPolicy, RequestError> {
+        self.refresh().await?;
+        Ok(self.inner.shared.view.state().map(|state| state.split_policy).unwrap_or_default())
+    }
+
+    /// Sets the conditions under which shards are split automatically.
+    ///
+    /// # Errors
+    /// [`RequestError::InvalidArgument`] for a value that is out of range, or until the cluster's
+    /// upgrade is finished; any error of writing to the meta shard.
+    pub fn set_split_policy(&self, policy: SplitPolicy) -> BoxFuture<'_, Result<(), RequestError>> {
+        Box::pin(async move {
+            self.check_right(Right::Operate)?;
+            if policy.above_bytes.is_some_and(|bytes| bytes < SPLIT_ABOVE_BYTES_MIN) {
+                let reason = "the size must be at least 1 MiB".to_owned();
+                return Err(RequestError::InvalidArgument { argument: "above", reason });
+            }
+            if policy.shards_min > u32::from(SLOT_COUNT) {
+                let reason = format!("a cluster has at most {SLOT_COUNT} shards");
+                return Err(RequestError::InvalidArgument { argument: "to", reason });
+            }
+            self.check_split_level().await?;
+            match self.change_audited(&MetaWrite::SetSplitPolicy { policy }).await? {
+                MetaReply::Done => Ok(()),
+                other => Err(unexpected(&other)),
+            }
+        })
+    }
+
+    /// Returns the progress of splits, and the shards that cannot be split although they are due.
+    ///
+    /// # Errors
+    /// [`RequestError::InvalidArgument`] until the cluster's upgrade is finished;
+    /// [`RequestError::ShardUnavailable`] if the leader of the meta shard does not respond.
+    pub fn split_status(&self) -> BoxFuture<'_, Result<SplitStatus, RequestError>> {
+        Box::pin(async move {
+            self.check_right(Right::Observe)?;
+            self.check_split_level().await?;
+            let deadline = Instant::now() + OBSTACLE_PATIENCE;
+            loop {
+                match self.ask_driver(Ask::SplitStatus, STATUS_WITHIN).await {
+                    Ok(Answer::SplitStatus { status }) => return Ok(status),
+                    Ok(other) => return Err(unexpected(&other)),
+                    Err(reason) if Instant::now() >= deadline => {
+                        return Err(RequestError::ShardUnavailable {
+                            shard: ShardId::META,
+                            reason,
+                        });
+                    }
+                    Err(_) => sleep(PAUSE).await,
+                }
+            }
+        })
+    }
+
+    /// Returns the number of shards that are due for a split, but need an operator. Only the leader
+    /// of the meta shard knows of them, so the result is 0 on every other node.
+    #[must_use]
+    pub fn blocked_splits(&self) -> usize {
+        let blocked = self.inner.cluster.control.split_status().map(|status| status.blocked);
+        blocked.unwrap_or_default().iter().filter(|blocked| blocked.advice.is_some()).count()
+    }
+
+    /// The findings about shards that are due for a split, but need an operator.
+    pub(crate) async fn split_findings(&self) -> Vec<Finding> {
+        let Ok(Answer::SplitStatus { status }) =
+            self.ask_driver(Ask::SplitStatus, STATUS_WITHIN).await
+        else {
+            return Vec::new();
+        };
+        let finding = |BlockedSplit { shard, reason, advice }| {
+            let (subject, message) = (shard.to_string(), format!("cannot be split: {reason}"));
+            Some(Finding { severity: Severity::Warning, subject, message, advice: advice? })
+        };
+        status.blocked.into_iter().filter_map(finding).collect()
+    }
+
+    /// Runs a read, and runs it again if it failed because one of its shards was split. `read` must
+    /// look up its shards each time.
+    pub(crate) async fn across_splits<T, F: Future<Output = Result<T, RequestError>>>(
+        &self,
+        read: impl Fn() -> F,
+    ) -> Result<T, RequestError> {
+        let mut ended = None;
+        loop {
+            match read().await {
+                Err(RequestError::ShardUnavailable { shard, .. })
+                    if ended != Some(shard) && self.placement().has_ended(shard) =>
+                {
+                    ended = Some(shard);
+                }
+                result => return result,
+            }
+        }
+    }
+
+    async fn check_split_level(&self) -> Result<(), RequestError> {
+        self.refresh().await?;
+        if self.cluster_level() >= Level::SPLITS {
+            return Ok(());
+        }
+        Err(upgrade_unfinished())
+    }
+
+    async fn ask_driver(&self, request: Ask, within: Duration) -> Result<Answer, String> {
+        let leader = self.leader(ShardId::META).ok_or("the meta shard has no leader")?;
+        self.ask_node(leader, request, within).await.map_err(|error| error.to_string())
+    }
+}

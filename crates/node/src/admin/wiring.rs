@@ -1,0 +1,166 @@
+//! Assembles the types that carry out backups, cuts, recoveries, splits and inspections.
+
+use std::sync::Arc;
+
+use super::backup_sources::choose_replicas;
+use crate::backup::{self, BackupRequest, BackupResponse};
+use crate::cluster::control::{Answer, Ask};
+use crate::cut::{CutCoordinator, CutParticipant};
+use crate::inspect::{Collector, Inspector};
+use crate::node::{Node, WeakNode};
+use crate::recovery::{self, Survivor};
+use crate::restore::VerifyOptions;
+use crate::rpc::{AskError, Rpc};
+use crate::split::seal::Splitter;
+use crate::storage::directory::TEMPORARY_DIRECTORY;
+use crate::storage::space::Disk;
+
+const CLOSED: &str = "the node is shutting down";
+
+impl Node {
+    pub(crate) fn backup_coordinator(&self) -> backup::Coordinator {
+        let (inner, weak) = (&self.inner, WeakNode::new(&self.inner));
+        backup::Coordinator {
+            node: self.id(),
+            started: inner.started,
+            backups: Arc::clone(&inner.backups),
+            meta: inner.cluster.meta.clone(),
+            shards: Arc::clone(&inner.shared.shards),
+            clock: Arc::clone(&inner.shared.clock),
+            cuts: self.cut_coordinator(),
+            rpc: self.backup_rpc(),
+            choose_sources: Box::new(move |last| {
+                let node = weak.upgrade().map(Self::of);
+                Box::pin(async move {
+                    let overview = node.ok_or(CLOSED)?.overview().await;
+                    choose_replicas(&overview.map_err(|error| error.to_string())?.shards, &last)
+                })
+            }),
+        }
+    }
+
+    pub(crate) fn backup_worker(&self) -> backup::Worker {
+        let (storage, cuts) = (&self.inner.storage.options, self.cut_participant());
+        let scratch = storage.data_dir.as_ref().map(|data| data.join(TEMPORARY_DIRECTORY));
+        let mut verify_options = VerifyOptions::new(scratch.unwrap_or_else(std::env::temp_dir));
+        verify_options.disk_reserve_bytes = storage.disk_reserve_bytes;
+        backup::Worker {
+            backups: Arc::clone(&self.inner.backups),
+            view: Arc::clone(&self.inner.shared.view),
+            disk: cuts.disk.clone(),
+            cuts,
+            verify_options,
+        }
+    }
+
+    pub(super) fn backup_rpc(&self) -> Rpc<BackupRequest, BackupResponse> {
+        self.rpc(
+            |request| Ask::Backup { request },
+            |answer| match answer {
+                Answer::Backup { response } => Some(response),
+                _ => None,
+            },
+        )
+    }
+
+    pub(crate) fn cut_coordinator(&self) -> CutCoordinator {
+        CutCoordinator {
+            view: Arc::clone(&self.inner.shared.view),
+            clock: Arc::clone(&self.inner.shared.clock),
+            rpc: self.rpc(
+                |request| Ask::Cut { request },
+                |answer| match answer {
+                    Answer::Cut { response } => Some(response),
+                    _ => None,
+                },
+            ),
+        }
+    }
+
+    pub(crate) fn cut_participant(&self) -> CutParticipant {
+        let (inner, options) = (&self.inner, &self.inner.storage.options);
+        CutParticipant {
+            node: self.id(),
+            shards: Arc::clone(&inner.shared.shards),
+            cuts: inner.cuts.clone(),
+            exports_directory: inner.storage.replicas.groups.exports_directory().to_owned(),
+            disk: Disk::new(options.data_dir.clone(), options.disk_reserve_bytes),
+            read_rate: inner.backups.read_rate(),
+            stop: inner.shared.tasks.stop.clone(),
+        }
+    }
+
+    pub(crate) fn recovery_coordinator(&self) -> recovery::Coordinator {
+        recovery::Coordinator {
+            member: self.inner.cluster.member.borrow().clone(),
+            meta: self.inner.cluster.meta.clone(),
+            network: self.inner.shared.network.clone(),
+            rpc: self.rpc(
+                |request| Ask::Recover { request },
+                |answer| match answer {
+                    Answer::Recover { response } => Some(response),
+                    _ => None,
+                },
+            ),
+            backups: self.inner.backups.store().ok().map(|store| store.repository.clone()),
+            caller: Box::new(self.clone()),
+        }
+    }
+
+    pub(crate) fn survivor(&self) -> Survivor {
+        Survivor {
+            replicas: Arc::clone(&self.inner.storage.replicas),
+            clock: Arc::clone(&self.inner.shared.clock),
+            network: self.inner.shared.network.clone(),
+        }
+    }
+
+    pub(crate) fn splitter(&self) -> Splitter {
+        Splitter {
+            replicas: Arc::clone(&self.inner.storage.replicas),
+            meta: self.inner.cluster.meta.clone(),
+            prepare_on: self
+                .rpc(|(shard, children)| Ask::PrepareSplit { shard, children }, |_| Some(())),
+        }
+    }
+
+    pub(super) fn collector(&self) -> Collector {
+        Collector {
+            members: self.members(),
+            view: Arc::clone(&self.inner.shared.view),
+            router: self.inner.requests.router.clone(),
+            rpc: self.rpc(
+                |request| Ask::Inspect { request },
+                |answer| match answer {
+                    Answer::Inspect { response } => Some(response),
+                    _ => None,
+                },
+            ),
+        }
+    }
+
+    pub(super) fn inspector(&self) -> Inspector {
+        Inspector {
+            shards: Arc::clone(&self.inner.shared.shards),
+            view: Arc::clone(&self.inner.shared.view),
+            clock: Arc::clone(&self.inner.shared.clock),
+            turns: self.inner.inspections.clone(),
+        }
+    }
+
+    /// Sends typed requests as control messages.
+    fn rpc<Q: 'static, A: 'static>(
+        &self,
+        wrap: fn(Q) -> Ask,
+        unwrap: fn(Answer) -> Option<A>,
+    ) -> Rpc<Q, A> {
+        let weak = WeakNode::new(&self.inner);
+        Arc::new(move |to, request, timeout| {
+            let (node, request) = (weak.upgrade().map(Self::of), wrap(request));
+            Box::pin(async move {
+                let node = node.ok_or_else(|| AskError::NotDone { reason: CLOSED.to_owned() })?;
+                unwrap(node.ask_node(to, request, timeout).await?).ok_or_else(AskError::unexpected)
+            })
+        })
+    }
+}

@@ -1,0 +1,48 @@
+//! Typed requests to the members of the cluster.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use breccia_transport::TransportError;
+use breccia_types::NodeId;
+use futures::future::BoxFuture;
+use thiserror::Error;
+
+/// Sends a request `Q` to a member, which may be this node, and waits at most the given time for
+/// the response `A`. It does not keep the node open.
+pub(crate) type Rpc<Q, A> =
+    Arc<dyn Fn(NodeId, Q, Duration) -> BoxFuture<'static, Result<A, AskError>> + Send + Sync>;
+
+/// Why a control request failed.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub(crate) enum AskError {
+    /// The request or its response was not delivered.
+    #[error(transparent)]
+    Transport(#[from] TransportError),
+    /// The request was delivered, but was not carried out.
+    #[error("{reason}")]
+    NotDone {
+        /// The reason for the failure.
+        reason: String,
+    },
+}
+
+/// The reason given for a request that its receiver does not know.
+const UNSUPPORTED: &str = "the node runs an older version that lacks this feature; upgrade it";
+
+impl AskError {
+    /// The error for a request that its receiver has rejected without decoding it.
+    pub(crate) fn refused(reason: &str) -> Self {
+        let reason = if reason.starts_with("unknown variant") { UNSUPPORTED } else { reason };
+        Self::NotDone { reason: reason.to_owned() }
+    }
+
+    pub(crate) fn unexpected() -> Self {
+        Self::NotDone { reason: "the node sent an unexpected response".to_owned() }
+    }
+
+    /// Whether the receiver is too old for the request.
+    pub(crate) fn is_unsupported(&self) -> bool {
+        matches!(self, Self::NotDone { reason } if reason == UNSUPPORTED)
+    }
+}
