@@ -68,11 +68,11 @@ await grep -x ready 1.log
 fn five_nodes_restore_a_backup_that_fits_on_none_of_them_and_resume_after_failures() {
     let script = r#"
 breccia backup key key > /dev/null
-breccia serve --data n0 --shards 15 --backup-url store --backup-key key > 0.log 2>&1 &
+breccia serve --data n0 --shards 15 --replicas 2 --backup-url store --backup-key key > 0.log 2>&1 &
 pids[0]=$!
 await grep -x ready 0.log
 ask 0 table create t > /dev/null
-head -c 90000000 /dev/urandom | base64 -w 40000 | awk '{ printf "{\"key\":\"k%d\",\"value\":\"%s\"}\n", NR, $0 }' |
+head -c 45000000 /dev/urandom | base64 -w 40000 | awk '{ printf "{\"key\":\"k%d\",\"value\":\"%s\"}\n", NR, $0 }' |
   ask 0 import t - > /dev/null
 ask 0 backup now > /dev/null
 expected=$(ask 0 export t | cksum)

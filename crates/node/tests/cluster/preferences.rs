@@ -13,11 +13,12 @@ async fn replicas_follow_the_weights_also_when_one_changes() {
     let large = cluster.nodes.pop().expect("a node");
     let (first, id) = (&cluster.nodes[0], large.id());
     let held = |node| first.placement().held_by(node).count();
+    // The ring keeps each node within a quarter of its share, rounded outward.
     wait_until("the large node has most", async || held(first.id()) <= 3 && held(id) >= 9).await;
     large.shutdown().await;
     drop(large);
     let equal = open_again(|| config(cluster.directories[1].path(), &[first])).await;
-    wait_until("the shares are even", async || held(first.id()) >= 5 && held(id) <= 7).await;
+    wait_until("the shares are even", async || held(first.id()) >= 4 && held(id) <= 8).await;
     cluster.nodes.push(equal);
     cluster.shut_down().await;
 }
