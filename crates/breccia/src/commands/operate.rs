@@ -108,7 +108,11 @@ async fn until_empty(server: &Server, node: &str, spinner: &ProgressBar) -> Resu
         if matches!(left, Left::Process)
             && let Some(number) = backup_needing(server, node).await?
         {
-            spinner.set_message(format!("waiting for backup {number}"));
+            let message = format!("waiting for backup {number}");
+            if spinner.is_hidden() && spinner.message() != message {
+                eprintln!("{message}");
+            }
+            spinner.set_message(message);
             sleep(POLL).await;
             continue;
         }

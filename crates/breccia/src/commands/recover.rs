@@ -81,21 +81,26 @@ fn about_backups(recovery: &RecoverResponse) -> Option<String> {
             backup.number
         ),
         (None, Some(backup), false) => {
-            let comparison = match backup.newer_than.join(", ").as_str() {
-                "" => "is older than the surviving replicas".to_owned(),
-                shards => format!(
-                    "may have writes that the survivors lack, in {shards}: consider restoring it \
-                     instead"
+            let (number, taken_at) = (backup.number, show_second(backup.taken_at_micros));
+            match backup.newer_than.join(", ").as_str() {
+                "" => format!(
+                    "Backup {number} of {taken_at} is older than the surviving replicas. A \
+                     recovery pins it."
                 ),
-            };
-            let taken_at = show_second(backup.taken_at_micros);
-            format!("Backup {} of {taken_at} {comparison}. A recovery pins it.", backup.number)
+                shards => format!(
+                    "Backup {number} of {taken_at} is later than the last known write in {shards}. \
+                     Unless those shards were idle, it has writes that the survivors lack. A \
+                     recovery pins it, so you can compare its tables afterward."
+                ),
+            }
         }
     })
 }
 
 fn conclusion(recovery: &RecoverResponse) -> Vec<String> {
-    let lost: Vec<_> = recovery.lost.iter().map(|node| node.peer.as_str()).collect();
+    let mut lost: Vec<_> = recovery.lost.iter().map(|node| node.peer.as_str()).collect();
+    lost.sort_unstable();
+    lost.dedup();
     let lost = lost.join(", ");
     if recovery.recovered {
         return vec![

@@ -210,17 +210,26 @@ fn a_paused_leader_of_the_parent_returns_nothing_old_after_a_child_has_written()
 
 #[test]
 fn a_split_waits_for_enough_disk_space() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let disk = SmallDisk::mount(folder.path(), 256);
-    let node = disk.start_node(&["--shards", "1", "--disk-reserve", "8MiB", "--memory", "64MiB"]);
+    let [original, folder] = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
+    let store = original.path().join("store").display().to_string();
+    let node = Node::start_with(
+        original.path(),
+        &["--shards", "2", "--backup-url", &store, "--backup-key", "none"],
+    );
     let (mut connection, mut random) = (Connection::open(&node.resp), StdRng::seed_from_u64(1));
     for key in 0..300 {
         let value: String = (0..100_000).map(|_| random.random_range('!'..='~')).collect();
         assert_eq!(connection.ask(&["SET", &key.to_string(), &value]), "+OK");
     }
-    split_to(&node, 2);
     // A later flush or compaction would take the space that remains above the reserve.
     node.run(&["compact", "redis"]).ok();
+    // A restored node has no log, whose cleanup would take space and then free more.
+    node.run(&["backup", "now"]).ok();
+    drop(node);
+    let disk = SmallDisk::mount(folder.path(), 256);
+    let node =
+        disk.start_node(&["--restore", &store, "--disk-reserve", "8MiB", "--memory", "64MiB"]);
+    let mut connection = Connection::open(&node.resp);
     // The disk must not be full even briefly, because the node would then try to free space.
     let fill = "fallocate --length $(($(stat -f -c '%a * %S' .) - (12 << 20))) filler";
     let script = format!("cd /proc/{}/cwd/data && {fill}", node.id());

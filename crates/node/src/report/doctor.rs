@@ -17,8 +17,8 @@ use crate::cluster::upgrade::UpgradeStatus;
 use crate::health::RESTART;
 use crate::node::Node;
 use crate::report::faults::{
-    connection_findings, damage_findings, damage_of, disk_findings, divergence_finding,
-    link_findings,
+    DIVERGENCE_ADVICE, connection_findings, damage_findings, damage_of, disk_findings,
+    divergence_finding, link_findings,
 };
 use crate::report::overview::{ClusterOverview, NodeOverview, ShardOverview};
 use crate::report::settings::setting_findings;
@@ -339,9 +339,10 @@ fn leaving_node(overview: &ClusterOverview, node: &NodeOverview) -> Finding {
             && shard.replicas.iter().any(|replica| replica.node == node.member.node)
     };
     let (message, advice) = match (overview.shards.iter().filter(is_on_it).count(), &node.status) {
-        (0, Some(_)) => {
-            ("is drained: it holds no shards".to_owned(), "stop it; the cluster then removes it")
-        }
+        (0, Some(_)) => (
+            "is drained: it holds no shards".to_owned(),
+            "stop it once `breccia safe-to-stop` agrees; the cluster then removes it",
+        ),
         (0, None) => (
             "is drained and stopped".to_owned(),
             "no action needed: the cluster will remove it shortly",
@@ -391,6 +392,7 @@ fn shard_findings(overview: &ClusterOverview, shard: &ShardOverview) -> Vec<Find
             };
             // Never advise discarding data that is intact.
             let advice = match (is_damaged(overview, shard.shard, node), is_only) {
+                _ if reason.contains("conflicts with committed entry") => DIVERGENCE_ADVICE,
                 (false, _) => transient_remedy(reason).unwrap_or(
                     "fix the cause on that node, such as a full disk or an older version; the \
                      replica then continues automatically",

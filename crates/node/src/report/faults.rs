@@ -13,6 +13,9 @@ use crate::report::doctor::{Finding, Severity, name_of};
 use crate::report::overview::{ClusterOverview, ReplicaOverview, ShardOverview};
 use crate::report::status::{DAMAGE_PREFIX, HUNG};
 
+pub(super) const DIVERGENCE_ADVICE: &str =
+    "follow \"Conflicting histories\" in docs/troubleshooting.md";
+
 /// Reports each running node that cannot connect to other running nodes.
 pub(super) fn link_findings(overview: &ClusterOverview, probes: &Probes) -> Vec<Finding> {
     let findings = overview.nodes.iter().filter_map(|from| {
@@ -90,11 +93,11 @@ pub(super) fn divergence_finding(probes: &Probes) -> Option<Finding> {
         severity: Severity::Critical,
         subject: "cluster".into(),
         message: format!(
-            "acknowledged writes may be lost in {}: the replicas had conflicting histories, so a \
+            "acknowledged writes may be lost in any shard: {} had conflicting histories, so a \
              node was started from an old copy of its disk, or its disk does not sync",
             shards.join(", ")
         ),
-        advice: "follow \"Conflicting histories\" in docs/troubleshooting.md".into(),
+        advice: DIVERGENCE_ADVICE.into(),
     })
 }
 

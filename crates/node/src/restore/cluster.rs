@@ -81,7 +81,13 @@ impl ClusterRestore {
     /// Checks that the node's cluster is, or was, restored from this backup.
     pub(crate) fn check(&self, state: &ClusterState, data_dir: &Path) -> Result<(), RestoreError> {
         let record = state.restore.as_ref().ok_or(RestoreError::ClusterExists)?;
-        check_same_source(&Record::of(record, state.id), &self.source, data_dir.to_owned())
+        match check_same_source(&Record::of(record, state.id), &self.source, data_dir.to_owned()) {
+            Err(_) if state.pending_restore().is_some() => Err(RestoreError::SourcesDiffer {
+                store: record.store.clone(),
+                backup: record.backup,
+            }),
+            checked => checked,
+        }
     }
 }
 

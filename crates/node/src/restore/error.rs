@@ -111,6 +111,17 @@ pub enum RestoreError {
          --restore, or stop all nodes in --peers and start them with empty data directories"
     )]
     ClusterExists,
+    /// The node's cluster is being restored from another backup than the requested one.
+    #[error(
+        "the cluster is being restored from backup {backup} in {store}; give every node the same \
+         --restore and --backup"
+    )]
+    SourcesDiffer {
+        /// The store from which the cluster is being restored.
+        store: String,
+        /// The number of that backup.
+        backup: u64,
+    },
     /// The node's cluster is being restored, but the node was not given the backup.
     #[error("the cluster is being restored; start this node with the --restore of the others")]
     SourceRequired,

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 const PROBE_FILE: &str = "disk-probe";
+const PROBE_BYTES_MAX: u64 = 4_096;
 /// The number of recent probes that count. The fastest and the slowest of them are ignored.
 const PROBES: usize = 7;
 /// The time after which a pending write or sync makes a disk count as hung.
@@ -82,7 +83,7 @@ impl DiskHealth {
         let began = Instant::now();
         self.0.lock().probing_since = Some(began);
         // A full or failed disk is reported by the databases.
-        let _ = write_block(&data_dir.join(PROBE_FILE));
+        let _ = append_byte(&data_dir.join(PROBE_FILE));
         self.add_probe(began.elapsed());
     }
 
@@ -122,9 +123,13 @@ impl DiskHealth {
     }
 }
 
-fn write_block(path: &Path) -> io::Result<()> {
-    let mut file = File::options().write(true).create(true).truncate(false).open(path)?;
-    file.write_all(&[1; 4_096])?;
+/// Appends like the log does, so that the sync also involves the file system's journal.
+fn append_byte(path: &Path) -> io::Result<()> {
+    let mut file = File::options().append(true).create(true).open(path)?;
+    if file.metadata()?.len() >= PROBE_BYTES_MAX {
+        file.set_len(0)?;
+    }
+    file.write_all(b".")?;
     file.sync_data()
 }
 

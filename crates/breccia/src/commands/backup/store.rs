@@ -298,6 +298,7 @@ pub(crate) fn failure(error: RestoreError) -> Failure {
         | RestoreError::UnknownTable { .. }
         | RestoreError::ClusterExists
         | RestoreError::SourceRequired
+        | RestoreError::SourcesDiffer { .. }
         | RestoreError::NotEmpty { .. }
         | RestoreError::OtherSource { .. }
         | RestoreError::OtherBackup { .. } => Exit::Fix,

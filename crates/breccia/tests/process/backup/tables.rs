@@ -218,3 +218,15 @@ fn a_shared_store_names_the_newest_backup_of_each_cluster_and_a_missing_key() {
     assert!(said.err.contains("--backup-key"), "{said:?}");
     assert!(said.ok().starts_with("cannot open backup 1: backup 1 is encrypted"));
 }
+
+#[test]
+fn the_backup_of_another_cluster_is_restored_only_if_its_store_is_named() {
+    let (folder, first) = start();
+    run_all(&first, &["put redis k old", "backup now"]);
+    drop(first);
+    fs::remove_dir_all(folder.path().join("data")).expect("removes");
+    let second = Node::start_with(folder.path(), &["--shards", "1"]);
+    assert_fails(&run(&second, "backup restore redis"), 4, &["another cluster", "--backup-url"]);
+    run(&second, "backup restore redis --backup-url backups").ok();
+    assert_eq!(run(&second, "get redis k").ok().trim(), "old");
+}

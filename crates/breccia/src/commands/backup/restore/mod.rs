@@ -81,6 +81,7 @@ pub(super) async fn run(args: RestoreArgs, server_args: &ServerArgs) -> Result<E
 
 /// Makes all checks, and changes nothing.
 async fn prepare(args: RestoreArgs, server: &Server) -> Result<(BackupTable, Plan)> {
+    let is_store_given = args.store.is_given();
     let mut source = BackupSource::new(args.store.open()?, args.backup);
     let bar = spinner("opening the backup");
     let mut table = open_table(&source, &args.table).await?;
@@ -90,6 +91,17 @@ async fn prepare(args: RestoreArgs, server: &Server) -> Result<(BackupTable, Pla
         options: table.description().options.clone(),
         service: table.service().map(str::to_owned),
     };
+    // Inspecting a Redis database would already create its table.
+    plan::check_names(&original, name).map_err(Failure::fix)?;
+    let origin = table.backup().cluster.to_string();
+    if !is_store_given && server.ask(server.nodes()).await?.cluster != origin {
+        let store = source.repository.location();
+        let message = format!(
+            "the backup in {store} was made by another cluster, {origin}; to restore from it, or \
+             from the store in `breccia backup status`, name the store with --backup-url"
+        );
+        return Err(Failure::fix(message).into());
+    }
     let existing = target::inspect(server, name).await?;
     let plan = Plan::new(&original, name, existing.as_ref(), args.replace)?;
     target::check_permissions(server, &plan).await?;

@@ -81,7 +81,7 @@ impl Plan {
     }
 }
 
-fn check_names(original: &Definition, name: &str) -> Result<(), String> {
+pub(super) fn check_names(original: &Definition, name: &str) -> Result<(), String> {
     let from = &original.name;
     match (is_redis(from), is_redis(name)) {
         (true, true) => Ok(()),
