@@ -76,6 +76,29 @@ impl Repository {
         })
     }
 
+    /// Keeps a backup from completing, even if it has not begun in the store yet. Returns `false` if
+    /// the backup is already complete.
+    pub fn cancel(&self, cluster: ClusterId, number: u64) -> BoxFuture<'_, Result<bool, Error>> {
+        Box::pin(async move {
+            self.check_cluster(cluster)?;
+            self.store.create_root().await?;
+            self.abandon(cluster, number).await
+        })
+    }
+
+    /// Returns whether a backup was abandoned although no later one has begun.
+    pub fn is_canceled(
+        &self,
+        cluster: ClusterId,
+        number: u64,
+    ) -> BoxFuture<'_, Result<bool, Error>> {
+        Box::pin(async move {
+            let bytes = self.store.length(&layout::done(cluster, number)).await?;
+            Ok(bytes == Some(ABANDONED.len() as u64)
+                && self.latest_number(cluster).await? == number)
+        })
+    }
+
     /// Ensures that a backup never completes. Returns false if it is already complete.
     async fn abandon(&self, cluster: ClusterId, number: u64) -> Result<bool, Error> {
         let name = layout::done(cluster, number);

@@ -9,27 +9,36 @@ use breccia_types::{ClusterId, NodeId};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
+use crate::done::Done;
+use crate::limits::RECORD_BYTES_MAX;
+use crate::store::Found;
 use crate::{Error, Repository, layout};
 
 impl Repository {
     /// Exempts a complete backup from retention.
     ///
     /// # Errors
-    /// [`Error::NoSuchBackup`], also if retention has begun to delete the backup.
+    /// [`Error::NoSuchBackup`], also if retention deletes the backup during the call.
     pub fn pin(&self, cluster: ClusterId, number: u64) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             self.check_cluster(cluster)?;
             let missing = Error::NoSuchBackup { store: self.location().to_string(), number };
+            let was_pinned = self.keep_if_pinned(cluster, number).await?;
             if self.read_done(cluster, number).await?.is_none() {
                 return Err(missing);
             }
-            self.store.put(&layout::pin(cluster, number), Bytes::from_static(b"pinned\n")).await?;
-            // Retention deletes the markers and then looks for a pin, so one side sees the other.
-            let records = self.store.entries(&layout::records(cluster, number)).await?;
-            if records.iter().any(|it| it.name.starts_with(layout::MARKER_PREFIX)) {
+            let (done, pin) = (layout::done(cluster, number), layout::pin(cluster, number));
+            let Found::Bytes(copy) = self.store.get(&done, RECORD_BYTES_MAX).await? else {
+                return Err(missing);
+            };
+            self.store.put(&pin, copy).await?;
+            // Retention deletes `done` and then looks for a pin, so one side sees the other.
+            if self.store.length(&done).await?.is_some() {
                 return Ok(());
             }
-            self.store.delete(&[layout::pin(cluster, number)]).await?;
+            if !was_pinned {
+                self.store.delete(&[pin]).await?;
+            }
             Err(missing)
         })
     }
@@ -85,7 +94,27 @@ impl Repository {
         })
     }
 
-    pub(crate) async fn is_pinned(&self, cluster: ClusterId, number: u64) -> Result<bool, Error> {
+    /// Returns whether a backup is pinned. If retention has deleted `done` before it saw the pin,
+    /// the object is restored from the copy in the pin.
+    pub(crate) async fn keep_if_pinned(
+        &self,
+        cluster: ClusterId,
+        number: u64,
+    ) -> Result<bool, Error> {
+        let copy = match self.store.get(&layout::pin(cluster, number), RECORD_BYTES_MAX).await? {
+            Found::Nothing => return Ok(false),
+            Found::Bytes(copy) if Done::decode(&copy, cluster, number).is_ok() => copy,
+            Found::Bytes(_) | Found::TooLarge(_) => return Ok(true),
+        };
+        // If the lists are gone too, the pin is left over from a call that came too late.
+        let records = self.store.entries(&layout::records(cluster, number)).await?;
+        if !records.is_empty() && records.iter().all(|record| record.name != "done") {
+            self.store.create(&layout::done(cluster, number), copy).await?;
+        }
+        Ok(true)
+    }
+
+    async fn is_pinned(&self, cluster: ClusterId, number: u64) -> Result<bool, Error> {
         Ok(self.store.length(&layout::pin(cluster, number)).await?.is_some())
     }
 

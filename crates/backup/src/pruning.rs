@@ -61,9 +61,10 @@ impl Repository {
             };
             last.check_present().await?;
             let mut plan = self.plan(&last, retention, now).await?;
-            let pins = self.pins(cluster).await?;
             for number in plan.expired.iter().chain(&plan.incomplete) {
-                if pins.contains(number) || !self.delete_records(cluster, *number).await? {
+                if self.keep_if_pinned(cluster, *number).await?
+                    || !self.delete_records(cluster, *number).await?
+                {
                     plan.kept.push(*number);
                 }
             }
@@ -124,13 +125,11 @@ impl Repository {
             }
         }
         self.store.delete(&markers).await?;
-        if self.is_pinned(cluster, number).await? {
-            // Without a marker, the backup could not be pinned again.
-            let marker = layout::record(cluster, number, &format!("{}pin", layout::MARKER_PREFIX));
-            return self.store.put(&marker, "begun\n".into()).await.map(|()| false);
-        }
         self.store.delete(&[layout::done(cluster, number)]).await?;
         self.store.sync_folder(&folder).await?;
+        if self.keep_if_pinned(cluster, number).await? {
+            return Ok(false);
+        }
         self.store.delete(&lists).await?;
         self.store.delete_temporary(&folder).await.map(|()| true)
     }

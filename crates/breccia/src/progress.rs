@@ -39,6 +39,14 @@ pub(crate) fn spinner(label: &str) -> ProgressBar {
     spinner
 }
 
+/// Shows what a command is waiting for. Without a terminal, each new message is printed once.
+pub(crate) fn announce(spinner: &ProgressBar, message: String) {
+    if spinner.is_hidden() && spinner.message() != message {
+        eprintln!("{message}");
+    }
+    spinner.set_message(message);
+}
+
 fn show(bar: &ProgressBar, total: Option<u64>, label: &str, template: &str) {
     if let Some(total) = total {
         bar.set_length(total);

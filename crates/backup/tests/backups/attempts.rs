@@ -93,3 +93,19 @@ async fn a_node_with_another_key_or_directory_refuses_its_part() {
     assert!(matches!(cluster.upload(request).await, Err(Error::NotShared { .. })));
     assert!(!private.exists() && cluster.objects("data/1").is_empty());
 }
+
+#[tokio::test]
+async fn a_backup_is_either_canceled_or_complete() {
+    let cluster = Cluster::new(None);
+    let store = &cluster.repository;
+    assert_eq!(store.cancel(ID, 1).await, Ok(true));
+    assert_eq!(store.begin(ID, 1).await, Err(Error::Superseded { number: 1 }));
+
+    let uploaded = cluster.upload_all(&cluster.begin(2).await).await.unwrap();
+    assert_eq!((store.cancel(ID, 2).await, store.is_canceled(ID, 2).await), (Ok(true), Ok(true)));
+    assert_eq!(store.complete(uploaded).await, Err(Error::Superseded { number: 2 }));
+
+    cluster.back_up(3).await.unwrap();
+    assert_eq!((store.cancel(ID, 3).await, store.is_canceled(ID, 3).await), (Ok(false), Ok(false)));
+    assert_eq!(cluster.listed().await, [3]);
+}

@@ -7,6 +7,7 @@ mod proxy;
 mod attempts;
 mod damage;
 mod fixture;
+mod pins;
 mod pruning;
 mod s3;
 mod uploads;

@@ -46,10 +46,25 @@ pub(crate) async fn run(args: CompactArgs) -> Result<Exit> {
         false => write_line(&format!(
             "{} took {} and now takes {} on disk, in {} replicas of shards",
             args.table,
-            show_size(all.replicas.iter().map(|replica| replica.before_bytes).sum()),
-            show_size(all.replicas.iter().map(|replica| replica.after_bytes).sum()),
+            show_estimate(all.replicas.iter().map(|replica| replica.before_bytes).sum()),
+            show_estimate(all.replicas.iter().map(|replica| replica.after_bytes).sum()),
             all.replicas.len(),
         ))?,
     }
     Ok(exit_for(&all.missing))
+}
+
+/// RocksDB estimates sizes in whole blocks, so a few rows that share a block with others count as 0.
+fn show_estimate(bytes: u64) -> String {
+    if bytes == 0 { "almost no space".to_owned() } else { show_size(bytes) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_table_below_one_block_is_not_reported_as_empty() {
+        assert_eq!([0, 4_096].map(show_estimate), ["almost no space".to_owned(), show_size(4_096)]);
+    }
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use breccia_client::admin::{NodeSummary, Shard};
+use breccia_client::{Code, Error};
 use clap::Args;
 use indicatif::ProgressBar;
 use serde_json::json;
@@ -108,11 +109,7 @@ async fn until_empty(server: &Server, node: &str, spinner: &ProgressBar) -> Resu
         if matches!(left, Left::Process)
             && let Some(number) = backup_needing(server, node).await?
         {
-            let message = format!("waiting for backup {number}");
-            if spinner.is_hidden() && spinner.message() != message {
-                eprintln!("{message}");
-            }
-            spinner.set_message(message);
+            progress::announce(spinner, format!("waiting for backup {number}"));
             sleep(POLL).await;
             continue;
         }
@@ -129,12 +126,23 @@ async fn until_empty(server: &Server, node: &str, spinner: &ProgressBar) -> Resu
 
 /// The running backup, if it would fail without the node.
 async fn backup_needing(server: &Server, node: &str) -> Result<Option<u64>, Failure> {
-    match server.ask(server.safe_to_stop(node)).await {
+    match server.safe_to_stop(node).await {
         Ok(check) => Ok(check.backup),
-        Err(failure) if failure.exit() == Exit::Retry => Err(failure),
-        // The node has just been removed, or the server is too old to make backups.
-        Err(_) => Ok(None),
+        Err(error) if rules_out_backup(&error) => Ok(None),
+        Err(error) => {
+            let failure = server.failed(error);
+            let message = format!(
+                "the node is empty, but a backup may still need it: {failure}; run `breccia \
+                 safe-to-stop` before you stop it"
+            );
+            Err(Failure::new(failure.exit(), message))
+        }
     }
+}
+
+/// Whether the node has just been removed, or the server is too old to make backups.
+const fn rules_out_backup(error: &Error) -> bool {
+    matches!(error, Error::Refused { code: Code::InvalidArgument | Code::UnknownMethod, .. })
 }
 
 async fn what_is_left(server: &Server, node: &str) -> Result<Left> {
@@ -174,4 +182,20 @@ pub(crate) async fn replicas(args: ReplicasArgs) -> Result<Exit> {
         if replicas == 1 { "replica" } else { "replicas" },
     ))?;
     Ok(Exit::Done)
+}
+
+#[cfg(test)]
+mod tests {
+    use breccia_client::Actor;
+
+    use super::*;
+
+    #[test]
+    fn a_failed_check_does_not_mean_that_no_backup_needs_the_node() {
+        let refused = |code, actor| Error::Refused { code, actor, message: String::new() };
+        let source = Box::new(tonic::Status::unavailable("reset"));
+        assert!(!rules_out_backup(&Error::Unreachable { tries: 1, source }));
+        assert!(!rules_out_backup(&refused(Code::ShardUnavailable, Actor::Operator)));
+        assert!(rules_out_backup(&refused(Code::UnknownMethod, Actor::Fix)));
+    }
 }

@@ -72,7 +72,8 @@ fn loss(shard: &RecoveredShard) -> String {
 fn about_backups(recovery: &RecoverResponse) -> Option<String> {
     Some(match (&recovery.backup_failure, &recovery.backup, recovery.recovered) {
         (Some(reason), _, true) => format!(
-            "The backup store does not know of the ban yet, and the cluster keeps trying: {reason}."
+            "The backups may not be protected yet: {reason}. The cluster retries until the store \
+             has the ban; check the pins with `breccia backup list`."
         ),
         (Some(reason), _, false) => format!("A backup may be newer, but cannot be read: {reason}."),
         (None, None, _) => return None,

@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 use breccia_client::admin::{SplitPolicyRequest, SplitStatusResponse};
 use clap::Args;
+use indicatif::ProgressBar;
 use tokio::time::{Instant, sleep};
 
 use crate::client::{Server, ServerArgs};
@@ -15,7 +16,8 @@ use crate::units::{parse_size, show_size};
 
 /// The interval at which the progress of splits is polled.
 const POLL: Duration = Duration::from_millis(500);
-/// How long splits may make no progress, with nothing to trim, before the command reports it.
+/// How long splits may make no progress, with nothing to trim and no backup running, before the
+/// command reports it.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Arguments of `split`.
@@ -67,6 +69,7 @@ pub(crate) async fn run(args: SplitArgs) -> Result<Exit> {
 
 async fn split_one(server: &Server, shard: &str, args: &SplitArgs) -> Result<Exit> {
     let spinner = progress::spinner("splitting");
+    announce_backup(server, &spinner).await;
     let split = server.ask(server.split(shard, args.at)).await;
     spinner.finish_and_clear();
     let split = split?;
@@ -105,16 +108,33 @@ async fn until_reached(
 ) -> Result<SplitStatusResponse> {
     let (spinner, mut changed) = (progress::spinner("splitting"), Instant::now());
     while status.shards < status.shards_requested && changed.elapsed() < PATIENCE {
-        let (shards, requested) = (status.shards, status.shards_requested);
-        spinner.set_message(format!("{shards} of {requested} shards; Ctrl-C leaves it running"));
+        let (shards, requested, began) = (status.shards, status.shards_requested, Instant::now());
+        let may_pass = status.blocked.iter().any(|blocked| blocked.advice.is_none());
+        let is_paused = may_pass && announce_backup(server, &spinner).await;
+        if !is_paused {
+            spinner
+                .set_message(format!("{shards} of {requested} shards; Ctrl-C leaves it running"));
+        }
         sleep(POLL).await;
         status = server.ask(server.split_status()).await?;
         if status.shards != shards || !status.unfinished.is_empty() {
             changed = Instant::now();
+        } else if is_paused {
+            changed += began.elapsed();
         }
     }
     spinner.finish_and_clear();
     Ok(status)
+}
+
+/// Reports a running backup, for which splits wait. Returns whether one is known to be running.
+async fn announce_backup(server: &Server, spinner: &ProgressBar) -> bool {
+    // The split reports its own errors.
+    let Some(backup) = server.backup_status().await.ok().and_then(|status| status.running) else {
+        return false;
+    };
+    progress::announce(spinner, format!("waiting for backup {}", backup.number));
+    true
 }
 
 fn describe(status: &SplitStatusResponse) -> Vec<String> {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use breccia_client::admin::Shard;
 use clap::Args;
 use tokio::time::{Instant, sleep};
 
@@ -23,7 +24,7 @@ pub(crate) struct StepDownArgs {
     /// Let the node lead again
     #[arg(long)]
     undo: bool,
-    /// Return immediately instead of waiting until the node leads no shard
+    /// Return immediately instead of waiting until other nodes lead its shards
     #[arg(long)]
     no_wait: bool,
     #[command(flatten)]
@@ -56,19 +57,50 @@ async fn until_moved(server: &Server, node: &str) -> Result<(), Failure> {
     let deadline = Instant::now() + PATIENCE;
     loop {
         let shards = server.ask(server.shards()).await?.shards;
-        let led: Vec<_> =
-            shards.iter().filter(|it| it.leader == node).map(|it| &*it.name).collect();
-        if led.is_empty() {
-            return Ok(());
-        }
+        let Some(obstacle) = obstacle(&shards, node) else { return Ok(()) };
         if Instant::now() >= deadline {
-            let message = format!(
-                "the node still leads {}. A shard moves once another voter is healthy, and `meta` \
-                 once no backup is running; see `breccia doctor`, or cancel with --undo",
-                led.join(", ")
-            );
+            let message = format!("{obstacle}; see `breccia doctor`, or cancel with --undo");
             return Err(Failure::new(Exit::Operator, message));
         }
         sleep(POLL).await;
+    }
+}
+
+/// Describes the node's shards that no other node leads yet, if there are any.
+fn obstacle(shards: &[Shard], node: &str) -> Option<String> {
+    let led_by = |leader: &str| {
+        let is_held = |shard: &&Shard| {
+            shard.leader == node || shard.replicas.iter().any(|replica| replica.node == node)
+        };
+        let found = shards.iter().filter(is_held).filter(|shard| shard.leader == leader);
+        let names: Vec<_> = found.map(|shard| shard.name.as_str()).collect();
+        (!names.is_empty()).then(|| names.join(", "))
+    };
+    if let Some(led) = led_by(node) {
+        return Some(format!(
+            "the node still leads {led}. A shard moves once another voter is healthy, and `meta` \
+             once no backup is running"
+        ));
+    }
+    led_by("").map(|leaderless| format!("no node leads {leaderless}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use breccia_api::v1::Replica;
+
+    use super::*;
+
+    #[test]
+    fn a_shard_without_a_leader_has_not_moved() {
+        let of = |leader: &str, holder: &str| {
+            let replicas = vec![Replica { node: holder.into(), ..Replica::default() }];
+            let shard =
+                Shard { name: "s0".into(), leader: leader.into(), replicas, ..Shard::default() };
+            obstacle(&[shard], "a")
+        };
+        assert_eq!(of("", "a").as_deref(), Some("no node leads s0"));
+        assert!(of("a", "a").is_some_and(|text| text.contains("still leads s0")));
+        assert_eq!((of("b", "a"), of("", "b")), (None, None));
     }
 }

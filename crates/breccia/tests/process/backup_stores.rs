@@ -7,9 +7,9 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use breccia_testkit::process::{
-    self, Namespace, Node, Process, breccia, in_folder, program, run_with, serve,
+    self, Namespace, Node, Process, Signal, breccia, in_folder, program, run_with, serve,
 };
-use breccia_testkit::waiting::PATIENCE;
+use breccia_testkit::waiting::{PATIENCE, wait_for};
 
 /// Starts an S3 server with the bucket `backups` on loopback, and returns it with its URL.
 pub(crate) fn start_moto() -> (Process, String) {
@@ -20,15 +20,19 @@ pub(crate) fn start_moto() -> (Process, String) {
     BufReader::new(moto.pipes().stdout.take().expect("piped")).read_line(&mut port).expect("reads");
     let port: u16 = port.trim().parse().expect("tools/moto.sh prints its port");
     let address = format!("127.0.0.1:{port}");
+    put(&address, "/backups");
+    (moto, format!("http://{address}"))
+}
 
-    let mut stream = TcpStream::connect(&address).expect("connects");
+/// Creates a bucket or an empty object.
+fn put(address: &str, path: &str) {
+    let mut stream = TcpStream::connect(address).expect("connects");
     stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
-    let request = format!("PUT /backups HTTP/1.1\r\nHost: {address}\r\nContent-Length: 0\r\n\r\n");
+    let request = format!("PUT {path} HTTP/1.1\r\nHost: {address}\r\nContent-Length: 0\r\n\r\n");
     stream.write_all(request.as_bytes()).expect("writes");
     let mut status = [0; 12];
     stream.read_exact(&mut status).expect("reads");
     assert_eq!(&status, b"HTTP/1.1 200");
-    (moto, format!("http://{address}"))
 }
 
 /// Returns a command that has fixed credentials, and reaches no S3 server but `endpoint`.
@@ -85,6 +89,44 @@ fn a_backup_in_s3_is_verified_and_restored_and_an_outage_does_not_stop_writes() 
     assert_eq!(node.run(&["get", "redis", "k"]).ok().trim(), "kept");
     drop(moto);
     assert_only_backups_fail(&node, "is unreachable");
+}
+
+#[test]
+fn a_backup_to_a_stalled_store_skips_used_numbers_delays_splits_and_can_be_canceled() {
+    let ((moto, endpoint), folder) = (start_moto(), tempfile::tempdir().expect("a folder"));
+    let settings = ["--shards", "1", "--backup-url", "s3://backups", "--backup-key", "none"];
+    let node =
+        Node::launch(folder.path(), serve(breccia_with_s3(folder.path(), &endpoint), &settings));
+    let status = || -> serde_json::Value {
+        serde_json::from_str(&node.run(&["backup", "status", "--json"]).ok()).expect("JSON")
+    };
+    // As after a recovery, the store has a number that the cluster does not know of.
+    let cluster = status()["cluster"].as_str().expect("an id").to_owned();
+    put(endpoint.trim_start_matches("http://"), &format!("/backups/{cluster}/backups/7/begun.0"));
+    node.run(&["backup", "list"]).ok();
+    let stall = |meanwhile: &dyn Fn()| {
+        moto.signal(Signal::STOP).expect("suspends");
+        let mut command = breccia(folder.path());
+        command.args(["backup", "now", "--server", &node.http]);
+        let waiting = std::thread::spawn(move || process::run(&mut command, b""));
+        wait_for("the backup is visible", || !status()["running"].is_null());
+        meanwhile();
+        moto.signal(Signal::CONT).expect("resumes");
+        waiting.join().expect("ends")
+    };
+
+    let canceled = stall(&|| {
+        let mut command = breccia(folder.path());
+        command.args(["split", "--to", "2", "--server", &node.http]).stderr(Stdio::piped());
+        let mut split = Process::start(&mut command).expect("starts");
+        let mut lines = BufReader::new(split.pipes().stderr.take().expect("piped")).lines();
+        assert_eq!(lines.next().expect("a line").expect("reads"), "waiting for backup 1");
+        assert_eq!(node.run(&["backup", "cancel"]).ok().trim(), "canceled backup 1");
+        assert!(split.wait(PATIENCE).expect("waits").expect("ends").success());
+    });
+    assert!(canceled.code == 6 && canceled.err.contains("canceled"), "{canceled:?}");
+    let completed = stall(&|| {}).ok();
+    assert!(completed.starts_with("backup 8:"), "{completed}");
 }
 
 #[test]

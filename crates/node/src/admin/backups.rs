@@ -20,6 +20,8 @@ use crate::restore::{BackupSource, RestoreError, Verified, verify};
 
 /// How long the coordinator may take to report its progress.
 const PROGRESS_WITHIN: Duration = Duration::from_secs(2);
+/// How long a cancellation waits for the store, which may be the reason for it.
+const CANCEL_WITHIN: Duration = Duration::from_secs(5);
 
 impl Node {
     /// Lets this node take part in backups and drills. Call this right after [`Node::open`].
@@ -48,8 +50,10 @@ impl Node {
         })
     }
 
-    /// Cancels the running backup, and returns its number; `None` if no backup is running. Requires
-    /// the `operate` permission.
+    /// Cancels the running backup, and returns its number; `None` if no backup is running, or if it
+    /// has just completed. Requires the `operate` permission.
+    ///
+    /// If this node cannot write to the store, a backup that was about to finish may still complete.
     ///
     /// # Errors
     /// Any error of writing to the meta shard.
@@ -61,10 +65,26 @@ impl Node {
             if !state.backups.is_running(number) {
                 return Ok(None);
             }
+            let in_store = self.cancel_in_store(&state).await;
+            if in_store == Some(false) {
+                return Ok(None);
+            }
             let change = BackupChange::Fail { number, reason: CANCELED.to_owned() };
             let reply = self.change_audited(&MetaWrite::Backup { change }).await?;
-            Ok((reply == MetaReply::Done).then_some(number))
+            // The coordinator may have found the cancellation in the store, and recorded it first.
+            Ok((reply == MetaReply::Done || in_store == Some(true)).then_some(number))
         })
+    }
+
+    /// Lets the store decide between the cancellation and the completion of the latest backup.
+    /// Returns whether the backup is canceled, or `None` if the store is unavailable.
+    async fn cancel_in_store(&self, state: &ClusterState) -> Option<bool> {
+        let store = self.backup_store().ok()?;
+        let canceling = async {
+            store.repository.fence(state.id, self.inner.shared.view.bans()).await?;
+            store.repository.cancel(state.id, state.backups.latest).await
+        };
+        tokio::time::timeout(CANCEL_WITHIN, canceling).await.ok()?.ok()
     }
 
     /// Exempts a complete backup from retention, which requires the `operate` permission, or ends

@@ -1,23 +1,24 @@
 //! Coordinates one backup, from choosing its number to deleting the backups that it replaces.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_backup::{Attempt, Completion, Receipt, Retention};
 use breccia_service::meta::ClusterState;
 use breccia_service::meta::backups::{BackupChange, CompleteRecord};
-use breccia_types::{NodeId, ShardId};
+use breccia_types::{ClusterId, NodeId, ShardId};
 use futures::future::try_join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use super::config::Store;
 use super::protocol::{Job, JobOutput, ShardToUpload};
-use super::scheduler::{Coordinator, INTERRUPTED};
+use super::scheduler::{CANCELED, Coordinator, INTERRUPTED, RENUMBERED};
 use super::{BackupError, BackupProgress, BackupSchedule};
 use crate::cut::CutId;
 
-/// How long a backup waits for the highest number in the store.
+/// How long a backup waits for the highest number in the store before it begins provisionally.
 const NUMBER_WITHIN: Duration = Duration::from_secs(3);
 /// How long a backup waits for every shard to have a leader. An election takes less time.
 const LEADERS_WITHIN: Duration = Duration::from_secs(10);
@@ -29,25 +30,8 @@ type Chosen = BTreeMap<ShardId, NodeId>;
 impl Coordinator {
     /// Makes a backup, and records its result. Fails only if the meta shard cannot be written.
     pub(super) async fn back_up(&self, state: &ClusterState) -> Result<(), String> {
-        // The store is ahead of the record if a recovery has lost the end of the meta shard's log.
-        let found = async {
-            let store = self.store()?;
-            // If the store hangs, the backup must still begin, so that it can be seen and canceled.
-            let latest = timeout(NUMBER_WITHIN, store.repository.latest_number(state.id)).await;
-            let latest = latest.unwrap_or(Ok(0));
-            Ok((latest.map_err(|error| error.to_string())?, store))
-        };
-        let found: Result<_, String> = found.await;
-        let stored = found.as_ref().map_or(0, |(latest, _)| *latest);
-        let number = stored.max(state.backups.latest).saturating_add(1);
-        if !self.leads() || !self.record(BackupChange::Begin { number }).await? {
-            return Ok(());
-        }
+        let Some((number, store)) = Box::pin(self.begin(state)).await? else { return Ok(()) };
         tracing::info!(number, "beginning a backup");
-        let store = match found {
-            Ok((_, store)) => store,
-            Err(reason) => return self.give_up(number, reason).await,
-        };
         let is_running = |state: &ClusterState| state.backups.is_running(number);
         let made = self.while_leading(is_running, Box::pin(self.make(&store, number))).await;
         let backup = match made.unwrap_or_else(|| Err(INTERRUPTED.to_owned())) {
@@ -66,10 +50,55 @@ impl Coordinator {
         self.apply_retention(&store).await
     }
 
+    /// Records the start of a backup under a number that the store has not used. Returns `None` if
+    /// the backup has already ended.
+    async fn begin(&self, state: &ClusterState) -> Result<Option<(u64, Arc<Store>)>, String> {
+        // The store is ahead of the record if a recovery has lost the end of the meta shard's log.
+        let mut finding = Box::pin(async {
+            let store = self.store()?;
+            let latest = store.repository.latest_number(state.id).await;
+            latest.map(|latest| (latest, store)).map_err(|error| error.to_string())
+        });
+        // If the store hangs, the backup must still begin, so that it can be seen and canceled.
+        let mut found = timeout(NUMBER_WITHIN, &mut finding).await.ok();
+        let stored = if let Some(Ok((latest, _))) = &found { *latest } else { 0 };
+        let number = stored.max(state.backups.latest).saturating_add(1);
+        if !self.leads() || !self.record(BackupChange::Begin { number }).await? {
+            return Ok(None);
+        }
+        let is_running = |state: &ClusterState| state.backups.is_running(number);
+        if found.is_none() {
+            found = self.while_leading(is_running, finding).await;
+        }
+        let (stored, store) = match found.unwrap_or_else(|| Err(INTERRUPTED.to_owned())) {
+            Ok(found) => found,
+            Err(reason) => return self.give_up(number, reason).await.map(|()| None),
+        };
+        if stored < number {
+            return Ok(Some((number, store)));
+        }
+        let checking = store.repository.is_canceled(state.id, number);
+        match self.while_leading(is_running, checking).await {
+            None => Ok(None),
+            Some(Ok(true)) => self.give_up(number, CANCELED.to_owned()).await.map(|()| None),
+            Some(_) => {
+                let next = stored.saturating_add(1);
+                Ok(self.renumber(number, next).await?.then_some((next, store)))
+            }
+        }
+    }
+
+    async fn renumber(&self, from: u64, to: u64) -> Result<bool, String> {
+        // With the request, a successor makes the backup if this coordinator stops halfway.
+        self.record(BackupChange::Request).await?;
+        let end = BackupChange::Fail { number: from, reason: RENUMBERED.to_owned() };
+        Ok(self.record(end).await? && self.record(BackupChange::Begin { number: to }).await?)
+    }
+
     pub(super) async fn give_up(&self, number: u64, reason: String) -> Result<(), String> {
         let recorded = self.record(BackupChange::Fail { number, reason: reason.clone() }).await;
         // Otherwise the backup was canceled, or another coordinator has reported its failure.
-        if recorded != Ok(false) {
+        if recorded != Ok(false) && reason != CANCELED {
             tracing::error!(number, reason, "a backup failed");
         }
         recorded.map(drop)
@@ -85,6 +114,7 @@ impl Coordinator {
         try_join_all(probing).await?;
         self.fence(store).await?;
         let attempt = store.repository.begin(state.id, number).await;
+        check_not_canceled(store, state.id, attempt.as_ref().err()).await?;
         let attempt = attempt.map_err(|error| error.to_string())?;
 
         let (cut, guard) = loop {
@@ -113,6 +143,7 @@ impl Coordinator {
         }
         self.fence(store).await?;
         let summary = store.repository.complete(completion).await;
+        check_not_canceled(store, state.id, summary.as_ref().err()).await?;
         let summary = summary.map_err(|error| self.explain(&error, &chosen))?;
         Ok(CompleteRecord {
             number,
@@ -211,6 +242,20 @@ impl Coordinator {
         }
         Ok(())
     }
+}
+
+/// Recognizes a cancellation that has reached the store, but not yet the meta shard.
+async fn check_not_canceled(
+    store: &Store,
+    cluster: ClusterId,
+    error: Option<&BackupError>,
+) -> Result<(), String> {
+    if let Some(BackupError::Superseded { number }) = error
+        && store.repository.is_canceled(cluster, *number).await == Ok(true)
+    {
+        return Err(CANCELED.to_owned());
+    }
+    Ok(())
 }
 
 fn upload_jobs(

@@ -35,7 +35,7 @@ pub use breccia_backup::{
 pub use config::BackupConfig;
 pub(crate) use config::Store;
 pub(crate) use protocol::{BackupRequest, BackupResponse, Worker};
-pub(crate) use scheduler::{CANCELED, Coordinator};
+pub(crate) use scheduler::{CANCELED, Coordinator, RENUMBERED};
 pub use status::{
     BackupProgress, BackupSchedule, BackupStatus, BackupTimes, CompletedBackup, Drill,
     FailedBackup, RunningBackup,

@@ -43,6 +43,10 @@ pub(super) const INTERRUPTED: &str =
 /// The failure of a backup that an operator has canceled.
 pub(crate) const CANCELED: &str = "it was canceled";
 
+/// Ends a number that the store turned out to have used already. The backup continues under a higher
+/// one, so users are not shown a failure.
+pub(crate) const RENUMBERED: &str = "it continues under a higher number";
+
 /// Chooses the node that sends each shard, given the choice of the last backup.
 pub(crate) type ChooseSources = Box<
     dyn Fn(Vec<(ShardId, NodeId)>) -> BoxFuture<'static, Result<BTreeMap<ShardId, NodeId>, String>>

@@ -172,13 +172,14 @@ impl BackupStatus {
 
     pub(crate) fn of(record: &BackupRecord, url: Option<String>, progress: BackupProgress) -> Self {
         let running = |began_at| RunningBackup { number: record.latest, began_at, progress };
+        let failure = record.failure.clone().filter(|it| it.reason != super::RENUMBERED);
         Self {
             url,
             schedule: record.schedule.map(BackupSchedule::of),
             next_due_at: super::decision::backup_due_at(record),
             running: record.running_since.map(running),
             last_complete: record.complete.as_ref().map(CompletedBackup::of),
-            last_failure: record.failure.clone().map(FailedBackup::of),
+            last_failure: failure.map(FailedBackup::of),
             last_drill: record.drill.clone().map(|drill| Drill::of(record.drills, drill)),
         }
     }

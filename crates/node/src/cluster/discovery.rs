@@ -45,7 +45,13 @@ enum Standing {
     /// The node is joining, or its cluster is not secured yet.
     Starting,
     /// The node is a member, and admits others: with the token, if the cluster needs one.
-    Member { token: Option<Invitation>, is_forming: bool },
+    Member {
+        token: Option<Invitation>,
+        is_forming: bool,
+        /// Whether the cluster is, or was, restored on several nodes.
+        #[serde(default)]
+        is_restored: bool,
+    },
 }
 
 /// What a new node has learned from its peers.
@@ -55,6 +61,8 @@ pub(crate) struct Discovered {
     pub(crate) joining: Option<Joining>,
     /// Whether the cluster has yet to form.
     pub(crate) is_forming: bool,
+    /// Whether the cluster to join is, or was, restored on several nodes.
+    pub(crate) is_restored: bool,
 }
 
 impl Discovery {
@@ -119,7 +127,8 @@ impl Discovery {
             if is_secured && state.access != AccessMode::Required {
                 return Standing::Starting;
             }
-            let member = |token| Standing::Member { token, is_forming: formation.is_forming() };
+            let (is_forming, is_restored) = (formation.is_forming(), state.restore.is_some());
+            let member = |token| Standing::Member { token, is_forming, is_restored };
             let agreed = state.authorities.as_ref().filter(|it| it.is_required && has_secret);
             let Some(agreed) = agreed else { return member(None) };
             let keys = issuer.keys.used().and_then(|used| used.agreed(None, agreed));
@@ -149,11 +158,12 @@ fn decide(
     peers: &[String],
     answers: Vec<Result<Standing, String>>,
 ) -> Result<Discovered, String> {
-    let (mut joining, mut obstacle) = (Joining::default(), None);
+    let (mut joining, mut obstacle, mut is_restored) = (Joining::default(), None, false);
     let (mut runs, mut is_first, mut has_formed) = (BTreeSet::new(), false, false);
     for (position, (peer, answer)) in peers.iter().zip(answers).enumerate() {
         let reason = match answer {
-            Ok(Standing::Member { token, is_forming }) => {
+            Ok(Standing::Member { token, is_forming, is_restored: is_theirs_restored }) => {
+                is_restored |= is_theirs_restored;
                 has_formed |= !is_forming;
                 joining.addresses.push(peer.clone());
                 joining.invitation = joining.invitation.or(token);
@@ -181,11 +191,11 @@ fn decide(
     }
     match (obstacle, peers.first()) {
         _ if !joining.addresses.is_empty() => {
-            Ok(Discovered { joining: Some(joining), is_forming: !has_formed })
+            Ok(Discovered { joining: Some(joining), is_forming: !has_formed, is_restored })
         }
         (Some(obstacle), _) => Err(obstacle),
         (None, Some(first)) if !is_first => Err(format!("{first} to bootstrap the cluster")),
-        (None, _) => Ok(Discovered { joining: None, is_forming: true }),
+        (None, _) => Ok(Discovered { joining: None, is_forming: true, is_restored }),
     }
 }
 
@@ -208,7 +218,8 @@ mod tests {
         };
         let empty = |run| named(run, "10.0.0.1");
         let silent = || Err("refused".to_owned());
-        let member = |is_forming| Ok(Standing::Member { token: None, is_forming });
+        let member =
+            |is_forming| Ok(Standing::Member { token: None, is_forming, is_restored: false });
         let reversed = peers.iter().rev().cloned().collect();
         let reordered = Ok(Standing::Empty { run: 2, host: None, peers: reversed });
         for (own, answers, expected) in [

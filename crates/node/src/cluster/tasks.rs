@@ -53,6 +53,7 @@ pub(crate) fn run(inner: &Arc<NodeInner>) {
     }
     let reporting = members::report_weight(shared.id, own.options.weight, meta.clone(), stop());
     tasks.spawn("weight", reporting);
+    tasks.spawn("catch-up-watch", Node::watch_catch_up(WeakNode::new(inner), stop()));
     run_networked(inner);
 }
 

@@ -52,7 +52,8 @@ pub struct NodeVersion {
     pub version: Option<String>,
     /// The highest feature level that the node supports; `None` if the node does not respond.
     pub level_known: Option<Level>,
-    /// The shards that would have no majority if the node were stopped now.
+    /// The shards that would have no majority if the node were stopped now, followed by `backup N`
+    /// if the running backup would fail.
     pub needed_by: Vec<String>,
 }
 
@@ -61,11 +62,13 @@ impl UpgradeStatus {
         let nodes = overview.nodes.iter().map(|node| {
             let status = node.status.as_ref();
             let member = node.member.clone();
-            let StopCheck { needed_by, .. } = StopCheck::new(member.clone(), overview, probes);
+            let StopCheck { needed_by, backup, .. } =
+                StopCheck::new(member.clone(), overview, probes);
+            let backup = backup.map(|number| format!("backup {number}"));
             NodeVersion {
                 version: status.map(|status| status.version.clone()),
                 level_known: status.map(|status| status.level_known),
-                needed_by: needed_by.iter().map(ToString::to_string).collect(),
+                needed_by: needed_by.iter().map(ToString::to_string).chain(backup).collect(),
                 member,
             }
         });

@@ -25,13 +25,19 @@ pub(super) async fn newest_backup(
     Ok(Some(RecoveryBackup { number, taken_at, newer_than: older.map(|it| it.shard).collect() }))
 }
 
-/// Pins the newest backup, and records the bans. If this fails, the backup scheduler retries.
+/// Records the bans, which the backup scheduler retries after a failure, and pins the backup that
+/// the recovery reports.
 pub(super) async fn protect_backups(
     store: &Repository,
     cluster: ClusterId,
     bans: BTreeSet<NodeId>,
+    reported: Option<u64>,
 ) -> Result<(), String> {
-    in_time(store, store.fence(cluster, bans)).await.map_err(|error| error.to_string())
+    in_time(store, store.fence(cluster, bans)).await.map_err(|error| error.to_string())?;
+    // Fencing pins nothing if the bans are known, and may find a later backup than the plan did.
+    let Some(number) = reported else { return Ok(()) };
+    let pinned = in_time(store, store.pin(cluster, number)).await;
+    pinned.map_err(|error| format!("cannot pin backup {number}: {error}"))
 }
 
 async fn in_time<T>(

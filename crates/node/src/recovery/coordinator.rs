@@ -98,7 +98,9 @@ impl Coordinator {
             recovery.shards = self.carry_out(&lost, options.allows_empty).await?;
             if let Some(store) = &self.backups {
                 let bans = self.meta.cluster.bans();
-                recovery.backup_failure = protect_backups(store, cluster, bans).await.err();
+                let reported = recovery.backup.as_ref().map(|backup| backup.number);
+                recovery.backup_failure =
+                    protect_backups(store, cluster, bans, reported).await.err();
             }
         }
         Ok(recovery)

@@ -5,8 +5,8 @@ use std::time::Duration;
 use breccia_service::meta::backups::{BackupRecord, DrillResult};
 use breccia_types::{Level, Timestamp};
 
-use crate::backup::CANCELED;
 use crate::backup::decision::DRILL_INTERVAL;
+use crate::backup::{CANCELED, RENUMBERED};
 use crate::node::Node;
 use crate::report::doctor::{Finding, Severity};
 
@@ -58,10 +58,9 @@ fn missing_setup(record: &BackupRecord, has_settings: bool) -> Option<Finding> {
 }
 
 fn failed_backup(record: &BackupRecord) -> Option<Finding> {
-    let failure = record
-        .failure
-        .as_ref()
-        .filter(|it| record.failures_in_a_row > 0 && it.reason != CANCELED)?;
+    let failure = record.failure.as_ref().filter(|it| {
+        record.failures_in_a_row > 0 && it.reason != CANCELED && it.reason != RENUMBERED
+    })?;
     let message = format!("backup {} failed: {}", failure.number, failure.reason);
     Some(warning(message, "fix the cause, then run `breccia backup now`"))
 }

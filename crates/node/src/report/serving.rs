@@ -3,12 +3,16 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use tokio_util::sync::CancellationToken;
+
 use crate::cluster::replica_health::ReplicaHealth;
-use crate::node::Node;
+use crate::node::{Node, WeakNode};
 use crate::storage::local::LocalShard;
 
 /// The time after its start from which a node no longer waits for shards that are unavailable.
 const STARTUP_PATIENCE: Duration = Duration::from_secs(30);
+/// How often a node that has just started checks whether it has caught up.
+const CATCH_UP_POLL: Duration = Duration::from_millis(500);
 
 impl Node {
     /// Checks that the node has caught up since its start, and can serve some requests. Unlike
@@ -36,6 +40,20 @@ impl Node {
         }
     }
 
+    /// Records when the node has first caught up. Without this task, a first health check during a
+    /// later copy of a replica would take the node out of service.
+    pub(crate) async fn watch_catch_up(node: WeakNode, stop: CancellationToken) {
+        let is_pending = |node: Self| {
+            let state = node.inner.shared.view.state();
+            state.is_some_and(|it| it.pending_restore().is_some()) || node.check_serving().is_err()
+        };
+        while stop.run_until_cancelled(tokio::time::sleep(CATCH_UP_POLL)).await.is_some() {
+            if !node.upgrade().map(Self::of).is_some_and(is_pending) {
+                return;
+            }
+        }
+    }
+
     /// Whether a rollout may continue with the next node.
     fn has_caught_up(&self) -> bool {
         let shared = &self.inner.shared;
@@ -56,5 +74,21 @@ impl Node {
             state.members.values().filter(|it| it.peer == address && it.node != shared.id);
         shared.shards.load().values().all(is_settled)
             && predecessors.all(|it| state.placement.held_by(it.node).next().is_none())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use breccia_testkit::waiting::wait_until;
+
+    use super::*;
+    use crate::NodeConfig;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_node_records_that_it_has_caught_up_without_a_health_check() {
+        let node = Node::open(NodeConfig::in_memory()).await.expect("opens");
+        let has_caught_up = &node.inner.shared.health.has_caught_up;
+        wait_until("it has caught up", async || has_caught_up.load(Ordering::Relaxed)).await;
+        node.shutdown().await;
     }
 }

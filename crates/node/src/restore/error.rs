@@ -107,8 +107,9 @@ pub enum RestoreError {
     },
     /// The node has found a cluster that was not restored on several nodes.
     #[error(
-        "this node belongs to an existing cluster, so nothing was restored; start it without \
-         --restore, or stop all nodes in --peers and start them with empty data directories"
+        "this node or one of its peers belongs to an existing cluster, so nothing was restored; \
+         start the node without --restore, or stop all nodes in --peers and start them with empty \
+         data directories"
     )]
     ClusterExists,
     /// The node's cluster is being restored from another backup than the requested one.

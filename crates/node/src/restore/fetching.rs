@@ -10,7 +10,7 @@ use breccia_service::meta::restore::RestoreRecord;
 use breccia_store::Engine;
 use breccia_types::{ReplicaId, ShardId};
 use parking_lot::Mutex;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::blocking::on_disk;
 use super::error::RestoreError;
@@ -20,7 +20,6 @@ use crate::storage::replicas::LocalReplicas;
 
 /// Where in the data directory the files of unfinished shards are kept, also across restarts.
 const DIRECTORY: &str = "restore";
-const POLL: Duration = Duration::from_millis(100);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 const REPORT_EVERY: Duration = Duration::from_secs(10);
 
@@ -34,11 +33,13 @@ pub(crate) struct ShardFetcher {
 impl ShardFetcher {
     /// Fetches shards until the whole cluster is restored. Outages of the store are waited out.
     pub(crate) async fn run(self) -> Result<(), RestoreError> {
-        let mut reported_at = Instant::now();
+        let (mut changes, mut reported_at) = (self.replicas.cluster.changes(), Instant::now());
         while let Some(state) = self.replicas.cluster.state()
             && let Some(record) = state.pending_restore()
         {
-            let Some((shard, replica)) = self.replicas.awaiting_backup(&state)?.pop_first() else {
+            let (replicas, current) = (Arc::clone(&self.replicas), Arc::clone(&state));
+            let next = on_disk(move || Ok(replicas.awaiting_backup(&current)?.pop_first()));
+            let Some((shard, replica)) = next.await? else {
                 if reported_at.elapsed() >= REPORT_EVERY {
                     let voters = |(shard, _)| state.placement.voters(shard).count();
                     let replicas: usize = state.placement.shards().map(voters).sum();
@@ -46,7 +47,8 @@ impl ShardFetcher {
                     tracing::info!(nodes, shards, replicas, "waiting for the restore to finish");
                     reported_at = Instant::now();
                 }
-                sleep(POLL).await;
+                // Only a change of the cluster state brings new work. The timeout is for the report.
+                let _ = timeout(REPORT_EVERY, changes.changed()).await;
                 continue;
             };
             match self.restore_shard(record, shard, replica).await {

@@ -362,7 +362,12 @@ async fn no_node_may_stop_while_it_works_on_a_backup_until_that_is_canceled() {
         wait_until("the backup needs it", async || check(other).await.backup == Some(number)).await;
         assert!(!check(other).await.is_safe());
     }
+    for version in node.upgrade_status().await.expect("a status").nodes {
+        assert!(version.needed_by.contains(&format!("backup {number}")), "{version:?}");
+    }
     assert_eq!(cluster.nodes[1].cancel_backup().await, Ok(Some(number)));
+    let done = files_below(store.path()).into_iter().find(|path| path.ends_with("done"));
+    assert_eq!(std::fs::read(done.expect("cannot complete")).expect("reads"), b"abandoned\n");
     assert_eq!(outcome(node, number).await, Err("it was canceled".to_owned()));
     assert_eq!(node.cancel_backup().await, Ok(None));
     assert!(check(&cluster.nodes[1]).await.is_safe());

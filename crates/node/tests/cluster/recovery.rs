@@ -272,6 +272,12 @@ async fn a_recovery_names_and_keeps_a_newer_backup_and_locks_the_lost_nodes_out_
     let backup = plan.backup.expect("the plan names the backup");
     assert_eq!((backup.number, backup.newer_than.len()), (newer, plan.shards.len()));
     assert_eq!(survivor.recover(confirmed(&lost)).await.expect("recovers").backup_failure, None);
+    // A repeated recovery reports the backup as pinned too, although its bans are not new.
+    let pins = async || survivor.list_backups().await.expect("lists").pinned;
+    assert_eq!(pins().await, [newer].into());
+    survivor.pin_backup(newer, false).await.expect("unpins");
+    assert_eq!(survivor.recover(confirmed(&lost)).await.expect("repeats").backup_failure, None);
+    assert_eq!(pins().await, [newer].into());
     let findings = format!("{:?}", survivor.doctor().await.expect("findings"));
     assert!(!findings.contains("does not respond") && !findings.contains("upgrade"), "{findings}");
     back_up(&survivor).await.expect("completes");

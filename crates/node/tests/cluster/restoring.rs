@@ -1,5 +1,7 @@
 //! Backups that are restored as new clusters, verified, and read without a cluster.
 
+mod together;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,6 +1,7 @@
 //! `backup tables`: lists the tables in a backup.
 
 use anyhow::Result;
+use breccia_api::v1;
 use breccia_node::restore::{BackupSource, BackupTable};
 use breccia_types::{Partition, Table, TableOptions};
 use clap::Args;
@@ -54,9 +55,15 @@ pub(super) async fn run(args: TablesArgs, is_json: bool) -> Result<Exit> {
 fn document(table: &Table, service: Option<&str>) -> Value {
     let mut document = table::document(table);
     if let Some(members) = document.as_object_mut() {
+        members.insert("partition".to_owned(), listed_partition(table).into());
         members.insert("service".to_owned(), service.into());
     }
     document
+}
+
+/// The partition rule as a node reports it, which never is one of the internal rules.
+fn listed_partition(table: &Table) -> String {
+    v1::Table::from(table).options.unwrap_or_default().partition
 }
 
 fn cells(table: &Table, service: Option<&str>) -> [String; 4] {
@@ -65,7 +72,7 @@ fn cells(table: &Table, service: Option<&str>) -> [String; 4] {
     let kind = if is_index { "index".to_owned() } else { kind.to_string() };
     let options = [
         ("service", service.map(str::to_owned)),
-        ("partition", service.is_none().then(|| partition.to_string())),
+        ("partition", service.is_none().then(|| listed_partition(table))),
         ("ttl", ttl.map(show_duration)),
         ("keep", retention.keep_versions.map(|versions| format!("{versions} versions"))),
         ("keep for", retention.keep_for.map(show_duration)),

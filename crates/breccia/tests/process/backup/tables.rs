@@ -134,6 +134,12 @@ fn a_redis_database_is_restored_with_its_large_collections() {
     run(&node, "backup restore redis --replace").ok();
     assert_eq!(contents(&node, "redis:3").1, before);
     assert_eq!(contents(&node, "redis").1, before);
+
+    run(&node, "backup now").ok();
+    let (mut described, listed) =
+        (json(&node, "table describe redis:3"), json(&node, "backup tables"));
+    described["service"] = Value::Null;
+    assert!(listed["tables"].as_array().expect("tables").contains(&described), "{listed}");
 }
 
 #[test]

@@ -11,7 +11,7 @@ use crate::cluster::discovery::Discovered;
 use crate::cluster::founding::{Wanted, found_if_new};
 use crate::cluster::join::JoinError;
 use crate::cluster::missed::{check_not_missed, is_known};
-use crate::restore::{Founder, was_restored};
+use crate::restore::{Founder, RestoreError, was_restored};
 use crate::storage::directory::DirectoryError;
 
 impl Starting {
@@ -116,8 +116,11 @@ impl Starting {
             // The node has the keys, and must no longer tell others that it is empty.
             self.joining.addresses.clone_from(&discovery.peers);
         } else {
-            let Discovered { joining, is_forming } =
+            let Discovered { joining, is_forming, is_restored } =
                 discovery.run(peering, self.member.node).await?;
+            if self.options.restore.is_some() && joining.is_some() && !is_restored {
+                return Err(RestoreError::ClusterExists.into());
+            }
             self.joining = joining.unwrap_or_default();
             self.formation.set_forming(is_forming);
             if let Some(directory) = &mut self.directory {
