@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use breccia_resources::tasks::TaskMonitor;
-use breccia_store::StoreError;
+use breccia_store::ShardEngine;
 use breccia_types::{RequestError, ShardId};
 
 use crate::storage::disk_health::DiskHealth;
@@ -22,6 +22,8 @@ pub(crate) struct NodeHealth {
     pub(crate) disk: DiskHealth,
     /// Whether all replicas have been up to date at some time since the start.
     pub(crate) has_caught_up: AtomicBool,
+    /// The damage that the scrub has found in the Raft log.
+    pub(crate) log_damage: ArcSwapOption<String>,
     read_only: ArcSwapOption<String>,
     failed: ArcSwapOption<String>,
     is_banned: AtomicBool,
@@ -31,12 +33,10 @@ pub(crate) struct NodeHealth {
 }
 
 /// Whether one shard is in service.
-#[derive(Debug, Default)]
 pub(crate) struct ShardHealth {
     quarantined: ArcSwapOption<String>,
-    /// Damage that no request has run into. The replica stays in service until it is rebuilt,
-    /// because the shard may need its vote, or have no other copy.
-    damage: ArcSwapOption<String>,
+    /// The current generation of the shard's data, which keeps the record of its damage.
+    engine: Arc<ArcSwap<Arc<dyn ShardEngine>>>,
 }
 
 impl NodeHealth {
@@ -122,21 +122,14 @@ impl NodeHealth {
 }
 
 impl ShardHealth {
-    /// Records the damage, if that is why background work on the replica has failed.
-    pub(crate) fn note_damage(&self, error: &StoreError) {
-        if let StoreError::Corrupt { shard, detail } = error
-            && self.damage.swap(Some(Arc::new(detail.clone()))).is_none()
-        {
-            tracing::error!(%shard, %detail, "the replica is damaged; run `breccia doctor`");
-        }
+    pub(crate) fn new(engine: Arc<ArcSwap<Arc<dyn ShardEngine>>>) -> Self {
+        Self { quarantined: ArcSwapOption::empty(), engine }
     }
 
-    pub(crate) fn clear_damage(&self) {
-        self.damage.store(None);
-    }
-
+    /// The known damage in the replica's files. Unless a request runs into it, the replica stays in
+    /// service until it is rebuilt, because the shard may need its vote, or have no other copy.
     pub(crate) fn damage(&self) -> Option<String> {
-        self.damage.load().as_deref().cloned()
+        self.engine.load().damage()
     }
 
     /// Takes the shard out of service.

@@ -114,6 +114,7 @@ impl Raft {
 
     /// Truncates the log from the uncommitted entry `first`, which conflicts with the leader's.
     fn truncate_from(&mut self, first: LogIndex) {
+        self.check_truncation(first);
         let last = previous(first);
         self.log.truncate(last);
         self.members.truncate(last);
@@ -174,6 +175,7 @@ impl Raft {
         if self.log.has(position) {
             self.log.purge(position);
         } else {
+            self.check_replacement(position);
             self.log = LogIds::new(position);
             self.writes.reset(position);
         }

@@ -133,6 +133,8 @@ impl Raft {
         let RoleState::Leading(leading) = &mut self.role_state else { return };
         let Some(progress) = leading.peers.get_mut(&from) else { return };
         if answer.ballot == self.promised {
+            // A follower counts its committed entries as received, and a leader has all of those.
+            self.has_seen_loss |= answer.received > self.log.last().index;
             progress.on_appended(answer, &self.log);
             self.advance_committed();
             self.hand_over();

@@ -52,6 +52,10 @@ pub struct Raft {
     /// Index of a committed entry that conflicts with a leader's entry.
     pub(crate) contradicted: Option<LogIndex>,
     pub(crate) dispute: Option<Dispute>,
+    /// The commit index before the last restart, which serves only to detect lost entries.
+    pub(crate) committed_earlier: LogIndex,
+    /// Whether a leader has turned out to lack a committed entry, without being disputed.
+    pub(crate) has_seen_loss: bool,
     pub(crate) outbox: Vec<Envelope>,
     /// Messages that are withheld until the promise that they carry is durable.
     pub(crate) held: Vec<Envelope>,
@@ -143,6 +147,8 @@ impl Raft {
             is_full: false,
             contradicted: None,
             dispute: None,
+            committed_earlier: LogIndex::default(),
+            has_seen_loss: false,
             outbox: Vec::new(),
             held: Vec::new(),
         };

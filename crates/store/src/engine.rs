@@ -200,6 +200,16 @@ pub trait ShardEngine: Reader + Send + Sync {
         Ok(ControlFlow::Continue(()))
     }
 
+    /// Records that the shard is damaged, if that is the cause of an error. Does not block.
+    fn note_damage(&self, _error: &StoreError) {}
+
+    /// Describes the damage that a compaction or a verification has found, or that was noted. The
+    /// record survives a restart. It ends when the shard is replaced, or passes
+    /// [`ShardEngine::verify_files`]. Does not block.
+    fn damage(&self) -> Option<String> {
+        None
+    }
+
     /// Takes a snapshot of the shard's current state.
     fn snapshot(&self) -> Box<dyn Reader + Send + '_>;
 

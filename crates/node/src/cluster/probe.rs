@@ -30,6 +30,10 @@ pub(crate) struct Probe {
     pub(crate) starting: BTreeSet<ShardId>,
     /// The shards in which the node has seen conflicting histories.
     pub(crate) diverged: BTreeSet<ShardId>,
+    /// The shards whose replicas on the node are out of service because of such a conflict.
+    pub(crate) contradicted: BTreeSet<ShardId>,
+    /// The damage that the scrub has found in the node's Raft log.
+    pub(crate) log_damage: Option<String>,
     pub(crate) disk: DiskReport,
     /// The running backup, if it would fail without the node.
     pub(crate) backup: Option<u64>,
@@ -53,11 +57,14 @@ impl Probe {
         let shards = node.shards.load();
         let starting = shards.iter().filter(|(_, local)| local.group.staleness().is_none());
         let diverged = shards.values().filter(|local| local.group.has_seen_divergence());
+        let contradicted = shards.values().filter(|local| local.group.is_diverged());
         let coordinates = shards.get(&ShardId::META).is_some_and(LocalShard::is_led_here);
         let running = node.view.state().filter(|state| state.backups.running_since.is_some());
         let backup = running.map(|state| state.backups.latest);
         Self {
             diverged: diverged.map(LocalShard::id).collect(),
+            contradicted: contradicted.map(LocalShard::id).collect(),
+            log_damage: node.health.log_damage.load().as_deref().cloned(),
             disk: node.health.disk.report(),
             backup: backup.filter(|number| coordinates || inner.backups.is_uploading(*number)),
             is_silent: false,
@@ -99,6 +106,11 @@ impl Probes {
             && !is_silent(other)
             && !self.is_blocked(one, other)
             && !self.is_blocked(other, one)
+    }
+
+    /// Whether a replica is out of service because its history conflicts with the shard's.
+    pub(crate) fn is_contradicted(&self, node: NodeId, shard: ShardId) -> bool {
+        self.0.get(&node).is_some_and(|probe| probe.contradicted.contains(&shard))
     }
 
     /// Whether a replica has not caught up since it was opened.

@@ -221,7 +221,7 @@ impl Job {
         if pin.is_some() || settled.is_ok() {
             // A canceled export loses its files, which is not damage.
             if let (Err(error), false) = (&exported, self.cancel.is_cancelled()) {
-                data.health.note_damage(error);
+                engine.note_damage(error);
             }
             exported?;
         }
@@ -249,7 +249,8 @@ impl Job {
         timestamp: Timestamp,
         tables: &[TableLayout],
     ) -> Result<Stage, Failure> {
-        let (engine, note_damage) = (data.engine(), |it: &StoreError| data.health.note_damage(it));
+        let engine = data.engine();
+        let note_damage = |error: &StoreError| engine.note_damage(error);
         let view = ShardView::capture(engine.as_ref(), timestamp).inspect_err(note_damage)?;
         self.settle(pin)?;
         let is_abandoned = || {
@@ -260,7 +261,7 @@ impl Job {
             true => ControlFlow::Break(()),
             false => ControlFlow::Continue(()),
         };
-        data.verify_files(&mut on_file)?.continue_value().ok_or_else(canceled)?;
+        engine.verify_files(&mut on_file)?.continue_value().ok_or_else(canceled)?;
         let digests = view.digests(tables, &is_abandoned).inspect_err(note_damage)?;
         digests.map(Stage::Digested).ok_or_else(canceled)
     }

@@ -236,6 +236,9 @@ impl CutParticipant {
     /// This node's replica of a shard, unless it is quarantined.
     pub(super) fn replica_in_service(&self, shard: ShardId) -> Result<LocalShard, Failure> {
         let local = self.local_replica(shard)?;
+        if local.group.is_diverged() {
+            return Err(Failure::unavailable("it has a conflicting history; see `breccia doctor`"));
+        }
         match local.data.health.quarantined() {
             Some(reason) => Err(Failure::unavailable(format!("it is out of service: {reason}"))),
             None => Ok(local),

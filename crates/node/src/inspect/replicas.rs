@@ -97,6 +97,9 @@ impl Inspector {
             engine.flush()?;
             let before_bytes = disk_bytes(engine.as_ref(), &ranges)?;
             reclaim(engine.as_ref(), &ranges)?;
+            if let Some(detail) = engine.damage() {
+                return Err(StoreError::Corrupt { shard, detail });
+            }
             replica.data.measure();
             let after_bytes = disk_bytes(engine.as_ref(), &ranges)?;
             Ok(InspectResponse::Compacted { before_bytes, after_bytes })

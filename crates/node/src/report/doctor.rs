@@ -18,7 +18,7 @@ use crate::health::RESTART;
 use crate::node::Node;
 use crate::report::faults::{
     DIVERGENCE_ADVICE, connection_findings, damage_findings, damage_of, disk_findings,
-    divergence_finding, link_findings,
+    divergence_finding, link_findings, log_findings,
 };
 use crate::report::overview::{ClusterOverview, NodeOverview, ShardOverview};
 use crate::report::settings::setting_findings;
@@ -80,6 +80,7 @@ impl Node {
             let probes = Probes::collect(&self.inner, &overview).await;
             findings.extend(link_findings(&overview, &probes));
             findings.extend(disk_findings(&overview, &probes));
+            findings.extend(log_findings(&overview, &probes));
             findings.extend(divergence_finding(&probes));
             // The level of a replica that is still empty says nothing about an upgrade.
             let upgrade =
@@ -87,7 +88,7 @@ impl Node {
             findings.extend(upgrade_finding(&upgrade));
             for shard in &overview.shards {
                 findings.extend(damage_findings(&overview, shard));
-                findings.extend(shard_findings(&overview, shard));
+                findings.extend(shard_findings(&overview, shard, &probes));
             }
             let told = overview.nodes.iter().filter_map(|node| node.status.as_ref());
             for StrandedShard { shard, reason } in told.flat_map(|status| &status.stranded) {
@@ -374,7 +375,11 @@ fn is_damaged(overview: &ClusterOverview, shard: u32, node: NodeId) -> bool {
     shards.any(|of| of.shard == shard && of.quarantined.is_some())
 }
 
-fn shard_findings(overview: &ClusterOverview, shard: &ShardOverview) -> Vec<Finding> {
+fn shard_findings(
+    overview: &ClusterOverview,
+    shard: &ShardOverview,
+    probes: &Probes,
+) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut find = |severity, message: String, advice: &str| {
         let subject = ShardId::new(shard.shard).to_string();
@@ -392,7 +397,7 @@ fn shard_findings(overview: &ClusterOverview, shard: &ShardOverview) -> Vec<Find
             };
             // Never advise discarding data that is intact.
             let advice = match (is_damaged(overview, shard.shard, node), is_only) {
-                _ if reason.contains("conflicts with committed entry") => DIVERGENCE_ADVICE,
+                _ if probes.is_contradicted(node, ShardId::new(shard.shard)) => DIVERGENCE_ADVICE,
                 (false, _) => transient_remedy(reason).unwrap_or(
                     "fix the cause on that node, such as a full disk or an older version; the \
                      replica then continues automatically",
@@ -504,7 +509,8 @@ mod tests {
             ..replica(node)
         };
         let shard = shard(vec![replica(1), behind(2, 60_000), behind(3, 4_000)]);
-        let findings = shard_findings(&overview(vec![node(1), node(2), node(3)]), &shard);
+        let findings =
+            shard_findings(&overview(vec![node(1), node(2), node(3)]), &shard, &Probes::default());
         let messages: Vec<_> = findings.iter().map(|finding| finding.message.as_str()).collect();
         let named = format!("the replica on {} is 60 s and 2 entries behind", NodeId::new(2));
         assert_eq!(messages, [named]);
@@ -515,7 +521,8 @@ mod tests {
         let trouble = Some("waiting for disk space".to_owned());
         let full = |node| ReplicaOverview { trouble: trouble.clone(), ..replica(node) };
         let shard = shard(vec![full(1), full(2)]);
-        let findings = shard_findings(&overview(vec![node(1), node(2)]), &shard);
+        let findings =
+            shard_findings(&overview(vec![node(1), node(2)]), &shard, &Probes::default());
         assert!(!findings.is_empty());
         assert!(findings.iter().all(|of| !of.advice.contains("empty data directory")));
     }

@@ -85,6 +85,22 @@ pub(super) fn disk_findings(overview: &ClusterOverview, probes: &Probes) -> Vec<
     findings.collect()
 }
 
+/// Reports the nodes in whose Raft log the scrub has found damage.
+pub(super) fn log_findings(overview: &ClusterOverview, probes: &Probes) -> Vec<Finding> {
+    let findings = overview.nodes.iter().filter_map(|node| {
+        let damage = probes.0.get(&node.member.node)?.log_damage.as_ref()?;
+        Some(Finding {
+            severity: Severity::Critical,
+            subject: name_of(node),
+            message: format!(
+                "its Raft log is damaged, so it may fail or not start again: {damage}"
+            ),
+            advice: "follow \"The Raft log is damaged\" in docs/troubleshooting.md".into(),
+        })
+    });
+    findings.collect()
+}
+
 /// Reports the shards whose replicas have had different committed entries.
 pub(super) fn divergence_finding(probes: &Probes) -> Option<Finding> {
     let shards: BTreeSet<_> = probes.0.values().flat_map(|probe| &probe.diverged).collect();

@@ -257,6 +257,8 @@ impl Node {
         let group = shard.group.group_status();
         let slots = self.inner.shared.view.placement().slots_ever(shard.id()).unwrap_or(0..=0);
         let millis = |age: std::time::Duration| u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+        let damage =
+            shard.data.health.damage().filter(|_| shard.data.health.quarantined().is_none());
         ShardStatus {
             shard: shard.id().get(),
             slot_first: *slots.start(),
@@ -275,14 +277,16 @@ impl Node {
             memory_bytes: usage.memory_bytes,
             waiting: group.waiting,
             quarantined: match &group.health {
-                GroupHealth::Quarantined { reason } => Some(reason.clone()),
+                GroupHealth::Quarantined { reason } | GroupHealth::Diverged { reason } => {
+                    Some(reason.clone())
+                }
                 _ => shard.data.health.quarantined(),
             },
             trouble: self
                 .is_disk_hung()
                 .then(|| HUNG.to_owned())
                 .or_else(|| trouble_of(&group.health))
-                .or_else(|| Some(format!("{DAMAGE_PREFIX}{}", shard.data.health.damage()?))),
+                .or_else(|| Some(format!("{DAMAGE_PREFIX}{}", damage?))),
             level: level_of(shard.data.engine().as_ref()).unwrap_or_default(),
             is_untrimmed: !shard.data.is_trimmed(),
         }
@@ -362,6 +366,7 @@ fn trouble_of(health: &GroupHealth) -> Option<String> {
             Some(format!("restarting after {failures} failures: {reason}"))
         }
         GroupHealth::Quarantined { reason } => Some(format!("quarantined: {reason}")),
+        GroupHealth::Diverged { reason } => Some(format!("conflicting history: {reason}")),
         other => Some(format!("{other:?}")),
     }
 }

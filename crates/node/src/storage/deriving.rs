@@ -71,7 +71,7 @@ impl LocalMachines {
         };
         derive().inspect_err(|error| {
             if matches!(error, StoreError::Corrupt { .. }) {
-                parent.health.quarantine(split.parent, error.to_string());
+                parent.quarantine(error);
             }
         })
     }

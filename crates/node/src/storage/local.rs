@@ -42,7 +42,7 @@ impl LocalShard {
     pub(crate) fn on_read_error(&self, error: &StoreError) -> RequestError {
         match error {
             StoreError::Corrupt { .. } | StoreError::UnknownFormat { .. } => {
-                self.data.health.quarantine(self.id(), error.to_string());
+                self.data.quarantine(error);
                 RequestError::ShardUnavailable { shard: self.id(), reason: error.to_string() }
             }
             error => RequestError::Storage { reason: error.to_string() },

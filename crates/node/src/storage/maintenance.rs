@@ -19,6 +19,7 @@ use parking_lot::{Condvar, Mutex};
 
 use crate::health::{NodeHealth, RESTART};
 use crate::storage::local::LocalShard;
+use crate::storage::log_scrub::LogScrub;
 use crate::storage::replica::LocalMachines;
 use crate::storage::scrub;
 
@@ -146,7 +147,18 @@ impl Watch {
 
     fn scrub(&self, stop: &Stop) {
         let (replicas, wait) = (|| self.machines.shards.read().clone(), |pause| stop.wait(pause));
+        let mut log = LogScrub::load(&*self.engine);
+        let publish =
+            |log: &LogScrub| self.health.log_damage.store(log.damage.clone().map(Arc::new));
+        publish(&log);
         while !stop.wait(scrub::PAUSE) {
+            // The scrub of the log begins with a flush, which needs disk space.
+            if self.health.read_only().is_none()
+                && let Err(error) = log.run_pass(&*self.engine, &self.log, self.clock.now(), &wait)
+            {
+                tracing::warn!(%error, "the scrub of the Raft log failed");
+            }
+            publish(&log);
             if let Err(error) = scrub::run_pass(&*self.engine, &replicas, self.clock.now(), &wait) {
                 tracing::warn!(%error, "cannot record the progress of the scrub");
             }
@@ -250,7 +262,7 @@ impl Watch {
     fn reclaim(&self, stop: &Stop) {
         for shard in self.shards.load().values() {
             let engine = shard.data.engine();
-            // A compaction that reads a damaged block stops the writes of the whole database.
+            // A compaction would fail at the damaged block.
             let health = &shard.data.health;
             if health.quarantined().or(health.damage()).is_some() || shard.data.is_sealed() {
                 continue;

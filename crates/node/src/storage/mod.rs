@@ -5,6 +5,7 @@ pub(crate) mod deriving;
 pub(crate) mod directory;
 pub(crate) mod disk_health;
 pub(crate) mod local;
+mod log_scrub;
 pub(crate) mod maintenance;
 pub(crate) mod open_files;
 pub(crate) mod replica;

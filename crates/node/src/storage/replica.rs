@@ -1,7 +1,6 @@
 //! A shard's replica on this node: its data, and the state machine that its log drives.
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
@@ -31,7 +30,7 @@ pub(crate) struct ShardData {
     pub(crate) health: ShardHealth,
     /// The marks on the rows of all shards of this node, which therefore survive a split.
     pub(crate) marks: Arc<RowMarks>,
-    engine: ArcSwap<Arc<dyn ShardEngine>>,
+    engine: Arc<ArcSwap<Arc<dyn ShardEngine>>>,
     /// The tables that the shard knows to be dropped. A table is added before its rows are deleted.
     dropped: ArcSwap<DroppedTables>,
     /// The number of commits in each lane of the shard. It may lag behind the state machine.
@@ -60,11 +59,12 @@ impl Drop for ClosedToWrites<'_> {
 
 impl ShardData {
     pub(super) fn new(id: ShardId, engine: Arc<dyn ShardEngine>, marks: Arc<RowMarks>) -> Self {
+        let engine = Arc::new(ArcSwap::from_pointee(engine));
         let data = Self {
             id,
-            health: ShardHealth::default(),
+            health: ShardHealth::new(Arc::clone(&engine)),
             marks,
-            engine: ArcSwap::from_pointee(engine),
+            engine,
             dropped: ArcSwap::default(),
             commits: ArcSwap::default(),
             level: AtomicU16::new(Level::INITIAL.get()),
@@ -120,19 +120,10 @@ impl ShardData {
         Arc::clone(&self.engine.load())
     }
 
-    /// Calls [`ShardEngine::verify_files`], and records the result in the replica's health.
-    pub(crate) fn verify_files(
-        &self,
-        on_file: &mut dyn FnMut(u64) -> ControlFlow<()>,
-    ) -> Result<ControlFlow<()>, StoreError> {
-        let was_damaged = self.health.damage().is_some();
-        let verified = self.engine().verify_files(on_file);
-        match &verified {
-            Ok(ControlFlow::Continue(())) if was_damaged => self.health.clear_damage(),
-            Ok(_) => {}
-            Err(error) => self.health.note_damage(error),
-        }
-        verified
+    /// Takes the replica out of service because a read has failed.
+    pub(crate) fn quarantine(&self, error: &StoreError) {
+        self.health.quarantine(self.id, error.to_string());
+        self.engine().note_damage(error);
     }
 
     /// A feature level that the shard has reached. The current level may be higher.
@@ -359,7 +350,6 @@ impl ReplicaMachine for LocalMachine {
         // The import has replaced the data even if it is invalid, and a reopened state machine must
         // use the new generation.
         data.marks.around_replacement(|| data.engine.store(Arc::new(imported)));
-        data.health.clear_damage();
         self.machine = machine?;
         self.publish();
         Ok(())
@@ -419,9 +409,7 @@ impl ReplicaStore for LocalStore {
         let engine = self.data.engine();
         // Unless it finds damage, a failed export only affects the copy.
         let exported = engine.export(into, &mut || on_settled(position.clone()));
-        exported
-            .inspect_err(|it| self.data.health.note_damage(it))
-            .map_err(|it| storage_failed(&it))
+        exported.inspect_err(|it| engine.note_damage(it)).map_err(|it| storage_failed(&it))
     }
 
     fn check(&self, from: &Path) -> Result<(), ApplyError> {
@@ -442,7 +430,7 @@ fn on_retryable_read_error(data: &ShardData, error: &StoreError) -> ApplyError {
 fn on_read_error(data: &ShardData, error: &StoreError) -> ApplyError {
     let reason = error.to_string();
     if matches!(error, StoreError::Corrupt { .. } | StoreError::UnknownFormat { .. }) {
-        data.health.quarantine(data.id, reason.clone());
+        data.quarantine(error);
         return ApplyError::Quarantined { reason };
     }
     ApplyError::Storage { reason }

@@ -268,8 +268,8 @@ impl LocalReplicas {
         held.insert(ShardId::META, replica);
         self.put_held(held).await?;
         self.close(ShardId::META).await?;
-        let is_damaged =
-            open.get(&ShardId::META).is_some_and(|meta| meta.data.health.quarantined().is_some());
+        let health = open.get(&ShardId::META).map(|meta| &meta.data.health);
+        let is_damaged = health.is_some_and(|it| it.quarantined().or(it.damage()).is_some());
         let state = self.cluster.state();
         let knows = |node| state.as_ref().is_some_and(|state| state.banned.contains_key(node));
         if is_damaged || !bans.iter().all(knows) {

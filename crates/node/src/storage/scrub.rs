@@ -17,7 +17,7 @@ pub(super) const PAUSE: Duration = Duration::from_secs(5 * 60);
 /// themselves, so every file is read within a week.
 const INTERVAL: Duration = Duration::from_secs(3 * 24 * 60 * 60);
 /// The rate of a node that has too little data to need a higher one.
-const BYTES_PER_SECOND_MIN: u64 = 16 << 20;
+pub(super) const BYTES_PER_SECOND_MIN: u64 = 16 << 20;
 /// The node's record of when each replica was last found intact.
 const RECORD: &str = "scrubbed";
 
@@ -34,10 +34,7 @@ pub(super) fn run_pass(
         serde_json::from_slice(&stored).unwrap_or_default();
     let sizes: BTreeMap<_, _> = replicas().iter().map(|(id, it)| (*id, it.disk_bytes())).collect();
     let rate = BYTES_PER_SECOND_MIN.max(sizes.values().sum::<u64>() / INTERVAL.as_secs());
-    let mut pace = |bytes: u64| match wait(Duration::from_micros(bytes * 1_000_000 / rate)) {
-        true => ControlFlow::Break(()),
-        false => ControlFlow::Continue(()),
-    };
+    let mut pace = paced(rate, wait);
     scrubbed.retain(|shard, _| sizes.contains_key(shard));
     let mut shards: Vec<_> = sizes.into_keys().collect();
     shards.sort_by_key(|shard| scrubbed.get(shard).copied());
@@ -46,10 +43,10 @@ pub(super) fn run_pass(
         let Some(data) = replicas().remove(&shard) else { continue };
         let last = scrubbed.get(&shard).copied();
         if data.health.damage().is_some() || data.health.quarantined().is_some() {
-            // A restart forgets the damage, so the first pass after it must read this replica.
+            // The replica that replaces this one is due at once.
             scrubbed.remove(&shard);
-        } else if !last.is_some_and(|at| (at..at.saturating_add(INTERVAL)).contains(&now)) {
-            match data.verify_files(&mut pace) {
+        } else if is_due(last, now) {
+            match data.engine().verify_files(&mut pace) {
                 Ok(ControlFlow::Break(())) => break,
                 Ok(ControlFlow::Continue(())) => {
                     tracing::info!(%shard, "the scrub found the replica intact");
@@ -63,6 +60,22 @@ pub(super) fn run_pass(
         }
     }
     Ok(())
+}
+
+/// Whether files that were last found intact at this time must be read again.
+pub(super) fn is_due(last: Option<Timestamp>, now: Timestamp) -> bool {
+    !last.is_some_and(|at| (at..at.saturating_add(INTERVAL)).contains(&now))
+}
+
+/// Returns a function that waits for as long as reading a number of bytes may take.
+pub(super) fn paced(
+    bytes_per_second: u64,
+    wait: &dyn Fn(Duration) -> bool,
+) -> impl FnMut(u64) -> ControlFlow<()> {
+    move |bytes| match wait(Duration::from_micros(bytes * 1_000_000 / bytes_per_second)) {
+        true => ControlFlow::Break(()),
+        false => ControlFlow::Continue(()),
+    }
 }
 
 #[cfg(test)]

@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use breccia_node::check::Verdict;
 use breccia_node::{Node, Severity};
-use breccia_testkit::cluster::Cluster;
+use breccia_store::{Engine, IfMissing, RocksEngine, RocksOptions};
+use breccia_testkit::cluster::{Cluster, config, open_again};
 use breccia_testkit::waiting::wait_until;
 use breccia_types::kv::Scan;
 use breccia_types::{ShardId, Table, TableOptions};
@@ -138,4 +139,79 @@ async fn the_only_replica_is_not_backed_up_while_it_is_damaged_but_keeps_serving
     assert!(node.check(SHARD, false).await.expect("checks").is_equal());
     back_up(node).await.expect("backs up");
     cluster.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_is_rebuilt_after_a_compaction_has_found_its_damage() {
+    let (cluster, table) = cluster_with_rows(3).await;
+    let node = &cluster.nodes[1];
+    let replica = || {
+        let placement = node.placement();
+        placement.replicas(SHARD).iter().find(|it| it.node == node.id()).map(|it| it.replica)
+    };
+    let damaged = replica();
+    damage(cluster.directories[1].path());
+    let compacted = format!("{:?}", node.compact_table("t", b"", None).await);
+    assert!(compacted.contains("checksum mismatch"), "{compacted}");
+    put(node, &table, ROWS).await;
+    wait_until("the replica is replaced", async || replica() > damaged).await;
+    wait_until_repaired(node).await;
+    assert_eq!(node.status().read_only, None);
+    assert_eq!(node.count(&table).await, Ok(u64::from(ROWS) + 1));
+    cluster.shut_down().await;
+}
+
+/// A new replica always begins with a snapshot, so the test need not wait for the log's purge.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unnoticed_damage_on_the_leader_does_not_spread_when_the_other_nodes_are_replaced() {
+    let (mut cluster, table) = cluster_with_rows(3).await;
+    cluster.at_rest().await;
+    let leader = leader(&cluster).await;
+    cluster.nodes.swap(0, leader);
+    cluster.directories.swap(0, leader);
+    let node = cluster.nodes[0].clone();
+    damage(cluster.directories[0].path());
+    for _ in 0..2 {
+        let old = cluster.nodes.remove(1);
+        let address = old.peer_address();
+        let is_safe = async || node.check_stop(&address).await.is_ok_and(|it| it.is_safe());
+        wait_until("the node is safe to stop", is_safe).await;
+        old.shutdown().await;
+        drop(old);
+        let at_same_address = |config: &mut breccia_node::NodeConfig| {
+            config.peering.as_mut().expect("in a cluster").listen.clone_from(&address);
+        };
+        cluster.join_with(&at_same_address).await;
+    }
+    wait_until_repaired(&node).await;
+    let page = node.scan(&table, Scan::default()).await.expect("scans");
+    assert_eq!(u32::try_from(page.rows.len()), Ok(ROWS));
+    cluster.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn damage_in_a_replica_or_the_log_is_still_reported_after_a_restart() {
+    let (Cluster { mut nodes, directories }, _) = cluster_with_rows(1).await;
+    let (node, data) = (nodes.remove(0), directories[0].path());
+    damage(data);
+    assert!(!node.check(SHARD, false).await.expect("checks").is_equal());
+    node.shutdown().await;
+    drop(node);
+    // The first scrub is minutes away, so the test stores its result for the log.
+    let options =
+        RocksOptions { memory_bytes: 64 << 20, background_jobs: 2, new: IfMissing::Refuse };
+    wait_until("the record is stored", async || {
+        RocksEngine::open(&data.join("db"), &options, Arc::default())
+            .and_then(|it| it.put_node_record("scrubbed-log", br#"{"damage":"7.blob"}"#))
+            .is_ok()
+    })
+    .await;
+
+    let node = open_again(|| breccia_node::NodeConfig { shards: None, ..config(data, &[]) }).await;
+    assert_eq!(severity_of_damage(&node).await, Some(Severity::Critical));
+    wait_until("the log is reported", async || {
+        node.doctor().await.expect("findings").iter().any(|it| it.message.ends_with("7.blob"))
+    })
+    .await;
+    node.shutdown().await;
 }

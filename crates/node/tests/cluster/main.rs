@@ -15,6 +15,7 @@ mod counting;
 mod damage;
 mod deadlines;
 mod flood;
+mod histories;
 mod keys;
 mod leaving;
 mod planning;

@@ -51,25 +51,11 @@ pub(super) async fn damage(
 
 /// Waits until every shard has an intact and equal replica on every node.
 pub(super) async fn until_rebuilt(
-    cluster: &mut Cluster,
+    cluster: &Cluster,
     fault: &Lasting,
     patience: Patience,
 ) -> Result<()> {
-    let checking = || async {
-        match cluster.is_marked_damaged(fault.node) {
-            true => Ok(()),
-            false => check_all(cluster, fault.observer).await,
-        }
-    };
-    retry(patience.whole, checking).await?;
-    if cluster.is_marked_damaged(fault.node) {
-        // A compaction read the block, which stops the node's writes until an operator acts.
-        cluster.kill(fault.node).await?;
-        cluster.wipe(fault.node)?;
-        cluster.join(fault.node, patience.ready).await?;
-        retry(patience.whole, || check_all(cluster, fault.observer)).await?;
-    }
-    Ok(())
+    retry(patience.whole, || check_all(cluster, fault.observer)).await
 }
 
 /// Checks all shards, because a split may have passed the damaged file on.

@@ -34,6 +34,8 @@ pub(crate) struct Replica {
     written: Disk,
     on_the_way: VecDeque<Write>,
     durable_shard: Shard,
+    /// The last entry that was known to be committed while all writes were durable.
+    committed: LogId,
     pub(crate) shard: Shard,
     /// Whether it is about to apply an entry.
     pub(crate) applies: bool,
@@ -96,6 +98,7 @@ impl Replica {
             written: disk,
             on_the_way: VecDeque::new(),
             durable_shard: shard.clone(),
+            committed: LogId::default(),
             shard,
             applies: false,
             offset,
@@ -132,7 +135,8 @@ impl Replica {
             memberships,
         };
         self.written = disk.clone();
-        self.raft = Some(Raft::start(self.id, pace, seed, restored, now));
+        let raft = self.raft.insert(Raft::start(self.id, pace, seed, restored, now));
+        raft.recall_committed(self.committed);
     }
 
     /// Loses what was not durable.
@@ -171,6 +175,9 @@ impl Replica {
     pub(crate) fn take_output(&mut self) -> Option<(Output, bool)> {
         let raft = self.raft.as_mut()?;
         let output = raft.take_output(&self.written);
+        if self.on_the_way.is_empty() {
+            self.committed = raft.last_committed();
+        }
         let begins = !self.applies && raft.to_apply() > self.shard.position.index;
         self.applies |= begins;
         Some((output, begins))

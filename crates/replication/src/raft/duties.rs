@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use breccia_raft::Role;
+use breccia_raft::{LogId, Role};
 use breccia_types::{LogIndex, ReplicaId};
 use tokio::time::Instant;
 
@@ -17,6 +17,8 @@ use super::shared::{GroupHealth, ReplicaShared};
 pub(crate) struct Duties {
     compaction: Compaction,
     stall: StallWatch,
+    /// The last entry that this run has recorded as committed.
+    saved: LogId,
 }
 
 /// Detects that committed entries are not being applied.
@@ -31,7 +33,7 @@ struct StallWatch {
 impl Duties {
     pub(crate) fn new(log: LogShare) -> Self {
         let stall = StallWatch { applied: LogIndex::default(), since: Instant::now(), moved: None };
-        Self { compaction: Compaction::new(log), stall }
+        Self { compaction: Compaction::new(log), stall, saved: LogId::default() }
     }
 
     /// Runs the tasks that are due. `disk_full` is the reason why the log is waiting for storage,
@@ -39,6 +41,9 @@ impl Duties {
     pub(crate) fn perform(&mut self, replica: &Arc<Replica>, disk_full: Option<String>) {
         let shared = &replica.shared;
         let is_stalled = self.stall.is_stalled(replica, disk_full.is_some());
+        if disk_full.is_none() {
+            self.save_committed(replica);
+        }
         shared.set_health(match disk_full.or_else(|| replica.progress.disk_full()) {
             Some(reason) => GroupHealth::NoRoom { reason },
             None if is_stalled => GroupHealth::Stalled,
@@ -52,6 +57,17 @@ impl Duties {
             }
         });
         self.compaction.perform(replica);
+    }
+
+    /// Records the last committed entry, so that the replica can report its loss even after a crash.
+    fn save_committed(&mut self, replica: &Replica) {
+        let (committed, replicas) = replica.inspect(|ReplicaState { raft, .. }| {
+            (raft.last_committed(), raft.membership().membership.nodes().len())
+        });
+        if replicas > 1 && committed != self.saved && replica.log.save_committed(committed).is_ok()
+        {
+            self.saved = committed;
+        }
     }
 }
 

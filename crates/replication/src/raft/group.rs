@@ -165,6 +165,12 @@ impl RaftGroup {
         self.shared.has_seen_divergence.load(std::sync::atomic::Ordering::Relaxed)
     }
 
+    /// Whether the replica is out of service because its history conflicts with the group's.
+    #[must_use]
+    pub fn is_diverged(&self) -> bool {
+        self.shared.is_diverged()
+    }
+
     /// A time before which every acknowledged write is in the replica's log, whether or not it has
     /// been applied; `None` if the end of the log does not show one. May block on the disk.
     #[must_use]

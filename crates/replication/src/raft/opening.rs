@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use breccia_raft::{Content, LogIds, Moment, Raft, Restored, StoredMembership};
+use breccia_raft::{Content, LogId, LogIds, Moment, Raft, Restored, StoredMembership};
 use breccia_types::{LogIndex, ReplicaId, ShardId};
 use parking_lot::Mutex;
 use thiserror::Error;
@@ -93,7 +93,7 @@ impl NodeContext {
         let (log, at) = (Arc::clone(&self.log), position.clone());
         let opened = tokio::task::spawn_blocking(move || restore(&log, shard, id, &at)).await;
         let lost = |error: tokio::task::JoinError| OpenError::Log { reason: error.to_string() };
-        let (log, restored) = opened.map_err(lost)??;
+        let (log, restored, committed) = opened.map_err(lost)??;
         shared.clock.advance_past(position.timestamp);
         let progress = Arc::new(ApplyProgress::default());
         // The data in a newly opened state machine is not necessarily durable, because the same
@@ -101,7 +101,8 @@ impl NodeContext {
         progress.on_durable(restored.log.base().index);
         progress.on_applied(position.log_id.index);
         progress.on_bytes_applied(usize::try_from(log.bytes()).unwrap_or(usize::MAX));
-        let raft = Raft::start(id, timing.pace(), rand::random(), restored, clock::now());
+        let mut raft = Raft::start(id, timing.pace(), rand::random(), restored, clock::now());
+        raft.recall_committed(committed);
         let exports = Exports::new(shard, id, self.outgoing.clone(), timing.reply_timeout());
         Ok(Arc::new_cyclic(|me| Replica {
             shared: Arc::clone(shared),
@@ -149,13 +150,14 @@ impl ReplicaState {
     }
 }
 
-/// Reads a replica's log and aligns it with the state machine's position. Blocks on disk I/O.
+/// Reads a replica's log and aligns it with the state machine's position. Also returns the last
+/// entry that was recorded as committed. Blocks on disk I/O.
 fn restore(
     log: &SharedLog,
     shard: ShardId,
     replica: ReplicaId,
     position: &Position,
-) -> Result<(GroupLog, Restored), OpenError> {
+) -> Result<(GroupLog, Restored, LogId), OpenError> {
     let log = log.group(shard, replica)?;
     let (promised, ids) = log.restore()?;
     let applied = position.log_id;
@@ -178,7 +180,9 @@ fn restore(
     };
     let memberships = memberships_after(&log, applied.index, &ids)?;
     let membership = position.membership.clone();
-    Ok((log, Restored { promised, log: ids, applied: applied.index, membership, memberships }))
+    let committed = log.saved_committed().unwrap_or(applied);
+    let restored = Restored { promised, log: ids, applied: applied.index, membership, memberships };
+    Ok((log, restored, committed))
 }
 
 /// The memberships in the entries after index `applied`.

@@ -28,7 +28,7 @@ use super::proofs::ProofIssuer;
 use super::proposing::ProposedEntry;
 use super::published::{PublishedState, WatchedState};
 use super::reading::WaitingRead;
-use super::shared::ReplicaShared;
+use super::shared::{GroupHealth, ReplicaShared};
 use super::snapshot::Exports;
 use super::transfer::Traffic;
 use crate::consensus::ApplyError;
@@ -165,6 +165,7 @@ impl Replica {
         }
         if let Some(index) = state.raft.contradicted() {
             let reason = format!("a leader's log conflicts with committed entry {index}");
+            self.shared.set_health(GroupHealth::Diverged { reason: reason.clone() });
             return self.fail(&ApplyError::Quarantined { reason });
         }
         if let Some(write) = state.raft.take_write()

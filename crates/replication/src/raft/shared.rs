@@ -40,6 +40,12 @@ pub enum GroupHealth {
     },
     /// The replica is closed.
     Closed,
+    /// The replica has committed entries that the group's leader lacks. It is not restarted, and
+    /// keeps its data, which may be the only copy of those entries.
+    Diverged {
+        /// A description of the conflict.
+        reason: String,
+    },
 }
 
 /// The state that a group's handle, its supervisor and the current run share.
@@ -97,8 +103,16 @@ impl ReplicaShared {
         self.health.lock().clone()
     }
 
+    pub(crate) fn is_diverged(&self) -> bool {
+        matches!(*self.health.lock(), GroupHealth::Diverged { .. })
+    }
+
     pub(crate) fn set_health(&self, health: GroupHealth) {
         let mut current = self.health.lock();
+        // A tick that began before the replica stopped must not report it as running.
+        if matches!(*current, GroupHealth::Diverged { .. }) && health != GroupHealth::Closed {
+            return;
+        }
         let is_disk_full = matches!(health, GroupHealth::NoRoom { .. });
         self.is_disk_full.store(is_disk_full, Ordering::Release);
         if *current != health {
@@ -111,9 +125,9 @@ impl ReplicaShared {
     pub(crate) fn not_running(&self) -> ProposeError {
         match self.health() {
             GroupHealth::Closed => ProposeError::Closed,
-            GroupHealth::Restarting { reason, .. } | GroupHealth::Quarantined { reason } => {
-                ProposeError::Failed { reason }
-            }
+            GroupHealth::Restarting { reason, .. }
+            | GroupHealth::Quarantined { reason }
+            | GroupHealth::Diverged { reason } => ProposeError::Failed { reason },
             _ => ProposeError::Failed { reason: "it is still starting".to_owned() },
         }
     }

@@ -1,5 +1,6 @@
 //! Keeps a replica running: opens it, and restarts it with exponential backoff after a failure,
-//! until it has failed too often. Transient storage errors do not count as failures.
+//! until it has failed too often. Transient storage errors do not count as failures. A replica
+//! that has diverged from its group is not restarted, because it would only find the same conflict.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,6 +56,10 @@ impl Supervisor {
                 },
                 Err(error) => error.to_string(),
             };
+            if self.shared.is_diverged() {
+                self.shared.closed().await;
+                break;
+            }
             failures.retain(|at: &Instant| at.elapsed() < FAILURES_WINDOW);
             if transient_remedy(&reason).is_none() {
                 failures.push(Instant::now());

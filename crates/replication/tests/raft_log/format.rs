@@ -122,3 +122,16 @@ async fn a_record_of_an_unknown_version_is_refused() {
     let error = error.expect("is refused").to_string();
     assert!(error.contains("entry 5 of s3 r7 is corrupt: it has format 2"), "{error}");
 }
+
+#[test]
+fn the_record_of_a_committed_entry_keeps_its_bytes() {
+    let store = Arc::new(MemoryLog::default());
+    let log = open_default(&store);
+    let group = log.group(SHARD, REPLICA).expect("opens");
+    assert_eq!(group.saved_committed(), None);
+    group.save_committed(log_id(3, 6)).expect("queues");
+    log.close();
+    let (key, value) = FORMERLY[1];
+    assert_eq!(rows(&store), [(key.to_owned(), value.to_owned())]);
+    assert_eq!(group.saved_committed(), Some(log_id(3, 6)));
+}

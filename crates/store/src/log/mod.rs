@@ -3,6 +3,8 @@
 //! The data engine and the log share nothing. Otherwise they would wait for each other's fsyncs and
 //! write stalls, and a slow replica's log reads would evict data from the cache.
 
+use std::ops::ControlFlow;
+
 use bytes::Bytes;
 
 use crate::engine::{Bounds, Durability, Usage, WriteStall};
@@ -146,6 +148,19 @@ pub trait LogStore: Send + Sync + 'static {
     /// See [`LogStore::write`].
     fn tidy(&self, _live_bytes: u64) -> Result<(), StoreError> {
         Ok(())
+    }
+
+    /// Flushes the log, so that it needs no earlier write-ahead file, and verifies the checksums of
+    /// its other files. The function receives the number of bytes read since its last call, and may
+    /// block or break off.
+    ///
+    /// # Errors
+    /// [`StoreError::CorruptLog`], or the errors of [`LogStore::flush`].
+    fn verify_files(
+        &self,
+        _on_read: &mut dyn FnMut(u64) -> ControlFlow<()>,
+    ) -> Result<ControlFlow<()>, StoreError> {
+        Ok(ControlFlow::Continue(()))
     }
 
     /// Writes everything that is in memory to files.

@@ -1,10 +1,12 @@
 //! The log's database on RocksDB.
 
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use breccia_types::ShardId;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rocksdb::{
@@ -21,7 +23,7 @@ use crate::error::StoreError;
 use crate::rocks::{
     Database, DatabaseRole, FileShare, IfMissing, MANIFEST_ROOM_BYTES, OpenDatabase, Resumption,
     SyncMarker, check_logs, disable_perf_counters, full_compaction, in_use, refuse_remains,
-    replay_buffer_bytes, resumable_options, settle_logs, write_stall,
+    replay_buffer_bytes, resumable_options, settle_logs, verify_family, write_stall,
 };
 
 const MEBIBYTE: usize = 1 << 20;
@@ -344,6 +346,34 @@ impl LogStore for RocksLog {
             self.database.compact_range_cf_opt(&self.family()?, everything, everything, &options);
         }
         Ok(())
+    }
+
+    fn verify_files(
+        &self,
+        on_read: &mut dyn FnMut(u64) -> ControlFlow<()>,
+    ) -> Result<ControlFlow<()>, StoreError> {
+        self.flush()?;
+        match verify_family(&self.database, FAMILY, ShardId::default(), on_read) {
+            Ok(ControlFlow::Continue(())) => {}
+            Err(StoreError::Corrupt { detail, .. }) => {
+                return Err(StoreError::CorruptLog { detail });
+            }
+            ended => return ended,
+        }
+        // Reading a record verifies its part of a blob file. Purged records are never read again.
+        let mut options = ReadOptions::default();
+        options.fill_cache(false);
+        let mut records = self.database.raw_iterator_cf_opt(&self.family()?, options);
+        let mut bytes = 0;
+        records.seek_to_first();
+        while let Some(value) = records.value() {
+            bytes += value.len();
+            if bytes >= MEBIBYTE && on_read(std::mem::take(&mut bytes) as u64).is_break() {
+                return Ok(ControlFlow::Break(()));
+            }
+            records.next();
+        }
+        records.status().map(ControlFlow::Continue).map_err(|it| log_error(&it, "reading the log"))
     }
 
     fn flush(&self) -> Result<(), StoreError> {

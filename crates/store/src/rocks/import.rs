@@ -132,6 +132,7 @@ impl RocksEngine {
         if let Err(error) = self.database.drop_cf(&family.to_string()) {
             tracing::warn!(%family, %error, "cannot drop a column family");
         }
+        self.damage.clear(family);
     }
 
     /// Makes a family durable from the files of an export, which it leaves where they are.
@@ -181,8 +182,8 @@ impl RocksEngine {
     }
 
     fn shard_of(&self, family: Family, obsolete: Arc<Obsolete>) -> Result<RocksShard, StoreError> {
-        let rules = Arc::clone(&self.rules);
-        let opened = RocksShard::new(family, (&self.writer, &self.tuning), rules, obsolete);
+        let (rules, damage) = (Arc::clone(&self.rules), Arc::clone(&self.damage));
+        let opened = RocksShard::new(family, (&self.writer, &self.tuning), rules, obsolete, damage);
         opened.ok_or(StoreError::NoSuchShard { shard: family.shard })
     }
 

@@ -23,6 +23,7 @@ use crate::slots::SlotFilter;
 
 mod backpressure;
 mod cursor;
+mod damage;
 mod export;
 mod filter;
 mod flush;
@@ -54,6 +55,7 @@ mod wal_check;
 pub use options::{IfMissing, RocksOptions};
 pub use shard::RocksShard;
 
+use damage::{DamageListener, KnownDamage};
 use filter::Obsolete;
 use generation::{Family, Generation};
 use options::Tuning;
@@ -64,6 +66,7 @@ pub(crate) use open_files::{DatabaseRole, FileShare};
 pub(crate) use options::{MANIFEST_ROOM_BYTES, full_compaction};
 pub(crate) use resumable::{Resumption, resumable_options};
 pub(crate) use torn::{SyncMarker, settle_logs};
+pub(crate) use verify::verify_family;
 pub(crate) use wal::replay_buffer_bytes;
 pub(crate) use wal_check::check_logs;
 
@@ -123,6 +126,7 @@ pub struct RocksEngine {
     /// The last generation of each shard. Locked while a shard is created, imported or removed.
     generations: Mutex<BTreeMap<ShardId, Generation>>,
     resumption: Resumption,
+    damage: Arc<KnownDamage>,
     /// The number of writes that are waiting for a flush to free write buffers.
     waiting_writes: AtomicUsize,
     _files: FileShare,
@@ -175,6 +179,8 @@ impl RocksEngine {
         let mut database_options =
             tuning.database(page_cache::with_file_system(resumable_options()?)?);
         database_options.set_paranoid_checks(checks == CheckMode::Strict);
+        let damage = KnownDamage::load(path);
+        database_options.add_event_listener(DamageListener(Arc::clone(&damage)));
         let mut shards = BTreeMap::new();
         let mut families = Vec::new();
         for name in existing_families(&database_options, path)? {
@@ -191,7 +197,9 @@ impl RocksEngine {
         let database = Database::open_cf_descriptors(&database_options, path, families)
             .map_err(|error| open_error(&error, path))?;
         let database = Arc::new(OpenDatabase::new(database, claim.clone()));
+        damage.attach(&database);
         let engine = Self {
+            damage,
             shards: RwLock::default(),
             tuning,
             rules,
@@ -432,6 +440,7 @@ impl Drop for RocksEngine {
         if let Err(error) = self.record_hidden() {
             tracing::debug!(%error, "cannot save the estimates of reclaimable space");
         }
+        self.damage.apply();
         self.database.cancel_all_background_work(true);
     }
 }

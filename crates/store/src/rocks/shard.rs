@@ -24,6 +24,7 @@ use crate::slots::{self, SlotFilter};
 use crate::stats::{RangeStats, StatsQuery};
 
 use super::cursor::RocksCursor;
+use super::damage::KnownDamage;
 use super::filter::Obsolete;
 use super::generation::Family;
 use super::hidden::HiddenBytes;
@@ -33,6 +34,7 @@ use super::options::Tuning;
 use super::page_cache::{WithoutWaiting, without_waiting};
 use super::reclaim::{DeletedRanges, Expiries};
 use super::row_cache::{RowLookup, ShardRowCache};
+use super::verify::verify_family;
 use super::wal::WriteAheadLog;
 use super::{Database, OpenDatabase, disable_perf_counters, flush};
 
@@ -68,6 +70,7 @@ pub struct RocksShard {
     hidden: Mutex<HiddenBytes>,
     old_versions: OldVersions,
     obsolete: Arc<Obsolete>,
+    damage: Arc<KnownDamage>,
     /// Set once the slot filter has been read from the shard.
     has_read_filter: OnceLock<()>,
 }
@@ -78,6 +81,7 @@ impl RocksShard {
         (log, tuning): (&Arc<WriteAheadLog>, &Arc<Tuning>),
         rules: Arc<RetentionRules>,
         obsolete: Arc<Obsolete>,
+        damage: Arc<KnownDamage>,
     ) -> Option<Self> {
         let database = log.database();
         let family = database.cf_handle(&name.to_string())?;
@@ -113,6 +117,7 @@ impl RocksShard {
             hidden: Mutex::new(HiddenBytes::new()),
             old_versions: OldVersions::new(rules),
             obsolete,
+            damage,
             has_read_filter: OnceLock::new(),
         })
     }
@@ -313,7 +318,25 @@ impl ShardEngine for RocksShard {
         &self,
         on_file: &mut dyn FnMut(u64) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, StoreError> {
-        self.verify_live_files(on_file)
+        let was_damaged = self.damage().is_some();
+        let family = self.name.to_string();
+        let verified = verify_family(&self.database, &family, self.name.shard, on_file);
+        match &verified {
+            Ok(ControlFlow::Continue(())) if was_damaged => self.damage.clear(self.name),
+            Ok(_) => {}
+            Err(error) => self.note_damage(error),
+        }
+        verified
+    }
+
+    fn note_damage(&self, error: &StoreError) {
+        if let StoreError::Corrupt { detail, .. } = error {
+            self.damage.note(self.name, detail, false);
+        }
+    }
+
+    fn damage(&self) -> Option<String> {
+        self.damage.of(self.name)
     }
 
     fn snapshot(&self) -> Box<dyn Reader + Send + '_> {

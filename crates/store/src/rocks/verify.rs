@@ -6,18 +6,17 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use breccia_types::ShardId;
-use rocksdb::LiveFile;
 
 use crate::error::StoreError;
 
-use super::shard::RocksShard;
+use super::Database;
 
 const OPERATION: &str = "verifying a file";
 const MESSAGE_BYTES_MAX: usize = 1024;
 const INTACT: c_int = 0;
 const CORRUPT: c_int = 1;
 /// The system's message for a sector that the disk cannot read.
-const BAD_SECTOR: &str = "Input/output error";
+pub(super) const BAD_SECTOR: &str = "Input/output error";
 
 unsafe extern "C" {
     fn breccia_verify_file(
@@ -37,36 +36,31 @@ pub(super) enum ReadFrom {
     Disk,
 }
 
-impl RocksShard {
-    /// See [`ShardEngine::verify_files`](crate::ShardEngine::verify_files).
-    pub(super) fn verify_live_files(
-        &self,
-        on_file: &mut dyn FnMut(u64) -> ControlFlow<()>,
-    ) -> Result<ControlFlow<()>, StoreError> {
-        let shard = self.family_name().shard;
-        for file in self.current_files()? {
-            let path = self.database().path().join(file.name.trim_start_matches('/'));
-            // A file that a compaction has replaced in the meantime no longer matters.
-            if let Err(error) = verify_file(shard, &path, ReadFrom::Disk)
-                && self.current_files()?.iter().any(|current| current.name == file.name)
-            {
-                let detail = format!("{} is missing", path.display());
-                let is_missing = matches!(path.try_exists(), Ok(false));
-                return Err(if is_missing { StoreError::Corrupt { shard, detail } } else { error });
-            }
-            if on_file(file.size as u64).is_break() {
-                return Ok(ControlFlow::Break(()));
-            }
+/// Verifies the table files of a column family, and attributes any damage to `shard`. See
+/// [`ShardEngine::verify_files`](crate::ShardEngine::verify_files).
+pub(crate) fn verify_family(
+    database: &Database,
+    family: &str,
+    shard: ShardId,
+    on_file: &mut dyn FnMut(u64) -> ControlFlow<()>,
+) -> Result<ControlFlow<()>, StoreError> {
+    let live_files =
+        || database.live_files().map_err(|error| StoreError::from_rocks(&error, OPERATION, shard));
+    for file in live_files()?.into_iter().filter(|file| file.column_family_name == family) {
+        let path = database.path().join(file.name.trim_start_matches('/'));
+        // A file that a compaction has replaced in the meantime no longer matters.
+        if let Err(error) = verify_file(shard, &path, ReadFrom::Disk)
+            && live_files()?.iter().any(|current| current.name == file.name)
+        {
+            let detail = format!("{} is missing", path.display());
+            let is_missing = matches!(path.try_exists(), Ok(false));
+            return Err(if is_missing { StoreError::Corrupt { shard, detail } } else { error });
         }
-        Ok(ControlFlow::Continue(()))
+        if on_file(file.size as u64).is_break() {
+            return Ok(ControlFlow::Break(()));
+        }
     }
-
-    fn current_files(&self) -> Result<Vec<LiveFile>, StoreError> {
-        let mut files = self.database().live_files().map_err(|it| self.error(&it, OPERATION))?;
-        let family = self.family_name().to_string();
-        files.retain(|file| file.column_family_name == family);
-        Ok(files)
-    }
+    Ok(ControlFlow::Continue(()))
 }
 
 /// Reads every block of a table file, and returns [`StoreError::Corrupt`] if one is damaged.
@@ -82,7 +76,7 @@ pub(super) fn verify_file(shard: ShardId, path: &Path, from: ReadFrom) -> Result
     if status == INTACT {
         Ok(())
     } else if status == CORRUPT || message.contains(BAD_SECTOR) {
-        tracing::warn!(%shard, path = %path.display(), %message, "a file fails verification");
+        tracing::warn!(path = %path.display(), %message, "a file fails verification");
         // The directory is often temporary, but a file keeps its name when it is exported.
         let name = path.file_name().unwrap_or_default().display();
         let fault =

@@ -12,8 +12,8 @@ use crate::error::StoreError;
 
 use super::OpenDatabase;
 
-/// The file that marks a database in which a background job has found a damaged file. An operator
-/// removes it after restoring the damaged file.
+/// The file that marks a database that was stopped by damage that could not be attributed to a
+/// shard. An operator removes it after restoring the damaged file.
 const DAMAGED: &str = "DAMAGED";
 
 /// RocksDB's behavior when a background job encounters a damaged file or a full disk.

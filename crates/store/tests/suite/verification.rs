@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use breccia_store::{Bounds, Durability, Engine, RocksEngine, ShardBatch, ShardEngine, StoreError};
 use tempfile::TempDir;
@@ -132,4 +133,58 @@ fn damage_is_found_in_an_export_whose_manifest_matches_it() {
     let result = fixture.engine.check_export(SHARD, &into);
     let is_rejected = |name: &str| file.ends_with(name);
     assert!(matches!(&result, Err(StoreError::BadExport { file, .. }) if is_rejected(file)));
+}
+
+fn wait_until(what: &str, is_so: impl Fn() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while !is_so() {
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
+#[test]
+fn an_automatic_compaction_that_finds_damage_neither_stops_nor_stalls_writes() {
+    let fixture = Fixture::new();
+    invert_byte(&fixture.file, 100);
+    (0..4).for_each(|_| write_file(&fixture.engine, 100));
+    let marker = fixture.file.with_file_name(format!("DAMAGED.s{}.g1", SHARD.get()));
+    wait_until("a compaction has failed", || marker.exists() && fixture.engine.is_interrupted());
+    assert!(fixture.shard.damage().is_some_and(|it| it.contains("checksum mismatch")));
+    // RocksDB would stop all writes at fewer uncompacted files than these.
+    for _ in 0..100 {
+        write_file(&fixture.engine, 100);
+        assert_eq!(fixture.engine.write_stall(), breccia_store::WriteStall::default());
+    }
+    fixture.engine.recover().expect("is writable");
+    // RocksDB would retry after a second.
+    std::thread::sleep(Duration::from_millis(1_500));
+    assert!(!fixture.engine.is_interrupted(), "the compaction was retried");
+
+    invert_byte(&fixture.file, 100);
+    assert_eq!(fixture.verify(), Ok(ControlFlow::Continue(())));
+    assert!(fixture.shard.damage().is_none() && !marker.exists());
+    wait_until("compactions resume", || !fixture.file.exists());
+}
+
+#[test]
+fn damage_that_a_manual_compaction_finds_is_remembered_until_the_shard_is_replaced() {
+    let Fixture { shard, engine, directory, .. } = Fixture::new();
+    let path = directory.path().join("db");
+    shard.compact(&Bounds::all());
+    drop((shard, engine));
+    let engine = open(&path);
+    invert_byte(&largest_table_file(&path), 100);
+    engine.open_shard(SHARD).expect("opens").compact(&Bounds::all());
+    write_file(&engine, 1);
+    let damage = |engine: &RocksEngine| engine.open_shard(SHARD).expect("opens").damage();
+    let found = damage(&engine).expect("the damage is found");
+    drop(engine);
+
+    let engine = open(&path);
+    assert_eq!(damage(&engine), Some(found));
+    engine.remove_shard(SHARD).expect("removes");
+    assert_eq!(damage(&engine), None);
+    let mut files = fs::read_dir(&path).expect("lists").flatten();
+    assert!(!files.any(|it| it.file_name().to_string_lossy().starts_with("DAMAGED")));
 }

@@ -30,12 +30,6 @@ impl Cluster {
         Ok(())
     }
 
-    /// Whether a compaction has read a damaged file, after which the node needs an operator.
-    #[must_use]
-    pub fn is_marked_damaged(&self, number: usize) -> bool {
-        self.node_at(number).is_ok_and(|node| node.data.join("db/DAMAGED").exists())
-    }
-
     fn find(&self, number: usize, bytes: &[u8]) -> Result<Vec<(File, u64)>> {
         let entries = fs::read_dir(self.node_at(number)?.data.join("db"))?;
         let paths = entries.flatten().map(|entry| entry.path());

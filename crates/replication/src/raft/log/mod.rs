@@ -16,11 +16,12 @@
 //! The state on disk is then unknown until it is read again.
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use breccia_store::{LogStore, ScanLimits, WriteStall};
+use breccia_store::{LogStore, ScanLimits, StoreError, WriteStall};
 use breccia_types::{ReplicaId, ShardId};
 use parking_lot::Mutex;
 
@@ -167,6 +168,17 @@ impl SharedLog {
         }
         let live_bytes = self.sizes().iter().map(|(_, bytes)| bytes).sum();
         Ok(self.shared.store.tidy(live_bytes)?)
+    }
+
+    /// Calls [`LogStore::verify_files`] on the log's database.
+    ///
+    /// # Errors
+    /// The errors of that method.
+    pub fn verify_files(
+        &self,
+        on_read: &mut dyn FnMut(u64) -> ControlFlow<()>,
+    ) -> Result<ControlFlow<()>, StoreError> {
+        self.shared.store.verify_files(on_read)
     }
 
     /// The former name of [`Self::disk_full`].

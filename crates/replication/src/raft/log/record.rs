@@ -4,7 +4,7 @@
 //! key      shard u32 BE | replica u64 BE | 1 | index u64 BE    an entry
 //!                                        | 2                   the vote
 //!                                        | 3                   the last purged position
-//!                                        | 4                   written by earlier versions
+//!                                        | 4                   an entry known to be committed
 //! record   version, 1 byte | crc32c u32 BE of key, version and body | body
 //! ```
 //!
@@ -29,6 +29,7 @@ const PREFIX_BYTES: usize = 12;
 const ENTRY: u8 = 1;
 const VOTE: u8 = 2;
 const PURGED: u8 = 3;
+const COMMITTED: u8 = 4;
 /// A byte greater than every record kind.
 const END: u8 = 0xff;
 
@@ -141,6 +142,20 @@ pub(super) fn purged_record(group: GroupKey, log_id: &LogId) -> LogOp {
     record(group, Record::Purged, |to| put_log_id(to, log_id))
 }
 
+/// The change that records a committed entry.
+pub(super) fn committed_record(group: GroupKey, log_id: &LogId) -> LogOp {
+    record_at(committed_key(group), |to| put_log_id(to, log_id))
+}
+
+pub(super) fn committed_key(group: GroupKey) -> Vec<u8> {
+    [group.prefix(), vec![COMMITTED]].concat()
+}
+
+/// Reads the record of a committed entry; `None` if it is damaged.
+pub(super) fn read_committed(group: GroupKey, value: Bytes) -> Option<LogId> {
+    take_log_id(&mut take_body(&committed_key(group), value).ok()?).ok()
+}
+
 /// Reads an entry's record, which must be the one of `index`.
 pub(super) fn read_entry(group: GroupKey, index: u64, value: Bytes) -> Result<LogEntry, LogError> {
     let record = Record::Entry(index);
@@ -182,7 +197,10 @@ pub(super) fn entry_of(group: GroupKey, row: LogRow) -> Result<LogEntry, LogErro
 }
 
 fn record(group: GroupKey, record: Record, put: impl FnOnce(&mut Writer<'_>)) -> LogOp {
-    let key = group.key(record);
+    record_at(group.key(record), put)
+}
+
+fn record_at(key: Vec<u8>, put: impl FnOnce(&mut Writer<'_>)) -> LogOp {
     let mut value = vec![VERSION, 0, 0, 0, 0];
     put(&mut Writer::new(&mut value));
     let checksum = checksum(&key, VERSION, value.get(HEADER_BYTES..).unwrap_or_default());

@@ -82,6 +82,22 @@ impl GroupLog {
         self.state.purge(upto, &self.shared.queue)
     }
 
+    /// Records that an entry is committed, without syncing.
+    ///
+    /// # Errors
+    /// [`LogError`], if the log is closed or out of service.
+    pub fn save_committed(&self, id: LogId) -> Result<(), LogError> {
+        self.state.save_committed(id, &self.shared.queue)
+    }
+
+    /// The last entry that was recorded as committed, if that record is readable. May block on disk
+    /// I/O.
+    #[must_use]
+    pub fn saved_committed(&self) -> Option<LogId> {
+        let value = self.shared.store.get(&record::committed_key(self.key())).ok()??;
+        record::read_committed(self.key(), value)
+    }
+
     /// Reads the entries in `range` that the log has, up to `bytes_max` bytes but at least one if
     /// there is any. May block on disk I/O.
     ///

@@ -216,6 +216,13 @@ impl GroupLogState {
         Ok(())
     }
 
+    /// Queues the record of a committed entry.
+    pub(super) fn save_committed(&self, id: LogId, queue: &LogQueue) -> Result<(), LogError> {
+        // The lock keeps the record from being written after the group's removal.
+        let _current = self.current()?;
+        queue.push(QueuedOperation::lazy(vec![record::committed_record(self.key, &id)]))
+    }
+
     /// Marks the group as destroyed and queues the removal of its records.
     pub(in crate::raft::log) fn destroy(
         &self,
