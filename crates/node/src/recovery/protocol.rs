@@ -198,7 +198,9 @@ impl Survivor {
         ReplicaSurvey {
             shard: shard.id(),
             replica: group.replica(),
-            is_damaged: is_given_up || shard.data.health.quarantined().is_some(),
+            is_damaged: is_given_up
+                || group.is_diverged()
+                || shard.data.health.quarantined().is_some(),
             is_serving: group.may_read(),
             is_receiving,
             complete_until: caught_up.max(last_write).max(group.logged_until()),

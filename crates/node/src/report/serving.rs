@@ -28,6 +28,8 @@ impl Node {
             Err("the node is shutting down")
         } else if health.failed().is_some() || self.task_failure().is_some() {
             Err("the node has failed; /v1/doctor says why")
+        } else if shards.values().any(|local| local.group.is_diverged()) {
+            Err("a replica on the node has a conflicting history; run `breccia doctor`")
         } else if disk.is_hung && disk.is_avoided {
             Err("the node's disk is hung")
         } else if !shards.values().any(LocalShard::is_in_contact) {
