@@ -26,6 +26,9 @@ existingSecret: ""
 # Additional names for the nodes' certificates, such as that of a load balancer.
 tlsNames: []
 
+# The origins whose web pages may call the nodes, such as https://app.example.com.
+corsOrigins: []
+
 # Whether the nodes listen on IPv6. Set this if IPv6 is the cluster's only or primary address family.
 ipv6: false
 

@@ -68,6 +68,9 @@ spec:
             - --peers={{ include "breccia.peers" . }}
             - --secret=/run/secrets/breccia/secret
             - {{ print "--tls-names=" (include "breccia.tlsNames" .) | quote }}
+            {{- range .Values.corsOrigins }}
+            - {{ print "--cors-origins=" . | quote }}
+            {{- end }}
             - --memory={{ div .Values.memoryMiB 2 }}MiB
             {{- with $restore.url }}
             - {{ print "--restore=" . | quote }}
