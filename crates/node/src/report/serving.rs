@@ -34,6 +34,8 @@ impl Node {
             Err("the node's disk is hung")
         } else if !shards.values().any(LocalShard::is_in_contact) {
             Err("the node is not in contact with the leader of any shard")
+        } else if let Err(reason) = self.check_services() {
+            Err(reason)
         } else if health.has_caught_up.load(Ordering::Relaxed) || self.has_caught_up() {
             health.has_caught_up.store(true, Ordering::Relaxed);
             Ok(())
