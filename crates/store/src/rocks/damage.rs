@@ -26,6 +26,8 @@ use super::verify::BAD_SECTOR;
 /// The start of a marker file's name, which continues with the name of the damaged family. A marker
 /// is not a record, because the damage may be stalling the database's writes.
 const MARKER_PREFIX: &str = "DAMAGED.";
+/// The messages of `page_cache.cc` and of RocksDB for a failed read.
+const FAILED_READS: [&str; 2] = ["While reading at", "While pread"];
 
 /// The damaged shards of a database.
 pub(super) struct KnownDamage {
@@ -181,7 +183,9 @@ impl EventListener for DamageListener {
 fn is_damage(error: &rocksdb::Error) -> bool {
     match StoreError::from_rocks_log(error, "compaction") {
         StoreError::CorruptLog { .. } => true,
-        StoreError::Io { detail, .. } => detail.contains("pread") && detail.contains(BAD_SECTOR),
+        StoreError::Io { detail, .. } => {
+            FAILED_READS.iter().any(|it| detail.contains(it)) && detail.contains(BAD_SECTOR)
+        }
         _ => false,
     }
 }
