@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::path::PathBuf;
 
-const FILES: [&str; 14] = [
+const FILES: [&str; 16] = [
     "breccia/v1/key_value.proto",
     "breccia/v1/multiplex.proto",
     "breccia/v1/tables.proto",
@@ -11,17 +11,19 @@ const FILES: [&str; 14] = [
     "breccia/v1/admin.proto",
     "breccia/v1/operations.proto",
     "breccia/v1/maintenance.proto",
+    "breccia/v1/inventory.proto",
     "breccia/v1/splits.proto",
     "breccia/v1/statistics.proto",
     "breccia/v1/backups.proto",
     "breccia/v1/service_admin.proto",
+    "breccia/v1/service_calls.proto",
     "breccia/v1/sql.proto",
     "breccia/v1/functions.proto",
     "breccia/v1/access.proto",
 ];
 
 /// The messages that REST and `--json` serialize as JSON, under their protobuf field names.
-const AS_JSON: [&str; 64] = [
+const AS_JSON: [&str; 72] = [
     "NodeStatus",
     "MemoryStatus",
     "ShardStatus",
@@ -86,6 +88,14 @@ const AS_JSON: [&str; 64] = [
     "SchemaConflict",
     "CheckReleaseResponse",
     "AcceptConflictResponse",
+    "DescribedCall",
+    "WorkflowStep",
+    "DescribeCallsResponse",
+    "FinishedCall",
+    "CallHistoryResponse",
+    "RetryMethodResponse",
+    "MethodFault",
+    "MethodFaultsResponse",
 ];
 
 /// The fields whose JSON form differs from their protobuf form, each with its serializer.
@@ -97,6 +107,9 @@ const SERIALIZED_WITH: [(&str, &str); 6] = [
     ("BusyKey.key", "octets"),
     ("SlowRequest.key", "optional_octets"),
 ];
+
+/// The fields whose own fields appear directly in the enclosing JSON object.
+const FLATTENED: [&str; 2] = ["DescribedCall.call", "RetryMethodResponse.calls"];
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=proto");
@@ -113,6 +126,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     for (field, with) in SERIALIZED_WITH {
         let attribute = format!(r#"#[serde(serialize_with = "crate::json::{with}")]"#);
         build = build.field_attribute(format!(".breccia.v1.{field}"), attribute);
+    }
+    for field in FLATTENED {
+        build = build.field_attribute(format!(".breccia.v1.{field}"), "#[serde(flatten)]");
     }
     build.compile_fds(compiler.file_descriptor_set())?;
     Ok(())

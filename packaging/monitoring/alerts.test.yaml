@@ -54,3 +54,19 @@ tests:
         eval_time: 20m
         exp_samples:
           - { labels: '{alertname="BrecciaResidentMemoryHigh", instance="leaking"}', value: 1 }
+
+  - name: a disabled method causes one alert for the cluster, and a briefly stuck method causes none
+    interval: 1m
+    input_series:
+      - { series: 'breccia_service_method_disabled{instance="a", method="Parse"}', values: 1x5 }
+      - { series: 'breccia_service_method_disabled{instance="b", method="Parse"}', values: 1x5 }
+      - { series: 'breccia_service_crashed_threads{instance="a", method="Parse"}', values: 1x5 }
+      - { series: 'breccia_service_stuck_calls{instance="a", method="Loop"}', values: 2x5 }
+      - { series: 'breccia_service_stuck_calls{instance="a", method="Slow"}', values: 0x4 1 }
+    promql_expr_test:
+      - expr: count by (alertname, method) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="BrecciaMethodDisabled", method="Parse"}', value: 1 }
+          - { labels: '{alertname="BrecciaMethodCrashed", method="Parse"}', value: 1 }
+          - { labels: '{alertname="BrecciaMethodStuck", method="Loop"}', value: 1 }

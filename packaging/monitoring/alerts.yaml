@@ -179,6 +179,28 @@ groups:
           summary: Pending calls are waiting to be retried or dropped
           description: Run `breccia calls` to list them.
 
+      - alert: BrecciaMethodStuck
+        expr: breccia_service_stuck_calls > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.service }}/{{ $labels.method }} is stuck on {{ $labels.instance }}"
+          description: Look for an endless loop or a blocking call. If the calls do not return, restart the node.
+
+      - alert: BrecciaMethodDisabled
+        expr: max by (job, service, method) (breccia_service_method_disabled) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.service }}/{{ $labels.method }} is disabled because it crashed"
+          description: Fix the method, and then run `breccia calls retry --method {{ $labels.method }}`.
+
+      - alert: BrecciaMethodCrashed
+        expr: breccia_service_crashed_threads > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.service }}/{{ $labels.method }} has crashed on {{ $labels.instance }}"
+          description: Restart the node, to release the memory and locks that the call held.
+
       - alert: BrecciaEffectsHeld
         expr: sum by (job) (breccia_service_held_effects) > 0
         labels: { severity: warning }

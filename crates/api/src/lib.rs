@@ -52,3 +52,6 @@ pub const EXACT_METADATA: &str = "breccia-exact";
 pub const ORDER_METADATA: &str = "breccia-order";
 /// Response metadata that says who must act: `retry`, `fix` or `operator`.
 pub const ACTOR_METADATA: &str = "breccia-actor";
+/// Request metadata (in REST, a header) with the W3C trace context of a call to an application's
+/// own service.
+pub const TRACE_METADATA: &str = "traceparent";

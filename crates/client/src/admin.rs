@@ -1,5 +1,5 @@
 //! Inspecting and operating a cluster. The responses are the messages of the gRPC services `Admin`,
-//! `Operations`, `Maintenance`, `Leadership` and `Splits`.
+//! `Inventory`, `Operations`, `Maintenance`, `Leadership` and `Splits`.
 
 use breccia_api::v1;
 
@@ -9,11 +9,12 @@ use crate::service::{Call, Repeats, Sets};
 
 pub use breccia_api::v1::{
     BlockedSplit, CheckRequest, CheckResponse, CheckedReplica, ConfigureResponse, DoctorResponse,
-    DrainResponse, Finding, MemoryStatus, NewShard, NodeMetrics, NodeName, NodeStatus, NodeSummary,
-    NodeVersion, NodesResponse, PlanRequest, PlanResponse, PlannedMove, RecoverRequest,
-    RecoverResponse, RecoveredShard, RecoveryBackup, Replica, SafeToStopResponse, Severity, Shard,
-    ShardStatus, ShardsResponse, SplitPolicyRequest, SplitResponse, SplitStatusResponse,
-    StepDownResponse, StuckShard, UpgradeResponse,
+    DrainResponse, Finding, IndexesResponse, MemoryStatus, NewShard, NodeDetail,
+    NodeDetailsResponse, NodeMetrics, NodeName, NodeStatus, NodeSummary, NodeVersion,
+    NodesResponse, PlanRequest, PlanResponse, PlannedMove, RecoverRequest, RecoverResponse,
+    RecoveredShard, RecoveryBackup, Replica, SafeToStopResponse, Severity, Shard, ShardStatus,
+    ShardsResponse, SplitPolicyRequest, SplitResponse, SplitStatusResponse, StepDownResponse,
+    StuckShard, UpgradeResponse,
 };
 
 /// A request `Q` with the response `A` that is always safe to retry.
@@ -39,6 +40,16 @@ impl Client {
     /// Lists the nodes of the cluster with their status.
     pub fn nodes(&self) -> Question<v1::NodesRequest, NodesResponse> {
         Call::new(self, "/breccia.v1.Admin/Nodes", None, v1::NodesRequest {})
+    }
+
+    /// Returns the release, the weight and the step-down of each node.
+    pub fn node_details(&self) -> Question<v1::NodeDetailsRequest, NodeDetailsResponse> {
+        Call::new(self, "/breccia.v1.Inventory/NodeDetails", None, v1::NodeDetailsRequest {})
+    }
+
+    /// Lists the tables that are indexes of services.
+    pub fn indexes(&self) -> Question<v1::IndexesRequest, IndexesResponse> {
+        Call::new(self, "/breccia.v1.Inventory/Indexes", None, v1::IndexesRequest {})
     }
 
     /// Lists the shards with their leaders and replicas.

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use breccia_api::{CONSISTENCY_METADATA, v1};
+use breccia_api::{CONSISTENCY_METADATA, TRACE_METADATA, v1};
+use breccia_types::Trace;
 use bytes::Bytes;
 use prost::Message;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -28,20 +29,21 @@ pub struct Call {
     pub(crate) deadline: Duration,
     /// The metadata to send: the consistency of a read, or an option of a write.
     pub(crate) metadata: Option<(&'static str, AsciiMetadataValue)>,
+    pub(crate) trace: Option<Trace>,
 }
 
 impl Call {
     pub(crate) fn request<M>(&self, message: M) -> Request<M> {
         let mut request = Request::new(message);
-        if let Some((name, value)) = &self.metadata {
-            request.metadata_mut().insert(*name, value.clone());
+        for (name, value) in self.entries() {
+            request.metadata_mut().insert(name, value);
         }
         request
     }
 
     fn multiplexed(&self, path: &str, request: Bytes, timeout: Duration) -> v1::MultiplexedCall {
-        let metadata = self.metadata.iter().map(|(name, value)| v1::MetadataEntry {
-            name: (*name).to_owned(),
+        let metadata = self.entries().map(|(name, value)| v1::MetadataEntry {
+            name: name.to_owned(),
             value: value.to_str().unwrap_or_default().to_owned(),
         });
         v1::MultiplexedCall {
@@ -52,6 +54,11 @@ impl Call {
             timeout_micros: u64::try_from(timeout.as_micros()).unwrap_or(u64::MAX).max(1),
             metadata: metadata.collect(),
         }
+    }
+
+    fn entries(&self) -> impl Iterator<Item = (&'static str, AsciiMetadataValue)> {
+        let trace = self.trace.and_then(|trace| trace.to_string().parse().ok());
+        self.metadata.clone().into_iter().chain(trace.map(|value| (TRACE_METADATA, value)))
     }
 
     fn is_stale_read(&self) -> bool {

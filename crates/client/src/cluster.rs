@@ -198,6 +198,7 @@ impl Cluster {
             repetition: Repetition::Harmless,
             deadline,
             metadata: None,
+            trace: None,
         };
         let nodes = v1::NodesRequest {};
         let nodes = send_until_answered(self, &call, nodes, |node, request| async move {

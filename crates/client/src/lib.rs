@@ -138,7 +138,7 @@ pub use breccia_types::table::TableError;
 pub use breccia_types::{
     AccessMode, Actor, Column, ColumnType, DecimalType, Function, FunctionKind, FunctionLimits,
     Grant, ModuleDigest, Partition, RequestError, RequestId, Retention, Right, TableId, TableKind,
-    TableOptions, Timestamp, monoid,
+    TableOptions, Timestamp, Trace, monoid,
 };
 
 pub use batch::{Batch, Command, Reply};

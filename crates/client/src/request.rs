@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use breccia_api::{CONSISTENCY_METADATA, FUTURE_VERSIONS_METADATA, REQUEST_ID_METADATA};
-use breccia_types::{RequestId, Slot};
+use breccia_types::{RequestId, Slot, Trace};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use prost::Message;
@@ -103,6 +103,7 @@ pub struct Caller {
     consistency: Consistency,
     pub(crate) request_id: Option<RequestId>,
     pub(crate) allows_future_versions: bool,
+    pub(crate) trace: Option<Trace>,
 }
 
 impl Caller {
@@ -114,6 +115,7 @@ impl Caller {
             consistency,
             request_id: None,
             allows_future_versions: false,
+            trace: None,
         }
     }
 
@@ -202,7 +204,7 @@ impl Caller {
         let metadata = self.consistency.metadata().map(|asked| (CONSISTENCY_METADATA, asked));
         let allow = || (FUTURE_VERSIONS_METADATA, AsciiMetadataValue::from_static("allow"));
         let metadata = metadata.or_else(|| self.allows_future_versions.then(allow));
-        Call { target, repetition, deadline, metadata }
+        Call { target, repetition, deadline, metadata, trace: self.trace }
     }
 }
 

@@ -5,6 +5,7 @@ mod watch;
 use std::marker::PhantomData;
 
 use breccia_api::REQUEST_ID_METADATA;
+use breccia_types::Trace;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use prost::Message;
 use tonic::codegen::http::uri::PathAndQuery;
@@ -76,6 +77,14 @@ impl<Q, A, K> Call<Q, A, K> {
         request: Q,
     ) -> Request<Self> {
         client.request(Self { path, slot, request, types: PhantomData })
+    }
+}
+
+impl<Q, A, K> Request<Call<Q, A, K>> {
+    /// Makes the call part of a trace, together with the sends, timers and effects that it causes.
+    pub const fn trace(mut self, trace: Trace) -> Self {
+        self.caller.trace = Some(trace);
+        self
     }
 }
 

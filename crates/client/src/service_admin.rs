@@ -1,5 +1,5 @@
 //! Managing the pending calls, the schema and the tables of services. The responses are the messages
-//! of the gRPC service `ServiceAdmin`.
+//! of the gRPC services `ServiceAdmin` and `ServiceCalls`.
 
 use breccia_api::v1;
 
@@ -8,9 +8,11 @@ use crate::request::Request;
 use crate::service::{Asks, Call, Repeats, Sets};
 
 pub use breccia_api::v1::{
-    AcceptConflictResponse, CallFilter, ChangeCallsResponse, CheckReleaseResponse,
-    DropServiceTableResponse, FailedShard, ListCallsResponse, ResumeEffectsResponse,
-    SchemaConflict, StoredCall, TableOwnerResponse,
+    AcceptConflictResponse, CallFilter, CallHistoryRequest, CallHistoryResponse,
+    ChangeCallsResponse, CheckReleaseResponse, DescribeCallsResponse, DescribedCall,
+    DropServiceTableResponse, FailedShard, FinishedCall, ListCallsResponse, MethodFault,
+    MethodFaultsResponse, ResumeEffectsResponse, RetryMethodResponse, SchemaConflict, StoredCall,
+    TableOwnerResponse, WorkflowStep,
 };
 
 impl Client {
@@ -43,6 +45,53 @@ impl Client {
     ) -> Request<Call<v1::DropCallsRequest, ChangeCallsResponse, Asks>> {
         let request = v1::DropCallsRequest { filter: Some(filter), refuse };
         Call::new(self, "/breccia.v1.ServiceAdmin/DropCalls", None, request)
+    }
+
+    /// Lists pending calls as [`Client::list_calls`] does, with their traces and workflows.
+    pub fn describe_calls(
+        &self,
+        filter: CallFilter,
+        limit: Option<u32>,
+    ) -> Request<Call<v1::ListCallsRequest, DescribeCallsResponse, Repeats>> {
+        let request = v1::ListCallsRequest { filter: Some(filter), limit };
+        Call::new(self, "/breccia.v1.ServiceCalls/DescribeCalls", None, request)
+    }
+
+    /// Lists the matching sends, timers and effects that ended last, oldest first.
+    pub fn call_history(
+        &self,
+        request: CallHistoryRequest,
+    ) -> Request<Call<CallHistoryRequest, CallHistoryResponse, Repeats>> {
+        Call::new(self, "/breccia.v1.ServiceCalls/GetCallHistory", None, request)
+    }
+
+    /// Retries calls as [`Client::retry_calls`] does. Both enable the filter's method if a crash
+    /// has disabled it, and this request also reports that.
+    pub fn retry_method(
+        &self,
+        filter: CallFilter,
+    ) -> Request<Call<v1::RetryCallsRequest, RetryMethodResponse, Asks>> {
+        let request = v1::RetryCallsRequest { filter: Some(filter) };
+        Call::new(self, "/breccia.v1.ServiceCalls/RetryMethod", None, request)
+    }
+
+    /// Removes calls as [`Client::drop_calls`] does, including effects that are running. Their
+    /// attempts are canceled, but the other system may still act.
+    pub fn force_drop_calls(
+        &self,
+        filter: CallFilter,
+        refuse: bool,
+    ) -> Request<Call<v1::DropCallsRequest, ChangeCallsResponse, Asks>> {
+        let request = v1::DropCallsRequest { filter: Some(filter), refuse };
+        Call::new(self, "/breccia.v1.ServiceCalls/ForceDropCalls", None, request)
+    }
+
+    /// Lists the methods that are stuck or have crashed on any node.
+    pub fn method_faults(
+        &self,
+    ) -> Request<Call<v1::MethodFaultsRequest, MethodFaultsResponse, Repeats>> {
+        let request = v1::MethodFaultsRequest {};
+        Call::new(self, "/breccia.v1.ServiceCalls/ListMethodFaults", None, request)
     }
 
     /// Lets a cluster that was restored from a backup run its effects.

@@ -1,6 +1,6 @@
 //! The state that the components of a node share.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use breccia_activity::Activity;
@@ -15,6 +15,7 @@ use crate::cluster::alone::Alone;
 use crate::cluster::view::ClusterView;
 use crate::health::NodeHealth;
 use crate::redis::messenger::Messenger;
+use crate::report::methods::MethodMonitor;
 use crate::storage::replicas::ShardMap;
 
 /// The state that `storage`, `requests` and `cluster` all use.
@@ -36,6 +37,8 @@ pub(crate) struct NodeShared {
     pub(crate) request_memory: MemoryPool,
     /// The slow requests and busy keys of this node's clients.
     pub(crate) activity: Arc<Activity>,
+    /// Set if the node runs services.
+    pub(crate) method_monitor: OnceLock<MethodMonitor>,
 }
 
 impl NodeShared {
@@ -69,6 +72,7 @@ impl NodeShared {
             messenger: Arc::default(),
             request_memory,
             activity: Arc::default(),
+            method_monitor: OnceLock::new(),
         }
     }
 }

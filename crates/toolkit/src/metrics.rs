@@ -1,9 +1,15 @@
 //! A node's counters for its services.
 
+mod methods;
+
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::calls::Calls;
+
+pub use methods::{AttemptMetrics, MethodMetrics};
+pub(crate) use methods::{Attempted, MethodCounters};
 
 /// Counters for the shards that a node has led since it started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -59,6 +65,7 @@ pub(crate) struct Counters {
     effects_succeeded: AtomicU64,
     effects_rejected: AtomicU64,
     effects_failed: AtomicU64,
+    methods: OnceLock<methods::Methods>,
 }
 
 impl Counters {

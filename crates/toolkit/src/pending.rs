@@ -40,7 +40,8 @@ pub struct CallFilter {
     pub key: Option<String>,
     /// The kind of call.
     pub kind: Option<CallKind>,
-    /// The state of the call.
+    /// The state of the call. A running call also matches `Waiting` or, if it has failed before,
+    /// `Failing`.
     pub state: Option<CallState>,
     /// Restricts the selection to calls that need an operator: dead letters and parked calls.
     pub dead: bool,
@@ -71,7 +72,7 @@ pub enum CallKind {
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum CallState {
-    /// The call is not due yet, is queued, or is running.
+    /// The call is not due yet, or is queued.
     Waiting,
     /// The call has failed and will be retried.
     Failing,
@@ -81,6 +82,8 @@ pub enum CallState {
     Parked,
     /// The call was rejected and had no `or_else` call.
     Dead,
+    /// An attempt is in progress: the call is being delivered, or its function is running.
+    Running,
 }
 
 /// A call that a shard stores.
@@ -106,7 +109,8 @@ pub struct PendingCall {
     pub sender: Option<String>,
     /// The name of the timer, if the call is one.
     pub timer: Option<String>,
-    /// The time at which the call is or was due, in microseconds since 1970.
+    /// The time at which the call is or was due, in microseconds since 1970. For a call that
+    /// has failed and will be retried, this is the time of the retry.
     pub due_micros: i64,
     /// The number of failed attempts.
     pub failures: u32,
@@ -117,6 +121,30 @@ pub struct PendingCall {
     /// The request in the protobuf JSON format. `None` if the leader has no descriptor for it, or
     /// if it is longer than [`crate::limits::CALLS_REQUEST_SHOWN_BYTES_MAX`].
     pub request: Option<serde_json::Value>,
+    /// The trace ID of the request that caused the call.
+    #[serde(default)]
+    pub trace_id: Option<String>,
+    /// The call's place in a workflow, if it is part of one.
+    #[serde(default)]
+    pub workflow: Option<WorkflowStep>,
+}
+
+/// The place of a pending call in its workflow.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct WorkflowStep {
+    /// The ID that all calls of the workflow share: 32 hexadecimal digits.
+    pub id: String,
+    /// The position of the step in the workflow, starting at 1.
+    pub step: u64,
+    /// The number of steps in the workflow.
+    pub steps: u64,
+    /// Whether the call undoes that step.
+    pub is_undo: bool,
+    /// The number of steps in the step's join, including those that have ended; 0 without a join.
+    pub joined: u64,
+    /// The distinct methods that are called next if the step and the rest of its join succeed.
+    pub next: Vec<String>,
 }
 
 /// The result of [`Calls::pending_calls`].
@@ -146,6 +174,9 @@ pub struct ChangedCalls {
     pub reason: Option<String>,
     /// The shards that did not respond. Some of their calls may have been changed.
     pub failed_shards: Vec<FailedShard>,
+    /// The methods that a crash had disabled and that were enabled again, as `service/method`.
+    #[serde(default)]
+    pub enabled_methods: Vec<String>,
 }
 
 /// The result of [`Calls::resume_effects`].
@@ -192,6 +223,7 @@ impl Calls {
 
     /// Runs the matching dead letters and parked calls again, and ends the delay of matching calls
     /// that are waiting for a retry. An effect keeps its ID. Other matching calls are skipped.
+    /// If the filter names a method that a crash has disabled, the method is enabled first.
     ///
     /// # Errors
     /// As [`Calls::drop_calls`].
@@ -215,6 +247,20 @@ impl Calls {
         refuse: bool,
     ) -> Result<ChangedCalls, RequestError> {
         self.change_calls(if refuse { Action::Refuse } else { Action::Drop }, filter).await
+    }
+
+    /// Removes calls as [`Calls::drop_calls`] does, including effects that are running. Their
+    /// attempts are canceled and their sends are discarded, but the other system may still act.
+    ///
+    /// # Errors
+    /// As [`Calls::drop_calls`], or if the cluster's feature level is too low.
+    pub async fn force_drop_calls(
+        &self,
+        filter: CallFilter,
+        refuse: bool,
+    ) -> Result<ChangedCalls, RequestError> {
+        self.check_workflows_level("dropping a running effect")?;
+        self.change_calls(Action::ForceDrop { refuse }, filter).await
     }
 
     /// Lets a cluster that was restored from a backup run its effects. In any other cluster, this
@@ -270,6 +316,9 @@ impl Calls {
             };
             filter.id = Some(call.id);
         }
+        if let (Action::Retry, Some(method)) = (&action, &filter.method) {
+            all.enabled_methods = self.enable_method(filter.service.as_deref(), method).await?;
+        }
         all.failed_shards = self
             .ask_leaders(Request { action, filter }, |shard| {
                 all.changed += shard.changed;
@@ -281,8 +330,18 @@ impl Calls {
         Ok(all)
     }
 
+    /// Rejects a request that the leader of a shard might not understand.
+    pub(crate) fn check_workflows_level(&self, what: &str) -> Result<(), RequestError> {
+        let level = Level::WORKFLOWS;
+        if self.node().cluster_level() >= level {
+            return Ok(());
+        }
+        let remedy = "run `breccia upgrade finish` first";
+        Err(invalid("cluster", format!("{what} needs feature level {level}; {remedy}")))
+    }
+
     /// Like [`ask_leaders`], for an operator's request.
-    async fn ask_leaders(
+    pub(crate) async fn ask_leaders(
         &self,
         request: Request,
         add: impl FnMut(Response),
@@ -292,10 +351,13 @@ impl Calls {
                           program with the services";
             return Err(invalid("node", reason.to_owned()));
         }
+        if request.filter.state == Some(CallState::Running) {
+            self.check_workflows_level("the state `running`")?;
+        }
         let failed = ask_leaders(self.node(), &request, add).await?.into_iter();
         let shown = |(shard, error): (ShardId, RequestError)| FailedShard {
             shard: shard.get(),
-            reason: error.to_string(),
+            reason: reason_of(&error),
         };
         Ok(failed.map(shown).collect())
     }
@@ -316,9 +378,18 @@ pub(crate) async fn count_by_method(
     match ask_leaders(node, &request, add).await?.pop() {
         None => Ok(counts),
         Some((shard, error)) => {
-            let reason = format!("its scheduled calls cannot be counted: {error}");
+            let reason = format!("its scheduled calls cannot be counted: {}", reason_of(&error));
             Err(RequestError::ShardUnavailable { shard, reason })
         }
+    }
+}
+
+/// Describes why a shard did not respond. The router's own messages are about writes of rows.
+fn reason_of(error: &RequestError) -> String {
+    match error {
+        RequestError::OutcomeUnknown { .. } => "lost contact with its leader".to_owned(),
+        RequestError::DeadlineExceeded => "the request timed out".to_owned(),
+        error => error.to_string(),
     }
 }
 
@@ -329,9 +400,9 @@ async fn ask_leaders(
     request: &Request,
     mut add: impl FnMut(Response),
 ) -> Result<Vec<(ShardId, RequestError)>, RequestError> {
-    let within = match request.action {
-        Action::List | Action::Count | Action::Resume => SEARCH_TIME,
-        Action::Retry | Action::Drop | Action::Refuse => SEARCH_TIME + CALLS_CHANGE_TIME,
+    let within = match request.action.changes_calls() {
+        false => SEARCH_TIME,
+        true => SEARCH_TIME + CALLS_CHANGE_TIME,
     };
     let request = request.encode()?;
     let placement = node.placement();
@@ -364,16 +435,8 @@ async fn ask_leaders(
 
 impl CallFilter {
     /// Validates the filter, and converts its ID to lowercase.
-    fn checked(mut self) -> Result<Self, RequestError> {
-        if let Some(id) = &mut self.id {
-            let is_hex = id.bytes().all(|digit| digit.is_ascii_hexdigit());
-            if !is_hex || !(ID_DIGITS_MIN..=ID_DIGITS).contains(&id.len()) {
-                let reason =
-                    format!("it must have {ID_DIGITS_MIN} to {ID_DIGITS} hexadecimal digits");
-                return Err(invalid("id", reason));
-            }
-            id.make_ascii_lowercase();
-        }
+    pub(crate) fn checked(mut self) -> Result<Self, RequestError> {
+        self.id = checked_id("id", self.id)?;
         if self.listed() > CALLS_LISTED_MAX {
             let reason = format!("at most {CALLS_LISTED_MAX} calls can be listed at a time");
             return Err(invalid("limit", reason));
@@ -389,14 +452,33 @@ impl CallFilter {
     pub(crate) fn matches(&self, call: &PendingCall) -> bool {
         let is =
             |wanted: &Option<String>, found: &str| wanted.as_ref().is_none_or(|it| it == found);
+        let at_rest = match call.state {
+            CallState::Running if call.failures > 0 => CallState::Failing,
+            CallState::Running => CallState::Waiting,
+            state => state,
+        };
         self.id.as_ref().is_none_or(|id| call.id.starts_with(id))
             && is(&self.service, &call.service)
             && is(&self.method, &call.method)
             && (self.key.is_none() || self.key == call.key || self.key == call.sender)
             && self.kind.is_none_or(|kind| kind == call.kind)
-            && self.state.is_none_or(|state| state == call.state)
+            && self.state.is_none_or(|state| state == call.state || state == at_rest)
             && (!self.dead || matches!(call.state, CallState::Dead | CallState::Parked))
     }
+}
+
+/// Validates an ID that may be abbreviated, and converts it to lowercase.
+pub(crate) fn checked_id(
+    argument: &'static str,
+    id: Option<String>,
+) -> Result<Option<String>, RequestError> {
+    let Some(id) = id else { return Ok(None) };
+    let is_hex = id.bytes().all(|digit| digit.is_ascii_hexdigit());
+    if !is_hex || !(ID_DIGITS_MIN..=ID_DIGITS).contains(&id.len()) {
+        let reason = format!("it must have {ID_DIGITS_MIN} to {ID_DIGITS} hexadecimal digits");
+        return Err(invalid(argument, reason));
+    }
+    Ok(Some(id.to_ascii_lowercase()))
 }
 
 /// Sorts calls by their due times, and keeps the first `limit`.

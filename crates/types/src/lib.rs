@@ -30,6 +30,7 @@ pub mod read;
 pub mod redis;
 pub mod reduce;
 pub mod strings;
+mod trace;
 pub mod wire;
 
 pub mod monoid {
@@ -62,3 +63,4 @@ pub use table::{
     Column, ColumnType, Partition, Retention, Table, TableKind, TableOptions, TableView,
 };
 pub use time::{Clock, NodeClock, Timestamp};
+pub use trace::Trace;

@@ -1,37 +1,37 @@
 //! `calls`: lists, retries and drops the calls that services have stored, and resumes effects.
 
+mod tables;
+
 use std::time::Duration;
 
 use anyhow::Result;
 use breccia_client::service_admin::{
-    CallFilter, ChangeCallsResponse, FailedShard, ListCallsResponse, StoredCall,
+    CallFilter, CallHistoryRequest, ChangeCallsResponse, DescribeCallsResponse, DescribedCall,
+    FailedShard, ListCallsResponse, RetryMethodResponse,
 };
-use breccia_types::Timestamp;
+use breccia_client::{Code, Error};
 use clap::{Args, Subcommand};
 
 use crate::client::ServerArgs;
 use crate::exit::{Exit, Failure};
 use crate::output::{write_json, write_line};
-use crate::table_view::TableView;
-use crate::units::show_instant;
 
 /// The default timeout for retrying or dropping calls. It exceeds the nodes' own limits, so that
 /// the command can report how many calls remain.
 const CHANGE_WITHIN: Duration = Duration::from_secs(60);
-/// The number of digits of an id in the table.
-const ID_DIGITS_SHOWN: usize = 8;
-/// The number of characters of a key or an error in the table.
-const TEXT_CHARS_SHOWN: usize = 200;
+const STATES: [&str; 6] = ["waiting", "running", "failing", "held", "parked", "dead"];
+const OUTCOMES: [&str; 6] = ["succeeded", "rejected", "dropped", "canceled", "fired", "unknown"];
 
 /// Arguments of `calls`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Without a subcommand, this lists the pending calls that match all the given conditions, earliest \
-due first. --json adds each call's full id, service, sender and request.
+due first. --json adds each call's full id, service, sender, request and trace id.
 
-A call is waiting (not due yet, or running), failing (it will be retried), parked (it has failed \
-for a day), dead (it was rejected and has no or_else call), or held (an effect in a restored \
-cluster). Parked and dead calls remain until you retry or drop them.
+A call is waiting (not due yet, or queued), running, failing (it will be retried when it is due), \
+parked (it has crashed, or failed for too long), dead (it was rejected and has no or_else call), \
+or held (an effect in a restored cluster). Parked and dead calls remain until you retry or drop \
+them.
 
 All forms require the permission admin. The exit code is 5 if a shard did not respond, or if some \
 of the matching calls were not changed; run the command again.")]
@@ -41,7 +41,7 @@ pub(crate) struct CallsArgs {
     #[command(flatten)]
     conditions: Conditions,
     /// The maximum number of calls to list, at most 1000 [default: 100]
-    #[arg(long, value_name = "N")]
+    #[arg(long, global = true, value_name = "N")]
     limit: Option<u32>,
     #[command(flatten)]
     server: ServerArgs,
@@ -49,7 +49,17 @@ pub(crate) struct CallsArgs {
 
 #[derive(Debug, Subcommand)]
 enum CallsCommand {
-    /// Run dead and parked calls again, and retry failing calls without delay
+    /// List the sends, timers and effects that ended last, oldest first
+    History {
+        /// Restrict to calls that ended in this way
+        #[arg(long, value_parser = OUTCOMES)]
+        outcome: Option<String>,
+        /// Restrict to calls with this trace id, of which four digits are enough
+        #[arg(long, value_name = "ID")]
+        trace: Option<String>,
+    },
+    /// Run dead and parked calls again, and retry failing calls without delay. With --method, also
+    /// enable that method if a crash has disabled it
     Retry(Target),
     /// Remove calls, so that they never run
     Drop {
@@ -59,6 +69,10 @@ enum CallsCommand {
         /// of an effect may have reached the other system, so check there first
         #[arg(long)]
         refuse: bool,
+        /// Also drop effects that are running. Their attempts are canceled, but the other system
+        /// may still act
+        #[arg(long)]
+        force: bool,
     },
     /// Let a cluster that was restored from a backup run its effects
     Resume,
@@ -83,7 +97,7 @@ struct Conditions {
     #[arg(long, global = true, value_parser = ["send", "timer", "effect", "scheduled"])]
     kind: Option<String>,
     /// Restrict to calls in this state
-    #[arg(long, global = true, value_parser = ["waiting", "failing", "held", "parked", "dead"])]
+    #[arg(long, global = true, value_parser = STATES)]
     state: Option<String>,
     /// Restrict to dead and parked calls
     #[arg(long, global = true)]
@@ -122,18 +136,31 @@ pub(crate) async fn run(args: CallsArgs) -> Result<Exit> {
     let conditions = CallFilter { id, service, method, key, kind, state, dead, all: false };
     let (server, within) = (&args.server, args.server.timeout.unwrap_or(CHANGE_WITHIN));
     let Some(command) = args.command else { return list(server, conditions, args.limit).await };
-    if args.limit.is_some() {
+    if args.limit.is_some() && !matches!(command, CallsCommand::History { .. }) {
         return Err(Failure::usage("--limit applies only to listing calls").into());
     }
     match command {
-        CallsCommand::Retry(target) => {
-            let (filter, node) = (target.filter(conditions)?, server.connect().await?);
-            let changed = node.ask(node.retry_calls(filter).deadline(within)).await?;
-            report("retried", &changed, server.json)
+        CallsCommand::History { .. } if conditions.state.is_some() || conditions.dead => {
+            Err(Failure::usage("--state and --dead select pending calls; use --outcome").into())
         }
-        CallsCommand::Drop { target, refuse } => {
+        CallsCommand::History { outcome, trace: trace_id } => {
+            let (CallFilter { id, service, method, key, kind, .. }, limit) =
+                (conditions, args.limit);
+            let request =
+                CallHistoryRequest { id, service, method, key, kind, outcome, trace_id, limit };
+            history(server, request).await
+        }
+        CallsCommand::Retry(target) => retry(server, target.filter(conditions)?, within).await,
+        CallsCommand::Drop { target, refuse, force } => {
             let (filter, node) = (target.filter(conditions)?, server.connect().await?);
-            let changed = node.ask(node.drop_calls(filter, refuse).deadline(within)).await?;
+            let dropping = match force {
+                true => node.force_drop_calls(filter, refuse),
+                false => node.drop_calls(filter, refuse),
+            };
+            let changed = node.ask(dropping.deadline(within)).await?;
+            if server.json {
+                write_json(&changed)?;
+            }
             report("dropped", &changed, server.json)
         }
         CallsCommand::Resume if conditions != CallFilter::default() => {
@@ -145,55 +172,57 @@ pub(crate) async fn run(args: CallsArgs) -> Result<Exit> {
 
 async fn list(args: &ServerArgs, filter: CallFilter, limit: Option<u32>) -> Result<Exit> {
     let server = args.connect().await?;
-    let listed = server.ask(server.list_calls(filter, limit)).await?;
-    if args.json { write_json(&listed) } else { write_line(&table(&listed)) }?;
+    let listed = match server.describe_calls(filter.clone(), limit).await {
+        Err(error) if is_older_node(&error) => {
+            let ListCallsResponse { calls, total, failed_shards } =
+                server.ask(server.list_calls(filter, limit)).await?;
+            let describe = |call| DescribedCall { call: Some(call), ..DescribedCall::default() };
+            let calls = calls.into_iter().map(describe).collect();
+            DescribeCallsResponse { calls, total, failed_shards }
+        }
+        listed => listed.map_err(|error| server.failed(error))?,
+    };
+    if args.json { write_json(&listed) } else { write_line(&tables::pending(&listed)) }?;
     Ok(exit_after(&listed.failed_shards, "its calls are not listed"))
 }
 
-fn table(listed: &ListCallsResponse) -> String {
-    if listed.calls.is_empty() {
-        return "no matching calls".to_owned();
-    }
-    let mut view = TableView::new(&["id", "kind", "method", "key", "state", "due", "error"]);
-    for StoredCall { id, kind, method, key, state, due_micros, error, .. } in &listed.calls {
-        view.row([
-            id.chars().take(ID_DIGITS_SHOWN).collect(),
-            kind.clone(),
-            method.clone(),
-            cell(key.as_deref().unwrap_or_default()),
-            state.clone(),
-            show_instant(Timestamp::from_micros(due_micros - due_micros % 1_000_000)),
-            cell(error.as_deref().unwrap_or_default()),
-        ]);
-    }
-    match listed.total.saturating_sub(listed.calls.len() as u64) {
-        0 => view.to_string(),
-        more => format!("{view}\n... and {more} more; add a condition, or raise --limit"),
-    }
+async fn history(args: &ServerArgs, request: CallHistoryRequest) -> Result<Exit> {
+    let server = args.connect().await?;
+    let listed = server.ask(server.call_history(request)).await?;
+    if args.json { write_json(&listed) } else { write_line(&tables::finished(&listed)) }?;
+    Ok(exit_after(&listed.failed_shards, "its calls are not listed"))
 }
 
-/// Shortens text that came from a client or another system, and escapes its control characters,
-/// which a terminal would interpret.
-fn cell(text: &str) -> String {
-    let mut cell = String::new();
-    for (count, character) in text.chars().enumerate() {
-        match character {
-            _ if count == TEXT_CHARS_SHOWN => return cell + "...",
-            _ if character.is_control() => cell.extend(character.escape_default()),
-            _ => cell.push(character),
+async fn retry(args: &ServerArgs, filter: CallFilter, within: Duration) -> Result<Exit> {
+    let server = args.connect().await?;
+    let retried = match server.retry_method(filter.clone()).deadline(within).await {
+        Err(error) if is_older_node(&error) => {
+            let calls = server.ask(server.retry_calls(filter).deadline(within)).await?;
+            RetryMethodResponse { calls: Some(calls), enabled_methods: Vec::new() }
         }
+        retried => retried.map_err(|error| server.failed(error))?,
+    };
+    if args.json {
+        write_json(&retried)?;
+    } else {
+        retried.enabled_methods.iter().try_for_each(|it| write_line(&format!("enabled {it}")))?;
     }
-    cell
+    report("retried", &retried.calls.unwrap_or_default(), args.json)
 }
 
+/// Whether a node has rejected a request because it lacks the gRPC service `ServiceCalls`.
+const fn is_older_node(error: &Error) -> bool {
+    matches!(error, Error::Refused { code: Code::Other, .. })
+}
+
+/// Summarizes a change, unless its JSON has been written, and returns the exit code.
 fn report(verb: &str, calls: &ChangeCallsResponse, is_json: bool) -> Result<Exit> {
     let skipped = match calls.skipped {
         0 => String::new(),
         skipped => format!("; skipped {skipped} that needed no change"),
     };
-    match is_json {
-        true => write_json(calls)?,
-        false => write_line(&format!("{verb} {}{skipped}", counted(calls.changed, "call")))?,
+    if !is_json {
+        write_line(&format!("{verb} {}{skipped}", counted(calls.changed, "call")))?;
     }
     let exit = exit_after(&calls.failed_shards, "run the command again");
     if calls.remaining == 0 {

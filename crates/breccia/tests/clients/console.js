@@ -276,7 +276,7 @@ const steps = {
     await visit.inspect('chart');
   },
 
-  async 'calls a service, and drops its failing call'(visit) {
+  async 'calls a service, drops its failing call, and finds that in the history'(visit) {
     const call = async (method, fields) => {
       await visit.follow(method);
       await visit.sees(`Call ${method}`);
@@ -296,6 +296,14 @@ const steps = {
     await visit.page.getByLabel('to confirm').fill(id);
     await visit.page.keyboard.press('Enter');
     await visit.sees('1 call dropped');
+    await visit.page.getByLabel('Key', { exact: true }).fill('ann');
+    await visit.press('Search');
+    const finished = visit.page.getByRole('group', { name: 'Finished calls' });
+    assert.match(await finished.locator('tr', { hasText: id }).textContent(), /effect .*dropped/);
+    await visit.inspect('history');
+    await visit.page.getByLabel('Key', { exact: true }).fill('nobody');
+    await visit.press('Search');
+    await visit.sees('No call in the history matches');
   },
 
   async 'shows backups, busy keys, slow requests and users'(visit) {

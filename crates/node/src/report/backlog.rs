@@ -9,6 +9,7 @@ use breccia_store::{Reader, StoreError, Transaction};
 use breccia_types::ShardId;
 use serde::{Deserialize, Serialize};
 
+use super::methods::MethodHealth;
 use super::overdue::{self, OverdueCall};
 use crate::node::Node;
 
@@ -53,8 +54,12 @@ impl Node {
         self.read_led(|_, shard| Backlog::read(shard, &indexes)).into_iter().sum()
     }
 
-    /// Serves another node's request for the backlog of each shard that this node leads.
-    pub(crate) async fn serve_backlog(self) -> Result<Vec<ShardBacklog>, String> {
+    /// Serves another node's request for the backlog of each shard that this node leads, and for
+    /// its stuck and crashed methods.
+    pub(crate) async fn serve_backlog(
+        self,
+    ) -> Result<(Vec<ShardBacklog>, Vec<MethodHealth>), String> {
+        let methods = self.method_health();
         let reading = tokio::task::spawn_blocking(move || {
             let (indexes, now) = (self.service_indexes(), self.inner.shared.clock.now());
             self.read_led(|id, shard| {
@@ -62,7 +67,7 @@ impl Node {
                 Ok(ShardBacklog { shard: id, backlog: Backlog::read(shard, &indexes)?, overdue })
             })
         });
-        reading.await.map_err(|error| error.to_string())
+        Ok((reading.await.map_err(|error| error.to_string())?, methods))
     }
 
     /// Reads a snapshot of each data shard that this node leads. A shard that cannot be read is

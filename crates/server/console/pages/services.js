@@ -1,8 +1,9 @@
-// Which methods do the program's services have, and which of their calls are pending?
+// Which methods do the program's services have, and what are their calls doing?
 
 import { get, LONG_TIMEOUT_MS, readLines, send } from '../api.js';
-import { action, confirmed, failure, fill, form, h, link, live, missing, note, section, table } from '../dom.js';
-import { count, relative, shortened } from '../format.js';
+import { failure, fill, form, h, link, live, note, section, table } from '../dom.js';
+import { shortened } from '../format.js';
+import { finishedCalls, methodFaults, pendingCalls } from './calls.js';
 
 /** The messages whose JSON form is a string, each with an example. @type {Record<string, string>} */
 const TEXT_MESSAGES = { 'google.protobuf.Timestamp': '2026-01-31T12:00:00Z', 'google.protobuf.Duration': '1.5s' };
@@ -10,16 +11,7 @@ const RESPONSE_CHARACTERS_MAX = 64 << 10;
 
 /** @param {Page} page */
 export function services(page) {
-  const status = h('div', { role: 'status' });
-  return [
-    live(page, 0, () => methods(page)),
-    section(
-      'Pending and failed calls',
-      'breccia calls list',
-      live(page, 3, () => calls(page, status)),
-      status,
-    ),
-  ];
+  return [methodFaults(page), live(page, 0, () => methods(page)), pendingCalls(page), finishedCalls(page)];
 }
 
 /** @param {Page} page */
@@ -106,47 +98,4 @@ function input({ name, type, repeated, members }) {
     }
   };
   return { name, read, label: h('label', {}, `${name} (${hint})`, control) };
-}
-
-/** @param {Page} page @param {Element} status */
-async function calls({ signal }, status) {
-  const { calls: some, total, failed_shards } = await get('/v1/calls', { signal });
-  const absent = missing(failed_shards.map(({ shard, reason }) => ({ part: shard, reason })));
-  if (!some.length) return [note('No send, timer or effect is pending.'), absent];
-  /** @param {'retry' | 'drop'} verb @param {string} id */
-  const change = async (verb, id) => {
-    const consequence = 'A dropped call never runs, and its sender is not told.';
-    if (verb === 'drop' && !(await confirmed('Drop', id.slice(0, 8), consequence))) return null;
-    /** @type {Schemas['ChangedCalls']} */
-    const { changed, reason } = await (await send('POST', `/v1/calls/${verb}`, { body: { id } })).json();
-    return note(`${count(changed, 'call')} ${verb === 'drop' ? 'dropped' : 'retried'}. ${reason ?? ''}`);
-  };
-  return [
-    total > some.length && note(`These are the first ${some.length} of ${count(total, 'call')}.`),
-    table('Calls', some, [
-      ['Id', ({ id }) => h('code', {}, id.slice(0, 8))],
-      ['Call', ({ kind, method, key }) => `${kind} ${method} ${key ?? ''}`, 'wide'],
-      [
-        'State',
-        ({ state, failures }) =>
-          h(
-            'span',
-            { class: state !== 'waiting' && 'warning' },
-            state,
-            failures > 0 && `, ${count(failures, 'failure')}`,
-          ),
-      ],
-      ['Due', ({ due_micros }) => relative(due_micros)],
-      ['Error', ({ error }) => shortened(error ?? '', 500), 'wide'],
-      [
-        'Actions',
-        ({ id, state }) => [
-          state !== 'waiting' && action('Retry', status, () => change('retry', id)),
-          ' ',
-          action('Drop…', status, () => change('drop', id)),
-        ],
-      ],
-    ]),
-    absent,
-  ];
 }

@@ -3,7 +3,11 @@
 //! The routes check the caller's permission. Every change is recorded in the audit log here.
 
 use breccia_api::v1;
-use breccia_toolkit::{CallFilter, ChangedCalls, Conflict, FailedShard, PendingCall, Release};
+use breccia_node::{Finding, MethodFault};
+use breccia_toolkit::{
+    CallFilter, ChangedCalls, Conflict, FailedShard, FinishedCall, HistoryFilter, PendingCall,
+    Release, WorkflowStep,
+};
 use breccia_types::{RequestError, ShardId};
 use futures::FutureExt;
 use serde::Serialize;
@@ -14,32 +18,63 @@ use super::app::App;
 pub(super) async fn list_calls(
     app: &App,
     filter: CallFilter,
-) -> Result<v1::ListCallsResponse, RequestError> {
+) -> Result<v1::DescribeCallsResponse, RequestError> {
     let pending = app.services.pending_calls(filter).await?;
-    Ok(v1::ListCallsResponse {
-        calls: pending.calls.into_iter().map(stored_call).collect(),
+    Ok(v1::DescribeCallsResponse {
+        calls: pending.calls.into_iter().map(described_call).collect(),
         total: pending.total,
         failed_shards: failed_shards(pending.failed_shards),
     })
 }
 
+pub(super) async fn call_history(
+    app: &App,
+    filter: HistoryFilter,
+) -> Result<v1::CallHistoryResponse, RequestError> {
+    let history = app.services.call_history(filter).await?;
+    Ok(v1::CallHistoryResponse {
+        calls: history.calls.into_iter().map(finished_call).collect(),
+        total: history.total,
+        failed_shards: failed_shards(history.failed_shards),
+    })
+}
+
+pub(super) async fn method_faults(app: &App) -> v1::MethodFaultsResponse {
+    let found = app.node.method_faults().await;
+    let faults = found.faults.into_iter().map(|MethodFault { service, method, state, finding }| {
+        let Finding { subject, message, advice, .. } = finding;
+        v1::MethodFault { service, method, state: state.to_owned(), subject, message, advice }
+    });
+    let missing = found.missing.into_iter().map(|(part, reason)| v1::MissingPart { part, reason });
+    v1::MethodFaultsResponse { faults: faults.collect(), missing: missing.collect() }
+}
+
 pub(super) async fn retry_calls(
     app: &App,
     filter: CallFilter,
-) -> Result<v1::ChangeCallsResponse, RequestError> {
+) -> Result<v1::RetryMethodResponse, RequestError> {
     let (action, services) = (format!("retry {}", selection(&filter)), app.services.clone());
     let retrying = async move { services.retry_calls(filter).await };
-    app.node.audited(action, retrying.boxed()).await.map(changed_calls)
+    let retried = app.node.audited(action, retrying.boxed()).await?;
+    let enabled_methods = retried.enabled_methods.clone();
+    Ok(v1::RetryMethodResponse { calls: Some(changed_calls(retried)), enabled_methods })
 }
 
 pub(super) async fn drop_calls(
     app: &App,
     filter: CallFilter,
     refuse: bool,
+    force: bool,
 ) -> Result<v1::ChangeCallsResponse, RequestError> {
     let verb = if refuse { "drop and refuse" } else { "drop" };
-    let (action, services) = (format!("{verb} {}", selection(&filter)), app.services.clone());
-    let dropping = async move { services.drop_calls(filter, refuse).await };
+    let how = if force { "forcibly " } else { "" };
+    let (action, services) = (format!("{how}{verb} {}", selection(&filter)), app.services.clone());
+    let dropping = async move {
+        match force {
+            true => services.force_drop_calls(filter, refuse).await,
+            false => services.drop_calls(filter, refuse).await,
+        }
+    };
     app.node.audited(action, dropping.boxed()).await.map(changed_calls)
 }
 
@@ -100,6 +135,32 @@ fn name_of(variant: impl Serialize) -> String {
     match serde_json::to_value(variant) {
         Ok(Value::String(name)) => name,
         _ => String::new(),
+    }
+}
+
+fn described_call(mut call: PendingCall) -> v1::DescribedCall {
+    let workflow = call.workflow.take().map(|workflow| {
+        let WorkflowStep { id, step, steps, is_undo, joined, next, .. } = workflow;
+        v1::WorkflowStep { id, step, steps, is_undo, joined, next }
+    });
+    v1::DescribedCall { trace_id: call.trace_id.take(), workflow, call: Some(stored_call(call)) }
+}
+
+fn finished_call(call: FinishedCall) -> v1::FinishedCall {
+    v1::FinishedCall {
+        id: call.id,
+        kind: name_of(call.kind),
+        outcome: name_of(call.outcome),
+        service: call.service,
+        method: call.method,
+        key: call.key,
+        sender: call.sender,
+        timer: call.timer,
+        created_micros: call.created_micros,
+        ended_micros: call.ended_micros,
+        attempts: call.attempts,
+        error: call.error,
+        trace_id: call.trace_id,
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use breccia_api::v1;
 use breccia_api::v1::service_admin_client::ServiceAdminClient;
+use breccia_api::v1::service_calls_client::ServiceCallsClient;
 use breccia_api::v1::tables_client::TablesClient;
 use breccia_node::Node;
 use breccia_server::Extensions;
@@ -152,6 +153,53 @@ async fn stored_calls_are_listed_retried_and_dropped_and_each_change_is_audited(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn finished_calls_are_found_by_their_trace_and_counted_by_method() {
+    let bank = Bank::start().await;
+    let id = "5e1f0c9a7be2d4a3816f00c2d95b7a41";
+    let valid = format!("00-{id}-7c3d9e0a1b5f2468-01");
+    let mut orders = tonic::client::Grpc::new(bank.server.channel().await);
+    for (name, values) in [("anna", &[&*valid][..]), ("bert", &[id]), ("cleo", &[&valid, &valid])] {
+        let mut request = tonic::Request::new(name.to_owned());
+        for value in values {
+            request.metadata_mut().append("traceparent", value.parse().expect("ASCII"));
+        }
+        let path = "/test.Bank/Order".parse().expect("a path");
+        let codec = tonic_prost::ProstCodec::<String, ()>::default();
+        orders.ready().await.expect("ready");
+        orders.unary(request, path, codec).await.expect("orders");
+    }
+    bank.wait_for_calls("dead=true", 3).await;
+    assert_eq!(bank.wait_for_calls("kind=timer&key=anna", 1).await["calls"][0]["trace_id"], id);
+    let traced = bank.server.get("/v1/calls/history?trace_id=5e1f&outcome=rejected").await.ok();
+    assert_eq!((&traced["total"], &traced["calls"][0]["key"]), (&json!(1), &json!("anna")));
+    for query in ["trace_id=x", "outcome=x", "state=dead", "limit=1001"] {
+        bank.server
+            .get(&format!("/v1/calls/history?{query}"))
+            .await
+            .problem(400, "invalid-argument");
+    }
+
+    let timers = json!({ "kind": "timer" });
+    assert_eq!(bank.server.post("/v1/calls/drop?force=true", &timers).await.ok()["changed"], 3);
+    bank.assert_audited(&["forcibly drop calls: kind timer (done)"]);
+    let mut grpc = ServiceCallsClient::new(bank.server.channel().await);
+    let of_bert = v1::CallHistoryRequest { key: Some("bert".into()), ..Default::default() };
+    let calls = grpc.get_call_history(of_bert).await.expect("lists").into_inner().calls;
+    let shown: Vec<_> = calls.iter().map(|it| (&*it.outcome, it.attempts, it.error())).collect();
+    assert_eq!(shown, [("rejected", 1, "no such account"), ("dropped", 0, "")]);
+
+    assert_eq!(bank.server.get("/v1/services/faults").await.ok()["faults"], json!([]));
+    let metrics = bank.server.get("/metrics").await;
+    for series in [
+        r#"attempts_total{service="test.Bank",method="Charge",outcome="rejected"} 3"#,
+        r#"runs_total{service="test.Bank",method="Order",outcome="succeeded"} 3"#,
+        r#"duration_seconds_count{service="test.Bank",method="Order"} 3"#,
+    ] {
+        assert!(metrics.text().contains(&format!("breccia_service_method_{series}\n")), "{series}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_conflicting_release_is_reported_until_the_conflict_is_accepted() {
     let bank = Bank::start().await;
     bank.import("", r#"{"key":"anna","value":"5"}"#).await.ok();
@@ -219,6 +267,7 @@ async fn an_import_needs_an_admin_and_does_not_replace_rows_unless_asked() {
     for (method, path, kind, body, status_of_clerk) in [
         ("POST", "/v1/tables/accounts/import?overwrite=true", NDJSON, again, 403),
         ("GET", "/v1/calls", JSON, "", 403),
+        ("GET", "/v1/calls/history", JSON, "", 403),
         ("POST", "/v1/calls/retry", JSON, r#"{"all":true}"#, 403),
         ("POST", "/v1/calls/drop", JSON, r#"{"all":true}"#, 403),
         ("POST", "/v1/calls/resume", JSON, "", 403),

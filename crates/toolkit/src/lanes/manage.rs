@@ -5,7 +5,9 @@
 //! response  version u8 = 1 | JSON
 //! ```
 
+mod attempts;
 mod change;
+mod finished;
 mod search;
 
 use std::sync::Arc;
@@ -19,8 +21,11 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::{LOST, LaneState};
+use crate::history::{CallOutcome, FinishedCall};
 use crate::pending::{CallFilter, PendingCall};
 use change::Change;
+
+pub(super) use attempts::Attempts;
 
 /// The first byte of a request, which distinguishes it from the other requests of the lanes.
 pub(super) const TAG: u8 = 0x80;
@@ -34,7 +39,7 @@ pub(crate) struct Request {
 }
 
 /// What a leader does with the calls that match a filter.
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Action {
     List,
@@ -46,6 +51,15 @@ pub(crate) enum Action {
     Refuse,
     /// Lets the shard run the effects that it holds.
     Resume,
+    /// Drops the calls even if they are running.
+    ForceDrop {
+        refuse: bool,
+    },
+    /// Lists the finished calls that also satisfy these conditions.
+    History {
+        outcome: Option<CallOutcome>,
+        trace_id: Option<String>,
+    },
 }
 
 /// The response of a shard's leader.
@@ -55,6 +69,7 @@ pub(crate) struct Response {
     /// The number of calls that match the filter.
     pub(crate) matched: u64,
     pub(crate) calls: Vec<PendingCall>,
+    pub(crate) finished: Vec<FinishedCall>,
     /// The number of calls to each service and method.
     pub(crate) methods: Vec<((String, String), u64)>,
     /// The number of calls that were changed, or 1 if the shard's effects were resumed.
@@ -66,8 +81,13 @@ pub(crate) struct Response {
 
 impl Request {
     pub(crate) fn encode(&self) -> Result<Bytes, RequestError> {
-        let changes_calls = matches!(self.action, Action::Retry | Action::Drop | Action::Refuse);
-        encode(vec![TAG, u8::from(changes_calls)], self)
+        encode(vec![TAG, u8::from(self.action.changes_calls())], self)
+    }
+}
+
+impl Action {
+    pub(crate) const fn changes_calls(&self) -> bool {
+        matches!(self, Self::Retry | Self::Drop | Self::Refuse | Self::ForceDrop { .. })
     }
 }
 
@@ -86,12 +106,17 @@ pub(super) fn may_repeat(request: &[u8]) -> bool {
 /// Serves an encoded [`Request`]. The node's services need not be open.
 pub(super) async fn answer(shared: &Arc<LaneState>, request: Bytes) -> Result<Bytes, RequestError> {
     let Request { action, filter } = decode(request.get(2..).unwrap_or_default())?;
+    let dropping = |compensates, is_forced| Change::Drop { compensates, is_forced };
     let response = match action {
         Action::List => search::list(shared, filter).await,
         Action::Count => search::count(shared).await,
         Action::Retry => change::apply(shared, filter, Change::Retry).await,
-        Action::Drop => change::apply(shared, filter, Change::Drop { compensates: false }).await,
-        Action::Refuse => change::apply(shared, filter, Change::Drop { compensates: true }).await,
+        Action::Drop => change::apply(shared, filter, dropping(false, false)).await,
+        Action::Refuse => change::apply(shared, filter, dropping(true, false)).await,
+        Action::ForceDrop { refuse } => change::apply(shared, filter, dropping(refuse, true)).await,
+        Action::History { outcome, trace_id } => {
+            finished::list(shared, filter, outcome, trace_id).await
+        }
         Action::Resume => resume(shared).await,
     };
     match response {

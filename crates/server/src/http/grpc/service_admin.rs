@@ -1,8 +1,9 @@
-//! The gRPC service `ServiceAdmin`.
+//! The gRPC services `ServiceAdmin` and `ServiceCalls`.
 
 use breccia_api::v1;
 use breccia_api::v1::service_admin_server::ServiceAdmin;
-use breccia_toolkit::{CallFilter, Release};
+use breccia_api::v1::service_calls_server::ServiceCalls;
+use breccia_toolkit::{CallFilter, HistoryFilter, Release};
 use breccia_types::RequestError;
 use serde::de::DeserializeOwned;
 use tonic::Request;
@@ -25,19 +26,66 @@ impl ServiceAdmin for App {
     }
 }
 
+impl ServiceCalls for App {
+    methods! {
+        describe_calls [Admin]: v1::ListCallsRequest => v1::DescribeCallsResponse,
+        get_call_history [Admin]: v1::CallHistoryRequest => v1::CallHistoryResponse,
+        retry_method [Admin]: v1::RetryCallsRequest => v1::RetryMethodResponse,
+        force_drop_calls [Admin]: v1::DropCallsRequest => v1::ChangeCallsResponse,
+        list_method_faults [Observe]: v1::MethodFaultsRequest => v1::MethodFaultsResponse,
+    }
+}
+
 async fn list_calls(
     app: App,
     request: Request<v1::ListCallsRequest>,
 ) -> Result<v1::ListCallsResponse> {
+    let v1::DescribeCallsResponse { calls, total, failed_shards } =
+        describe_calls(app, request).await?;
+    let calls = calls.into_iter().filter_map(|described| described.call).collect();
+    Ok(v1::ListCallsResponse { calls, total, failed_shards })
+}
+
+async fn describe_calls(
+    app: App,
+    request: Request<v1::ListCallsRequest>,
+) -> Result<v1::DescribeCallsResponse> {
     let asked = request.into_inner();
     let limit = asked.limit.map(|limit| usize::try_from(limit).unwrap_or(usize::MAX));
     service_admin::list_calls(&app, CallFilter { limit, ..filter(asked.filter)? }).await
+}
+
+async fn get_call_history(
+    app: App,
+    request: Request<v1::CallHistoryRequest>,
+) -> Result<v1::CallHistoryResponse> {
+    let v1::CallHistoryRequest { id, service, method, key, kind, outcome, trace_id, limit } =
+        request.into_inner();
+    let kind = kind.map(|name| variant("kind", name)).transpose()?;
+    let outcome = outcome.map(|name| variant("outcome", name)).transpose()?;
+    let limit = limit.map(|limit| usize::try_from(limit).unwrap_or(usize::MAX));
+    let filter = HistoryFilter { id, service, method, key, kind, outcome, trace_id, limit };
+    service_admin::call_history(&app, filter).await
+}
+
+async fn list_method_faults(
+    app: App,
+    _: Request<v1::MethodFaultsRequest>,
+) -> Result<v1::MethodFaultsResponse> {
+    Ok(service_admin::method_faults(&app).await)
 }
 
 async fn retry_calls(
     app: App,
     request: Request<v1::RetryCallsRequest>,
 ) -> Result<v1::ChangeCallsResponse> {
+    Ok(retry_method(app, request).await?.calls.unwrap_or_default())
+}
+
+async fn retry_method(
+    app: App,
+    request: Request<v1::RetryCallsRequest>,
+) -> Result<v1::RetryMethodResponse> {
     service_admin::retry_calls(&app, filter(request.into_inner().filter)?).await
 }
 
@@ -46,7 +94,15 @@ async fn drop_calls(
     request: Request<v1::DropCallsRequest>,
 ) -> Result<v1::ChangeCallsResponse> {
     let asked = request.into_inner();
-    service_admin::drop_calls(&app, filter(asked.filter)?, asked.refuse).await
+    service_admin::drop_calls(&app, filter(asked.filter)?, asked.refuse, false).await
+}
+
+async fn force_drop_calls(
+    app: App,
+    request: Request<v1::DropCallsRequest>,
+) -> Result<v1::ChangeCallsResponse> {
+    let asked = request.into_inner();
+    service_admin::drop_calls(&app, filter(asked.filter)?, asked.refuse, true).await
 }
 
 async fn resume_effects(

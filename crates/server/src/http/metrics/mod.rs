@@ -2,6 +2,7 @@
 
 mod connections;
 mod format;
+mod methods;
 mod node;
 mod process;
 mod requests;

@@ -10,6 +10,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
+use super::methods;
 use super::node::encode_seconds;
 
 /// Collects the metrics of a node's services.
@@ -59,6 +60,8 @@ impl Collector for ServicesCollector {
             let counter = ConstCounter::new(value);
             counter.encode(encoder.encode_descriptor(name, help, None, MetricType::Counter)?)?;
         }
+        methods::encode_counters(&mut encoder, &calls.method_metrics())?;
+        methods::encode_faults(&mut encoder, node.method_health())?;
         encode_backlog(&mut encoder, &node.backlog())?;
         let help = "Time spent in service write functions";
         encode_seconds(&mut encoder, "service_functions_busy", help, metrics.function_micros)

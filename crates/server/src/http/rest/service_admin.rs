@@ -2,7 +2,7 @@
 
 use axum::Json;
 use breccia_api::v1;
-use breccia_toolkit::{CallFilter, Release};
+use breccia_toolkit::{CallFilter, HistoryFilter, Release};
 use serde::Deserialize;
 
 use super::extract::{JsonBody, Params};
@@ -13,8 +13,19 @@ use crate::http::service_admin;
 pub(super) async fn list_calls(
     app: App,
     Params(filter): Params<CallFilter>,
-) -> Result<Json<v1::ListCallsResponse>, Problem> {
+) -> Result<Json<v1::DescribeCallsResponse>, Problem> {
     Ok(Json(service_admin::list_calls(&app, filter).await?))
+}
+
+pub(super) async fn call_history(
+    app: App,
+    Params(filter): Params<HistoryFilter>,
+) -> Result<Json<v1::CallHistoryResponse>, Problem> {
+    Ok(Json(service_admin::call_history(&app, filter).await?))
+}
+
+pub(super) async fn method_faults(app: App) -> Json<v1::MethodFaultsResponse> {
+    Json(service_admin::method_faults(&app).await)
 }
 
 /// Rejects query parameters. A condition that was put there by mistake would otherwise be ignored,
@@ -27,7 +38,7 @@ pub(super) async fn retry_calls(
     app: App,
     Params(RetryParams {}): Params<RetryParams>,
     JsonBody(filter): JsonBody<CallFilter>,
-) -> Result<Json<v1::ChangeCallsResponse>, Problem> {
+) -> Result<Json<v1::RetryMethodResponse>, Problem> {
     Ok(Json(service_admin::retry_calls(&app, filter).await?))
 }
 
@@ -37,6 +48,9 @@ pub(super) struct DropParams {
     /// Also sends the `or_else` call of each dropped call.
     #[serde(default)]
     refuse: bool,
+    /// Also drops effects that are running.
+    #[serde(default)]
+    force: bool,
 }
 
 pub(super) async fn drop_calls(
@@ -44,7 +58,7 @@ pub(super) async fn drop_calls(
     Params(params): Params<DropParams>,
     JsonBody(filter): JsonBody<CallFilter>,
 ) -> Result<Json<v1::ChangeCallsResponse>, Problem> {
-    Ok(Json(service_admin::drop_calls(&app, filter, params.refuse).await?))
+    Ok(Json(service_admin::drop_calls(&app, filter, params.refuse, params.force).await?))
 }
 
 pub(super) async fn resume_effects(app: App) -> Result<Json<v1::ResumeEffectsResponse>, Problem> {

@@ -33,8 +33,9 @@ const ROUND_DELAY: Duration = Duration::from_millis(50);
 pub(super) enum Change {
     /// Ends the delay of a call that has failed, or sends a dead letter again.
     Retry,
-    /// Removes the call, and sends its `or_else` call if the change `compensates`.
-    Drop { compensates: bool },
+    /// Removes the call, and sends its `or_else` call if the change `compensates`. An effect that
+    /// is running is removed only if the change `is_forced`.
+    Drop { compensates: bool, is_forced: bool },
 }
 
 /// The result of changing one call.
@@ -136,9 +137,10 @@ async fn change_pending(
         for ids in calls.chunks(CHANGED_AT_ONCE) {
             let results = match change {
                 Change::Retry => retry_all(shared, ids).await,
-                Change::Drop { compensates } => {
+                Change::Drop { compensates, is_forced } => {
                     // The task keeps its claims until its commits end, even if the request does not.
-                    let dropping = drop_all(Arc::clone(shared), ids.to_vec(), compensates);
+                    let dropping =
+                        drop_all(Arc::clone(shared), ids.to_vec(), compensates, is_forced);
                     tokio::spawn(dropping).await.map_err(RequestError::internal)??
                 }
             };
@@ -169,7 +171,8 @@ async fn change_pending(
             return Ok(());
         }
     }
-    response.reason = Some("a call is running; try again when its attempt has ended".to_owned());
+    let reason = "a call is running; wait until its attempt has ended, or drop it with `--force`";
+    response.reason = Some(reason.to_owned());
     Ok(())
 }
 
@@ -183,11 +186,12 @@ async fn drop_all(
     shared: Arc<LaneState>,
     calls: Vec<CallId>,
     compensates: bool,
+    is_forced: bool,
 ) -> Result<Vec<(CallId, Changed)>, LeadError> {
     let (mut results, mut claims, mut free) = (Vec::new(), Vec::new(), Vec::new());
     for id in calls {
         match (id.queue == Queue::Effects).then(|| shared.effects.claim(id)) {
-            Some(None) => results.push((id, Changed::Running)),
+            Some(None) if !is_forced => results.push((id, Changed::Running)),
             claim => {
                 claims.push(claim);
                 free.push(id);
@@ -208,6 +212,11 @@ async fn drop_all(
     let ids: Vec<_> = records.iter().map(|record| record.id).collect();
     let dropped = shared.drop_calls(records, compensates).await;
     drop(claims);
+    for (id, result) in ids.iter().zip(&dropped) {
+        if is_forced && matches!(result, Ok(true)) {
+            shared.attempts.cancel(*id);
+        }
+    }
     results.extend(ids.into_iter().zip(dropped.into_iter().map(Changed::of)));
     Ok(results)
 }

@@ -6,12 +6,15 @@ use std::sync::Arc;
 
 use breccia_node::LeadError;
 use breccia_ring::key::show_component;
+use breccia_service::commit::context::StepRef;
 use breccia_service::commit::envelope::{Address, Envelope, Target};
 use breccia_service::commit::hold;
 use breccia_service::commit::later::{self, LaterCall, LaterId};
 use breccia_service::commit::pending::{self, CallId, Counts, PendingCall as Record, Queue};
+use breccia_service::commit::workflow::{self, Workflow};
 use breccia_store::{StoreError, Transaction as Work};
 use breccia_types::id::digest;
+use breccia_types::{Level, Slot, Trace};
 use bytes::Bytes;
 use prost_reflect::DynamicMessage;
 
@@ -19,7 +22,7 @@ use super::Response;
 use crate::effect::show_id;
 use crate::lanes::LaneState;
 use crate::limits::CALLS_REQUEST_SHOWN_BYTES_MAX;
-use crate::pending::{CallFilter, CallKind, CallState, PendingCall};
+use crate::pending::{CallFilter, CallKind, CallState, PendingCall, WorkflowStep};
 use crate::registry::{Place, Registry};
 
 /// The number of records that are read at once. Each can have a request of a megabyte.
@@ -36,9 +39,11 @@ pub(super) enum RecordId {
 /// A call that matches a filter.
 pub(super) struct Match {
     pub(super) id: RecordId,
-    /// The description, without the request.
+    /// The description, without the request and the workflow.
     pub(super) call: PendingCall,
     request: Bytes,
+    /// The home of the call's workflow, and the call's place in it.
+    step: Option<(Slot, StepRef)>,
 }
 
 /// Returns the matching calls that are due first.
@@ -49,30 +54,47 @@ pub(super) async fn list(
     let state = Arc::clone(shared);
     let listing = shared.read(move |work| {
         let (mut first, mut matched) = (BTreeMap::new(), 0);
-        search(&state, work, &filter, |Match { call, request, .. }| {
+        search(&state, work, &filter, |Match { call, request, step, .. }| {
             matched += 1;
             let request =
                 (request.len() <= CALLS_REQUEST_SHOWN_BYTES_MAX).then(|| request.to_vec());
-            first.insert((call.due_micros, call.id.clone(), matched), (call, request));
+            first.insert((call.due_micros, call.id.clone(), matched), (call, request, step));
             if first.len() > filter.listed() {
                 first.pop_last();
             }
         })?;
-        let calls = first.into_values().map(|(call, request)| PendingCall {
-            request: request.and_then(|request| to_json(&state.registry, &call, &request)),
-            ..call
-        });
-        Ok(Response { matched, calls: calls.collect(), ..Response::default() })
+        let (mut calls, mut steps) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        for (call, request, step) in first.into_values() {
+            if let Some((home, step)) = step {
+                steps.entry((home, step.workflow)).or_default().push((calls.len(), step));
+            }
+            let request = request.and_then(|request| to_json(&state.registry, &call, &request));
+            calls.push(PendingCall { request, ..call });
+        }
+        // A plan can be large, so it is read once for all the calls of a join.
+        for ((home, number), steps) in steps {
+            let Some(plan) = workflow::find(work, home, number)? else { continue };
+            for (at, step) in steps {
+                if let Some(call) = calls.get_mut(at) {
+                    describe_step(call, &plan, home, step);
+                }
+            }
+        }
+        Ok(Response { matched, calls, ..Response::default() })
     });
     listing.await
 }
 
-/// Counts all calls and their `or_else` calls by method.
+/// Counts all calls, their `or_else` calls and the steps of workflows by method.
 pub(super) async fn count(shared: &LaneState) -> Result<Response, LeadError> {
     let counting = shared.read(|work| {
         let mut methods = BTreeMap::<_, u64>::new();
         for queue in Queue::ALL {
             visit_queue(work, queue, |Record { envelope, .. }| {
+                // The steps of a workflow are counted in its plan.
+                if envelope.step().is_some() {
+                    return ControlFlow::Continue(());
+                }
                 for target in std::iter::once(envelope.target).chain(envelope.or_else) {
                     *methods.entry((target.service, target.method)).or_default() += 1;
                 }
@@ -81,6 +103,9 @@ pub(super) async fn count(shared: &LaneState) -> Result<Response, LeadError> {
         }
         visit_scheduled(work, |call| {
             *methods.entry((call.service, call.method)).or_default() += 1
+        })?;
+        workflow::visit_targets(work, |Target { service, method, .. }| {
+            *methods.entry((service.clone(), method.clone())).or_default() += 1;
         })?;
         Ok(Response { methods: methods.into_iter().collect(), ..Response::default() })
     });
@@ -100,10 +125,14 @@ pub(super) fn search(
         }
     };
     let (shard, is_held) = (shared.lead.shard().get(), hold::is_held(work)?);
+    // A node of an earlier version cannot decode the state `running`.
+    let shows_running = shared.lead.node().is_ok_and(|it| it.cluster_level() >= Level::WORKFLOWS);
+    let running = shared.attempts.running();
     let is_only_dead = filter.dead && Counts::read(work)?.parked == 0;
     for queue in Queue::ALL.into_iter().filter(|queue| !is_only_dead || *queue == Queue::Dead) {
         visit_queue(work, queue, |record| {
-            offer(describe(record, shard, is_held));
+            let is_running = shows_running && running.contains(&record.id);
+            offer(describe(record, shard, is_held, is_running));
             ControlFlow::Continue(())
         })?;
     }
@@ -151,28 +180,26 @@ fn visit_scheduled(work: &Work<'_>, mut visit: impl FnMut(LaterCall)) -> Result<
     Ok(())
 }
 
-fn describe(record: Record, shard: u32, is_held: bool) -> Match {
+fn describe(record: Record, shard: u32, is_held: bool, is_running: bool) -> Match {
     let state = match record.id.queue {
         Queue::Dead => CallState::Dead,
         _ if record.is_parked() => CallState::Parked,
         Queue::Effects if is_held => CallState::Held,
+        _ if is_running => CallState::Running,
         _ if record.failure.is_some() => CallState::Failing,
         _ => CallState::Waiting,
     };
     let Record { id, envelope, created, timer, failure, .. } = record;
-    let Envelope { from, target, or_else, is_lenient } = envelope;
+    let (trace, step) = (envelope.trace(), envelope.step().map(|step| (id.home, step)));
+    let due = timer.as_ref().map_or(created, |timer| timer.due);
+    let retry_at = failure.as_ref().and_then(|failure| failure.retry_at);
+    let Envelope { from, target, or_else, is_lenient, .. } = envelope;
     let key = show_component(target.key().unwrap_or(&from));
     let Target { service, method, request, address } = target;
-    let numbered =
-        || digest(&[&id.home.get().to_be_bytes()[..], &id.number.to_be_bytes()].concat());
-    let (kind, shown_id) = match address {
-        _ if is_lenient => (CallKind::Scheduled, numbered()),
-        _ if timer.is_some() => (CallKind::Timer, numbered()),
-        Address::Key(_) => (CallKind::Send, numbered()),
-        Address::Effect(id) => (CallKind::Effect, id),
-    };
+    let effect = if let Address::Effect(id) = address { Some(id) } else { None };
+    let (kind, shown_id) = identify(id, is_lenient, effect);
     let call = PendingCall {
-        id: show_id(shown_id),
+        id: shown_id,
         kind,
         state,
         shard,
@@ -180,14 +207,53 @@ fn describe(record: Record, shard: u32, is_held: bool) -> Match {
         method,
         key: Some(key),
         sender: Some(show_component(&from)),
-        due_micros: timer.as_ref().map_or(created, |timer| timer.due).as_micros(),
+        due_micros: retry_at.unwrap_or(due).as_micros(),
         timer: timer.and_then(|timer| Some(timer.name?.name)),
         failures: failure.as_ref().map_or(0, |failure| failure.attempts),
         error: failure.map(|failure| failure.error),
         or_else: or_else.into_iter().next().map(|target| target.method),
         request: None,
+        trace_id: trace.map(Trace::id),
+        workflow: None,
     };
-    Match { id: RecordId::Pending(id), call, request }
+    Match { id: RecordId::Pending(id), call, request, step }
+}
+
+/// The kind of a call, and the ID under which operators see it.
+pub(super) fn identify(
+    id: CallId,
+    is_lenient: bool,
+    effect: Option<[u8; 16]>,
+) -> (CallKind, String) {
+    let kind = match effect {
+        _ if is_lenient => CallKind::Scheduled,
+        _ if id.queue == Queue::Timers => CallKind::Timer,
+        None => CallKind::Send,
+        Some(effect) => return (CallKind::Effect, show_id(effect)),
+    };
+    (kind, show_number(id.home, id.number))
+}
+
+fn show_number(home: Slot, number: u64) -> String {
+    show_id(digest(&[&home.get().to_be_bytes()[..], &number.to_be_bytes()].concat()))
+}
+
+/// Adds what the plan of its workflow says to the description of a call.
+fn describe_step(call: &mut PendingCall, plan: &Workflow, home: Slot, step: StepRef) {
+    let Some(own) = plan.steps.get(step.index) else { return };
+    let in_stage = |stage| plan.steps.iter().filter(move |other| other.stage == stage);
+    let later = plan.steps.iter().find(|other| other.stage > own.stage && !step.is_undo);
+    let next = later.into_iter().flat_map(|first| in_stage(first.stage));
+    let next: BTreeSet<_> = next.map(|other| &other.target.method).collect();
+    call.or_else = plan.or_else.first().filter(|_| !step.is_undo).map(|it| it.method.clone());
+    call.workflow = Some(WorkflowStep {
+        id: show_number(home, step.workflow),
+        step: step.index as u64 + 1,
+        steps: plan.steps.len() as u64,
+        is_undo: step.is_undo,
+        joined: in_stage(own.stage).filter(|other| other.is_joined).count() as u64,
+        next: next.into_iter().cloned().collect(),
+    });
 }
 
 fn describe_scheduled(shared: &LaneState, call: LaterCall) -> Match {
@@ -213,8 +279,10 @@ fn describe_scheduled(shared: &LaneState, call: LaterCall) -> Match {
         error,
         or_else: None,
         request: None,
+        trace_id: None,
+        workflow: None,
     };
-    Match { id: RecordId::Scheduled(id), call, request }
+    Match { id: RecordId::Scheduled(id), call, request, step: None }
 }
 
 /// Converts the request of a call to JSON, if this release describes its method.
