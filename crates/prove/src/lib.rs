@@ -20,7 +20,13 @@ pub mod cluster;
 
 pub mod workload;
 
+mod example;
+
+mod bank;
+
 mod wallet;
+
+mod tickets;
 
 mod redis;
 
@@ -31,3 +37,5 @@ pub mod run;
 pub mod report;
 
 pub mod signals;
+
+mod retry;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail};
 use breccia_prove::cluster::ClusterConfig;
 use breccia_prove::nemesis::{BACKUP_ARGUMENTS, Drills, Fault, Patience};
-use breccia_prove::run::{Extras, RunConfig, Schedule, run_drills};
+use breccia_prove::run::{Example, RunConfig, Schedule, Workloads, run_drills};
 use breccia_prove::signals::interrupted;
 use breccia_prove::workload::WorkloadConfig;
 use breccia_testkit::process::allow_many_files;
@@ -38,6 +38,9 @@ struct Arguments {
     /// be that example
     #[arg(long, conflicts_with = "service")]
     wallet: bool,
+    /// Also buy seats in the `tickets` example, and audit the orders; --binary must be that example
+    #[arg(long, conflicts_with_all = ["service", "wallet"])]
+    tickets: bool,
     /// Omit the queues, transfers and counters, for a binary that lacks Redis collections,
     /// transactions or scripts
     #[arg(long)]
@@ -62,7 +65,8 @@ struct Arguments {
     seed: Option<u64>,
     /// Faults, separated by commas: kill, kill-all, terminate, pause, slow, partition, one-way,
     /// link, disk, disks, wipe, clock, big, hog, lose, backup, split, corrupt, slow-disk,
-    /// hung-disk, one-way-link, or none [default: all that a cluster of this size must survive]
+    /// hung-disk, one-way-link, bad-code (with --service), or none [default: all that a cluster of
+    /// this size must survive]
     #[arg(long)]
     faults: Option<String>,
     /// During lasting faults, require that `doctor` names them, and that writes continue when a
@@ -102,13 +106,19 @@ struct Arguments {
 impl Arguments {
     fn faults(&self) -> Result<Vec<Fault>> {
         let faults = match self.faults.as_deref() {
-            None => return Ok(Fault::survivable(self.nodes)),
+            None => {
+                let bad_code = self.service.then_some(Fault::BadCode);
+                Fault::survivable(self.nodes).into_iter().chain(bad_code).collect()
+            }
             Some("none") => return Ok(Vec::new()),
             Some(list) => list
                 .split(',')
                 .map(|name| name.trim().parse())
                 .collect::<Result<Vec<Fault>, _>>()?,
         };
+        if faults.contains(&Fault::BadCode) && !self.service {
+            bail!("bad-code requires --service");
+        }
         let fatal = faults.iter().find(|fault| !fault.is_survivable(self.nodes));
         if let Some(fault) = fatal.filter(|_| !self.beyond_promises) {
             bail!("{fault} requires at least three nodes, or --beyond-promises");
@@ -180,9 +190,12 @@ fn prove(arguments: &Arguments) -> Result<ExitCode> {
     println!("seed {}", config.workload.seed);
     let runtime = tokio::runtime::Runtime::new()?;
     let say = |line: &str| println!("{line}");
-    let extras = Extras { wallet: arguments.wallet, redis: !arguments.strings_only };
+    let mut workloads = Workloads::default();
+    let wallet = arguments.wallet.then_some(Example::Wallet);
+    workloads.example = wallet.or(arguments.tickets.then_some(Example::Tickets));
+    workloads.redis = !arguments.strings_only;
     let schedule = if arguments.once { Schedule::EachOnce } else { Schedule::Random };
-    let running = run_drills(config, extras, schedule, arguments.drills()?, say);
+    let running = run_drills(config, workloads, schedule, arguments.drills()?, say);
     let ended = runtime.block_on(async {
         tokio::select! {
             report = running => report,

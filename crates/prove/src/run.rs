@@ -7,14 +7,16 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use tokio::time::sleep;
 
+use crate::bank::Bank;
 use crate::checker::{Counterexample, Verdict, check};
 use crate::cluster::{Cluster, ClusterConfig};
+pub use crate::example::Example;
+use crate::example::ExampleClients;
 use crate::history::{Key, Operation, Protocol};
 use crate::nemesis::{
     AdviceCounts, Drill, Drills, Fault, Happened, Incident, Patience, Planner, check_room, inject,
 };
 use crate::redis::RedisWorkloads;
-use crate::wallet::{Bank, Wallet};
 use crate::workload::{Counts, Workload, WorkloadConfig};
 
 /// How often it is looked after clients and nodes while all is well.
@@ -23,6 +25,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 const LAST_LOOK_WITHIN: Duration = Duration::from_secs(30);
 /// How long clients continue after the last of a fixed list of faults.
 const LOAD_AFTER_LAST_FAULT: Duration = Duration::from_secs(1);
+/// The source file of the methods that [`Fault::BadCode`] makes panic.
+const FAULTY_SOURCE: &str = "examples/register/faults.rs";
 /// How many violations are told.
 const VIOLATIONS_MAX: usize = 3;
 
@@ -127,6 +131,16 @@ pub struct Extras {
     pub redis: bool,
 }
 
+/// Like [`Extras`], with a choice of example.
+#[derive(Debug, Clone, Copy, Default)]
+#[non_exhaustive]
+pub struct Workloads {
+    /// The example that the nodes run, which is audited at the end and in every backup.
+    pub example: Option<Example>,
+    /// See [`Extras::redis`].
+    pub redis: bool,
+}
+
 /// How the faults of a run are chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Schedule {
@@ -162,7 +176,9 @@ pub async fn run_scheduled(
     schedule: Schedule,
     say: impl FnMut(&str),
 ) -> Result<Report> {
-    Ok(run_drills(config, extras, schedule, Drills::default(), say).await?.report)
+    let workloads =
+        Workloads { example: extras.wallet.then_some(Example::Wallet), redis: extras.redis };
+    Ok(run_drills(config, workloads, schedule, Drills::default(), say).await?.report)
 }
 
 /// Like [`run_scheduled`], with overlapping faults and tests of the advice to operators.
@@ -171,12 +187,12 @@ pub async fn run_scheduled(
 /// If the cluster or the bank cannot be started; later problems are in the report.
 pub async fn run_drills(
     config: RunConfig,
-    extras: Extras,
+    workloads: Workloads,
     schedule: Schedule,
     drills: Drills,
     mut say: impl FnMut(&str),
 ) -> Result<DrillReport> {
-    let bank = match extras.wallet {
+    let bank = match workloads.example.is_some() {
         true => Some(Bank::open(config.cluster.has_network).await?),
         false => None,
     };
@@ -207,13 +223,13 @@ pub async fn run_drills(
     if let Err(error) = starting {
         running.trouble(format!("{error:#}"));
     }
-    if let Some(bank) = bank {
-        match Wallet::start(&cluster.addresses(), bank, &config.workload).await {
-            Ok(wallet) => running.workload.wallet = Some(wallet),
-            Err(error) => running.trouble(format!("cannot open the accounts: {error:#}")),
+    if let Some((example, bank)) = workloads.example.zip(bank) {
+        match ExampleClients::start(example, &cluster.addresses(), bank, &config.workload).await {
+            Ok(clients) => running.workload.example = Some(clients),
+            Err(error) => running.trouble(format!("cannot start the clients: {error:#}")),
         }
     }
-    if extras.redis {
+    if workloads.redis {
         running.start_redis(&cluster).await;
     }
     match schedule {
@@ -367,11 +383,11 @@ impl Running<'_> {
         }
     }
 
-    /// Stops the clients of the wallet, if there are any, and audits its accounts.
+    /// Stops the clients of the example, if there are any, and audits its state.
     async fn audit(&mut self) {
-        let Some(wallet) = &mut self.workload.wallet else { return };
-        (self.say)("waiting for the wallet's payments to end, and auditing its accounts");
-        match wallet.finish(self.config.patience.whole).await {
+        let Some(clients) = &mut self.workload.example else { return };
+        (self.say)("waiting for the example's pending calls to end, and auditing its state");
+        match clients.finish(self.config.patience.whole).await {
             Ok(totals) => (self.say)(&format!("the audit passed: {totals}")),
             Err(error) => self.trouble(format!("the audit failed: {error:#}")),
         }
@@ -407,7 +423,7 @@ impl Running<'_> {
             }
         }
         self.look_after(cluster);
-        for panic in cluster.panics() {
+        for panic in cluster.panics().into_iter().filter(|line| !line.contains(FAULTY_SOURCE)) {
             self.trouble(panic);
         }
     }

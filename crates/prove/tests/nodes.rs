@@ -164,6 +164,13 @@ fn the_wallet_conserves_money_under_load_and_in_a_restored_backup() {
 }
 
 #[test]
+fn an_order_gets_all_its_seats_or_none_through_a_kill_and_in_a_restored_backup() {
+    let arguments = ["--tickets", "--nodes", "3", "--rate", "100"];
+    let report = assert_kept_by(&program("tickets"), "kill,backup", &arguments);
+    assert!(report.contains("the audit passed"), "{report}");
+}
+
+#[test]
 fn three_nodes_that_replace_their_ca_all_the_time_are_linearizable() {
     let faults = "kill,kill-all,partition,wipe";
     assert_kept(faults, &["--tls", "--nodes", "3"]);

@@ -54,22 +54,28 @@ pub struct Listing {
 impl Targets {
     /// Writes a note through a node. Repeating this is harmless.
     pub(crate) async fn write_note(&self, node: usize, note: Note) -> Result<()> {
-        self.call_service(node, "Note", note).await
+        self.call_service(node, (SERVICE, "Note"), note).await
     }
 
     /// Lists the notes and marks with a prefix through a node.
     pub(crate) async fn list_notes(&self, node: usize, prefix: &str) -> Result<Listing> {
-        self.call_service(node, "List", prefix.to_owned()).await
+        self.call_service(node, (SERVICE, "List"), prefix.to_owned()).await
     }
 
-    async fn call_service<Q, A>(&self, node: usize, method: &str, request: Q) -> Result<A>
+    /// Calls a method once through a node.
+    pub(crate) async fn call_service<Q, A>(
+        &self,
+        node: usize,
+        (service, method): (&str, &str),
+        request: Q,
+    ) -> Result<A>
     where
         Q: Message + Send + Sync + 'static,
         A: Message + Default + Send + Sync + 'static,
     {
         let channel = self.channel(node).await.map_err(|outcome| anyhow!("{outcome:?}"))?;
         let mut client = Grpc::new(channel);
-        let path: PathAndQuery = format!("/{SERVICE}/{method}").parse()?;
+        let path: PathAndQuery = format!("/{service}/{method}").parse()?;
         let calling = async {
             client.ready().await?;
             let codec = ProstCodec::<Q, A>::default();

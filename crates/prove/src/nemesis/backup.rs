@@ -5,7 +5,7 @@
 //! acknowledged. A backup must have every pair that was complete before it began, and must never
 //! have a second key without its first. The restored values of the workload's keys join their
 //! histories, and a service's index and scheduled calls are checked with [`Notes`].
-//! A restored wallet is audited.
+//! A restored example service is audited.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -30,8 +30,8 @@ use super::plan::Step;
 use super::rows::{ROWS_WITHIN, Rows};
 use crate::clients::{Address, Targets};
 use crate::cluster::Cluster;
+use crate::example::{ExampleClients, RestoreAudit};
 use crate::history::{Moment, Protocol, RunClock};
-use crate::wallet::{Branch, Wallet};
 use crate::workload::{Workload, key_in_shard};
 
 /// The backup settings of every node. Each node runs in a folder of its own inside the run's.
@@ -69,7 +69,8 @@ pub(super) async fn back_up_and_restore(
     let notes = targets.has_service.then(|| Notes::new(pairs.shards));
     let writing = try_join_all((0..WRITERS).map(|_| pairs.write(&targets)));
     let noting = try_join_all(notes.iter().map(|notes| notes.write(&targets, &pairs.is_stopped)));
-    let payments = workload.wallet.as_ref().map(Wallet::acknowledged);
+    let audit = workload.example.as_ref().map(ExampleClients::before_backup);
+    let audit = OptionFuture::from(audit).await.transpose()?;
     let backing_up = async {
         let noted = match &notes {
             Some(notes) => notes.until_calls_are_due().await,
@@ -84,9 +85,7 @@ pub(super) async fn back_up_and_restore(
     let binary = &cluster.config().binary;
     let folder = cluster.folder().join(format!("restored-{number}"));
     std::fs::create_dir(&folder)?;
-    let branch =
-        OptionFuture::from(workload.wallet.as_ref().map(Wallet::branch)).await.transpose()?;
-    let restoring = timeout(patience.whole, restore(binary, &folder, number, branch.as_ref()));
+    let restoring = timeout(patience.whole, restore(binary, &folder, number, audit.as_ref()));
     let (mut node, address) = restoring.await.context("the restore timed out")??;
     let restored = Targets { nodes: [address].into(), ..cluster.targets(READ_DEADLINE) };
     let checking = async {
@@ -97,9 +96,9 @@ pub(super) async fn back_up_and_restore(
         workload.read_restored(restored.driver(Protocol::Grpc), during).await
     };
     let mut checked = timeout(patience.whole, checking).await;
-    if let (Ok(Ok(())), Some(branch), Some(payments)) = (&checked, &branch, &payments) {
+    if let (Ok(Ok(())), Some(audit)) = (&checked, &audit) {
         let resume = output(binary, &folder, &["calls", "resume", "--server", "data/admin.sock"]);
-        checked = Ok(branch.audit(address, payments, resume, patience.whole).await);
+        checked = Ok(audit.run(address, resume, patience.whole).await);
     }
     node.kill().await?;
     let checked = checked.context("the restored node did not respond in time")?;
@@ -161,10 +160,10 @@ async fn restore(
     binary: &Path,
     folder: &Path,
     number: u64,
-    branch: Option<&Branch>,
+    audit: Option<&RestoreAudit>,
 ) -> Result<(Child, Address)> {
     let mut serve = command(binary, folder);
-    serve.envs(branch.map(Branch::variable));
+    serve.envs(audit.map(RestoreAudit::variable));
     serve.args(["serve", "--data", "data", "--http", "127.0.0.1:0", "--resp", "127.0.0.1:0"]);
     serve.args(["--memory", "64MiB", "--backup-key", "none", "--restore", "../backups"]);
     serve.args(["--backup", &number.to_string()]);

@@ -51,6 +51,8 @@ pub enum Fault {
     HungDisk,
     /// A node cannot connect to one other node, which can still connect to it.
     OneWayLink,
+    /// Methods of the `register` example block, spin, panic and overflow their stacks.
+    BadCode,
 }
 
 /// There is no such fault.
@@ -63,7 +65,7 @@ pub struct UnknownFault {
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 21] = [
+    pub const ALL: [Self; 22] = [
         Self::Kill,
         Self::KillAll,
         Self::Terminate,
@@ -85,6 +87,7 @@ impl Fault {
         Self::SlowDisk,
         Self::HungDisk,
         Self::OneWayLink,
+        Self::BadCode,
     ];
 
     /// Its name on the command line.
@@ -112,6 +115,7 @@ impl Fault {
             Self::SlowDisk => "slow-disk",
             Self::HungDisk => "hung-disk",
             Self::OneWayLink => "one-way-link",
+            Self::BadCode => "bad-code",
         }
     }
 
@@ -191,12 +195,12 @@ impl Fault {
         }
     }
 
-    /// All that a cluster of so many nodes should survive.
+    /// All that a cluster of so many nodes should survive, except those that need a service.
     #[must_use]
     pub fn survivable(nodes: usize) -> Vec<Self> {
         let fits =
             |fault: &Self| fault.is_survivable(nodes) && (nodes > 1 || *fault != Self::KillAll);
-        Self::ALL.into_iter().filter(fits).collect()
+        Self::ALL.into_iter().filter(fits).filter(|fault| *fault != Self::BadCode).collect()
     }
 }
 

@@ -7,6 +7,7 @@ use tokio::time::sleep;
 
 use super::advice::AdviceCounts;
 use super::backup::back_up_and_restore;
+use super::bad_code::call_bad_code;
 use super::drill::Drill;
 use super::fault::Fault;
 use super::hog::hog;
@@ -169,6 +170,9 @@ impl Injection<'_> {
             Fault::Backup => {
                 back_up_and_restore(self.cluster, self.workload, node, self.step, self.patience)
                     .await
+            }
+            Fault::BadCode => {
+                call_bad_code(self.cluster, self.workload, self.step, self.patience).await
             }
             Fault::Split => self.split().await,
             Fault::Corrupt | Fault::SlowDisk | Fault::HungDisk | Fault::OneWayLink => {

@@ -2,6 +2,7 @@
 
 mod advice;
 mod backup;
+mod bad_code;
 mod corrupt;
 mod diagnosis;
 mod drill;
@@ -11,7 +12,6 @@ mod inject;
 mod lasting;
 mod notes;
 mod plan;
-mod retry;
 mod rows;
 mod shards;
 
@@ -23,3 +23,4 @@ pub use self::inject::{Happened, Patience, inject};
 pub(crate) use self::plan::Incident;
 pub use self::plan::{Drills, Planner, Step, Victim};
 pub use self::rows::check_room;
+use crate::retry;

@@ -180,6 +180,7 @@ impl Planner {
             Fault::SlowDisk | Fault::HungDisk | Fault::OneWayLink => {
                 random.random_range(3_000..6_000)
             }
+            Fault::BadCode => random.random_range(4_000..14_000),
             Fault::Hog => random.random_range(6_000..10_000),
             Fault::Pause | Fault::Partition | Fault::OneWay | Fault::Link => {
                 random.random_range(3_000..8_000)
@@ -205,7 +206,7 @@ mod tests {
 
     #[test]
     fn every_lasting_fault_occurs_alone_with_a_stop_and_in_a_pair() {
-        let mut planner = Planner::new(7, Fault::survivable(3), 3, 4);
+        let mut planner = Planner::new(7, Fault::ALL.to_vec(), 3, 4);
         let drills = Drills { advice: true, overlap: true };
         let incidents: Vec<_> = (0..2_000).filter_map(|_| planner.next_incident(drills)).collect();
         for fault in Fault::ALL {

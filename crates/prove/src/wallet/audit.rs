@@ -5,8 +5,8 @@ use std::fmt;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use super::bank::{Orders, declines};
 use super::proto::{Account, Entry, Payment};
+use crate::bank::{Orders, declines};
 
 /// The kind of a payment, whose name is the prefix of the payment's ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -210,8 +210,8 @@ impl fmt::Display for Totals {
 
 #[cfg(test)]
 mod tests {
-    use super::super::bank::Order;
     use super::*;
+    use crate::bank::Order;
 
     /// An entry: its account, its amount and the ID of its payment.
     type Line = (&'static str, i64, &'static str);

@@ -5,7 +5,6 @@
 //! received, and with the records of the [`Bank`].
 
 mod audit;
-mod bank;
 mod payer;
 mod watcher;
 
@@ -17,28 +16,23 @@ mod proto {
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use breccia_client::Client;
 use futures::TryStreamExt;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
 
 use self::audit::{Acknowledged, Audit, Scope, Statement, Totals};
-pub(crate) use self::bank::Bank;
 use self::proto::{Account, Id, Owner, WalletClient};
-use crate::clients::Address;
+use crate::bank::Bank;
+use crate::retry::until_passed;
 use crate::workload::{WorkloadConfig, key_in_shard};
 
 /// Two accounts in each shard, so that sends stay within a shard as well as cross shards.
 const ACCOUNTS_PER_SHARD: u64 = 2;
 const PAYERS: u64 = 3;
-/// The pause before a failed audit is repeated, because payments may still be under way.
-const AUDIT_PAUSE: Duration = Duration::from_millis(200);
-/// How long a restored node is observed before its effects are resumed.
-const HELD_FOR: Duration = Duration::from_millis(300);
 
 /// The running clients of the wallet.
 pub(crate) struct Wallet {
@@ -60,21 +54,16 @@ struct Shared {
     is_stopping: AtomicBool,
 }
 
-/// The bank of a restored node. It shares the records of the cluster's bank, so an effect that runs
-/// in both must have the same ID in both.
-pub(crate) struct Branch {
-    bank: Bank,
+/// What a backup must contain.
+pub(crate) struct Expected {
     accounts: Vec<String>,
+    acknowledged: Acknowledged,
 }
 
 impl Wallet {
     /// Opens the accounts, and starts the clients.
-    pub(crate) async fn start(
-        nodes: &[Address],
-        bank: Bank,
-        config: &WorkloadConfig,
-    ) -> Result<Self> {
-        let client = connect(nodes).await?;
+    pub(crate) async fn start(client: Client, bank: Bank, config: &WorkloadConfig) -> Result<Self> {
+        let client = WalletClient(client);
         let mut accounts = Vec::new();
         for shard in 0..config.shards {
             for number in 0..ACCOUNTS_PER_SHARD {
@@ -105,13 +94,15 @@ impl Wallet {
     }
 
     /// The payments that have been acknowledged so far.
-    pub(crate) fn acknowledged(&self) -> Acknowledged {
+    fn acknowledged(&self) -> Acknowledged {
         self.shared.acknowledged.lock().clone()
     }
 
-    /// Opens a bank for a restored node.
-    pub(crate) async fn branch(&self) -> Result<Branch> {
-        Ok(Branch { bank: self.bank.branch().await?, accounts: self.shared.accounts.clone() })
+    /// Returns a bank for a restored node, and what a backup that begins now must contain. The two
+    /// banks share their records, so an effect that runs in both must have the same ID in both.
+    pub(crate) async fn branch(&self) -> Result<(Bank, Expected)> {
+        let (accounts, acknowledged) = (self.shared.accounts.clone(), self.acknowledged());
+        Ok((self.bank.branch().await?, Expected { accounts, acknowledged }))
     }
 
     /// Stops the payers, and waits until the audit passes and every watch has the last state.
@@ -146,46 +137,12 @@ impl Wallet {
     }
 }
 
-impl Branch {
-    /// The environment variable that directs the restored node to this bank.
-    pub(crate) fn variable(&self) -> (String, String) {
-        self.bank.variable()
-    }
-
-    /// Checks that a restored node holds its effects until `resume` runs, and then completes every
-    /// payment in the backup. The backup began after `acknowledged` was recorded.
-    pub(crate) async fn audit(
-        &self,
-        node: Address,
-        acknowledged: &Acknowledged,
-        resume: impl Future<Output = Result<String>>,
-        within: Duration,
-    ) -> Result<()> {
-        let client = connect(&[node]).await?;
-        sleep(HELD_FOR).await;
-        ensure!(!self.bank.was_called(), "the restored node called the bank before `calls resume`");
-        timeout(within, resume).await.context("`calls resume` timed out")??;
-        let passing = until_passed(within, async || {
-            let statements = statements(&client, &self.accounts).await?;
-            let (orders, scope) = (self.bank.orders(), Scope::Backup);
-            Audit { statements: &statements, acknowledged, orders: &orders, scope }.run()
-        });
-        passing.await.map(drop)
-    }
-}
-
-async fn connect(nodes: &[Address]) -> Result<WalletClient> {
-    Ok(WalletClient(Client::connect(nodes.iter().map(|node| node.http.to_string())).await?))
-}
-
-/// Repeats a check until it passes, and otherwise returns its last error.
-async fn until_passed<T>(within: Duration, check: impl AsyncFn() -> Result<T>) -> Result<T> {
-    let start = Instant::now();
-    loop {
-        match timeout(within, check()).await.context("the statements were not read in time")? {
-            Err(_) if start.elapsed() < within => sleep(AUDIT_PAUSE).await,
-            checked => return checked.with_context(|| format!("after {within:?}")),
-        }
+impl Expected {
+    /// Checks that a restored node has completed every payment in its backup.
+    pub(crate) async fn audit(&self, client: Client, bank: &Bank) -> Result<()> {
+        let statements = &statements(&WalletClient(client), &self.accounts).await?;
+        let (acknowledged, orders) = (&self.acknowledged, &bank.orders());
+        Audit { statements, acknowledged, orders, scope: Scope::Backup }.run().map(drop)
     }
 }
 

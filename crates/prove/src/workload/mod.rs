@@ -22,10 +22,10 @@ pub(crate) use self::keys::{key_in_shard, slot_of};
 use self::progress::Progress;
 pub use self::progress::{Counts, Gap};
 use crate::clients::{Driver, Targets};
+use crate::example::ExampleClients;
 use crate::history::{
     Call, ClientId, Histories, Key, Moment, Operation, Outcome, Protocol, RunClock,
 };
-use crate::wallet::Wallet;
 
 /// Makes drivers. A test may give the clients something else than nodes to talk to.
 pub trait Drivers: Send + Sync {
@@ -147,8 +147,8 @@ impl Shared {
 pub struct Workload {
     shared: Arc<Shared>,
     running: JoinSet<()>,
-    /// The clients of the wallet, if the nodes run that example.
-    pub(crate) wallet: Option<Wallet>,
+    /// The clients of the example service, if the nodes run one.
+    pub(crate) example: Option<ExampleClients>,
 }
 
 impl Workload {
@@ -175,7 +175,7 @@ impl Workload {
         for shard in 0..shared.config.shards {
             running.spawn(pulse::pulse(Arc::clone(&shared), shard));
         }
-        Self { shared, running, wallet: None }
+        Self { shared, running, example: None }
     }
 
     /// What was asked and told so far.
@@ -235,7 +235,7 @@ impl Workload {
     #[must_use]
     pub fn take_unexpected(&self) -> Vec<String> {
         let mut unexpected = self.shared.progress.take_unexpected();
-        unexpected.extend(self.wallet.iter().flat_map(Wallet::take_unexpected));
+        unexpected.extend(self.example.iter().flat_map(ExampleClients::take_unexpected));
         unexpected
     }
 

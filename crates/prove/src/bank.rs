@@ -14,17 +14,17 @@ use tokio::task::JoinSet;
 
 /// The orders that the bank has received, by the ID of their payment. The payer uses that ID as the
 /// name of the bank account.
-pub(super) type Orders = BTreeMap<String, Order>;
+pub(crate) type Orders = BTreeMap<String, Order>;
 
 /// An order, and the idempotency keys of all its attempts.
 #[derive(Debug, Clone)]
-pub(super) struct Order {
-    pub(super) cents: u32,
-    pub(super) keys: BTreeSet<String>,
+pub(crate) struct Order {
+    pub(crate) cents: u32,
+    pub(crate) keys: BTreeSet<String>,
 }
 
 /// Whether the bank declines an amount.
-pub(super) const fn declines(cents: u32) -> bool {
+pub(crate) const fn declines(cents: u32) -> bool {
     cents.is_multiple_of(7)
 }
 
@@ -48,7 +48,7 @@ impl Bank {
     }
 
     /// Opens another port with the same records.
-    pub(super) async fn branch(&self) -> Result<Self> {
+    pub(crate) async fn branch(&self) -> Result<Self> {
         Self::listen(Ipv4Addr::LOCALHOST, Ipv4Addr::LOCALHOST, Arc::clone(&self.orders)).await
     }
 
@@ -78,12 +78,12 @@ impl Bank {
         ("WALLET_BANK".to_owned(), self.address.to_string())
     }
 
-    pub(super) fn orders(&self) -> Orders {
+    pub(crate) fn orders(&self) -> Orders {
         self.orders.lock().clone()
     }
 
     /// Whether a node has connected to this port.
-    pub(super) fn was_called(&self) -> bool {
+    pub(crate) fn was_called(&self) -> bool {
         self.was_called.load(Ordering::SeqCst)
     }
 }
@@ -107,7 +107,7 @@ async fn serve(stream: TcpStream, orders: Arc<Mutex<Orders>>) -> Result<()> {
     let new = Order { cents, keys: BTreeSet::new() };
     let is_first = orders.lock().entry((*payment).to_owned()).or_insert(new).keys.insert(key);
     let status = match cents % 10 {
-        // The order is executed, but the wallet cannot know that.
+        // The order is executed, but the service cannot know that.
         1 if is_first => return Ok(()),
         2 if is_first => 500,
         _ if declines(cents) => 402,

@@ -3,12 +3,12 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Returns the first success of `attempt`, or its first error after the time is up.
-pub(super) async fn retry<T, F: Future<Output = Result<T>>>(
+pub(crate) async fn retry<T, F: Future<Output = Result<T>>>(
     within: Duration,
     mut attempt: impl FnMut() -> F,
 ) -> Result<T> {
@@ -19,4 +19,12 @@ pub(super) async fn retry<T, F: Future<Output = Result<T>>>(
             result => return result.with_context(|| format!("still failing after {within:?}")),
         }
     }
+}
+
+/// Like [`retry`], for an audit whose requests have no deadline of their own.
+pub(crate) async fn until_passed<T>(
+    within: Duration,
+    audit: impl AsyncFn() -> Result<T>,
+) -> Result<T> {
+    retry(within, || async { timeout(within, audit()).await.context("the audit timed out")? }).await
 }

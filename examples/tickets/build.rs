@@ -1,0 +1,3 @@
+fn main() -> Result<(), breccia_build::Error> {
+    breccia_build::compile("proto/tickets.proto")
+}
