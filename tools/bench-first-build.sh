@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Measures the time from `breccia new` until the new project has served its first call, by the steps
-# in docs/benchmarks.md. The project is created in TMPDIR, and its nodes use the default ports.
+# in docs/toolkit.md. The project is created in TMPDIR, and its nodes use the default ports.
 #
 #   tools/bench-first-build.sh BINARY     for example, target/quick/breccia or /usr/bin/breccia
 set -euo pipefail

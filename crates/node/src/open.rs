@@ -82,6 +82,9 @@ impl Node {
             };
             is_known || shard.data.health.quarantined().is_some()
         };
+        if !self.stands_alone() {
+            tracing::info!(at_most = ?LEADERS_WITHIN, "waiting for the shards to have leaders");
+        }
         while !self.inner.shared.shards.load().values().all(is_led) && Instant::now() < deadline {
             tokio::time::sleep(LEADERS_POLL).await;
         }

@@ -6,6 +6,8 @@ use breccia_types::RequestError;
 #[cfg(feature = "functions")]
 use {breccia_functions::Modules, std::sync::Arc};
 
+use crate::http::Origin;
+
 /// Optional features that the front ends add to a node: SQL query stages, user-defined functions
 /// and custom services. Every node of a cluster should be opened with the same extensions. Each
 /// node has its own instance, which is cheap to clone.
@@ -17,6 +19,8 @@ pub struct Extensions {
     services: Option<Services>,
     /// The application's HTML page.
     pub(crate) page: Option<&'static str>,
+    /// The origins whose pages may call the node.
+    pub(crate) cors_origins: Vec<Origin>,
 }
 
 impl std::fmt::Debug for Extensions {
@@ -31,7 +35,7 @@ impl Extensions {
     #[cfg(feature = "functions")]
     #[must_use]
     pub const fn with_modules(modules: Arc<Modules>) -> Self {
-        Self { modules, services: None, page: None }
+        Self { modules, services: None, page: None, cors_origins: Vec::new() }
     }
 
     /// Adds the application's own services.
@@ -44,6 +48,12 @@ impl Extensions {
     #[must_use]
     pub fn with_page(self, page: Option<&'static str>) -> Self {
         Self { page, ..self }
+    }
+
+    /// Lets the web pages of these origins call the REST API and the services.
+    #[must_use]
+    pub fn with_cors_origins(self, cors_origins: Vec<Origin>) -> Self {
+        Self { cors_origins, ..self }
     }
 
     /// Whether the application has services of its own.

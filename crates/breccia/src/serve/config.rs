@@ -18,12 +18,13 @@ use std::time::Duration;
 
 use breccia_node::{Discovery, FsyncPolicy, Weight, cores};
 use breccia_resources::budget;
+use breccia_server::http::Origin;
 use breccia_types::limits::{
     MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, REPLICAS_MAX, SHARDS_MAX, THREADS_MAX,
 };
 
 pub(crate) use self::backup::{BackupSettings, NO_KEY, open_store};
-pub(crate) use self::join::belongs_to_cluster;
+pub(crate) use self::join::{belongs_to_cluster, cluster_of};
 pub(crate) use self::settings::{HTTP_ADDRESS_DEFAULT, Settings};
 pub(crate) use self::value::LogFormat;
 use self::value::{MembershipChoice, RespKeys};
@@ -78,6 +79,8 @@ pub(crate) struct Config {
     pub(crate) tls_names: Vec<String>,
     /// The files of the certificate for clients, and of its key.
     pub(crate) tls: Option<(PathBuf, PathBuf)>,
+    /// The origins whose pages may call the node.
+    pub(crate) cors_origins: Vec<Origin>,
     /// Where backups are stored, and how.
     pub(crate) backup: BackupSettings,
     /// The duration from which a request is recorded as slow, if any is.
@@ -153,6 +156,7 @@ impl Settings {
             discovery: discovery::read(&self.peers, self.secret.as_deref(), requires_users)?,
             slow_threshold: slow_threshold(&self.slow_threshold()?)?,
             tls_names,
+            cors_origins: cors_origins(&self.cors_origins)?,
             http,
             resp,
             resp_keys: self.resp_keys()?,
@@ -183,6 +187,13 @@ impl Settings {
             zone: self.zone.unwrap_or_default(),
         })
     }
+}
+
+fn cors_origins(texts: &[String]) -> Result<Vec<Origin>, Failure> {
+    let parse = |text: &String| {
+        text.parse().map_err(|error| Failure::usage(format!("--cors-origins {text:?}: {error}")))
+    };
+    texts.iter().filter(|text| !text.is_empty()).map(parse).collect()
 }
 
 fn slow_threshold(text: &str) -> Result<Option<Duration>, Failure> {
@@ -308,6 +319,7 @@ mod tests {
             Settings { threads: Some(0), ..with_data() },
             Settings { fsync: Some("sometimes".into()), ..with_data() },
             Settings { http: Some("here".into()), ..with_data() },
+            Settings { cors_origins: vec!["localhost:5173".into()], ..with_data() },
             Settings { tls_cert: Some("without.key".into()), ..with_data() },
             Settings { backup_url: Some("without-key".into()), ..with_data() },
         ] {

@@ -15,7 +15,7 @@ use crate::client::Server;
 use crate::commands::import::{self, existing};
 use crate::exit::{Exit, Failure};
 use crate::program::Program;
-use crate::serve::config::{Config, HTTP_ADDRESS_DEFAULT, NO_KEY, Settings};
+use crate::serve::config::{Config, HTTP_ADDRESS_DEFAULT, NO_KEY, Settings, cluster_of};
 use crate::serve::logging;
 use crate::serve::restore::{self, RestoreArgs};
 use crate::serve::{Running, Signals, cannot_listen, exit_at_once, layered, runtime};
@@ -175,6 +175,25 @@ fn check_unused(first: &Config, others: &[Config]) -> Result<(), Failure> {
     }
 }
 
+/// Checks that the other nodes' directories are not left over from an earlier cluster, as happens
+/// when only the first directory is deleted.
+fn check_same_cluster(first: &Config, others: &[Config]) -> Result<(), Failure> {
+    let own = cluster_of(&first.data);
+    let may_join = own.is_none() && !(first.join.is_empty() && first.discovery.peers.is_empty());
+    let is_foreign = |other: &&Config| cluster_of(&other.data).is_some_and(|id| Some(id) != own);
+    let foreign: Vec<_> =
+        others.iter().filter(is_foreign).map(|other| other.data.display().to_string()).collect();
+    if may_join || foreign.is_empty() {
+        return Ok(());
+    }
+    let (first, foreign) = (first.data.display(), foreign.join(", "));
+    Err(Failure::fix(format!(
+        "each node has its own data directory, and {first} is not part of the cluster whose data \
+         is in {foreign}; to discard that cluster, delete {foreign}, or else choose another \
+         directory with --data"
+    )))
+}
+
 /// The nodes of this process.
 struct Cluster {
     first: Running,
@@ -190,6 +209,7 @@ impl Cluster {
         if restore.is_requested() {
             check_unused(config, others)?;
         }
+        check_same_cluster(config, others)?;
         let restored = restore.run(config, program).await?;
         if restored.as_ref().is_some_and(|restored| restored.is_secured) && !others.is_empty() {
             let message = "the backup is of a secured cluster, which further nodes can join only \

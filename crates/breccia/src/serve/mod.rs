@@ -21,7 +21,6 @@ use breccia_node::restore::ClusterRestore;
 use breccia_node::{Node, ShardRole};
 use breccia_resources::budget;
 use breccia_server::{Certificate, Extensions, http, resp};
-use breccia_toolkit::limits::{STREAMS_MAX, THREADS_FOR_EACH};
 use breccia_types::limits::SHUTDOWN_GRACE;
 use breccia_types::{AccessMode, Actor, RequestError};
 use clap::Args;
@@ -43,14 +42,15 @@ use crate::serve::restore::RestoreArgs;
 /// The time that front ends get beyond their own grace period before they are aborted.
 const FRONT_END_MARGIN: Duration = Duration::from_secs(2);
 
-/// How long a node waits for its services to open before it reports that it is ready. The wait is
-/// limited because the services need a majority, whose other nodes may start only after this one.
+/// How long a node without a majority waits for its services before it announces its addresses. The
+/// services need a majority, whose other nodes may start only after this one.
 const SERVICES_AWAITED: Duration = Duration::from_secs(3);
+/// How many times a node that reaches a majority waits for [`SERVICES_AWAITED`].
+const SERVICES_WAITS_MAX: u32 = 20;
 
 const FRONT_END_FAILED: &str = "a front end failed";
 
-/// The number of threads for disk I/O and user code, in addition to those for the program's
-/// services.
+/// The number of threads for disk I/O and other blocking work. Services have their own threads.
 const BLOCKING_THREADS: usize = 512;
 
 /// Arguments of `serve`.
@@ -116,10 +116,12 @@ pub(crate) fn run(args: ServeArgs, program: &Program) -> Result<Exit> {
 
 /// Builds the runtime that serves requests.
 pub(crate) fn runtime(config: &Config) -> io::Result<Runtime> {
-    let of_services = config.threads * THREADS_FOR_EACH + STREAMS_MAX;
-    let blocking = BLOCKING_THREADS + of_services;
     let mut runtime = runtime::Builder::new_multi_thread();
-    runtime.worker_threads(config.threads).max_blocking_threads(blocking).enable_all().build()
+    runtime
+        .worker_threads(config.threads)
+        .max_blocking_threads(BLOCKING_THREADS)
+        .enable_all()
+        .build()
 }
 
 /// Merges the settings from the flags, the environment and the file, in that order of precedence.
@@ -210,6 +212,7 @@ impl Running {
         let listeners = Listeners::bind(config).await?;
         let extensions = Extensions::default().with_services(program.services());
         let extensions = extensions.with_page(program.html());
+        let extensions = extensions.with_cors_origins(config.cors_origins.clone());
         let node = open::open_node(config, &extensions, &listeners, restore).await?;
         warn_if_open(config, &node);
         let serving = Self::serve(node.clone(), config, extensions.clone(), listeners).await;
@@ -246,17 +249,21 @@ impl Running {
         });
     }
 
-    /// Waits briefly for the services to open, so that a node whose release is rejected does not
+    /// Waits for the services to open, so that a node whose release is rejected does not
     /// report that it is ready, which would let a rolling release continue with the next node.
     ///
     /// # Errors
     /// If the services cannot be opened.
     pub(crate) async fn wait_for_services(&mut self) -> Result<()> {
-        let Some(opened) = self.opened.take() else { return Ok(()) };
-        match tokio::time::timeout(SERVICES_AWAITED, opened).await {
-            Ok(Err(_closed)) => self.ended().await,
-            Ok(Ok(())) | Err(_) => Ok(()),
+        let Some(mut opened) = self.opened.take() else { return Ok(()) };
+        for _ in 0..SERVICES_WAITS_MAX {
+            match tokio::time::timeout(SERVICES_AWAITED, &mut opened).await {
+                Ok(Err(_closed)) => return self.ended().await,
+                Err(_) if self.node.reaches_majority() => {}
+                Ok(Ok(())) | Err(_) => break,
+            }
         }
+        Ok(())
     }
 
     async fn serve(

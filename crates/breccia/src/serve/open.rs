@@ -10,22 +10,25 @@ use super::first_admin::require_users;
 use super::{Listeners, cannot_listen};
 use crate::commands::backup::store::{explained, failure};
 
-/// Opens the node. If that depends on other nodes, health checks are answered meanwhile.
+/// Opens the node. Unless it bootstraps a cluster alone, it may have to wait for other nodes, so
+/// health checks are answered meanwhile.
 pub(super) async fn open_node(
     config: &Config,
     extensions: &Extensions,
     listeners: &Listeners,
     restore: Option<ClusterRestore>,
 ) -> Result<Node> {
-    let joins = !config.join.is_empty() && !belongs_to_cluster(&config.data);
-    if !joins && config.discovery.peers.is_empty() {
+    let is_alone = config.join.is_empty() && config.discovery.peers.is_empty();
+    if is_alone && !belongs_to_cluster(&config.data) {
         return open(config, extensions, restore).await;
     }
     let names = config.advertise.iter().chain(&config.tls_names).cloned().collect();
     let keys = StartingKeys::read(&config.data, names);
+    let (tls, origins) = (listeners.tls.clone(), &config.cors_origins);
+    let answering = http::answer_while_starting_with_cors(&listeners.http, tls, keys, origins);
     tokio::select! {
         node = open(config, extensions, restore) => node,
-        never = http::answer_while_starting(&listeners.http, listeners.tls.clone(), keys) => match never {},
+        never = answering => match never {},
     }
 }
 

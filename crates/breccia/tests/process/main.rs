@@ -4,6 +4,7 @@
 
 mod backup;
 mod backup_stores;
+mod browsers;
 mod client;
 mod cluster;
 mod collections;
@@ -15,11 +16,13 @@ mod flights;
 mod full_disk;
 mod import;
 mod interop;
+mod isolation;
 mod links;
 mod load;
 mod manual;
 mod memory;
 mod monitoring;
+mod observing;
 mod peers;
 mod power;
 mod redis_clients;

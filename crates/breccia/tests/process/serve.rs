@@ -207,3 +207,16 @@ fn an_advertised_ipv6_address_is_told_in_brackets() {
         assert!(nodes.contains(&format!(r#""{member}":"[::1]:"#)), "{nodes}");
     }
 }
+
+#[test]
+fn dev_names_the_directories_that_remain_after_only_the_first_was_deleted() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let args = "dev --nodes 3 --data d --shards 1 --memory 192MiB \
+                --http 127.0.0.1:0 --resp 127.0.0.1:0 --peer 127.0.0.1:0";
+    let args: Vec<_> = args.split(' ').collect();
+    Node::spawn(folder.path(), &args).end_by(Signal::KILL);
+    std::fs::remove_dir_all(folder.path().join("d")).expect("deleted");
+    let said = run_with(folder.path(), &args, b"");
+    assert!(said.code == 4 && said.err.contains("delete d-2, d-3"), "{said:?}");
+    assert!(!folder.path().join("d").exists());
+}

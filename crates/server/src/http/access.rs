@@ -18,7 +18,7 @@ use breccia_types::{AccessMode, RequestError, Right};
 
 use super::app::App;
 use super::listener::ClientAddress;
-use super::rest::Problem;
+use super::rest::{Problem, access_token};
 use super::{console, grpc};
 
 /// Path prefixes that need no credentials, because load balancers send none.
@@ -75,7 +75,10 @@ pub(crate) async fn sign_in<F: Future<Output = Response>>(
     }
     let from = request.extensions().get().map(|ConnectInfo(ClientAddress(from))| *from);
     let resume = |secret| app.node.resume_session(secret, from);
-    let signed_in = match credentials(request.headers()) {
+    let of_token = |secret| Credentials { user: None, secret, from };
+    // A page's token takes precedence over a saved password, which the browser adds by itself.
+    let given = access_token(&request).map(of_token).or_else(|| credentials(request.headers()));
+    let signed_in = match given {
         Some(given) => app.node.sign_in(Credentials { from, ..given }).await.map(Some),
         None if let Some(identity) = session::secret(request.headers()).and_then(resume) => {
             Ok(Some(identity))

@@ -9,6 +9,7 @@ use breccia_types::RequestError;
 use tokio_util::sync::CancellationToken;
 
 use super::admission::Admission;
+use super::cors::Origin;
 use super::metrics::Metrics;
 
 /// The state that all handlers share. Each request clones it several times.
@@ -24,6 +25,8 @@ pub(crate) struct AppState {
     pub(crate) services: breccia_toolkit::Calls,
     /// The application's HTML page.
     pub(crate) page: Option<&'static str>,
+    /// The origins whose pages may call the node.
+    pub(crate) cors_origins: Arc<[Origin]>,
     #[cfg(feature = "functions")]
     pub(crate) functions: breccia_functions::Functions,
     #[cfg(feature = "sql")]

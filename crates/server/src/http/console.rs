@@ -56,6 +56,7 @@ const FILES: &[(&str, &str)] = files![
     "pages/activity.js",
     "pages/users.js",
     "pages/services.js",
+    "pages/calls.js",
 ];
 
 pub(super) fn router() -> Router {

@@ -1,12 +1,16 @@
 //! The steps that every request passes through before its handler. They form one layer, because
 //! each layer allocates, and clones the layers below it, for every request.
 
+use std::future::ready;
+
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
 
 use super::app::App;
+use super::cors::{self, Origin, Sharing};
 use super::metrics::measure;
+use super::rest::EventSource;
 use super::{access, admission, deadline, rest};
 
 /// Measures a request, renders its errors, enforces its deadline, authenticates it and reserves its
@@ -16,5 +20,29 @@ pub(super) async fn handle(State(app): State<App>, request: Request, next: Next)
     let admit = |request| admission::admit(app, request, next);
     let sign_in = |request| access::sign_in(app, request, admit);
     let limit = |request| deadline::enforce(request, sign_in);
-    measure(app, request, |request| rest::render_problems(request, limit)).await
+    let render = |request| rest::render_problems(request, limit);
+    adapt_to_browsers(&app.cors_origins, request, |request| measure(app, request, render)).await
+}
+
+/// Handles CORS, and delivers errors to an `EventSource`. This is the outermost step, so that it
+/// covers the errors of all other steps, and so that metrics count the real status of an error.
+pub(super) async fn adapt_to_browsers<F: Future<Output = Response>>(
+    cors_origins: &[Origin],
+    request: Request,
+    next: impl FnOnce(Request) -> F,
+) -> Response {
+    let sharing = Sharing::of(cors_origins, request.headers());
+    let source = EventSource::of(&request);
+    let mut response = if cors::is_preflight(&request) {
+        rest::render_problems(request, |request| ready(sharing.preflight(request.headers()))).await
+    } else if source.as_ref().is_some_and(|source| source.has_ended) {
+        EventSource::close()
+    } else {
+        next(request).await
+    };
+    if let Some(source) = source {
+        response = source.deliver(response);
+    }
+    sharing.mark(response.headers_mut());
+    response
 }

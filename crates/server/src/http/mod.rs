@@ -11,6 +11,7 @@ mod activity;
 mod admission;
 mod app;
 mod connection;
+mod cors;
 mod deadline;
 mod listener;
 mod response;
@@ -30,6 +31,7 @@ mod splits;
 #[cfg(feature = "sql")]
 mod sql;
 mod statistics;
+mod trace;
 mod versions;
 
 mod console;
@@ -39,5 +41,6 @@ mod middleware;
 mod rest;
 
 pub use backups::backup_list;
+pub use cors::{Origin, OriginError};
 pub use server::{Config, Server};
-pub use starting::answer_while_starting;
+pub use starting::{answer_while_starting, answer_while_starting_with_cors};

@@ -109,6 +109,7 @@ impl Server {
         let app = App::new(AppState {
             services,
             page: config.extensions.page,
+            cors_origins: config.extensions.cors_origins.into(),
             #[cfg(feature = "sql")]
             sql: breccia_sql::Sql::new(node.clone(), functions.clone(), config.sql),
             #[cfg(feature = "functions")]

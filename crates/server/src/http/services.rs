@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::Request;
+use axum::http::Method;
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use breccia_types::{RequestError, Right};
@@ -14,7 +15,7 @@ use tokio::time::sleep;
 
 use super::app::App;
 use super::deadline::Deadline;
-use super::{access, grpc, rest};
+use super::{access, grpc, rest, trace};
 
 /// The interval at which the permissions of an idle watch are checked.
 const WATCH_CHECKED_EVERY: Duration = Duration::from_secs(5);
@@ -23,11 +24,16 @@ const WATCH_CHECKED_EVERY: Duration = Duration::from_secs(5);
 pub(crate) fn router(app: &App) -> Router {
     let services: BTreeSet<_> = app.services.methods().map(|(service, _)| service).collect();
     let public = app.services.methods().filter(|method| !app.services.is_internal(*method));
-    let known = public.map(|(service, method)| format!("/{service}/{method}"));
-    let others = services.into_iter().map(|service| format!("/{service}/{{method}}"));
-    let routes = known.chain(others).fold(Router::new(), |routes, path| {
+    let known = public.map(|(service, method)| {
+        let is_watch = app.services.is_watch((service, method));
+        let handlers = if is_watch { post(answer).get(answer) } else { post(answer) };
+        (format!("/{service}/{method}"), handlers)
+    });
+    let unknown = |service| (format!("/{service}/{{method}}"), post(answer).get(answer));
+    let others = services.into_iter().map(unknown);
+    let routes = known.chain(others).fold(Router::new(), |routes, (path, handlers)| {
         // Each method has its own route, because metrics count requests by route.
-        routes.route(&path, post(answer))
+        routes.route(&path, handlers)
     });
     routes.method_not_allowed_fallback(rest::method_not_allowed).with_state(app.clone())
 }
@@ -102,7 +108,11 @@ async fn answer(app: App, request: Request) -> Response {
     if let Err(error) = check(&app, (service, method)) {
         return access::refuse(&request, error);
     }
+    let app = trace::traced(app, request.headers());
     match grpc::is_grpc(request.headers()) {
+        _ if request.method() != Method::POST => {
+            rest::watch_service(app, (service, method), request).await.into_response()
+        }
         true => grpc::answer_service(app, (service, method), request).await,
         false => rest::answer_service(app, (service, method), request).await.into_response(),
     }

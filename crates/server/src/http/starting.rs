@@ -20,7 +20,9 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::either::Either;
 
+use super::cors::Origin;
 use super::grpc;
+use super::middleware::adapt_to_browsers;
 use super::rest::{Problem, render_problems};
 use crate::sockets::ACCEPT_PAUSE;
 use crate::stream::HANDSHAKE;
@@ -39,6 +41,17 @@ pub async fn answer_while_starting(
     configured: Option<Certificate>,
     keys: StartingKeys,
 ) -> Infallible {
+    answer_while_starting_with_cors(listener, configured, keys, &[]).await
+}
+
+/// Like [`answer_while_starting`], and lets the pages of `cors_origins` read the responses, so that
+/// their watches keep reconnecting.
+pub async fn answer_while_starting_with_cors(
+    listener: &TcpListener,
+    configured: Option<Certificate>,
+    keys: StartingKeys,
+    cors_origins: &[Origin],
+) -> Infallible {
     let (mut connections, certificates) = (JoinSet::new(), Arc::new((configured, keys)));
     sleep(QUIET_FOR).await;
     loop {
@@ -46,7 +59,7 @@ pub async fn answer_while_starting(
             Some(_) = connections.join_next() => {}
             accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
                 Ok((stream, _)) => {
-                    let serving = serve(stream, Arc::clone(&certificates));
+                    let serving = serve(stream, Arc::clone(&certificates), cors_origins.to_vec());
                     connections.spawn(timeout(CONNECTION_TIME_MAX, serving));
                 }
                 Err(_) => sleep(ACCEPT_PAUSE).await,
@@ -58,6 +71,7 @@ pub async fn answer_while_starting(
 async fn serve(
     stream: TcpStream,
     certificates: Arc<(Option<Certificate>, StartingKeys)>,
+    cors_origins: Vec<Origin>,
 ) -> Option<()> {
     let mut first = [0];
     stream.peek(&mut first).await.ok()?;
@@ -70,9 +84,11 @@ async fn serve(
     } else {
         Either::Right(stream)
     };
-    let service = service_fn(async |request: Request<Incoming>| {
+    let service = service_fn(|request: Request<Incoming>| {
         let request = request.map(|_| Body::empty());
-        Ok::<_, Infallible>(render_problems(request, |request| ready(respond(&request))).await)
+        let cors_origins = cors_origins.clone();
+        let render = |request| render_problems(request, |request| ready(respond(&request)));
+        async move { Ok::<_, Infallible>(adapt_to_browsers(&cors_origins, request, render).await) }
     });
     let mut builder = Builder::new(TokioExecutor::new());
     builder.http1().keep_alive(false);

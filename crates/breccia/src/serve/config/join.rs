@@ -27,9 +27,14 @@ pub(super) fn read_all(
 
 /// Whether a data directory records a cluster.
 pub(crate) fn belongs_to_cluster(data: &Path) -> bool {
+    cluster_of(data).is_some()
+}
+
+/// The ID of the cluster that a data directory belongs to, if any.
+pub(crate) fn cluster_of(data: &Path) -> Option<String> {
     let identity = std::fs::read(data.join("node.json")).unwrap_or_default();
     let identity = serde_json::from_slice::<serde_json::Value>(&identity).unwrap_or_default();
-    identity.get("cluster").is_some_and(serde_json::Value::is_string)
+    identity.get("cluster")?.as_str().map(str::to_owned)
 }
 
 /// Returns the address or token in a value, or in the file that the value names.

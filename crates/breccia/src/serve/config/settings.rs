@@ -187,6 +187,11 @@ settings! {
     #[arg(value_name = "FILE")]
     tls_key: Option<PathBuf>;
 
+    /// An origin whose web pages may call the REST API and your services, such as
+    /// `https://app.example.com`; may be repeated
+    #[arg(value_name = "ORIGIN", value_delimiter = ',')]
+    cors_origins: Vec<String>;
+
     /// Run in open mode, without TLS or authentication, even though other machines can reach the
     /// node. Use this only in a private network
     #[arg(value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]

@@ -2,7 +2,8 @@
 //!
 //! A browser sends such a POST without a CORS preflight, and adds any Basic credentials that it has
 //! saved. A script can give it an arbitrary body, including a gRPC message. Every other request
-//! that changes state needs a preflight, which the node never approves.
+//! that changes state needs a preflight, which the node approves only for listed origins, and never
+//! for saved credentials.
 
 use axum::extract::Request;
 use axum::http::{HeaderMap, Method, header};

@@ -1,7 +1,8 @@
 //! The cookie that holds the session of a browser.
 //!
 //! The cookie counts only together with the header `breccia-session`. A page of another origin
-//! cannot send that header without a CORS preflight, which the node never approves.
+//! cannot send that header without a CORS preflight, and the node never approves the header, even
+//! for a listed origin.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use axum::http::{HeaderMap, header};
 
 /// The prefix makes browsers accept the cookie only from this host, and only over a secure channel.
 const COOKIE: &str = "__Host-breccia-session";
-const HEADER: &str = "breccia-session";
+pub(crate) const HEADER: &str = "breccia-session";
 /// The lifetime of a session.
 pub(crate) const LASTS: Duration = Duration::from_secs(12 * 60 * 60);
 

@@ -37,6 +37,7 @@ mod backups;
 mod functions;
 mod health;
 mod import;
+mod inventory;
 mod key_value;
 mod multiplex;
 mod reflection;
@@ -59,11 +60,13 @@ use breccia_api::v1::backups_server::BackupsServer;
 #[cfg(feature = "functions")]
 use breccia_api::v1::functions_server::FunctionsServer;
 use breccia_api::v1::import_server::ImportServer;
+use breccia_api::v1::inventory_server::InventoryServer;
 use breccia_api::v1::key_value_server::KeyValueServer;
 use breccia_api::v1::leadership_server::LeadershipServer;
 use breccia_api::v1::maintenance_server::MaintenanceServer;
 use breccia_api::v1::operations_server::OperationsServer;
 use breccia_api::v1::service_admin_server::ServiceAdminServer;
+use breccia_api::v1::service_calls_server::ServiceCallsServer;
 use breccia_api::v1::splits_server::SplitsServer;
 #[cfg(feature = "sql")]
 use breccia_api::v1::sql_server::SqlServer;
@@ -129,6 +132,7 @@ pub(crate) fn router(app: &App) -> Router {
         .add_service(bounded!(ImportServer::new(app.clone())))
         .add_service(bounded!(AccessServer::new(app.clone())))
         .add_service(bounded!(AdminServer::new(app.clone())))
+        .add_service(bounded!(InventoryServer::new(app.clone())))
         .add_service(bounded!(OperationsServer::new(app.clone())))
         .add_service(bounded!(MaintenanceServer::new(app.clone())))
         .add_service(bounded!(LeadershipServer::new(app.clone())))
@@ -137,6 +141,7 @@ pub(crate) fn router(app: &App) -> Router {
         .add_service(bounded!(StatisticsServer::new(app.clone())))
         .add_service(bounded!(BackupsServer::new(app.clone())))
         .add_service(bounded!(ServiceAdminServer::new(app.clone())))
+        .add_service(bounded!(ServiceCallsServer::new(app.clone())))
         .add_service(HealthServer::new(app.clone()));
     #[cfg(feature = "functions")]
     routes.add_service(bounded!(FunctionsServer::new(app.clone())));

@@ -6,6 +6,7 @@
 mod admin;
 mod backups;
 mod batch;
+mod events;
 mod extract;
 #[cfg(feature = "functions")]
 mod functions;
@@ -15,8 +16,10 @@ mod lines;
 mod members;
 mod methods;
 mod octets;
+mod openapi;
 mod pages;
 mod problem;
+mod query;
 mod reduce;
 mod route;
 mod rows;
@@ -29,7 +32,8 @@ mod statistics;
 mod tables;
 mod users;
 
+pub(crate) use self::events::{EventSource, access_token};
 pub(crate) use self::pages::method_not_allowed;
 pub(crate) use self::problem::{Problem, render_problems};
 pub(crate) use self::route::router;
-pub(crate) use self::services::answer as answer_service;
+pub(crate) use self::services::{answer as answer_service, watch as watch_service};

@@ -57,6 +57,12 @@ impl Problem {
     pub(crate) fn no_such_route(path: &str) -> Self {
         let hint = match path.contains("/rows/") {
             true => "encode a slash in a key as %2F",
+            false if cfg!(not(feature = "sql")) && path == "/v1/sql" => {
+                "this node was built without the Cargo feature `sql`"
+            }
+            false if cfg!(not(feature = "functions")) && path.starts_with("/v1/functions") => {
+                "this node was built without the Cargo feature `functions`"
+            }
             false => "/openapi.json lists all routes",
         };
         let detail = format!("no route matches {path}; {hint}");
@@ -105,10 +111,16 @@ impl Problem {
             StatusCode::FORBIDDEN,
             "cross-origin",
             "Cross-origin form",
-            "forms from pages of another origin are rejected; send the request from a program, \
-             or from a page that this node serves"
+            "forms from pages of another origin are rejected; list the page's origin in \
+             --cors-origins, and send the header Content-Type: application/json"
                 .to_owned(),
         )
+    }
+
+    /// A browser has sent a preflight for a page whose origin the operator has not listed.
+    pub(crate) fn unlisted_origin(origin: &str) -> Self {
+        let detail = format!("the origin {origin:.300} is not listed in the node's --cors-origins");
+        Self::fix(StatusCode::FORBIDDEN, "cross-origin", "Origin not allowed", detail)
     }
 
     /// The body exceeds the size limit.
@@ -131,6 +143,11 @@ impl Problem {
             actor: Actor::Operator,
             grpc: None,
         }
+    }
+
+    /// Whether the same read may succeed a little later.
+    pub(super) const fn is_transient(&self) -> bool {
+        matches!(self.status.as_u16(), 429 | 502..=504)
     }
 
     /// Converts the problem to its JSON body. `instance` is the path of the request.
@@ -225,7 +242,7 @@ impl OnlyOnce {
     }
 }
 
-/// Writes the bodies of problems.
+/// Writes the bodies of problems. The response keeps its problem as an extension.
 pub(crate) async fn render_problems<F: Future<Output = Response>>(
     mut request: Request,
     next: impl FnOnce(Request) -> F,
@@ -241,6 +258,7 @@ pub(crate) async fn render_problems<F: Future<Output = Response>>(
     let (mut parts, _) = response.into_parts();
     parts.headers.remove(header::CONTENT_LENGTH);
     parts.status = problem.status;
+    parts.extensions.insert(problem.clone());
     let is_retry = problem.actor == Actor::Retry;
     let mut rendered = (parts, Json(problem.into_body(uri.path().to_owned()))).into_response();
     rendered.headers_mut().insert(header::CONTENT_TYPE, MEDIA_TYPE);

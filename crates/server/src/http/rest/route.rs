@@ -14,7 +14,7 @@ use super::functions;
 #[cfg(feature = "sql")]
 use super::sql;
 use super::{
-    admin, backups, batch, history, import, members, methods, pages, reduce, rows, scan,
+    admin, backups, batch, history, import, members, methods, openapi, pages, reduce, rows, scan,
     service_admin, statistics, tables, users,
 };
 use crate::http::access::{Rights, permit};
@@ -63,7 +63,7 @@ fn routes() -> Vec<Route> {
 fn data_routes() -> Vec<Route> {
     vec![
         Route::at("/").get(None, pages::welcome),
-        Route::at("/openapi.json").get(None, pages::openapi),
+        Route::at("/openapi.json").get(None, openapi::document),
         Route::at("/metrics").get(Observe, pages::metrics),
         Route::at("/health/live").get(None, pages::live),
         Route::at("/health/ready").get(None, pages::ready),
@@ -138,9 +138,11 @@ fn operator_routes() -> Vec<Route> {
         Route::at("/v1/backups/drill").post(Operate, backups::drill),
         Route::at("/v1/backups/verify").post(Operate, backups::verify),
         Route::at("/v1/calls").get(Admin, service_admin::list_calls),
+        Route::at("/v1/calls/history").get(Admin, service_admin::call_history),
         Route::at("/v1/calls/retry").post(Admin, service_admin::retry_calls),
         Route::at("/v1/calls/drop").post(Admin, service_admin::drop_calls),
         Route::at("/v1/calls/resume").post(Admin, service_admin::resume_effects),
+        Route::at("/v1/services/faults").get(Observe, service_admin::method_faults),
         Route::at("/v1/services/check").post(Operate, service_admin::check_release),
         Route::at("/v1/services/accept").post(Admin, service_admin::accept_conflict),
         Route::at("/v1/settings").put(Operate, admin::configure),

@@ -12,6 +12,7 @@ use tonic::Code;
 
 use super::extract::{Idempotency, RawBody, invalid, require_type};
 use super::problem::{OnlyOnce, Problem};
+use super::{events, query};
 use crate::http::app::App;
 use crate::http::consistency;
 use crate::http::deadline::Deadline;
@@ -51,6 +52,25 @@ pub(crate) async fn answer(
     }
     let reply = app.services.call_json((service, method), &body, caller).await?;
     Ok(([(header::CONTENT_TYPE, JSON)], reply).into_response())
+}
+
+/// Serves a watch as server-sent events. The query string holds the request.
+pub(crate) async fn watch(
+    app: App,
+    name @ (service, method): (&str, &str),
+    request: Request,
+) -> Result<Response, Problem> {
+    let (parts, _) = request.into_parts();
+    let message = app.services.describe(service, method)?.input();
+    let body = query::to_json(&message, events::parameters(&parts.uri))?;
+    let deadline = Deadline::of(&parts.extensions);
+    let caller = Caller { within: deadline.time_left(), ..Caller::default() };
+    let states = match app.services.call_json_stream(name, body.as_bytes(), caller).await {
+        Err(error @ JsonError::Request { .. }) => Err(invalid("query", error.to_string()))?,
+        states => states?,
+    };
+    let states = guarded(app, name, deadline, states).map(|state| Ok(state??));
+    Ok(events::respond(parts.uri.path().to_owned(), states.boxed()))
 }
 
 impl From<JsonError> for Problem {

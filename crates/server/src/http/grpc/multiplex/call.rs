@@ -20,9 +20,11 @@ use crate::http::app::App;
 use crate::http::deadline::Deadline;
 use crate::http::grpc::wire::invalid;
 use crate::http::grpc::{ResponseFuture, busy, metadata, services, shortened, status_of};
+use crate::http::trace::traced;
 
 /// The metadata that a call can have.
-const METADATA: [&str; 3] = [CONSISTENCY_METADATA, FUTURE_VERSIONS_METADATA, REQUEST_ID_METADATA];
+const METADATA: [&str; 4] =
+    [CONSISTENCY_METADATA, FUTURE_VERSIONS_METADATA, REQUEST_ID_METADATA, "traceparent"];
 
 /// Returns the encoded response of a call.
 pub(super) async fn run(app: &App, call: v1::MultiplexedCall) -> Result<Bytes, Status> {
@@ -40,6 +42,7 @@ async fn limited(app: &App, call: v1::MultiplexedCall) -> Result<Bytes, Status> 
     let bytes = call.encoded_len();
     let headers = headers(call.metadata).map_err(|error| status_of(&error))?;
     let deadline = Deadline::of_call(&headers, timeout).map_err(|error| status_of(&error))?;
+    let app = &traced(app.clone(), &headers);
     let metadata = MetadataMap::from_headers(headers);
     let request = Request::from_parts(metadata, Extensions::new(), call.request);
     let running = async {
