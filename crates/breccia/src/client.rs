@@ -177,6 +177,18 @@ impl Server {
         request.await.map_err(|error| self.failed(error))
     }
 
+    /// Like [`Server::ask`], for details that a command can do without. The response is empty if
+    /// the node is too old for the request, or the user lacks the permission.
+    pub(crate) async fn ask_if_offered<T: Default>(
+        &self,
+        request: impl IntoFuture<Output = Result<T, Error>>,
+    ) -> Result<T, Failure> {
+        request.await.or_else(|error| match error.code() {
+            Some(Code::UnknownMethod | Code::NotPermitted) => Ok(T::default()),
+            _ => Err(self.failed(error)),
+        })
+    }
+
     /// Converts a client error into a message and an exit code.
     pub(crate) fn failed(&self, error: Error) -> Failure {
         failure_of(error, &self.address)
@@ -213,6 +225,14 @@ fn tls_trouble(error: &Error) -> Option<String> {
 
 fn failure_of(error: Error, address: &str) -> Failure {
     match error {
+        Error::Refused { code: Code::UnknownMethod, message, .. }
+            if let Some(feature) = missing_feature(&message) =>
+        {
+            Failure::fix(format!(
+                "the node at {address} was built without the feature `{feature}`: add \
+                 \"{feature}\" to the features of breccia in its Cargo.toml, and rebuild it",
+            ))
+        }
         Error::Refused { code: Code::UnknownMethod, .. } => Failure::fix(format!(
             "the server at {address} does not know this call: check that it is a Breccia node of \
              this version, or choose another with --server",
@@ -252,6 +272,12 @@ fn failure_of(error: Error, address: &str) -> Failure {
         Error::DeadlineExceeded { .. } => Failure::new(Exit::Retry, error.to_string()),
         error => Failure::fix(error.to_string()),
     }
+}
+
+/// The Cargo feature that provides the method which an `unknown-method` error names.
+fn missing_feature(message: &str) -> Option<&'static str> {
+    let optional = [("breccia.v1.Sql", "sql"), ("breccia.v1.Functions", "functions")];
+    optional.into_iter().find_map(|(service, feature)| message.contains(service).then_some(feature))
 }
 
 /// A hint about TLS, for a failed plain-text connection to another machine. Empty otherwise.
@@ -296,6 +322,20 @@ mod tests {
     fn unknown(cause: Error) -> Error {
         let request_id = Some(breccia_client::RequestId::new([7; 16]));
         Error::OutcomeUnknown { request_id, cause: Box::new(cause) }
+    }
+
+    #[test]
+    fn a_call_that_needs_an_optional_feature_names_it() {
+        for (method, expected) in [
+            ("Sql/Query", "without the feature `sql`"),
+            ("Functions/List", "without the feature `functions`"),
+            ("Splits/Split", "of this version"),
+        ] {
+            let message = format!("unknown method /breccia.v1.{method}");
+            let error = Error::Refused { code: Code::UnknownMethod, actor: Actor::Fix, message };
+            let failure = failure_of(error, "here").to_string();
+            assert!(failure.contains(expected), "{failure}");
+        }
     }
 
     #[test]

@@ -24,6 +24,7 @@ pub struct Program {
     services: Vec<Arc<dyn AnyService>>,
     samples: Samples,
     page: Option<&'static str>,
+    version: Option<&'static str>,
 }
 
 impl Program {
@@ -37,6 +38,14 @@ impl Program {
     #[must_use]
     pub fn with(mut self, service: impl AnyService) -> Self {
         self.services.push(Arc::new(service));
+        self
+    }
+
+    /// Sets the version of your program, usually to `env!("CARGO_PKG_VERSION")`. The command
+    /// `nodes` shows it together with the build ID of the executable.
+    #[must_use]
+    pub const fn version(mut self, version: &'static str) -> Self {
+        self.version = Some(version);
         self
     }
 
@@ -63,6 +72,9 @@ impl Program {
     /// are printed on standard error.
     #[must_use]
     pub fn run(self) -> ExitCode {
+        if let Some(version) = self.version {
+            breccia_node::program::set_version(version);
+        }
         let mut command = crate::help::grouped(Cli::command());
         let parsed = Cli::from_arg_matches_mut(&mut command.get_matches_mut());
         let cli = parsed.unwrap_or_else(|error| error.format(&mut command).exit());

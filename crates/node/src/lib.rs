@@ -48,6 +48,7 @@ pub mod config;
 pub mod inspect;
 pub mod node;
 pub mod open;
+pub mod program;
 pub mod restore;
 
 mod access;
@@ -76,6 +77,8 @@ pub use config::{MembershipKind, NodeConfig, Peering, ReduceConfig, Storage, cor
 pub use reexports::{reduce, route, service, types};
 pub use report::backlog::Backlog;
 pub use report::doctor::{Finding, Severity};
+#[doc(hidden)]
+pub use report::methods::{MethodFault, MethodFaults, MethodHealth};
 pub use report::{doctor, overview, status};
 pub use storage::directory::DirectoryError;
 
@@ -95,6 +98,7 @@ pub use node::Node;
 pub use open::OpenError;
 pub use recovery::{RecoverOptions, RecoveredShard, Recovery, RecoveryBackup};
 pub use report::overview::{ClusterOverview, NodeOverview, ReplicaOverview, ShardOverview};
+pub use report::programs::NodeDetails;
 pub use report::status::DAMAGE_PREFIX;
 pub use report::status::{NodeMetrics, NodeStatus, ShardRole, ShardStatus};
 pub use requests::context::RequestContext;

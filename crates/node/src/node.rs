@@ -231,8 +231,8 @@ impl Node {
 
     /// Whether the node is ready for reads and writes. A ready node accepts writes, and each of its
     /// replicas is in service, has caught up since startup, and has heard from its leader (or, as
-    /// the leader, from a majority) in the last few seconds. None of its tasks has failed, and its
-    /// disk is not hung.
+    /// the leader, from a majority) in the last few seconds. None of its tasks has failed, its
+    /// disk is not hung, and its services accept calls.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         let is_led = |shard: &LocalShard| {
@@ -245,6 +245,7 @@ impl Node {
             && self.inner.shared.health.read_only().is_none()
             && !self.is_disk_hung()
             && self.task_failure().is_none()
+            && self.check_services().is_ok()
             && self
                 .inner
                 .shared

@@ -12,6 +12,7 @@ use thiserror::Error;
 use breccia_types::wire::DecodeError;
 
 use crate::commit::CommitCounts;
+use crate::executor::Executor;
 use crate::machine::DROPPED;
 use crate::upgrade;
 
@@ -25,6 +26,21 @@ pub trait Service: Send + Sync + 'static {
     /// while a service returns `false`, which is the default for ids from 1,000.
     fn supports_splits(&self) -> bool {
         self.id().get() < 1_000
+    }
+
+    /// Checks that the service accepts requests on this node, without blocking. The node's
+    /// readiness checks fail while this check does.
+    ///
+    /// # Errors
+    /// The reason, which health checks show to clients without credentials.
+    fn check_ready(&self) -> Result<(), &'static str> {
+        Ok(())
+    }
+
+    /// The message and the advice of each warning that `doctor` shows for this node.
+    #[doc(hidden)]
+    fn warnings(&self) -> Vec<(String, String)> {
+        Vec::new()
     }
 
     /// Applies one write command and returns its reply, both in this service's encoding.
@@ -94,6 +110,12 @@ pub trait Service: Send + Sync + 'static {
         _request: Bytes,
     ) -> Result<Bytes, ReadError> {
         Err(ReadError::NotOffered { service: self.id() })
+    }
+
+    /// The executor of a read that must not run on the node's shared threads.
+    #[doc(hidden)]
+    fn executor(&self, _request: &Bytes) -> Option<Executor> {
+        None
     }
 
     /// Like [`Service::read`], for a service that rejects reads of dropped tables.
@@ -263,6 +285,21 @@ impl Services {
     #[must_use]
     pub fn preventing_splits(&self) -> Option<ServiceId> {
         self.0.values().find(|service| !service.supports_splits()).map(|service| service.id())
+    }
+
+    /// Checks that every service accepts requests on this node.
+    ///
+    /// # Errors
+    /// The reason of the first service that does not.
+    pub fn check_ready(&self) -> Result<(), &'static str> {
+        self.0.values().try_for_each(|service| service.check_ready())
+    }
+
+    /// The message and the advice of each warning from any service.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn warnings(&self) -> Vec<(String, String)> {
+        self.0.values().flat_map(|service| service.warnings()).collect()
     }
 
     /// The service with this id.

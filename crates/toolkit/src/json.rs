@@ -1,6 +1,9 @@
 //! Calls whose messages are in the protobuf JSON format.
 
 mod enums;
+mod path;
+#[cfg(test)]
+pub(crate) mod tests;
 
 use breccia_types::RequestError;
 use breccia_types::id::digest;
@@ -119,7 +122,11 @@ fn read<T>(
     let options = |is_strict| DeserializeOptions::new().deny_unknown_fields(is_strict);
     parse(message, body, &options(true)).or_else(|_| {
         let parsed = parse(message, body, &options(false));
-        let parsed = parsed.map_err(|error| misfit(error.to_string()))?;
+        let parsed =
+            parsed.map_err(|error| match path::of_error(message, body, &options(false)) {
+                Some(path) => misfit(format!("{path}: {error}")),
+                None => misfit(error.to_string()),
+            })?;
         enums::check(message, body).map_err(misfit)?;
         Ok(parsed)
     })
@@ -158,7 +165,8 @@ fn write(message: MessageDescriptor, reply: Bytes) -> Result<String, JsonError> 
     let reply =
         DynamicMessage::decode(message, reply).map_err(|error| internal(error.to_string()))?;
     let mut out = serde_json::Serializer::new(Vec::new());
-    // Default values are included, as gRPC gateways do, because JSON clients expect every field.
+    // Default values are included, as gRPC gateways do. Unset messages, `optional` fields and
+    // members of a oneof have no value, and are omitted.
     let options = SerializeOptions::new().skip_default_fields(false);
     let written = reply.serialize_with_options(&mut out, &options);
     written.map_err(|error| internal(error.to_string()))?;

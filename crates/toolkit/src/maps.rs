@@ -8,7 +8,7 @@ use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_f
 use prost_reflect::{DescriptorPool, Kind, MessageDescriptor};
 
 /// The maximum nesting depth of messages, which is the same as in `prost`.
-const DEPTH_MAX: usize = 100;
+pub(crate) const DEPTH_MAX: usize = 100;
 
 /// The request and response types of a service's methods that can contain maps, by method.
 #[derive(Default)]
@@ -18,12 +18,20 @@ pub(crate) struct Maps {
 }
 
 /// An encoded field of a message.
-struct Field<'e> {
-    number: u32,
+#[derive(Clone, Copy)]
+pub(crate) struct Field<'e> {
+    pub(crate) number: u32,
     /// The tag and, if the field has one, the length.
-    head: &'e [u8],
-    body: &'e [u8],
-    has_length: bool,
+    pub(crate) head: &'e [u8],
+    pub(crate) body: &'e [u8],
+    pub(crate) has_length: bool,
+}
+
+impl Field<'_> {
+    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(self.head);
+        out.extend_from_slice(self.body);
+    }
 }
 
 impl Maps {
@@ -102,7 +110,8 @@ fn key_of(mut entry: &[u8]) -> &[u8] {
     fields.find(|field| field.number == KEY).map(|field| field.body).unwrap_or_default()
 }
 
-fn take_field<'e>(from: &mut &'e [u8]) -> Option<Field<'e>> {
+/// Splits off the first field of an encoded message.
+pub(crate) fn take_field<'e>(from: &mut &'e [u8]) -> Option<Field<'e>> {
     let whole = *from;
     let (number, wire_type) = decode_key(from).ok()?;
     let mut body = *from;

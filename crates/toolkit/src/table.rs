@@ -3,11 +3,13 @@
 mod catalog;
 mod index;
 mod merged;
+mod mismatches;
 pub mod monoids;
 mod plain;
 mod repair;
 mod rows;
 mod schema;
+mod unknown;
 mod versioned;
 
 use std::sync::{Arc, OnceLock, Weak};
@@ -18,8 +20,8 @@ use breccia_types::kv::{Expiry, KvWrite};
 use breccia_types::{Table, TableKind, TableOptions};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use prost::encoding::{DecodeContext, decode_key, skip_field};
 use prost::{Message, Name};
+use prost_reflect::{DescriptorPool, MessageDescriptor};
 use tonic::Status;
 
 use crate::Result;
@@ -32,8 +34,11 @@ use schema::Schema;
 pub(crate) use catalog::Catalog;
 pub use index::Index;
 pub use merged::Merged;
+pub(crate) use mismatches::Mismatch;
 pub use plain::Plain;
+pub(crate) use repair::{Sample, SampleCursors};
 pub use rows::Rows;
+pub(crate) use unknown::UnknownFields;
 pub use versioned::{Version, Versioned};
 
 /// The set of tables that a service declares when it is opened. Each node creates any that do not
@@ -44,6 +49,7 @@ pub use versioned::{Version, Versioned};
 #[derive(Default)]
 pub struct Tables {
     service: &'static str,
+    descriptors: &'static [u8],
     declared: Vec<Arc<Declared>>,
 }
 
@@ -55,6 +61,9 @@ pub(crate) struct Declared {
     pub(crate) options: Mutex<TableOptions>,
     /// The format in which the table's rows are displayed.
     pub(crate) schema: Schema,
+    /// The service's compiled `.proto` files.
+    descriptors: &'static [u8],
+    message: OnceLock<Option<MessageDescriptor>>,
     table: OnceLock<Arc<Table>>,
     /// If the table is an index, the origin of its entries.
     source: Option<Source>,
@@ -73,6 +82,14 @@ impl Declared {
     pub(crate) fn set(&self, table: Arc<Table>) {
         // It is set once, when the service is opened.
         let _ = self.table.set(table);
+    }
+
+    /// The descriptor of the values' message, if it is known.
+    fn message(&self) -> Option<&MessageDescriptor> {
+        let pool = || DescriptorPool::decode(self.descriptors).ok();
+        self.message
+            .get_or_init(|| self.schema.describe(pool().as_ref()).message().cloned())
+            .as_ref()
     }
 
     /// Checks that bytes are a valid value of the table's message.
@@ -110,7 +127,12 @@ impl Declared {
 
 impl Tables {
     pub(crate) const fn of(service: &'static str) -> Self {
-        Self { service, declared: Vec::new() }
+        Self { service, descriptors: &[], declared: Vec::new() }
+    }
+
+    /// Sets the compiled `.proto` files for the tables that are declared from now on.
+    pub(crate) const fn set_descriptors(&mut self, descriptors: &'static [u8]) {
+        self.descriptors = descriptors;
     }
 
     /// Declares a table with one value per key.
@@ -137,7 +159,10 @@ impl Tables {
     ///
     /// An index can be added in any release. Each shard builds it in the background, and builds it
     /// again if a release without the index has written to the table. A reduce call waits until the
-    /// index is complete. A change to `by` is not detected, so give the index a new name as well.
+    /// index is complete.
+    ///
+    /// `by` must depend only on the value. When you change it, give the index a new name; otherwise
+    /// a shard rebuilds the index only once a sample reveals the change.
     pub fn index<I, K, V>(
         &mut self,
         name: &str,
@@ -173,7 +198,18 @@ impl Tables {
         let options = Mutex::new(options);
         let (name, table) = (name.to_owned(), OnceLock::new());
         let (service, indexes) = (self.service, Mutex::default());
-        let declared = Declared { service, name, options, schema, table, source, indexes };
+        let (descriptors, message) = (self.descriptors, OnceLock::new());
+        let declared = Declared {
+            service,
+            name,
+            options,
+            schema,
+            descriptors,
+            message,
+            table,
+            source,
+            indexes,
+        };
         let declared = Arc::new(declared);
         self.declared.push(Arc::clone(&declared));
         declared
@@ -193,30 +229,10 @@ fn decode_seen<V: Message + Default>(
     value: &[u8],
 ) -> Result<V> {
     let message: V = decode(table, key, value)?;
-    if message.encoded_len() < value.len() {
-        view.note_unknown(table.table()?, key, unknown_to::<V>(value));
+    if let Some(unknown) = view.unknown_fields().filter(|_| message.encoded_len() != value.len()) {
+        unknown.note(table.table()?, key);
     }
     Ok(message)
-}
-
-/// The fields of an encoded message that another message does not know.
-fn unknown_to<V: Message + Default>(value: &[u8]) -> Vec<u8> {
-    let (mut unknown, mut rest) = (Vec::new(), value);
-    while !rest.is_empty() {
-        let begin = rest;
-        let skipped = decode_key(&mut rest).and_then(|(tag, wire_type)| {
-            skip_field(wire_type, tag, &mut rest, DecodeContext::default())
-        });
-        if skipped.is_err() {
-            break;
-        }
-        let field = begin.get(..begin.len() - rest.len()).unwrap_or_default();
-        // A known field makes the decoded message non-empty.
-        if V::decode(field).is_ok_and(|known| known.encoded_len() == 0) {
-            unknown.extend_from_slice(field);
-        }
-    }
-    unknown
 }
 
 /// Reads the value of a row.

@@ -3,5 +3,6 @@
 mod shop;
 
 fn main() -> std::process::ExitCode {
-    breccia::Program::new().with(shop::StockServer::new(shop::Shop::open)).run()
+    let stock = shop::StockServer::new(shop::Shop::open);
+    breccia::Program::new().version(env!("CARGO_PKG_VERSION")).with(stock).run()
 }

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use breccia_client::Timestamp;
-use breccia_client::admin::{Severity, Shard};
+use breccia_client::admin::{NodeSummary, Severity, Shard};
+use breccia_node::Weight;
 use breccia_types::NodeId;
 use serde::Serialize;
 
@@ -23,6 +24,16 @@ struct Placed<'a> {
     epoch: u64,
     #[serde(flatten)]
     shard: &'a Shard,
+}
+
+/// A node as `nodes` lists it.
+#[derive(Serialize)]
+struct ListedNode {
+    #[serde(flatten)]
+    node: NodeSummary,
+    release: Option<String>,
+    weight: Option<u32>,
+    stepped_down: bool,
 }
 
 /// Shows the status of a node.
@@ -78,16 +89,25 @@ pub(crate) async fn status(args: ServerArgs) -> Result<Exit> {
 /// Lists the nodes.
 pub(crate) async fn nodes(args: ServerArgs) -> Result<Exit> {
     let server = args.connect().await?;
-    let nodes = server.ask(server.nodes()).await?.nodes;
+    let (nodes, details) =
+        tokio::try_join!(server.ask(server.nodes()), server.ask_if_offered(server.node_details()))?;
+    let nodes = nodes.nodes.into_iter().map(|node| {
+        let detail = details.nodes.iter().find(|it| it.id == node.id).cloned().unwrap_or_default();
+        let (release, weight, stepped_down) = (detail.release, detail.weight, detail.stepped_down);
+        ListedNode { node, release, weight, stepped_down }
+    });
+    let nodes: Vec<_> = nodes.collect();
     if args.json {
         write_json(&nodes)?;
         return Ok(Exit::Done);
     }
-    let headings =
-        ["node", "http", "resp", "peer", "version", "ready", "up", "shards", "leads", "on disk"];
+    let has_weights = nodes.iter().any(|it| it.weight.is_some());
+    let mut headings = vec!["node", "http", "resp", "peer", "version", "ready"];
+    headings.extend(["up", "shards", "leads", "on disk", "release"]);
+    headings.extend(has_weights.then_some("weight"));
     let mut view = TableView::new(&headings);
-    let is_hidden = nodes.iter().all(|node| node.version.is_empty());
-    for node in nodes {
+    let is_hidden = nodes.iter().all(|it| it.node.version.is_empty());
+    for ListedNode { node, release, weight, stepped_down } in nodes {
         let is_silent = node.unreachable.is_some();
         let silent = node.silent_seconds.map(Duration::from_secs).map(show_duration);
         let silent = silent.map_or_else(String::new, |silent| format!(" for {silent}"));
@@ -98,6 +118,8 @@ pub(crate) async fn nodes(args: ServerArgs) -> Result<Exit> {
             (false, Some(reason), None) => format!("no: {reason}"),
             (false, None, None) => "no".to_owned(),
         };
+        let ready = if stepped_down { format!("{ready}, stepped down") } else { ready };
+        let weight = has_weights.then(|| weight.unwrap_or(Weight::default().get()).to_string());
         // Only the node itself can report these values.
         let own = match is_silent || is_hidden {
             true => Default::default(),
@@ -106,10 +128,11 @@ pub(crate) async fn nodes(args: ServerArgs) -> Result<Exit> {
                 node.shards.to_string(),
                 node.leaders.to_string(),
                 show_size(node.disk_bytes),
+                release.unwrap_or_default(),
             ],
         };
         let known = [short_id(&node.id), node.address, node.resp, node.peer, node.version, ready];
-        view.row(known.into_iter().chain(own));
+        view.row(known.into_iter().chain(own).chain(weight));
     }
     write_line(&view.to_string())?;
     if is_hidden {

@@ -177,15 +177,17 @@ pub(crate) async fn run(args: TableArgs) -> Result<Exit> {
 
 async fn list(server: &Server, json: bool) -> Result<()> {
     let tables = server.ask(server.tables()).await?;
+    let indexes = server.ask_if_offered(server.indexes()).await?.names;
     if json {
-        let documents: Vec<Value> = tables.iter().map(document).collect();
+        let documents: Vec<Value> = tables.iter().map(|it| marked_document(it, &indexes)).collect();
         return write_line(&Value::from(documents).to_string());
     }
     let mut view = TableView::new(&["name", "kind", "partition", "ttl", "columns"]);
     for TableDescription { name, options, .. } in tables {
+        let kind = shown_kind(&name, &options.kind, &indexes);
         view.row([
             name,
-            options.kind.to_string(),
+            kind,
             options.partition.to_string(),
             options.ttl.map(show_duration).unwrap_or_default(),
             options.columns.len().to_string(),
@@ -198,8 +200,9 @@ async fn describe(server: &Server, name: &str, count: bool, json: bool) -> Resul
     let table = server.ask(server.table(name)).await?;
     let rows = if count { Some(server.ask(table.count()).await?) } else { None };
     let table = table.description();
+    let indexes = server.ask_if_offered(server.indexes()).await?.names;
     if json {
-        let mut document = document(table);
+        let mut document = marked_document(table, &indexes);
         if let (Some(rows), Some(members)) = (rows, document.as_object_mut()) {
             members.insert("rows".to_owned(), rows.into());
         }
@@ -208,7 +211,7 @@ async fn describe(server: &Server, name: &str, count: bool, json: bool) -> Resul
     let TableOptions { kind, partition, ttl, retention, columns, key_template } = &table.options;
     let mut view = TableView::new(&["table", &table.name]);
     view.row(["id".to_owned(), table.id.get().to_string()]);
-    view.row(["kind".to_owned(), kind.to_string()]);
+    view.row(["kind".to_owned(), shown_kind(name, kind, &indexes)]);
     view.row(["partition".to_owned(), partition.to_string()]);
     let optional = [
         ("ttl", ttl.map(show_duration)),
@@ -249,6 +252,19 @@ async fn alter(
         }
     }
     server.ask(server.set_columns(name, &all, key_template)).await
+}
+
+fn shown_kind(name: &str, kind: &TableKind, indexes: &[String]) -> String {
+    if indexes.iter().any(|index| index == name) { "index".to_owned() } else { kind.to_string() }
+}
+
+/// A table as a JSON document that has the member `index` if the table is one of `indexes`.
+fn marked_document(table: &TableDescription, indexes: &[String]) -> Value {
+    let mut document = document(table);
+    if let Some(members) = document.as_object_mut().filter(|_| indexes.contains(&table.name)) {
+        members.insert("index".to_owned(), true.into());
+    }
+    document
 }
 
 /// A table as a JSON document.

@@ -5,6 +5,7 @@ use std::process::Command;
 
 use breccia_prove::clients::service::SERVICE;
 use breccia_testkit::process::{Node, Signal, in_folder, program, run, run_with, serve};
+use breccia_testkit::waiting::wait_for;
 use serde_json::Value;
 
 fn register(folder: &Path) -> Command {
@@ -20,6 +21,11 @@ fn a_table_of_a_service_is_restored_from_exports_and_from_a_backup() {
     let columns = || node.run(&["table", "describe", "notes", "--json"]).ok();
     let exports = || ["notes", "notes_by_target"].map(|table| node.run(&["export", table]).ok());
     let declared = columns();
+    let listed = node.run(&["table", "list"]).ok();
+    for expected in [["notes", "plain"], ["notes_by_target", "index"]] {
+        assert!(listed.lines().any(|it| it.split_whitespace().take(2).eq(expected)), "{listed}");
+    }
+    assert_eq!(node.run(&["table", "list", "--json"]).ok().matches("\"index\":true").count(), 1);
     let notes = "_key,value\nb,\"x,y\"\na/1,5\nempty,\"\"\nbase64:YQECAA==,nul\n";
     node.run_with(&["import", "notes", "-", "--format", "csv"], notes.as_bytes()).ok();
     let expected = exports();
@@ -72,4 +78,29 @@ fn a_conflicting_release_fails_the_check_and_exits_without_reporting_that_it_is_
     let started = run(&mut serve(register(folder.path()), &[]), b"");
     assert!(started.code == 4 && started.err.contains("another name"), "{started:?}");
     assert!(!started.out.contains("ready"), "{started:?}");
+}
+
+#[test]
+fn nodes_shows_the_release_the_weight_and_the_step_down_of_each_node() {
+    let folders = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
+    let first = Node::start_with(folders[0].path(), &["--shards", "1"]);
+    assert!(!first.run(&["nodes"]).ok().contains("weight"));
+    let stock = in_folder(Command::new(program("stock")), folders[1].path());
+    let second =
+        Node::launch(folders[1].path(), serve(stock, &["--join", &first.peer, "--weight", "250"]));
+    first.run(&["step-down", &second.peer]).ok();
+    let listed = |node: &Node| {
+        let all: Vec<Value> =
+            serde_json::from_str(&first.run(&["nodes", "--json"]).ok()).expect("JSON");
+        all.into_iter().find(|it| it["peer"] == node.peer).expect("is listed")
+    };
+    wait_for("the weight is stored", || listed(&second)["weight"] == 250);
+    let build = |node: &Node, program: &str| {
+        let release = listed(node)["release"].as_str().expect("a release").to_owned();
+        release.strip_prefix(program).expect(&release).to_owned()
+    };
+    assert_ne!(build(&first, "breccia ("), build(&second, "stock 0.1.0 ("));
+    let table = first.run(&["nodes"]).ok();
+    let line = table.lines().find(|line| line.contains("stepped down")).expect(&table);
+    assert!(line.contains("stock 0.1.0 (") && line.ends_with(" 250"), "{table}");
 }

@@ -25,6 +25,8 @@ use crate::inspect::protocol::{InspectRequest, InspectResponse};
 use crate::node::Node;
 use crate::recovery::protocol::{RecoveryRequest, RecoveryResponse};
 use crate::report::backlog::ShardBacklog;
+use crate::report::methods::MethodHealth;
+use crate::report::programs::ProgramReport;
 use crate::report::status::NodeStatus;
 pub(crate) use crate::rpc::AskError;
 use crate::split::{BlockedSplit, SplitAt, SplitOutcome, SplitStatus};
@@ -64,6 +66,8 @@ pub(crate) enum Ask {
     Status,
     /// Report the unfinished work of services in the shards that the node leads.
     Backlog,
+    /// Report the node's release, and the warnings of its services.
+    Program,
     /// Report the node's wall-clock time.
     Clock,
     /// Report the state of the node's disk.
@@ -209,7 +213,12 @@ pub(crate) enum Answer {
     Backlog {
         /// The shards that the node leads.
         shards: Vec<ShardBacklog>,
+        /// The methods that are stuck or have crashed on the node.
+        #[serde(default)]
+        methods: Vec<MethodHealth>,
     },
+    /// The response to [`Ask::Program`].
+    Program { report: ProgramReport },
     /// The request succeeded.
     Done,
     /// The response to [`Ask::Recover`].

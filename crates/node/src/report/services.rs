@@ -7,6 +7,7 @@ use futures::future::{join, join_all};
 
 use super::backlog::{Backlog, ShardBacklog};
 use super::doctor::{Finding, Severity};
+use super::methods::MethodFaults;
 use super::overdue::OverdueCall;
 use super::overview::ClusterOverview;
 use crate::IndexProgress;
@@ -19,14 +20,18 @@ const RESPONSE_WITHIN: Duration = Duration::from_secs(2);
 impl Node {
     /// Checks the shards whose leaders respond. Other findings report the remaining ones.
     pub(super) async fn service_findings(&self, overview: &ClusterOverview) -> Vec<Finding> {
-        let nodes = overview.nodes.iter().filter(|node| node.status.is_some());
-        let asking: Vec<_> =
-            nodes.map(|it| self.ask_node(it.member.node, Ask::Backlog, RESPONSE_WITHIN)).collect();
+        let nodes: Vec<_> = overview.nodes.iter().filter(|node| node.status.is_some()).collect();
+        let asking: Vec<_> = nodes
+            .iter()
+            .map(|it| self.ask_node(it.member.node, Ask::Backlog, RESPONSE_WITHIN))
+            .collect();
         let (answers, indexes) = join(join_all(asking), self.index_progress(RESPONSE_WITHIN)).await;
         // Two nodes report the same shard if its leader has just changed.
         let mut reported = BTreeMap::new();
-        for answer in answers {
-            if let Ok(Answer::Backlog { shards }) = answer {
+        let mut faults = MethodFaults::default();
+        for (node, answer) in nodes.iter().zip(answers) {
+            if let Ok(Answer::Backlog { shards, methods }) = answer {
+                faults.add(&node.member.peer, &methods);
                 reported.extend(shards.into_iter().map(|it| (it.shard, it)));
             }
         }
@@ -34,8 +39,10 @@ impl Node {
         let state = self.inner.shared.view.state();
         let has_services = state.is_some_and(|state| !state.schemas.is_empty());
         let mut findings = call_findings(&backlog);
+        findings.extend(faults.faults.into_iter().map(|fault| fault.finding));
         findings.extend(hold_finding(&backlog, has_services));
         findings.extend(reported.values().filter_map(overdue_finding));
+        findings.extend(self.program_findings(overview).await);
         findings.extend(indexes.iter().filter_map(index_finding));
         findings
     }
@@ -53,8 +60,8 @@ fn call_findings(backlog: &Backlog) -> Vec<Finding> {
         (
             backlog.parked,
             ("parked call", "parked calls"),
-            ": a call that has failed for a day is no longer retried, and a parked send delays \
-             later sends between the same keys",
+            ": a call that has crashed or failed for too long is no longer retried, and a parked \
+             send delays later sends between the same keys",
             "list them with `breccia calls --dead`, fix the cause, then run `breccia calls retry`",
         ),
         (

@@ -44,12 +44,13 @@ const FOR_ALL_USERS: [&str; 11] = [
 ];
 /// What a user with any permission needs in order to find leaders.
 const FOR_ROUTING: [&str; 2] = ["GET /v1/nodes", "GET /v1/shards"];
-const METHODS_FOR_ALL_USERS: [&str; 7] = [
+const METHODS_FOR_ALL_USERS: [&str; 8] = [
     "/breccia.v1.Access/Authority",
     "/breccia.v1.Access/WhoAmI",
     "/breccia.v1.Admin/Nodes",
     "/breccia.v1.Admin/Shards",
     "/breccia.v1.Functions/List",
+    "/breccia.v1.Inventory/Indexes",
     "/breccia.v1.Multiplex/Calls",
     "/breccia.v1.Tables/List",
 ];

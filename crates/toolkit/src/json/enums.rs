@@ -12,7 +12,10 @@ pub(super) fn check(message: &MessageDescriptor, body: &[u8]) -> Result<(), Stri
     let mut from = serde_json::Deserializer::from_slice(body);
     while from.end().is_err() {
         let request = Expected { field: "", kind: Kind::Message(message.clone()) };
-        request.deserialize(&mut from).map_err(|error| error.to_string())?;
+        let mut track = serde_path_to_error::Track::new();
+        let checked =
+            request.deserialize(serde_path_to_error::Deserializer::new(&mut from, &mut track));
+        checked.map_err(|error| format!("{}: {error}", track.path()))?;
     }
     Ok(())
 }

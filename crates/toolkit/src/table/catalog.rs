@@ -7,6 +7,7 @@ use breccia_service::commit::indexes::IndexRef;
 use tokio::sync::{Mutex, Semaphore};
 
 use super::Declared;
+use super::mismatches::Mismatches;
 use crate::limits::INDEX_STEPS_AT_ONCE;
 use crate::registry::Registry;
 
@@ -17,6 +18,7 @@ pub(crate) struct Catalog {
     pub(crate) repairs: Semaphore,
     /// Whether the tables have been compared with the stored schemas. The lock is held meanwhile.
     pub(crate) is_reviewed: Mutex<bool>,
+    pub(crate) mismatches: Mismatches,
 }
 
 impl Catalog {
@@ -25,6 +27,7 @@ impl Catalog {
             tables,
             repairs: Semaphore::new(INDEX_STEPS_AT_ONCE),
             is_reviewed: Mutex::new(false),
+            mismatches: Mismatches::default(),
         }
     }
 

@@ -74,7 +74,7 @@ impl<I: Part, K: Key> Index<I, K> {
         I: 'v,
         K: 'v,
     {
-        self.entries(shard, None)
+        self.entries(shard, Vec::new(), None)
     }
 
     /// Like [`Index::scan`], but starts at the first indexed value that is not less than `least`.
@@ -89,12 +89,30 @@ impl<I: Part, K: Key> Index<I, K> {
     {
         let mut from = Vec::new();
         least.put(&mut from);
-        self.entries(shard, Some(from))
+        self.entries(shard, Vec::new(), Some(from))
+    }
+
+    /// Returns the keys of the shard's rows whose indexed value equals `value`, in ascending order.
+    /// An incomplete index is handled as in [`Index::scan`].
+    pub fn find<'v>(
+        &self,
+        shard: &'v Snapshot<'_>,
+        value: impl AsPart<I>,
+    ) -> impl Iterator<Item = Result<K>> + 'v
+    where
+        I: 'v,
+        K: 'v,
+    {
+        let mut prefix = Vec::new();
+        value.put(&mut prefix);
+        prefix.push(0);
+        self.entries(shard, prefix, None).map(|entry| entry.map(|(_, key)| key))
     }
 
     fn entries<'v>(
         &self,
         shard: &'v Snapshot<'_>,
+        prefix: Vec<u8>,
         after: Option<Vec<u8>>,
     ) -> impl Iterator<Item = Result<(I, K)>> + 'v
     where
@@ -102,7 +120,7 @@ impl<I: Part, K: Key> Index<I, K> {
         K: 'v,
     {
         let error = self.check(shard).err();
-        let rows: Rows<'v, Entry<I, K>, ()> = Rows::new(shard, Arc::clone(&self.table), Vec::new());
+        let rows: Rows<'v, Entry<I, K>, ()> = Rows::new(shard, Arc::clone(&self.table), prefix);
         let rows = error.is_none().then(|| match after {
             Some(after) => rows.behind(after),
             None => rows,
@@ -297,6 +315,26 @@ mod tests {
             let next = tables.index("next", &hosts, |due: &u64| (*due > 0).then_some(*due));
             Self { hosts, next }
         }
+    }
+
+    #[test]
+    fn a_lookup_finds_only_equal_values() -> Result<()> {
+        let open = |tables: &mut Tables| {
+            let cities: Plain<u64, String> = tables.plain("cities");
+            (tables.index("by_city", &cities, |city: &String| Some(city.clone())), cities)
+        };
+        let mut alone = Service::new("test.Cities", &[], open).alone();
+        for (key, city) in (1_u64..).zip(["Bern", "Bernau", "Ber", "Bern", "", "Bern\0"]) {
+            alone.write(|(_, cities), tx| {
+                cities.put(tx, key, &city.to_owned());
+                Ok(())
+            })?;
+        }
+        for (city, expected) in [("Bern", vec![1, 4]), ("", vec![5]), ("Be", vec![])] {
+            let keys: Vec<_> = alone.read(|(index, _), shard| index.find(shard, city).collect())?;
+            assert_eq!(keys, expected, "{city}");
+        }
+        Ok(())
     }
 
     #[test]

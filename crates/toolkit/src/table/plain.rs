@@ -71,7 +71,7 @@ impl<K: Key, V: Message + Default> Plain<K, V> {
             let after = Some((value, expiry));
             indexes.iter().for_each(|index| index.note(tx, &key, before.as_ref(), after));
         }
-        let (of, value) = (table.to_ref(), tx.with_unknown(table, &key, value));
+        let (of, value) = (table.to_ref(), self.table.encode(tx, &key, value));
         let put = KvWrite::Put { table: of, key: key.clone().into(), value, expiry, version: None };
         tx.write(table, &key, put);
     }
@@ -82,11 +82,13 @@ impl<K: Key, V: Message + Default> Plain<K, V> {
     /// If the key belongs to another partition, or the row cannot be read.
     pub fn take(&self, tx: &mut Transaction<'_>, key: impl AsKey<K>) -> Result<Option<V>> {
         let key = key.encode();
-        let Some(value) = self.find(tx, &key)? else { return Ok(None) };
+        let table = self.table.table()?;
+        let Some(stored) = Look::find(tx, table, &key)? else { return Ok(None) };
+        let value = decode_seen(tx, &self.table, &key, &stored)?;
         for index in self.indexes.read().iter() {
             index.note(tx, &key, Some(&value), None);
         }
-        let table = self.table.table()?;
+        self.table.note_removal(tx, table, &key);
         tx.write(table, &key, table.delete(key.clone().into()));
         Ok(Some(value))
     }

@@ -2,6 +2,8 @@
 //!
 //! [`breccia_service::commit::indexes`] explains why the steps are safe while writes continue.
 
+mod sample;
+
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use breccia_ring::key::{shown, split_first};
@@ -16,6 +18,8 @@ use bytes::Bytes;
 use super::Declared;
 use super::index::Source;
 use crate::limits::{INDEX_STEP_BYTES, INDEX_STEP_ROWS};
+
+pub(crate) use sample::{Sample, SampleCursors};
 
 /// A step while it is being decided.
 struct Step<'s> {

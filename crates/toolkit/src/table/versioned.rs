@@ -182,10 +182,13 @@ impl<K: Key, V: Message + Default> Versioned<K, V> {
         let (of, expiry, version) = (table.to_ref(), Expiry::Never, Some(version));
         let write = match value {
             Some(value) => {
-                let value = tx.with_unknown(table, &key, value);
+                let value = self.table.encode(tx, &key, value);
                 KvWrite::Put { table: of, key: key.clone().into(), value, expiry, version }
             }
-            None => KvWrite::Delete { table: of, key: key.clone().into(), expiry, version },
+            None => {
+                self.table.note_removal(tx, table, &key);
+                KvWrite::Delete { table: of, key: key.clone().into(), expiry, version }
+            }
         };
         tx.write(table, &key, write);
     }

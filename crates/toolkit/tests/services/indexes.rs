@@ -1,5 +1,6 @@
 //! Indexes that are added to existing tables, rolled back, and written by several releases at once.
 
+mod samples;
 mod steps;
 
 use std::collections::BTreeSet;

@@ -88,9 +88,10 @@ impl Control {
             Ask::Disk => Answer::Disk { disk: self.health.disk.report() },
             Ask::Probe { peers } => self.probe(peers).await,
             Ask::Status => self.report_status().await,
+            Ask::Program => self.report_program().await,
             Ask::Backlog => {
                 let serve = |node: Node| async move { node.serve_backlog().await };
-                self.on_node(serve, |shards| Answer::Backlog { shards }).await
+                self.on_node(serve, |(shards, methods)| Answer::Backlog { shards, methods }).await
             }
             Ask::Change { shard, .. } if self.is_being_split(shard) => {
                 Answer::NotDone { reason: format!("{shard} is being split") }
@@ -142,6 +143,10 @@ impl Control {
     async fn probe(&self, peers: BTreeSet<NodeId>) -> Answer {
         let serve = |node: Node| async move { Ok(Probe::run(&node.inner, peers).await) };
         self.on_node(serve, |probe| Answer::Probe { probe }).await
+    }
+
+    async fn report_program(&self) -> Answer {
+        self.on_node(Node::serve_program_report, |report| Answer::Program { report }).await
     }
 
     async fn report_status(&self) -> Answer {

@@ -1,7 +1,7 @@
 //! The REST routes for health checks, metrics, the welcome page and the OpenAPI document.
 
 use axum::Json;
-use axum::http::{HeaderMap, HeaderValue, Method, Uri, header};
+use axum::http::{HeaderMap, Method, Uri, header};
 use axum::response::{Html, IntoResponse, Response};
 use breccia_types::RequestError;
 use serde::Serialize;
@@ -36,10 +36,6 @@ pub(super) async fn welcome(app: App, headers: HeaderMap) -> Response {
     app.page.map_or_else(|| WELCOME.into_response(), |page| Html(page).into_response())
 }
 
-pub(super) async fn openapi() -> impl IntoResponse {
-    ([(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))], OPENAPI)
-}
-
 /// Succeeds unless a background task has failed, which only a restart repairs.
 pub(super) async fn live(app: App) -> Result<Json<HealthBody>, Problem> {
     check_tasks(&app)?;
@@ -58,7 +54,7 @@ pub(super) async fn serving(app: App) -> Result<Json<HealthBody>, Problem> {
     Ok(Json(HealthBody { status: "serving" }))
 }
 
-/// Succeeds if the node accepts all reads and writes.
+/// Succeeds if the node accepts all reads, writes and calls to its services.
 pub(super) async fn ready(app: App) -> Result<Json<HealthBody>, Problem> {
     if app.node.is_ready() {
         return Ok(Json(HealthBody { status: "ready" }));
@@ -73,6 +69,7 @@ pub(super) async fn ready(app: App) -> Result<Json<HealthBody>, Problem> {
             format!("{quarantined} shards are out of service; see /v1/doctor for what to do")
         }
         None if app.node.is_closing() => "the node is shutting down".to_owned(),
+        None if let Err(reason) = app.node.check_services() => reason.to_owned(),
         None => "some shards have not heard from a leader or a majority in the last few \
                  seconds; /v1/doctor lists them"
             .to_owned(),
