@@ -4,7 +4,8 @@ use std::env;
 use std::error::Error;
 use std::path::Path;
 
-const SOURCES: [&str; 4] = [
+const SOURCES: [&str; 5] = [
+    "src/rocks/damage.cc",
     "src/rocks/memtable.cc",
     "src/rocks/page_cache.cc",
     "src/rocks/resumable.cc",

@@ -5,22 +5,22 @@
 //! second, and eventually stall all writes because the shard's compactions are behind. Disabling
 //! the shard's automatic compactions prevents both.
 
-use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::{CStr, c_char};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Once, OnceLock, Weak};
 
 use parking_lot::Mutex;
-use rocksdb::event_listener::{
-    DBBackgroundErrorReason, EventListener, MutableStatus, SubcompactionJobInfo,
-};
+use rocksdb::Options;
 
 use crate::error::StoreError;
 use crate::export::{sync_directory, sync_file};
+use crate::transient::transient_remedy;
 
 use super::OpenDatabase;
 use super::generation::Family;
+use super::resumable::resumable_options;
 use super::verify::BAD_SECTOR;
 
 /// The start of a marker file's name, which continues with the name of the damaged family. A marker
@@ -28,6 +28,15 @@ use super::verify::BAD_SECTOR;
 const MARKER_PREFIX: &str = "DAMAGED.";
 /// The messages of `page_cache.cc` and of RocksDB for a failed read.
 const FAILED_READS: [&str; 2] = ["While reading at", "While pread"];
+
+/// The databases of this process, by the number with which their listeners identify them.
+static DATABASES: Mutex<BTreeMap<u64, Weak<KnownDamage>>> = Mutex::new(BTreeMap::new());
+
+unsafe extern "C" {
+    safe fn breccia_register_damage(
+        attribute: unsafe extern "C" fn(u64, *const c_char, *const c_char) -> bool,
+    );
+}
 
 /// The damaged shards of a database.
 pub(super) struct KnownDamage {
@@ -69,6 +78,19 @@ impl KnownDamage {
             found: Mutex::new(found),
             applied: Mutex::new(applied),
         })
+    }
+
+    /// Returns [`resumable_options`] with the listener of `damage.cc`, which reports to this value.
+    pub(super) fn listening_options(self: &Arc<Self>) -> Result<Options, StoreError> {
+        static REGISTER: Once = Once::new();
+        REGISTER.call_once(|| breccia_register_damage(attribute));
+        let mut databases = DATABASES.lock();
+        let number = databases.keys().next_back().map_or(1, |last| last + 1);
+        databases.retain(|_, known| known.strong_count() > 0);
+        databases.insert(number, Arc::downgrade(self));
+        let listeners = format!("listeners=BrecciaResumable:BrecciaDamage_{number}");
+        let options = resumable_options()?.get_options_from_string(listeners);
+        options.map_err(|error| StoreError::from_rocks_log(&error, "configure RocksDB"))
     }
 
     pub(super) fn attach(&self, database: &Arc<OpenDatabase>) {
@@ -147,45 +169,29 @@ fn set_paused(database: &OpenDatabase, family: Family, is_paused: bool) -> bool 
     result.inspect_err(|error| tracing::warn!(%family, %error, "cannot switch compactions")).is_ok()
 }
 
-/// Attributes the damage that a compaction finds to its shard, instead of the whole database.
-pub(super) struct DamageListener(pub(super) Arc<KnownDamage>);
-
-thread_local! {
-    /// Whether this thread's latest compaction found damage in a shard. The background error that
-    /// follows on the same thread does not name its family.
-    static IS_ATTRIBUTED: Cell<bool> = const { Cell::new(false) };
-}
-
-impl EventListener for DamageListener {
-    // Unlike `on_compaction_completed`, this is also called for compactions of chosen files.
-    fn on_subcompaction_completed(&self, job: &SubcompactionJobInfo) {
-        IS_ATTRIBUTED.set(false);
-        if let Some(error) = job.status().err().filter(is_damage)
-            && let Some(name) = job.cf_name()
-            && let Some(family) = Family::parse(&String::from_utf8_lossy(&name))
-        {
-            self.0.note(family, error.as_ref(), true);
-            IS_ATTRIBUTED.set(true);
-        }
-    }
-
-    fn on_background_error(&self, reason: DBBackgroundErrorReason, status: MutableStatus) {
-        if reason == DBBackgroundErrorReason::KCompaction
-            && IS_ATTRIBUTED.take()
-            && status.result().as_ref().is_err_and(is_damage)
-        {
-            status.reset();
-        }
-    }
-}
-
-/// Whether a file is corrupt, is missing, or has a sector that cannot be read.
-fn is_damage(error: &rocksdb::Error) -> bool {
-    match StoreError::from_rocks_log(error, "compaction") {
-        StoreError::CorruptLog { .. } => true,
-        StoreError::Io { detail, .. } => {
-            FAILED_READS.iter().any(|it| detail.contains(it)) && detail.contains(BAD_SECTOR)
+/// Records the error of a compaction if it is damage in a shard, and returns whether it is.
+///
+/// # Safety
+/// `family` and `error` must be C strings.
+unsafe extern "C" fn attribute(database: u64, family: *const c_char, error: *const c_char) -> bool {
+    // SAFETY: the caller guarantees it.
+    let [family, error] = [family, error].map(|it| unsafe { CStr::from_ptr(it) }.to_string_lossy());
+    let known = DATABASES.lock().get(&database).and_then(Weak::upgrade);
+    match known.zip(Family::parse(&family)) {
+        Some((known, family)) if is_damage(&error) => {
+            known.note(family, &error, true);
+            true
         }
         _ => false,
     }
+}
+
+/// Whether an error says that a file is corrupt, is missing, or has a sector that cannot be read.
+fn is_damage(error: &str) -> bool {
+    let is_missing = error.contains("No such file") && error.contains(".sst");
+    let is_unreadable =
+        error.contains(BAD_SECTOR) && FAILED_READS.iter().any(|it| error.contains(it));
+    // RocksDB reports some files that it cannot open as corrupt.
+    transient_remedy(error).is_none()
+        && (error.starts_with("Corruption") || is_missing || is_unreadable)
 }

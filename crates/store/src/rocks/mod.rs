@@ -55,7 +55,7 @@ mod wal_check;
 pub use options::{IfMissing, RocksOptions};
 pub use shard::RocksShard;
 
-use damage::{DamageListener, KnownDamage};
+use damage::KnownDamage;
 use filter::Obsolete;
 use generation::{Family, Generation};
 use options::Tuning;
@@ -176,11 +176,10 @@ impl RocksEngine {
         checks: CheckMode,
     ) -> Result<Self, StoreError> {
         let tuning = Arc::new(tuning);
-        let mut database_options =
-            tuning.database(page_cache::with_file_system(resumable_options()?)?);
-        database_options.set_paranoid_checks(checks == CheckMode::Strict);
         let damage = KnownDamage::load(path);
-        database_options.add_event_listener(DamageListener(Arc::clone(&damage)));
+        let mut database_options =
+            tuning.database(page_cache::with_file_system(damage.listening_options()?)?);
+        database_options.set_paranoid_checks(checks == CheckMode::Strict);
         let mut shards = BTreeMap::new();
         let mut families = Vec::new();
         for name in existing_families(&database_options, path)? {
