@@ -1,6 +1,9 @@
 //! A service with the operations of `breccia-prove`, which judges by it whether the calls of services are
 //! linearizable: `make prove SERVICE=1`. Its notes test an index and scheduled calls in backups.
 
+#[path = "register/faults.rs"]
+mod faults;
+
 use std::process::ExitCode;
 
 use breccia::{
@@ -128,5 +131,5 @@ fn main() -> ExitCode {
             |register, shard, prefix: String| register.list(shard, &prefix),
             Listings::whole,
         );
-    Program::new().with(service).run()
+    Program::new().with(service).with(faults::service()).run()
 }

@@ -14,6 +14,8 @@
 //! release, unless a supported crate re-exports them. See "API stability" in `docs/rust.md`.
 
 pub mod applied;
+#[doc(hidden)]
+pub mod executor;
 pub mod json;
 pub mod machine;
 pub mod reduce;

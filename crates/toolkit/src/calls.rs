@@ -9,7 +9,7 @@ use breccia_node::{Consistency, Node};
 use breccia_ring::partition::Partition;
 use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
 use breccia_types::reduce::Scope;
-use breccia_types::{Actor, RequestError, RequestId, Slot};
+use breccia_types::{Actor, RequestError, RequestId, Slot, Trace};
 use bytes::Bytes;
 use futures::stream;
 use thiserror::Error;
@@ -33,12 +33,10 @@ pub struct Calls {
     node: Node,
     registry: Arc<Registry>,
     pub(crate) by: CalledBy,
+    pub(crate) trace: Option<Trace>,
     /// Whether the calls come from the program's own functions, which can call internal methods.
     is_internal: bool,
 }
-
-/// The interval between checks of whether the node's services are open.
-const LOOKED_EVERY: Duration = Duration::from_millis(20);
 
 /// An encoded request.
 pub(crate) struct Encoded {
@@ -144,7 +142,7 @@ async fn in_time(
 
 impl Calls {
     pub(crate) const fn new(node: Node, registry: Arc<Registry>) -> Self {
-        Self { node, registry, by: CalledBy::Anonymous, is_internal: false }
+        Self { node, registry, by: CalledBy::Anonymous, trace: None, is_internal: false }
     }
 
     /// Returns a handle whose calls functions attribute to this [`caller`](crate::caller). No
@@ -216,8 +214,14 @@ impl Calls {
         };
         trace::name(service, key, matches!(place, Place::Write(_)));
         let (of, method_name) = (service.to_owned(), method.to_owned());
-        let call =
-            Call { service: of, method: method_name, request, name: None, by: self.by.clone() };
+        let call = Call {
+            service: of,
+            method: method_name,
+            request,
+            name: None,
+            by: self.by.clone(),
+            trace: self.trace,
+        };
         let answer = match place {
             Place::Write(partition) => {
                 let names = self.names_of((service, method), &partition, caller, &identity);
@@ -247,9 +251,7 @@ impl Calls {
 
     /// Waits until the node's services are open, and returns one of them.
     pub(crate) async fn opened(&self, service: &str) -> Result<&Arc<dyn Opened>, RequestError> {
-        while !self.registry.is_open() {
-            tokio::time::sleep(LOOKED_EVERY).await;
-        }
+        self.registry.wait_until_open().await;
         self.registry.opened(service).ok_or_else(|| RequestError::Internal {
             reason: format!("the service {service} was not opened"),
         })
@@ -264,7 +266,14 @@ impl Calls {
         caller: Caller,
     ) -> Result<Bytes, CallError> {
         let (of, name) = (service.to_owned(), method.to_owned());
-        let call = Call { service: of, method: name, request, name: None, by: self.by.clone() };
+        let call = Call {
+            service: of,
+            method: name,
+            request,
+            name: None,
+            by: self.by.clone(),
+            trace: self.trace,
+        };
         let deadline = Instant::now() + caller.within();
         reply_of(self.ask(partition.slot(), &call, caller, deadline).await?, (service, method))
     }
@@ -374,9 +383,8 @@ impl Calls {
             Some(Method::Reduce { answer, .. }) => reads::caught(|| answer(whole)),
             _ => Answer::Failed("the method is not a reduce method".to_owned()),
         };
-        // User code may block.
-        let answered = tokio::task::spawn_blocking(move || by.run(answering)).await;
-        Ok(answered.map_err(|error| internal(error.to_string()))?.encode())
+        let name = (call.service.as_str(), call.method.as_str());
+        Ok(self.registry.isolation.run_combine(name, move || by.run(answering)).await?.encode())
     }
 
     pub(crate) const fn node(&self) -> &Node {

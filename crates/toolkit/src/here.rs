@@ -14,12 +14,14 @@ use breccia_types::{RequestError, RequestId, ShardId};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
+use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
-use tokio::time::{sleep, timeout};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
 use tonic::Status;
 
 use crate::Result;
-use crate::calls::{Caller, Calls, Encoded};
+use crate::calls::{CallError, Caller, Calls, Encoded};
 use crate::identity::{Identity, numbered};
 use crate::limits::{CALL_TIME_MAX, HERE_BYTES_MAX, HERE_CALLS_MAX};
 use crate::memory::caught;
@@ -37,6 +39,8 @@ const CLOSING_CHECKED_EVERY: Duration = Duration::from_millis(250);
 pub struct Cluster {
     calls: Calls,
     caller: Caller,
+    /// The runtime of the node, on which the inner calls run.
+    runtime: Handle,
     /// Absent if the outer call has no request ID.
     outer: Option<Arc<Outer>>,
 }
@@ -95,18 +99,36 @@ impl Cluster {
     async fn call_encoded(&self, method: (&str, &str), request: Bytes) -> Result<Bytes> {
         let named = |outer| Some((outer, self.written_key(method, &request)?));
         let Some((outer, key)) = self.outer.as_deref().and_then(named) else {
-            return Ok(self.calls.call(method, request, self.caller).await?);
+            let identity = self.calls.identity_of(method, &request, self.caller);
+            return Ok(self.answer(method, Encoded { request, identity }, self.caller).await?);
         };
         let target = self.calls.scoped(outer.id, method, &key);
         let content = digest(self.calls.sorted(method, &request).as_ref().unwrap_or(&request));
         let number = outer.ordinals.lock().entry(target).or_default().take(content);
         let caller = Caller { id: Some(numbered(target, number)), ..self.caller };
         let encoded = Encoded { request, identity: outer.identity.clone() };
-        let reply = self.calls.answer(method, encoded, caller).await;
+        let reply = self.answer(method, encoded, caller).await;
         if reply.is_err() {
             outer.ordinals.lock().entry(target).or_default().failed = Some((content, number));
         }
         Ok(reply?)
+    }
+
+    /// Makes a call on the node's runtime. The call may start tasks that other requests depend on,
+    /// which the function must not be able to block.
+    async fn answer(
+        &self,
+        (service, method): (&str, &str),
+        request: Encoded,
+        caller: Caller,
+    ) -> Result<Bytes, CallError> {
+        let (calls, service, method) = (self.calls.clone(), service.to_owned(), method.to_owned());
+        // Dropping the set cancels the call.
+        let mut task = JoinSet::new();
+        let calling = async move { calls.answer((&service, &method), request, caller).await };
+        task.spawn_on(calling, &self.runtime);
+        let unknown = RequestError::OutcomeUnknown { shard: ShardId::default() };
+        task.join_next().await.and_then(Result::ok).ok_or(unknown)?
     }
 
     /// The key of a call that may write, which is empty unless the call has exactly one.
@@ -149,17 +171,18 @@ impl Calls {
         let room = running.try_acquire_many_owned(u32::try_from(bytes).unwrap_or(u32::MAX));
         let room = room.map_err(|_| RequestError::Busy { shard: ShardId::default() })?;
         let (cluster, node) = (self.cluster_for(&call, identity, caller), self.node().clone());
-        let work = async move {
+        let (service, method) = (call.service.clone(), call.method.clone());
+        let registry = Arc::clone(self.registry());
+        let function = registry.observe((&service, &method), call.trace).run_async(async move {
             let Some(Method::Here { run }) = opened.method(&call.method) else {
                 return Answer::Failed("the method is not a `here` method".to_owned());
             };
-            let answering = caught(call.by.run_async(run(cluster, call.request)));
-            timeout(CALL_TIME_MAX, answering).await.unwrap_or_else(|_| {
-                Answer::Failed(format!("the function ran for more than {CALL_TIME_MAX:?}"))
-            })
-        };
+            caught(call.by.run_async(run(cluster, call.request))).await
+        });
         let task = tokio::spawn(async move {
             let _room = room;
+            let work =
+                registry.isolation.run_async((&service, &method), &[], CALL_TIME_MAX, function);
             // The task holds the node, whose files stay open until every handle is dropped.
             let closing = async {
                 while !node.is_closing() {
@@ -168,7 +191,7 @@ impl Calls {
             };
             tokio::select! {
                 biased;
-                answer = work => Ok(answer.encode()),
+                answer = work => Ok(answer.or_else(|why| why.into_answer(CALL_TIME_MAX))?.encode()),
                 () = closing => Err(RequestError::OutcomeUnknown { shard: ShardId::default() }),
             }
         });
@@ -184,6 +207,11 @@ impl Calls {
         // The caller's timeout can give the inner calls more time, but must not cut them short.
         let within = Some(caller.within().max(REQUEST_DEADLINE_DEFAULT));
         let caller = Caller { id: None, within, ..caller };
-        Cluster { calls: self.as_service(), caller, outer: outer.map(Arc::new) }
+        Cluster {
+            calls: self.as_service(),
+            caller,
+            runtime: Handle::current(),
+            outer: outer.map(Arc::new),
+        }
     }
 }

@@ -195,6 +195,7 @@ impl ServiceImport {
         let now = self.calls.node().clock().now().as_micros().cast_unsigned();
         let id = u128::from(now) << 64 | u128::from(rand::random::<u64>());
         let call = Call {
+            trace: None,
             service: BUILT_IN.to_owned(),
             method: IMPORT.to_owned(),
             name: Some(CallName::new(RequestId::new(id.to_be_bytes()), &request).briefly()),

@@ -3,7 +3,7 @@
 //! A shard's slots are divided among lanes. Calls accumulate while a commit is in flight. The calls
 //! of all lanes then run one after another on one snapshot, each seeing the writes of the earlier
 //! ones, and are committed together. A hot key thus handles a whole group of calls per round of the
-//! log. If a group takes long to run, the other lanes continue in parallel.
+//! log. If a call takes long to run, the calls with other keys continue in parallel.
 //!
 //! Responses are sent only after the commit. This includes rejections, because they may depend on
 //! what the group wrote. If the leader acts on outdated information, for example after losing
@@ -17,6 +17,7 @@
 mod decide;
 mod effects;
 mod groups;
+mod index_samples;
 mod indexes;
 mod invoke;
 mod later;
@@ -65,12 +66,17 @@ const LOOKED_EVERY: Duration = Duration::from_millis(20);
 /// The delay before retrying a group that did not fit in a log entry.
 const PAUSE: Duration = Duration::from_millis(5);
 
+/// The number of threads that slow groups can occupy, for each group that may run.
+const THREADS_PER_GROUP: usize = 64;
+
 /// The lanes of a shard that this node leads.
 pub(crate) struct Lanes(Arc<LaneState>);
 
 /// The resources that all write functions on a node share.
 pub(crate) struct WriteResources {
-    /// One permit for each thread that may run write functions.
+    /// One permit for each group that may run. A slow group returns its permit early.
+    groups: Semaphore,
+    /// One permit for each thread. Methods have lower limits, so only a hung disk reaches this one.
     threads: Arc<Semaphore>,
     /// One permit for each byte of the waiting calls.
     waiting: Arc<Semaphore>,
@@ -78,10 +84,11 @@ pub(crate) struct WriteResources {
 }
 
 impl WriteResources {
-    pub(crate) fn new(threads: usize) -> Self {
-        let threads = Arc::new(Semaphore::new(threads.clamp(1, Semaphore::MAX_PERMITS)));
+    pub(crate) fn new(groups: usize) -> Self {
+        let permits = |count: usize| Semaphore::new(count.clamp(1, Semaphore::MAX_PERMITS));
+        let threads = Arc::new(permits(groups.max(1).saturating_mul(THREADS_PER_GROUP)));
         let waiting = Arc::new(Semaphore::new(CALL_BYTES_WAITING_MAX));
-        Self { threads, waiting, effects: effects::Permits::default() }
+        Self { groups: permits(groups), threads, waiting, effects: effects::Permits::default() }
     }
 }
 
@@ -106,6 +113,7 @@ struct LaneState {
     sends: SendSignal,
     effects: effects::Effects,
     waiters: Waiters,
+    attempts: manage::Attempts,
     /// Whether a commit may have been applied, or may still be, without a notification of its
     /// changes: one of an earlier leader, or one whose outcome is unknown.
     has_missed_changes: AtomicBool,
@@ -167,6 +175,7 @@ impl Lanes {
             sends: SendSignal::default(),
             effects: effects::Effects::default(),
             waiters: Waiters::default(),
+            attempts: manage::Attempts::default(),
             has_missed_changes: AtomicBool::new(true),
         });
         shared.while_leading("service-scheduled-calls", later::run);

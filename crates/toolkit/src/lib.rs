@@ -63,14 +63,18 @@ mod alone;
 mod calls;
 mod effect;
 mod here;
+mod history;
 mod identity;
 mod import;
+mod isolation;
 mod json;
 mod lanes;
 mod maps;
 mod memory;
+mod method_faults;
 mod metrics;
 mod nodes;
+mod observed;
 mod pending;
 mod reads;
 mod reduction;
@@ -86,24 +90,29 @@ pub mod limits;
 
 pub use breccia_ring::key::{AsFirst, AsKey, AsPart, AsPrefix, Down, First, Key, Part, StartsWith};
 pub use breccia_ring::partition::{Partition, PartitionError};
+pub use breccia_types::Trace;
 
-pub use alone::Alone;
+pub use alone::{Alone, AloneClient, AloneMocks};
 pub use called_by::{CalledBy, caller};
 pub use calls::{CallError, Caller, Calls};
-pub use effect::Effect;
+pub use effect::{Effect, EffectPolicy};
 pub use here::Cluster;
+pub use history::{CallHistory, CallOutcome, FinishedCall, HistoryFilter};
 pub use import::{Exact, ImportedRow, ServiceImport};
+#[doc(hidden)]
+pub use isolation::StackChecked;
 pub use json::JsonError;
 pub use later::Later;
-pub use metrics::{EffectMetrics, Metrics};
+pub use metrics::{AttemptMetrics, EffectMetrics, MethodMetrics, Metrics};
 pub use nodes::Services;
+pub use observed::trace;
 pub use pending::{
     CallFilter, CallKind, CallState, ChangedCalls, FailedShard, PendingCall, PendingCalls,
-    ResumedEffects,
+    ResumedEffects, WorkflowStep,
 };
 pub use registry::{AnyService, Keyed, Shape, Traits};
 pub use release::{Conflict, Release};
-pub use sends::{Outgoing, Sent, Timer};
+pub use sends::{JoinedSends, Outgoing, Sent, StepResult, StepResults, Timer};
 pub use service::{Combine, Replies, Service};
 pub use snapshot::Snapshot;
 pub use table::{Index, Merged, Plain, Rows, Tables, Version, Versioned, monoids};

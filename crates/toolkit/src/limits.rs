@@ -17,7 +17,7 @@ pub const WRITE_REPLY_BYTES_MAX: usize = 1 << 20;
 pub const LANE_CALLS_WAITING_MAX: usize = 4_096;
 /// The maximum total size of the calls waiting on a node, in bytes.
 pub const CALL_BYTES_WAITING_MAX: usize = 256 << 20;
-/// The maximum run time of a write function, which blocks the calls queued behind it.
+/// The maximum run time of a write function, which blocks the later calls with its key.
 pub const WRITE_TIME_MAX: Duration = Duration::from_secs(10);
 /// The maximum number of calls of a stream that are sent in one batch.
 pub const PIECE_CALLS_MAX: usize = 1_000;
@@ -28,11 +28,26 @@ pub const CALL_TIME_MAX: Duration = Duration::from_secs(5 * 60);
 /// If a call's timeout is at most this long, a request ID that the node generated for the call is
 /// remembered only briefly.
 pub const BRIEF_CALL_TIME_MAX: Duration = Duration::from_secs(60);
-/// The maximum time for which a read function can continue its scans.
+/// The maximum run time of a read function.
 pub const READ_TIME_MAX: Duration = Duration::from_secs(30);
-/// The number of threads for write functions per apply thread. There are several because functions
-/// may block.
+/// The number of groups of write calls that run at a time for each of the node's `--threads`, apart
+/// from slow calls. One write method can occupy twice as many threads.
 pub const THREADS_FOR_EACH: usize = 8;
+/// The number of threads that one read method can occupy for each of the node's `--threads`.
+pub const READ_THREADS_FOR_EACH: usize = 4;
+/// The number of threads that one effect, `here` or `route` method can occupy by blocking.
+pub const ASYNC_THREADS_MAX: usize = 64;
+/// The time after which an asynchronous function that has not reached an `await` counts as stuck.
+pub const ASYNC_STUCK_AFTER: Duration = Duration::from_secs(10);
+/// The maximum number of calls that wait for the threads of one method. Further calls get `busy`.
+pub const METHOD_CALLS_WAITING_MAX: usize = 65_536;
+/// The number of stuck and crashed threads, for each of its `--threads`, at which a node fails its
+/// health checks.
+pub const LOST_THREADS_FOR_EACH: usize = 64;
+/// The number of stuck and crashed threads below which no node fails its health checks.
+pub const LOST_THREADS_MIN: usize = 256;
+/// The stack that a function can use, in bytes.
+pub const STACK_BYTES: usize = 8 << 20;
 /// The maximum number of attempts to commit a group of calls that conflicts with other writes.
 pub const GROUP_TRIES_MAX: usize = 100;
 /// The maximum number of sends, timers and scheduled calls that one call can add or cancel.
@@ -46,7 +61,7 @@ pub const LATER_CALLS_AT_ONCE: usize = 256;
 pub const LATER_RETRIED_AFTER: Duration = Duration::from_secs(1);
 /// The maximum delay before a failed scheduled call is retried.
 pub const LATER_RETRIED_AFTER_MAX: Duration = Duration::from_secs(5 * 60);
-/// The maximum number of concurrent response streams on a node.
+/// The maximum number of concurrent response streams of one method on a node.
 pub const STREAMS_MAX: usize = 64;
 /// The maximum duration of a response stream, which holds a snapshot of its rows.
 pub const STREAM_TIME_MAX: Duration = Duration::from_secs(10 * 60);
@@ -87,11 +102,11 @@ pub const WATCH_REQUEST_BYTES_MAX: usize = 8 << 10;
 pub const WATCH_ROUND_MAX: Duration = Duration::from_secs(10);
 /// The time for which a watch retries while its shard is unavailable, before it ends with an error.
 pub const WATCH_OUTAGE_MAX: Duration = Duration::from_secs(60);
-/// The maximum number of reads that watches run concurrently on a node.
+/// The maximum number of reads of one method that watches run concurrently on a node.
 pub const WATCH_READS_AT_ONCE: usize = 64;
-/// The maximum number of concurrent attempts of one effect method on a node.
+/// The default limit on concurrent attempts of one effect method on a node.
 pub const EFFECTS_AT_ONCE: usize = 64;
-/// The time after which an attempt of an effect is canceled and counts as a failure.
+/// The default time after which an attempt of an effect is canceled and counts as a failure.
 pub const EFFECT_TIME_MAX: Duration = Duration::from_secs(60);
 /// The number of stored calls in a list whose request names no limit.
 pub const CALLS_LISTED_DEFAULT: usize = 100;
@@ -103,3 +118,7 @@ pub const CALLS_REQUEST_SHOWN_BYTES_MAX: usize = 4 << 10;
 pub const CALLS_CHANGED_MAX: usize = 10_000;
 /// The maximum time that a shard spends on one request to retry or drop calls.
 pub const CALLS_CHANGE_TIME: Duration = Duration::from_secs(15);
+/// The highest concurrency that the policy of an effect method can set.
+pub const EFFECT_CONCURRENCY_MAX: usize = 4_096;
+/// The maximum number of rows, and of entries, in one sample of an index.
+pub const INDEX_SAMPLE_ROWS: u64 = 128;

@@ -11,10 +11,13 @@ use breccia_types::RequestError;
 use bytes::Bytes;
 use futures::future::FutureExt;
 use parking_lot::Mutex;
+use tokio::sync::OnceCell;
 
 use crate::Result;
+use crate::isolation::Confined;
+use crate::limits::CALL_TIME_MAX;
 use crate::reads::panicked;
-use crate::registry::{Method, Registry};
+use crate::registry::{Method, Place, Registry};
 use crate::wire::{Answer, Call};
 
 /// A service's in-memory state for one shard.
@@ -23,7 +26,7 @@ pub(crate) type Memory = Arc<dyn Any + Send + Sync>;
 /// The in-memory state of all services for a shard that this node leads.
 pub(crate) struct Memories {
     registry: Arc<Registry>,
-    kept: Mutex<BTreeMap<String, Memory>>,
+    kept: Mutex<BTreeMap<String, Arc<Confined<OnceCell<Memory>>>>>,
 }
 
 /// The first byte of a request that is safe to retry.
@@ -44,20 +47,40 @@ impl Route for Memories {
     const NAME: &'static str = "service-memory";
 
     async fn answer(&self, request: Bytes) -> Result<Bytes, RequestError> {
-        if !self.registry.is_open() {
-            return Err(RequestError::ShuttingDown);
-        }
-        let internal =
-            |error: &dyn std::fmt::Display| RequestError::Internal { reason: error.to_string() };
+        let registry = &self.registry;
+        registry.wait_until_open().await;
         let call = Call::decode(request.slice(1.min(request.len())..));
-        let call = call.map_err(|error| internal(&error))?;
-        let opened = self.registry.opened(&call.service);
-        let method = opened.and_then(|opened| opened.method(&call.method));
-        let Some(Method::Route { begin, run }) = method else {
-            return Ok(Answer::Failed("the leader does not have this method".to_owned()).encode());
+        let Call { service, method, request, by, trace, .. } =
+            call.map_err(RequestError::internal)?;
+        let name = (service.as_str(), method.as_str());
+        let missing = || Answer::Failed("the leader does not have this method".to_owned());
+        let (Some(opened), Some(compartment)) =
+            (registry.opened(&service).cloned(), registry.isolation.compartment(name))
+        else {
+            return Ok(missing().encode());
         };
-        let memory = Arc::clone(self.kept.lock().entry(call.service).or_insert_with(|| begin()));
-        Ok(caught(call.by.run_async(run(memory, call.request))).await.encode())
+        let placed = registry.services.get(name.0).and_then(|it| it.place(&method, &request));
+        let key = match &placed {
+            Some(Ok(Place::Route { partition, .. })) => partition.as_bytes(),
+            _ => &[],
+        };
+        let empty = || Arc::new(Confined::new(OnceCell::new(), compartment));
+        let state = Arc::clone(self.kept.lock().entry(service.clone()).or_insert_with(empty));
+        let function = method.clone();
+        let running = registry.observe(name, trace).run_async(async move {
+            let (Some(Method::Route { begin, run }), Some(state)) =
+                (opened.method(&function), state.get())
+            else {
+                return missing();
+            };
+            let running = async {
+                let memory = state.get_or_init(|| async { begin() }).await;
+                run(Arc::clone(memory), request).await
+            };
+            caught(by.run_async(running)).await
+        });
+        let answer = registry.isolation.run_async(name, key, CALL_TIME_MAX, running).await;
+        Ok(answer.or_else(|why| why.into_answer(CALL_TIME_MAX))?.encode())
     }
 
     fn may_repeat(request: &[u8]) -> bool {

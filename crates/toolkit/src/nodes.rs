@@ -8,6 +8,7 @@ use breccia_node::{Lead, Node, NodeConfig};
 use breccia_types::{Actor, Column, Level, Partition, RequestError, Table};
 
 use crate::calls::Calls;
+use crate::isolation::Enabling;
 use crate::lanes::{Lanes, WriteResources};
 use crate::limits::THREADS_FOR_EACH;
 use crate::memory::Memories;
@@ -15,7 +16,7 @@ use crate::reads::Reads;
 use crate::reduction::with_services;
 use crate::registry::{AnyService, Opened, Registry};
 use crate::release::{Release, Review, RowKeys};
-use crate::replies::{self, Streams};
+use crate::replies::Streams;
 use crate::table::{Catalog, Declared, Tables};
 use crate::watches::Watches;
 
@@ -47,6 +48,7 @@ impl Services {
         if self.is_empty() {
             return;
         }
+        self.registry.isolation.configure(config);
         config.services.push(Arc::new(Reads(Arc::clone(&self.registry))));
         let known = std::mem::take(&mut config.reduce.reductions);
         config.reduce.reductions = with_services(known, Arc::clone(&self.registry));
@@ -54,12 +56,14 @@ impl Services {
         let registry = Arc::clone(&self.registry);
         let for_memories = Arc::clone(&self.registry);
         let for_watches = Arc::clone(&self.registry);
-        let (for_streams, streams) = (Arc::clone(&self.registry), replies::slots());
+        let for_streams = Arc::clone(&self.registry);
+        let for_enabling = Arc::clone(&self.registry);
         config.routes = std::mem::take(&mut config.routes)
             .with(move |lead| Lanes::new(lead, Arc::clone(&registry), Arc::clone(&room)))
             .with(move |_| Memories::new(Arc::clone(&for_memories)))
             .with(move |lead| Watches::new(lead, Arc::clone(&for_watches)))
-            .with(move |lead| Streams::new(lead, Arc::clone(&for_streams), Arc::clone(&streams)));
+            .with(move |lead| Streams::new(lead, Arc::clone(&for_streams)))
+            .with(move |lead| Enabling(lead, Arc::clone(&for_enabling)));
     }
 
     /// Opens the services on a node that was configured with [`Services::extend`], and creates any
@@ -69,6 +73,7 @@ impl Services {
     /// If the release has a [`Conflict`](crate::Conflict) with the cluster's data, if a table has
     /// another owner or is of a different kind, or if there are too many tables.
     pub async fn open(&self, node: &Node) -> Result<(), RequestError> {
+        crate::method_faults::register(node, &self.registry);
         for table in node.known_tables() {
             let service = node.service_of(&table);
             if service.is_some_and(|name| self.registry.services.contains_key(name.as_str())) {
@@ -90,8 +95,15 @@ impl Services {
     }
 
     async fn try_open(&self, node: &Node) -> Result<(), RequestError> {
-        let (opened, catalog) = self.declare();
+        let isolation = &self.registry.isolation;
+        let (opened, catalog) = {
+            let runtime = (!self.is_empty()).then(|| isolation.shared_runtime()).transpose()?;
+            let _entered = runtime.as_ref().map(tokio::runtime::Handle::enter);
+            self.declare()
+        };
+        self.registry.isolate(node, &opened, &catalog);
         *catalog.is_reviewed.lock().await = register(node, &self.registry, &catalog).await?;
+        isolation.exchange_crashes(node).await;
         node.row_formats().settle();
         // The catalog is set once. It comes first, because every commit must name its indexes.
         let _ = self.registry.catalog.set(catalog);

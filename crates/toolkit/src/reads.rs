@@ -4,6 +4,7 @@ use std::any::Any;
 use std::sync::Arc;
 use std::time::Instant;
 
+use breccia_service::executor::Executor;
 use breccia_service::reduce::Stop;
 use breccia_service::{DroppedTables, ReadError, Service, ServiceContext, WriteError};
 use breccia_store::Reader;
@@ -33,8 +34,21 @@ impl Service for Reads {
         })
     }
 
+    fn check_ready(&self) -> Result<(), &'static str> {
+        self.0.is_open().then_some(()).ok_or("the node is still opening its services")
+    }
+
+    fn warnings(&self) -> Vec<(String, String)> {
+        self.0.catalog.get().map(|catalog| catalog.mismatches.warnings()).unwrap_or_default()
+    }
+
     fn knows(&self, _command: &Bytes) -> bool {
         false
+    }
+
+    fn executor(&self, request: &Bytes) -> Option<Executor> {
+        let Call { service, method, .. } = Call::decode(request.clone()).ok()?;
+        Some(self.0.executor(service, method, READ_TIME_MAX))
     }
 
     fn read_undropped(
@@ -45,25 +59,25 @@ impl Service for Reads {
         request: Bytes,
     ) -> Result<Bytes, ReadError> {
         let call = Call::decode(request)?;
-        if !self.0.is_open() {
-            // The router retries on another node.
-            return Err(ReadError::Refused(RequestError::ShuttingDown));
-        }
-        let opened = self.0.opened(&call.service).ok_or_else(|| unknown(&call))?;
+        let unknown = || ReadError::Refused(unknown(&call.service, &call.method));
+        let opened = self.0.opened(&call.service).ok_or_else(unknown)?;
         let Some(Method::Read { run }) = opened.method(&call.method) else {
-            return Err(unknown(&call));
+            return Err(unknown());
         };
         let service = self.0.services.get(call.service.as_str());
         let placed = service.and_then(|service| service.place(&call.method, &call.request));
-        let partition = match placed.ok_or_else(|| unknown(&call))? {
+        let partition = match placed.ok_or_else(unknown)? {
             Ok(Place::Read(partition)) => partition,
-            Ok(_) => return Err(unknown(&call)),
+            Ok(_) => return Err(unknown()),
             Err(status) => return Ok(Answer::Refused(status).encode()),
         };
         let scope = Scope::Partition(partition.as_bytes().to_vec());
         let stop = Stop { deadline: Instant::now() + READ_TIME_MAX, is_given_up: Arc::default() };
         let view = Snapshot::new((shard, dropped), now, scope).until(&stop);
-        let answer = call.by.run(|| caught(|| run(&view, call.request.clone())));
+        let observed = self.0.observe((&call.service, &call.method), call.trace);
+        let answer = self.0.isolation.run_read(&call, partition.as_bytes(), READ_TIME_MAX, || {
+            observed.run(|| call.by.run(|| caught(|| run(&view, call.request.clone()))))
+        });
         match view.into_failure() {
             None => Ok(answer.encode()),
             Some(Failure::Store(error)) => Err(error.into()),
@@ -77,10 +91,9 @@ impl Service for Reads {
 }
 
 /// The error for an unknown method. This node may run a different version of the service.
-fn unknown(call: &Call) -> ReadError {
-    let reason = format!("the node does not have the method {}/{}", call.service, call.method);
-    let shard = breccia_types::ShardId::default();
-    ReadError::Refused(RequestError::ShardUnavailable { shard, reason })
+pub(crate) fn unknown(service: &str, method: &str) -> RequestError {
+    let reason = format!("the node does not have the method {service}/{method}");
+    RequestError::ShardUnavailable { shard: breccia_types::ShardId::default(), reason }
 }
 
 /// Runs a user's function. A panic fails only this call.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use breccia_service::DroppedTables;
+use breccia_service::executor::Executor;
 use breccia_service::reduce::{AnyReduce, ReduceError, Reductions, Rows};
 use breccia_types::limits::REDUCE_STATE_BYTES_MAX;
 use breccia_types::{ReductionId, RequestError};
@@ -12,6 +13,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::{Code, Status};
 
 use crate::calls::Calls;
+use crate::limits::READ_TIME_MAX;
 use crate::reads::caught;
 use crate::registry::{Method, Registry};
 use crate::snapshot::Snapshot;
@@ -131,12 +133,25 @@ impl AnyReduce for ByService {
         false
     }
 
+    fn executor(&self) -> Option<Executor> {
+        let Call { service, method, .. } = &self.call;
+        // The router enforces the deadline of the reduction.
+        Some(self.registry.executor(service.clone(), method.clone(), Duration::MAX))
+    }
+
     fn partial_bytes(&self, rows: &mut Rows<'_>) -> Result<Bytes, ReduceError> {
         let (shard, now) = rows.shard();
         let shard = (shard, DroppedTables::read(shard)?);
         let view = Snapshot::new(shard, now, Scope::Shard).until(rows.stop());
+        let (Self { call, registry }, deadline) = (self, Instant::from_std(rows.stop().deadline));
+        let stuck_after = READ_TIME_MAX.max(deadline - Instant::now());
+        let observed = registry.observe((&call.service, &call.method), call.trace);
         let answer = self.with(|method| match method {
-            Method::Reduce { run, .. } => caught(|| run(&view, self.call.request.clone())),
+            Method::Reduce { run, .. } => {
+                registry.isolation.run_read(call, &[], stuck_after, || {
+                    observed.run(|| caught(|| run(&view, call.request.clone())))
+                })
+            }
             _ => misfit(),
         })?;
         let answer = view.incomplete_index().map_or(answer, incomplete);
@@ -155,7 +170,10 @@ impl AnyReduce for ByService {
         match (Answer::decode(left)?, Answer::decode(right)?) {
             (Answer::Reply(left), Answer::Reply(right)) => {
                 let joined = self.with(|method| match method {
-                    Method::Reduce { join, .. } => caught(|| join(left, right)),
+                    Method::Reduce { join, .. } => {
+                        let joining = || caught(|| join(left, right));
+                        self.registry.isolation.run_read(&self.call, &[], READ_TIME_MAX, joining)
+                    }
                     _ => misfit(),
                 })?;
                 bounded(&joined)

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use breccia_ring::partition::Partition;
 use bytes::Bytes;
@@ -9,8 +10,9 @@ use futures::future::BoxFuture;
 use prost_reflect::DescriptorPool;
 
 use crate::Result;
-use crate::effect::Effect;
+use crate::effect::{Effect, EffectPolicy};
 use crate::here::{Cluster, Running};
+use crate::isolation::Isolation;
 use crate::maps::Maps;
 use crate::memory::Memory;
 use crate::metrics::Counters;
@@ -18,6 +20,11 @@ use crate::snapshot::Snapshot;
 use crate::table::{Catalog, Tables};
 use crate::transaction::Transaction;
 use crate::watches::Watchers;
+
+/// The interval between checks of whether the node's services are open.
+const OPEN_CHECKED_EVERY: Duration = Duration::from_millis(20);
+/// The number of checks after which a request is left to another node or another attempt.
+const OPEN_CHECKS_MAX: usize = 100;
 
 /// A [`Service`](crate::Service) of any type.
 pub trait AnyService: Send + Sync + 'static {
@@ -59,6 +66,12 @@ pub trait AnyService: Send + Sync + 'static {
     #[doc(hidden)]
     fn former_names(&self) -> Vec<&'static str> {
         Vec::new()
+    }
+
+    /// The Rust type of the response of a write method or an effect.
+    #[doc(hidden)]
+    fn response_type(&self, _method: &str) -> Option<&'static str> {
+        None
     }
 
     /// Splits a request into the requests of its calls.
@@ -103,6 +116,8 @@ pub struct Traits {
     pub watched: Option<&'static str>,
     /// The key of the method, if it was declared with [`Service::keyed`](crate::Service::keyed).
     pub keyed: Option<Keyed>,
+    /// The timeout, retries and concurrency of an effect.
+    pub(crate) effect_policy: EffectPolicy,
 }
 
 /// How a method derives the partition key from its request.
@@ -225,6 +240,7 @@ pub(crate) struct Registry {
     pub(crate) catalog: OnceLock<Catalog>,
     /// The watches that wait for commits to the shards that this node leads.
     pub(crate) watchers: Watchers,
+    pub(crate) isolation: Isolation,
 }
 
 impl Registry {
@@ -241,6 +257,22 @@ impl Registry {
     /// Whether the services are open, which implies that their tables exist.
     pub(crate) fn is_open(&self) -> bool {
         self.opened.get().is_some()
+    }
+
+    /// Waits briefly until the services are open, and returns whether they are.
+    pub(crate) async fn opens_soon(&self) -> bool {
+        for _ in 0..OPEN_CHECKS_MAX {
+            if self.is_open() {
+                break;
+            }
+            tokio::time::sleep(OPEN_CHECKED_EVERY).await;
+        }
+        self.is_open()
+    }
+
+    /// Waits until the services are open. The deadline of the request bounds the wait.
+    pub(crate) async fn wait_until_open(&self) {
+        while !self.opens_soon().await {}
     }
 
     /// A service of this node, once it is open.

@@ -29,8 +29,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
 
 use crate::calls::{CallError, Caller, Calls, reply_of};
-use crate::limits::{PIECE_CALLS_MAX, STREAM_IDLE_MAX, STREAM_TIME_MAX, STREAMS_MAX};
-use crate::reads::caught;
+use crate::isolation::{Compartment, waiting};
+use crate::limits::{
+    PIECE_CALLS_MAX, READ_TIME_MAX, STREAM_IDLE_MAX, STREAM_TIME_MAX, STREAMS_MAX,
+};
+use crate::reads::{caught, unknown};
 use crate::registry::{Method, Place, Registry};
 use crate::snapshot::Snapshot;
 use crate::view::{Failure, Scope};
@@ -57,12 +60,12 @@ type Id = [u8; 16];
 pub(crate) struct Streams {
     lead: Lead,
     registry: Arc<Registry>,
-    slots: Arc<Slots>,
     open: Arc<Mutex<BTreeMap<Id, Arc<OpenStream>>>>,
 }
 
 /// An open response stream.
 struct OpenStream {
+    compartment: Arc<Compartment>,
     pages: tokio::sync::Mutex<mpsc::Receiver<Page>>,
     taken: Mutex<Instant>,
     /// Signals to the function that the stream has been abandoned.
@@ -90,7 +93,7 @@ enum StreamRequest {
     End,
 }
 
-/// Limits the streams of a node, each of which has a thread.
+/// Limits the streams of a method on a node, each of which has a thread.
 pub(crate) struct Slots {
     free: Arc<Semaphore>,
     /// For each new stream that is waiting, whether a stalled stream has been ended for it.
@@ -113,6 +116,11 @@ impl Slots {
             waiting.push(Arc::downgrade(&is_served));
         }
         timeout(SLOT_WAIT_MAX, Arc::clone(&self.free).acquire_owned()).await.ok()?.ok()
+    }
+
+    /// Replaces the slot of a stream whose thread has crashed.
+    pub(crate) fn add_one(&self) {
+        self.free.add_permits(1);
     }
 
     /// Whether a stalled stream must end. One ends for each stream that is waiting.
@@ -152,8 +160,8 @@ fn lost(shard: ShardId) -> RequestError {
 }
 
 impl Streams {
-    pub(crate) fn new(lead: Lead, registry: Arc<Registry>, slots: Arc<Slots>) -> Self {
-        Self { lead, registry, slots, open: Arc::default() }
+    pub(crate) fn new(lead: Lead, registry: Arc<Registry>) -> Self {
+        Self { lead, registry, open: Arc::default() }
     }
 
     /// The next page of a stream.
@@ -161,7 +169,13 @@ impl Streams {
         let open = self.open.lock().get(&id).cloned();
         let open = open.ok_or_else(|| lost(self.lead.shard()))?;
         let mut pages = open.pages.lock().await;
-        let page = pages.recv().await.ok_or_else(|| lost(self.lead.shard()))?;
+        let page = tokio::select! {
+            biased;
+            page = pages.recv() => page.ok_or_else(|| lost(self.lead.shard()))?,
+            reason = open.compartment.disabled() => {
+                Page { replies: Vec::new(), end: Some(Answer::Failed(reason).encode()) }
+            }
+        };
         *open.taken.lock() = Instant::now();
         if page.end.is_some() {
             self.open.lock().remove(&id);
@@ -172,10 +186,12 @@ impl Streams {
     /// Starts a stream, whose function runs on its own thread.
     async fn begin(&self, id: Id, call: Call) -> Result<(), RequestError> {
         let shard = self.lead.shard();
-        if !self.registry.is_open() {
-            return Err(RequestError::ShuttingDown);
-        }
-        let slot = self.slots.take().await.ok_or(RequestError::Busy { shard })?;
+        self.registry.wait_until_open().await;
+        let compartment = self.registry.isolation.compartment((&call.service, &call.method));
+        let compartment =
+            Arc::clone(compartment.ok_or_else(|| unknown(&call.service, &call.method))?);
+        let slots = Arc::clone(&compartment.streams);
+        let slot = slots.take().await.ok_or(RequestError::Busy { shard })?;
         let rows = self.lead.rows().map_err(|_| lost(shard))?;
         let now = self.lead.node()?.clock().now();
         let (to, pages) = mpsc::channel(PAGES_AHEAD);
@@ -185,7 +201,7 @@ impl Streams {
             deadline: Instant::now() + STREAM_TIME_MAX,
             is_given_up: Arc::clone(&is_given_up),
         };
-        tokio::task::spawn_blocking(move || {
+        self.registry.isolation.spawn(move || {
             // The slot is held until the thread finishes.
             let _slot = slot;
             let snapshot = rows.snapshot();
@@ -200,10 +216,12 @@ impl Streams {
             });
             // The caller may be gone.
             let _ = to.blocking_send(Page { replies: Vec::new(), end: Some(answer.encode()) });
-        });
+        })?;
         let (pages, taken) = (tokio::sync::Mutex::new(pages), Mutex::new(Instant::now()));
-        self.open.lock().insert(id, Arc::new(OpenStream { pages, taken, is_given_up }));
-        tokio::spawn(watch(Arc::downgrade(&self.open), id, Arc::clone(&self.slots)));
+        self.open
+            .lock()
+            .insert(id, Arc::new(OpenStream { compartment, pages, taken, is_given_up }));
+        tokio::spawn(watch(Arc::downgrade(&self.open), id, slots));
         Ok(())
     }
 }
@@ -257,10 +275,13 @@ fn run(
             return true;
         }
         (bytes, begun) = (0, Instant::now());
-        to.blocking_send(std::mem::take(&mut page)).is_ok()
+        waiting(|| to.blocking_send(std::mem::take(&mut page)).is_ok())
     };
     let running = || run(&view, call.request.clone(), &mut take).map(|()| Bytes::new());
-    let answer = call.by.run(|| caught(running));
+    let observed = registry.observe((&call.service, &call.method), call.trace);
+    let answer = registry.isolation.run_read(call, partition.as_bytes(), READ_TIME_MAX, || {
+        observed.run(|| call.by.run(|| caught(running)))
+    });
     if !page.replies.is_empty() {
         // The caller may be gone.
         let _ = to.blocking_send(page);
@@ -392,6 +413,7 @@ impl Calls {
             request,
             name: None,
             by: self.by.clone(),
+            trace: self.trace,
         };
         let (slot, id, within) = (partition.slot(), rand::random(), caller.within());
         let mut pages = Pages { calls: self.clone(), slot, id, what, within, is_over: false };
@@ -427,8 +449,14 @@ mod tests {
     #[test]
     fn requests_and_pages_read_what_they_wrote() {
         let (service, method) = ("a.B".to_owned(), "C".to_owned());
-        let call =
-            Call { service, method, request: "q".into(), name: None, by: crate::CalledBy::Service };
+        let call = Call {
+            service,
+            method,
+            request: "q".into(),
+            name: None,
+            by: crate::CalledBy::Service,
+            trace: None,
+        };
         for asked in [StreamRequest::Begin(call), StreamRequest::Next, StreamRequest::End] {
             let encoded = encode([7; 16], &asked);
             assert_eq!(Streams::may_repeat(&encoded), matches!(asked, StreamRequest::Begin(_)));

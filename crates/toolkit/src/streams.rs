@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use breccia_ring::Placement;
 use breccia_service::commit::CallName;
-use breccia_types::{RequestError, ShardId, Slot};
+use breccia_types::{ShardId, Slot};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use futures::stream::{self, Stream, StreamExt, TryStreamExt};
@@ -97,7 +97,7 @@ impl Calls {
                     let (slots, calls, accepted) =
                         piece.shards.entry(placement.shard_of(slot)).or_default();
                     slots.push(slot);
-                    calls.push(Call { service, method, request, name, by });
+                    calls.push(Call { service, method, request, name, by, trace: self.trace });
                     accepted.push(names.accepted);
                     piece.calls += 1;
                     if piece.bytes >= PIECE_BYTES || piece.calls >= PIECE_CALLS_MAX {
@@ -109,7 +109,7 @@ impl Calls {
             replies.extend(self.run(piece, asked, caller).await?);
             let read = stream::iter(reads).buffered(READS_AT_ONCE);
             replies.extend(read.try_collect::<Vec<_>>().await?);
-            replies = vec![join(known, asked, replies).await?];
+            replies = vec![self.join(known, asked, replies).await?];
         }
         Ok(replies.pop().unwrap_or_default())
     }
@@ -129,17 +129,17 @@ impl Calls {
         });
         Ok(try_join_all(asked).await?.concat())
     }
-}
 
-/// Combines responses on a blocking thread, because user code may block.
-async fn join(
-    known: &Arc<dyn AnyService>,
-    (service, method): (&str, &str),
-    replies: Vec<Bytes>,
-) -> Result<Bytes, CallError> {
-    let (known, name) = (Arc::clone(known), method.to_owned());
-    let joining = move || caught(|| known.join(&name, replies));
-    let joined = tokio::task::spawn_blocking(joining).await;
-    let joined = joined.map_err(RequestError::internal)?;
-    reply_of(joined.encode(), (service, method))
+    /// Combines responses on a thread of their method.
+    async fn join(
+        &self,
+        known: &Arc<dyn AnyService>,
+        asked @ (_, method): (&str, &str),
+        replies: Vec<Bytes>,
+    ) -> Result<Bytes, CallError> {
+        let (known, name) = (Arc::clone(known), method.to_owned());
+        let joining = move || caught(|| known.join(&name, replies));
+        self.registry().wait_until_open().await;
+        reply_of(self.registry().isolation.run_combine(asked, joining).await?.encode(), asked)
+    }
 }

@@ -10,6 +10,7 @@ use breccia_types::{Table, TableId};
 use tonic::Status;
 
 use crate::Result;
+use crate::isolation::check_stack;
 
 /// Read access to rows: either a [`Transaction`](crate::Transaction), which includes the call's own
 /// writes, or a [`Snapshot`](crate::Snapshot).
@@ -20,6 +21,7 @@ pub(crate) mod sealed {
     use bytes::Bytes;
 
     use crate::Result;
+    use crate::table::UnknownFields;
 
     /// A row: its key and its value.
     pub(crate) type Row = (Bytes, Bytes);
@@ -44,9 +46,10 @@ pub(crate) mod sealed {
             rows: usize,
         ) -> Result<Vec<Row>>;
 
-        /// Records the fields of a row that its message does not know, so that a write preserves
-        /// them.
-        fn note_unknown(&self, _table: &Table, _key: &[u8], _fields: Vec<u8>) {}
+        /// The state with which writes preserve unknown fields, if the view can write.
+        fn unknown_fields(&self) -> Option<&UnknownFields> {
+            None
+        }
     }
 }
 
@@ -127,6 +130,7 @@ impl Guard {
 
     /// Rejects a key whose partition key differs from the call's.
     pub(crate) fn check_key(&self, table: &Table, key: &[u8]) -> Result<()> {
+        check_stack();
         let found = first_component(key);
         let mut scope = self.scope.borrow_mut();
         let own = match &*scope {
@@ -162,6 +166,7 @@ impl Guard {
 
     /// Rejects reads of a dropped table, because finding no rows would be misleading.
     pub(crate) fn check_table(&self, table: &Table) -> Result<()> {
+        check_stack();
         match self.dropped.contains(table.id) {
             true => Err(self.fail(Failure::Dropped(table.id))),
             false => Ok(()),

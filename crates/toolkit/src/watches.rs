@@ -60,8 +60,14 @@ impl Calls {
         let place = self.registry().watchers.admit().ok_or(RequestError::Busy { shard })?;
         // The request is copied, because it may keep a much larger network buffer alive.
         let (request, by) = (Bytes::copy_from_slice(&request), self.by.clone());
-        let call =
-            Call { service: service.to_owned(), method: read.to_owned(), request, name: None, by };
+        let call = Call {
+            service: service.to_owned(),
+            method: read.to_owned(),
+            request,
+            name: None,
+            by,
+            trace: self.trace,
+        };
         let round = Round { call, seen: None };
         let mut watch = Watch { calls: self.clone(), slot, method: method.to_owned(), round };
         let deadline = Instant::now() + caller.within();

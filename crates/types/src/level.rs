@@ -49,8 +49,11 @@ impl Level {
     pub const SPLITS: Self = Self(11);
     /// Level 12: nodes can have weights and step down, and several nodes can restore a backup.
     pub const NODE_PREFERENCES: Self = Self(12);
+    /// Level 13: sends and effects can have continuations and be joined, and the cluster disables
+    /// a method that has crashed.
+    pub const WORKFLOWS: Self = Self(13);
     /// The highest level that this build supports.
-    pub const KNOWN: Self = Self::NODE_PREFERENCES;
+    pub const KNOWN: Self = Self::WORKFLOWS;
 
     /// Creates a level from its number.
     #[must_use]

@@ -241,6 +241,10 @@ fn action(write: &MetaWrite) -> String {
         MetaWrite::SetWeight { node, weight } => format!("give node {node} the weight {weight}"),
         MetaWrite::StepDown { node, undo: false } => format!("keep leaders off node {node}"),
         MetaWrite::StepDown { node, undo: true } => format!("let node {node} lead again"),
+        MetaWrite::DisableMethod { record, undo } => {
+            let verb = if *undo { "enable" } else { "disable" };
+            format!("{verb} the method {}/{}", record.service, record.method)
+        }
         MetaWrite::FinishRestore => "finish the restore".to_owned(),
         MetaWrite::Ban { .. } => "ban lost nodes".to_owned(),
         MetaWrite::Place { .. } => "move replicas".to_owned(),

@@ -245,6 +245,7 @@ impl LocalExecutor {
         let found = self.readable(shard, read.consistency).await?;
         let (services, clock) = (self.services.clone(), Arc::clone(&self.clock));
         let ShardRead { service: asked, consistency, request, .. } = read;
+        let executor = services.get(asked).and_then(|service| service.executor(&request));
         let reading = move || {
             if let Consistency::Stale { max } = consistency
                 && !(found.lacks_at_most(max) || found.group.may_read())
@@ -276,10 +277,24 @@ impl LocalExecutor {
             })
         };
         let _waiting = trace::wait(Stage::Read);
+        if let Some(executor) = executor {
+            let response = executor.run(reading, |response| response).await;
+            return response.map_err(|error| self.unless_opening(error));
+        }
         match asked {
             // Reads of the cluster state must never queue behind user code.
             meta::SERVICE_ID => tokio::task::spawn_blocking(reading).await.map_err(malformed)?,
             _ => self.readers.run(reading).await.ok_or_else(|| malformed("the read panicked"))?,
+        }
+    }
+
+    /// Lets the router retry a request that has failed while the node's services were opening.
+    pub(crate) fn unless_opening(&self, error: LocalError) -> LocalError {
+        match error {
+            LocalError::Failed(RequestError::ShuttingDown) if !self.health.is_closing() => {
+                LocalError::NotNow { reason: "the node is still opening its services".to_owned() }
+            }
+            error => error,
         }
     }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod check;
 pub(crate) mod context;
+mod disabled;
 pub(crate) mod functions;
 pub(crate) mod local;
 pub(crate) mod member_page;

@@ -282,12 +282,16 @@ impl LocalReducer {
         let found = self.local.readable(shard, work.consistency).await?;
         let form = self.local.forms.of(order.table.id);
         let form = form.map_err(|awaited| LocalError::NotNow { reason: awaited.to_string() })?;
-        let thread = Arc::clone(&self.threads).acquire_owned().await.map_err(internal)?;
+        let executor = reduction.executor();
+        let thread = match executor {
+            Some(_) => None,
+            None => Some(Arc::clone(&self.threads).acquire_owned().await.map_err(internal)?),
+        };
         let given_up = CancelOnDrop::default();
         let is_given_up = Arc::clone(&given_up.0);
         let stop = Stop { deadline: work.deadline.into_std(), is_given_up };
         let (now, counters) = (self.local.clock.now(), Arc::clone(&self.counters));
-        let reading = tokio::task::spawn_blocking(move || {
+        let reading = move || {
             let running = counters.begin();
             let (order, meter) = (&work.order, &work.meter);
             let engine = found.data.engine();
@@ -309,8 +313,14 @@ impl LocalReducer {
             }
             drop(thread);
             checked.map_err(|error| found.or_retry(error))
-        });
-        reading.await.map_err(internal)?
+        };
+        let part = |partial| Part { partial: Some(partial), ..Part::default() };
+        match executor {
+            Some(executor) => {
+                executor.run(reading, part).await.map_err(|it| self.local.unless_opening(it))
+            }
+            None => tokio::task::spawn_blocking(reading).await.map_err(internal)?,
+        }
     }
 }
 
@@ -329,6 +339,10 @@ impl LocalReduce for LocalReducer {
             Ok(reduction) => reduction,
             Err(error) => return ready(Err(error)).boxed(),
         };
+        if let Some(executor) = reduction.executor() {
+            let combining = move || Ok(reduction.combine_bytes(left, right)?);
+            return executor.run(combining, |partial| partial).boxed();
+        }
         let is_small = left.len() + right.len() <= COMBINED_AT_ONCE_BYTES;
         if is_small && reduction.combines_at_once() {
             return ready(reduction.combine_bytes(left, right).map_err(Into::into)).boxed();

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::backups::BackupChange;
-use super::{Settings, StoredSchema, base64_text};
+use super::{DisabledMethod, Settings, StoredSchema, base64_text};
 
 /// A change to the cluster's state. Commands and replies are encoded as a version byte and JSON,
 /// because they are rare and the table descriptions in them are JSON everywhere else.
@@ -173,6 +173,13 @@ pub enum MetaWrite {
     },
     /// Records that every shard of a restored cluster has its replicas.
     FinishRestore,
+    /// Disables a method of a service that has crashed.
+    DisableMethod {
+        /// The method, and the build in which it crashed.
+        record: DisabledMethod,
+        /// Whether to enable the method again.
+        undo: bool,
+    },
     /// Sets when shards are split automatically.
     SetSplitPolicy {
         /// The new policy.

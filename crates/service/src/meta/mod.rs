@@ -17,6 +17,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 pub mod backups;
+mod disabled;
 mod messages;
 mod preferences;
 mod records;
@@ -25,6 +26,7 @@ mod schemas;
 mod state;
 mod users;
 
+pub use disabled::DisabledMethod;
 /// The former name of [`PlacementOf`].
 #[doc(hidden)]
 pub use messages::PlacementOf as Placed;
@@ -100,6 +102,7 @@ impl Service for MetaService {
             Ok(
                 MetaWrite::SetWeight { .. } | MetaWrite::StepDown { .. } | MetaWrite::FinishRestore,
             ) => Level::NODE_PREFERENCES,
+            Ok(MetaWrite::DisableMethod { .. }) => Level::WORKFLOWS,
             Ok(MetaWrite::SetSplitPolicy { .. }) => Level::SPLITS,
             Ok(MetaWrite::Ban { .. } | MetaWrite::Backup { .. }) => Level::RECOVERY,
             _ => Level::INITIAL,
@@ -176,6 +179,9 @@ fn apply(transaction: &mut Transaction<'_>, write: MetaWrite) -> Result<MetaRepl
         }
         MetaWrite::StepDown { node, undo } => {
             preferences::change(&mut records, node, |it| it.has_stepped_down = !undo)?
+        }
+        MetaWrite::DisableMethod { record, undo } => {
+            records.disable(record, undo).map(|()| None)?
         }
         MetaWrite::FinishRestore => records.finish_restore().map(|()| None)?,
         MetaWrite::Configure { settings } => {

@@ -18,6 +18,7 @@
 //! mk          -> the CAs that authenticate nodes, without their private keys
 //! mB          -> the schedule of backups, and the latest backups and drills
 //! mR          -> the backup from which several nodes restore or restored the cluster
+//! mx          -> the methods that are disabled because they have crashed
 //! mp          -> the placement of the shards, as `breccia-ring` encodes it
 //! mq          -> the placement of the meta shard
 //! ```
@@ -32,6 +33,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::backups::BackupRecord;
+use super::disabled::{self, DisabledMethod};
 use super::restore::RestoreRecord;
 use super::state::{MetaError, Settings};
 use super::{NodePreferences, PlacementOf, StoredSchema, decode, encode};
@@ -52,6 +54,7 @@ pub(super) const KEYSPACE_EVENTS: &[u8] = b"me";
 pub(super) const SPLIT_POLICY: &[u8] = b"mg";
 pub(super) const AUTHORITIES: &[u8] = b"mk";
 pub(super) const BACKUPS: &[u8] = b"mB";
+pub(super) const DISABLED: &[u8] = b"mx";
 pub(super) const MODULES: &[u8] = b"mw";
 pub(super) const FORMAT: u32 = 1;
 
@@ -106,6 +109,13 @@ impl<'r, 't> Records<'r, 't> {
 
     pub(super) fn put_preferences(&mut self, of: &NodePreferences) {
         self.put(&preferences(of.node), of);
+    }
+
+    pub(super) fn disable(&mut self, record: DisabledMethod, undo: bool) -> Result<(), MetaError> {
+        let mut all = self.get(DISABLED)?.unwrap_or_default();
+        disabled::change(&mut all, record, undo);
+        self.put(DISABLED, &all);
+        Ok(())
     }
 
     pub(super) fn finish_restore(&mut self) -> Result<(), MetaError> {

@@ -21,7 +21,7 @@ use thiserror::Error;
 use super::backups::BackupRecord;
 use super::records::{self, ClusterRecord};
 use super::restore::RestoreRecord;
-use super::{NodePreferences, PlacementOf, StoredSchema, decode, encode};
+use super::{DisabledMethod, NodePreferences, PlacementOf, StoredSchema, decode, encode};
 use crate::machine::read_applied;
 use crate::service::WriteError;
 use crate::upgrade;
@@ -75,6 +75,8 @@ pub struct ClusterState {
     pub preferences: BTreeMap<NodeId, NodePreferences>,
     /// The source of a cluster that is or was restored on several nodes.
     pub restore: Option<RestoreRecord>,
+    /// The methods of services that are disabled because they have crashed.
+    pub disabled: Vec<DisabledMethod>,
 }
 
 /// The settings that an operator chooses for the whole cluster.
@@ -232,7 +234,9 @@ impl ClusterState {
         let backups = shard.get(&key::own(records::BACKUPS))?;
         let restore = shard.get(&key::own(records::RESTORE))?;
         let preferences = load_all::<NodePreferences>(shard, records::PREFERENCES)?;
+        let disabled = shard.get(&key::own(records::DISABLED))?;
         Ok(Some(Self {
+            disabled: disabled.map(|stored| decode(&stored)).transpose()?.unwrap_or_default(),
             preferences: preferences.into_iter().map(|it| (it.node, it)).collect(),
             restore: restore.map(|stored| decode(&stored)).transpose()?,
             level,

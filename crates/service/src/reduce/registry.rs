@@ -9,6 +9,7 @@ use breccia_types::wire::DecodeError;
 use bytes::Bytes;
 
 use super::{Count, MergeStates, Operands, Reduce, ReduceError, Rows};
+use crate::executor::Executor;
 
 /// A reduction whose inputs and outputs are bytes prefixed with the version of their encoding.
 pub trait AnyReduce: Send + Sync {
@@ -17,6 +18,12 @@ pub trait AnyReduce: Send + Sync {
 
     /// See [`Reduce::combines_at_once`].
     fn combines_at_once(&self) -> bool;
+
+    /// The executor of a reduction that must not run on the node's shared threads.
+    #[doc(hidden)]
+    fn executor(&self) -> Option<Executor> {
+        None
+    }
 
     /// Runs [`Reduce::partial`] and encodes the result.
     ///

@@ -6,12 +6,11 @@ use std::sync::atomic::Ordering;
 use breccia_node::LeadError;
 use breccia_service::commit::{Changes, Commit, Committed};
 use breccia_types::{Level, Rejected, RequestError, TableId, Timestamp};
-use tokio::task::JoinHandle;
 
 use super::decide::Decision;
 use super::queues::{Group, Queues, Turn};
 use super::task::{Invocation, PlacedCall, Response, Task};
-use super::watch::GroupResult;
+use super::watch::{Deciding, GroupResult};
 use super::{LOST, LaneState, PAUSE};
 use crate::limits::{GROUP_CALLS_MAX, GROUP_TRIES_MAX, WRITE_TIME_MAX};
 use crate::wire::Answer;
@@ -35,8 +34,8 @@ impl LaneState {
         }
     }
 
-    /// Runs a group and commits it. On return, every call has its response, and the group is
-    /// certain if everything proposed for its lanes is known to be applied.
+    /// Runs a group and commits it. On return, every call is answered or queued again, and the
+    /// group is certain if everything proposed for its lanes is known to be applied.
     async fn run(self: &Arc<Self>, turn: &mut Turn, group: &mut Group) {
         let (mut tries, mut most) = (0, GROUP_CALLS_MAX);
         while tries < GROUP_TRIES_MAX {
@@ -48,11 +47,13 @@ impl LaneState {
             }
             tries += 1;
             let decision = match self.decide(turn, group, most).await {
-                Ok(GroupResult::Decided(decision)) => decision,
+                Ok(GroupResult::Decided(decision)) => *decision,
                 Ok(GroupResult::Stuck(at, running)) => {
                     self.give_up(group, at, running);
                     continue;
                 }
+                // When the group runs again, the call fails without its function.
+                Ok(GroupResult::Disabled) => continue,
                 Err(error) => return fail(group, &error),
             };
             if decision.calls.is_empty() && group.is_certain() {
@@ -104,16 +105,12 @@ impl LaneState {
 
     /// Abandons the call at position `at`, whose function takes too long. The lane continues
     /// without that function.
-    fn give_up(
-        self: &Arc<Self>,
-        group: &mut Group,
-        at: usize,
-        running: JoinHandle<Result<Decision, LeadError>>,
-    ) {
+    fn give_up(self: &Arc<Self>, group: &mut Group, at: usize, running: Deciding) {
         let is_certain = group.is_certain();
         let Some(slow) = group.calls.get_mut(at) else { return };
-        if let Some(Invocation { service, method, .. }) = slow.task.invocation() {
-            tracing::error!(%service, %method, "abandoning a call whose function takes too long");
+        if let Some(Invocation { service, method, trace, .. }) = slow.task.invocation() {
+            let trace_id = trace.map(|trace| trace.id());
+            tracing::error!(%service, %method, trace_id, "abandoning a call that takes too long");
         }
         if let Some(id) = slow.task.pending_id() {
             self.still_running.lock().insert((id.home, id.number));
@@ -151,6 +148,9 @@ impl LaneState {
         // A commit with an unknown outcome may be applied too.
         self.alarm.expect(&commit.calls);
         self.registry.watchers.wake(&commit.calls);
+        if matches!(committed, Ok(Some(Committed::Done))) {
+            self.queues.lock().count_commit(&commit.lanes);
+        }
         match &committed {
             // Everything that was proposed earlier has been applied, or never will be.
             Ok(_) if has_missed_changes => {
@@ -183,6 +183,9 @@ impl LaneState {
                 Some(answer) => drop(waiting.reply.send(answer)),
                 None => group.calls.push(waiting),
             }
+        }
+        if !group.calls.is_empty() {
+            self.queues.lock().regroup(group);
         }
         for (name, remembered) in &decision.changes.answered {
             self.waiters.answer(*name, Some(remembered));

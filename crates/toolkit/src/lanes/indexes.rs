@@ -49,13 +49,14 @@ async fn maintain(lead: &Lead, registry: &Registry) {
     while !record_after_upgrade(lead, registry, catalog).await {
         sleep(CHECKED_EVERY).await;
     }
-    let builds = catalog.indexes().map(|index| build(lead, catalog, index));
-    futures::future::join_all(builds).await;
+    let builds = catalog.indexes().map(|index| build(lead, registry, catalog, index));
+    let samples = catalog.indexes().map(|index| super::index_samples::run(lead, registry, index));
+    tokio::join!(futures::future::join_all(builds), futures::future::join_all(samples));
 }
 
-async fn build(lead: &Lead, catalog: &Catalog, index: &Arc<Declared>) {
+async fn build(lead: &Lead, registry: &Registry, catalog: &Catalog, index: &Arc<Declared>) {
     loop {
-        match step(lead, catalog, index).await {
+        match step(lead, registry, catalog, index).await {
             Ok(Progress::Advanced) => {}
             Ok(Progress::Idle) => sleep(CHECKED_EVERY).await,
             Ok(Progress::Stalled) => sleep(PROBLEM_RETRIED_AFTER).await,
@@ -70,13 +71,14 @@ async fn build(lead: &Lead, catalog: &Catalog, index: &Arc<Declared>) {
 /// Decides and applies the next step of a build.
 async fn step(
     lead: &Lead,
+    registry: &Registry,
     catalog: &Catalog,
     index: &Arc<Declared>,
 ) -> Result<Progress, LeadError> {
     // The permit also covers the log, so that few steps are queued ahead of clients' writes.
     let _permit = catalog.repairs.acquire().await.map_err(RequestError::internal)?;
     let (rows, now, declared) = (lead.rows()?, lead.node()?.clock().now(), Arc::clone(index));
-    let deciding = tokio::task::spawn_blocking(move || {
+    let deciding = registry.isolation.run_index(index, move || {
         let snapshot = rows.snapshot();
         match level_of(snapshot.as_ref())? >= Level::DURABLE_CALLS {
             true => declared.next_repair(snapshot.as_ref(), now),

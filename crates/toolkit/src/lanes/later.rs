@@ -276,7 +276,8 @@ impl LaneState {
         removing: Arc<tokio::sync::Mutex<()>>,
     ) -> BoxFuture<'static, Result<(), String>> {
         let what = format!("{service}/{method}");
-        let call = Call { service, method, request, name: None, by: CalledBy::Service };
+        let call =
+            Call { service, method, request, name: None, by: CalledBy::Service, trace: None };
         let failed = |reason: String| std::future::ready(Err(reason)).boxed();
         let (slot, placed) = match self.place(call) {
             Ok(Ok(placed)) => placed,

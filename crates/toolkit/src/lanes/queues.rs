@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use breccia_service::commit::Lane;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use super::task::{Responder, Task};
 use crate::limits::{GROUP_BYTES, GROUP_CALLS_MAX, LANE_CALLS_WAITING_MAX};
@@ -20,6 +20,9 @@ pub(super) struct Queues {
     ready: VecDeque<Lane>,
     /// The number of tasks that hold a [`Turn`].
     turns: usize,
+    /// The services and methods whose last call was slow. Each of their calls is a group of its
+    /// own.
+    slow_methods: Vec<(String, String)>,
 }
 
 /// The queue of one lane.
@@ -30,14 +33,33 @@ struct Queue {
     is_taken: bool,
     /// Whether everything that this node has proposed for the lane is known to be applied.
     is_certain: bool,
+    /// The number of this leader's commits in the lane that are known to be applied.
+    commits: u64,
+    /// The keys whose slow calls run outside the lane, and the later calls with those keys.
+    held: BTreeMap<Vec<u8>, Vec<QueuedCall>>,
+    /// The slow calls that have ended, and get the lane next.
+    returning: VecDeque<oneshot::Sender<()>>,
+}
+
+/// A key whose calls have left their lane.
+pub(super) struct HeldKey {
+    pub(super) lane: Lane,
+    key: Vec<u8>,
+    /// The former positions in the group of the key's calls.
+    pub(super) places: Vec<usize>,
+    /// The lane's [`Queue::commits`] when the calls left it.
+    commits: u64,
 }
 
 /// Calls that run together.
+#[derive(Default)]
 pub(super) struct Group {
     pub(super) lanes: Vec<Lane>,
     pub(super) calls: Vec<QueuedCall>,
     /// The group's lanes for which a proposal of this node is not known to be applied.
     pub(super) uncertain: Vec<Lane>,
+    /// Whether the group is a single call to a slow method.
+    pub(super) is_alone: bool,
 }
 
 impl Group {
@@ -69,12 +91,28 @@ pub(super) struct QueuedCall {
     pub(super) _room: OwnedSemaphorePermit,
 }
 
+impl QueuedCall {
+    /// The key whose rows, receipts or named timers the task uses. Empty if it uses none.
+    fn key(&self) -> &[u8] {
+        match self.task.as_ref() {
+            Task::Timer(timer) if !timer.runs => &timer.call.envelope.from,
+            Task::DropTimer { call, .. } => &call.envelope.from,
+            task => task.invocation().map_or(&[], |it| it.key),
+        }
+    }
+
+    fn calls(&self, (service, method): &(String, String)) -> bool {
+        self.task.invocation().is_some_and(|it| it.service == service && it.method == method)
+    }
+}
+
 impl Queues {
     /// Queues a call. Returns `false` if its lane is full.
     pub(super) fn push(&mut self, waiting: QueuedCall) -> bool {
         let lane = waiting.lane;
         let queue = self.lanes.entry(lane).or_default();
-        let has_room = queue.waiting.len() < LANE_CALLS_WAITING_MAX;
+        let held = queue.held.get(waiting.key()).map_or(0, Vec::len);
+        let has_room = queue.waiting.len() + held < LANE_CALLS_WAITING_MAX;
         if has_room {
             queue.waiting.push_back(waiting);
             if !std::mem::replace(&mut queue.is_taken, true) {
@@ -96,22 +134,36 @@ impl Queues {
         if !turn.0 {
             *turn = Turn(self.begin());
         }
-        let mut group = Group { lanes: Vec::new(), calls: Vec::new(), uncertain: Vec::new() };
+        let mut group = Group::default();
         let mut bytes = 0;
+        let mut is_closed = false;
         while turn.0
+            && !is_closed
             && group.calls.len() < GROUP_CALLS_MAX
             && bytes < GROUP_BYTES
             && let Some(lane) = self.ready.pop_front()
         {
             let Some(queue) = self.lanes.get_mut(&lane) else { continue };
             let before = group.calls.len();
-            while group.calls.len() < GROUP_CALLS_MAX
+            while !is_closed
+                && group.calls.len() < GROUP_CALLS_MAX
                 && bytes < GROUP_BYTES
                 && let Some(next) = queue.waiting.pop_front()
             {
                 // A call whose caller is gone has not started yet, so it is dropped.
-                if !next.reply.is_closed() {
+                if next.reply.is_closed() {
+                    continue;
+                }
+                if let Some(held) = queue.held.get_mut(next.key()) {
+                    held.push(next);
+                    continue;
+                }
+                is_closed = self.slow_methods.iter().any(|method| next.calls(method));
+                if is_closed && !group.calls.is_empty() {
+                    queue.waiting.push_front(next);
+                } else {
                     bytes += next.task.bytes();
+                    group.is_alone = is_closed;
                     group.calls.push(next);
                 }
             }
@@ -119,6 +171,9 @@ impl Queues {
             if queue.is_taken {
                 group.lanes.push(lane);
                 group.uncertain.extend((!queue.is_certain).then_some(lane));
+            } else if !queue.waiting.is_empty() {
+                queue.is_taken = true;
+                self.ready.push_front(lane);
             }
         }
         if !group.calls.is_empty() {
@@ -133,6 +188,9 @@ impl Queues {
         for lane in lanes {
             let Some(queue) = self.lanes.get_mut(lane) else { continue };
             queue.is_certain = !uncertain.contains(lane);
+            if queue.returning.pop_front().is_some_and(|slow| slow.send(()).is_ok()) {
+                continue;
+            }
             queue.is_taken = !queue.waiting.is_empty();
             if queue.is_taken {
                 self.ready.push_back(*lane);
@@ -145,25 +203,79 @@ impl Queues {
         self.turns -= usize::from(std::mem::replace(&mut turn.0, false));
     }
 
-    /// Moves the calls of all lanes except `lane` from a group back to the front of their queues.
-    /// Returns the former positions of the calls that remain.
-    pub(super) fn take_back(&mut self, group: &mut Group, lane: Lane) -> Vec<usize> {
+    /// Counts a commit that has been applied.
+    pub(super) fn count_commit(&mut self, lanes: &[(Lane, u64)]) {
+        for (lane, _) in lanes {
+            self.lanes.entry(*lane).or_default().commits += 1;
+        }
+    }
+
+    /// Records whether a call was slow.
+    pub(super) fn set_slow(&mut self, call: &QueuedCall, is_slow: bool) {
+        self.slow_methods.retain(|method| !call.calls(method));
+        let slow = call.task.invocation().filter(|_| is_slow);
+        self.slow_methods.extend(slow.map(|it| (it.service.to_owned(), it.method.to_owned())));
+    }
+
+    /// Returns the remaining calls of a group to their queues, if one of them is to a slow method.
+    pub(super) fn regroup(&mut self, group: &mut Group) {
+        if self.slow_methods.iter().any(|method| group.calls.iter().any(|it| it.calls(method))) {
+            self.put_back(std::mem::take(&mut group.calls));
+        }
+    }
+
+    fn put_back(&mut self, calls: Vec<QueuedCall>) {
+        for call in calls.into_iter().rev() {
+            self.lanes.entry(call.lane).or_default().waiting.push_front(call);
+        }
+    }
+
+    /// Releases all lanes of a group. Only the calls with the key of the call at position `slow`
+    /// remain in the group, and later calls with that key wait for [`Queues::release_key`].
+    pub(super) fn hold_key(&mut self, group: &mut Group, slow: usize) -> Option<HeldKey> {
+        let slow = group.calls.get(slow)?;
+        self.set_slow(slow, true);
+        let (lane, key) = (slow.lane, slow.key().to_vec());
         let (mut places, mut others) = (Vec::new(), Vec::new());
         for (at, call) in std::mem::take(&mut group.calls).into_iter().enumerate() {
-            if call.lane == lane {
+            if call.lane == lane && call.key() == key {
                 places.push(at);
                 group.calls.push(call);
             } else {
                 others.push(call);
             }
         }
-        for call in others.into_iter().rev() {
-            self.lanes.entry(call.lane).or_default().waiting.push_front(call);
-        }
-        let all = std::mem::replace(&mut group.lanes, vec![lane]);
-        let others: Vec<_> = all.into_iter().filter(|other| *other != lane).collect();
-        self.give_back(&others, &group.uncertain);
+        self.put_back(others);
+        self.give_back(&std::mem::take(&mut group.lanes), &group.uncertain);
         group.uncertain.retain(|uncertain| *uncertain == lane);
-        places
+        let queue = self.lanes.entry(lane).or_default();
+        queue.held.insert(key.clone(), Vec::new());
+        Some(HeldKey { lane, key, places, commits: queue.commits })
+    }
+
+    /// Takes a lane ahead of its waiting calls. If a group has the lane, the returned channel
+    /// signals when that group has passed it on.
+    pub(super) fn reclaim(&mut self, lane: Lane) -> Option<oneshot::Receiver<()>> {
+        let queue = self.lanes.entry(lane).or_default();
+        if !std::mem::replace(&mut queue.is_taken, true) || self.ready.contains(&lane) {
+            self.ready.retain(|ready| *ready != lane);
+            return None;
+        }
+        let (sender, receiver) = oneshot::channel();
+        queue.returning.push_back(sender);
+        Some(receiver)
+    }
+
+    /// Returns a group to the lane that it has reclaimed. The result is the number of commits that
+    /// this leader has made in the lane meanwhile, none of which concerned the key.
+    pub(super) fn release_key(&mut self, group: &mut Group, held: &HeldKey) -> u64 {
+        let queue = self.lanes.entry(held.lane).or_default();
+        group.lanes = vec![held.lane];
+        if !queue.is_certain {
+            group.set_uncertain();
+        }
+        let (later, commits) = (queue.held.remove(&held.key), queue.commits - held.commits);
+        self.put_back(later.unwrap_or_default());
+        commits
     }
 }

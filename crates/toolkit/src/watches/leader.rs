@@ -74,7 +74,10 @@ impl Watches {
 
     /// Calls the read method, and returns its encoded answer.
     async fn read(&self, slot: Slot, call: &Call) -> Result<Bytes, RequestError> {
-        let _turn = self.registry.watchers.turn_to_read().await;
+        let _turn = match self.registry.isolation.compartment((&call.service, &call.method)) {
+            Some(compartment) => compartment.watch_reads.acquire().await.ok(),
+            None => None,
+        };
         let node = self.lead.node()?.reading(Consistency::Linearizable);
         let deadline = Instant::now() + READ_TIME_MAX;
         Box::pin(node.ask_until(slot, reads::SERVICE_ID, call.encode(), deadline)).await

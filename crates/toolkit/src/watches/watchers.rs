@@ -8,17 +8,15 @@ use breccia_ring::key::first_component;
 use breccia_service::commit::Call;
 use breccia_types::kv::KvWrite;
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::Instant;
 
-use crate::limits::{WATCH_READS_AT_ONCE, WATCH_ROUND_MAX, WATCHES_MAX};
+use crate::limits::{WATCH_ROUND_MAX, WATCHES_MAX};
 
 /// The watches of a node.
 pub(crate) struct Watchers {
     /// One permit for each watch that this node's clients may open.
     places: Arc<Semaphore>,
-    /// One permit for each read that watches may run, so that they do not crowd out other reads.
-    reads: Semaphore,
     /// Whether `keys` has entries. Commits check this first.
     has_keys: AtomicBool,
     keys: Mutex<Keys>,
@@ -38,7 +36,6 @@ impl Default for Watchers {
     fn default() -> Self {
         Self {
             places: Arc::new(Semaphore::new(WATCHES_MAX)),
-            reads: Semaphore::new(WATCH_READS_AT_ONCE),
             has_keys: AtomicBool::new(false),
             keys: Mutex::default(),
         }
@@ -49,10 +46,6 @@ impl Watchers {
     /// Admits a watch until the permit is dropped; `None` if the node has too many.
     pub(super) fn admit(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.places).try_acquire_owned().ok()
-    }
-
-    pub(super) async fn turn_to_read(&self) -> Option<SemaphorePermit<'_>> {
-        self.reads.acquire().await.ok()
     }
 
     /// Returns a counter of the commits to a partition key.
