@@ -187,7 +187,7 @@ async fn every_node_names_a_method_that_is_stuck_on_one_of_them() {
     }
     let service =
         || Service::new(NAME, &[], |_| ()).here("Block", |(), _, _: String| Box::pin(block()));
-    let members = cluster_with(2, service).await;
+    let members = cluster_with(3, service).await;
     let other = &members[1].node;
     let observing = async {
         wait_until("it is reported", async || other.method_faults().await.faults.len() == 1).await;
