@@ -40,9 +40,10 @@ use std::process::ExitCode;
 /// The Rust client, for programs that call services.
 pub use breccia_client;
 pub use breccia_toolkit::{
-    Alone, AnyService, CalledBy, Cluster, Combine, Down, Effect, Index, Later, Merged, Outgoing,
-    Partition, PartitionError, Plain, Replies, Result, Rows, Sent, Service, Snapshot, StartsWith,
-    Status, Tables, Timer, Transaction, Version, Versioned, View, caller, instant, monoids,
+    Alone, AloneClient, AloneMocks, AnyService, CalledBy, Cluster, Combine, Down, Effect,
+    EffectPolicy, Index, JoinedSends, Later, Merged, Outgoing, Partition, PartitionError, Plain,
+    Replies, Result, Rows, Sent, Service, Snapshot, StartsWith, Status, StepResult, StepResults,
+    Tables, Timer, Trace, Transaction, Version, Versioned, View, caller, instant, monoids, trace,
 };
 pub use program::Program;
 pub use serve::sample::Sample;
@@ -51,7 +52,8 @@ pub use serve::sample::Sample;
 /// closer to the memory in use than the system allocator does, so that the memory budget holds.
 #[cfg(target_os = "linux")]
 #[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+static ALLOCATOR: breccia_toolkit::StackChecked<tikv_jemallocator::Jemalloc> =
+    breccia_toolkit::StackChecked(tikv_jemallocator::Jemalloc);
 
 /// The jemalloc settings. Background threads return free memory to the system within a second.
 /// Without them only allocating threads return memory, so an idle node would keep what it used

@@ -3,6 +3,7 @@
 
 use std::fmt::Write;
 
+use crate::extensions::extensions;
 use crate::keys::{Key, KeyPart, Presence};
 use crate::methods::{Method, Runs, Service};
 use crate::sends::sends;
@@ -52,7 +53,8 @@ impl {name}Server {{
         ::breccia::Service::new("{full_name}", DESCRIPTORS, open)
 {lines}    }}
 }}
-{later}{sends}{calls}"#,
+{later}{sends}{calls}{extensions}"#,
+        extensions = extensions(service),
         comment = documented(&comment, ""),
     );
     code
@@ -226,6 +228,7 @@ fn options(Method { proto_name, runs, options, .. }: &Method) -> String {
     lines.extend(options.is_internal.then(|| format!("internal({proto_name:?})")));
     lines.extend(options.waits.then(|| format!("wait({proto_name:?})")));
     lines.extend(options.formerly.iter().map(|old| format!("formerly({proto_name:?}, {old:?})")));
+    lines.extend(options.policy.iter().map(|it| format!("effect_policy({proto_name:?}, {it})")));
     lines.iter().map(|line| format!("            .{line}\n")).collect()
 }
 

@@ -26,10 +26,12 @@
 //! "API stability" in `docs/rust.md`.
 
 mod client;
+mod extensions;
 mod generate;
 mod keys;
 mod methods;
 mod options;
+mod policy;
 mod sends;
 
 use std::collections::BTreeMap;

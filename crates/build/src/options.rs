@@ -7,6 +7,7 @@ use prost_reflect::{DynamicMessage, MethodDescriptor, ServiceDescriptor, Value};
 use crate::Error;
 use crate::keys::Key;
 use crate::methods::{Method, Runs, at};
+use crate::policy::policy;
 
 const REMEDY: &str = "specify where the method runs: option (breccia.write).key = \"FIELD\", \
      option (breccia.read).key = \"FIELD\", option (breccia.reduce) = {}, \
@@ -37,6 +38,8 @@ pub(crate) struct Options {
     pub(crate) waits: bool,
     /// The names of the method in earlier releases.
     pub(crate) formerly: Vec<String>,
+    /// The expression for the policy of an effect, unless it has the default one.
+    pub(crate) policy: Option<String>,
 }
 
 impl Declared {
@@ -77,6 +80,10 @@ impl Declared {
         self.field(name, Value::as_bool)
     }
 
+    pub(crate) fn number(&self, name: &str) -> u32 {
+        self.field(name, Value::as_u32)
+    }
+
     fn texts(&self, name: &str) -> Vec<String> {
         let text = |value: &Value| value.as_str().map(str::to_owned);
         self.field(name, |list| list.as_list()?.iter().map(text).collect())
@@ -99,6 +106,7 @@ impl Options {
             is_internal: declared.flag("internal"),
             waits: declared.flag("wait"),
             formerly: declared.texts("formerly"),
+            policy: policy(declared).map_err(|problem| at(method, &problem))?,
         };
         let problem = match runs {
             Runs::Read(_) if options.waits => {

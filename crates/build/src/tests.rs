@@ -47,7 +47,7 @@ service Stock {
   rpc Release(Reservation) returns (Level) {
     option (breccia.write) = { key: \"article\" internal: true wait: true formerly: \"Free\" };
   }
-  rpc Ship(Order) returns (Level) { option (breccia.effect) = {}; }
+  rpc Ship(Order) returns (Level) { option (breccia.effect) = { timeout: \"2m\" attempts: 3 }; }
 }",
     );
     let code = code.expect("compiles");
@@ -130,6 +130,7 @@ fn a_misused_option_is_reported_with_its_remedy() {
         "rpc Get(Order) returns (Level) { option (breccia.read).key = \"customer\"; }";
     let keyed =
         |kind: &str, more: &str| format!("(breccia.{kind}) = {{ key: \"customer\" {more} }}");
+    let effect = |settings: &str| format!("(breccia.effect) = {{ {settings} }}");
     let watch = |method: &str| format!("(breccia.watch).method = \"{method}\"");
     let (single, stream) = ("(Order) returns (Level)", "(Order) returns (stream Level)");
     for (messages, option, expected) in [
@@ -141,6 +142,10 @@ fn a_misused_option_is_reported_with_its_remedy() {
         (single, keyed("write", "formerly: \"A, B\""), "it is not a method name"),
         (single, keyed("write", "formerly: [\"A\", \"A\"]"), "already a former name of Other"),
         (stream, "(breccia.effect) = {}".to_owned(), "only a write method can accept a stream"),
+        (single, effect("timeout: \"90\""), "`timeout` is \"90\": give a positive whole number"),
+        (single, effect("retry_for: \"0s\""), "`retry_for` is \"0s\""),
+        (single, effect("retry_delay: \"2m\" retry_delay_max: \"500ms\""), "must not exceed"),
+        (single, effect("concurrency: 4097"), "must be 1 to 4096"),
         (single, watch("Get"), "a watch accepts one request and returns a stream"),
         (stream, watch("Got"), "single response (available methods: Get)"),
         (stream, watch("Other"), "cannot watch \"Other\""),
@@ -215,7 +220,7 @@ fn files_of_one_package_and_folder_make_one_module_and_other_packages_are_refuse
     let out = folder.path().join("out");
     compile_into(Program::Service, &files, folder.path(), &out).expect("compiles");
     let code = std::fs::read_to_string(out.join("shop.v1.rs")).expect("the code");
-    for expected in ["pub trait Stock", "pub trait Admin", "pub struct Level"] {
+    for expected in ["pub trait Stock:", "pub trait Admin:", "pub struct Level"] {
         assert_eq!(code.matches(expected).count(), 1, "{expected}");
     }
     let price = "syntax = \"proto3\";\npackage money;\nmessage Price { uint64 cents = 1; }";

@@ -52,6 +52,7 @@ impl StockServer {
             .wait("Release")
             .formerly("Release", "Free")
             .effect("Ship", |service: &S, effect, request| ::std::boxed::Box::pin(S::ship(service, effect, request)))
+            .effect_policy("Ship", ::breccia::EffectPolicy::default().timeout(::core::time::Duration::from_millis(120000)).attempts(3))
             .watch("Follow", "Get")
     }
 }
@@ -170,6 +171,152 @@ impl StockCalls for ::breccia::Cluster {
         self.call("shop.v1.Stock", "Release", request)
     }
 }
+
+#[allow(dead_code, unreachable_pub, unused_imports, clippy::all, clippy::pedantic)]
+mod __stock_step_result {
+    use super::*;
+
+    /// The methods of `shop.v1.Stock` on `tx.result()` and `effect.result()`.
+    pub trait StockStepResult {
+        /// The response of the last earlier step that called `Reserve`.
+        fn reserve(self) -> ::breccia::Result<Level>;
+        /// The response of the last earlier step that called `Load`.
+        fn load(self) -> ::breccia::Result<Level>;
+        /// The response of the last earlier step that called `Note`.
+        fn note(self) -> ::breccia::Result<Level>;
+        /// The response of the last earlier step that called `Release`.
+        fn release(self) -> ::breccia::Result<Level>;
+        /// The response of the last earlier step that called `Ship`.
+        fn ship(self) -> ::breccia::Result<Level>;
+    }
+
+    impl StockStepResult for ::breccia::StepResult<'_> {
+        fn reserve(self) -> ::breccia::Result<Level> {
+            Self::of(self, "shop.v1.Stock", "Reserve")
+        }
+        fn load(self) -> ::breccia::Result<Level> {
+            Self::of(self, "shop.v1.Stock", "Load")
+        }
+        fn note(self) -> ::breccia::Result<Level> {
+            Self::of(self, "shop.v1.Stock", "Note")
+        }
+        fn release(self) -> ::breccia::Result<Level> {
+            Self::of(self, "shop.v1.Stock", "Release")
+        }
+        fn ship(self) -> ::breccia::Result<Level> {
+            Self::of(self, "shop.v1.Stock", "Ship")
+        }
+    }
+}
+#[allow(unreachable_pub, unused_imports)]
+pub use self::__stock_step_result::{StockStepResult as _, *};
+
+#[allow(dead_code, unreachable_pub, unused_imports, clippy::all, clippy::pedantic)]
+mod __stock_step_results {
+    use super::*;
+
+    /// The methods of `shop.v1.Stock` on `tx.results()` and `effect.results()`.
+    pub trait StockStepResults {
+        /// The responses of the earlier steps that called `Reserve`.
+        fn reserve(self) -> ::breccia::Result<::std::vec::Vec<Level>>;
+        /// The responses of the earlier steps that called `Load`.
+        fn load(self) -> ::breccia::Result<::std::vec::Vec<Level>>;
+        /// The responses of the earlier steps that called `Note`.
+        fn note(self) -> ::breccia::Result<::std::vec::Vec<Level>>;
+        /// The responses of the earlier steps that called `Release`.
+        fn release(self) -> ::breccia::Result<::std::vec::Vec<Level>>;
+        /// The responses of the earlier steps that called `Ship`.
+        fn ship(self) -> ::breccia::Result<::std::vec::Vec<Level>>;
+    }
+
+    impl StockStepResults for ::breccia::StepResults<'_> {
+        fn reserve(self) -> ::breccia::Result<::std::vec::Vec<Level>> {
+            Self::of(self, "shop.v1.Stock", "Reserve")
+        }
+        fn load(self) -> ::breccia::Result<::std::vec::Vec<Level>> {
+            Self::of(self, "shop.v1.Stock", "Load")
+        }
+        fn note(self) -> ::breccia::Result<::std::vec::Vec<Level>> {
+            Self::of(self, "shop.v1.Stock", "Note")
+        }
+        fn release(self) -> ::breccia::Result<::std::vec::Vec<Level>> {
+            Self::of(self, "shop.v1.Stock", "Release")
+        }
+        fn ship(self) -> ::breccia::Result<::std::vec::Vec<Level>> {
+            Self::of(self, "shop.v1.Stock", "Ship")
+        }
+    }
+}
+#[allow(unreachable_pub, unused_imports)]
+pub use self::__stock_step_results::{StockStepResults as _, *};
+
+#[allow(dead_code, unreachable_pub, unused_imports, clippy::all, clippy::pedantic)]
+mod __stock_alone_client {
+    use super::*;
+
+    /// The methods of `shop.v1.Stock` on `alone.client()`.
+    pub trait StockAloneClient {
+        /// Calls `Reserve`.
+        fn reserve(self, request: Reservation) -> ::breccia::Result<Level>;
+        /// Calls `Get`.
+        fn get(self, request: Reservation) -> ::breccia::Result<Level>;
+        /// Calls `All`.
+        fn all(self, request: Level) -> ::breccia::Result<Level>;
+        /// Calls `Load`.
+        fn load(self, request: Reservation) -> ::breccia::Result<Level>;
+        /// Calls `Note`.
+        fn note(self, request: Batch) -> ::breccia::Result<Level>;
+        /// Calls `Tagged`.
+        fn tagged(self, request: Reservation) -> ::breccia::Result<Level>;
+        /// Calls `Release`.
+        fn release(self, request: Reservation) -> ::breccia::Result<Level>;
+    }
+
+    impl<__S: super::Stock> StockAloneClient for ::breccia::AloneClient<'_, __S> {
+        fn reserve(self, request: Reservation) -> ::breccia::Result<Level> {
+            Self::call(self, "shop.v1.Stock", "Reserve", request)
+        }
+        fn get(self, request: Reservation) -> ::breccia::Result<Level> {
+            Self::call(self, "shop.v1.Stock", "Get", request)
+        }
+        fn all(self, request: Level) -> ::breccia::Result<Level> {
+            Self::call(self, "shop.v1.Stock", "All", request)
+        }
+        fn load(self, request: Reservation) -> ::breccia::Result<Level> {
+            Self::call(self, "shop.v1.Stock", "Load", request)
+        }
+        fn note(self, request: Batch) -> ::breccia::Result<Level> {
+            Self::call(self, "shop.v1.Stock", "Note", request)
+        }
+        fn tagged(self, request: Reservation) -> ::breccia::Result<Level> {
+            Self::call(self, "shop.v1.Stock", "Tagged", request)
+        }
+        fn release(self, request: Reservation) -> ::breccia::Result<Level> {
+            Self::call(self, "shop.v1.Stock", "Release", request)
+        }
+    }
+}
+#[allow(unreachable_pub, unused_imports)]
+pub use self::__stock_alone_client::{StockAloneClient as _, *};
+
+#[allow(dead_code, unreachable_pub, unused_imports, clippy::all, clippy::pedantic)]
+mod __stock_alone_mocks {
+    use super::*;
+
+    /// The methods of `shop.v1.Stock` on `alone.mock()`.
+    pub trait StockAloneMocks {
+        /// Replaces the function of `Ship`.
+        fn ship(self, mock: impl ::core::ops::Fn(&::breccia::Effect, Order) -> ::breccia::Result<Level> + ::core::marker::Send + ::core::marker::Sync + 'static);
+    }
+
+    impl<__S: super::Stock> StockAloneMocks for ::breccia::AloneMocks<'_, __S> {
+        fn ship(self, mock: impl ::core::ops::Fn(&::breccia::Effect, Order) -> ::breccia::Result<Level> + ::core::marker::Send + ::core::marker::Sync + 'static) {
+            Self::replace(self, "shop.v1.Stock", "Ship", mock)
+        }
+    }
+}
+#[allow(unreachable_pub, unused_imports)]
+pub use self::__stock_alone_mocks::{StockAloneMocks as _, *};
 
 /// A client for `shop.v1.Stock`. It sends each call directly to the leader of its key, and retries
 /// requests that are safe to retry.

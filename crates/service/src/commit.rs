@@ -8,22 +8,24 @@
 //! therefore has no effect, even if the node wrongly assumed that it was still the leader or that
 //! an earlier commit was lost.
 //!
-//! Version 3 requires [`Level::DURABLE_CALLS`]. A commit that uses none of its fields is encoded as
-//! version 2.
+//! Version 3 requires [`Level::DURABLE_CALLS`]. Version 4 has the same layout, but operations that
+//! require [`Level::WORKFLOWS`]. A commit is encoded in the lowest version that can hold it.
 //!
 //! ```text
-//! commit   version u8 = 2 or 3 | lanes: count, each varint and its commit count varint
-//!          | calls: count, call ... | in version 3: maintained indexes: count, index ...
+//! commit   version u8 = 2 to 4 | lanes: count, each varint and its commit count varint
+//!          | calls: count, call ... | from version 3: maintained indexes: count, index ...
 //! call     flag [name] | writes: count, write ... | reply bytes | scheduled calls: count, each its
 //!          id, service, method and request | flag [the id of the scheduled call that it executed]
-//!          | in version 3: operations: count, operation ... | whether it waits for its sends
+//!          | from version 3: operations: count, operation ... | whether it waits for its sends
 //! name     whether a node generated it | request id, 16 bytes | digest, 8 bytes
 //! write    a put, a deletion or a merge, in the encoding of the key-value service
 //! reply    version u8 = 1 | 1: done; 2: a commit count differs; 3 | table varint: it was dropped
 //! record   `c`: the commit count of each lane, varints
 //! ```
 
+pub mod context;
 pub mod envelope;
+pub mod history;
 pub mod hold;
 pub mod indexes;
 mod lanes;
@@ -34,6 +36,7 @@ pub mod pending;
 pub mod receipts;
 mod replies;
 mod transitions;
+pub mod workflow;
 
 use breccia_store::{StoreError, Transaction};
 use breccia_types::kv::KvWrite;
@@ -58,6 +61,7 @@ pub const SERVICE_ID: ServiceId = ServiceId::new(5);
 /// The format versions of commits. Version 1 had one lane and was never released.
 const WITHOUT_OPERATIONS: u8 = 2;
 const WITH_OPERATIONS: u8 = 3;
+const WITH_WORKFLOWS: u8 = 4;
 /// The format version of replies.
 const VERSION: u8 = 1;
 const DONE: u8 = 1;
@@ -110,10 +114,19 @@ impl Call {
         transaction: &mut Transaction<'_>,
         dropped: &mut DroppedTables,
     ) -> Result<(), StoreError> {
+        self.apply_with(transaction, dropped, &mut Changes::default())
+    }
+
+    fn apply_with(
+        &self,
+        transaction: &mut Transaction<'_>,
+        dropped: &mut DroppedTables,
+        changes: &mut Changes,
+    ) -> Result<(), StoreError> {
         for write in &self.writes {
             kv::apply(transaction, dropped, write)?;
         }
-        self.note(transaction, &mut Changes::default())
+        self.note(transaction, changes)
     }
 
     /// Stores the calls that this call schedules, removes the scheduled call that it executed,
@@ -137,15 +150,16 @@ impl Call {
         }
     }
 
-    /// The home and the number of the sends that the reply waits for, if there are any.
+    /// The home and the number of the sends and workflows that the reply waits for, if any.
     #[must_use]
     pub fn awaited(&self) -> Option<(Slot, u64)> {
         self.name.filter(|_| self.waits)?;
         let mut sends = self.operations.iter().filter_map(|operation| match operation {
-            Operation::Send(envelope) => Some(envelope),
+            Operation::Send(envelope) => Some(&envelope.from),
+            Operation::Start(workflow) => Some(&workflow.from),
             _ => None,
         });
-        let home = sends.next()?.home();
+        let home = pending::slot_of_key(sends.next()?);
         Some((home, sends.fold(1, |count, _| count + 1)))
     }
 
@@ -203,6 +217,7 @@ impl Service for CommitService {
     fn level(&self, command: &Bytes) -> Level {
         match command.first() {
             Some(&WITH_OPERATIONS) => Level::DURABLE_CALLS,
+            Some(&WITH_WORKFLOWS) => Level::WORKFLOWS,
             _ => Level::SERVICES,
         }
     }
@@ -246,9 +261,11 @@ impl Commit {
         if let Some(table) = self.tables().find(|table| dropped.contains(*table)) {
             return Ok(Committed::TableDropped { table });
         }
+        let mut changes = Changes { history: history::Recorder::enabled(), ..Changes::default() };
         for call in &self.calls {
-            call.apply(transaction, dropped)?;
+            call.apply_with(transaction, dropped, &mut changes)?;
         }
+        changes.history.store(transaction)?;
         indexes::note_writes(transaction, &self.indexes, || self.tables())?;
         commits.add(transaction, self.lanes.iter().map(|(lane, _)| *lane));
         Ok(Committed::Done)
@@ -267,7 +284,12 @@ impl Commit {
         let mut to = Writer::new(&mut payload);
         let has_operations =
             !self.indexes.is_empty() || self.calls.iter().any(|call| !call.operations.is_empty());
-        to.put_u8(if has_operations { WITH_OPERATIONS } else { WITHOUT_OPERATIONS });
+        let mut operations = self.calls.iter().flat_map(|call| &call.operations);
+        to.put_u8(match has_operations {
+            true if operations.any(Operation::needs_workflows) => WITH_WORKFLOWS,
+            true => WITH_OPERATIONS,
+            false => WITHOUT_OPERATIONS,
+        });
         to.put_many(&self.lanes, |to, (lane, number)| {
             to.put_varint(lane.number());
             to.put_varint(*number);
@@ -294,8 +316,9 @@ impl Commit {
     /// # Errors
     /// [`DecodeError`].
     pub fn decode(payload: Bytes) -> Result<Self, DecodeError> {
-        let has_operations = payload.first() != Some(&WITHOUT_OPERATIONS);
-        let version = if has_operations { WITH_OPERATIONS } else { WITHOUT_OPERATIONS };
+        let found = payload.first().copied().unwrap_or_default();
+        let version = found.clamp(WITHOUT_OPERATIONS, WITH_WORKFLOWS);
+        let has_operations = version != WITHOUT_OPERATIONS;
         let mut from = Reader::versioned(payload, version)?;
         let lanes = from.take_many(2, |from| {
             let at = from.position();

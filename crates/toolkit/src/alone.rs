@@ -3,28 +3,33 @@
 mod call;
 mod due;
 mod effects;
+mod typed;
 
 use std::sync::Arc;
 
 use breccia_service::commit::envelope::{Address, Target};
 use breccia_service::commit::pending::PendingCall;
 use breccia_service::commit::{self, Commit, CommitService, Committed, Lane, Operation};
-use breccia_service::{DroppedTables, Service as Applier, Services, ShardMachine};
-use breccia_store::{Durability, Engine, MemoryEngine, StoreError, Transaction as Work};
+use breccia_service::{DroppedTables, Service as Applier, Services, ShardMachine, upgrade};
+use breccia_store::{
+    Durability, Engine, MemoryEngine, ShardBatch, StoreError, Transaction as Work,
+};
 use breccia_types::table::FIRST_USER_TABLE_ID;
-use breccia_types::{Entry, LogIndex, ShardId, Slot, Table, TableId, Timestamp};
+use breccia_types::{Entry, Level, LogIndex, ShardId, Slot, Table, TableId, Timestamp};
 use bytes::Bytes;
 use tonic::Status;
 
 use crate::Result;
 use crate::registry::AnyService;
-use crate::sends::{self, Request, Unsendable, Unsent};
+use crate::sends::{self, Inputs, Request, Unsendable, Unsent};
 use crate::service::{OpenService, Service};
 use crate::snapshot::Snapshot;
 use crate::table::Tables;
 use crate::transaction::{Transaction, Written};
 use crate::view::{Failure, Scope};
 use effects::Effects;
+
+pub use typed::{AloneClient, AloneMocks};
 
 const SHARD: ShardId = ShardId::new(0);
 /// The initial time of the clock: January 1, 2030.
@@ -34,7 +39,7 @@ const BEGIN: Timestamp = Timestamp::from_micros(1_893_456_000_000_000);
 /// in memory.
 ///
 /// Writes take the same path as in a cluster: they become a commit that a replica applies. Sends,
-/// timers, `or_else` calls and effects follow the same rules too, but on the test's own clock: see
+/// timers, workflows and effects follow the same rules too, but on the test's own clock: see
 /// [`Alone::advance`].
 pub struct Alone<S> {
     service: Service<S>,
@@ -87,7 +92,7 @@ impl<S: Send + Sync + 'static> Alone<S> {
         work.begin(self.now);
         let is_routed = matches!(scope, Scope::Partition(_));
         let transaction = Transaction::new(work, scope, DroppedTables::default());
-        let mut transaction = transaction.of(self.service.name(), cause);
+        let mut transaction = transaction.of(self.service.name(), cause, self.inputs(cause));
         let reply = call(&self.open, &mut transaction);
         let key = transaction.partition().unwrap_or_default();
         let Written { writes, mut later, unsent, failure, .. } = transaction.end();
@@ -99,7 +104,7 @@ impl<S: Send + Sync + 'static> Alone<S> {
         let mut operations = match self.place(&unsent, &key) {
             Ok(operations) => operations,
             Err(Unsendable::Invalid(reason)) => return Ok(Err(Status::invalid_argument(reason))),
-            Err(Unsendable::Misuse(reason)) => return Err(Status::internal(reason)),
+            Err(error) => return Err(Status::internal(error)),
         };
         // A call that was not routed by its key schedules calls that are not routed either.
         for scheduled in later.extract_if(.., |_| is_routed) {
@@ -118,6 +123,23 @@ impl<S: Send + Sync + 'static> Alone<S> {
     /// Returns the operations that store the sends and timers of a function with this key.
     fn place(&self, unsent: &Unsent, key: &[u8]) -> Result<Vec<Operation>, Unsendable> {
         unsent.place_by((self.service.name(), key), |call| self.locate(call))
+    }
+
+    /// Checks the workflows that a method has started.
+    fn check_workflows(&self, method: &str, changes: &commit::Call) -> Result<()> {
+        let (method, operations) = ((self.service.name(), method), &changes.operations);
+        sends::check_workflows(operations, method, Level::KNOWN, |name| self.find_service(name))
+            .map_err(Status::internal)
+    }
+
+    fn inputs(&self, cause: Option<&PendingCall>) -> Inputs {
+        let context = cause.and_then(|call| call.envelope.context.as_deref());
+        Inputs::of(context, |name| self.find_service(name))
+    }
+
+    fn find_service(&self, name: &str) -> Option<&dyn AnyService> {
+        let service: &dyn AnyService = &self.service;
+        (name == service.name()).then_some(service)
     }
 
     /// Splits a call by key. The keys of another service are unknown, and its calls never run.
@@ -187,7 +209,12 @@ impl<S: Send + Sync + 'static> Alone<S> {
 
 fn machine_of(engine: &MemoryEngine) -> ShardMachine {
     let services = Services::new([Arc::new(CommitService) as Arc<dyn Applier>]);
-    let machine = engine.open_shard(SHARD).and_then(|shard| ShardMachine::open(shard, services));
+    let mut batch = ShardBatch::default();
+    upgrade::put_level(&mut batch, Level::KNOWN);
+    let machine = engine.open_shard(SHARD).and_then(|shard| {
+        engine.write(&[(SHARD, batch)], Durability::Volatile)?;
+        ShardMachine::open(shard, services)
+    });
     match machine {
         Ok(machine) => machine,
         Err(error) => unreachable!("cannot open an empty in-memory shard: {error}"),

@@ -1,11 +1,15 @@
 //! The interface through which functions send calls and set timers.
 
+mod chain;
+mod inputs;
 mod place;
 
 use std::fmt::Display;
 use std::time::Duration;
 
+use breccia_service::commit::context::CallContext;
 use breccia_service::commit::envelope::{Outcome, Rejection};
+use breccia_service::commit::pending::{Failure, PendingCall};
 use breccia_types::Timestamp;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -18,8 +22,12 @@ use crate::limits::{
 };
 use crate::transaction::Transaction;
 use crate::wire::Answer;
+use chain::{Chain, Cursor, Extension};
 
-pub(crate) use place::{locate, schedule};
+pub use chain::JoinedSends;
+pub(crate) use inputs::Inputs;
+pub use inputs::{StepResult, StepResults};
+pub(crate) use place::{add_trace, check_workflows, locate, schedule};
 
 /// A builder for a send, as in `tx.send().deposit(request)`.
 ///
@@ -31,10 +39,10 @@ pub struct Outgoing<'s> {
     role: Role,
 }
 
-/// A call that has been sent, to which a compensation can be added.
+/// A call that has been sent, to which further steps or a compensation can be added.
 pub struct Sent<'s> {
     unsent: &'s Unsent,
-    position: usize,
+    cursor: Cursor,
 }
 
 /// A builder for a timer, as in `tx.timer(name).after(time).release(request)`.
@@ -58,8 +66,8 @@ struct Drafts {
 }
 
 enum Draft {
-    /// A call, followed by its compensations.
-    Calls(Vec<Request>, Option<Schedule>),
+    /// A send, a workflow or a timer.
+    Calls(Chain, Option<Schedule>),
     /// The cancellation of the timer with this name.
     Cancel(String),
 }
@@ -67,8 +75,7 @@ enum Draft {
 enum Role {
     Send,
     Timer(Schedule),
-    /// A compensation for the draft at this position.
-    OrElse(usize),
+    Extension(Cursor, Extension),
 }
 
 struct Schedule {
@@ -82,8 +89,10 @@ pub(crate) enum Unsendable {
     /// A key or a timer's name is invalid. It usually comes from the request, so the function's
     /// call is rejected with `INVALID_ARGUMENT`.
     Invalid(String),
-    /// The function broke a rule or exceeded a limit, so its call fails.
+    /// The function broke a rule, so its call fails.
     Misuse(String),
+    /// The function exceeded a limit, so its call fails. An effect is parked at once.
+    TooLarge(String),
 }
 
 /// A call whose key has not been determined yet.
@@ -103,6 +112,29 @@ impl Transaction<'_> {
     /// two keys. Any other error rejects the send: see [`Sent::or_else`].
     pub fn send(&self) -> Outgoing<'_> {
         self.unsent().outgoing()
+    }
+
+    /// Starts a workflow with several sends, which must all succeed before it continues.
+    pub fn join(&self) -> JoinedSends<'_> {
+        self.unsent().join()
+    }
+
+    /// Reads the response of an earlier step. A step that was added with [`Sent::then`] can read
+    /// those of all earlier steps, and an undo that of its own step.
+    pub const fn result(&self) -> StepResult<'_> {
+        StepResult(self.inputs())
+    }
+
+    /// Reads the responses of all earlier steps with one method, such as the calls of a join.
+    pub const fn results(&self) -> StepResults<'_> {
+        StepResults(self.inputs())
+    }
+
+    /// The rejection that caused this call, if it is an `or_else` call or an undo. A call that was
+    /// caused below feature level 13 has none.
+    #[must_use]
+    pub fn error(&self) -> Option<Status> {
+        self.inputs().error()
     }
 
     /// Sets a timer, which is a send with a name and a time. The name belongs to the current
@@ -155,20 +187,16 @@ impl<'s> Outgoing<'s> {
         let Self { unsent, role } = self;
         let (service, method) = (service.to_owned(), method.to_owned());
         let call = Request { service, method, request: request.encode_to_vec().into() };
-        let position = match role {
-            Role::Send => unsent.add(Draft::Calls(vec![call], None)),
-            Role::Timer(schedule) => unsent.add(Draft::Calls(vec![call], Some(schedule))),
-            Role::OrElse(position) => unsent.compensate(position, call),
+        let start =
+            |call, schedule| Cursor::first(unsent.add(Draft::Calls(Chain::of(call), schedule)));
+        let cursor = match role {
+            Role::Send => start(call, None),
+            Role::Timer(schedule) => start(call, Some(schedule)),
+            Role::Extension(cursor, extension) => {
+                unsent.edit(cursor, |chain| chain.extend(cursor, extension, call))
+            }
         };
-        Sent { unsent, position }
-    }
-}
-
-impl<'s> Sent<'s> {
-    /// Adds a call that is sent, once, if this one is rejected. A rejected call without such a
-    /// compensation becomes a dead letter, which stays until an operator retries or drops it.
-    pub const fn or_else(self) -> Outgoing<'s> {
-        Outgoing { unsent: self.unsent, role: Role::OrElse(self.position) }
+        Sent { unsent, cursor }
     }
 }
 
@@ -196,16 +224,23 @@ impl Unsent {
         position
     }
 
-    fn compensate(&self, position: usize, call: Request) -> usize {
+    /// Extends the chain at a cursor, unless the function has broken a rule. Returns the new cursor.
+    fn edit(
+        &self,
+        cursor: Cursor,
+        edit: impl FnOnce(&mut Chain) -> Result<Cursor, &'static str>,
+    ) -> Cursor {
         let drafts = &mut *self.0.lock();
-        if drafts.problem.is_none()
-            && let Some(Draft::Calls(calls, _)) = drafts.list.get_mut(position)
-        {
-            drafts.bytes += call.request.len();
-            calls.push(call);
-            drafts.problem = drafts.check(position).err();
-        }
-        position
+        let found = drafts.list.get_mut(cursor.position);
+        let (None, Some(Draft::Calls(chain, _))) = (&drafts.problem, found) else { return cursor };
+        let before = chain.bytes;
+        let edited = edit(chain);
+        drafts.bytes += chain.bytes - before;
+        drafts.problem = match edited {
+            Ok(_) => drafts.check(cursor.position).err(),
+            Err(rule) => Some(Unsendable::Misuse(rule.to_owned())),
+        };
+        edited.unwrap_or(cursor)
     }
 
     /// Whether a timer is pending, if the function has set or canceled it.
@@ -220,11 +255,15 @@ impl Drafts {
     /// Checks the limits after the draft at `position` has been added or extended.
     fn check(&self, position: usize) -> Result<(), Unsendable> {
         let Some(draft) = self.list.get(position) else { return Ok(()) };
-        let (or_else, period) = match draft {
-            Draft::Calls(calls, schedule) => {
-                (calls.len().saturating_sub(1), schedule.as_ref().and_then(|it| it.every))
+        let (steps, or_else, period) = match draft {
+            Draft::Calls(chain, Some(_)) if chain.single().is_none() => {
+                let rule = "a timer cannot be a workflow: let it call a method that starts one";
+                return Err(Unsendable::Misuse(rule.to_owned()));
             }
-            Draft::Cancel(_) => (0, None),
+            Draft::Calls(chain, schedule) => {
+                (chain.steps.len(), chain.or_else.len(), schedule.as_ref().and_then(|it| it.every))
+            }
+            Draft::Cancel(_) => (0, 0, None),
         };
         if let Some(period) = period.filter(|period| *period < TIMER_PERIOD_MIN) {
             return Err(Unsendable::Misuse(format!(
@@ -241,10 +280,11 @@ impl Drafts {
             ("sends and timers in one call", self.list.len(), LATER_CALLS_MAX),
             ("bytes of requests in one call", self.bytes, CALL_WRITTEN_BYTES_MAX),
             ("bytes of requests in one send", draft.bytes(), LATER_REQUEST_BYTES_MAX),
+            ("steps in one workflow", steps, LATER_CALLS_MAX),
             ("`or_else` calls for one send", or_else, OR_ELSE_CALLS_MAX),
         ];
         match limits.into_iter().find(|(_, count, most)| count > most) {
-            Some((what, count, most)) => Err(Unsendable::Misuse(format!(
+            Some((what, count, most)) => Err(Unsendable::TooLarge(format!(
                 "there are {count} {what}; at most {most} are allowed"
             ))),
             None => Ok(()),
@@ -253,9 +293,9 @@ impl Drafts {
 }
 
 impl Draft {
-    fn bytes(&self) -> usize {
+    const fn bytes(&self) -> usize {
         match self {
-            Self::Calls(calls, _) => calls.iter().map(|call| call.request.len()).sum(),
+            Self::Calls(chain, _) => chain.bytes,
             Self::Cancel(_) => 0,
         }
     }
@@ -272,30 +312,58 @@ impl From<Unsendable> for Answer {
     fn from(error: Unsendable) -> Self {
         match error {
             Unsendable::Invalid(reason) => Self::Refused(Status::invalid_argument(reason)),
-            Unsendable::Misuse(reason) => Self::Failed(reason),
+            Unsendable::Misuse(reason) | Unsendable::TooLarge(reason) => Self::Failed(reason),
         }
     }
 }
 
 impl From<Unsendable> for String {
     fn from(error: Unsendable) -> Self {
-        let (Unsendable::Invalid(reason) | Unsendable::Misuse(reason)) = error;
+        let (Unsendable::Invalid(reason)
+        | Unsendable::Misuse(reason)
+        | Unsendable::TooLarge(reason)) = error;
         reason
     }
 }
 
 /// Classifies the result of a write function that a send or a timer has called. Returns the error
 /// message if the call must be retried.
-pub(crate) fn outcome_of(answer: Answer, is_lenient: bool) -> Result<Outcome, String> {
+pub(crate) fn outcome_of(
+    answer: Answer,
+    is_lenient: bool,
+    context: Option<&CallContext>,
+) -> Result<Outcome, String> {
     let is_transient =
         |status: &Status| matches!(status.code(), Code::Unavailable | Code::Internal);
     match answer {
-        Answer::Reply(_) => Ok(Outcome::Done),
+        Answer::Reply(response) => success(response, context),
         Answer::Refused(status) if is_transient(&status) && !is_lenient => {
             Err(status.message().to_owned())
         }
         Answer::Refused(status) => Ok(Outcome::Rejected(rejection(&status))),
         Answer::Failed(reason) => Err(reason),
+    }
+}
+
+/// The outcome of a pending call whose function has returned a response. Only a workflow keeps the
+/// response, and the error says that it is too large for that.
+pub(crate) fn success(response: Bytes, context: Option<&CallContext>) -> Result<Outcome, String> {
+    match context.and_then(|context| context.step).filter(|step| !step.is_undo) {
+        None => Ok(Outcome::Done),
+        Some(step) if response.len() <= step.response_bytes_max => Ok(Outcome::Returned(response)),
+        Some(step) => Err(format!(
+            "the response has {} bytes; at most {} are allowed for a step of this workflow",
+            response.len(),
+            step.response_bytes_max
+        )),
+    }
+}
+
+/// The failure of a send or a timer. A call to a method that has crashed is parked at once.
+pub(crate) fn failure_of(call: &PendingCall, error: &str, now: Timestamp) -> Failure {
+    match crate::isolation::is_disabled(error) {
+        true => call.parked(error, now),
+        false => call.failed(error, now),
     }
 }
 

@@ -3,6 +3,7 @@
 mod erased;
 mod options;
 
+use std::any::type_name;
 use std::collections::{BTreeMap, HashMap};
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -97,6 +98,8 @@ struct Functions<S> {
     /// Combines the responses to the requests of a stream, or to the parts of a split request.
     join: Option<Join>,
     traits: Traits,
+    /// The Rust type of the response of a write method or an effect.
+    response_type: Option<&'static str>,
 }
 
 impl<S> Clone for Functions<S> {
@@ -176,6 +179,7 @@ impl<S: Send + Sync + 'static> Service<S> {
         run: impl Fn(&S, &mut Transaction<'_>, Q) -> Result<A> + Send + Sync + 'static,
     ) -> Self {
         self.with(name, Runs::Write { place: place_of(key), run: writing(run) })
+            .change(name, |functions| functions.response_type = Some(type_name::<A>()))
     }
 
     /// Adds a write method that accepts a stream of requests. Each request is a separate call, and
@@ -289,6 +293,7 @@ impl<S: Send + Sync + 'static> Service<S> {
             })
         });
         self.with(name, Runs::Effect { run }).change(name, |functions| {
+            functions.response_type = Some(type_name::<A>());
             functions.traits.is_effect = true;
             functions.traits.is_internal = true;
         })
@@ -348,7 +353,14 @@ impl<S: Send + Sync + 'static> Service<S> {
 
     fn with(mut self, name: &'static str, runs: Runs<S>) -> Self {
         let (runs, traits) = (Arc::new(runs), Traits::default());
-        let functions = Functions { runs, takes_stream: false, divide: None, join: None, traits };
+        let functions = Functions {
+            runs,
+            takes_stream: false,
+            divide: None,
+            join: None,
+            traits,
+            response_type: None,
+        };
         Arc::make_mut(&mut self.methods).current.insert(name, functions);
         self
     }
@@ -357,6 +369,7 @@ impl<S: Send + Sync + 'static> Service<S> {
     #[must_use]
     pub fn alone(&self) -> Alone<S> {
         let mut tables = Tables::default();
+        tables.set_descriptors(self.descriptors);
         let open =
             OpenService { service: (self.open)(&mut tables), methods: Arc::clone(&self.methods) };
         Alone::new(self.clone(), open, tables)

@@ -1,7 +1,5 @@
 //! The view of a write function: its rows, including the call's own writes.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use breccia_ring::key::shown;
@@ -13,13 +11,13 @@ use breccia_store::Transaction as Work;
 use breccia_types::kv::KvWrite;
 use breccia_types::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use breccia_types::version::too_far_ahead;
-use breccia_types::{Table, TableId, Timestamp};
+use breccia_types::{Table, Timestamp};
 use bytes::Bytes;
-use prost::Message;
 
 use crate::Result;
 use crate::limits::CALL_WRITTEN_BYTES_MAX;
-use crate::sends::Unsent;
+use crate::sends::{Inputs, Unsent};
+use crate::table::UnknownFields;
 use crate::view::sealed::{Look, Row};
 use crate::view::{Failure, Guard, Scope, View};
 
@@ -32,18 +30,15 @@ pub struct Transaction<'t> {
     writes: Vec<KvWrite>,
     later: Vec<LaterCall>,
     unsent: Unsent,
+    inputs: Inputs,
     /// The service of the function, which owns the names of its timers.
     service: &'static str,
     /// The one-time timer that made this call.
     fired: Option<CallId>,
     bytes: usize,
     guard: Guard,
-    unknown: RefCell<Unknown>,
+    unknown: UnknownFields,
 }
-
-/// The fields that this version of a message does not know, for each row that was read, by table
-/// and key.
-type Unknown = BTreeMap<(TableId, Vec<u8>), Vec<u8>>;
 
 /// The size of a write in the log apart from its key and value, in bytes.
 const WRITE_OVERHEAD: usize = 16;
@@ -66,17 +61,33 @@ impl<'t> Transaction<'t> {
     /// Starts a call. `work` includes the writes of earlier calls. Every table is assumed to exist
     /// unless it is in `dropped`.
     pub(crate) fn new(work: Work<'t>, scope: Scope, dropped: DroppedTables) -> Self {
-        let unknown = RefCell::new(Unknown::new());
+        let unknown = UnknownFields::default();
         let (writes, later, guard) = (Vec::new(), Vec::new(), Guard::new(scope, dropped));
         let (unsent, service, fired) = (Unsent::default(), "", None);
-        Self { work, writes, later, unsent, service, fired, bytes: 0, guard, unknown }
+        Self {
+            work,
+            writes,
+            later,
+            unsent,
+            inputs: Inputs::default(),
+            service,
+            fired,
+            bytes: 0,
+            guard,
+            unknown,
+        }
     }
 
-    /// Sets the service of the function, and the pending call that invokes it.
-    pub(crate) fn of(self, service: &'static str, cause: Option<&PendingCall>) -> Self {
+    /// Sets the service of the function, the pending call that invokes it, and that call's inputs.
+    pub(crate) fn of(
+        self,
+        service: &'static str,
+        cause: Option<&PendingCall>,
+        inputs: Inputs,
+    ) -> Self {
         let is_last =
             |call: &&PendingCall| call.timer.as_ref().is_some_and(|it| it.every.is_none());
-        Self { service, fired: cause.filter(is_last).map(|call| call.id), ..self }
+        Self { service, inputs, fired: cause.filter(is_last).map(|call| call.id), ..self }
     }
 
     pub(crate) fn end(self) -> Written<'t> {
@@ -119,19 +130,6 @@ impl<'t> Transaction<'t> {
         next.map_err(|error| self.guard.fail(Failure::Store(error)))
     }
 
-    /// Encodes a value, preserving the row's fields that this version of the message does not know.
-    pub(crate) fn with_unknown(&self, table: &Table, key: &[u8], value: &impl Message) -> Bytes {
-        let unknown = self.unknown.borrow();
-        let fields = match unknown.is_empty() {
-            true => None,
-            false => unknown.get(&(table.id, key.to_vec())),
-        };
-        let value = value.encode_to_vec();
-        let Some(fields) = fields else { return value.into() };
-        // If a field occurs twice, the last value wins.
-        [&fields[..], &value].concat().into()
-    }
-
     /// Writes a row. An invalid write fails the call.
     pub(crate) fn write(&mut self, table: &Table, key: &[u8], write: KvWrite) {
         if self.guard.check_key(table, key).is_ok() {
@@ -161,9 +159,6 @@ impl<'t> Transaction<'t> {
         if !self.has_room(write.bytes() + WRITE_OVERHEAD) {
             return;
         }
-        if matches!(write, KvWrite::Delete { .. }) {
-            self.unknown.get_mut().remove(&(table.id, key.to_vec()));
-        }
         match kv::apply(&mut self.work, &mut DroppedTables::default(), &write) {
             Ok(_) => self.writes.push(write),
             Err(error) => {
@@ -182,6 +177,10 @@ impl<'t> Transaction<'t> {
         if self.guard.is_whole() && self.has_room(call.bytes()) {
             self.later.push(call);
         }
+    }
+
+    pub(crate) const fn inputs(&self) -> &Inputs {
+        &self.inputs
     }
 
     pub(crate) const fn unsent(&self) -> &Unsent {
@@ -246,7 +245,7 @@ impl Look for Transaction<'_> {
         Ok(page)
     }
 
-    fn note_unknown(&self, table: &Table, key: &[u8], fields: Vec<u8>) {
-        self.unknown.borrow_mut().insert((table.id, key.to_vec()), fields);
+    fn unknown_fields(&self) -> Option<&UnknownFields> {
+        Some(&self.unknown)
     }
 }

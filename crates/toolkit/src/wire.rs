@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! calls    version u8 = 1 | count, call ...      writes; a read is sent alone, without a count
-//! call     service | method | request | flags u8 [name] [user]   1: a name, 2: by a user, 4: by a service
+//! call     service | method | request | flags u8 [name] [user] [trace]
+//! flags    1: a name, 2: by a user, 4: by a service, 8: a trace (from feature level 13)
 //! answers  version u8 = 1 | count, answer ...    to write calls
 //! answer   version u8 = 1 | 1 | reply bytes
 //!                         | 2 | code varint | message | details      the function returned an error
@@ -11,6 +12,7 @@
 //! attempts version u8 = 1 | count, attempt ...   one for each send of each delivery
 //! ```
 
+use breccia_types::Trace;
 use breccia_types::wire::{DecodeError, Reader, Writer};
 use bytes::Bytes;
 use tonic::{Code, Status};
@@ -23,6 +25,7 @@ use crate::called_by::CalledBy;
 const NAMED: u8 = 1;
 const BY_USER: u8 = 2;
 const BY_SERVICE: u8 = 4;
+const TRACED: u8 = 8;
 
 const VERSION: u8 = 1;
 const REPLY: u8 = 1;
@@ -41,6 +44,7 @@ pub(crate) struct Call {
     /// Ensures that the call is applied once, even if it is sent repeatedly.
     pub(crate) name: Option<CallName>,
     pub(crate) by: CalledBy,
+    pub(crate) trace: Option<Trace>,
 }
 
 /// The result of running a function.
@@ -96,22 +100,25 @@ impl Call {
             CalledBy::User(_) => BY_USER,
             CalledBy::Service => BY_SERVICE,
         };
-        to.put_u8(if self.name.is_some() { by | NAMED } else { by });
+        let flags = if self.trace.is_some() { by | TRACED } else { by };
+        to.put_u8(if self.name.is_some() { flags | NAMED } else { flags });
         self.name.into_iter().for_each(|name| name.put(to));
         self.by.user().into_iter().for_each(|user| to.put_bytes(user.as_bytes()));
+        self.trace.into_iter().for_each(|trace| trace.put(to));
     }
 
     pub(crate) fn take(from: &mut Reader) -> Result<Self, DecodeError> {
         let (service, method, request) = (from.take_text()?, from.take_text()?, from.take_bytes()?);
         let flags = from.take_u8()?;
         let name = (flags & NAMED != 0).then(|| CallName::take(from)).transpose()?;
-        let by = match flags & !NAMED {
+        let by = match flags & !(NAMED | TRACED) {
             0 => CalledBy::Anonymous,
             BY_USER => CalledBy::User(from.take_text()?),
             BY_SERVICE => CalledBy::Service,
             _ => return Err(from.unknown("call flags", flags)),
         };
-        Ok(Self { service, method, request, name, by })
+        let trace = (flags & TRACED != 0).then(|| Trace::take(from)).transpose()?;
+        Ok(Self { service, method, request, name, by, trace })
     }
 
     /// The size of the call while it is queued, in bytes.
@@ -217,9 +224,11 @@ mod tests {
             by: CalledBy::User("anna".to_owned()),
             request: Bytes::from_static(b"question"),
             name: Some(CallName::new(RequestId::new([7; 16]), b"question")),
+            trace: Trace::parse(b"00-0123456789abcdef0123456789abcdef-0123456789abcdef-01"),
         };
         assert_eq!(Call::decode(call.encode()), Ok(call.clone()));
-        let both = [call.clone(), Call { name: None, by: CalledBy::Service, ..call.clone() }];
+        let both =
+            [call.clone(), Call { name: None, trace: None, by: CalledBy::Service, ..call.clone() }];
         assert_eq!(Call::decode_all(Call::encode_all(&both)), Ok(both.to_vec()));
         let answers = ["a", ""].map(Bytes::from);
         assert_eq!(decode_answers(encode_answers(&answers)), Ok(answers.to_vec()));

@@ -100,15 +100,15 @@ mod tests {
     fn what_is_not_paid_comes_back() -> Result<()> {
         let mut shop = StockServer::new(Shop::open).alone(); // in-memory rows and a test clock
         let shoe = || Article { article: "shoe".into() };
-        shop.call::<Level>("Receive", delivery("shoe", 3))?;
-        shop.call::<Level>("Reserve", reservation("shoe", "order-1", 1))?;
-        shop.call::<Level>("Reserve", reservation("shoe", "order-2", 2))?;
-        let refused = shop.call::<Level>("Reserve", reservation("shoe", "order-3", 1));
+        shop.client().receive(delivery("shoe", 3))?;
+        shop.client().reserve(reservation("shoe", "order-1", 1))?;
+        shop.client().reserve(reservation("shoe", "order-2", 2))?;
+        let refused = shop.client().reserve(reservation("shoe", "order-3", 1));
         assert_eq!(refused.unwrap_err().message(), "only 0 are left");
-        shop.call::<Level>("Pay", reservation("shoe", "order-1", 1))?;
-        assert_eq!(shop.call::<Level>("Get", shoe())?.free, 0);
+        shop.client().pay(reservation("shoe", "order-1", 1))?;
+        assert_eq!(shop.client().get(shoe())?.free, 0);
         shop.advance(FOR_PAYMENT);
-        assert_eq!(shop.call::<Level>("Get", shoe())?.free, 2);
+        assert_eq!(shop.client().get(shoe())?.free, 2);
         Ok(())
     }
 

@@ -7,3 +7,4 @@ mod bank;
 mod names;
 mod protocols;
 mod watches;
+mod workflows;

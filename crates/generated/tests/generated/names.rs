@@ -57,10 +57,15 @@ impl Mail for Counts {
     }
 }
 
+fn methods_with_the_names_of_builders_compile(tx: &Transaction<'_>) -> Result<Sent> {
+    tx.send().join(ClubAloneClient::default()).then().then(Timer::default());
+    tx.result().of()
+}
+
 #[test]
 fn the_names_of_a_program_take_precedence_over_generated_ones() -> Result<()> {
     let mut mail = MailServer::new(|tables: &mut Tables| Counts(tables.plain("counts"))).alone();
-    mail.call::<Sent>("Call", Outgoing { to: "anna".to_owned() })?;
+    mail.client().call(Outgoing { to: "anna".to_owned() })?;
     let anna = Timer { to: "anna".to_owned() };
     assert_eq!(mail.call::<Sent>("Watch", anna.clone())?.count, 1_001);
     mail.advance(Duration::from_secs(1));

@@ -1,9 +1,13 @@
 //! The contents of a pending call, and the ways in which the call can end.
 
+use std::sync::Arc;
+
 use breccia_types::Slot;
+use breccia_types::Trace;
 use breccia_types::wire::{DecodeError, Reader, Writer};
 use bytes::Bytes;
 
+use super::context::{self, CallContext, StepRef};
 use super::pending::{ERROR_BYTES_MAX, slot_of_key, truncated};
 
 const KEY: u8 = 1;
@@ -13,6 +17,7 @@ const DONE: u8 = 1;
 const REJECTED: u8 = 2;
 const DROPPED: u8 = 3;
 const UNKNOWN: u8 = 4;
+const RETURNED: u8 = 5;
 
 /// The gRPC status codes `ABORTED` and `DATA_LOSS`.
 const ABORTED: u8 = 10;
@@ -30,6 +35,8 @@ pub struct Envelope {
     /// Whether the call follows the rules of `after` and `at`: any error that its function returns
     /// ends it, and after a failure it is retried indefinitely and delays no other call.
     pub is_lenient: bool,
+    /// What the call carries besides its request.
+    pub context: Option<Arc<CallContext>>,
 }
 
 /// A method, its request, and where it runs.
@@ -59,6 +66,8 @@ pub enum Address {
 pub enum Outcome {
     /// The function succeeded.
     Done,
+    /// The function succeeded, and a workflow needs this response.
+    Returned(Bytes),
     /// The function rejected the call. Its `or_else` is sent, or it becomes a dead letter.
     Rejected(Rejection),
     /// An operator dropped the call.
@@ -83,6 +92,30 @@ pub struct Rejection {
 }
 
 impl Envelope {
+    /// Creates a plain send.
+    #[must_use]
+    pub const fn new(from: Bytes, target: Target) -> Self {
+        Self { from, target, or_else: Vec::new(), is_lenient: false, context: None }
+    }
+
+    /// The trace of the request that caused the call.
+    #[must_use]
+    pub fn trace(&self) -> Option<Trace> {
+        self.context.as_ref()?.trace
+    }
+
+    /// The call's place in a workflow.
+    #[must_use]
+    pub fn step(&self) -> Option<StepRef> {
+        self.context.as_ref()?.step
+    }
+
+    /// Whether an `or_else` call or a workflow handles a rejection of the call.
+    #[must_use]
+    pub fn is_handled(&self) -> bool {
+        !self.or_else.is_empty() || self.step().is_some_and(|step| step.is_handled)
+    }
+
     /// The slot of the sender.
     #[must_use]
     pub fn home(&self) -> Slot {
@@ -93,30 +126,28 @@ impl Envelope {
     #[must_use]
     pub fn bytes(&self) -> usize {
         let or_else: usize = self.or_else.iter().map(Target::bytes).sum();
-        self.from.len() + self.target.bytes() + or_else
+        let context = self.context.as_deref().map_or(0, CallContext::bytes);
+        self.from.len() + self.target.bytes() + or_else + context
     }
 
-    /// The call to send if this one is rejected.
-    pub(super) fn compensation(&self) -> Option<Self> {
-        let (target, or_else) = self.or_else.split_first()?;
-        let (from, target, or_else) = (self.from.clone(), target.clone(), or_else.to_vec());
-        Some(Self { from, target, or_else, is_lenient: false })
+    /// A send to the first of `targets`, which has the others as its `or_else` calls.
+    pub(super) fn chain(from: &Bytes, targets: &[Target]) -> Option<Self> {
+        let (target, or_else) = targets.split_first()?;
+        Some(Self { or_else: or_else.to_vec(), ..Self::new(from.clone(), target.clone()) })
     }
 
     pub(super) fn put(&self, to: &mut Writer<'_>) {
         to.put_bytes(&self.from);
         self.target.put(to);
         to.put_many(&self.or_else, |to, target| target.put(to));
-        to.put_bool(self.is_lenient);
+        context::put(to, self.is_lenient, self.context.as_deref());
     }
 
     pub(super) fn take(from: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self {
-            from: from.take_bytes()?,
-            target: Target::take(from)?,
-            or_else: from.take_many(5, Target::take)?,
-            is_lenient: from.take_bool()?,
-        })
+        let (sender, target) = (from.take_bytes()?, Target::take(from)?);
+        let or_else = from.take_many(5, Target::take)?;
+        let (is_lenient, context) = context::take(from)?;
+        Ok(Self { from: sender, target, or_else, is_lenient, context })
     }
 }
 
@@ -167,10 +198,15 @@ impl Target {
 }
 
 impl Outcome {
+    /// The response that the outcome carries, which is empty if there is none.
+    pub(super) fn response(&self) -> &[u8] {
+        if let Self::Returned(response) = self { response } else { &[] }
+    }
+
     /// The error that a waiting caller receives, unless the call succeeded.
     pub(super) fn error(&self, Target { service, method, .. }: &Target) -> Option<Rejection> {
         let (code, what) = match self {
-            Self::Done => return None,
+            Self::Done | Self::Returned(_) => return None,
             Self::Rejected(rejection) => return Some(rejection.clone()),
             Self::Dropped { .. } => (ABORTED, "was dropped by an operator"),
             Self::Unknown => (
@@ -185,6 +221,10 @@ impl Outcome {
     pub(super) fn put(&self, to: &mut Writer<'_>) {
         match self {
             Self::Done => to.put_u8(DONE),
+            Self::Returned(response) => {
+                to.put_u8(RETURNED);
+                to.put_bytes(response);
+            }
             Self::Rejected(rejection) => {
                 to.put_u8(REJECTED);
                 rejection.put(to);
@@ -200,6 +240,7 @@ impl Outcome {
     pub(super) fn take(from: &mut Reader) -> Result<Self, DecodeError> {
         Ok(match from.take_u8()? {
             DONE => Self::Done,
+            RETURNED => Self::Returned(from.take_bytes()?),
             REJECTED => Self::Rejected(Rejection::take(from)?),
             DROPPED => Self::Dropped { compensates: from.take_bool()? },
             UNKNOWN => Self::Unknown,

@@ -5,7 +5,7 @@
 //! 2 | envelope | timer      set timer   7 | id                                retry
 //! 3 | key | service | name  cancel      8 | home | number | floor | outcome   receipt
 //! 4 | id | flag [key]       fire        9                                     resume effects
-//! 5 | id | outcome          end
+//! 5 | id | outcome          end         10 | workflow                         start
 //! ```
 
 use breccia_store::{StoreError, Transaction};
@@ -15,6 +15,7 @@ use bytes::Bytes;
 use super::envelope::{Envelope, Outcome};
 use super::pending::{CallId, Failure, Timer, TimerName};
 use super::receipts::Receipt;
+use super::workflow::Workflow;
 
 const SEND: u8 = 1;
 const SET_TIMER: u8 = 2;
@@ -25,6 +26,7 @@ const FAIL: u8 = 6;
 const RETRY: u8 = 7;
 const RECEIPT: u8 = 8;
 const RESUME_EFFECTS: u8 = 9;
+const START: u8 = 10;
 
 /// A change to a shard's pending calls or receipts.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,6 +73,8 @@ pub enum Operation {
     Receipt(Receipt),
     /// Releases the effects that a restored shard holds.
     ResumeEffects,
+    /// Stores a workflow and the calls of its first stage.
+    Start(Box<Workflow>),
 }
 
 impl Operation {
@@ -88,6 +92,7 @@ impl Operation {
             // The lane's commit count guards a receipt: every attempt of a send uses one lane.
             Self::Receipt(_)
             | Self::Send(_)
+            | Self::Start(_)
             | Self::SetTimer(..)
             | Self::CancelTimer { .. }
             | Self::ResumeEffects => Ok(true),
@@ -97,7 +102,29 @@ impl Operation {
     /// Whether the operation adds a pending call.
     #[must_use]
     pub const fn adds_call(&self) -> bool {
-        matches!(self, Self::Send(_) | Self::SetTimer(..))
+        matches!(self, Self::Send(_) | Self::SetTimer(..) | Self::Start(_))
+    }
+
+    /// The number of pending calls that the operation adds, counting all steps of a workflow.
+    #[must_use]
+    pub fn calls_added(&self) -> usize {
+        match self {
+            Self::Start(workflow) => workflow.steps.len(),
+            other => usize::from(other.adds_call()),
+        }
+    }
+
+    /// Whether the operation requires [`Level::WORKFLOWS`](breccia_types::Level::WORKFLOWS).
+    #[must_use]
+    pub const fn needs_workflows(&self) -> bool {
+        match self {
+            Self::Start(_) => true,
+            Self::Send(envelope) | Self::SetTimer(envelope, _) => envelope.context.is_some(),
+            Self::End { outcome, .. } | Self::Receipt(Receipt { outcome, .. }) => {
+                matches!(outcome, Outcome::Returned(_))
+            }
+            _ => false,
+        }
     }
 
     /// The approximate size of the operation in the log, in bytes.
@@ -106,20 +133,19 @@ impl Operation {
         /// The bytes counted for ids, timestamps and length prefixes.
         const OVERHEAD: usize = 32;
         let name = |name: &TimerName| name.service.len() + name.name.len();
-        let rejection = |outcome: &Outcome| match outcome {
+        let payload = |outcome: &Outcome| match outcome {
             Outcome::Rejected(rejection) => rejection.message.len() + rejection.details.len(),
-            _ => 0,
+            other => other.response().len(),
         };
         let contents = match self {
             Self::Send(envelope) => envelope.bytes(),
+            Self::Start(workflow) => workflow.bytes(),
             Self::SetTimer(envelope, timer) => {
                 envelope.bytes() + timer.name.as_ref().map_or(0, name)
             }
             Self::CancelTimer { key, name: timer } => key.len() + name(timer),
             Self::Fire { key, .. } => key.as_ref().map_or(0, Bytes::len),
-            Self::End { outcome, .. } | Self::Receipt(Receipt { outcome, .. }) => {
-                rejection(outcome)
-            }
+            Self::End { outcome, .. } | Self::Receipt(Receipt { outcome, .. }) => payload(outcome),
             Self::Fail { failure, .. } => failure.error.len(),
             Self::Retry { .. } | Self::ResumeEffects => 0,
         };
@@ -166,6 +192,10 @@ impl Operation {
                 receipt.put(to);
             }
             Self::ResumeEffects => to.put_u8(RESUME_EFFECTS),
+            Self::Start(workflow) => {
+                to.put_u8(START);
+                workflow.put(to);
+            }
         }
     }
 
@@ -184,6 +214,7 @@ impl Operation {
             RETRY => Self::Retry { id: CallId::take(from)? },
             RECEIPT => Self::Receipt(Receipt::take(from)?),
             RESUME_EFFECTS => Self::ResumeEffects,
+            START => Self::Start(Box::new(Workflow::take(from)?)),
             tag => return Err(from.unknown("commit operation", tag)),
         })
     }

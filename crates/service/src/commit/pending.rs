@@ -11,7 +11,7 @@
 //! C   -> version u8 = 1 | last number | sends | timers | effects | dead letters | parked
 //!        | failing, varints
 //! queue     `s`: sends, `t`: timers, `e`: effects, `d`: dead letters
-//! envelope  sender's key | target | or_else: count, target ... | whether it is lenient
+//! envelope  sender's key | target | or_else: count, target ... | flags [context]
 //! target    service | method | request | 1 | key, or 2 | effect id, 16 bytes
 //! timer     flag [service | name] | due | flag [period] | flag [id of the last tick's call]
 //! failure   attempts | since | flag [time of the retry] | error
@@ -274,6 +274,12 @@ impl PendingCall {
         let is_retried = self.envelope.is_lenient || now < since.saturating_add(PARKED_AFTER);
         let retry_at = is_retried.then(|| now.saturating_add(delay));
         Failure { attempts: before.saturating_add(1), since, retry_at, error: truncated(error) }
+    }
+
+    /// The call's failure after an attempt that must not be repeated until an operator retries it.
+    #[must_use]
+    pub fn parked(&self, error: &str, now: Timestamp) -> Failure {
+        Failure { retry_at: None, ..self.failed(error, now) }
     }
 
     /// Stores the call, which must not be stored yet.

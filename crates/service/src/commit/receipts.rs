@@ -8,14 +8,17 @@
 //! ```text
 //! R | home u16 BE | number u64 BE -> version u8 = 1 | outcome
 //! F | home u16 BE                 -> version u8 = 1 | floor | the number from which receipts remain
-//! delivery  home | floor | flag [outcome] | sends: count, each number | whether lenient | target
+//! delivery  home | floor | flag [outcome] | sends: count, each number | flags [context] | target
 //! attempt   1 | outcome; 2 | error; 3: deferred
 //! ```
+
+use std::sync::Arc;
 
 use breccia_store::{StoreError, Transaction};
 use breccia_types::Slot;
 use breccia_types::wire::{DecodeError, Reader, Writer};
 
+use super::context::{self, CallContext};
 use super::envelope::{Outcome, Target};
 use super::operation::Operation;
 use super::pending::{CallId, PendingCall, Queue, decode_record, put_slot, slot_of_key, take_slot};
@@ -52,6 +55,8 @@ pub struct DeliveredSend {
     pub is_lenient: bool,
     /// The call.
     pub target: Target,
+    /// What the call carries besides its request.
+    pub context: Option<Arc<CallContext>>,
 }
 
 /// Where the sender of a delivery is.
@@ -100,7 +105,8 @@ impl Delivery {
     #[must_use]
     pub fn dropping(call: &PendingCall, compensates: bool) -> Self {
         let imposed = Some(Outcome::Dropped { compensates });
-        Self { home: call.id.home, floor: 0, imposed, sends: vec![DeliveredSend::of(call)] }
+        let send = DeliveredSend { context: None, ..DeliveredSend::of(call) };
+        Self { home: call.id.home, floor: 0, imposed, sends: vec![send] }
     }
 
     /// The slot of the receiver.
@@ -142,7 +148,7 @@ impl Delivery {
         for send in earlier.iter().rev().take_while(|send| !has_run(self.id_of(send))) {
             match outcome_of(send)? {
                 None => return Ok(Some(Attempt::Deferred)),
-                Some(Outcome::Done | Outcome::Rejected(_)) => break,
+                Some(Outcome::Done | Outcome::Returned(_) | Outcome::Rejected(_)) => break,
                 // A send can be dropped out of order, so it proves nothing about earlier ones.
                 Some(Outcome::Dropped { .. } | Outcome::Unknown) => {}
             }
@@ -173,7 +179,7 @@ impl Delivery {
         to.put_option(self.imposed.as_ref(), |to, outcome| outcome.put(to));
         to.put_many(&self.sends, |to, send| {
             to.put_varint(send.number);
-            to.put_bool(send.is_lenient);
+            context::put(to, send.is_lenient, send.context.as_deref());
             send.target.put(to);
         });
     }
@@ -186,8 +192,8 @@ impl Delivery {
         let (home, floor) = (take_slot(from)?, from.take_varint()?);
         let imposed = from.take_option(Outcome::take)?;
         let sends = from.take_many(7, |from| {
-            let (number, is_lenient) = (from.take_varint()?, from.take_bool()?);
-            Ok(DeliveredSend { number, is_lenient, target: Target::take(from)? })
+            let (number, (is_lenient, context)) = (from.take_varint()?, context::take(from)?);
+            Ok(DeliveredSend { number, is_lenient, target: Target::take(from)?, context })
         })?;
         Ok(Self { home, floor, imposed, sends })
     }
@@ -195,7 +201,12 @@ impl Delivery {
 
 impl DeliveredSend {
     pub(super) fn of(PendingCall { id, envelope, .. }: &PendingCall) -> Self {
-        Self { number: id.number, is_lenient: envelope.is_lenient, target: envelope.target.clone() }
+        Self {
+            number: id.number,
+            is_lenient: envelope.is_lenient,
+            target: envelope.target.clone(),
+            context: envelope.context.clone(),
+        }
     }
 }
 

@@ -173,6 +173,17 @@ pub(super) fn note_end(
     Ok((call.open == 0).then(|| (call.name, call.remembered())))
 }
 
+/// Replaces the reply of a call that waits for its sends.
+pub(super) fn replace(
+    transaction: &mut Transaction<'_>,
+    waiter: RequestId,
+    reply: Bytes,
+) -> Result<(), StoreError> {
+    let Some(row) = transaction.get(CALLS, waiter.as_bytes())? else { return Ok(()) };
+    let Some(call) = WaitingCall::decode(&row.value)? else { return Ok(()) };
+    WaitingCall { reply, ..call }.store(transaction)
+}
+
 /// Removes what the shard remembers of a call.
 pub(super) fn forget(transaction: &mut Transaction<'_>, id: RequestId) -> Result<(), StoreError> {
     transaction.delete(CALLS, id.as_bytes()).map(drop)

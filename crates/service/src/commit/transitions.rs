@@ -4,22 +4,26 @@
 //! N | home u16 BE | key | service | name -> version u8 = 1 | the id of the timer with this name
 //! ```
 
+mod stages;
+
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use breccia_store::{StoreError, Transaction};
 use breccia_types::id::digest;
 use breccia_types::wire::Writer;
-use breccia_types::{RequestId, Timestamp};
+use breccia_types::{Level, RequestId, Timestamp};
 use bytes::Bytes;
 
+use super::context::CallContext;
 use super::envelope::{Address, Envelope, Outcome, Rejection};
 use super::operation::Operation;
 use super::pending::{
     self, CallId, Counts, Failure, PendingCall, Queue, Timer, TimerName, decode_record, slot_of_key,
 };
 use super::replies::{self, Remembered};
-use super::{CallName, hold};
+use super::{CallName, history, hold};
+use crate::upgrade;
 
 const NAME: u8 = b'N';
 const VERSION: u8 = 1;
@@ -39,6 +43,8 @@ pub struct Changes {
     pub resolved: Vec<CallId>,
     /// The waiting calls whose last send has ended, with their responses.
     pub answered: Vec<(CallName, Remembered)>,
+    /// The calls that have ended.
+    pub history: history::Recorder,
 }
 
 /// Applies the operations of one call. `waiter` is the call, if it waits for its sends.
@@ -67,6 +73,7 @@ pub(crate) fn keep_pending_calls(
     transaction: &mut Transaction<'_>,
     slots: &RangeInclusive<u16>,
 ) -> Result<(), StoreError> {
+    stages::keep_workflows(transaction, slots)?;
     let before = Counts::read(transaction)?;
     let mut shard = PendingCalls { transaction, counts: before, changes: &mut Changes::default() };
     for queue in Queue::ALL {
@@ -124,8 +131,13 @@ impl PendingCalls<'_, '_> {
     ) -> Result<(), StoreError> {
         match operation {
             Operation::Send(envelope) => _ = self.send(envelope.clone(), waiter),
+            Operation::Start(workflow) => self.start(workflow, waiter)?,
             Operation::SetTimer(envelope, timer) => self.set_timer(envelope, timer)?,
-            Operation::CancelTimer { key, name } => self.cancel(key, name)?,
+            Operation::CancelTimer { key, name } => {
+                if let Some(call) = self.cancel(key, name)? {
+                    self.changes.history.canceled(&call);
+                }
+            }
             Operation::Fire { id, key } => {
                 if let Some(call) = self.take(*id)? {
                     self.fire(call, key.as_ref())?;
@@ -178,11 +190,8 @@ impl PendingCalls<'_, '_> {
         Ok(())
     }
 
-    fn cancel(&mut self, key: &[u8], name: &TimerName) -> Result<(), StoreError> {
-        if let Some(id) = find_timer(self.transaction, key, name)? {
-            self.take(id)?;
-        }
-        Ok(())
+    fn cancel(&mut self, key: &[u8], name: &TimerName) -> Result<Option<PendingCall>, StoreError> {
+        find_timer(self.transaction, key, name)?.map_or(Ok(None), |id| self.take(id))
     }
 
     fn fire(&mut self, mut call: PendingCall, key: Option<&Bytes>) -> Result<(), StoreError> {
@@ -194,36 +203,67 @@ impl PendingCalls<'_, '_> {
         let is_overlapping = timer.tick.map_or(Ok(false), |id| id.is_pending(self.transaction))?;
         if !is_overlapping {
             timer.tick = Some(self.send(envelope, None));
+            self.changes.history.fired(&call);
         }
         self.repeat(call);
         Ok(())
     }
 
     fn end(&mut self, call: PendingCall, outcome: &Outcome) -> Result<(), StoreError> {
+        self.changes.history.ended(&call, outcome);
         let envelope = tick_of(&call);
-        let (compensation, becomes_dead) = match outcome {
-            Outcome::Done | Outcome::Dropped { compensates: false } => (None, false),
-            Outcome::Dropped { compensates: true } => (envelope.compensation(), false),
-            Outcome::Rejected(_) => {
-                (envelope.compensation(), envelope.or_else.is_empty() && !envelope.is_lenient)
-            }
-            Outcome::Unknown => (None, true),
-        };
-        let error = outcome.error(&envelope.target);
-        if let Some(waiter) = call.waiter {
-            let has_ended = compensation.is_none();
-            let answered = replies::note_end(self.transaction, waiter, has_ended, error.as_ref())?;
-            self.changes.answered.extend(answered);
-        }
-        if let Some(compensation) = compensation {
-            self.send(compensation, call.waiter);
-        }
-        if let Some(error) = error.filter(|_| becomes_dead) {
-            self.store_dead(envelope, error);
+        match envelope.step() {
+            Some(step) => self.end_step(envelope, step, outcome)?,
+            None => self.end_single(envelope, call.waiter, outcome)?,
         }
         match outcome {
             Outcome::Dropped { .. } => self.changes.resolved.push(call.id),
             _ => self.repeat(call),
+        }
+        Ok(())
+    }
+
+    /// Records the outcome of a call that is not part of a workflow.
+    fn end_single(
+        &mut self,
+        envelope: Envelope,
+        waiter: Option<RequestId>,
+        outcome: &Outcome,
+    ) -> Result<(), StoreError> {
+        let or_else = || Envelope::chain(&envelope.from, &envelope.or_else);
+        let (compensation, becomes_dead) = match outcome {
+            Outcome::Done | Outcome::Returned(_) | Outcome::Dropped { compensates: false } => {
+                (None, false)
+            }
+            Outcome::Dropped { compensates: true } => (or_else(), false),
+            Outcome::Rejected(_) => {
+                (or_else(), envelope.or_else.is_empty() && !envelope.is_lenient)
+            }
+            Outcome::Unknown => (None, true),
+        };
+        let error = outcome.error(&envelope.target);
+        self.note_end(waiter, compensation.is_none(), error.as_ref())?;
+        if let Some(mut compensation) = compensation {
+            if upgrade::level_in(self.transaction)? >= Level::WORKFLOWS {
+                compensation.context = CallContext::of(envelope.trace(), error);
+            }
+            self.send(compensation, waiter);
+        } else if let Some(error) = error.filter(|_| becomes_dead) {
+            self.store_dead(envelope, error);
+        }
+        Ok(())
+    }
+
+    /// Passes an outcome to the call that waits for it, if there is one. See [`replies::note_end`].
+    fn note_end(
+        &mut self,
+        waiter: Option<RequestId>,
+        has_ended: bool,
+        error: Option<&Rejection>,
+    ) -> Result<(), StoreError> {
+        if let Some(waiter) = waiter {
+            let answered = replies::note_end(self.transaction, waiter, has_ended, error)?;
+            self.changes.answered.extend(answered);
         }
         Ok(())
     }

@@ -27,7 +27,7 @@ pub(crate) fn target(to: &Bytes, entry: u8, id: u32) -> Target {
 /// A call that runs at the key `to`, or else is compensated at the key `from`.
 pub(crate) fn envelope(from: &Bytes, to: &Bytes, id: u32) -> Envelope {
     let or_else = vec![target(from, COMPENSATED, id)];
-    Envelope { from: from.clone(), target: target(to, RAN, id), or_else, is_lenient: false }
+    Envelope { or_else, ..Envelope::new(from.clone(), target(to, RAN, id)) }
 }
 
 pub(crate) fn entry_of(entry: u8, id: u32) -> Bytes {

@@ -12,3 +12,4 @@ mod formats;
 mod rules;
 mod shard;
 mod simulation;
+mod workflows;

@@ -1,9 +1,11 @@
 //! A shard in memory that applies commits and keeps its log.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use breccia_service::commit::pending::{self, CallId, Counts, PendingCall, Queue};
 use breccia_service::commit::{Call, Commit, CommitService, Committed, Lane};
+use breccia_service::split::Child;
 use breccia_service::{Service, Services, ShardMachine};
 use breccia_store::{Durability, Engine, MemoryEngine, ShardBatch, ShardEngine, Transaction, key};
 use breccia_types::{Entry, LogIndex, ShardId, Slot, Timestamp};
@@ -81,6 +83,12 @@ impl Shard {
             batch.delete(key::own(&name));
         }
         self.write(batch);
+    }
+
+    /// Keeps only the records that a child of a split with these slots has.
+    pub(crate) fn become_child(&self, slots: RangeInclusive<u16>) {
+        let child = Child { parent: SHARD, is_lower: true, slots };
+        self.write(child.records(self.rows.as_ref(), |_| Bytes::new()).expect("reads"));
     }
 
     fn write(&self, batch: ShardBatch) {

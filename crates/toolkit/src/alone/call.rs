@@ -19,6 +19,7 @@ use crate::view::Scope;
 
 impl<S: Send + Sync + 'static> Alone<S> {
     /// Calls a write, read or reduce method by its name in the `.proto` file, as a client would.
+    /// Prefer [`Alone::client`], which checks the types of the messages.
     ///
     /// The request is split and routed as on a node, so the function can access only the rows of
     /// its key. Internal methods are unknown, unless the call is made within
@@ -76,6 +77,7 @@ impl<S: Send + Sync + 'static> Alone<S> {
             Some(Method::Write { run, .. }) => run(tx, request),
             _ => Err(Status::unimplemented("the method is not a write method")),
         })??;
+        self.check_workflows(method, &changes)?;
         let waits = self.service.traits(method).is_some_and(|traits| traits.waits);
         let name = waits.then(|| CallName::new(RequestId::new(rand::random()), &[]));
         self.commit(commit::Call { name, waits, reply: reply.clone(), ..changes })?;
@@ -86,6 +88,7 @@ impl<S: Send + Sync + 'static> Alone<S> {
             Some(Ok(Remembered::Waiting)) => Err(Status::deadline_exceeded(format!(
                 "{method} waits for a send that has failed: advance the clock to retry it"
             ))),
+            Some(Ok(Remembered::Reply(reply))) => Ok(reply),
             _ => Ok(reply),
         }
     }

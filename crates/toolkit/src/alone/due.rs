@@ -16,7 +16,7 @@ use super::Alone;
 use crate::Result;
 use crate::called_by::CalledBy;
 use crate::registry::{AnyService, Method, Opened};
-use crate::sends::outcome_of;
+use crate::sends::{outcome_of, success};
 use crate::view::Scope;
 use crate::wire::Answer;
 
@@ -100,6 +100,10 @@ impl<S: Send + Sync + 'static> Alone<S> {
         };
         let end = match outcome {
             Ok(outcome) => Operation::End { id, outcome },
+            Err(error) if id.queue == Queue::Effects => {
+                let failure = self.policy_of(&target.method).failure_of(call, &error, self.now);
+                Operation::Fail { id, failure }
+            }
             Err(error) => Operation::Fail { id, failure: call.failed(&error, self.now) },
         };
         // The call ends first, so that its function can set or cancel the timer that made it.
@@ -119,11 +123,18 @@ impl<S: Send + Sync + 'static> Alone<S> {
             Some(Method::Write { run, .. }) => run(tx, request.clone()),
             _ => Err(Status::internal("the method is not a write method")),
         })?;
-        let (answer, changes) = match ran {
-            Ok((reply, changes)) => (Answer::Reply(reply), changes),
-            Err(status) => (Answer::Refused(status), commit::Call::default()),
-        };
-        Ok((outcome_of(answer, call.envelope.is_lenient), changes))
+        let context = call.envelope.context.as_deref();
+        match ran {
+            Ok((reply, changes)) => {
+                self.check_workflows(method, &changes)?;
+                Ok((Ok(success(reply, context).map_err(Status::internal)?), changes))
+            }
+            Err(status) => {
+                let outcome =
+                    outcome_of(Answer::Refused(status), call.envelope.is_lenient, context);
+                Ok((outcome, commit::Call::default()))
+            }
+        }
     }
 
     fn attempt_unrouted(&self, call: &LaterCall) -> Result<commit::Call> {

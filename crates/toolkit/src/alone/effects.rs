@@ -15,12 +15,11 @@ use tonic::{Code, Status};
 use super::Alone;
 use crate::Result;
 use crate::called_by::CalledBy;
-use crate::effect::Effect;
-use crate::limits::EFFECT_TIME_MAX;
+use crate::effect::{Effect, EffectPolicy};
 use crate::registry::{AnyService, Method, Opened};
-use crate::sends::rejection;
+use crate::sends::{rejection, success};
 
-type Mock = Box<dyn Fn(&Effect, Bytes) -> Result<()> + Send + Sync>;
+type Mock = Box<dyn Fn(&Effect, Bytes) -> Result<Bytes> + Send + Sync>;
 
 /// The means by which a test runs effects.
 #[derive(Default)]
@@ -40,7 +39,8 @@ impl Drop for Effects {
 }
 
 impl<S: Send + Sync + 'static> Alone<S> {
-    /// Replaces the function of an effect, so that the test calls no external system.
+    /// Replaces the function of an effect, so that the test calls no external system. The
+    /// effect's response is empty; [`Alone::mock`] can return one, and checks the types.
     ///
     /// An effect without a mock runs its real function on a Tokio runtime of its own, while the
     /// test's thread waits. A server that the function calls must therefore run on another thread.
@@ -52,12 +52,26 @@ impl<S: Send + Sync + 'static> Alone<S> {
         method: &str,
         run: impl Fn(&Effect, Q) -> Result<()> + Send + Sync + 'static,
     ) {
+        self.replace_effect(method, run);
+    }
+
+    pub(super) fn replace_effect<Q: Message + Default, A: Message>(
+        &mut self,
+        method: &str,
+        run: impl Fn(&Effect, Q) -> Result<A> + Send + Sync + 'static,
+    ) {
         let is_effect = self.service.traits(method).is_some_and(|traits| traits.is_effect);
         assert!(is_effect, "{} has no effect {method}", self.service.name());
         let mock = move |effect: &Effect, request| {
-            run(effect, Q::decode(request).map_err(|error| Status::internal(error.to_string()))?)
+            let request =
+                Q::decode(request).map_err(|error| Status::internal(error.to_string()))?;
+            run(effect, request).map(|response| Bytes::from(response.encode_to_vec()))
         };
         self.effects.mocks.insert(method.to_owned(), Box::new(mock));
+    }
+
+    pub(super) fn policy_of(&self, method: &str) -> EffectPolicy {
+        self.service.traits(method).unwrap_or_default().effect_policy
     }
 
     /// Runs an effect. The inner error is a failure, after which the effect is retried.
@@ -67,18 +81,19 @@ impl<S: Send + Sync + 'static> Alone<S> {
         id: [u8; 16],
     ) -> Result<(Result<Outcome, String>, commit::Call)> {
         let Target { method, request, .. } = &call.envelope.target;
-        let effect = Effect::new(&format!("{:032x}", u128::from_be_bytes(id)));
+        let effect = Effect::stored(id, self.inputs(Some(call)));
         let result = match self.effects.mocks.get(method) {
             Some(mock) => mock(&effect, request.clone()),
             None => self.run_effect(method, &effect, request.clone())?,
         };
         let mut changes = commit::Call::default();
         let outcome = match result {
-            Ok(()) => {
+            Ok(response) => {
                 let placed = self.place(effect.unsent(), &call.envelope.from);
                 changes.operations =
                     placed.map_err(|error| Status::internal(String::from(error)))?;
-                Ok(Outcome::Done)
+                self.check_workflows(method, &changes)?;
+                Ok(success(response, call.envelope.context.as_deref()).map_err(Status::internal)?)
             }
             Err(status) if status.code() == Code::FailedPrecondition => {
                 Ok(Outcome::Rejected(rejection(&status)))
@@ -89,7 +104,7 @@ impl<S: Send + Sync + 'static> Alone<S> {
     }
 
     /// Runs the function of an effect. The inner result is the function's own.
-    fn run_effect(&self, method: &str, effect: &Effect, request: Bytes) -> Result<Result<()>> {
+    fn run_effect(&self, method: &str, effect: &Effect, request: Bytes) -> Result<Result<Bytes>> {
         let Some(Method::Effect { run }) = self.open.method(method) else {
             return Err(Status::internal("the method is not an effect"));
         };
@@ -97,10 +112,11 @@ impl<S: Send + Sync + 'static> Alone<S> {
         let runtime = self.effects.runtime.get_or_init(build).as_ref();
         let runtime = runtime.map_err(|error| Status::internal(error.to_string()))?;
         let running = CalledBy::Service.run_async(run(effect.clone(), request));
-        let running = async { tokio::time::timeout(EFFECT_TIME_MAX, running).await };
+        let timeout = self.policy_of(method).timeout;
+        let running = async { tokio::time::timeout(timeout, running).await };
         // The test's own thread may belong to a runtime, and then cannot enter another one.
         let ended = std::thread::scope(|scope| scope.spawn(|| runtime.block_on(running)).join());
-        let late = |_| Status::internal(format!("it ran for more than {EFFECT_TIME_MAX:?}"));
-        Ok(ended.unwrap_or_else(|panic| resume_unwind(panic)).map_err(late)?.map(drop))
+        let late = |_| Status::internal(format!("it ran for more than {timeout:?}"));
+        ended.unwrap_or_else(|panic| resume_unwind(panic)).map_err(late)
     }
 }

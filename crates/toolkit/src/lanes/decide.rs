@@ -20,7 +20,7 @@ use super::waits::response_of;
 use super::watch::Progress;
 use crate::limits::{GROUP_BYTES, GROUP_TIME};
 use crate::registry::Registry;
-use crate::sends::outcome_of;
+use crate::sends::{failure_of, outcome_of};
 use crate::wire::Answer;
 
 /// The effects of a group of calls, and their responses.
@@ -47,7 +47,7 @@ pub(super) type GroupTask = (Arc<Task>, Option<Arc<str>>);
 type Step = (Result<Response, RequestError>, commit::Call);
 
 impl Decision {
-    /// Restricts the decision to one lane. Its calls were at the positions `places`, and are now
+    /// Restricts the decision to one key of a lane. Its calls were at `places`, and are now
     /// the whole group.
     pub(super) fn only(self, lane: Lane, places: &[usize]) -> Self {
         let place = |at: usize| places.binary_search(&at).ok();
@@ -158,6 +158,9 @@ fn without_function(
             let (shard, reason) = (context.shard, LEVEL_TOO_LOW.to_owned());
             Some(only(Err(RequestError::ShardUnavailable { shard, reason })))
         }
+        _ if context.level < Level::WORKFLOWS && task.context().is_some() => {
+            Some(only(attempt(Attempt::Deferred)))
+        }
         Task::Send { delivery, at, origin } => {
             let known = delivery.check(work, (*at, *origin), |id| sends_run.contains(&id))?;
             match (known, task.send().zip(delivery.imposed.clone())) {
@@ -244,16 +247,16 @@ fn conclude(
     let (outcome, operation) = match (task, task.send()) {
         (Task::Call(placed), _) => return conclude_call(registry, placed, &answer, call),
         (Task::Send { delivery, origin, .. }, Some(send)) => {
-            let outcome = outcome_of(answer, send.is_lenient);
+            let outcome = outcome_of(answer, send.is_lenient, task.context());
             let end = |outcome| delivery.end(send, *origin, outcome);
             (outcome.clone(), outcome.ok().map(end))
         }
         (Task::Timer(timer), _) => {
             let id = timer.call.id;
-            let outcome = outcome_of(answer, timer.call.envelope.is_lenient);
+            let outcome = outcome_of(answer, timer.call.envelope.is_lenient, None);
             let operation = match outcome.clone() {
                 Ok(outcome) => Operation::End { id, outcome },
-                Err(error) => Operation::Fail { id, failure: timer.call.failed(&error, now) },
+                Err(error) => Operation::Fail { id, failure: failure_of(&timer.call, &error, now) },
             };
             (outcome, Some(operation))
         }

@@ -23,7 +23,7 @@ use tokio::task::JoinSet;
 
 use super::LaneState;
 use super::sends::{READ_EVERY, until};
-use crate::limits::EFFECTS_AT_ONCE;
+use crate::effect::EffectPolicy;
 use crate::registry::Registry;
 use schedule::{MethodName, Schedule};
 
@@ -53,8 +53,8 @@ pub(super) struct Claim {
 }
 
 impl Permits {
-    fn of(&self, method: &MethodName) -> Arc<Semaphore> {
-        let new = || Arc::new(Semaphore::new(EFFECTS_AT_ONCE));
+    fn of(&self, method: &MethodName, concurrency: usize) -> Arc<Semaphore> {
+        let new = || Arc::new(Semaphore::new(concurrency));
         Arc::clone(self.0.lock().entry(Arc::clone(method)).or_insert_with(new))
     }
 }
@@ -131,8 +131,11 @@ impl Runner {
         }
         let has_more = self.read_new().await?;
         let now = shared.now()?;
-        for (id, method) in self.schedule.start(now) {
-            let attempt = attempt::run(Arc::clone(&shared), id, shared.room.effects.of(&method));
+        let concurrency =
+            |name: &MethodName| policy_of(&shared.registry, (&name.0, &name.1)).concurrency;
+        for (id, method) in self.schedule.start(now, concurrency) {
+            let permits = shared.room.effects.of(&method, concurrency(&method));
+            let attempt = attempt::run(Arc::clone(&shared), id, permits);
             self.attempts.spawn(async move { (id, attempt.await) });
         }
         let mut ended = None;
@@ -179,4 +182,9 @@ fn method_of<'c>(registry: &Registry, call: &'c PendingCall) -> (&'c str, &'c st
     let Target { service, method, .. } = &call.envelope.target;
     let successor = registry.services.get(service.as_str()).and_then(|it| it.successor(method));
     (service, successor.unwrap_or(method))
+}
+
+/// The policy of an effect method in this release.
+fn policy_of(registry: &Registry, method: (&str, &str)) -> EffectPolicy {
+    registry.traits(method).unwrap_or_default().effect_policy
 }

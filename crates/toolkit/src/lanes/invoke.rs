@@ -2,7 +2,7 @@
 
 use breccia_ring::partition::Partition;
 use breccia_service::DroppedTables;
-use breccia_service::commit::envelope::Address;
+use breccia_service::commit::envelope::{Address, Target};
 use breccia_service::commit::later::{self, LaterCall, LaterId};
 use breccia_service::commit::pending::Counts;
 use breccia_service::commit::{self, Operation};
@@ -18,7 +18,7 @@ use super::{BUILT_IN, IMPORT};
 use crate::limits::{LATER_CALLS_MAX, LATER_CALLS_PER_SHARD_MAX, WRITE_REPLY_BYTES_MAX};
 use crate::reads::caught;
 use crate::registry::{Method, Place, Registry};
-use crate::sends::{Unsendable, Unsent, schedule};
+use crate::sends::{Inputs, Unsendable, Unsent, add_trace, check_workflows, schedule, success};
 use crate::transaction::{Transaction, Written};
 use crate::view::{Failure, Scope};
 use crate::wire::Answer;
@@ -60,10 +60,13 @@ pub(super) fn invoke<'w>(
     let transaction = Transaction::new(work, scope, context.dropped.clone());
     let firing = if let Task::Timer(timer) = task { Some(&timer.call) } else { None };
     let known = context.registry.services.get_key_value(invocation.service);
-    let mut transaction = transaction.of(known.map_or(BUILT_IN, |(name, _)| name), firing);
-    let is_stored = task.pending_id().is_some();
-    let mut answer =
-        Ok(invocation.by.run(|| run(context.registry, &invocation, is_stored, &mut transaction)));
+    let inputs = Inputs::of(task.context(), |name| context.registry.find_service(name));
+    let mut transaction = transaction.of(known.map_or(BUILT_IN, |(name, _)| name), firing, inputs);
+    let (registry, method) = (context.registry, (invocation.service, invocation.method));
+    let mut answer = registry.isolation.run_write(method, invocation.key, context.shard, || {
+        let observed = registry.observe(method, invocation.trace);
+        observed.run(|| invocation.by.run(|| run(registry, &invocation, task, &mut transaction)))
+    });
     let Written { work, writes, later, unsent, failure, .. } = transaction.end();
     let mut effects = commit::Call { writes, later, ..commit::Call::default() };
     match failure {
@@ -85,11 +88,11 @@ pub(super) fn invoke<'w>(
     Ok(Invoked { work, answer, effects })
 }
 
-/// Runs a function. The key of a call that `is_stored` may come from an earlier release.
+/// Runs a function. The key of a stored call may come from an earlier release.
 fn run(
     registry: &Registry,
     Invocation { service, method, request, key, .. }: &Invocation<'_>,
-    is_stored: bool,
+    task: &Task,
     transaction: &mut Transaction<'_>,
 ) -> Answer {
     if (*service, *method) == (BUILT_IN, IMPORT) {
@@ -100,7 +103,7 @@ fn run(
     else {
         return Answer::Failed(format!("the leader has no write method {service}/{method}"));
     };
-    let mut has_key = true;
+    let (is_stored, mut has_key) = (task.pending_id().is_some(), true);
     let answer = caught(|| {
         has_key = !is_stored || place(request).is_ok_and(|found| found.as_bytes() == *key);
         if has_key { run(transaction, Bytes::clone(request)) } else { Ok(Bytes::new()) }
@@ -114,6 +117,9 @@ fn run(
             "the response has {} bytes; at most {WRITE_REPLY_BYTES_MAX} are allowed for a write",
             reply.len()
         )),
+        // A response that its workflow cannot store must fail the call before its rows are kept.
+        Answer::Reply(reply) if task.context().is_some() => success(reply.clone(), task.context())
+            .map_or_else(Answer::Failed, |_| Answer::Reply(reply)),
         answer => answer,
     }
 }
@@ -135,6 +141,9 @@ fn settle(
             return Err(Unsendable::Misuse(LEVEL_TOO_LOW.to_owned()));
         }
         effects.operations = unsent.place(registry, (sender.service, sender.key))?;
+        let method = (sender.service, sender.method);
+        check_workflows(&effects.operations, method, *level, |name| registry.find_service(name))
+            .map_err(Unsendable::Misuse)?;
     }
     for call in std::mem::take(&mut effects.later) {
         let parts = parts(registry, &call).map_err(|status| {
@@ -153,6 +162,7 @@ fn settle(
         let reason = format!("the function scheduled more than {LATER_CALLS_MAX} calls");
         return Err(Unsendable::Misuse(reason));
     }
+    add_trace(&mut effects.operations, sender.trace.filter(|_| *level >= Level::WORKFLOWS));
     Ok(())
 }
 
@@ -176,21 +186,33 @@ fn parts(registry: &Registry, call: &LaterCall) -> crate::Result<Vec<(LaterCall,
 fn derive_effect_ids(task: &Task, operations: &mut [Operation]) {
     let Some(cause) = task.pending_id() else { return };
     let timer = if let Task::Timer(due) = task { due.call.timer.as_ref() } else { None };
-    let envelopes = operations.iter_mut().filter_map(|operation| match operation {
-        Operation::Send(envelope) | Operation::SetTimer(envelope, _) => Some(envelope),
-        _ => None,
-    });
-    let targets = envelopes.flat_map(|it| std::iter::once(&mut it.target).chain(&mut it.or_else));
-    for (ordinal, target) in targets.filter(|target| target.key().is_none()).enumerate() {
+    let step = task.context().and_then(|context| context.step);
+    let (mut effects, is_effect) = (Vec::new(), |target: &&mut Target| target.key().is_none());
+    for operation in operations {
+        match operation {
+            Operation::Send(it) | Operation::SetTimer(it, _) => {
+                let targets = std::iter::once(&mut it.target).chain(&mut it.or_else);
+                effects.extend(targets.filter(is_effect));
+            }
+            Operation::Start(workflow) => effects.extend(workflow.targets_mut().filter(is_effect)),
+            _ => {}
+        }
+    }
+    for (ordinal, target) in effects.into_iter().enumerate() {
         let mut identity = Vec::new();
         let mut to = Writer::new(&mut identity);
         to.put_count(ordinal);
-        to.put_varint(cause.number);
+        // A step that a restored shard sends again has a new number, but the same workflow.
+        to.put_varint(step.map_or(cause.number, |step| step.workflow));
         to.put_varint(u64::from(cause.home.get()));
         to.put_option(timer, |to, timer| to.put_zigzag(timer.due.as_micros()));
         to.put_bytes(&target.request);
         to.put_bytes(target.method.as_bytes());
         to.put_bytes(target.service.as_bytes());
+        if let Some(step) = step {
+            to.put_count(step.index);
+            to.put_bool(step.is_undo);
+        }
         target.address = Address::Effect(digest(&identity));
     }
 }
@@ -202,7 +224,7 @@ fn check_room(
     effects: &commit::Call,
     work: &Work<'_>,
 ) -> Result<Option<Result<Answer, RequestError>>, StoreError> {
-    let added = effects.operations.iter().filter(|it| Operation::adds_call(it)).count();
+    let added: usize = effects.operations.iter().map(Operation::calls_added).sum();
     // A pending call that only adds its successor does not increase the total.
     let replaced = usize::from(!matches!(task, Task::Call(PlacedCall { was: None, .. })));
     if added + effects.later.len() <= replaced {

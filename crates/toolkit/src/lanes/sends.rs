@@ -18,7 +18,7 @@ use breccia_service::commit::receipts::{Attempt, Delivery, Origin};
 use breccia_service::commit::{CallName, Changes, Operation, Remembered, find_last_reply};
 use breccia_store::{StoreError, Transaction as Work};
 use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
-use breccia_types::{RequestError, ShardId, Timestamp};
+use breccia_types::{RequestError, ShardId, Timestamp, Trace};
 use bytes::Bytes;
 use futures::future::{FutureExt, join_all};
 use parking_lot::Mutex;
@@ -28,6 +28,8 @@ use tokio::time::Instant;
 
 use super::task::{Response, Task, attempt_of};
 use super::{LOST, LaneState, Lanes};
+use crate::metrics::Attempted;
+use crate::sends::failure_of;
 use crate::wire::{decode_attempts, encode_deliveries};
 
 /// The maximum time between reads of the queue. A new leader may start before its predecessor's
@@ -127,7 +129,9 @@ impl LaneState {
         batch: Batch,
         replies: LastReplies,
     ) -> (Batch, Vec<Progress>) {
+        let running = self.attempts.begin(batch.calls.iter().map(|call| call.id));
         let attempts = self.attempt(batch.shard, &batch.deliveries).await;
+        drop(running);
         let attempts = attempts.unwrap_or_else(|error| {
             tracing::debug!(%error, receiver = %batch.shard, "a delivery will be retried");
             Vec::new()
@@ -206,9 +210,10 @@ impl LaneState {
         let (operation, progress) = match (attempt, self.now()) {
             (Attempt::Ended(_), _) if origin == Origin::SameShard => (None, Progress::Ended),
             (Attempt::Ended(outcome), _) => (Some(Operation::End { id, outcome }), Progress::Ended),
-            (Attempt::Failed(error), Ok(now)) => {
-                (Some(Operation::Fail { id, failure: call.failed(&error, now) }), Progress::Failed)
-            }
+            (Attempt::Failed(error), Ok(now)) => (
+                Some(Operation::Fail { id, failure: failure_of(call, &error, now) }),
+                Progress::Failed,
+            ),
             (Attempt::Failed(_) | Attempt::Deferred, _) => (None, Progress::Unchanged),
         };
         let committing = operation.map(|operation| self.operate(id.home, vec![operation]));
@@ -223,19 +228,26 @@ impl LaneState {
     /// Counts an attempt of a send or a timer, and logs it if it needs attention.
     pub(super) fn report(&self, call: &PendingCall, attempt: &Attempt) {
         let Target { service, method, .. } = &call.envelope.target;
-        match attempt {
+        let trace = || call.envelope.trace().map(Trace::id);
+        let attempted = match attempt {
             Attempt::Deferred | Attempt::Ended(Outcome::Unknown | Outcome::Dropped { .. }) => {
                 return;
             }
             Attempt::Failed(error) => {
-                tracing::warn!(%service, %method, %error, "a pending call failed");
+                let trace_id = trace();
+                tracing::warn!(%service, %method, %error, trace_id, "a pending call failed");
+                Attempted::Failed
             }
-            Attempt::Ended(Outcome::Rejected(why)) if call.envelope.or_else.is_empty() => {
+            Attempt::Ended(Outcome::Rejected(why)) if !call.envelope.is_handled() => {
                 let error = &why.message;
-                tracing::warn!(%service, %method, %error, "a pending call was rejected");
+                let trace_id = trace();
+                tracing::warn!(%service, %method, %error, trace_id, "a pending call was rejected");
+                Attempted::Rejected
             }
-            Attempt::Ended(Outcome::Done | Outcome::Rejected(_)) => {}
-        }
+            Attempt::Ended(Outcome::Rejected(_)) => Attempted::Rejected,
+            Attempt::Ended(Outcome::Done | Outcome::Returned(_)) => Attempted::Succeeded,
+        };
+        self.registry.count_attempt(call, attempted);
         self.registry.counters.made_later(matches!(attempt, Attempt::Failed(_)));
     }
 

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use breccia_service::commit::context::CallContext;
 use breccia_service::commit::envelope::Target;
 use breccia_service::commit::later::LaterId;
 use breccia_service::commit::pending::{CallId, PendingCall};
 use breccia_service::commit::receipts::{Attempt, DeliveredSend, Delivery, Origin};
 use breccia_service::commit::{CallName, Operation};
-use breccia_types::RequestError;
+use breccia_types::{RequestError, Trace};
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
@@ -54,6 +55,7 @@ pub(super) struct Invocation<'i> {
     pub(super) request: &'i Bytes,
     pub(super) key: &'i [u8],
     pub(super) by: &'i CalledBy,
+    pub(super) trace: Option<Trace>,
 }
 
 /// The result of a task.
@@ -79,7 +81,10 @@ impl Task {
     pub(super) fn bytes(&self) -> usize {
         match self {
             Self::Call(placed) => placed.call.bytes(),
-            Self::Send { .. } => self.send().map_or(0, |send| send.target.bytes()),
+            Self::Send { .. } => {
+                let context = self.context().map_or(0, CallContext::bytes);
+                self.send().map_or(0, |send| send.target.bytes()) + context
+            }
             Self::Timer(timer) => timer.call.envelope.bytes(),
             Self::DropTimer { call, .. } => call.envelope.bytes(),
             Self::Operations(operations) => operations.iter().map(Operation::bytes).sum(),
@@ -88,13 +93,16 @@ impl Task {
 
     /// The write function that the task runs, if any.
     pub(super) fn invocation(&self) -> Option<Invocation<'_>> {
+        let trace = self.context().and_then(|context| context.trace);
         match self {
             Self::Call(PlacedCall { call, partition, .. }) => {
                 let Call { service, method, request, by, .. } = call;
-                Some(Invocation { service, method, request, key: partition, by })
+                Some(Invocation { service, method, request, key: partition, by, trace: call.trace })
             }
-            Self::Send { .. } => Invocation::of(&self.send()?.target, None),
-            Self::Timer(timer) => Invocation::of(&timer.call.envelope.target, timer.key.as_ref()),
+            Self::Send { .. } => Invocation::of(&self.send()?.target, None, trace),
+            Self::Timer(timer) => {
+                Invocation::of(&timer.call.envelope.target, timer.key.as_ref(), trace)
+            }
             Self::DropTimer { .. } | Self::Operations(_) => None,
         }
     }
@@ -108,15 +116,23 @@ impl Task {
         }
     }
 
+    /// The context of the send or timer that the task attempts.
+    pub(super) fn context(&self) -> Option<&CallContext> {
+        match self {
+            Self::Timer(timer) => timer.call.envelope.context.as_deref(),
+            _ => self.send()?.context.as_deref(),
+        }
+    }
+
     pub(super) fn send(&self) -> Option<&DeliveredSend> {
         if let Self::Send { delivery, at, .. } = self { delivery.sends.get(*at) } else { None }
     }
 }
 
 impl<'i> Invocation<'i> {
-    fn of(target: &'i Target, key: Option<&'i Bytes>) -> Option<Self> {
+    fn of(target: &'i Target, key: Option<&'i Bytes>, trace: Option<Trace>) -> Option<Self> {
         let Target { service, method, request, .. } = target;
-        Some(Self { service, method, request, key: key.or(target.key())?, by: &SERVICE })
+        Some(Self { service, method, request, key: key.or(target.key())?, by: &SERVICE, trace })
     }
 }
 

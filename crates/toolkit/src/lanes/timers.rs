@@ -25,6 +25,7 @@ use super::task::{DueTimer, Response, Task, attempt_of};
 use crate::limits::LATER_CALLS_AT_ONCE;
 use crate::reads::caught;
 use crate::registry::Method;
+use crate::sends::failure_of;
 use crate::wire::Answer;
 
 /// The delay before a timer is queued again because its lane was busy.
@@ -119,7 +120,9 @@ impl Timers {
         let response = shared.begin(slot.unwrap_or(id.home), Task::Timer(Box::new(timer)));
         self.held.insert((pair, id));
         self.firing.push(Box::pin(async move {
+            let running = shared.attempts.begin([id]);
             let is_deferred = !shared.note_tick(&call, slot.is_some(), response.await).await;
+            drop(running);
             if is_deferred {
                 tokio::time::sleep(DEFERRED_FOR).await;
             }
@@ -159,7 +162,7 @@ impl LaneState {
             Attempt::Deferred => false,
             Attempt::Failed(error) if !is_committed => {
                 let Ok(now) = self.now() else { return false };
-                let fail = Operation::Fail { id: call.id, failure: call.failed(&error, now) };
+                let fail = Operation::Fail { id: call.id, failure: failure_of(call, &error, now) };
                 self.operate(call.id.home, vec![fail]).await.is_ok()
             }
             Attempt::Ended(_) | Attempt::Failed(_) => true,

@@ -1,16 +1,32 @@
 //! Determines where a function's sends run, and turns them into the operations of its commit.
 
+use std::sync::Arc;
+
 use breccia_service::commit::Operation;
+use breccia_service::commit::context::CallContext;
 use breccia_service::commit::envelope::{Address, Envelope, Target};
 use breccia_service::commit::later::LaterCall;
 use breccia_service::commit::pending::{Timer, TimerName};
+use breccia_service::commit::workflow::{Step, Workflow};
+use breccia_types::{Level, Trace};
 use bytes::Bytes;
 use tonic::{Code, Status};
 
+use super::chain::{Chain, DraftStep};
 use super::{Draft, Drafts, Request, Schedule, Unsendable, Unsent};
 use crate::Result;
 use crate::limits::LATER_CALLS_MAX;
 use crate::registry::{AnyService, Place, Registry};
+
+const LEVEL_TOO_LOW: &str = "workflows need feature level 13: run `breccia upgrade finish` once \
+                             all nodes have been upgraded";
+
+impl Registry {
+    /// Looks up a service by its full name.
+    pub(crate) fn find_service(&self, name: &str) -> Option<&dyn AnyService> {
+        self.services.get(name).map(AsRef::as_ref)
+    }
+}
 
 impl Unsent {
     /// Takes the sends and timers, and returns the operations that store them. The sender is the
@@ -24,7 +40,7 @@ impl Unsent {
         sender: (&str, &[u8]),
     ) -> Result<Vec<Operation>, Unsendable> {
         self.place_by(sender, |call| {
-            locate(registry.services.get(call.service.as_str()).ok_or_else(missing)?.as_ref(), call)
+            locate(registry.find_service(&call.service).ok_or_else(missing)?, call)
         })
     }
 
@@ -38,28 +54,29 @@ impl Unsent {
         problem.map_or(Ok(()), Err)?;
         let from = Bytes::copy_from_slice(key);
         let named = |name| TimerName { service: service.to_owned(), name };
-        let envelope =
-            |target, or_else| Envelope { from: from.clone(), target, or_else, is_lenient: false };
+        let target_of = |call: &Request| undivided(call, locate(call));
         let mut operations = Vec::with_capacity(list.len());
         for draft in list {
-            let (calls, schedule) = match draft {
-                Draft::Calls(calls, schedule) => (calls, schedule),
+            let (chain, schedule) = match draft {
+                Draft::Calls(chain, schedule) => (chain, schedule),
                 Draft::Cancel(name) => {
                     operations
                         .push(Operation::CancelTimer { key: from.clone(), name: named(name) });
                     continue;
                 }
             };
-            if let ([call], None) = (calls.as_slice(), &schedule) {
+            let Some(call) = chain.single() else {
+                operations.extend(start(&chain, &from, &target_of)?);
+                continue;
+            };
+            if chain.or_else.is_empty() && schedule.is_none() {
                 let parts = locate(call).map_err(|status| unsendable(call, &status))?;
-                let sends = parts.into_iter().map(|part| envelope(part, Vec::new()));
+                let sends = parts.into_iter().map(|part| Envelope::new(from.clone(), part));
                 operations.extend(sends.map(Operation::Send));
                 continue;
             }
-            let targets = calls.iter().map(|call| undivided(call, locate(call)));
-            let mut targets = targets.collect::<Result<Vec<_>, _>>()?.into_iter();
-            let Some(target) = targets.next() else { continue };
-            let envelope = envelope(target, targets.collect());
+            let mut envelope = Envelope::new(from.clone(), target_of(call)?);
+            envelope.or_else = chain.or_else.iter().map(target_of).collect::<Result<_, _>>()?;
             operations.push(match schedule {
                 None => Operation::Send(envelope),
                 Some(Schedule { name, due, every }) => {
@@ -68,11 +85,79 @@ impl Unsent {
                 }
             });
         }
-        if operations.len() > LATER_CALLS_MAX {
+        if operations.iter().map(|it| it.calls_added().max(1)).sum::<usize>() > LATER_CALLS_MAX {
             let reason = format!("the function sent more than {LATER_CALLS_MAX} calls");
-            return Err(Unsendable::Misuse(reason));
+            return Err(Unsendable::TooLarge(reason));
         }
         Ok(operations)
+    }
+}
+
+/// The operation that starts a workflow, unless the workflow has no step.
+fn start(
+    chain: &Chain,
+    from: &Bytes,
+    target_of: &dyn Fn(&Request) -> Result<Target, Unsendable>,
+) -> Result<Option<Operation>, Unsendable> {
+    let step = |DraftStep { stage, is_joined, call, undo }: &DraftStep| {
+        let (target, undo) = (target_of(call)?, undo.as_ref().map(target_of).transpose()?);
+        Ok(Step { stage: *stage, is_joined: *is_joined, target, undo })
+    };
+    let workflow = Workflow {
+        from: from.clone(),
+        steps: chain.steps.iter().map(step).collect::<Result<_, Unsendable>>()?,
+        or_else: chain.or_else.iter().map(target_of).collect::<Result<_, _>>()?,
+        responder: chain.responder,
+        trace: None,
+    };
+    Ok((!workflow.steps.is_empty()).then(|| Operation::Start(Box::new(workflow))))
+}
+
+/// Checks that a shard can store the workflows that a method has started, and that a step that
+/// responds fits that method. `find` looks up a service.
+pub(crate) fn check_workflows<'s>(
+    operations: &[Operation],
+    (service, method): (&str, &str),
+    level: Level,
+    find: impl Fn(&str) -> Option<&'s dyn AnyService>,
+) -> Result<(), String> {
+    let mut has_responder = false;
+    for operation in operations {
+        let Operation::Start(workflow) = operation else { continue };
+        if level < Level::WORKFLOWS {
+            return Err(LEVEL_TOO_LOW.to_owned());
+        }
+        let responder = workflow.responder.and_then(|step| workflow.steps.get(step));
+        let Some((Step { target, .. }, sender)) = responder.zip(find(service)) else { continue };
+        if std::mem::replace(&mut has_responder, true) {
+            return Err("only one step can `respond`".to_owned());
+        }
+        if !sender.traits(method).is_some_and(|traits| traits.waits) {
+            return Err(format!("`respond` needs the option `wait`, which {method} does not have"));
+        }
+        let given = find(&target.service).and_then(|it| it.response_type(&target.method));
+        if let Some((given, wanted)) = given.zip(sender.response_type(method))
+            && given != wanted
+        {
+            let step = &target.method;
+            return Err(format!("{step} cannot `respond` with {given}: {method} returns {wanted}"));
+        }
+    }
+    Ok(())
+}
+
+/// Passes the trace of a call on to its sends, timers and workflows. A recurring timer gets none,
+/// because its trace would never end.
+pub(crate) fn add_trace(operations: &mut [Operation], trace: Option<Trace>) {
+    let Some(context) = CallContext::of(trace, None) else { return };
+    for operation in operations {
+        match operation {
+            Operation::Send(call) | Operation::SetTimer(call, Timer { every: None, .. }) => {
+                call.context = Some(Arc::clone(&context));
+            }
+            Operation::Start(workflow) => workflow.trace = trace,
+            _ => {}
+        }
     }
 }
 
@@ -96,7 +181,7 @@ pub(crate) fn schedule(call: LaterCall, from: &[u8], to: &[u8]) -> Operation {
     let address = Address::Key(Bytes::copy_from_slice(to));
     let (from, target) =
         (Bytes::copy_from_slice(from), Target { service, method, request, address });
-    let envelope = Envelope { from, target, or_else: Vec::new(), is_lenient: true };
+    let envelope = Envelope { is_lenient: true, ..Envelope::new(from, target) };
     Operation::SetTimer(envelope, Timer { name: None, due: id.due(), every: None, tick: None })
 }
 
@@ -104,7 +189,7 @@ fn undivided(call: &Request, parts: Result<Vec<Target>>) -> Result<Target, Unsen
     let parts = parts.map_err(|status| unsendable(call, &status))?;
     let [target] = <[Target; 1]>::try_from(parts).map_err(|parts| {
         let reason = format!(
-            "its request has {} keys, but must have one in a timer or with `or_else`",
+            "its request has {} keys, but must have one in a workflow, in a timer or with `or_else`",
             parts.len()
         );
         unsendable(call, &Status::internal(reason))

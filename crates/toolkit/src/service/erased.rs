@@ -63,6 +63,10 @@ impl<S: Send + Sync + 'static> AnyService for Service<S> {
         Some(self.methods.get(method)?.traits)
     }
 
+    fn response_type(&self, method: &str) -> Option<&'static str> {
+        self.methods.get(method)?.response_type
+    }
+
     fn successor(&self, old_name: &str) -> Option<&'static str> {
         self.methods.successors.get(old_name).copied()
     }
@@ -88,6 +92,7 @@ impl<S: Send + Sync + 'static> AnyService for Service<S> {
     }
 
     fn open(&self, tables: &mut Tables) -> Arc<dyn Opened> {
+        tables.set_descriptors(self.descriptors);
         Arc::new(OpenService { service: (self.open)(tables), methods: Arc::clone(&self.methods) })
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::{Functions, Runs, Service};
+use crate::effect::EffectPolicy;
 use crate::registry::Keyed;
 
 impl<S> Service<S> {
@@ -16,8 +17,8 @@ impl<S> Service<S> {
         self.change(name, |functions| functions.traits.is_internal = true)
     }
 
-    /// Delays the response of a write method until the call's sends, and their `or_else` calls,
-    /// have ended. If a send is rejected, the caller receives that error.
+    /// Delays the response of a write method until the call's sends and workflows, and their
+    /// `or_else` calls, have ended. If a send is rejected, the caller receives that error.
     ///
     /// # Panics
     /// If the service has no such write method.
@@ -27,6 +28,18 @@ impl<S> Service<S> {
             let writes = matches!(functions.runs.as_ref(), Runs::Write { .. });
             assert!(writes, "{name} cannot wait for sends, because it is not a write method");
             functions.traits.waits = true;
+        })
+    }
+
+    /// Sets the timeout, retries and concurrency of an effect.
+    ///
+    /// # Panics
+    /// If the service has no such effect.
+    #[must_use]
+    pub fn effect_policy(self, name: &'static str, policy: EffectPolicy) -> Self {
+        self.change(name, |functions| {
+            assert!(functions.traits.is_effect, "{name} is not an effect, so it has no policy");
+            functions.traits.effect_policy = policy;
         })
     }
 

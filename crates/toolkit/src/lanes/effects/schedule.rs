@@ -8,8 +8,6 @@ use std::sync::Arc;
 use breccia_service::commit::pending::{CallId, RETRY_DELAY_MAX};
 use breccia_types::Timestamp;
 
-use crate::limits::EFFECTS_AT_ONCE;
-
 /// The names of a service and of one of its methods.
 pub(super) type MethodName = Arc<(String, String)>;
 
@@ -54,13 +52,18 @@ impl Schedule {
     }
 
     /// Returns the effects to attempt now. Each must be returned with [`Schedule::finish`].
-    pub(super) fn start(&mut self, now: Timestamp) -> Vec<(CallId, MethodName)> {
+    pub(super) fn start(
+        &mut self,
+        now: Timestamp,
+        concurrency: impl Fn(&MethodName) -> usize,
+    ) -> Vec<(CallId, MethodName)> {
         while let Some(&(_, id)) = self.delayed.first().filter(|(until, _)| *until <= now) {
             self.revisit(id);
         }
         let mut started = Vec::new();
         for (at, queue) in self.methods.iter_mut().enumerate() {
-            while queue.started < EFFECTS_AT_ONCE
+            let most = concurrency(&queue.name);
+            while queue.started < most
                 && let Some(id) = queue.ready.pop_front()
             {
                 queue.started += 1;
