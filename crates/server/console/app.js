@@ -52,7 +52,7 @@ function show(title, render) {
 function route() {
   const url = new URL(`page:/${location.hash.replace(/^#\/*/, '')}`);
   const [name, ...path] = url.pathname.slice(1).split('/').map(decoded);
-  const pages = PAGES.filter(([id]) => session && (id !== 'services' || hasServices));
+  const pages = PAGES.filter(([id]) => session && (id !== 'services' || hasServices || id === name));
   const links = pages.map(([id, title]) => h('a', { href: `#/${id}`, 'aria-current': id === name && 'page' }, title));
   fill(find('nav'), links);
   if (!session || name === 'sign-in') return show('Sign in', () => signIn(start));

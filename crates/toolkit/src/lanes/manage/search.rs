@@ -235,7 +235,8 @@ pub(super) fn identify(
 }
 
 fn show_number(home: Slot, number: u64) -> String {
-    show_id(digest(&[&home.get().to_be_bytes()[..], &number.to_be_bytes()].concat()))
+    // After a single digest, consecutive numbers would share the digits that tables show.
+    show_id(digest(&digest(&[&home.get().to_be_bytes()[..], &number.to_be_bytes()].concat())))
 }
 
 /// Adds what the plan of its workflow says to the description of a call.
@@ -292,4 +293,16 @@ fn to_json(registry: &Registry, call: &PendingCall, request: &[u8]) -> Option<se
     let service = registry.pool(&call.service)?.get_service_by_name(&call.service)?;
     let method = service.methods().find(|method| method.name() == name)?;
     serde_json::to_value(DynamicMessage::decode(method.input(), request).ok()?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_calls_of_one_commit_have_different_abbreviated_ids() {
+        let ids = (0..1_000).map(|number| show_number(Slot::from_crc(7), number));
+        let shown: BTreeSet<String> = ids.map(|id| id.chars().take(8).collect()).collect();
+        assert_eq!(shown.len(), 1_000);
+    }
 }
