@@ -19,7 +19,7 @@ BUILD_UNLESS_GIVEN = $(if $(BINARY),,build)
 # Builds two targets in parallel. make's job server limits their jobs to the number of processors.
 SIDE_BY_SIDE := $(MAKE) --no-print-directory -j$(shell nproc)
 
-.PHONY: help setup build run cluster install package image compose test-install test-deploy test-spark test format lint soak sanitize prove prove-splits simulate-placement bench bench-growth bench-large bench-builds bench-overhead bench-grpc bench-cluster bench-backup bench-tls bench-service bench-first-build bench-examples bench-questions bench-tpch bench-columns bench-collections example-wallet redis-suite redis-compare redis-libraries clean
+.PHONY: help setup build run cluster install package image compose test-examples test-install test-deploy test-spark test format lint soak sanitize prove prove-splits simulate-placement bench bench-growth bench-large bench-builds bench-overhead bench-grpc bench-cluster bench-backup bench-tls bench-service bench-first-build bench-examples bench-questions bench-tpch bench-columns bench-collections example-wallet example-tickets redis-suite redis-compare redis-libraries clean
 
 help:
 	@sed -nE 's/^## (.*)/\n\1:/p; s/^([a-z%-]+):.*## /  \1\t/p' $(MAKEFILE_LIST) | sed 1d | expand -t 22
@@ -36,9 +36,11 @@ cluster: start ## Start three nodes as three processes, until Ctrl-C
 	@exec tools/cluster.sh $${CARGO_TARGET_DIR:-target}/$(PROFILE)/breccia $(DATA)-cluster
 
 example-wallet: build ## Run the wallet of the tutorial on three nodes, with its mock bank
-	@$(ENV) cargo build --release --locked -p wallet
+example-tickets: build ## Run the workflow example on three nodes, with the same bank
+example-wallet example-tickets:
+	@$(ENV) cargo build --release --locked -p wallet -p $(@:example-%=%)
 	@release=$${CARGO_TARGET_DIR:-target}/release; export WALLET_BANK=127.0.0.1:7500; \
-	  $$release/mock-bank $$WALLET_BANK & trap "kill $$! 2>/dev/null || true" EXIT; $$release/wallet dev --nodes 3
+	  $$release/mock-bank $$WALLET_BANK & trap "kill $$! 2>/dev/null || true" EXIT; $$release/$(@:example-%=%) dev --nodes 3
 
 example-%: build ## Run an example system on three nodes with its sample, such as example-facets
 	@$(ENV) cargo run --release --locked -p $* -- dev --nodes 3 --sample $(SAMPLE_$*)
@@ -113,10 +115,13 @@ format: ## Check the formatting
 lint: headers ## Run clippy and rustdoc, treating warnings as errors
 	@tools/test-target.sh tools/lint.sh
 
+test-examples: headers ## Check that the examples of released commits still compile
+	@tools/test-target.sh tools/test-released-examples.sh 3df273d 250a1d5
+
 ## Run long tests
 
-# SERVICE=1 makes two runs, of SECONDS each. SERVICE=register and SERVICE=wallet make one of them.
-SERVICES = $(if $(SERVICE),$(or $(filter register wallet,$(SERVICE)),register wallet))
+# SERVICE=1 makes three runs, of SECONDS each. SERVICE=register, wallet or tickets makes one of them.
+SERVICES = $(if $(SERVICE),$(or $(filter register wallet tickets,$(SERVICE)),register wallet tickets))
 PROVE = $${CARGO_TARGET_DIR:-target}/release/breccia-prove --nodes $(NODES) --seconds $(SECONDS) --room \
   $(if $(filter-out 1 2,$(NODES)),--gap-max-ms 3000 --advice --overlap) \
   $(if $(TLS),--tls) $(if $(SEED),--seed $(SEED)) $(if $(FAULTS),--faults $(FAULTS)) \
@@ -127,8 +132,8 @@ prove: build ## Inject faults into a cluster under load for SECONDS (1800); opti
 	@$(if $(SERVICES),,$(PROVE)/breccia)
 	@$(if $(filter register,$(SERVICES)),$(ENV) cargo build --release --locked -p breccia --example register; \
 	  $(PROVE)/examples/register --service)
-	@$(if $(filter wallet,$(SERVICES)),$(ENV) cargo build --release --locked -p wallet --bin wallet; \
-	  $(PROVE)/wallet --wallet)
+	@$(ENV) for example in $(filter wallet tickets,$(SERVICES)); do \
+	  cargo build --release --locked -p $$example --bin $$example; $(PROVE)/$$example --$$example; done
 
 prove-splits: setup ## Run the long tests of splits, such as a loss of power at every durable step
 	@$(ENV) tools/test-target.sh cargo test --workspace --exclude breccia-bench --locked \
