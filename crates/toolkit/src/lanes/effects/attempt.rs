@@ -63,7 +63,7 @@ async fn attempt(
     let Some(claim) = shared.effects.claim(id).map(Arc::new) else {
         return Ok(Some(shared.now()?.saturating_add(RETRY_DELAY)));
     };
-    let running = shared.attempts.begin([id]);
+    let running = Arc::new(shared.attempts.begin([id]));
     // Another leader may have dropped the effect and sent its compensation.
     shared.lead.confirm().await?;
     let reading = shared.read(move |work| {
@@ -73,7 +73,8 @@ async fn attempt(
     if call.retry_at() > shared.now()? {
         return Ok(Some(call.retry_at()));
     }
-    let invoking = invoke(&shared.registry, &call.envelope, level, (permit, Arc::clone(&claim)));
+    let held = (permit, Arc::clone(&claim), Arc::clone(&running));
+    let invoking = invoke(&shared.registry, &call.envelope, level, held);
     let ending = tokio::select! {
         ending = invoking => ending.ok_or(RequestError::Busy { shard: shared.lead.shard() })?,
         () = running.canceled() => return Ok(None),
