@@ -32,7 +32,7 @@ struct Mistake {
 fn start(folder: &Path, options: &[&str]) -> Node {
     let mut command = serve(in_folder(Command::new(program("examples/register")), folder), options);
     let log = File::options().create(true).append(true).open(folder.join("log")).expect("a log");
-    command.args(["--memory", "64MiB", "--threads", "2", "--log", "warn"]).stderr(log);
+    command.args(["--memory", "64MiB", "--threads", "2", "--log", "info"]).stderr(log);
     Node::launch(folder, command)
 }
 
@@ -105,6 +105,10 @@ async fn a_hundred_calls_that_block_or_spin_change_no_leader_and_fail_no_other_r
     let nodes = &cluster.nodes;
     let leaders =
         || -> Vec<Value> { shards(&nodes[0]).iter().map(|it| it["leader"].clone()).collect() };
+    wait_for("the leaders of the data shards are balanced", || {
+        let all = leaders();
+        (0..3).all(|shard| all[shard] != all[(shard + 1) % 3])
+    });
     let (before, mut rounds) = (leaders(), 0..);
     assert!(!before.contains(&Value::Null));
     for (method, fault, millis) in [

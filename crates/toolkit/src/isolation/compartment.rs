@@ -10,7 +10,7 @@ use tokio::sync::Semaphore;
 
 use super::disabled::Switch;
 use super::queue::Queue;
-use super::threads::{TaskRuntime, Threads};
+use super::threads::{RunningCall, TaskRuntime, Threads};
 use super::{Name, Settings};
 use crate::limits::{
     ASYNC_THREADS_MAX, INDEX_STEPS_AT_ONCE, READ_THREADS_FOR_EACH, STREAMS_MAX, THREADS_FOR_EACH,
@@ -164,6 +164,16 @@ impl Compartment {
 
     pub(super) fn is_exhausted(&self) -> bool {
         self.stuck.load(Relaxed) >= self.threads_max
+    }
+
+    /// Whether calls that are not stuck keep every core busy, so that more threads would not help.
+    pub(super) fn is_cpu_bound(&self) -> bool {
+        let is_own = |call: &RunningCall| {
+            call.since.is_some() && !call.is_stuck && std::ptr::eq(&*call.compartment, self)
+        };
+        let mut workers = self.threads.workers();
+        workers.retain(|it| it.call.try_lock().is_ok_and(|call| call.as_ref().is_some_and(is_own)));
+        workers.iter().filter(|it| it.is_runnable()).nth(self.threads.cores).is_some()
     }
 
     /// The key and the run time of each stuck call.

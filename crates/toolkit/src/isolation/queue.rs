@@ -122,10 +122,12 @@ impl Compartment {
                 (has_waited, queue.threads, mem::take(&mut queue.results))
             };
             results.into_iter().for_each(|deliver| deliver());
-            if has_waited {
+            let has_many = threads >= self.threads.cores.saturating_mul(READ_THREADS_FOR_EACH);
+            if has_waited && threads < self.threads_allowed() && !(has_many && self.is_cpu_bound())
+            {
                 self.add_thread(usize::MAX);
             }
-            let has_many = threads > self.threads.cores.saturating_mul(READ_THREADS_FOR_EACH);
+            let has_many = has_many && self.kind == Kind::Async;
             pause = if has_many || self.is_exhausted() { LONG_MOMENT } else { MOMENT };
         }
     }

@@ -99,7 +99,7 @@ fn check_slow_call(worker: &Worker, call: &RunningCall, seen: &mut Observations)
     let is_spinning = worker.competes_for_cpu();
     seen.spinning += usize::from(is_spinning);
     {
-        let mut current = worker.call();
+        let Ok(mut current) = worker.call.try_lock() else { return };
         let Some(current) = current.as_mut().filter(|it| it.since == call.since) else { return };
         // A method may compute on every core at the normal priority, as a long reduction does.
         if is_spinning && (is_stuck || seen.spinning > compartment.threads.cores) {

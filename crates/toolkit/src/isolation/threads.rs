@@ -29,6 +29,11 @@ const BLOCKING_THREADS_MAX: usize = 64;
 /// The nice value of those threads. Their work is not supervised, so they always yield to the node.
 const TASK_NICE: i32 = 10;
 
+/// The interval between the ends of two demoted threads. Ending a thread takes locks of the kernel
+/// and the allocator. If many threads that rarely get a CPU queued for those, the node would stall.
+const RETIRED_EVERY: Duration = Duration::from_millis(50);
+static RETIRING: Mutex<()> = Mutex::new(());
+
 thread_local! {
     /// This has no destructor, so that signal handlers and exit handlers can read it.
     static WORKER: ManuallyDrop<RefCell<Option<Arc<Worker>>>> =
@@ -116,6 +121,8 @@ impl Threads {
             // Work that panics drops its response channel, which notifies its caller.
             drop(std::panic::catch_unwind(std::panic::AssertUnwindSafe(work)));
             if must_retire() {
+                let _turn = RETIRING.try_lock_for(IDLE_TIME_MAX);
+                std::thread::sleep(RETIRED_EVERY);
                 break;
             }
             self.idle.lock().push((id, sender.clone()));
@@ -212,7 +219,11 @@ impl Worker {
 
     /// Whether the thread is using or waiting for a CPU, at its original priority.
     pub(super) fn competes_for_cpu(&self) -> bool {
-        let Some(id) = self.id.filter(|_| !self.is_demoted.load(Relaxed)) else { return false };
+        !self.is_demoted.load(Relaxed) && self.is_runnable()
+    }
+
+    pub(super) fn is_runnable(&self) -> bool {
+        let Some(id) = self.id else { return false };
         let status =
             std::fs::read_to_string(format!("/proc/self/task/{}/stat", id.as_raw_nonzero()));
         status.is_ok_and(|status| status.contains(") R "))

@@ -23,6 +23,8 @@ pub(super) struct Queues {
     /// The services and methods whose last call was slow. Each of their calls is a group of its
     /// own.
     slow_methods: Vec<(String, String)>,
+    /// Whether the last group was a call to a slow method.
+    was_slow: bool,
 }
 
 /// The queue of one lane.
@@ -134,20 +136,33 @@ impl Queues {
         if !turn.0 {
             *turn = Turn(self.begin());
         }
-        let mut group = Group::default();
-        let mut bytes = 0;
-        let mut is_closed = false;
-        while turn.0
-            && !is_closed
-            && group.calls.len() < GROUP_CALLS_MAX
-            && bytes < GROUP_BYTES
+        if !turn.0 {
+            return None;
+        }
+        // The calls to slow methods get every second group, however many of them are waiting.
+        for allows_slow in [!self.was_slow, true] {
+            let group = self.take_calls(allows_slow);
+            if !group.calls.is_empty() {
+                self.was_slow = group.is_alone;
+                return Some(group);
+            }
+        }
+        self.turns -= 1;
+        None
+    }
+
+    /// Takes the calls to methods that are not slow, or a single slow call if it is first in line.
+    fn take_calls(&mut self, allows_slow: bool) -> Group {
+        let (mut group, mut bytes, mut skipped) = (Group::default(), 0, Vec::new());
+        let has_room = |group: &Group, bytes: usize| {
+            !group.is_alone && group.calls.len() < GROUP_CALLS_MAX && bytes < GROUP_BYTES
+        };
+        while has_room(&group, bytes)
             && let Some(lane) = self.ready.pop_front()
         {
             let Some(queue) = self.lanes.get_mut(&lane) else { continue };
             let before = group.calls.len();
-            while !is_closed
-                && group.calls.len() < GROUP_CALLS_MAX
-                && bytes < GROUP_BYTES
+            while has_room(&group, bytes)
                 && let Some(next) = queue.waiting.pop_front()
             {
                 // A call whose caller is gone has not started yet, so it is dropped.
@@ -158,29 +173,26 @@ impl Queues {
                     held.push(next);
                     continue;
                 }
-                is_closed = self.slow_methods.iter().any(|method| next.calls(method));
-                if is_closed && !group.calls.is_empty() {
+                let is_slow = self.slow_methods.iter().any(|method| next.calls(method));
+                if is_slow && !(allows_slow && group.calls.is_empty()) {
                     queue.waiting.push_front(next);
-                } else {
-                    bytes += next.task.bytes();
-                    group.is_alone = is_closed;
-                    group.calls.push(next);
+                    break;
                 }
+                bytes += next.task.bytes();
+                group.is_alone = is_slow;
+                group.calls.push(next);
             }
-            queue.is_taken = group.calls.len() > before;
-            if queue.is_taken {
+            if group.calls.len() > before {
                 group.lanes.push(lane);
                 group.uncertain.extend((!queue.is_certain).then_some(lane));
-            } else if !queue.waiting.is_empty() {
-                queue.is_taken = true;
-                self.ready.push_front(lane);
+            } else if queue.waiting.is_empty() {
+                queue.is_taken = false;
+            } else {
+                skipped.push(lane);
             }
         }
-        if !group.calls.is_empty() {
-            return Some(group);
-        }
-        self.turns -= usize::from(turn.0);
-        None
+        skipped.into_iter().rev().for_each(|lane| self.ready.push_front(lane));
+        group
     }
 
     /// Releases the lanes of a finished group.
