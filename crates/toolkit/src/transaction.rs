@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use breccia_ring::key::shown;
+use breccia_ring::key::{shown, split_first};
 use breccia_service::commit::find_timer;
 use breccia_service::commit::later::LaterCall;
 use breccia_service::commit::pending::{CallId, PendingCall, TimerName};
@@ -128,6 +128,24 @@ impl<'t> Transaction<'t> {
     pub(crate) fn next_instant(&self, table: &Table, key: &[u8]) -> Result<Timestamp> {
         let next = kv::next_instant(&self.work, table.to_ref(), key);
         next.map_err(|error| self.guard.fail(Failure::Store(error)))
+    }
+
+    /// Removes the entries of a row that cannot be computed from its value, by scanning the whole
+    /// index of this shard.
+    pub(crate) fn remove_entries(&mut self, index: &Table, key: &[u8]) {
+        let mut found = Vec::new();
+        let visited = self.work.visit(index.to_ref(), &[], None, |entry, _| {
+            if split_first(entry).is_some_and(|(_, row)| row == key) {
+                found.push(Bytes::copy_from_slice(entry));
+            }
+            ControlFlow::Continue(())
+        });
+        if let Err(error) = visited {
+            self.guard.fail(Failure::Store(error));
+        }
+        for entry in found {
+            self.write_row(index, &entry, index.delete(entry.clone()));
+        }
     }
 
     /// Writes a row. An invalid write fails the call.

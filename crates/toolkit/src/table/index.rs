@@ -8,8 +8,9 @@
 //! only a function that sees a whole shard can read an index.
 
 use std::marker::PhantomData;
-use std::sync::Arc;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 
 use breccia_ring::key::{AsPart, Key, Part, split_first, unescape};
 use breccia_service::commit::indexes::IndexRef;
@@ -172,7 +173,12 @@ where
     ) {
         let entry = |value: &V| Some(entry_key((self.part)(value)?, key));
         let after = after.and_then(|(value, expiry)| Some((entry(value)?, expiry)));
-        self.table.move_entry(tx, before.and_then(entry), after);
+        // A row that makes the function panic must not prevent its own repair.
+        let before = catch_unwind(AssertUnwindSafe(|| before.and_then(entry)));
+        if let (Err(_), Ok(index)) = (&before, self.table.table()) {
+            tx.remove_entries(index, key);
+        }
+        self.table.move_entry(tx, before.unwrap_or_default(), after);
     }
 }
 
@@ -275,6 +281,14 @@ impl Declared {
         Ok(())
     }
 
+    /// Removes the entries of a row that cannot be decoded from all indexes of this table.
+    pub(super) fn remove_entries(&self, tx: &mut Transaction<'_>, key: &[u8]) {
+        let indexes: Vec<_> = self.indexes.lock().iter().filter_map(Weak::upgrade).collect();
+        for index in indexes.iter().filter_map(|index| index.table().ok()) {
+            tx.remove_entries(index, key);
+        }
+    }
+
     fn move_entry(
         &self,
         tx: &mut Transaction<'_>,
@@ -315,6 +329,36 @@ mod tests {
             let next = tables.index("next", &hosts, |due: &u64| (*due > 0).then_some(*due));
             Self { hosts, next }
         }
+    }
+
+    #[test]
+    fn a_put_repairs_a_row_that_cannot_be_decoded_or_indexed() -> Result<()> {
+        static PANICS: AtomicBool = AtomicBool::new(false);
+        let open = |tables: &mut Tables| {
+            let sizes: Plain<u64, u64> = tables.plain("sizes");
+            let index = tables.index("by_size", &sizes, |size: &u64| {
+                if *size == 1 && PANICS.load(Ordering::Relaxed) {
+                    std::panic::resume_unwind(Box::new(()));
+                }
+                Some(*size)
+            });
+            let texts: Plain<u64, String> = Plain::new(Arc::clone(sizes.declared()));
+            (sizes, texts, index)
+        };
+        let mut alone = Service::new("test.Sizes", &[], open).alone();
+        for (key, size) in [(1_u64, 1), (2, 2), (3, 3), (1, 10), (2, 20)] {
+            alone.write(|(sizes, texts, _), tx| {
+                sizes.put(tx, key, &size);
+                if size == 2 {
+                    texts.put(tx, key, &"not a number".to_owned());
+                }
+                Ok(())
+            })?;
+            PANICS.store(true, Ordering::Relaxed);
+        }
+        let entries: Vec<_> = alone.read(|(.., index), shard| index.scan(shard).collect())?;
+        assert_eq!(entries, [(3, 3), (10, 1), (20, 2)]);
+        Ok(())
     }
 
     #[test]

@@ -59,7 +59,7 @@ impl Mismatch {
                  give the index a new name",
             ),
             Self::Failed(problem) => {
-                (problem.as_str(), "deploy a release whose index function accepts that row")
+                (problem.as_str(), "overwrite that row, or deploy a release that accepts it")
             }
         };
         let message = format!(

@@ -10,7 +10,7 @@ use parking_lot::RwLock;
 use prost::Message;
 
 use super::index::Indexing;
-use super::{Declared, Rows, decode, decode_seen};
+use super::{Declared, Rows, decode_seen};
 use crate::Result;
 use crate::transaction::Transaction;
 use crate::view::View;
@@ -64,10 +64,12 @@ impl<K: Key, V: Message + Default> Plain<K, V> {
         let Ok(table) = self.table.table() else { return };
         let indexes = self.indexes.read();
         if !indexes.is_empty() {
-            let before = match self.find(tx, &key) {
-                Ok(before) => before,
-                Err(status) => return tx.misuse(status.message().to_owned()),
-            };
+            // A failed read fails the call.
+            let Ok(stored) = Look::find(tx, table, &key) else { return };
+            let before = stored.map(V::decode).transpose().unwrap_or_else(|_| {
+                self.table.remove_entries(tx, &key);
+                None
+            });
             let after = Some((value, expiry));
             indexes.iter().for_each(|index| index.note(tx, &key, before.as_ref(), after));
         }
@@ -91,11 +93,6 @@ impl<K: Key, V: Message + Default> Plain<K, V> {
         self.table.note_removal(tx, table, &key);
         tx.write(table, &key, table.delete(key.clone().into()));
         Ok(Some(value))
-    }
-
-    fn find(&self, tx: &Transaction<'_>, key: &[u8]) -> Result<Option<V>> {
-        let found = Look::find(tx, self.table.table()?, key)?;
-        found.map(|value| decode(&self.table, key, &value)).transpose()
     }
 
     /// Returns the rows whose keys start with the components in `under`, in key order. `()` selects
