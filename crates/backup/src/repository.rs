@@ -183,7 +183,9 @@ impl Repository {
                 return error.to_string();
             }
             match self.newest_intact(cluster, error.damaged_object()).await {
-                Ok(Some(number)) => format!("{error}; the newest intact backup is {number}"),
+                Ok(Some(number)) => format!(
+                    "{error}; judging by object sizes, the newest intact backup is {number}"
+                ),
                 Ok(None) if error.damaged_object().is_some() => {
                     format!("{error}; there is no intact backup")
                 }

@@ -290,6 +290,7 @@ fn of_backups(change: &BackupChange) -> String {
         BackupChange::RequestDrill => "start a restore drill".to_owned(),
         BackupChange::Begin { .. }
         | BackupChange::Complete { .. }
+        | BackupChange::Suspect
         | BackupChange::Retain { .. }
         | BackupChange::EndDrill { .. } => "record the progress of backups".to_owned(),
     }

@@ -224,6 +224,11 @@ impl Node {
         let Worker { disk, verify_options, .. } = self.backup_worker();
         tokio::select! {
             verified = verify(source, verify_options) => {
+                if verified.as_ref().is_err_and(RestoreError::is_damage)
+                    && let Err(error) = self.suspect_store().await
+                {
+                    tracing::error!(%error, "later backups may reuse a damaged object");
+                }
                 verified.map_err(|error| not_verified(&error))
             }
             () = disk.until_near_reserve() => {
@@ -243,6 +248,15 @@ impl Node {
             last_backup: state.backups.complete.as_ref().map(|backup| backup.taken_at),
             last_drill: state.backups.drill_passed_at,
         })
+    }
+
+    /// Keeps later backups from reusing any object, since backups share them.
+    async fn suspect_store(&self) -> Result<(), RequestError> {
+        let meta = &self.inner.cluster.meta;
+        if meta.current_state().await?.level < Level::WORKFLOWS {
+            return Err(RequestError::rejected("run `breccia upgrade finish`".to_owned()));
+        }
+        meta.change(&MetaWrite::Backup { change: BackupChange::Suspect }).await.map(drop)
     }
 
     fn backup_store(&self) -> Result<Arc<Store>, RequestError> {

@@ -119,15 +119,16 @@ fn failed_drill(record: &BackupRecord) -> Option<Finding> {
     ))
 }
 
-/// Reports damage that an earlier drill has found, until a backup has sent the shards again.
+/// Reports damage from a verification or an earlier drill, until a backup has sent the shards again.
 fn suspect_shards(record: &BackupRecord) -> Option<Finding> {
-    let is_reported = matches!(record.drill.as_ref()?.result, DrillResult::Failed { .. });
+    let is_reported =
+        record.drill.as_ref().is_some_and(|it| matches!(it.result, DrillResult::Failed { .. }));
     if is_reported || record.suspect_shards.is_empty() {
         return None;
     }
     let shards: Vec<_> = record.suspect_shards.iter().map(ToString::to_string).collect();
     let message = format!(
-        "a restore drill has failed, so the newest backup may be damaged in {}",
+        "a drill or verification has failed, so the newest backup may be damaged in {}",
         shards.join(", ")
     );
     Some(warning(message, "run `breccia backup now`, which sends those shards again"))

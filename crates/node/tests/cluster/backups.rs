@@ -109,6 +109,15 @@ async fn under_load<T>(node: &Node, table: &Table, work: impl Future<Output = T>
     output
 }
 
+fn damage_pieces(store: &Path) {
+    // The lengths stay the same, so only reading a piece reveals the damage.
+    let is_piece = |path: &PathBuf| path.ancestors().nth(2).is_some_and(|it| it.ends_with("data"));
+    for piece in files_below(store).into_iter().filter(is_piece) {
+        let damaged: Vec<u8> = std::fs::read(&piece).expect("reads").iter().map(|b| !b).collect();
+        std::fs::write(piece, damaged).expect("writes");
+    }
+}
+
 fn files_below(directory: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(directory).expect("a directory");
     let paths = entries.map(|entry| entry.expect("an entry").path());
@@ -188,12 +197,7 @@ async fn a_shard_that_fails_its_drill_is_reported_and_sent_again() {
     back_up(&node).await.expect("completes");
     drill(&node, 1).await.outcome.expect("passes");
 
-    // The lengths stay the same, so only reading a piece reveals the damage.
-    let is_piece = |path: &PathBuf| path.ancestors().nth(2).is_some_and(|it| it.ends_with("data"));
-    for piece in files_below(store.path()).into_iter().filter(is_piece) {
-        let damaged: Vec<u8> = std::fs::read(&piece).expect("reads").iter().map(|b| !b).collect();
-        std::fs::write(piece, damaged).expect("writes");
-    }
+    damage_pieces(store.path());
     let failed = drill(&node, node.start_drill().await.expect("starts")).await;
     assert!(failed.outcome.is_err(), "{failed:?}");
     assert!(warnings(&node).await.contains(&format!("restore drill of {}", failed.shard)));
@@ -202,6 +206,13 @@ async fn a_shard_that_fails_its_drill_is_reported_and_sent_again() {
     let repeated = drill(&node, failed.number + 1).await;
     assert_eq!((repeated.shard, repeated.backup), (failed.shard, next.number));
     repeated.outcome.expect("passes");
+
+    // A failed verification has the same result for all shards.
+    damage_pieces(store.path());
+    node.verify_backup(None).await.expect_err("finds the damage");
+    assert!(warnings(&node).await.contains("verification has failed"));
+    back_up(&node).await.expect("completes");
+    node.verify_backup(None).await.expect("is intact");
     node.shutdown().await;
 }
 

@@ -94,8 +94,12 @@ async fn two_damaged_replicas_are_rebuilt_from_the_third_after_a_plain_check() {
 async fn a_damaged_replica_keeps_voting_while_another_node_is_down() {
     let (mut cluster, table) = cluster_with_rows(3).await;
     cluster.nodes.pop().expect("a node").shutdown().await;
-    damage(cluster.directories[1].path());
     let node = &cluster.nodes[0];
+    // The intact replica must take over even from a node that the operator prefers.
+    let name = node.peer_address();
+    wait_until("the node steps down", async || node.step_down(&name, false).await.is_ok()).await;
+    wait_until("the other node leads", async || cluster.nodes[1].leads(SHARD)).await;
+    damage(cluster.directories[1].path());
     wait_until("the damage is reported", async || {
         node.check(SHARD, false).await.is_ok()
             && severity_of_damage(node).await == Some(Severity::Warning)
@@ -105,6 +109,27 @@ async fn a_damaged_replica_keeps_voting_while_another_node_is_down() {
     cluster.at_rest().await;
     assert_eq!(node.placement().replicas(SHARD).len(), 3);
     put(node, &table, ROWS).await;
+    cluster.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn fewer_replicas_do_not_cost_the_last_intact_copy() {
+    let (cluster, _) = cluster_with_rows(2).await;
+    let voter = leader(&cluster).await;
+    let node = &cluster.nodes[voter];
+    damage(cluster.directories[voter].path());
+    assert!(!node.check(SHARD, false).await.expect("checks").is_equal());
+    node.set_replicas(1).await.expect("sets");
+    wait_until("the step is blocked", async || {
+        cluster.nodes.iter().any(|it| !it.status().stranded.is_empty())
+    })
+    .await;
+    assert_eq!(node.placement().replicas(SHARD).len(), 2);
+
+    // Inverting the byte again restores the file.
+    damage(cluster.directories[voter].path());
+    node.check(SHARD, false).await.expect("checks");
+    wait_until("one replica is left", async || node.placement().replicas(SHARD).len() == 1).await;
     cluster.shut_down().await;
 }
 

@@ -23,6 +23,8 @@ use crate::consensus::ApplyError;
 const FETCHED_BYTES: usize = 1 << 20;
 /// Delay before a snapshot installation is retried after a transient storage error.
 const DISK_FULL_PAUSE: Duration = Duration::from_millis(250);
+/// The start of the reason with which a receiver rejects a damaged snapshot.
+const NOT_VERIFIED: &str = "the snapshot failed verification";
 
 /// The reason why a snapshot was not installed.
 #[derive(Debug, Error)]
@@ -31,7 +33,7 @@ pub(crate) enum NotInstalled {
     #[error("the replica cannot accept the snapshot at the moment")]
     Unwanted,
     /// The snapshot's files are damaged.
-    #[error("the snapshot failed verification: {reason}")]
+    #[error("{NOT_VERIFIED}: {reason}")]
     Damaged {
         /// A description of the damage.
         reason: String,
@@ -76,7 +78,14 @@ impl Replica {
                     return Ok(None);
                 }
                 let export = me.exports.get(&me.machine).await?;
-                accepted.send(ballot, &export).await.map(|()| Some(export.index()))
+                let sent = accepted.send(ballot, &export).await;
+                // A file may have been damaged since the export. A new export verifies it again.
+                if matches!(&sent, Err(SendError::Refused(it)) if it.starts_with(NOT_VERIFIED))
+                    || matches!(sent, Err(SendError::Io(_)))
+                {
+                    me.exports.expire();
+                }
+                sent.map(|()| Some(export.index()))
             };
             let upto = match sending.await {
                 Ok(upto) => upto,

@@ -134,6 +134,7 @@ struct Current {
 struct Offer {
     export: Arc<Export>,
     taken: Instant,
+    is_reusable: bool,
 }
 
 impl Exports {
@@ -154,6 +155,13 @@ impl Exports {
     /// Discards the current export.
     pub(crate) fn forget(&self) {
         self.current.lock().offer = None;
+    }
+
+    /// Stops offering the current export. It still holds back the log for running transfers.
+    pub(crate) fn expire(&self) {
+        if let Some(offer) = &mut self.current.lock().offer {
+            offer.is_reusable = false;
+        }
     }
 
     /// Records that the log begins after `index`. Older exports are no longer offered.
@@ -195,7 +203,7 @@ impl Exports {
     fn offered(&self) -> Option<Arc<Export>> {
         let purged = LogIndex::new(self.purged.load(Ordering::Acquire));
         let mut current = self.current.lock();
-        let offer = current.offer.as_mut()?;
+        let offer = current.offer.as_mut().filter(|offer| offer.is_reusable)?;
         let is_useful = offer.export.made.elapsed() <= EXPORT_KEPT && offer.export.index >= purged;
         is_useful.then(|| {
             offer.taken = Instant::now();
@@ -227,7 +235,7 @@ impl Exports {
         let index = index.map_err(unreadable)?;
         let export = Arc::new(Export { folder, position, index, made: Instant::now() });
         let taken = Instant::now();
-        current.offer = Some(Offer { export: Arc::clone(&export), taken });
+        current.offer = Some(Offer { export: Arc::clone(&export), taken, is_reusable: true });
         Ok(export)
     }
 }

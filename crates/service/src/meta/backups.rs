@@ -163,6 +163,9 @@ pub enum BackupChange {
         /// The drill.
         drill: DrillRecord,
     },
+    /// Makes the next backup send all shards in full, because a verification has found damage. A
+    /// running backup fails, since it may have reused the damaged object.
+    Suspect,
 }
 
 pub(super) fn change(
@@ -212,6 +215,12 @@ impl BackupRecord {
                 self.running_since = None;
                 self.failure = Some(FailureRecord { number, failed_at: now, reason });
                 self.failures_in_a_row = self.failures_in_a_row.saturating_add(1);
+            }
+            BackupChange::Suspect => {
+                let replicas = self.complete.iter().flat_map(|backup| &backup.replicas);
+                self.suspect_shards.extend(replicas.map(|(shard, _)| *shard));
+                let reason = "a verification has found damage in the store".to_owned();
+                self.apply(BackupChange::Fail { number: self.latest, reason }, now);
             }
             BackupChange::Retain { failure } => self.retention_failure = failure,
             BackupChange::RequestDrill => {

@@ -104,6 +104,7 @@ impl Service for MetaService {
             ) => Level::NODE_PREFERENCES,
             Ok(MetaWrite::DisableMethod { .. }) => Level::WORKFLOWS,
             Ok(MetaWrite::SetSplitPolicy { .. }) => Level::SPLITS,
+            Ok(MetaWrite::Backup { change: backups::BackupChange::Suspect }) => Level::WORKFLOWS,
             Ok(MetaWrite::Ban { .. } | MetaWrite::Backup { .. }) => Level::RECOVERY,
             _ => Level::INITIAL,
         }

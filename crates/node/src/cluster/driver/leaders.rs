@@ -41,7 +41,11 @@ impl Driver {
         let mut moves = transfers(&look.led, &weights.collect(), &look.read_only, &watch.unmoved);
         moves.retain(|it| look.damaged_files.iter().all(|(shard, _)| *shard != it.shard));
         let movable = look.led.values().filter(|(_, led)| !watch.unmoved.contains_key(&led.shard));
-        moves.extend(movable.filter_map(|led| to_intact_replica(look, &fit, led)));
+        // A rebuild takes precedence over a drain or a step-down.
+        let able = &look.answering - &look.passed_over;
+        moves.extend(movable.filter_map(|led| {
+            to_intact_replica(look, &fit, led).or_else(|| to_intact_replica(look, &able, led))
+        }));
         let is_full = moves.len() >= TRANSFERS_PER_LOOK;
         for (Transfer { shard, to, .. }, answer) in self.transfer_all(moves).await {
             match answer {

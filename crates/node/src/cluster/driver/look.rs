@@ -14,7 +14,7 @@ use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::Driver;
-use super::rebuilds::next_rebuild;
+use super::rebuilds::{keep_intact_copies, next_rebuild};
 use crate::cluster::control::{Answer, Ask, LedShard, StorageReport};
 
 /// How long a node may take to report the shards that it leads.
@@ -285,18 +285,21 @@ impl Look {
             PlacementOf::Shards => self.wanted()?,
         };
         let rebuilds = self.rebuilds();
-        let damaged = self.damaged.iter().chain(&rebuilds);
-        let damaged =
-            damaged.filter(|(shard, _)| (*shard == ShardId::META) == (of == PlacementOf::Meta));
+        let in_placement = |(shard, replica): &(ShardId, ReplicaId)| {
+            ((*shard == ShardId::META) == (of == PlacementOf::Meta)).then_some(*replica)
+        };
         let goal = Goal {
             wanted: &wanted,
             lost: &self.lost,
             absent: &(&self.absent | &self.hung),
             draining: &self.emptied(of),
             retiring: &self.retiring(of),
-            damaged: &damaged.map(|(_, replica)| *replica).collect(),
+            damaged: &self.damaged.iter().chain(&rebuilds).filter_map(in_placement).collect(),
         };
-        Ok(planner(self.placement(of), goal))
+        let mut plan = planner(self.placement(of), goal);
+        let damaged = self.damaged.union(&self.damaged_files).filter_map(in_placement).collect();
+        keep_intact_copies(&mut plan, self.placement(of), &damaged, &self.lost);
+        Ok(plan)
     }
 
     /// The replicas that are still in service, but should now be rebuilt. In each shard, a replica

@@ -1,10 +1,11 @@
 //! Decides when to rebuild a replica that has a damaged file but is still in service.
 //!
 //! Such a replica still votes, and most of its rows are intact. It is therefore removed only while
-//! the shard can do without it.
+//! the shard can do without it. Until then, no other step may remove the last intact copy.
 
 use std::collections::BTreeSet;
 
+use breccia_ring::{Placement, Plan, Role, Stuck};
 use breccia_types::{NodeId, ReplicaId, ShardId};
 
 use crate::cluster::control::LedShard;
@@ -28,6 +29,38 @@ pub(super) fn next_rebuild(
     let can_spare_voter = voters().count() >= 3 && led.members.voters.iter().all(is_available);
     let learners = led.members.learners.iter().map(|(replica, _)| *replica);
     learners.chain(voters().filter(|_| can_spare_voter)).find(is_damaged)
+}
+
+/// Stops the plan of each shard before a step that would remove or demote an intact replica and
+/// leave only `damaged` voters. The replicas of `lost` nodes do not count as intact.
+pub(super) fn keep_intact_copies(
+    plan: &mut Plan,
+    placement: &Placement,
+    damaged: &BTreeSet<ReplicaId>,
+    lost: &BTreeSet<NodeId>,
+) {
+    if damaged.is_empty() {
+        return;
+    }
+    let (mut placement, mut blocked) = (placement.clone(), BTreeSet::new());
+    plan.steps.retain(|step| {
+        let shard = step.shard();
+        let Ok(next) = placement.after(step) else { return !blocked.contains(&shard) };
+        let intact = |placement: &Placement| {
+            let places = placement.replicas(shard).iter();
+            let intact =
+                places.filter(|it| !damaged.contains(&it.replica) && !lost.contains(&it.node));
+            (intact.clone().filter(|it| it.role == Role::Voter).count(), intact.count())
+        };
+        let (before, after) = (intact(&placement), intact(&next));
+        if after.0 == 0 && after < before {
+            blocked.insert(shard);
+        }
+        // Later steps refer to the replica IDs that all earlier ones assign.
+        placement = next;
+        !blocked.contains(&shard)
+    });
+    plan.stuck.extend(blocked.into_iter().map(|shard| (shard, Stuck::Damaged)));
 }
 
 #[cfg(test)]
