@@ -11,7 +11,7 @@ use breccia_store::{Engine, IfMissing, RocksEngine, RocksOptions};
 use breccia_testkit::cluster::{Cluster, config, open_again};
 use breccia_testkit::waiting::wait_until;
 use breccia_types::kv::Scan;
-use breccia_types::{ShardId, Table, TableOptions};
+use breccia_types::{MemberStatus, ShardId, Table, TableOptions};
 use bytes::Bytes;
 
 use crate::backups::{back_up, listed, new_key, settings};
@@ -23,14 +23,15 @@ const ROWS: u32 = 32;
 /// Starts nodes with one shard, whose incompressible rows are in a file on each of them.
 async fn cluster_with_rows(nodes: usize) -> (Cluster, Arc<Table>) {
     let cluster = Cluster::start_with(nodes, |it| it.shards = it.shards.map(|_| 1)).await;
-    cluster.settled(nodes, 0).await;
+    let learners = usize::from(nodes == 2);
+    cluster.settled(nodes - learners, learners).await;
     let first = &cluster.nodes[0];
     let table = first.create_table("t", TableOptions::default()).await.expect("creates");
     for row in 0..ROWS {
         let value: Bytes = (0..8_192).map(|_| rand::random::<u8>()).collect();
         first.write(&table, table.put(key(row), value), None).await.expect("writes");
     }
-    cluster.settled(nodes, 0).await;
+    cluster.settled(nodes - learners, learners).await;
     first.compact_table("t", b"", None).await.expect("compacts");
     (cluster, table)
 }
@@ -113,13 +114,14 @@ async fn a_damaged_replica_keeps_voting_while_another_node_is_down() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn fewer_replicas_do_not_cost_the_last_intact_copy() {
+async fn a_drain_does_not_remove_the_last_intact_copy() {
     let (cluster, _) = cluster_with_rows(2).await;
     let voter = leader(&cluster).await;
     let node = &cluster.nodes[voter];
     damage(cluster.directories[voter].path());
     assert!(!node.check(SHARD, false).await.expect("checks").is_equal());
-    node.set_replicas(1).await.expect("sets");
+    let intact = cluster.nodes[1 - voter].peer_address();
+    node.mark(&intact, MemberStatus::Draining).await.expect("drains");
     wait_until("the step is blocked", async || {
         cluster.nodes.iter().any(|it| !it.status().stranded.is_empty())
     })
