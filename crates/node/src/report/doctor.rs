@@ -96,10 +96,10 @@ impl Node {
                     severity: Severity::Critical,
                     subject: ShardId::new(*shard).to_string(),
                     message: format!("cannot be repaired: {reason}"),
-                    advice:
-                        "restart the nodes that hold it, with their data directories; if those \
-                             are lost for good, run `breccia recover`"
-                            .into(),
+                    advice: "undo any drain or reduction of replicas, and restart the nodes that \
+                             hold it, with their data directories; if those are lost for good, \
+                             run `breccia recover`"
+                        .into(),
                 });
             }
             findings.sort_by_key(|finding| Reverse(finding.severity));
