@@ -52,8 +52,10 @@ impl Level {
     /// Level 13: sends and effects can have continuations and be joined, and the cluster disables
     /// a method that has crashed.
     pub const WORKFLOWS: Self = Self(13);
+    /// Level 14: queries can have parameters, and read one snapshot of each shard.
+    pub const SQL_PARAMETERS: Self = Self(14);
     /// The highest level that this build supports.
-    pub const KNOWN: Self = Self::WORKFLOWS;
+    pub const KNOWN: Self = Self::SQL_PARAMETERS;
 
     /// Creates a level from its number.
     #[must_use]
