@@ -19,7 +19,7 @@ BUILD_UNLESS_GIVEN = $(if $(BINARY),,build)
 # Builds two targets in parallel. make's job server limits their jobs to the number of processors.
 SIDE_BY_SIDE := $(MAKE) --no-print-directory -j$(shell nproc)
 
-.PHONY: help setup build run cluster install package image compose test-examples test-install test-deploy test-spark test format lint soak sanitize prove prove-splits simulate-placement bench bench-growth bench-large bench-builds bench-overhead bench-grpc bench-cluster bench-backup bench-tls bench-service bench-first-build bench-examples bench-questions bench-tpch bench-columns bench-collections example-wallet example-tickets redis-suite redis-compare redis-libraries clean
+.PHONY: help setup build run cluster install package image compose test-examples test-install test-deploy test-spark test format lint soak sanitize prove prove-splits simulate-placement bench bench-growth bench-large bench-builds bench-overhead bench-grpc bench-cluster bench-backup bench-tls bench-service bench-first-build bench-examples bench-questions bench-tpch bench-columns bench-collections example-wallet example-tickets redis-suite redis-compare redis-libraries sql-compare clean
 
 help:
 	@sed -nE 's/^## (.*)/\n\1:/p; s/^([a-z%-]+):.*## /  \1\t/p' $(MAKEFILE_LIST) | sed 1d | expand -t 22
@@ -171,6 +171,9 @@ redis-compare: $(BUILD_UNLESS_GIVEN) ## Compare the replies to random commands w
 redis-libraries: $(BUILD_UNLESS_GIVEN) ## Run Celery, RQ, BullMQ and Sidekiq while leaders are killed; options: JOBS, ONLY
 	@tools/setup.sh python3-venv nodejs:node npm:npm
 	@tools/redis-libraries.sh $(ONLY)
+
+sql-compare: $(BUILD_UNLESS_GIVEN) ## Compare the results of random queries with DuckDB's; options: QUERIES (50000), SEED, SKIP
+	@tools/sql-compare.sh
 
 test-spark: build ## Exchange Parquet files with PySpark in both directions
 	@tools/setup.sh python3-venv default-jre-headless:java

@@ -1,0 +1,248 @@
+"""Runs seeded random queries in Breccia and in DuckDB, and shrinks those whose answers differ.
+
+Each round has new tables, and the rounds take turns on the servers. The nodes must have
+`--memory 64MiB`, so that small tables spill. tools/sql-compare.sh starts such nodes.
+"""
+
+import argparse
+import functools
+import re
+import sys
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from random import Random
+
+import sql_tables
+from sql_dialect import Verdict, for_duckdb, is_reference, judge, with_scale
+from sql_engines import Answer, Breccia, DuckDb, Result
+from sql_queries import Queries
+from sql_tables import COLUMNS, SPILLING_ROWS, Table
+from sql_tree import Tree, shrink
+
+# The state of the cached columns for each query of a round.
+STATES = ["cold"] * 10 + ["cached"] * 30 + ["changed"] * 10
+OPERATORS = ["sort", "group", "join"]
+# Enough rows for several pages of a result, and for several blocks in each shard's cache.
+LONG_TABLE_ROWS = 1_100
+QUERIES_PER_SPILLING_QUERY = 300
+SPILLING_ROUND_QUERIES = 15
+ROWS_SHOWN = 6
+
+
+@dataclass
+class Report:
+    counts: Counter[str] = field(default_factory=Counter)
+    rules: Counter[str] = field(default_factory=Counter)
+    # The differences, by their symptom and the forms of their smallest query.
+    classes: Counter[tuple[str, frozenset[str]]] = field(default_factory=Counter)
+
+    def show(self) -> None:
+        for title, counts in (("queries", self.counts), ("differences of dialect", self.rules)):
+            print(f"\n{title}:", *(f"{n:7} {name}" for name, n in sorted(counts.items())), sep="\n")
+        print(f"\n{self.counts['compared']} queries, {self.classes.total()} differences")
+        for number, ((symptom, _), count) in enumerate(self.classes.items(), 1):
+            print(f"{count:7} like #{number}, {symptom}")
+
+
+class Round:
+    """Tables that both databases have, and the comparison of queries over them."""
+
+    def __init__(self, seed: int, options: argparse.Namespace, report: Report) -> None:
+        self.seed, self.options, self.report = seed, options, report
+        self.dice = Random(seed)
+        self.server, address = options.servers[seed % len(options.servers)].split("=")
+        self.breccia, self.duckdb = Breccia(address), DuckDb()
+        self.is_extreme = self.dice.random() < 0.35
+        self.binds = self.dice.random() < 0.2
+        self.tables: list[Table] = []
+        self.state = "cached"
+
+    def create(self, sizes: list[int]) -> None:
+        for name, size in zip("tuv", sizes, strict=False):
+            table = sql_tables.table(self.dice, name, size, self.is_extreme)
+            self.tables.append(table)
+            self.breccia.create(table)
+            self.write(table, list(table.rows))
+
+    def write(self, table: Table, keys: list[str]) -> None:
+        self.breccia.write(table, keys)
+        self.duckdb.write(table)
+
+    def drop(self) -> None:
+        for table in self.tables:
+            self.breccia.drop(table)
+
+    def queries(self) -> Queries:
+        return Queries(self.dice, self.is_extreme, self.tables)
+
+    def run(self) -> None:
+        first = LONG_TABLE_ROWS if self.dice.random() < 0.08 else 30
+        self.create([first, self.dice.choice([0, 1, 4, 7, 7, 7]), 10])
+        for state in STATES:
+            if state == "changed":
+                self.change_rows()
+            elif self.state == "cold" and state == "cached":
+                self.cache_columns()
+            self.state = state
+            while not self.compare(self.queries().statement()):
+                pass
+        self.drop()
+
+    def run_spilling(self, count: int) -> None:
+        self.state = "large"
+        self.create([SPILLING_ROWS])
+        for operator in (OPERATORS * count)[:count]:
+            while not self.compare(query := self.queries().spilling(operator)):
+                pass
+            self.report.counts[f"spilled in a {operator}"] += self.breccia.spills(query.sql())
+        self.drop()
+
+    def cache_columns(self) -> None:
+        """Reads every column twice, because the second use compresses it."""
+        counts = ", ".join(f"max({name})" for name in ["_key", *COLUMNS])
+        for table in self.tables * 2:
+            answer = self.breccia.answer(f"select {counts} from {table.name}")
+            assert isinstance(answer, Result), answer
+
+    def change_rows(self) -> None:
+        """Deletes one row, and gives its values to another."""
+        table = self.tables[0]
+        deleted, updated = self.dice.sample(list(table.rows), 2)
+        table.rows[updated] = table.rows.pop(deleted)
+        self.write(table, [deleted, updated])
+
+    def tables_of(self, query: Tree) -> Iterator[Table]:
+        names = {part.text for part in query.walk() if part.kind == "table"}
+        return (table for table in self.tables if table.name in names)
+
+    def request(self, query: Tree) -> tuple[str, list[object]]:
+        return query.with_parameters() if self.binds else (query.sql(), [])
+
+    def check(self, query: Tree) -> tuple[Verdict, Answer, Answer] | None:
+        """Returns the verdict with Breccia's and DuckDB's answers, if DuckDB has one."""
+        expected = self.duckdb.answer(query.sql(for_duckdb))
+        if not is_reference(expected):
+            return None
+        if self.state == "cold":
+            for table in self.tables_of(query):
+                self.breccia.write(table, list(table.rows))
+        found = self.breccia.answer(*self.request(query))
+        verdict = judge(query, found, expected)
+        if verdict.symptom and isinstance(found, Result):
+            for rule, other in self.second_opinions(query):
+                if not judge(query, found, other).symptom:
+                    return Verdict(rules={rule}), found, other
+        return verdict, found, expected
+
+    def second_opinions(self, query: Tree) -> Iterator[tuple[str, Answer]]:
+        """Yields DuckDB's answers without each of its known sources of error."""
+        spell = functools.partial(with_scale, 6 if self.is_extreme else 12)
+        yield "decimal-scale", self.duckdb.answer(query.sql(spell))
+        yield "duckdb-optimizer", self.duckdb.unoptimized_answer(query.sql(for_duckdb))
+
+    def compare(self, query: Tree) -> bool:
+        """Records the verdict on a query. Returns false if there is none."""
+        counts, (sql, parameters) = self.report.counts, self.request(query)
+        if self.options.skip and re.search(self.options.skip, sql):
+            counts["not compared: skipped"] += 1
+            return False
+        if not (checked := self.check(query)):
+            counts["not compared: DuckDB cannot answer"] += 1
+            return False
+        verdict, found, _ = checked
+        outcome = "an error" if isinstance(found, str) else "rows" if found.rows else "no rows"
+        counts.update(["compared", f"on {self.server}", f"over {self.state} tables"])
+        counts[f"returned {outcome}"] += 1
+        counts["with parameters"] += bool(parameters)
+        if verdict.symptom:
+            self.classify(query, verdict.symptom)
+        else:
+            self.report.rules.update(verdict.rules)
+        return True
+
+    def classify(self, query: Tree, symptom: str) -> None:
+        """Counts a difference in a class whose forms it has, or shows it as a new class."""
+        classes, forms = self.report.classes, query.forms()
+        known = next((it for it in classes if it[0] == symptom and it[1] <= forms), None)
+        if not known:
+            query = shrink(query, lambda candidate: self.fails(candidate, symptom))
+            known = (symptom, frozenset() if symptom.startswith("error") else query.forms())
+        if known not in classes:
+            print(
+                f"\n#{len(classes) + 1} {symptom} (seed {self.seed}, {self.server}, {self.state})"
+            )
+            self.show(query, symptom)
+        classes[known] += 1
+
+    def fails(self, query: Tree, symptom: str) -> bool:
+        checked = self.check(query)
+        return checked is not None and checked[0].symptom == symptom
+
+    def show(self, query: Tree, symptom: str) -> None:
+        sql, parameters = self.request(query)
+        print(f"  {sql}", *parameters)
+        originals = [(table, table.rows) for table in self.tables_of(query)]
+        columns = [it for it in ["_key", *COLUMNS] if re.search(rf"\b{it}\b", query.sql())]
+        for table, _ in originals:
+            if self.state != "large":
+                self.shrink_rows(table, query, symptom)
+            rows = [[row.get(it, key) for it in columns] for key, row in table.rows.items()]
+            print(f"  {table.name}({', '.join(columns)}), {len(rows)} rows: {rows[:ROWS_SHOWN]}")
+        if checked := self.check(query):
+            _, found, expected = checked
+            print(f"  Breccia: {summary(found, expected)}")
+            print(f"  DuckDB:  {summary(expected, found)}", flush=True)
+        for table, original in originals:
+            self.replace_rows(table, original)
+        self.cache_columns()
+
+    def shrink_rows(self, table: Table, query: Tree, symptom: str) -> None:
+        """Deletes ever shorter runs of rows, as long as the query still fails."""
+        step = len(table.rows)
+        while step and len(table.rows) <= 16 * step:
+            keys = list(table.rows)
+            for at in range(0, len(keys), step):
+                before, deleted = table.rows, set(keys[at : at + step])
+                self.replace_rows(table, {key: before[key] for key in before if key not in deleted})
+                if not self.fails(query, symptom):
+                    self.replace_rows(table, before)
+            step //= 2
+
+    def replace_rows(self, table: Table, rows: dict[str, sql_tables.Record]) -> None:
+        changed, table.rows = sorted(table.rows.keys() ^ rows.keys()), rows
+        self.write(table, changed)
+
+
+def summary(answer: Answer, other: Answer) -> str:
+    """Describes an answer. Of a long result, it prefers the rows that the other answer lacks."""
+    if isinstance(answer, str):
+        return answer[:400]
+    rows = answer.rows
+    if len(rows) > ROWS_SHOWN and isinstance(other, Result):
+        rows = list(Counter(rows) - Counter(other.rows)) or rows
+    return f"{len(answer.rows)} rows: {rows[:ROWS_SHOWN]}"
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("servers", nargs="+", metavar="NAME=ADDRESS")
+    parser.add_argument("--seed", type=int, required=True, help="the seed of the first round")
+    parser.add_argument("--queries", type=int, required=True, help="besides those that spill")
+    parser.add_argument("--limit", type=int, default=20, help="stop after this many classes")
+    parser.add_argument("--skip", help="omit the queries that match this regular expression")
+    options, report = parser.parse_args(), Report()
+    for seed in range(options.seed, options.seed + options.queries // len(STATES)):
+        if len(report.classes) < options.limit:
+            Round(seed, options, report).run()
+    spilling = max(len(OPERATORS), options.queries // QUERIES_PER_SPILLING_QUERY)
+    for seed, left in enumerate(range(spilling, 0, -SPILLING_ROUND_QUERIES), options.seed):
+        Round(seed, options, report).run_spilling(min(left, SPILLING_ROUND_QUERIES))
+    report.show()
+    if unspilled := [it for it in OPERATORS if not report.counts[f"spilled in a {it}"]]:
+        sys.exit(f"no {unspilled[0]} spilled: start the nodes with --memory 64MiB")
+    sys.exit(bool(report.classes))
+
+
+if __name__ == "__main__":
+    main()
