@@ -54,8 +54,11 @@ impl Level {
     pub const WORKFLOWS: Self = Self(13);
     /// Level 14: queries can have parameters, and read one snapshot of each shard.
     pub const SQL_PARAMETERS: Self = Self(14);
+    /// Level 15: Redis scripts are compiled by Lua 5.1.5, and the geo commands and `RESTORE` of
+    /// collections are available.
+    pub const REFERENCE_LUA: Self = Self(15);
     /// The highest level that this build supports.
-    pub const KNOWN: Self = Self::SQL_PARAMETERS;
+    pub const KNOWN: Self = Self::REFERENCE_LUA;
 
     /// Creates a level from its number.
     #[must_use]
