@@ -107,13 +107,24 @@ pub struct Conditions {
     pub prefixes: Option<KeyPrefixes>,
 }
 
-/// Encodes a command list for the log, or for a read on another node.
+/// Encodes a command list that follows the rules of [`Level::REDIS_COLLECTIONS`].
 #[must_use]
 pub fn encode(list: &CommandList, conditions: &Conditions) -> Bytes {
+    encode_at(list, conditions, Level::REDIS_COLLECTIONS)
+}
+
+/// Encodes a command list for the log, or for a read on another node. The list follows the newest
+/// rules that the cluster's feature level allows, also when it is replayed after an upgrade.
+#[must_use]
+pub fn encode_at(list: &CommandList, conditions: &Conditions, cluster_level: Level) -> Bytes {
+    let level = match cluster_level >= Level::REFERENCE_LUA {
+        true => Level::REFERENCE_LUA,
+        false => Level::REDIS_COLLECTIONS,
+    };
     let mut encoded = Vec::with_capacity(list.encoded.len() + 12);
     let mut to = Writer::new(&mut encoded);
     to.put_array(&[VERSION, COMMANDS]);
-    to.put_varint(Level::REDIS_COLLECTIONS.get().into());
+    to.put_varint(level.get().into());
     to.put_u8(list.database.get());
     to.put_varint(list.slot.get().into());
     to.put_varint(conditions.events.0.into());
@@ -179,7 +190,7 @@ impl Batch {
         self,
         transaction: &mut Transaction<'_>,
     ) -> Result<(StringReply, u64), StoreError> {
-        let scope = self.conditions.scope(&self.list, false);
+        let scope = self.conditions.scope(&self.list, self.level, false);
         run::run_list(transaction, scope, &self.list.encoded)
     }
 
@@ -190,16 +201,16 @@ impl Batch {
     pub fn read(self, shard: &dyn ShardReader, now: Timestamp) -> Result<StringReply, StoreError> {
         let mut transaction = Transaction::new(shard);
         transaction.begin(now);
-        let scope = self.conditions.scope(&self.list, true);
+        let scope = self.conditions.scope(&self.list, self.level, true);
         Ok(run::run_list(&mut transaction, scope, &self.list.encoded)?.0)
     }
 }
 
 impl Conditions {
-    fn scope(self, list: &CommandList, is_read: bool) -> Scope {
+    fn scope(self, list: &CommandList, level: Level, is_read: bool) -> Scope {
         let Self { events, prefixes } = self;
         let (database, slot) = (list.database, Some(list.slot));
-        Scope { database, slot, events, prefixes, is_read, ..Scope::default() }
+        Scope { database, slot, events, prefixes, is_read, level, ..Scope::default() }
     }
 }
 

@@ -3,7 +3,7 @@
 use breccia_store::collection::{Kind, json};
 use breccia_types::kv::Row;
 use breccia_types::strings::{StringRefusal, StringWrite};
-use breccia_types::{NodeClock, Right, Timestamp};
+use breccia_types::{Level, NodeClock, Right, Timestamp};
 use bytes::Bytes;
 
 use crate::connection::ConnectionCommand;
@@ -23,6 +23,11 @@ pub(crate) type Parsed = Result<Command, ReplyError>;
 /// The time as a command sees it: the node's clock, or the timestamp of a command in the log.
 pub(crate) trait Now {
     fn now(&self) -> Timestamp;
+
+    /// The feature level in effect at that time.
+    fn level(&self) -> Level {
+        Level::KNOWN
+    }
 }
 
 impl Now for NodeClock {

@@ -28,7 +28,8 @@
 //! * If `f` returns an error, its writes are undone.
 //! * Scripts can store replies, so a new command, and any change to a reply or to the work that a
 //!   command is charged, needs [a new feature level](breccia_types::Level#adding-a-level). A command
-//!   list carries the level whose rules it follows.
+//!   list carries the level whose rules it follows, and `table/levels.rs` keeps the earlier
+//!   definitions.
 //! * The client needs permission to read and write the keys of a write, or only to write them if
 //!   the command has the flag `BLIND`. Without the flag `DENY_OOM`, a write is accepted even if the
 //!   disk is full.
@@ -86,6 +87,8 @@ pub use apply::apply;
 use command::{Command, Parsed};
 use error::ReplyError;
 
+#[cfg(test)]
+mod level_tests;
 #[cfg(test)]
 mod list_tests;
 #[cfg(test)]

@@ -9,7 +9,7 @@ use breccia_store::{Bounds, Durability, Engine, MemoryEngine, ShardEngine, Trans
 use breccia_types::redis::{CommandList, Database, KeyPrefixes};
 use breccia_types::strings::{StringReply, StringWrite};
 use breccia_types::table::{MEMBERS_TABLE_ID, RowKind};
-use breccia_types::{ShardId, Timestamp};
+use breccia_types::{Level, ShardId, Timestamp};
 use bytes::Bytes;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -24,21 +24,22 @@ use crate::rows::{Entry, Rows, Scope, Value};
 use crate::upkeep::{self, Pass, Sweep};
 
 const SHARD: ShardId = ShardId::new(0);
-const DATABASE: Database = Database::new(9).unwrap();
+pub(crate) const DATABASE: Database = Database::new(9).unwrap();
 
-struct Shard {
+pub(crate) struct Shard {
     engine: MemoryEngine,
-    shard: Arc<dyn ShardEngine>,
-    now: Timestamp,
-    conditions: Conditions,
+    pub(crate) shard: Arc<dyn ShardEngine>,
+    pub(crate) now: Timestamp,
+    pub(crate) conditions: Conditions,
+    pub(crate) level: Level,
 }
 
 impl Shard {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let engine = MemoryEngine::default();
         let shard = engine.open_shard(SHARD).unwrap();
         let now = Timestamp::from_micros(1_700_000_000_000_000);
-        Self { engine, shard, now, conditions: Conditions::default() }
+        Self { engine, shard, now, conditions: Conditions::default(), level: Level::KNOWN }
     }
 
     /// Applies lists in one write to the engine.
@@ -48,27 +49,28 @@ impl Shard {
         for list in lists {
             self.now = self.now.next();
             transaction.begin(self.now);
-            let batch = Batch::decode(batch::encode(list, &self.conditions)).unwrap();
+            let batch =
+                Batch::decode(batch::encode_at(list, &self.conditions, self.level)).unwrap();
             replies.push(batch.apply(&mut transaction).unwrap().0);
         }
         self.engine.write(&[(SHARD, transaction.into_batch())], Durability::Buffered).unwrap();
         replies
     }
 
-    fn apply(&mut self, list: CommandList) -> StringReply {
+    pub(crate) fn apply(&mut self, list: CommandList) -> StringReply {
         self.apply_all(&[list]).remove(0)
     }
 
     /// The RESP2 reply to a line, with a space in place of each line break.
-    fn say(&mut self, line: &str) -> String {
+    pub(crate) fn say(&mut self, line: &str) -> String {
         shown(&self.apply(single(line)))
     }
 
-    fn eval(&mut self, script: &str) -> String {
+    pub(crate) fn eval(&mut self, script: &str) -> String {
         shown(&self.apply(list(Mode::Single, &[vec!["EVAL", script, "0"]])))
     }
 
-    fn texts(&mut self, line: &str) -> Vec<String> {
+    pub(crate) fn texts(&mut self, line: &str) -> Vec<String> {
         let Some(Reply::Array(items)) = Reply::of(&self.apply(single(line))) else {
             panic!("{line}")
         };
@@ -79,7 +81,7 @@ impl Shard {
         items.into_iter().map(text).collect()
     }
 
-    fn rows(&self, bounds: Bounds) -> Vec<(Vec<u8>, Vec<u8>)> {
+    pub(crate) fn rows(&self, bounds: Bounds) -> Vec<(Vec<u8>, Vec<u8>)> {
         let (mut cursor, mut rows) = (self.shard.cursor(bounds), Vec::new());
         cursor.seek_to_first();
         while let Some((raw, stored)) = cursor.item() {
@@ -99,7 +101,7 @@ impl Shard {
         }
     }
 
-    fn member_rows(&self) -> usize {
+    pub(crate) fn member_rows(&self) -> usize {
         self.rows(key::bounds_of_prefix(MEMBERS_TABLE_ID, RowKind::Plain, &[])).len()
     }
 
@@ -115,31 +117,31 @@ impl Shard {
     }
 }
 
-fn list(mode: Mode, commands: &[Vec<&str>]) -> CommandList {
+pub(crate) fn list(mode: Mode, commands: &[Vec<&str>]) -> CommandList {
     let mut list = ListBuilder::new(mode, Protocol::Resp2, &[], 0);
     commands.iter().for_each(|words| list.push(words.iter().map(|word| word.as_bytes()), true));
     list.finish(DATABASE, DATABASE.slot().unwrap())
 }
 
-fn words(line: &str) -> Vec<&str> {
+pub(crate) fn words(line: &str) -> Vec<&str> {
     line.split(' ').map(|word| if word == "\"\"" { "" } else { word }).collect()
 }
 
-fn single(line: &str) -> CommandList {
+pub(crate) fn single(line: &str) -> CommandList {
     list(Mode::Single, &[words(line)])
 }
 
-fn shown(reply: &StringReply) -> String {
+pub(crate) fn shown(reply: &StringReply) -> String {
     let StringReply::Encoded { reply, .. } = reply else { panic!("{reply:?}") };
     String::from_utf8_lossy(reply.strip_suffix(b"\r\n").unwrap()).replace("\r\n", " ")
 }
 
-fn signals(reply: &StringReply) -> Vec<Signal> {
+pub(crate) fn signals(reply: &StringReply) -> Vec<Signal> {
     let StringReply::Encoded { signals, .. } = reply else { panic!("{reply:?}") };
     signal::decode(signals.clone()).collect()
 }
 
-fn numbered(count: usize, word: impl Fn(usize) -> String) -> String {
+pub(crate) fn numbered(count: usize, word: impl Fn(usize) -> String) -> String {
     (0..count).map(word).collect::<Vec<_>>().join(" ")
 }
 
@@ -234,6 +236,10 @@ fn ranks_are_exact_before_during_and_after_building_their_index() {
         assert_eq!(shard.say(&format!("ZCOUNT z -inf ({score}")), format!(":{rank}"));
         assert_eq!(shard.texts(&format!("ZRANGE z {rank} {rank}")), [name.as_str()]);
         let from_top = model.len() - 1 - rank;
+        assert_eq!(
+            shard.say(&format!("ZREVRANK z {name} WITHSCORE")),
+            format!("*2 :{from_top} ${} {score}", score.to_string().len())
+        );
         assert_eq!(shard.texts(&format!("ZREVRANGE z {from_top} {from_top}")), [name.as_str()]);
     }
     assert!(is_built);
@@ -562,6 +568,12 @@ fn a_command_list_keeps_its_encoding() {
         encoded,
         &b"\x01\x16\x0a\x09\x80\x48\x05\x01\x01\x01r\x00\x00\x00\x02\x00\x02\x04LPOP\x01k"[..]
     );
+    for (cluster, carried) in [(10, 10), (14, 10), (15, 15), (16, 15)] {
+        assert_eq!(
+            batch::encode_at(&single("LPOP k"), &conditions, Level::new(cluster))[2],
+            carried
+        );
+    }
     let mut newer = encoded.to_vec();
     newer[2] = 0x7f;
     assert!(Batch::decode(newer.into()).is_err());

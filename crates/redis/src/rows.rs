@@ -10,12 +10,13 @@ use breccia_types::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use breccia_types::redis::{Database, KeyPrefixes};
 use breccia_types::strings::{ExpiryChange, StringRefusal, StringReply};
 use breccia_types::table::{RowKind, TableRef};
-use breccia_types::{RequestError, Slot, Timestamp};
+use breccia_types::{Level, RequestError, Slot, Timestamp};
 use bytes::{Buf, Bytes};
 use parking_lot::MutexGuard;
 use thiserror::Error;
 
 pub(crate) use self::raw::TOO_MUCH_WORK;
+use crate::command::Now;
 use crate::error::ReplyError;
 use crate::messages::events::{EventClass, KeyspaceEvents};
 use crate::messages::signal::Signal;
@@ -81,6 +82,8 @@ pub(crate) struct Scope {
     pub(crate) prefixes: Option<KeyPrefixes>,
     /// Whether the writes are discarded, because the commands run outside the log.
     pub(crate) is_read: bool,
+    /// The feature level whose rules the commands follow.
+    pub(crate) level: Level,
 }
 
 /// The value of a key, of any type.
@@ -396,6 +399,16 @@ impl<'c, 't> Rows<'c, 't> {
     pub(crate) fn roll_back(&mut self, to: Mark) {
         self.transaction.roll_back(to.savepoint);
         self.signals.truncate(to.signals);
+    }
+}
+
+impl Now for Rows<'_, '_> {
+    fn now(&self) -> Timestamp {
+        Self::now(self)
+    }
+
+    fn level(&self) -> Level {
+        self.scope.level
     }
 }
 

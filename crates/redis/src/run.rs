@@ -5,7 +5,7 @@ use breccia_store::{Reader, StoreError, Transaction, key, row};
 use breccia_types::redis::Database;
 use breccia_types::strings::{StringReply, StringWrite};
 use breccia_types::wire::DecodeError;
-use breccia_types::{Right, Timestamp};
+use breccia_types::{Level, Right, Timestamp};
 use bytes::Bytes;
 
 use crate::arguments::Arguments;
@@ -37,6 +37,9 @@ const REPLY_TOO_LONG: &str = "ERR the reply and the messages would exceed 64 MiB
     ranges, or use HSCAN, SSCAN or ZSCAN";
 /// The error for a command that cannot run in a shard.
 pub(crate) const NOT_IN_SCRIPT: &str = "ERR This Redis command is not allowed from script";
+/// The error for a command on all keys that are not all in one shard.
+pub(crate) const SEVERAL_SHARDS: &str = "ERR this command covers several shards, so it cannot be \
+    part of a transaction or a script. Commands on all keys of one database can, after SELECT 1 to 15";
 
 impl From<DecodeError> for ApplyError {
     fn from(_: DecodeError) -> Self {
@@ -99,7 +102,7 @@ fn run_commands(rows: &mut Rows<'_, '_>, encoded: &Bytes, reply: &mut Encoder) -
     while let Some(arguments) = list.next()? {
         let spec = match mode {
             Mode::Internal => table::find_internal(arguments.get(0)),
-            _ => table::find(arguments.get(0)).map(|(_, spec)| spec),
+            _ => table::find_at(arguments.get(0), rows.scope.level),
         };
         match spec
             .ok_or_else(|| ReplyError::unknown_command(arguments))
@@ -123,7 +126,7 @@ pub(crate) fn read_at_once(
 ) -> bool {
     let mut transaction = Transaction::new(shard);
     transaction.begin(now);
-    let scope = Scope { database, is_read: true, ..Scope::default() };
+    let scope = Scope { database, is_read: true, level: Level::KNOWN, ..Scope::default() };
     let mut rows = Rows::within(&mut transaction, scope, WORK_AT_ONCE_MAX);
     dispatch(&mut rows, spec, arguments, reply).is_ok()
 }
@@ -175,7 +178,7 @@ fn dispatch(
         return execute(rows, arguments, reply);
     }
     let now = rows.now();
-    let command = spec.parse(arguments, rows.scope.database, &now)?;
+    let command = spec.parse(arguments, rows.scope.database, rows)?;
     check_keys(rows, spec, arguments, command.key_rights(spec))?;
     match command {
         Command::Write(write, shown) => {
@@ -245,10 +248,7 @@ pub(crate) fn check_keys(
 fn check_whole_database(rows: &Rows<'_, '_>, right: Right, covers_all_databases: bool) -> Outcome {
     let is_part = matches!(rows.scope.caller, Caller::Transaction | Caller::Script);
     if covers_all_databases || is_part && rows.scope.database == Database::SPREAD {
-        return reject(
-            "ERR this command covers several shards, so it cannot be part of a transaction or a \
-             script. Commands on all keys of one database can, after SELECT 1 to 15",
-        );
+        return reject(SEVERAL_SHARDS);
     }
     if may(rows, right, &[]) { Ok(()) } else { Err(ReplyError::KeyNotPermitted.into()) }
 }

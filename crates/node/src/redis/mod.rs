@@ -131,11 +131,16 @@ impl Node {
     pub(crate) fn encode_commands(&self, list: &CommandList) -> Result<Bytes, RequestError> {
         let prefixes = self.key_prefixes(list.database)?;
         self.check_redis_level(Level::REDIS_COLLECTIONS)?;
-        Ok(batch::encode(list, &Conditions { events: self.keyspace_events(), prefixes }))
+        let level = self.inner.shared.view.present().as_ref().map(|state| state.level);
+        let conditions = Conditions { events: self.keyspace_events(), prefixes };
+        Ok(batch::encode_at(list, &conditions, level.unwrap_or_default()))
     }
 
     /// Rejects a command that needs a feature level which the cluster has not reached.
-    pub(crate) fn check_redis_level(&self, level: Level) -> Result<(), RequestError> {
+    ///
+    /// # Errors
+    /// [`RequestError::InvalidArgument`] until the cluster's upgrade is finished.
+    pub fn check_redis_level(&self, level: Level) -> Result<(), RequestError> {
         if self.inner.shared.view.present().as_ref().is_some_and(|state| state.level >= level) {
             return Ok(());
         }

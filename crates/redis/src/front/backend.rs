@@ -16,8 +16,8 @@ use breccia_types::limits::MEMORY_BYTES_DEFAULT;
 use breccia_types::redis::{CommandList, Database};
 use breccia_types::strings::{StringReply, StringWrite};
 use breccia_types::{
-    Function, Member, NodeClock, NodeId, RequestError, RequestId, Right, ShardId, Slot, Timestamp,
-    User, UserChange,
+    Function, Level, Member, NodeClock, NodeId, RequestError, RequestId, Right, ShardId, Slot,
+    Timestamp, User, UserChange,
 };
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -152,6 +152,10 @@ pub trait Databases: Send + Sync {
     ) -> Result<(), RequestError>;
     /// Whether the client may read all keys of database 0, and therefore of all databases.
     fn reads_everything(&self) -> bool;
+    /// Rejects a command that needs a feature level which the cluster has not reached.
+    fn check_level(&self, _level: Level) -> Result<(), RequestError> {
+        Ok(())
+    }
 
     /// The keyspace notifications that are enabled in the cluster.
     fn keyspace_events(&self) -> KeyspaceEvents;

@@ -1,5 +1,6 @@
 //! COMMAND, which reports the command table to clients.
 
+use breccia_types::Level;
 use bytes::Bytes;
 
 use super::help;
@@ -16,8 +17,7 @@ pub(crate) const COMMANDS: &[Spec] = commands! { Server
 };
 
 const SUBCOMMANDS: &[Spec] = commands! { Server
-    "command|count" 2 [LOADING STALE] NO_KEYS
-        parse(|_, _| answer(|reply| reply.count(table::all().count()))),
+    "command|count" 2 [LOADING STALE] NO_KEYS parse(count),
         "2.8.13" "O(1)" "Counts the commands.";
     "command|info" -2 [LOADING STALE] NO_KEYS parse(info),
         "2.8.13" "O(N)" "Returns the arity, flags and key positions of commands.";
@@ -31,18 +31,24 @@ const SUBCOMMANDS: &[Spec] = commands! { Server
         "5.0.0" "O(1)" "Lists the subcommands.";
 };
 
-fn all(_: Arguments<'_>, _: &dyn Now) -> Parsed {
-    answer(|reply| {
-        reply.array(table::all().count());
-        table::all().for_each(|spec| encode_info(reply, spec));
+fn all(_: Arguments<'_>, clock: &dyn Now) -> Parsed {
+    let level = clock.level();
+    answer(move |reply| {
+        reply.array(table::all_at(level).count());
+        table::all_at(level).for_each(|spec| encode_info(reply, spec));
     })
+}
+
+fn count(_: Arguments<'_>, clock: &dyn Now) -> Parsed {
+    let count = table::all_at(clock.level()).count();
+    answer(move |reply| reply.count(count))
 }
 
 fn info(arguments: Arguments<'_>, clock: &dyn Now) -> Parsed {
     if arguments.len() == 2 {
         return all(arguments, clock);
     }
-    let specs: Vec<_> = arguments.from(2).map(named).collect();
+    let specs: Vec<_> = arguments.from(2).map(|name| named(name, clock.level())).collect();
     answer(move |reply| {
         reply.array(specs.len());
         specs.iter().for_each(|spec| match spec {
@@ -52,16 +58,17 @@ fn info(arguments: Arguments<'_>, clock: &dyn Now) -> Parsed {
     })
 }
 
-fn docs(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
+fn docs(arguments: Arguments<'_>, clock: &dyn Now) -> Parsed {
     let specs: Vec<_> = match arguments.len() {
-        2 => table::all().collect(),
-        _ => arguments.from(2).filter_map(named).collect(),
+        2 => table::all_at(clock.level()).collect(),
+        _ => arguments.from(2).filter_map(|name| named(name, clock.level())).collect(),
     };
     answer(move |reply| encode_docs(reply, specs.len(), specs.into_iter()))
 }
 
-fn list(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
-    let all = table::all().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands()));
+fn list(arguments: Arguments<'_>, clock: &dyn Now) -> Parsed {
+    let all = table::all_at(clock.level())
+        .flat_map(|spec| std::iter::once(spec).chain(spec.subcommands()));
     let wanted = arguments.get(4);
     let is_filter = |kind| arguments.is(2, "FILTERBY") && arguments.is(3, kind);
     let listed: Vec<_> = match arguments.len() {
@@ -82,9 +89,9 @@ fn list(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     })
 }
 
-fn getkeys(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
+fn getkeys(arguments: Arguments<'_>, clock: &dyn Now) -> Parsed {
     let words: Vec<_> = arguments.bytes_from(2).collect();
-    let keys = keys_of(&words)?;
+    let keys = keys_of(&words, clock.level())?;
     answer(move |reply| {
         reply.array(keys.len());
         keys.iter().for_each(|key| reply.bulk(key));
@@ -92,9 +99,9 @@ fn getkeys(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
 }
 
 /// The command of this name; of a subcommand `container|subcommand`.
-fn named(name: &[u8]) -> Option<&'static Spec> {
+fn named(name: &[u8], level: Level) -> Option<&'static Spec> {
     let mut parts = name.splitn(2, |byte| *byte == b'|');
-    let (_, spec) = table::find(parts.next()?)?;
+    let spec = table::find_at(parts.next()?, level)?;
     match parts.next() {
         None => Some(spec),
         Some(sub) => spec.subcommand(sub),
@@ -196,9 +203,9 @@ fn encode_docs(encoder: &mut Encoder, count: usize, specs: impl Iterator<Item = 
     }
 }
 
-fn keys_of(words: &[Bytes]) -> Result<Vec<Bytes>, ReplyError> {
+fn keys_of(words: &[Bytes], level: Level) -> Result<Vec<Bytes>, ReplyError> {
     let name = words.first().ok_or(ReplyError::InvalidCommand)?;
-    let (_, spec) = table::find(name).ok_or(ReplyError::InvalidCommand)?;
+    let spec = table::find_at(name, level).ok_or(ReplyError::InvalidCommand)?;
     let spec = match words.get(1) {
         Some(word) if !spec.subcommands().is_empty() => {
             spec.subcommand(word).ok_or(ReplyError::InvalidCommand)?

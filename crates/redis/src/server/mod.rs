@@ -124,8 +124,8 @@ fn wait(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
 }
 
 /// HELP of the container that is the first word.
-pub(crate) fn help(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
-    let container = table::find(arguments.get(0)).map(|(_, spec)| spec);
+pub(crate) fn help(arguments: Arguments<'_>, clock: &dyn Now) -> Parsed {
+    let container = table::find_at(arguments.get(0), clock.level());
     let container = container.ok_or_else(|| ReplyError::unknown_command(arguments))?;
     answer(|reply| {
         let (title, subcommands) = (container.name.to_ascii_uppercase(), container.subcommands());

@@ -33,9 +33,9 @@ pub(crate) const COMMANDS: &[Spec] = commands! { SortedSet
     "zscore" 3 [READ FAST] FIRST execute(zscore), "1.2.0" "O(1)" "Returns the score of a member.";
     "zmscore" -3 [READ FAST] FIRST execute(zmscore),
         "6.2.0" "O(N)" "Returns the scores of several members.";
-    "zrank" 3 [READ FAST] FIRST execute(|rows, words, reply| rank(rows, words, reply, false)),
+    "zrank" -3 [READ FAST] FIRST execute(|rows, words, reply| rank(rows, words, reply, false)),
         "2.0.0" "O(log(N))" "Returns the rank of a member, from the lowest score.";
-    "zrevrank" 3 [READ FAST] FIRST execute(|rows, words, reply| rank(rows, words, reply, true)),
+    "zrevrank" -3 [READ FAST] FIRST execute(|rows, words, reply| rank(rows, words, reply, true)),
         "2.0.0" "O(log(N))" "Returns the rank of a member, from the highest score.";
     "zrandmember" -2 [READ] FIRST
         execute(|rows, arguments, reply| sampling::random(rows, arguments, reply, Kind::SortedSet)),
@@ -43,6 +43,14 @@ pub(crate) const COMMANDS: &[Spec] = commands! { SortedSet
     "zscan" -3 [READ] FIRST
         execute(|rows, arguments, reply| sampling::scan(rows, arguments, reply, Kind::SortedSet)),
         "2.8.0" "O(1)" "Returns a page of the members of a sorted set and their scores.";
+};
+
+/// The definitions without WITHSCORE, for [`find_at`](crate::table::find_at).
+pub(crate) const LEGACY: &[Spec] = commands! { SortedSet
+    "zrank" 3 [READ FAST] FIRST execute(|rows, words, reply| rank(rows, words, reply, false)),
+        "2.0.0" "O(log(N))" "Returns the rank of a member, from the lowest score.";
+    "zrevrank" 3 [READ FAST] FIRST execute(|rows, words, reply| rank(rows, words, reply, true)),
+        "2.0.0" "O(log(N))" "Returns the rank of a member, from the highest score.";
 };
 
 fn open(rows: &Rows<'_, '_>, arguments: Arguments<'_>) -> Outcome<Collection> {
@@ -173,12 +181,29 @@ fn rank(
     reply: &mut Encoder,
     is_reverse: bool,
 ) -> Outcome {
+    let with_score = match arguments.len() {
+        3 => false,
+        4 if arguments.is(3, "WITHSCORE") => true,
+        4 => return Err(ReplyError::Syntax.into()),
+        _ => {
+            let command = if is_reverse { "zrevrank" } else { "zrank" };
+            return Err(ReplyError::Arity { command }.into());
+        }
+    };
     let (set, name) = (open(rows, arguments)?, arguments.get(2));
     match set.get(rows, name)? {
         Some(score) => {
             let rank = set.count_below(rows, &order_key(&score, name))?;
-            reply.count(if is_reverse { set.len().saturating_sub(rank + 1) } else { rank });
+            let rank = if is_reverse { set.len().saturating_sub(rank + 1) } else { rank };
+            if with_score {
+                reply.array(2);
+                reply.count(rank);
+                reply.double(decode_score(&score));
+            } else {
+                reply.count(rank);
+            }
         }
+        None if with_score => reply.null_array(),
         None => reply.null(),
     }
     Ok(())

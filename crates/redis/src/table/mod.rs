@@ -5,6 +5,7 @@
 
 pub(crate) mod flags;
 pub(crate) mod key_range;
+mod levels;
 mod lookup;
 
 use breccia_types::redis::Database;
@@ -21,6 +22,7 @@ use crate::error::{ReplyError, shown};
 use crate::keys::rename;
 use crate::rows::{ApplyError, Outcome, Rows};
 
+pub(crate) use self::levels::{all_at, find_at};
 pub(crate) use self::lookup::{all, find, find_internal, name_at};
 
 /// Parses the arguments of a command.

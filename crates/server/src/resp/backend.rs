@@ -19,8 +19,8 @@ use breccia_types::redis::{CommandList, Database, KeyPrefixes};
 use breccia_types::strings::{StringReply, StringWrite};
 use breccia_types::table::REDIS_TABLE_ID;
 use breccia_types::{
-    AccessMode, Function, NodeClock, RequestError, Right, Slot, Table, TableKind, Timestamp, User,
-    UserChange,
+    AccessMode, Function, Level, NodeClock, RequestError, Right, Slot, Table, TableKind, Timestamp,
+    User, UserChange,
 };
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -104,6 +104,10 @@ impl Databases for NodeBackend {
         key: Option<&[u8]>,
     ) -> Result<(), RequestError> {
         self.node.check_redis_key(right, database, key)
+    }
+
+    fn check_level(&self, level: Level) -> Result<(), RequestError> {
+        self.node.check_redis_level(level)
     }
 
     fn reads_everything(&self) -> bool {

@@ -6,7 +6,7 @@ use breccia_store::Reader;
 use breccia_types::limits::KEY_BYTES_MAX;
 use breccia_types::redis::{CommandList, Database};
 use breccia_types::strings::{StringReply, StringWrite};
-use breccia_types::{RequestError, Right, Slot};
+use breccia_types::{Level, RequestError, Right, Slot};
 use bytes::Bytes;
 
 use super::Pipeline;
@@ -78,6 +78,9 @@ impl Pipeline {
         arguments: Arguments<'_>,
     ) -> Result<Option<Slot>, ReplyError> {
         let databases = self.front.databases()?;
+        if needs_upgrade(spec, arguments) {
+            databases.check_level(Level::REFERENCE_LUA)?;
+        }
         let rights = match spec.run {
             Run::Execute(_) => spec.key_rights(),
             _ => match spec.parse(arguments, self.database, self.front.node.clock()) {
@@ -222,6 +225,15 @@ impl Pipeline {
         let lowest =
             |all: Bytes, next: Bytes| all.iter().zip(&next).map(|(a, b)| *a.min(b)).collect();
         Ok(replies.into_iter().reduce(lowest).unwrap_or_default())
+    }
+}
+
+/// Whether a shard would reject a command below [`Level::REFERENCE_LUA`], with an error that does
+/// not mention the upgrade.
+fn needs_upgrade(spec: &Spec, arguments: Arguments<'_>) -> bool {
+    match spec.name {
+        "zrank" | "zrevrank" => arguments.len() > 3,
+        _ => false,
     }
 }
 
