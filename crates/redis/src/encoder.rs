@@ -156,7 +156,11 @@ impl Encoder {
 
     /// A floating-point number, such as a score.
     pub(crate) fn double(&mut self, number: f64) {
-        let text = format_double(number);
+        self.formatted_double(&format_double(number));
+    }
+
+    /// A floating-point number that is already formatted.
+    pub(crate) fn formatted_double(&mut self, text: &str) {
         match self.protocol {
             Protocol::Resp2 => self.bulk(text.as_bytes()),
             Protocol::Resp3 => [b",", text.as_bytes(), b"\r\n"].iter().for_each(|it| self.raw(it)),

@@ -52,6 +52,7 @@ mod table;
 mod bits;
 mod blocking;
 mod connection;
+mod geo;
 mod hashes;
 pub mod hyperloglog;
 mod keys;

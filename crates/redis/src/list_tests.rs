@@ -153,6 +153,7 @@ fn replies_equal_those_of_redis() {
         include_str!("../testdata/collections.txt"),
         include_str!("../testdata/streams.txt"),
         include_str!("../testdata/sort.txt"),
+        include_str!("../testdata/geo.txt"),
     ] {
         for section in recorded.split("\n\n") {
             let mut shard = Shard::new();

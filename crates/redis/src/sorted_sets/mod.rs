@@ -57,7 +57,7 @@ fn open(rows: &Rows<'_, '_>, arguments: Arguments<'_>) -> Outcome<Collection> {
     rows.open(arguments.bytes(1), Kind::SortedSet)
 }
 
-fn scored(name: Bytes, score: f64) -> Item {
+pub(crate) fn scored(name: Bytes, score: f64) -> Item {
     Item { name, value: Bytes::copy_from_slice(&encode_score(score)) }
 }
 
@@ -121,7 +121,8 @@ impl AddOptions {
     }
 }
 
-fn add(
+/// Executes ZADD, or ZINCRBY if `increments` is set.
+pub(crate) fn add(
     rows: &mut Rows<'_, '_>,
     arguments: Arguments<'_>,
     reply: &mut Encoder,

@@ -26,6 +26,8 @@ pub(crate) enum Keyword {
     Streams,
     /// `STORE` in SORT, which is followed by one key.
     Store,
+    /// `STORE` or `STOREDIST` in GEORADIUS and GEORADIUSBYMEMBER, which is followed by one key.
+    GeoStore,
 }
 
 /// None.
@@ -54,6 +56,9 @@ pub(crate) const ALL_BUT_LAST: KeyRange = range(1, -2, 1);
 pub(crate) const STREAMS: KeyRange = KeyRange { keyword: Some(Keyword::Streams), ..NO_KEYS };
 /// The first argument, and the one after `STORE`.
 pub(crate) const FIRST_AND_STORE: KeyRange = KeyRange { keyword: Some(Keyword::Store), ..FIRST };
+/// The first argument, and the one after `STORE` or `STOREDIST`.
+pub(crate) const FIRST_AND_GEO_STORE: KeyRange =
+    KeyRange { keyword: Some(Keyword::GeoStore), ..FIRST };
 
 const fn range(first: usize, last: i64, step: usize) -> KeyRange {
     KeyRange { first, last, step, count_at: 0, keyword: None }
@@ -93,13 +98,21 @@ impl KeyRange {
 impl Keyword {
     /// The positions of the keys after the keyword.
     fn keys(self, arguments: Arguments<'_>) -> Option<std::ops::Range<usize>> {
-        let (mut at, mut found) = if self == Self::Store { (2, Some(0..0)) } else { (1, None) };
+        let (mut at, mut found) = match self {
+            Self::Streams => (1, None),
+            Self::Store => (2, Some(0..0)),
+            Self::GeoStore => (5, Some(0..0)),
+        };
         while at + 1 < arguments.len() {
             let is = |word| arguments.is(at, word);
             if self == Self::Streams && is("STREAMS") {
                 return Some(at + 1..at + 1 + (arguments.len() - at - 1) / 2);
             } else if self == Self::Store && is("STORE") {
                 found = Some(at + 1..at + 2);
+            } else if self == Self::GeoStore && (is("STORE") || is("STOREDIST")) {
+                found = Some(at + 1..at + 2);
+                at += 2;
+                continue;
             }
             // The value of an option can be any word, including the keyword.
             let has_one = ["COUNT", "BLOCK", "BY", "GET", "STORE"].into_iter().any(is);

@@ -7,8 +7,10 @@
 use breccia_types::Level;
 
 use super::{Spec, all, find};
-use crate::sorted_sets;
+use crate::{geo, sorted_sets};
 
+/// The commands that [`Level::REFERENCE_LUA`] added.
+const ADDED: &[&[Spec]] = &[geo::COMMANDS];
 /// The earlier definitions of the commands that [`Level::REFERENCE_LUA`] changed.
 const LEGACY: &[&[Spec]] = &[sorted_sets::LEGACY];
 
@@ -29,5 +31,5 @@ fn definition_at(spec: &'static Spec, level: Level) -> Option<&'static Spec> {
     let among = |parts: &[&'static [Spec]]| {
         parts.iter().copied().flatten().find(|other| other.name == spec.name)
     };
-    among(LEGACY).or(Some(spec))
+    among(ADDED).is_none().then(|| among(LEGACY).unwrap_or(spec))
 }

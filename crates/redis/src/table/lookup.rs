@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use super::Spec;
 use crate::{
-    bits, connection, hashes, hyperloglog, keys, lists, messages, scripts, server, sets,
+    bits, connection, geo, hashes, hyperloglog, keys, lists, messages, scripts, server, sets,
     sorted_sets, streams, strings, tables, transfer, upkeep,
 };
 
@@ -27,6 +27,7 @@ const PARTS: &[&[Spec]] = &[
     sorted_sets::range::COMMANDS,
     sorted_sets::pop::COMMANDS,
     sorted_sets::combine::COMMANDS,
+    geo::COMMANDS,
     streams::COMMANDS,
     keys::COMMANDS,
     keys::sort::COMMANDS,

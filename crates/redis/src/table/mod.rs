@@ -146,6 +146,8 @@ pub(crate) enum Group {
     Set,
     /// Sorted sets.
     SortedSet,
+    /// Positions on Earth.
+    Geo,
     /// Streams.
     Stream,
     /// Messages.
@@ -170,6 +172,7 @@ impl Group {
             Self::List => "list",
             Self::Set => "set",
             Self::SortedSet => "sorted-set",
+            Self::Geo => "geo",
             Self::Stream => "stream",
             Self::Pubsub => "pubsub",
             Self::Transactions => "transactions",
@@ -315,6 +318,7 @@ impl Spec {
             (of(Group::String), "@string"),
             (of(Group::Bitmap), "@bitmap"),
             (of(Group::Hyperloglog), "@hyperloglog"),
+            (of(Group::Geo), "@geo"),
             (of(Group::Stream), "@stream"),
             (of(Group::Pubsub), "@pubsub"),
             (is(flags::ADMIN), "@admin"),

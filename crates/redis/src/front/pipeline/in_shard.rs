@@ -233,7 +233,7 @@ impl Pipeline {
 fn needs_upgrade(spec: &Spec, arguments: Arguments<'_>) -> bool {
     match spec.name {
         "zrank" | "zrevrank" => arguments.len() > 3,
-        _ => false,
+        _ => spec.group == Group::Geo,
     }
 }
 
