@@ -75,6 +75,7 @@ mod run;
 
 mod collection;
 mod expiries;
+mod rdb;
 mod rows;
 pub mod transfer;
 pub mod upkeep;

@@ -319,9 +319,6 @@ fn mistakes_about_bits_are_called_what_redis_calls_them() {
         ("BITFIELD k SET i8 0 x", INTEGER),
         ("BITFIELD k OVERFLOW never", "ERR Invalid OVERFLOW type specified"),
         ("BITFIELD_RO k SET i8 0 1", "ERR BITFIELD_RO only supports the GET subcommand"),
-        ("RESTORE k 0 x", "ERR DUMP payload version or checksum are wrong"),
-        ("RESTORE k -1 x", "ERR Invalid TTL value, must be >= 0"),
-        ("RESTORE k 0 x FREQ", SYNTAX),
     ]);
 }
 

@@ -34,7 +34,7 @@ use crate::connection::transaction::Transaction;
 use crate::connection::{ReadFrom, access};
 use crate::encoder::Encoder;
 use crate::front::{Backend, Front, read};
-use crate::keys::keyspace;
+use crate::keys::{dump, keyspace};
 use crate::limits::REPLY_BYTES_HELD_MAX;
 use crate::messages::subscriptions::Subscriber;
 use crate::parser::{CommandBatch, ProtocolError};
@@ -229,7 +229,13 @@ impl Pipeline {
     /// Parses a command. A command on strings that its own encoding cannot express, because of its
     /// database or its notifications, is left to be parsed again in its shard.
     fn parse(&self, spec: &Spec, arguments: Arguments<'_>) -> Parsed {
-        let command = spec.parse(arguments, self.database, self.front.node.clock())?;
+        let clock = self.front.node.clock();
+        let command = match spec.parse(arguments, self.database, clock)? {
+            Command::InShard if spec.name == "restore" && dump::restores_string(arguments) => {
+                dump::restore_string(arguments, clock)?
+            }
+            command => command,
+        };
         if self.database != Database::SPREAD {
             return Ok(match command {
                 Command::ReadMany(ReadMany::CommonSubsequence { .. }) => command,

@@ -1,249 +1,172 @@
-//! DUMP and RESTORE, and the payload in which they move a value between servers, including Redis: a
-//! type, the value in Redis's RDB encoding, a version and a checksum.
+//! DUMP and RESTORE, which move a value between servers in a [payload](crate::rdb).
 
+use breccia_store::collection::Kind;
+use breccia_types::Timestamp;
 use breccia_types::kv::Expiry;
-use breccia_types::limits::VALUE_BYTES_MAX;
-use breccia_types::strings::{ExpiryChange, SetCondition, StringRefusal, StringWrite};
+use breccia_types::strings::{ExpiryChange, SetCondition, StringWrite};
 use bytes::Bytes;
-use crc::{CRC_64_REDIS, Crc, Table};
 
 use super::expire::Moment;
 use crate::arguments::Arguments;
+use crate::collection::Collection;
 use crate::command::{self, Command, Now, Parsed, WriteReply};
+use crate::encoder::Encoder;
 use crate::error::ReplyError;
+use crate::limits::REPLY_BYTES_MAX;
+use crate::messages::events::EventClass;
 use crate::number::integer;
-use crate::table::{Spec, commands, parse};
+use crate::rdb::{self, Payload, collections};
+use crate::rows::{ApplyError, Entry, Outcome, Rows, TOO_MUCH_WORK, Value};
+use crate::table::{Spec, commands, execute, parse};
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Generic
-    "dump" 2 [READ KEYSPACE] FIRST parse(dump),
+    "dump" 2 [READ KEYSPACE] FIRST execute(dump),
         "2.6.0" "O(N)" "Serializes a value for RESTORE, in a format compatible with Redis.";
-    "restore" -4 [WRITE DENY_OOM KEYSPACE DANGEROUS] FIRST parse(restore),
+    "restore" -4 [WRITE DENY_OOM KEYSPACE DANGEROUS BLIND] FIRST execute(restore),
         "2.6.0" "O(N)" "Writes a value that DUMP serialized, in Breccia or in Redis.";
 };
 
-fn dump(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
+/// The definitions that support only strings, for [`find_at`](crate::table::find_at).
+pub(crate) const LEGACY: &[Spec] = commands! { Generic
+    "dump" 2 [READ KEYSPACE] FIRST parse(dump_string),
+        "2.6.0" "O(N)" "Serializes a value for RESTORE, in a format compatible with Redis.";
+    "restore" -4 [WRITE DENY_OOM KEYSPACE DANGEROUS] FIRST parse(restore_string),
+        "2.6.0" "O(N)" "Writes a value that DUMP serialized, in Breccia or in Redis.";
+};
+
+const TOO_LARGE: &str = "ERR the value is too large for DUMP and RESTORE; nothing was changed. Copy \
+    it in parts, or use `breccia export` and `breccia import`";
+
+fn dump(rows: &mut Rows<'_, '_>, arguments: Arguments<'_>, reply: &mut Encoder) -> Outcome {
+    let key = arguments.bytes(1);
+    match rows.entry(&key)? {
+        None => reply.null(),
+        Some(Entry { value: Value::String(value), .. }) => reply.bulk(&rdb::dump_string(&value)),
+        Some(Entry { value: Value::Collection(head), expires_at }) => {
+            let collection = Collection { key, head, expires_at, exists: true, is_changed: false };
+            let payload = collections::dump(rows, &collection).map_err(with_remedy)?;
+            if payload.len() > REPLY_BYTES_MAX {
+                return Err(ApplyError::Limit(TOO_LARGE));
+            }
+            reply.bulk(&payload);
+        }
+    }
+    Ok(())
+}
+
+fn restore(rows: &mut Rows<'_, '_>, arguments: Arguments<'_>, reply: &mut Encoder) -> Outcome {
+    let (key, options) = (arguments.bytes(1), Options::parse(arguments)?);
+    if !options.replaces && rows.exists(&key)? {
+        return Err(ReplyError::KeyTaken.into());
+    }
+    let expires_at = rows.transaction.resolve(options.expiry(arguments, rows)?);
+    let (start, bytes) = (rows.mark(), arguments.get(3).len());
+    rows.charge(bytes)?;
+    let mut payload = Payload::open(&arguments.bytes(3))?;
+    let written = replace(rows, &key, &mut payload, expires_at);
+    // Decompression counts even if the payload is rejected, because a script can repeat it.
+    let charged = rows.charge(payload.value.string_bytes().saturating_sub(bytes));
+    written.and(charged).map_err(with_remedy)?;
+    if rows.has_passed(expires_at) {
+        rows.roll_back(start);
+        rows.remove(&key)?;
+    } else {
+        rows.notify(EventClass::Generic, "restore", &key);
+    }
+    reply.ok();
+    Ok(())
+}
+
+/// Sets a key to the value in a payload.
+fn replace(
+    rows: &mut Rows<'_, '_>,
+    key: &Bytes,
+    payload: &mut Payload,
+    expires_at: Option<Timestamp>,
+) -> Outcome {
+    rows.delete(key)?;
+    if payload.value_type == rdb::STRING {
+        return rows.put(key, &payload.string()?, expires_at);
+    }
+    let collection = collections::restore(rows, key.clone(), payload)?;
+    if collection.head.kind == Kind::Stream {
+        rows.signal_ready(Kind::Stream, key);
+    }
+    rows.save(Collection { expires_at, ..collection }, "")
+}
+
+fn with_remedy(error: ApplyError) -> ApplyError {
+    match error {
+        ApplyError::Limit(TOO_MUCH_WORK) => ApplyError::Limit(TOO_LARGE),
+        error => error,
+    }
+}
+
+fn dump_string(arguments: Arguments<'_>, _: &dyn Now) -> Parsed {
     command::read_any(arguments.bytes(1), |row, _, reply| match row {
         Some(row) if command::kind_of(row).is_some() => {
             reply.error(&"ERR only strings can be dumped; use `breccia export` for other types");
         }
-        Some(row) => reply.bulk(&write(&row.value)),
+        Some(row) => reply.bulk(&rdb::dump_string(&row.value)),
         None => reply.null(),
     })
 }
 
-fn restore(arguments: Arguments<'_>, clock: &dyn Now) -> Parsed {
-    let (mut replaces, mut is_instant) = (false, false);
-    let mut at = 4;
-    while at < arguments.len() {
-        if arguments.is(at, "REPLACE") {
-            replaces = true;
-        } else if arguments.is(at, "ABSTTL") {
-            is_instant = true;
-        } else if (arguments.is(at, "IDLETIME") || arguments.is(at, "FREQ"))
-            && at + 1 < arguments.len()
-        {
-            // Access frequencies and times are not tracked.
-            at += 1;
-            integer(arguments.get(at))?;
-        } else {
-            return Err(ReplyError::Syntax);
-        }
-        at += 1;
-    }
-    let expiry = match integer(arguments.get(2))? {
-        ..0 => return Err(ReplyError::RestoredExpiry),
-        0 => Expiry::Never,
-        millis if is_instant => Moment::Milliseconds(millis).resolve("restore", clock)?,
-        millis => Moment::MillisecondsFromNow(millis).resolve("restore", clock)?,
-    };
+/// Whether the payload among the arguments of RESTORE claims to hold a string.
+pub(crate) fn restores_string(arguments: Arguments<'_>) -> bool {
+    arguments.get(3).first() == Some(&rdb::STRING)
+}
+
+/// Parses RESTORE of a string into a plain write, which works at every feature level.
+pub(crate) fn restore_string(arguments: Arguments<'_>, clock: &dyn Now) -> Parsed {
+    let options = Options::parse(arguments)?;
+    let expiry = options.expiry(arguments, clock)?;
     let write = StringWrite::Set {
         key: arguments.bytes(1),
-        value: read(arguments.get(3))?,
-        condition: if replaces { SetCondition::Always } else { SetCondition::IfAbsent },
+        value: Payload::open(&arguments.bytes(3))?.string()?,
+        condition: if options.replaces { SetCondition::Always } else { SetCondition::IfAbsent },
         expiry: ExpiryChange::To(expiry),
         return_previous: false,
     };
     Ok(Command::Write(write, WriteReply::Restored))
 }
 
-/// A constant would be copied to each place that uses it.
-static CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
-/// The type of strings.
-const STRING: u8 = 0;
-/// The version that Redis 7.0 writes. Strings are the same in all.
-const VERSION: u16 = 10;
-
-/// The payload of a value.
-fn write(value: &[u8]) -> Vec<u8> {
-    let mut payload = Vec::with_capacity(value.len() + 20);
-    payload.push(STRING);
-    match u32::try_from(value.len()) {
-        Ok(length) => {
-            payload.push(0x80);
-            payload.extend_from_slice(&length.to_be_bytes());
-        }
-        Err(_) => {
-            payload.push(0x81);
-            payload.extend_from_slice(&value.len().to_be_bytes());
-        }
-    }
-    payload.extend_from_slice(value);
-    payload.extend_from_slice(&VERSION.to_le_bytes());
-    payload.extend_from_slice(&CHECKSUM.checksum(&payload).to_le_bytes());
-    payload
+/// The options of RESTORE.
+struct Options {
+    replaces: bool,
+    /// Whether the expiry is an instant rather than a duration.
+    is_instant: bool,
 }
 
-/// The value in a payload.
-///
-/// # Errors
-/// If the payload is damaged, or holds no string.
-fn read(payload: &[u8]) -> Result<Bytes, ReplyError> {
-    let (body, checksum) = payload.split_last_chunk().ok_or(ReplyError::DumpChecksum)?;
-    if CHECKSUM.checksum(body) != u64::from_le_bytes(*checksum) {
-        return Err(ReplyError::DumpChecksum);
-    }
-    match body.split_last_chunk::<2>() {
-        Some(([STRING, encoded @ ..], _)) => {
-            let mut reader = Reader(encoded);
-            let value = reader.value()?;
-            if reader.0.is_empty() { Ok(value) } else { Err(ReplyError::DumpFormat) }
-        }
-        Some(([_, ..], _)) => Err(ReplyError::DumpType),
-        _ => Err(ReplyError::DumpFormat),
-    }
-}
-
-/// Reads what is left of a payload.
-struct Reader<'p>(&'p [u8]);
-
-impl<'p> Reader<'p> {
-    fn value(&mut self) -> Result<Bytes, ReplyError> {
-        let [first] = self.chunk()?;
-        let number = match first {
-            0xc0 => i64::from(i8::from_le_bytes(self.chunk()?)),
-            0xc1 => i64::from(i16::from_le_bytes(self.chunk()?)),
-            0xc2 => i64::from(i32::from_le_bytes(self.chunk()?)),
-            0xc3 => {
-                let (compressed, length) = (self.length()?, self.length()?);
-                return decompress(self.take(compressed)?, length).map(Bytes::from);
+impl Options {
+    fn parse(arguments: Arguments<'_>) -> Result<Self, ReplyError> {
+        let (mut replaces, mut is_instant) = (false, false);
+        let mut at = 4;
+        while at < arguments.len() {
+            if arguments.is(at, "REPLACE") {
+                replaces = true;
+            } else if arguments.is(at, "ABSTTL") {
+                is_instant = true;
+            } else if (arguments.is(at, "IDLETIME") || arguments.is(at, "FREQ"))
+                && at + 1 < arguments.len()
+            {
+                // Access frequencies and times are not tracked.
+                at += 1;
+                integer(arguments.get(at))?;
+            } else {
+                return Err(ReplyError::Syntax);
             }
-            first => {
-                let length = self.length_from(first)?;
-                return Ok(Bytes::copy_from_slice(self.take(length)?));
-            }
-        };
-        Ok(number.to_string().into())
-    }
-
-    fn length(&mut self) -> Result<usize, ReplyError> {
-        let [first] = self.chunk()?;
-        self.length_from(first)
-    }
-
-    fn length_from(&mut self, first: u8) -> Result<usize, ReplyError> {
-        let length = match first {
-            0..0x40 => u64::from(first),
-            0x40..0x80 => u64::from(u16::from_be_bytes([first & 0x3f, self.chunk::<1>()?[0]])),
-            0x80 => u64::from(u32::from_be_bytes(self.chunk()?)),
-            0x81 => u64::from_be_bytes(self.chunk()?),
-            _ => return Err(ReplyError::DumpFormat),
-        };
-        let length = usize::try_from(length).ok().filter(|length| *length <= VALUE_BYTES_MAX);
-        length.ok_or(ReplyError::Refused(StringRefusal::TooLong))
-    }
-
-    fn chunk<const N: usize>(&mut self) -> Result<[u8; N], ReplyError> {
-        let (chunk, rest) = self.0.split_first_chunk().ok_or(ReplyError::DumpFormat)?;
-        self.0 = rest;
-        Ok(*chunk)
-    }
-
-    fn take(&mut self, length: usize) -> Result<&'p [u8], ReplyError> {
-        let (taken, rest) = self.0.split_at_checked(length).ok_or(ReplyError::DumpFormat)?;
-        self.0 = rest;
-        Ok(taken)
-    }
-}
-
-/// Decompresses LZF, which consists of literal runs and references to earlier output.
-fn decompress(compressed: &[u8], length: usize) -> Result<Vec<u8>, ReplyError> {
-    let mut value = Vec::new();
-    let mut rest = Reader(compressed);
-    while !rest.0.is_empty() && value.len() <= length {
-        let [control] = rest.chunk()?;
-        if control < 32 {
-            value.extend_from_slice(rest.take(usize::from(control) + 1)?);
-            continue;
+            at += 1;
         }
-        let mut count = usize::from(control >> 5) + 2;
-        if control >> 5 == 7 {
-            count += usize::from(u8::from_le_bytes(rest.chunk()?));
-        }
-        let back = usize::from(u16::from_be_bytes([control & 0x1f, rest.chunk::<1>()?[0]])) + 1;
-        let start = value.len().checked_sub(back).ok_or(ReplyError::DumpFormat)?;
-        // The copy may go on into itself.
-        for at in start..start + count {
-            let byte = value.get(at).copied().ok_or(ReplyError::DumpFormat)?;
-            value.push(byte);
-        }
-    }
-    if value.len() == length { Ok(value) } else { Err(ReplyError::DumpFormat) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn payload(body: &[u8]) -> Vec<u8> {
-        let mut payload = [body, &VERSION.to_le_bytes()].concat();
-        payload.extend_from_slice(&CHECKSUM.checksum(&payload).to_le_bytes());
-        payload
+        Ok(Self { replaces, is_instant })
     }
 
-    #[test]
-    fn every_value_comes_back_from_its_payload() {
-        for length in [0, 1, 63, 64, 20_000, 70_000] {
-            let value: Vec<u8> = (0..length).map(|n: u32| n.to_le_bytes()[0]).collect();
-            assert_eq!(read(&write(&value)).expect("a value"), value);
-        }
-    }
-
-    #[test]
-    fn what_redis_writes_is_read() {
-        // The answer to DUMP in Redis's own documentation, of a key that was set to 10.
-        let told = b"\x00\xc0\n\n\x00n\x9fWE\x0e\xaec\xbb";
-        assert_eq!(read(told).expect("a value"), "10");
-        for (body, value) in [
-            (&b"\x00\x05hello"[..], "hello".to_owned()),
-            (b"\x00\x40\x05hello", "hello".to_owned()),
-            (b"\x00\xc1\x18\xfc", "-1000".to_owned()),
-            (b"\x00\xc2\x00\x00\x00\x80", i32::MIN.to_string()),
-            (b"\x00\xc3\x06\x1e\x01ab\xe0\x13\x01", "ab".repeat(15)),
-        ] {
-            assert_eq!(read(&payload(body)), Ok(value.into()), "{body:?}");
-        }
-    }
-
-    #[test]
-    fn damaged_payloads_and_other_types_are_refused() {
-        let mut flipped = write(b"hello");
-        flipped[7] ^= 1;
-        for (payload, error) in [
-            (Vec::new(), ReplyError::DumpChecksum),
-            (flipped, ReplyError::DumpChecksum),
-            (payload(b""), ReplyError::DumpFormat),
-            (payload(b"\x00"), ReplyError::DumpFormat),
-            (payload(b"\x00\x05hell"), ReplyError::DumpFormat),
-            (payload(b"\x00\x05hello!"), ReplyError::DumpFormat),
-            (payload(b"\x00\xc3\x02\x05\x20\x00"), ReplyError::DumpFormat),
-            (payload(b"\x00\xc3\x03\x40\xc8\x00a\xff"), ReplyError::DumpFormat),
-            (
-                payload(b"\x00\x81\xff\xff\xff\xff\xff\xff\xff\xff"),
-                ReplyError::Refused(StringRefusal::TooLong),
-            ),
-            (payload(b"\x01\x01\x01a"), ReplyError::DumpType),
-        ] {
-            assert_eq!(read(&payload), Err(error), "{payload:?}");
+    fn expiry(&self, arguments: Arguments<'_>, clock: &dyn Now) -> Result<Expiry, ReplyError> {
+        match integer(arguments.get(2))? {
+            ..0 => Err(ReplyError::RestoredExpiry),
+            0 => Ok(Expiry::Never),
+            millis if self.is_instant => Moment::Milliseconds(millis).resolve("restore", clock),
+            millis => Moment::MillisecondsFromNow(millis).resolve("restore", clock),
         }
     }
 }

@@ -29,6 +29,7 @@ mod claim;
 mod entries;
 mod info;
 mod manage;
+pub(crate) mod payload;
 mod pending;
 mod read;
 mod transfer;

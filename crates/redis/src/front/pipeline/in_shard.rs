@@ -12,12 +12,13 @@ use bytes::Bytes;
 use super::Pipeline;
 use crate::arguments::Arguments;
 use crate::batch::{ListBuilder, Mode};
-use crate::command::WriteReply;
+use crate::command::{WriteReply, kind_of};
 use crate::front::ranges::RangeRequest;
-use crate::front::read::in_time;
+use crate::front::read::{self, in_time};
 use crate::front::socket::Socket;
+use crate::keys::dump;
 use crate::table::{Group, Run, Spec, flags};
-use crate::{ReplyError, run, slots};
+use crate::{ReplyError, rdb, run, slots};
 
 /// The reply to a command list, and its signals.
 pub(super) struct Ran {
@@ -57,6 +58,7 @@ impl Pipeline {
                 let reply = Box::pin(self.manage_scripts(spec, arguments)).await;
                 self.reply(reply.as_deref().map_err(Clone::clone));
             }
+            Ok(slot) if spec.name == "dump" => Box::pin(self.dump(spec, arguments, slot)).await,
             Ok(slot) if spec.is_read() => self.read_in_shard(spec, arguments, slot).await,
             Ok(slot) => {
                 self.writes.affect_all |= !names_all_keys(spec);
@@ -119,6 +121,32 @@ impl Pipeline {
         let mut list = ListBuilder::new(mode, self.replies.protocol(), &[], bytes);
         list.push(arguments.from(0), spec.needs_space());
         list.finish(self.database, slot)
+    }
+
+    /// Executes DUMP. A string is read as a row, which works at every feature level and for a value
+    /// whose payload would exceed the reply to a command list.
+    async fn dump(&mut self, spec: &Spec, arguments: Arguments<'_>, slot: Slot) {
+        if self.is_muted {
+            return;
+        }
+        self.before_read([arguments.get(1)].into_iter()).await;
+        match read::get(&*self.reader, &arguments.bytes(1)).await {
+            Ok(Some(row)) if kind_of(&row).is_some() => {
+                match self
+                    .front
+                    .databases()
+                    .and_then(|it| Ok(it.check_level(Level::REFERENCE_LUA)?))
+                {
+                    Ok(()) => self.read_in_shard(spec, arguments, slot).await,
+                    Err(error) => self.reply(Err(error)),
+                }
+            }
+            Ok(row) => {
+                let payload = row.map(|row| rdb::dump_string(&row.value));
+                self.replies.encode(|reply| reply.optional(payload.as_deref()));
+            }
+            Err(error) => self.reply(Err(error.into())),
+        }
     }
 
     async fn read_in_shard(&mut self, spec: &Spec, arguments: Arguments<'_>, slot: Slot) {
@@ -233,6 +261,7 @@ impl Pipeline {
 fn needs_upgrade(spec: &Spec, arguments: Arguments<'_>) -> bool {
     match spec.name {
         "zrank" | "zrevrank" => arguments.len() > 3,
+        "restore" => !dump::restores_string(arguments),
         _ => spec.group == Group::Geo,
     }
 }

@@ -1,6 +1,7 @@
 //! Databases, transactions, blocking commands and messages.
 
 use anyhow::{Result, ensure};
+use tokio::io::AsyncReadExt;
 use tokio::time::{Instant, sleep};
 
 use super::{CROSS_SLOT, Client, DEADLINE, Duration, Fixture, framed};
@@ -144,5 +145,20 @@ async fn a_repeated_range_read_follows_every_change_to_its_set() -> Result<()> {
     single.expect("PEXPIRE z 1\r\n", ":1\r\n").await?;
     sleep(Duration::from_millis(5)).await;
     single.expect(first, "*0\r\n*0\r\n").await?;
+    server.end().await
+}
+
+#[tokio::test]
+async fn a_restored_collection_wakes_a_client_in_another_database() -> Result<()> {
+    let server = Fixture::start().await?;
+    let (mut client, mut blocked) = (server.connect().await?, in_database_1(&server).await?);
+    client.expect("GEOADD from 0 0 m\r\nDUMP from\r\n", ":1\r\n$22\r\n").await?;
+    let mut payload = [0; 22];
+    client.0.read_exact(&mut payload).await?;
+    client.expect("SELECT 1\r\n", "\r\n+OK\r\n").await?;
+    blocked.send("BZPOPMIN to 0\r\n").await?;
+    wait_until_blocked(&mut client, 1).await?;
+    client.expect(framed(&[b"RESTORE", b"to", b"0", &payload]), "+OK\r\n").await?;
+    blocked.receive("*3\r\n$2\r\nto\r\n$1\r\nm\r\n$16\r\n3377699720527872\r\n").await?;
     server.end().await
 }
