@@ -20,7 +20,20 @@ pub(crate) const COMMANDS: &[Spec] = commands! { Connection
         "2.4.0" "O(N)" "Lists, names and closes connections.";
 };
 
+/// The definition without PAUSE, for [`find_at`](crate::table::find_at).
+pub(crate) const LEGACY: &[Spec] = commands! { Connection
+    "client" -2 [] NO_KEYS contain(SUBCOMMANDS.split_at(1).1),
+        "2.4.0" "O(N)" "Lists, names and closes connections.";
+};
+
+const NO_PAUSE: &str = "ERR CLIENT PAUSE is not supported, because other nodes and protocols would \
+    keep writing. Use `breccia step-down` before maintenance, or ACL SETUSER <name> off to stop a \
+    user on all nodes";
+
 const SUBCOMMANDS: &[Spec] = commands! { Connection
+    "client|pause" -3 [ADMIN NO_SCRIPT LOADING STALE] NO_KEYS
+        parse(|_, _| Err(ReplyError::Text(NO_PAUSE))),
+        "3.0.0" "O(1)" "Not supported: use `breccia step-down` or ACL SETUSER.";
     "client|id" 2 [NO_SCRIPT LOADING STALE] NO_KEYS parse(|_, _| connection(ConnectionCommand::Id)),
         "5.0.0" "O(1)" "Returns the connection's id.";
     "client|info" 2 [NO_SCRIPT LOADING STALE] NO_KEYS parse(|_, _| connection(ConnectionCommand::Info)),

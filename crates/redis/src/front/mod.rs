@@ -15,6 +15,7 @@ mod socket;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use breccia_activity::{Activity, trace};
 use breccia_resources::memory::MemoryPool;
@@ -77,6 +78,8 @@ pub(crate) struct FrontState {
     pub(crate) hub: Arc<Hub>,
     pub(crate) metrics: Metrics,
     pub(crate) activity: Arc<Activity>,
+    /// The id of the first slow request after the last LATENCY RESET.
+    pub(crate) latency_first_id: AtomicU64,
     ranges: RangeCache,
     pub(crate) settings: Settings,
     /// Allows only one LCS to run at a time.
@@ -96,6 +99,7 @@ impl Front {
             hub: node.databases().map(Databases::hub).unwrap_or_default(),
             metrics: Metrics::default(),
             activity: node.activity(),
+            latency_first_id: AtomicU64::new(0),
             ranges: RangeCache::new(),
             settings: Settings::new(&options.fsync),
             lcs: Semaphore::new(1),

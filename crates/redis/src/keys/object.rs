@@ -10,16 +10,24 @@ use crate::encoder::Encoder;
 use crate::error::ReplyError;
 use crate::number::parse_integer;
 use crate::rows::{Outcome, Rows, Value};
-use crate::server::help;
+use crate::server::{ServerCommand, help};
 use crate::table::{Spec, commands, contain, execute, parse};
 
 pub(crate) const COMMANDS: &[Spec] = commands! { Generic
     "object" -2 [] NO_KEYS contain(SUBCOMMANDS),
         "2.2.3" "O(N)" "Describes how a value is stored.";
-    "memory" -2 [] NO_KEYS contain(MEMORY), "4.0.0" "O(1)" "Estimates the size of a key.";
+    "memory" -2 [] NO_KEYS contain(MEMORY), "4.0.0" "O(1)" "Reports the use of memory.";
+};
+
+/// The definition without STATS, for [`find_at`](crate::table::find_at).
+pub(crate) const LEGACY: &[Spec] = commands! { Generic
+    "memory" -2 [] NO_KEYS contain(MEMORY.split_at(1).1),
+        "4.0.0" "O(1)" "Estimates the size of a key.";
 };
 
 const MEMORY: &[Spec] = commands! { Generic
+    "memory|stats" 2 [] NO_KEYS parse(|_, _| Ok(Command::Server(ServerCommand::MemoryStatistics))),
+        "4.0.0" "O(1)" "Returns the node's memory budget and the sizes of its caches.";
     "memory|usage" -3 [READ] SECOND execute(usage),
         "4.0.0" "O(1)" "Estimates the size of a key and its value before compression, in bytes.";
     "memory|help" 2 [LOADING STALE] NO_KEYS parse(help), "4.0.0" "O(1)" "Lists the subcommands.";

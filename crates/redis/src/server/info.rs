@@ -7,6 +7,7 @@ use breccia_types::RequestError;
 use breccia_types::limits::CONNECTIONS_MAX;
 
 use crate::connection::clients::Client;
+use crate::encoder::Encoder;
 use crate::front::{Front, Status};
 
 /// The version of Redis whose behaviour this front end has. Clients decide by it what they
@@ -126,6 +127,22 @@ fn memory(status: &Status) -> Fields {
         ("maxmemory", "0".to_owned()),
         ("maxmemory_policy", "noeviction".to_owned()),
     ]
+}
+
+/// Encodes the reply to MEMORY STATS. As in Redis, `total.allocated` equals `used_memory` in INFO.
+pub(super) fn encode_memory(status: &Status, encoder: &mut Encoder) {
+    let fields = [
+        ("total.allocated", status.cache_bytes),
+        ("breccia.memory-budget", status.budget_bytes as u64),
+        ("breccia.cache.bytes", status.cache_bytes),
+        ("breccia.write-buffer.bytes", status.write_buffer_bytes),
+        ("breccia.disk.bytes", status.disk_bytes),
+    ];
+    encoder.map(fields.len());
+    for (name, bytes) in fields {
+        encoder.bulk(name.as_bytes());
+        encoder.integer(i64::try_from(bytes).unwrap_or(i64::MAX));
+    }
 }
 
 fn persistence(front: &Front, status: &Status) -> Fields {

@@ -5,6 +5,7 @@ pub(crate) mod cluster;
 pub(crate) mod command;
 pub(crate) mod info;
 pub(crate) mod key_count;
+pub(crate) mod latency;
 pub(crate) mod sentinel;
 pub(crate) mod settings;
 pub(crate) mod slow_log;
@@ -50,6 +51,18 @@ const CONFIG: &[Spec] = commands! { Server
         "5.0.0" "O(1)" "Lists the subcommands.";
 };
 
+/// These commands fail, because a backup script would take any other reply for a new RDB file.
+pub(crate) const SNAPSHOTS: &[Spec] = commands! { Server
+    "bgsave" -1 [ADMIN NO_SCRIPT] NO_KEYS parse(|_, _| Err(ReplyError::Text(NO_SNAPSHOTS))),
+        "1.0.0" "O(1)" "Not supported: use `breccia backup now`.";
+    "lastsave" 1 [LOADING STALE FAST DANGEROUS] NO_KEYS
+        parse(|_, _| Err(ReplyError::Text(NO_SNAPSHOTS))),
+        "1.0.0" "O(1)" "Not supported: use `breccia backup list`.";
+};
+
+const NO_SNAPSHOTS: &str = "ERR Breccia logs every write and has no RDB file. Use `breccia backup \
+    now` to make a backup, and `breccia backup list` to see the latest one";
+
 pub(crate) const WAIT: &[Spec] = commands! { Generic
     "wait" 3 [NO_SCRIPT] NO_KEYS parse(wait),
         "3.0.0" "O(1)" "Returns the number of other nodes that have all earlier writes.";
@@ -81,6 +94,10 @@ pub(crate) enum ServerCommand {
     ResetStatistics,
     /// SLOWLOG.
     SlowLog(slow_log::SlowLogCommand),
+    /// LATENCY.
+    Latency(latency::LatencyCommand),
+    /// MEMORY STATS.
+    MemoryStatistics,
     /// Where the master is.
     Sentinel(sentinel::SentinelQuery),
     /// Where slots are.
@@ -180,6 +197,10 @@ pub(crate) async fn execute(
             encoder.ok();
         }
         ServerCommand::SlowLog(command) => slow_log::execute(front, *command, encoder),
+        ServerCommand::Latency(command) => latency::execute(front, *command, encoder),
+        ServerCommand::MemoryStatistics => {
+            info::encode_memory(&front.node.status().await?, encoder)
+        }
         ServerCommand::Copies => encoder.count(copies(front)),
         ServerCommand::Cluster(query) => {
             return cluster::execute(front, client, query, encoder).await;

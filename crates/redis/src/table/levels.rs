@@ -7,12 +7,13 @@
 use breccia_types::Level;
 
 use super::{Spec, all, find};
-use crate::{geo, keys, sorted_sets};
+use crate::{connection, geo, keys, server, sorted_sets};
 
 /// The commands that [`Level::REFERENCE_LUA`] added.
-const ADDED: &[&[Spec]] = &[geo::COMMANDS];
+const ADDED: &[&[Spec]] = &[geo::COMMANDS, server::SNAPSHOTS, server::latency::COMMANDS];
 /// The earlier definitions of the commands that [`Level::REFERENCE_LUA`] changed.
-const LEGACY: &[&[Spec]] = &[sorted_sets::LEGACY, keys::dump::LEGACY];
+const LEGACY: &[&[Spec]] =
+    &[sorted_sets::LEGACY, keys::dump::LEGACY, keys::object::LEGACY, connection::client::LEGACY];
 
 /// The command of this name, in any case, at a feature level.
 pub(crate) fn find_at(name: &[u8], level: Level) -> Option<&'static Spec> {

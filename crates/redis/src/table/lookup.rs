@@ -43,6 +43,8 @@ const PARTS: &[&[Spec]] = &[
     connection::OF_CLUSTER,
     connection::client::COMMANDS,
     server::COMMANDS,
+    server::SNAPSHOTS,
+    server::latency::COMMANDS,
     server::WAIT,
     server::command::COMMANDS,
     server::cluster::COMMANDS,

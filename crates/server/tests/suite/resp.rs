@@ -1,6 +1,7 @@
 //! The Redis protocol over a socket: bytes in, bytes out.
 
 mod collections;
+mod operations;
 
 use std::net::SocketAddr;
 use std::time::Duration;
