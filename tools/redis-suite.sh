@@ -19,7 +19,7 @@ if [ "${#units[@]}" -eq 0 ]; then
     unit/hyperloglog unit/protocol unit/bitops unit/dump unit/type/hash)
   units=("${spread_units[@]}" unit/type/set unit/type/list unit/type/list-2 unit/type/list-3
     unit/type/zset unit/type/stream unit/type/stream-cgroups unit/sort unit/multi unit/pubsub
-    unit/scripting)
+    unit/scripting unit/geo)
 fi
 binary=${BINARY:-${CARGO_TARGET_DIR:-target}/release/breccia}
 [ -x "$binary" ] || { echo "redis-suite: build first: make build" >&2; exit 1; }

@@ -66,6 +66,7 @@ class Comparison:
             server.call("HELLO", protocol)
             server.call("SELECT", DATABASE)
             server.call("FLUSHDB")
+        self.redis.call("CONFIG", "SET", "sanitize-dump-payload", "yes")
 
     def run(self, steps: int) -> None:
         deadline = time.monotonic() + RUN_SECONDS_MAX
@@ -87,7 +88,12 @@ class Comparison:
             more = (self.command(context) for _ in range(self.random.randint(0, 4)))
             batch += [words for words in more if not stands_alone(words)]
         classes = len(differences)
-        self.compare(batch, context)
+        if is_dump(batch[0]):
+            self.exchange(batch[0], context)
+        elif is_rank_with_score(batch[0]):
+            self.compare_rank(batch[0])
+        else:
+            self.compare(batch, context)
         if self.grammar.profile != "ranks":
             named = {word for words in batch for word in words[1:]}
             self.compare_keys([key for key in ORDINARY_KEYS + JUNK if key in named])
@@ -119,6 +125,14 @@ class Comparison:
         if name in (b"XCLAIM", b"XAUTOCLAIM", b"XPENDING"):
             # A short minimum idle time would make the reply depend on timing.
             return not any(re.fullmatch(rb"[1-9]\d{0,5}", word) for word in words[4:5])
+        if is_rank_with_score(words):
+            return words[3] == b"WITHSCORE"
+        if reads_positions(words):
+            # Scores that GEOADD did not write may be no positions, or be equally far away.
+            key = words[2 if name == b"GEOSEARCHSTORE" else 1]
+            ranges = [("-inf", 10**6), (2**52, "+inf")]
+            counts = self.redis.pipeline([("ZCOUNT", key, *ends) for ends in ranges])
+            return all(count.kind == "-" or count.text == b"0" for count in counts)
         if is_unsorted(words):
             return self.redis.call("TYPE", words[1]).text != b"set"
         if is_lexical(words):
@@ -150,6 +164,33 @@ class Comparison:
             if our != their:
                 self.report(command_name(words), our, their, words)
                 return
+
+    def exchange(self, words: Words, context: str) -> None:
+        """Restores each server's payload of a key on the other, and compares after each."""
+        key = words[1]
+        expiry = b"%d" % max(0, int(self.redis.call("PEXPIRETIME", key).text))
+        self.batch, self.context = [words], context
+        ours, theirs = (self.send(server)[0] for server in self.servers)
+        if ours.kind != theirs.kind:
+            self.report("DUMP", ours, theirs, words)
+        elif ours.kind == "$":
+            for server, payload in ((self.breccia, theirs), (self.redis, ours)):
+                self.batch = [[b"RESTORE", key, expiry, payload.text, b"REPLACE", b"ABSTTL"]]
+                if (reply := self.send(server)[0]).text != b"OK":
+                    subject = "RESTORE in Redis" if server is self.redis else "RESTORE"
+                    self.report(subject, reply, Reply("+", b"OK"))
+                self.compare_keys([key])
+
+    def compare_rank(self, words: Words) -> None:
+        """Compares a rank WITHSCORE, which Redis 7.0 lacks, with a rank and a score."""
+        if os.environ.get("BINARY") == "redis":
+            return
+        self.batch, self.context = [words], "alone"
+        rank, score = self.redis.pipeline([words[:3], ["ZSCORE", *words[1:3]]])
+        theirs = {":": Reply("*", items=(rank, score)), "$nil": Reply("*nil")}.get(rank.kind, rank)
+        (ours,) = self.send(self.breccia)
+        if ours != normalize(words, theirs):
+            self.report(command_name(words), ours, theirs, words)
 
     def send(self, server: Connection) -> list[Reply]:
         if self.context == "alone":
@@ -222,7 +263,20 @@ class Comparison:
 
 def stands_alone(words: Words) -> bool:
     """Returns whether a command is judged by the contents of its key before or after the step."""
-    return words[0] in RANDOM or words[0] in SCANS or is_lexical(words) or is_unsorted(words)
+    tests = (is_lexical, is_unsorted, is_dump, is_rank_with_score, reads_positions)
+    return words[0] in RANDOM or words[0] in SCANS or any(test(words) for test in tests)
+
+
+def is_dump(words: Words) -> bool:
+    return words[0] == b"DUMP" and len(words) == 2
+
+
+def is_rank_with_score(words: Words) -> bool:
+    return words[0] in (b"ZRANK", b"ZREVRANK") and len(words) == 4
+
+
+def reads_positions(words: Words) -> bool:
+    return words[0].startswith(b"GEO") and words[0] != b"GEOADD"
 
 
 def is_lexical(words: Words) -> bool:

@@ -63,7 +63,20 @@ BZMPOP 0.002 <zset> (MIN|MAX) [COUNT count]; ZRANDMEMBER zset [index [WITHSCORES
 (ZUNION|ZINTER) {COMBINE} [AGGREGATE (SUM|MIN|MAX)] [WITHSCORES]; ZDIFF <source> [WITHSCORES]
 (ZUNIONSTORE|ZINTERSTORE) zset {COMBINE} [AGGREGATE (SUM|MIN|MAX)]; ZDIFFSTORE zset <source>
 ZINTERCARD <source> [LIMIT count]; ZSCAN zset 0 [MATCH pattern] [COUNT count]
+(ZRANK|ZREVRANK) zset member WITHSCORE
 """
+# STOREDIST is left out, because the last digits of a distance depend on Redis's C library.
+AREA = "(FROMMEMBER member|FROMLONLAT point) (BYRADIUS length|BYBOX length length) unit"
+NEAREST = "[ASC|DESC] [COUNT count|COUNT 9999 ANY]"
+DETAILS = "[WITHDIST] [WITHHASH] [WITHCOORD]"
+GEO_COMMANDS = f"""
+GEOADD geo {{point member}}; GEOADD geo [NX|XX] [CH] {{point member}}; ZREM geo member
+(GEOPOS|GEOHASH) geo [{{member}}]; GEODIST geo member member [unit]
+GEOSEARCH geo {AREA} {NEAREST} {DETAILS}; GEOSEARCHSTORE geo geo {AREA} {NEAREST}
+(GEORADIUS|GEORADIUS_RO) geo point length unit {NEAREST} ({DETAILS}|[WITHDIST] STORE geo)
+(GEORADIUSBYMEMBER|GEORADIUSBYMEMBER_RO) geo member length unit {NEAREST} ({DETAILS}|STORE geo)
+"""
+DUMP_COMMANDS = "DUMP key; DUMP key; DUMP stream; RESTORE key index member [REPLACE] [ABSTTL]"
 CLAIM_OPTIONS = "[IDLE 7200000|TIME 1000] [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID id]"
 STREAM_COMMANDS = f"""
 XADD stream fresh {{member value}}; XADD stream fresh {{member value}}; XADD stream id member value
@@ -93,7 +106,7 @@ ZRANGEBYLEX flat (-|name) + LIMIT offset count; ZREVRANGEBYLEX flat (+|name) - L
 ZADD ranked [GT|LT] {points player}; ZADD ranked crowd; ZADD flat {0 player}
 ZINCRBY ranked points player; ZREM (ranked|flat) {player}; ZREMRANGEBYRANK (ranked|flat) window
 ZREMRANGEBYSCORE ranked band; (ZPOPMIN|ZPOPMAX) (ranked|flat) [count]
-ZRANGESTORE z1 ranked window; ZSCORE ranked player
+ZRANGESTORE z1 ranked window; ZSCORE ranked player; (ZRANK|ZREVRANK) ranked player WITHSCORE
 """
 FAMILIES = {
     "key": KEY_COMMANDS,
@@ -102,6 +115,8 @@ FAMILIES = {
     "set": SET_COMMANDS,
     "zset": SORTED_SET_COMMANDS,
     "stream": STREAM_COMMANDS,
+    "geo": GEO_COMMANDS,
+    "dump": DUMP_COMMANDS,
 }
 KEYS = {
     "hash": [b"h1", b"h2"],
@@ -110,6 +125,7 @@ KEYS = {
     "zset": [b"z1", b"z2"],
     "lex": [b"zlex"],
     "stream": [b"x1", b"x2"],
+    "geo": [b"places1", b"places2"],
     "string": [b"text"],
 }
 ORDINARY_KEYS = [key for keys in KEYS.values() for key in keys]
@@ -118,6 +134,7 @@ RANKED_MEMBERS = 30_000
 INTEGER_EXTREMES = [b"9223372036854775807", b"-9223372036854775808", b"9223372036854775808"]
 SCORE_EXTREMES = b"inf -inf +inf nan -0 0.1 1e308 -1e308 1e17 3.0e-5 9007199254740993".split()
 JUNK = [b"", b"x", b"0", b"-1", b"1.5", b"nan", b" 1", b"(", b"1-x", b"COUNT", *INTEGER_EXTREMES]
+REGIONS = [(13, 52), (13, 52), (0, 0), (180, -17), (-70, 72)]  # longitudes and latitudes
 CLOSERS = {"(": ")", "[": "]", "{": "}", "<": ">"}
 
 Choice = list[list["str | tuple[str, Choice]"]]
@@ -170,7 +187,9 @@ class Grammar:
             self.odd_members += long_members()
         texts = [RANK_COMMANDS] if profile == "ranks" else [FAMILIES[name] for name in families]
         self.templates = [part for text in texts for part in re.split(r"[;\n]", text) if part]
-        self.generators = self.ordinary_generators() | self.rank_generators()
+        self.generators = (
+            self.ordinary_generators() | self.rank_generators() | self.geo_generators()
+        )
 
     def command(self) -> Words:
         return self.expand(self.random.choice(self.templates))
@@ -209,6 +228,7 @@ class Grammar:
             "set": f"SADD {name}" + f" {member}" * count,
             "zset": f"ZADD {name}" + f" number {member}" * count,
             "lex": f"ZADD {name}" + " 0 member" * count,
+            "geo": f"GEOADD {name}" + " point member" * count,
             "string": f"SET {name} value",
         }[kind]
         return [*commands, self.expand(template)]
@@ -308,6 +328,20 @@ class Grammar:
             "window": lambda: span(pick([1, -1]) * between(20, RANKED_MEMBERS), 12),
             "band": lambda: span(between(0, 10_000), 3),
             "crowd": crowd,
+        }
+
+    def geo_generators(self) -> dict[str, Callable[[], bytes | Words]]:
+        pick, between = self.random.choice, self.random.uniform
+
+        def point() -> Words:
+            reach = pick([0.05, 3])
+            longitude, latitude = (center + between(-reach, reach) for center in pick(REGIONS))
+            return [b"%.7f" % ((longitude + 180) % 360 - 180), b"%.7f" % latitude]
+
+        return {
+            "point": point,
+            "length": lambda: b"%.2f" % 10 ** between(0, 2.8),
+            "unit": lambda: pick([b"m", b"km", b"KM", b"mi", b"ft"]),
         }
 
     def score_range(self, *scores: bytes) -> Words:

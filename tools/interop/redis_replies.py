@@ -16,7 +16,7 @@ def normalize(words: list[bytes], reply: Reply) -> Reply:
         # In Redis 7.0, such a timeout overflows. Later versions reply as Breccia does.
         text = reply.text.replace(b"timeout is negative", b"timeout is out of range")
         return reply._replace(text=text)
-    if name in UNORDERED:
+    if name in UNORDERED or is_unsorted_search(words):
         return reply._replace(items=tuple(sorted(reply.items)))
     if name == b"HGETALL" or (reply.kind == "%" and name != b"XINFO"):
         return with_pairs(reply, sorted(pairs(reply)))
@@ -27,6 +27,11 @@ def normalize(words: list[bytes], reply: Reply) -> Reply:
     if name == b"XINFO":
         return description(reply) if words[1:2] == [b"STREAM"] else descriptions(reply)
     return reply
+
+
+def is_unsorted_search(words: list[bytes]) -> bool:
+    is_sorted = b"ASC" in words or b"DESC" in words or (b"COUNT" in words and b"ANY" not in words)
+    return words[0].startswith((b"GEOSEARCH", b"GEORADIUS")) and not is_sorted
 
 
 def without_negative_zero(reply: Reply) -> Reply:
