@@ -130,7 +130,7 @@ class Comparison:
         if reads_positions(words):
             # Scores that GEOADD did not write may be no positions, or be equally far away.
             key = words[2 if name == b"GEOSEARCHSTORE" else 1]
-            ranges = [("-inf", 10**6), (2**52, "+inf")]
+            ranges = [("-inf", "1e6"), (str(2**52), "+inf")]
             counts = self.redis.pipeline([("ZCOUNT", key, *ends) for ends in ranges])
             return all(count.kind == "-" or count.text == b"0" for count in counts)
         if is_unsorted(words):
