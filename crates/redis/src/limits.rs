@@ -50,6 +50,8 @@ pub const SMALL_BYTES_MAX: usize = 2 << 10;
 pub const WORK_MAX: usize = 3_000_000;
 /// A row counts toward [`WORK_MAX`] once more for each this many bytes.
 pub const BYTES_PER_WORK: usize = 64;
+/// The number of rows that one RESTORE may create. A short compressed payload can describe millions.
+pub const RESTORED_ROWS_MAX: usize = 1_000_000;
 /// The number of rows that a read may access on a thread that serves connections.
 pub const WORK_AT_ONCE_MAX: usize = 2_000;
 /// Reads that access more rows run one at a time, because each holds its rows in memory.

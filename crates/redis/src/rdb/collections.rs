@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::packed::Packing::{Intset, Listpack, Ziplist};
 use super::packed::{Elements, Packing};
-use super::{Payload, Reader, UNSUPPORTED, Writer, require};
+use super::{Payload, Reader, UNSUPPORTED, Writer, check_rows, require};
 use crate::collection::Collection;
 use crate::collection::elements::End;
 use crate::error::ReplyError;
@@ -26,6 +26,14 @@ const STREAM: u8 = 19;
 const VALKEY_VERSION_MIN: u16 = 80;
 /// The number of members that DUMP reads at a time.
 const PAGE_MEMBERS: usize = 1_024;
+/// Checking this many rows of a payload counts as one access to a row.
+const CHECKED_ROWS_PER_WORK: usize = 8;
+
+/// The meaning of a payload's type.
+enum Encoding {
+    Members(Kind, Layout),
+    Stream(Format),
+}
 
 /// The arrangement of the members in a payload.
 #[derive(Debug, Clone, Copy)]
@@ -38,8 +46,9 @@ enum Layout {
     Ziplists,
     /// A count, and then that many nodes, each of which is one element or a listpack.
     Nodes,
-    Stream(Format),
 }
+
+type OnMember<'f> = &'f mut dyn FnMut(Item) -> Outcome;
 
 /// The payload of a collection.
 pub(crate) fn dump(rows: &Rows<'_, '_>, collection: &Collection) -> Outcome<Vec<u8>> {
@@ -89,54 +98,69 @@ pub(crate) fn restore(
     key: Bytes,
     payload: &mut Payload,
 ) -> Outcome<Collection> {
-    let (kind, layout) = layout_of(payload)?;
-    let (mut collection, from) = (Collection::empty(key, kind), &mut payload.value);
-    let target = &mut collection;
-    match layout {
-        Layout::Stream(format) => stream::restore(rows, target, from, format)?,
-        Layout::Packed(packing) => add_packed(rows, target, from, packing)?,
-        Layout::Plain => (0..from.number()?).try_for_each(|_| add_plain(rows, target, from))?,
-        Layout::Ziplists => {
-            (0..from.number()?).try_for_each(|_| add_packed(rows, target, from, Ziplist))?
-        }
-        Layout::Nodes => (0..from.number()?).try_for_each(|_| match from.number()? {
-            1 => add_plain(rows, target, from),
-            2 => add_packed(rows, target, from, Listpack),
-            _ => Err(ReplyError::DumpFormat.into()),
-        })?,
-    }
-    require(from.is_empty() && (kind == Kind::Stream || !collection.is_empty()))?;
+    let (encoding, from) = (encoding_of(payload)?, &mut payload.value);
+    let (kind, layout) = match encoding {
+        Encoding::Members(kind, layout) => (kind, layout),
+        Encoding::Stream(format) => return stream::restore(rows, key, from, format),
+    };
+    // Pending rows take far more memory than the payload, so a first pass checks it without writing.
+    let (mut again, mut count) = (from.clone(), 0_usize);
+    visit(kind, layout, from, &mut |_| {
+        count += if kind == Kind::SortedSet { 2 } else { 1 };
+        check_rows(count)?;
+        rows.charge_work(usize::from(count.is_multiple_of(CHECKED_ROWS_PER_WORK)))
+    })?;
+    require(from.is_empty() && count > 0)?;
+    let mut collection = Collection::empty(key, kind);
+    visit(kind, layout, &mut again, &mut |item| match kind {
+        Kind::List => collection.push(rows, End::Right, item.name),
+        _ => Ok(require(collection.insert(rows, item)?.is_none())?),
+    })?;
     Ok(collection)
 }
 
-fn layout_of(payload: &Payload) -> Outcome<(Kind, Layout)> {
+fn encoding_of(payload: &Payload) -> Outcome<Encoding> {
     let is_of_redis = payload.version < VALKEY_VERSION_MIN;
     Ok(match payload.value_type {
-        LIST => (Kind::List, Layout::Plain),
-        10 => (Kind::List, Layout::Packed(Ziplist)),
-        14 => (Kind::List, Layout::Ziplists),
-        18 => (Kind::List, Layout::Nodes),
-        SET => (Kind::Set, Layout::Plain),
-        11 => (Kind::Set, Layout::Packed(Intset)),
-        20 => (Kind::Set, Layout::Packed(Listpack)),
-        HASH => (Kind::Hash, Layout::Plain),
-        13 => (Kind::Hash, Layout::Packed(Ziplist)),
-        16 => (Kind::Hash, Layout::Packed(Listpack)),
-        SORTED_SET => (Kind::SortedSet, Layout::Plain),
-        12 => (Kind::SortedSet, Layout::Packed(Ziplist)),
-        17 => (Kind::SortedSet, Layout::Packed(Listpack)),
-        15 => (Kind::Stream, Layout::Stream(Format::Original)),
-        STREAM => (Kind::Stream, Layout::Stream(Format::Counters)),
-        21 => (Kind::Stream, Layout::Stream(Format::ActiveTimes)),
-        26 if is_of_redis => (Kind::Stream, Layout::Stream(Format::Producers)),
-        27 if is_of_redis => (Kind::Stream, Layout::Stream(Format::Releases)),
+        LIST => Encoding::Members(Kind::List, Layout::Plain),
+        10 => Encoding::Members(Kind::List, Layout::Packed(Ziplist)),
+        14 => Encoding::Members(Kind::List, Layout::Ziplists),
+        18 => Encoding::Members(Kind::List, Layout::Nodes),
+        SET => Encoding::Members(Kind::Set, Layout::Plain),
+        11 => Encoding::Members(Kind::Set, Layout::Packed(Intset)),
+        20 => Encoding::Members(Kind::Set, Layout::Packed(Listpack)),
+        HASH => Encoding::Members(Kind::Hash, Layout::Plain),
+        13 => Encoding::Members(Kind::Hash, Layout::Packed(Ziplist)),
+        16 => Encoding::Members(Kind::Hash, Layout::Packed(Listpack)),
+        SORTED_SET => Encoding::Members(Kind::SortedSet, Layout::Plain),
+        12 => Encoding::Members(Kind::SortedSet, Layout::Packed(Ziplist)),
+        17 => Encoding::Members(Kind::SortedSet, Layout::Packed(Listpack)),
+        15 => Encoding::Stream(Format::Original),
+        STREAM => Encoding::Stream(Format::Counters),
+        21 => Encoding::Stream(Format::ActiveTimes),
+        26 if is_of_redis => Encoding::Stream(Format::Producers),
+        27 if is_of_redis => Encoding::Stream(Format::Releases),
         _ => return reject(UNSUPPORTED),
     })
 }
 
-fn add_plain(rows: &mut Rows<'_, '_>, target: &mut Collection, from: &mut Reader) -> Outcome {
+fn visit(kind: Kind, layout: Layout, from: &mut Reader, on_member: OnMember<'_>) -> Outcome {
+    let parts = if matches!(layout, Layout::Packed(_)) { 1 } else { from.number()? };
+    (0..parts).try_for_each(|_| match layout {
+        Layout::Plain => visit_plain(kind, from, on_member),
+        Layout::Packed(packing) => visit_packed(kind, packing, from, on_member),
+        Layout::Ziplists => visit_packed(kind, Ziplist, from, on_member),
+        Layout::Nodes => match from.number()? {
+            1 => visit_plain(kind, from, on_member),
+            2 => visit_packed(kind, Listpack, from, on_member),
+            _ => Err(ReplyError::DumpFormat.into()),
+        },
+    })
+}
+
+fn visit_plain(kind: Kind, from: &mut Reader, on_member: OnMember<'_>) -> Outcome {
     let name = from.string()?;
-    let item = match target.head.kind {
+    let item = match kind {
         Kind::Hash => Item { name, value: from.string()? },
         Kind::SortedSet => {
             let score = f64::from_le_bytes(from.chunk()?);
@@ -145,34 +169,26 @@ fn add_plain(rows: &mut Rows<'_, '_>, target: &mut Collection, from: &mut Reader
         }
         _ => Item { name, value: Bytes::new() },
     };
-    add(rows, target, item)
+    on_member(item)
 }
 
-fn add_packed(
-    rows: &mut Rows<'_, '_>,
-    target: &mut Collection,
-    from: &mut Reader,
+fn visit_packed(
+    kind: Kind,
     packing: Packing,
+    from: &mut Reader,
+    on_member: OnMember<'_>,
 ) -> Outcome {
-    rows.charge_work(1)?;
     let mut elements = Elements::new(packing, from.string()?)?;
     while elements.has_more() {
         let name = elements.string()?;
-        let item = match target.head.kind {
+        let item = match kind {
             Kind::Hash => Item { name, value: elements.string()? },
             Kind::SortedSet => {
                 scored(name, parse_double(&elements.string()?).ok_or(ReplyError::DumpFormat)?)
             }
             _ => Item { name, value: Bytes::new() },
         };
-        add(rows, target, item)?;
+        on_member(item)?;
     }
     Ok(())
-}
-
-fn add(rows: &mut Rows<'_, '_>, target: &mut Collection, item: Item) -> Outcome {
-    match target.head.kind {
-        Kind::List => target.push(rows, End::Right, item.name),
-        _ => Ok(require(target.insert(rows, item)?.is_none())?),
-    }
 }

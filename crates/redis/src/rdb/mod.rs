@@ -21,6 +21,8 @@ use crc::{CRC_64_REDIS, Crc, Table};
 pub(crate) use self::reader::Reader;
 pub(crate) use self::writer::Writer;
 use crate::error::ReplyError;
+use crate::limits::RESTORED_ROWS_MAX;
+use crate::rows::{ApplyError, Outcome, TOO_MUCH_WORK};
 
 /// A constant would be copied to each place that uses it.
 static CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
@@ -71,6 +73,11 @@ pub(crate) fn dump_string(value: &[u8]) -> Vec<u8> {
     to.wide_number(value.len() as u64);
     to.raw(value);
     to.finish()
+}
+
+/// Rejects a payload that has reached this number of rows, if that is too many.
+pub(crate) const fn check_rows(count: usize) -> Outcome {
+    if count > RESTORED_ROWS_MAX { Err(ApplyError::Limit(TOO_MUCH_WORK)) } else { Ok(()) }
 }
 
 /// Rejects a payload as malformed unless a condition holds.

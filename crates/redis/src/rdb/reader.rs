@@ -10,6 +10,7 @@ use crate::error::ReplyError;
 const TOO_LONG: ReplyError = ReplyError::Refused(StringRefusal::TooLong);
 
 /// The unread part of a payload. Its strings may have [`VALUE_BYTES_MAX`] bytes in total.
+#[derive(Clone)]
 pub(crate) struct Reader {
     rest: Bytes,
     string_bytes: usize,

@@ -172,6 +172,10 @@ fn invalid_and_oversized_collections_change_nothing() {
     wide_entry.count(1);
     wide_entry.string(&[0; 16]);
     wide_entry.string(&node.finish());
+    // Writing these members would fail at the second one, which is a duplicate.
+    let mut many_members = Writer::new(2);
+    many_members.count(RESTORED_ROWS_MAX + 1);
+    many_members.raw(&vec![0; RESTORED_ROWS_MAX + 1]);
     let mut shard = Shard::new();
     shard.say("SET k kept");
     for (payload, error) in [
@@ -182,11 +186,12 @@ fn invalid_and_oversized_collections_change_nothing() {
         (payload(b"\x05\x01\x01a\xff\xff\xff\xff\xff\xff\xff\xff"), "Bad data"),
         // One byte, and then a string that claims to expand to 64 MiB.
         (payload(b"\x01\x02\x01a\xc3\x02\x80\x04\x00\x00\x00\x00a"), "maximum allowed size"),
+        (many_members.finish(), "too large for DUMP and RESTORE"),
         (wide_entry.finish(), "too large for DUMP and RESTORE"),
         (payload(b"\x18\x00"), "expiry of hash fields"),
     ] {
         let reply = restore(&mut shard, &payload);
-        assert!(reply.contains(error), "{payload:?}: {reply}");
+        assert!(reply.contains(error), "{error}: {reply}");
         assert_eq!((shard.say("GET k"), shard.member_rows()), ("$4 kept".into(), 0));
     }
 }

@@ -16,7 +16,7 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use breccia_store::collection::malformed;
+use breccia_store::collection::{Kind, malformed};
 use breccia_types::kv::Direction;
 use bytes::Bytes;
 
@@ -26,7 +26,7 @@ use super::stream::{Entry, Stream};
 use crate::collection::Collection;
 use crate::error::ReplyError;
 use crate::rdb::packed::{Elements, Listpack, Packing};
-use crate::rdb::{Reader, UNSUPPORTED, Writer, require};
+use crate::rdb::{Reader, UNSUPPORTED, Writer, check_rows, require};
 use crate::rows::{Outcome, Rows, reject};
 
 const IS_DELETED: i64 = 1;
@@ -130,14 +130,14 @@ fn dump_id(id: Id, to: &mut Writer) {
     to.number(id.sequence);
 }
 
-/// Fills a new stream, and checks every invariant on which the other commands rely.
+/// Builds a stream, and checks every invariant on which the other commands rely.
 pub(crate) fn restore(
     rows: &mut Rows<'_, '_>,
-    collection: &mut Collection,
+    key: Bytes,
     from: &mut Reader,
     format: Format,
-) -> Outcome {
-    let mut stream = Stream::of_or_new(rows, collection)?;
+) -> Outcome<Collection> {
+    let mut stream = Stream::of_or_new(rows, &mut Collection::empty(key, Kind::Stream))?;
     (0..from.number()?).try_for_each(|_| restore_node(rows, &mut stream, from))?;
     let length = read_counter(from)?;
     stream.state.last_id = read_id(from)?;
@@ -149,7 +149,14 @@ pub(crate) fn restore(
         stream.state.max_deleted_id = read_id(from)?;
         stream.state.entries_added = read_counter(from)?.max(length);
     }
-    (0..from.number()?).try_for_each(|_| restore_group(rows, &mut stream, from, format))?;
+    let mut row_count = stream.length;
+    let mut count_rows = |added| {
+        row_count += added;
+        check_rows(row_count)
+    };
+    for _ in 0..from.number()? {
+        restore_group(rows, &mut stream, from, format, &mut count_rows)?;
+    }
     if format >= Format::Producers {
         let _settings = (from.number()?, from.number()?);
         if from.number()? > 0 {
@@ -157,8 +164,8 @@ pub(crate) fn restore(
         }
         let _statistics = (from.number()?, from.number()?);
     }
-    *collection = stream.into_changed();
-    Ok(())
+    require(from.is_empty())?;
+    Ok(stream.into_changed())
 }
 
 fn restore_node(rows: &mut Rows<'_, '_>, stream: &mut Stream, from: &mut Reader) -> Outcome {
@@ -186,6 +193,7 @@ fn restore_node(rows: &mut Rows<'_, '_>, stream: &mut Stream, from: &mut Reader)
         require(node.integer::<usize>()? == element_count(&fields, has_shared))?;
         if flags & IS_DELETED == 0 {
             require(id > stream.last_entry)?;
+            check_rows(stream.length + 1)?;
             stream.insert(rows, &Entry { id, fields })?;
         }
     }
@@ -206,7 +214,9 @@ fn restore_group(
     stream: &mut Stream,
     from: &mut Reader,
     format: Format,
+    count_rows: &mut dyn FnMut(usize) -> Outcome,
 ) -> Outcome {
+    count_rows(1)?;
     let mut group = Group::create(stream, from.string()?)?;
     require(Group::open(rows, stream, &group.name)?.is_none())?;
     group.last_id = read_id(from)?;
@@ -216,13 +226,13 @@ fn restore_group(
     };
     let mut unassigned = BTreeMap::new();
     for _ in 0..from.number()? {
+        count_rows(2)?;
         rows.charge_work(1)?;
         let id = Id::decode(&from.chunk::<16>()?);
         require(unassigned.insert(id, (read_time(from)?, read_counter(from)?)).is_none())?;
     }
     for _ in 0..from.number()? {
-        // Consumers stay in memory until the group is saved.
-        rows.charge_work(4)?;
+        count_rows(1)?;
         let name = from.string()?;
         require(group.set_seen(rows, &name, read_time(from)?)?)?;
         if format >= Format::ActiveTimes {
