@@ -22,3 +22,7 @@ for sum in "${!text[@]}"; do
   cat "${text[$sum]}"
   echo
 done
+# Lua is linked through a build dependency, and its license is at the end of its header.
+printf '===== Lua\n\n'
+lua_src=lua-src-$(cargo pkgid --locked lua-src | sed 's/.*@//')
+sed -n '/^\* Copyright/,/^\*\*/p' "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/"$lua_src"/lua-5.1.5/lua.h

@@ -1,15 +1,23 @@
 //! Estimates from a source's tokens the work that takes the compiler quadratic time.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use rilua::compiler::lexer::Lexer;
 use rilua::compiler::token::Token;
+use rilua::vm::string::lua_hash;
 use rilua::{LuaResult, runtime_error};
 
-use crate::limits::{BRANCHES_MAX, NAME_COMPARISONS_MAX};
+use crate::Dialect;
+use crate::limits::{BRANCHES_MAX, HASH_COMPARISONS_MAX, NAME_COMPARISONS_MAX};
 
 /// Lua's limit on the local variables that one function has in scope.
 const LOCALS_MAX: usize = 200;
 /// Lua's limit on the variables that one function captures.
 const UPVALUES_MAX: usize = 60;
+/// Strings that collide in a larger hash table also collide in one of this size.
+const BUCKETS: u32 = 1024;
+/// The first byte of a binary chunk.
+const ESCAPE: u8 = 0x1b;
 
 #[derive(Default)]
 pub(crate) struct Complexity {
@@ -17,6 +25,12 @@ pub(crate) struct Complexity {
     branches: usize,
     /// An upper bound on the variables that the compiler visits to resolve all names.
     name_comparisons: usize,
+    /// The distinct names and strings, by their place in a hash table.
+    buckets: BTreeMap<u32, BTreeSet<Vec<u8>>>,
+    /// The strings that the compiler visits to intern all names and strings.
+    hash_comparisons: usize,
+    /// Lua takes a zero byte for part of a numeral or of `..`, so it would see other tokens.
+    has_stray_zero: bool,
 }
 
 /// The variables of the functions that enclose a token.
@@ -29,14 +43,21 @@ struct Scope {
 }
 
 impl Complexity {
-    /// Measures the source up to its first invalid token, which the compiler rejects before it
-    /// generates any code.
-    pub(crate) fn of(source: &[u8]) -> Self {
+    /// Measures the source up to its first invalid token, at which the compiler stops.
+    pub(crate) fn of(source: &[u8], dialect: Dialect) -> Self {
         let mut lexer = Lexer::new(source, "");
         let (mut total, mut scope, mut is_declaring) = (Self::default(), Scope::default(), false);
         // Each block that `end` closes, with the scope to restore if the block is a function.
         let mut blocks = Vec::new();
         while let Ok((token, _)) = lexer.next() {
+            match &token {
+                _ if dialect == Dialect::Legacy => {}
+                Token::Char(ESCAPE) => break,
+                Token::Char(0) => total.has_stray_zero = true,
+                Token::Name(name) => total.intern(name.as_bytes()),
+                Token::Str(text) => total.intern(text),
+                _ => {}
+            }
             match token {
                 Token::Eos => break,
                 Token::And | Token::Or | Token::ElseIf | Token::Break => total.branches += 1,
@@ -65,6 +86,12 @@ impl Complexity {
         total
     }
 
+    fn intern(&mut self, text: &[u8]) {
+        let bucket = self.buckets.entry(lua_hash(text) % BUCKETS).or_default();
+        self.hash_comparisons += bucket.len();
+        bucket.insert(text.to_vec());
+    }
+
     /// Rejects a source that would take too long to compile.
     pub(crate) fn check(&self) -> LuaResult<()> {
         if self.branches > BRANCHES_MAX {
@@ -75,12 +102,21 @@ impl Complexity {
         if self.name_comparisons > NAME_COMPARISONS_MAX {
             return Err(runtime_error("the source uses too many names in deeply nested functions"));
         }
+        if self.hash_comparisons > HASH_COMPARISONS_MAX {
+            return Err(runtime_error(
+                "the source has too many similar strings; pass them in ARGV",
+            ));
+        }
+        if self.has_stray_zero {
+            return Err(runtime_error("the source has a zero byte outside of a string"));
+        }
         Ok(())
     }
 
     /// Returns the fuel for this work, which is zero for a source that `check` rejects.
     pub(crate) fn cost(&self) -> usize {
-        self.check().map_or(0, |()| self.branches.pow(2) / 32 + self.name_comparisons / 8)
+        let comparisons = self.name_comparisons + self.hash_comparisons;
+        self.check().map_or(0, |()| self.branches.pow(2) / 32 + comparisons / 8)
     }
 }
 

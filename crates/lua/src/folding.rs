@@ -1,4 +1,4 @@
-//! Keeps the compiler from evaluating `^` on constants.
+//! Keeps the legacy compiler from evaluating `^` on constants.
 //!
 //! The compiler would call the system's `pow`, whose last bit differs between platforms. It does
 //! not fold an operand that contains a condition, so `2^0.5` is compiled as `2^(0.5 or nil)`.

@@ -12,7 +12,7 @@ use rilua::vm::string::LuaString;
 use rilua::{LuaError, LuaResult, RustFn, Val, runtime_error};
 
 use crate::tables::TableRef;
-use crate::{meter, number, strings};
+use crate::{dialect, meter, number, strings};
 
 pub(crate) type StringRef = GcRef<LuaString>;
 
@@ -55,6 +55,16 @@ pub(crate) fn integer(lua: &LuaState, index: usize) -> LuaResult<i64> {
 
 pub(crate) fn integer_or(lua: &LuaState, index: usize, default: i64) -> LuaResult<i64> {
     if argument(lua, index).is_nil() { Ok(default) } else { integer(lua, index) }
+}
+
+/// Returns an argument that Lua converts to C's `int`, which keeps only the low 32 bits.
+pub(crate) fn int(lua: &LuaState, index: usize) -> LuaResult<i64> {
+    let value = integer(lua, index)?;
+    Ok(if dialect::is_legacy() { value } else { number::extend_sign(value.cast_unsigned(), 4) })
+}
+
+pub(crate) fn int_or(lua: &LuaState, index: usize, default: i64) -> LuaResult<i64> {
+    if argument(lua, index).is_nil() { Ok(default) } else { int(lua, index) }
 }
 
 /// Returns a string argument without copying it. A number is converted in place.
@@ -157,6 +167,14 @@ pub(crate) fn raise(lua: &mut LuaState, value: Val) -> LuaError {
     runtime_error("")
 }
 
+/// Keeps the interpreter from adding a position to an error for which Lua gives none.
+pub(crate) fn without_position(lua: &mut LuaState, error: LuaError) -> LuaError {
+    if dialect::is_legacy() {
+        return error;
+    }
+    new_string(lua, error.to_string().as_bytes()).map_or(error, |message| raise(lua, message))
+}
+
 /// Takes the value of an error that is being caught. Fails if the script is stopped.
 pub(crate) fn error_value(lua: &mut LuaState, error: &LuaError) -> LuaResult<Val> {
     // To name a variable in a message, the interpreter has scanned the function's bytecode.
@@ -164,8 +182,20 @@ pub(crate) fn error_value(lua: &mut LuaState, error: &LuaError) -> LuaResult<Val
     meter::charge(FORMAT_COST + proto.map_or(0, |proto| proto.code.len() / 8))?;
     match lua.error_object.take() {
         Some(value) => Ok(value),
-        None => new_string(lua, error.to_string().as_bytes()),
+        None => new_string(lua, message(error).as_bytes()),
     }
+}
+
+/// Formats an error. Lua ends the quoted name of a field at a zero byte.
+fn message(error: &LuaError) -> String {
+    let mut text = error.to_string();
+    if !dialect::is_legacy()
+        && let Some(zero) = text.find('\0')
+        && let Some(quote) = text.rfind('\'').filter(|&quote| quote > zero)
+    {
+        text.drain(zero..quote);
+    }
+    text
 }
 
 /// Returns the bytecode of the frame at `level`, counted from the bottom, if it runs Lua code.

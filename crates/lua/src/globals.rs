@@ -4,9 +4,9 @@ use rilua::vm::metatable::type_tag;
 use rilua::vm::state::LuaState;
 use rilua::{LuaResult, RustFn, Val, runtime_error};
 
-use crate::library::{base, bit, json, math, msgpack, redis, string, structs, table};
+use crate::library::{base, bit, json, math, msgpack, os, redis, string, structs, table};
 use crate::tables::{self, TableRef};
-use crate::{Call, frame};
+use crate::{Call, dialect, frame};
 
 pub(crate) fn install(lua: &mut LuaState, call: &Call<'_>) -> LuaResult<()> {
     lua.global = tables::new(lua, 0, 8)?;
@@ -72,6 +72,7 @@ pub(crate) fn get(lua: &mut LuaState, name: &str) -> LuaResult<Val> {
         "cjson" => Val::Table(json::open(lua)?),
         "cmsgpack" => Val::Table(library(lua, msgpack::FUNCTIONS)?),
         "math" => Val::Table(math::open(lua)?),
+        "os" if !dialect::is_legacy() => Val::Table(library(lua, os::FUNCTIONS)?),
         "redis" => Val::Table(redis::open(lua)?),
         "string" => Val::Table(library(lua, string::FUNCTIONS)?),
         "struct" => Val::Table(library(lua, structs::FUNCTIONS)?),

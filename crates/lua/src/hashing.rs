@@ -276,12 +276,12 @@ fn main_position(lua: &LuaState, key: Val, nodes: u32) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{frame, tables};
+    use crate::{Dialect, frame, tables};
 
     /// A new version of the interpreter must pass this test, or the charges are wrong.
     #[test]
     fn the_counted_chains_match_the_interpreters_tables() {
-        Meter::new(u64::MAX).install(|| {
+        Meter::new(Dialect::Reference, u64::MAX).install(|| {
             let lua = &mut LuaState::new();
             let reference = tables::new(lua, 0, 0).unwrap();
             let mut random = 1_u64;

@@ -6,7 +6,7 @@ use rilua::vm::state::{LuaState, MASK_COUNT};
 use rilua::{LuaResult, Val, runtime_error};
 
 use crate::meter::{self, COPIED_PER_UNIT, Meter, SCANNED_PER_UNIT};
-use crate::{concatenation, frame, strings, tables};
+use crate::{Dialect, arithmetic, concatenation, corrections, frame, strings, tables};
 
 pub(crate) fn install(lua: &mut LuaState) {
     meter::disable_automatic_collection(lua);
@@ -56,12 +56,25 @@ fn before_instruction(lua: &mut LuaState) -> LuaResult<u32> {
             }
             OpCode::Pow => {
                 let operands = step.operands();
-                prepare_power(lua, meter, target, operands);
+                // The system's `pow` differs between platforms in the last bit.
+                let power = |base, exponent| arithmetic::power(meter.dialect, base, exponent);
+                replace_result(lua, meter, target, operands, power);
             }
             OpCode::Concat => {
                 let slots = (base + instruction.b() as usize, base + instruction.c() as usize);
                 concatenation::prepare(lua, meter, target, slots)?;
             }
+            _ if meter.dialect == Dialect::Legacy => {}
+            OpCode::Mod => {
+                let operands = step.operands();
+                replace_result(lua, meter, target, operands, arithmetic::modulo);
+            }
+            OpCode::VarArg if instruction == corrections::CREATE_ARG => {
+                let parameters = step.proto.num_params.into();
+                corrections::create_arg(lua, parameters)?;
+            }
+            OpCode::SetList => corrections::set_list(lua, instruction, target)?,
+            OpCode::Return => corrections::return_values(lua, instruction, target),
             _ => {}
         }
         Ok(0)
@@ -145,12 +158,17 @@ impl<'a> Step<'a> {
     }
 }
 
-/// The interpreter calls the system's `pow`, whose last bit differs between platforms, so the next
-/// hook overwrites its result.
-fn prepare_power(lua: &mut LuaState, meter: &Meter, target: usize, operands: (Val, Val)) {
-    if let Some(base) = frame::to_number(lua, operands.0)
-        && let Some(exponent) = frame::to_number(lua, operands.1)
+/// Makes the next hook overwrite the interpreter's result of an operation on two numbers.
+fn replace_result(
+    lua: &mut LuaState,
+    meter: &Meter,
+    target: usize,
+    operands: (Val, Val),
+    operation: impl FnOnce(f64, f64) -> f64,
+) {
+    if let Some(left) = frame::to_number(lua, operands.0)
+        && let Some(right) = frame::to_number(lua, operands.1)
     {
-        meter.result.set(Some((target, Val::Num(libm::pow(base, exponent)))));
+        meter.result.set(Some((target, Val::Num(operation(left, right)))));
     }
 }

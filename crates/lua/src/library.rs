@@ -4,7 +4,10 @@ pub(crate) mod redis;
 
 pub(crate) mod base;
 pub(crate) mod math;
+pub(crate) mod os;
+mod sort;
 pub(crate) mod table;
+mod tonumber;
 
 mod format;
 mod pattern;

@@ -10,6 +10,12 @@ pub(crate) const BRANCHES_MAX: usize = 4096;
 /// source that defines no function cannot reach this limit.
 pub(crate) const NAME_COMPARISONS_MAX: usize = 32_000_000;
 
+/// Estimated comparisons among names and strings with similar hashes that one source takes.
+pub(crate) const HASH_COMPARISONS_MAX: usize = 16_000_000;
+
+/// Size of the bytecode of one source, in which each function repeats the names that it captures.
+pub(crate) const BYTECODE_BYTES_MAX: usize = 8 << 20;
+
 /// Size of a script's live values by the interpreter's estimate, and size of its reply.
 pub const MEMORY_BYTES_MAX: usize = 64 << 20;
 
@@ -19,8 +25,8 @@ pub const FUEL_MAX: u64 = 20_000_000;
 /// Estimated size of all compiled scripts in the cache.
 pub(crate) const CACHE_BYTES_MAX: usize = 32 << 20;
 
-/// Stack size of the compiler's thread. The compiler recurses once for each operator in a chain
-/// such as `a+a+a`. The operating system commits only the pages that the thread touches.
+/// Stack size of the legacy compiler's thread. That compiler recurses once for each operator in a
+/// chain such as `a+a+a`. The operating system commits only the pages that the thread touches.
 pub(crate) const COMPILER_STACK_BYTES: usize = 512 << 20;
 
 /// Values that one call of `unpack`, `string.byte` or a decoder returns.

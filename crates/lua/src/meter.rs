@@ -17,7 +17,7 @@ use crate::hashing::Hashing;
 use crate::limits::MEMORY_BYTES_MAX;
 use crate::strings::LongStrings;
 use crate::tables::{self, TableRef};
-use crate::{Stopped, frame};
+use crate::{Dialect, Stopped, frame};
 
 /// Bytes that one unit of fuel copies or compares.
 pub(crate) const COPIED_PER_UNIT: usize = 64;
@@ -29,6 +29,7 @@ const VALUE_BYTES: usize = 16;
 
 /// The state of one call that the interpreter has no place for.
 pub(crate) struct Meter {
+    pub(crate) dialect: Dialect,
     fuel: Cell<u64>,
     stopped: RefCell<Option<Stopped>>,
     next_collection_bytes: Cell<usize>,
@@ -51,8 +52,9 @@ pub(crate) struct Meter {
 scoped_thread_local!(static METER: Meter);
 
 impl Meter {
-    pub(crate) fn new(fuel: u64) -> Self {
+    pub(crate) fn new(dialect: Dialect, fuel: u64) -> Self {
         Self {
+            dialect,
             fuel: Cell::new(fuel),
             stopped: RefCell::default(),
             next_collection_bytes: Cell::new(FIRST_COLLECTION_BYTES),
@@ -76,6 +78,10 @@ impl Meter {
     /// Returns the remaining fuel, and the first limit that the script reached.
     pub(crate) fn finish(self) -> (u64, Option<Stopped>) {
         (self.fuel.get(), self.stopped.into_inner())
+    }
+
+    pub(crate) fn fuel_left(&self) -> u64 {
+        self.fuel.get()
     }
 
     /// Takes fuel. Once the script is stopped, every charge fails, even a charge of zero.

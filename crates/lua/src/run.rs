@@ -79,7 +79,7 @@ thread_local! {
 ///
 /// A panic in the interpreter becomes an error reply. A panic in the host propagates.
 pub fn run(script: &Script, call: &Call<'_>, host: &mut dyn Host) -> Finished {
-    let meter = Meter::new(call.fuel);
+    let meter = Meter::new(script.dialect, call.fuel);
     let attempt = || meter.install(|| HOST.set(host, || evaluate(script, call)));
     let reply = match catch_unwind(AssertUnwindSafe(attempt)) {
         Ok(reply) => reply.ok(),

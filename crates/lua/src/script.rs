@@ -12,13 +12,14 @@ use rilua::{LuaResult, ProtoRef, Val};
 
 use crate::complexity::Complexity;
 use crate::limits::{CACHE_BYTES_MAX, COMPILER_STACK_BYTES, SOURCE_BYTES_MAX};
-use crate::{Digest, folding, strings};
+use crate::{Dialect, Digest, compiler, folding, strings};
 
 /// A compiled script. Clones share the bytecode.
 #[derive(Clone, Debug)]
 pub struct Script {
     digest: Digest,
     is_read_only: bool,
+    pub(crate) dialect: Dialect,
     pub(crate) chunk: Chunk,
 }
 
@@ -34,7 +35,7 @@ pub enum CompileError {
 }
 
 struct Cache {
-    scripts: LruCache<Digest, Script>,
+    scripts: LruCache<(Dialect, Digest), Script>,
     bytes: usize,
 }
 
@@ -44,7 +45,7 @@ static CACHE: LazyLock<Mutex<Cache>> =
 impl Script {
     /// Compiles `source`, which may start with `#!lua flags=...`, and keeps the result in a
     /// process-wide LRU cache that is bounded in bytes.
-    pub fn compile(source: &[u8]) -> Result<Self, CompileError> {
+    pub fn compile_as(dialect: Dialect, source: &[u8]) -> Result<Self, CompileError> {
         let invalid = |reason: String| {
             CompileError::Invalid(format!("ERR Error compiling script (new function): {reason}"))
         };
@@ -52,22 +53,32 @@ impl Script {
             return Err(invalid(format!("the script is longer than {SOURCE_BYTES_MAX} bytes")));
         }
         let digest = Digest::of(source);
-        if let Some(script) = Self::cached(digest) {
+        if let Some(script) = Self::cached_as(dialect, digest) {
             return Ok(script);
         }
         let (is_read_only, body) = parse_shebang(source).map_err(CompileError::Invalid)?;
-        let chunk = Chunk::compile(body, "@user_script").map_err(|error| match error {
+        let chunk = Chunk::compile(dialect, body, "@user_script").map_err(|error| match error {
             CompileError::Invalid(reason) => invalid(reason.replace(['\r', '\n'], " ")),
             CompileError::Resources(_) => error,
         })?;
-        let script = Self { digest, is_read_only, chunk };
+        let script = Self { digest, is_read_only, dialect, chunk };
         CACHE.lock().insert(script.clone());
         Ok(script)
     }
 
     /// Returns the script if this process has compiled it and has not evicted it.
+    pub fn cached_as(dialect: Dialect, digest: Digest) -> Option<Self> {
+        CACHE.lock().scripts.get(&(dialect, digest)).cloned()
+    }
+
+    /// Calls [`Script::compile_as`] with [`Dialect::Legacy`].
+    pub fn compile(source: &[u8]) -> Result<Self, CompileError> {
+        Self::compile_as(Dialect::Legacy, source)
+    }
+
+    /// Calls [`Script::cached_as`] with [`Dialect::Legacy`].
     pub fn cached(digest: Digest) -> Option<Self> {
-        CACHE.lock().scripts.get(&digest).cloned()
+        Self::cached_as(Dialect::Legacy, digest)
     }
 
     /// Returns the hash of the script's source.
@@ -84,7 +95,7 @@ impl Script {
 impl Cache {
     fn insert(&mut self, script: Script) {
         self.bytes += script.chunk.bytes;
-        if let Some(replaced) = self.scripts.put(script.digest, script) {
+        if let Some(replaced) = self.scripts.put((script.dialect, script.digest), script) {
             self.bytes -= replaced.chunk.bytes;
         }
         while self.bytes > CACHE_BYTES_MAX
@@ -134,22 +145,16 @@ pub(crate) struct Chunk {
 }
 
 impl Chunk {
-    pub(crate) fn compile(source: &[u8], name: &str) -> Result<Self, CompileError> {
-        let compile = || match compile_portably(source, name) {
-            Ok(main) => Ok(Self { bytes: estimate_bytes(&main), main }),
-            Err(error) => Err(CompileError::Invalid(error.to_string())),
+    pub(crate) fn compile(
+        dialect: Dialect,
+        source: &[u8],
+        name: &str,
+    ) -> Result<Self, CompileError> {
+        let main = match dialect {
+            Dialect::Legacy => compile_legacy(source, name)?,
+            Dialect::Reference => compiler::compile(source, name)?,
         };
-        thread::scope(|scope| {
-            thread::Builder::new()
-                .name("lua-compiler".into())
-                .stack_size(COMPILER_STACK_BYTES)
-                .spawn_scoped(scope, compile)
-                .map_err(|error| {
-                    CompileError::Resources(format!("cannot start the Lua compiler: {error}"))
-                })?
-                .join()
-                .unwrap_or_else(|_| Err(CompileError::Invalid("the compiler failed".into())))
-        })
+        Ok(Self { bytes: estimate_bytes(&main), main })
     }
 
     /// Returns the chunk as a function of `lua`.
@@ -159,10 +164,26 @@ impl Chunk {
     }
 }
 
+fn compile_legacy(source: &[u8], name: &str) -> Result<ProtoRef, CompileError> {
+    let compile =
+        || compile_portably(source, name).map_err(|error| CompileError::Invalid(error.to_string()));
+    thread::scope(|scope| {
+        thread::Builder::new()
+            .name("lua-compiler".into())
+            .stack_size(COMPILER_STACK_BYTES)
+            .spawn_scoped(scope, compile)
+            .map_err(|error| {
+                CompileError::Resources(format!("cannot start the Lua compiler: {error}"))
+            })?
+            .join()
+            .unwrap_or_else(|_| Err(CompileError::Invalid("the compiler failed".into())))
+    })
+}
+
 fn compile_portably(source: &[u8], name: &str) -> LuaResult<ProtoRef> {
     // The space keeps the lexer from skipping a first line that starts with `#`.
     let source = [b" ", source].concat();
-    Complexity::of(&source).check()?;
+    Complexity::of(&source, Dialect::Legacy).check()?;
     // Compiling the original first makes syntax errors quote the author's text.
     let main = rilua::compiler::compile(&source, name)?;
     match folding::protect_powers(&source)? {

@@ -57,6 +57,11 @@ pub(crate) fn deduplicate(lua: &mut LuaState, text: StringRef, strings_before: u
     })
 }
 
+/// Returns the part of a string that a function of the C library sees.
+pub(crate) fn until_zero(text: &[u8]) -> &[u8] {
+    text.split(|&byte| byte == 0).next().unwrap_or_default()
+}
+
 impl LongStrings {
     /// Forgets the strings that a collection has freed.
     pub(crate) fn sweep(&mut self, lua: &LuaState) {

@@ -6,7 +6,7 @@ use rilua::vm::state::LuaState;
 use rilua::vm::table::Table;
 use rilua::{LuaResult, Val, runtime_error};
 
-use crate::{frame, hashing, meter, number, strings};
+use crate::{dialect, frame, hashing, meter, number, strings};
 
 pub(crate) type TableRef = GcRef<Table>;
 
@@ -174,6 +174,7 @@ pub(crate) fn prepare_assignment(lua: &LuaState, mut object: Val, key: Val) -> L
         if is_read_only(table) {
             return Err(runtime_error(READ_ONLY));
         }
+        check_key(key)?;
         object = metamethod(lua, object, TMS::NewIndex);
         if object.is_nil() || !get(lua, table, key).is_nil() {
             return hashing::charge_insertion(lua, table, key);
@@ -181,6 +182,16 @@ pub(crate) fn prepare_assignment(lua: &LuaState, mut object: Val, key: Val) -> L
         meter::charge(1)?;
     }
     Ok(())
+}
+
+/// The interpreter would pass an invalid key to `__newindex`, and omit the position from its error.
+fn check_key(key: Val) -> LuaResult<()> {
+    let name = match key {
+        Val::Nil => "nil",
+        Val::Num(number) if number.is_nan() => "NaN",
+        _ => return Ok(()),
+    };
+    if dialect::is_legacy() { Ok(()) } else { Err(runtime_error(format!("table index is {name}"))) }
 }
 
 fn is_read_only(table: TableRef) -> bool {

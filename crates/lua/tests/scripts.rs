@@ -2,8 +2,8 @@
 #![cfg(test)]
 
 use breccia_lua::{
-    Aborted, Call, CompileError, Digest, FUEL_MAX, Finished, Host, SOURCE_BYTES_MAX, Script,
-    Stopped, run,
+    Aborted, Call, CompileError, Dialect, Digest, FUEL_MAX, Finished, Host, SOURCE_BYTES_MAX,
+    Script, Stopped, run,
 };
 
 struct Mock;
@@ -31,15 +31,25 @@ impl Host for Mock {
     }
 }
 
+const DIALECTS: [Dialect; 2] = [Dialect::Legacy, Dialect::Reference];
+
 const CALL: Call<'static> =
     Call { keys: &[], arguments: &[], seed: 1, is_resp3: false, fuel: FUEL_MAX };
 
+fn compile(source: &[u8]) -> Result<Script, CompileError> {
+    Script::compile_as(Dialect::Reference, source)
+}
+
 fn finish(source: &str, call: &Call<'_>) -> Finished {
-    run(&Script::compile(source.as_bytes()).unwrap(), call, &mut Mock)
+    run(&compile(source.as_bytes()).unwrap(), call, &mut Mock)
 }
 
 fn reply(source: &str, call: &Call<'_>) -> String {
-    let bytes = match Script::compile(source.as_bytes()) {
+    reply_as(Dialect::Reference, source, call)
+}
+
+fn reply_as(dialect: Dialect, source: &str, call: &Call<'_>) -> String {
+    let bytes = match Script::compile_as(dialect, source.as_bytes()) {
         Ok(script) => run(&script, call, &mut Mock).outcome.unwrap(),
         Err(error) => format!("-{error}\r\n").into_bytes(),
     };
@@ -52,9 +62,11 @@ fn replies_match_those_of_redis() {
     for case in include_str!("answers.txt").trim_end().split("\n\n").skip(1) {
         let (protocol, rest) = case.split_once('\n').unwrap();
         let (source, expected) = rest.rsplit_once('\n').unwrap();
-        let actual = reply(source, &Call { is_resp3: protocol == "RESP3", ..CALL });
-        if actual != expected {
-            differences.push(format!("{source}\n  expected {expected}\n  actual   {actual}"));
+        for dialect in DIALECTS {
+            let actual = reply_as(dialect, source, &Call { is_resp3: protocol == "RESP3", ..CALL });
+            if actual != expected {
+                differences.push(format!("{source}\n  expected {expected}\n  actual   {actual}"));
+            }
         }
     }
     assert!(differences.is_empty(), "{}", differences.join("\n"));
@@ -91,10 +103,11 @@ fn resp3_replies_survive_a_round_trip() {
 
 #[test]
 fn the_cache_finds_a_script_by_its_digest() {
-    let script = Script::compile(b"#!lua flags=no-writes\nreturn 'cached'").unwrap();
+    let script = compile(b"#!lua flags=no-writes\nreturn 'cached'").unwrap();
     let digest = Digest::parse(script.digest().to_string().to_uppercase().as_bytes()).unwrap();
-    assert!(Script::cached(digest).unwrap().is_read_only());
-    assert!(Script::cached(Digest::of(b"never compiled")).is_none());
+    assert!(Script::cached_as(Dialect::Reference, digest).unwrap().is_read_only());
+    assert!(Script::cached_as(Dialect::Reference, Digest::of(b"never compiled")).is_none());
+    assert!(Script::cached_as(Dialect::Legacy, digest).is_none());
     assert_eq!(Digest::parse(b"abc"), None);
     assert_eq!(Digest::parse(&[b'g'; 40]), None);
 }
@@ -109,7 +122,7 @@ fn endless_work_runs_out_of_fuel() {
         "return pcall(string.find, ('a'):rep(40), ('a*'):rep(40) .. 'b')",
         "return ('a'):rep(1e5):find(('a'):rep(5e4) .. 'b', 1, true)",
         "return ('('):rep(1e5):gsub('%b()', '')",
-        "table.insert({}, -2^50, 1)",
+        "table.insert({}, -2^30, 1)",
         "local t = {} for i = 1, 60 do t = {t, t} end return t",
         "local t = {} for i = 1, 60 do t = {t, t} end return cjson.encode(t)",
         "local t = {} for i = 1, 9 do t[i] = t end return cmsgpack.pack(t)",
@@ -191,13 +204,15 @@ fn the_longest_chains_compile_without_overflowing_the_stack() {
     for link in ["+a", ".a", "()", "{}", "^a", "..a", "<a"] {
         let source =
             format!("local a return a{}", link.repeat((SOURCE_BYTES_MAX - 16) / link.len()));
-        assert!(reply(&source, &CALL).starts_with("-ERR"), "{link}");
+        for dialect in DIALECTS {
+            assert!(reply_as(dialect, &source, &CALL).starts_with("-ERR"), "{link}");
+        }
     }
     for opening in ["(", "{", "-", "function() return "] {
         let source = format!("return {}", format!("{opening} ").repeat(9000));
         assert!(reply(&source, &CALL).contains("syntax levels"), "{opening}");
     }
-    let too_long = Script::compile(&vec![b' '; SOURCE_BYTES_MAX + 1]);
+    let too_long = compile(&vec![b' '; SOURCE_BYTES_MAX + 1]);
     assert!(matches!(too_long, Err(CompileError::Invalid(_))));
 }
 
@@ -226,6 +241,7 @@ fn the_deepest_nesting_fits_in_half_of_a_two_mebibyte_stack() {
                     try(string.find, ('a'):rep(300), ('a?'):rep(300))
                     try(redis.call, 'raw', ('*1\r\n'):rep(2000))
                     loadstring(('return function() '):rep(90) .. ('end '):rep(90))
+                    assert(loadstring(('function f() '):rep(195) .. ('end '):rep(195)))
                 end
                 f()
                 local list = {{}} list[1] = list
@@ -451,7 +467,7 @@ fn a_source_with_too_many_branches_is_rejected() {
     ];
     for (start, link, end) in shapes {
         let source = |count| format!("{start}{}{end}", link.repeat(count));
-        assert!(Script::compile(source(4096).as_bytes()).is_ok(), "{link}");
+        assert!(compile(source(4096).as_bytes()).is_ok(), "{link}");
         assert!(reply(&source(4097), &CALL).contains("more than 4096 times"), "{link}");
     }
     fuel(&format!("return '{}'", " or".repeat(5000)));
@@ -469,7 +485,51 @@ fn a_source_with_too_many_names_in_deep_scopes_is_rejected() {
         format!("{opening}{}{}", "a=a ".repeat(uses), "end ".repeat(depth))
     };
     assert!(reply(&source(60, 5000), &CALL).contains("too many names"));
-    assert!(Script::compile(source(3, 5000).as_bytes()).is_ok());
+    assert!(compile(source(3, 5000).as_bytes()).is_ok());
     let siblings = format!("do local function f() {locals} if b then end end end ").repeat(500);
-    assert!(Script::compile(siblings.as_bytes()).is_ok());
+    assert!(compile(siblings.as_bytes()).is_ok());
+}
+
+#[test]
+fn the_compiler_and_the_interpreter_agree_on_arithmetic() {
+    fuel(
+        "for i = 1, 300 do
+            local power, rest = loadstring(('return (%d / 7) ^ 1.37, %d %% 0.1'):format(i, i))()
+            assert(power == math.pow(i / 7, 1.37) and rest == i % 0.1)
+        end",
+    );
+}
+
+#[test]
+fn metamethods_in_a_loop_do_not_grow_the_stack() {
+    fuel(
+        "local o = setmetatable({}, {__index = function() return 1 end})
+        for i = 1, 50000 do local x = o.x end
+        assert(gcinfo() < 100)",
+    );
+}
+
+#[test]
+fn a_binary_chunk_is_rejected() {
+    let main = rilua::compiler::compile(b"return 1", "binary").unwrap();
+    let chunk = rilua::vm::dump::dump(&main, None, false);
+    assert!(compile(&chunk).unwrap_err().to_string().contains("unexpected symbol"));
+    assert!(compile(&[b"#!lua\n", &chunk[..]].concat()).is_err());
+    let call = Call { arguments: &[&chunk], ..CALL };
+    assert!(reply("return select(2, loadstring(ARGV[1]))", &call).contains("unexpected symbol"));
+}
+
+#[test]
+fn a_source_that_would_overload_the_compiler_is_rejected() {
+    let (name, opening) = ("n".repeat(100_000), "function f() ".repeat(100));
+    let captures = format!("local {name} {opening} return {name} {}", "end ".repeat(100));
+    assert!(reply(&captures, &CALL).contains("compiled code is larger"));
+    // The hash of 32 bytes skips every second one.
+    let string = |i: u32| {
+        format!("'{:x<32}',", format!("{i:04}").split("").skip(1).collect::<Vec<_>>().join("x"))
+    };
+    let similar = format!("return {{{}}}", (0..7000).map(string).collect::<String>());
+    assert!(reply(&similar, &CALL).contains("too many similar strings"));
+    let hidden = format!("return 1\0--1{}", " or {}".repeat(5000));
+    assert!(reply(&hidden, &CALL).contains("zero byte"));
 }

@@ -6,12 +6,13 @@ use rilua::vm::callinfo::LUA_MULTRET;
 use rilua::vm::state::LuaState;
 use rilua::{LuaResult, RustFn, Val, runtime_error};
 
+use super::tonumber::tonumber;
 use crate::complexity::Complexity;
 use crate::limits::{CHUNK_NAME_BYTES_MAX, RESULTS_MAX, SOURCE_BYTES_MAX};
 use crate::script::Chunk;
-use crate::{CompileError, Stopped, frame, globals, hashing, hook, meter, number, tables};
+use crate::{CompileError, Stopped, dialect, frame, globals, hashing, hook, meter, number, tables};
 
-/// Fuel for starting the compiler's thread.
+/// Fuel for starting the compiler.
 const COMPILE_COST: usize = 4000;
 
 pub(crate) const FUNCTIONS: &[(&str, RustFn)] = &[
@@ -19,16 +20,16 @@ pub(crate) const FUNCTIONS: &[(&str, RustFn)] = &[
     ("collectgarbage", collectgarbage),
     ("error", error),
     ("gcinfo", |lua| frame::finish_number(lua, (meter::used_bytes(lua) / 1024) as f64)),
-    ("getmetatable", builtin::lua_getmetatable),
+    ("getmetatable", getmetatable),
     ("ipairs", ipairs),
     ("loadstring", loadstring),
     ("next", next),
     ("pairs", pairs),
     ("pcall", pcall),
-    ("rawequal", builtin::lua_rawequal),
+    ("rawequal", rawequal),
     ("rawget", rawget),
     ("rawset", rawset),
-    ("select", builtin::lua_select),
+    ("select", select),
     ("setmetatable", setmetatable),
     ("tonumber", tonumber),
     ("tostring", tostring),
@@ -44,26 +45,40 @@ fn assert(lua: &mut LuaState) -> LuaResult<u32> {
     if frame::argument(lua, 2).is_nil() {
         return Err(runtime_error("assertion failed!"));
     }
-    raise_with_position(lua, 2, 1)
+    let text = frame::owned_string(lua, 2)?;
+    raise_with_position(lua, dialect::c_string(&text), 1)
 }
 
 fn error(lua: &mut LuaState) -> LuaResult<u32> {
-    let level = number::to_count(frame::integer_or(lua, 2, 1)?);
+    let level = number::to_count(frame::int_or(lua, 2, 1)?);
     match frame::argument(lua, 1) {
-        Val::Str(_) | Val::Num(_) if level > 0 => raise_with_position(lua, 1, level),
+        Val::Str(_) | Val::Num(_) if level > 0 => {
+            let text = frame::owned_string(lua, 1)?;
+            raise_with_position(lua, &text, level)
+        }
         value => Err(frame::raise(lua, value)),
     }
 }
 
-/// Raises the argument at `index`, prefixed with the position of the caller `level` frames up.
-fn raise_with_position(lua: &mut LuaState, index: usize, level: usize) -> LuaResult<u32> {
-    let text = frame::owned_string(lua, index)?;
+/// Raises `text`, prefixed with the position of the caller `level` frames up.
+fn raise_with_position(lua: &mut LuaState, text: &[u8], level: usize) -> LuaResult<u32> {
     meter::charge(level.min(lua.ci) / meter::SCANNED_PER_UNIT)?;
-    let mut callers = (0..=lua.ci).rev().filter(|&level| !hook::owns_frame(lua, level));
-    let position = callers.nth(level).and_then(|level| frame::position(lua, level));
+    let position = caller(lua, level).and_then(|level| frame::position(lua, level));
     let prefix = position.map(|(source, line)| format!("{}:{line}: ", chunkid(source)));
-    let message = frame::new_string(lua, &[prefix.unwrap_or_default().as_bytes(), &text].concat())?;
+    let message = frame::new_string(lua, &[prefix.unwrap_or_default().as_bytes(), text].concat())?;
     Err(frame::raise(lua, message))
+}
+
+/// Returns the frame that is `distance` calls up, unless a tail call has replaced it.
+fn caller(lua: &LuaState, mut distance: usize) -> Option<usize> {
+    for level in (0..=lua.ci).rev().filter(|&level| !hook::owns_frame(lua, level)) {
+        if distance == 0 {
+            return Some(level);
+        }
+        let replaced = if dialect::is_legacy() { 0 } else { lua.call_stack.get(level)?.tail_calls };
+        distance = distance.checked_sub(1 + usize::try_from(replaced).ok()?)?;
+    }
+    None
 }
 
 fn pcall(lua: &mut LuaState) -> LuaResult<u32> {
@@ -78,10 +93,13 @@ fn pcall(lua: &mut LuaState) -> LuaResult<u32> {
         return results_from(lua, slot);
     };
     // Scripts written before Redis 7 expect a failed command to raise a string.
-    if let Val::Table(table) = error
-        && let text @ Val::Str(_) = tables::field(lua, table, "err")
-    {
-        error = text;
+    if let Val::Table(table) = error {
+        match tables::field(lua, table, "err") {
+            text @ Val::Str(_) => error = text,
+            _ if dialect::is_legacy() => {}
+            code @ Val::Num(_) => error = code,
+            other => return frame::finish(lua, &[Val::Bool(false), error, other]),
+        }
     }
     frame::finish(lua, &[Val::Bool(false), error])
 }
@@ -136,6 +154,19 @@ fn collectgarbage(lua: &mut LuaState) -> LuaResult<u32> {
     frame::finish(lua, &[result])
 }
 
+fn getmetatable(lua: &mut LuaState) -> LuaResult<u32> {
+    if let text @ Val::Str(_) = frame::argument(lua, 1)
+        && !dialect::is_legacy()
+    {
+        // The first lookup in a string puts the library into the metatable.
+        let index = tables::metafield(lua, text, "__index");
+        if let Val::Function(_) = index {
+            frame::call(lua, index, &[])?;
+        }
+    }
+    builtin::lua_getmetatable(lua)
+}
+
 fn ipairs(lua: &mut LuaState) -> LuaResult<u32> {
     let table = frame::table(lua, 1)?;
     let step = frame::function(lua, next_item, Vec::new());
@@ -157,7 +188,8 @@ fn pairs(lua: &mut LuaState) -> LuaResult<u32> {
 }
 
 fn next(lua: &mut LuaState) -> LuaResult<u32> {
-    match tables::entry_after(lua, frame::table(lua, 1)?, frame::argument(lua, 2))? {
+    let entry = tables::entry_after(lua, frame::table(lua, 1)?, frame::argument(lua, 2));
+    match entry.map_err(|error| frame::without_position(lua, error))? {
         Some((key, value)) => frame::finish(lua, &[key, value]),
         None => frame::finish(lua, &[Val::Nil]),
     }
@@ -172,8 +204,8 @@ fn loadstring(lua: &mut LuaState) -> LuaResult<u32> {
     } else {
         // The quadratic term covers the jumps of consecutive statements with constant conditions.
         meter::charge(COMPILE_COST + 4 * source.len() + source.len().pow(2) / 4096)?;
-        meter::charge(Complexity::of(&source).cost())?;
-        Chunk::compile(&source, &String::from_utf8_lossy(&name))
+        meter::charge(Complexity::of(&source, dialect::current()).cost())?;
+        Chunk::compile(dialect::current(), &source, &String::from_utf8_lossy(&name))
     };
     match compiled {
         Ok(chunk) => {
@@ -189,7 +221,22 @@ fn loadstring(lua: &mut LuaState) -> LuaResult<u32> {
     }
 }
 
+fn rawequal(lua: &mut LuaState) -> LuaResult<u32> {
+    if !dialect::is_legacy() {
+        frame::any(lua, 1)?;
+    }
+    builtin::lua_rawequal(lua)
+}
+
 fn rawget(lua: &mut LuaState) -> LuaResult<u32> {
+    if !dialect::is_legacy()
+        && frame::table(lua, 1)? == lua.global
+        && let Val::Str(_) = frame::argument(lua, 2)
+    {
+        let name = frame::owned_string(lua, 2)?;
+        let value = globals::get(lua, &String::from_utf8_lossy(&name)).unwrap_or(Val::Nil);
+        return frame::finish(lua, &[value]);
+    }
     if let Val::Table(table) = frame::argument(lua, 1) {
         hashing::charge_lookup(lua, table, frame::argument(lua, 2))?;
     }
@@ -198,26 +245,37 @@ fn rawget(lua: &mut LuaState) -> LuaResult<u32> {
 
 fn rawset(lua: &mut LuaState) -> LuaResult<u32> {
     let table = tables::writable_argument(lua)?;
-    tables::set(lua, table, frame::any(lua, 2)?, frame::any(lua, 3)?)?;
+    tables::set(lua, table, frame::any(lua, 2)?, frame::any(lua, 3)?)
+        .map_err(|error| frame::without_position(lua, error))?;
     frame::finish(lua, &[Val::Table(table)])
+}
+
+fn select(lua: &mut LuaState) -> LuaResult<u32> {
+    if dialect::is_legacy() {
+        return builtin::lua_select(lua);
+    }
+    let count = frame::count(lua);
+    if let Val::Str(text) = frame::argument(lua, 1)
+        && frame::bytes(lua, text).starts_with(b"#")
+    {
+        return frame::finish_number(lua, (count - 1) as f64);
+    }
+    let index = frame::int(lua, 1)?;
+    match number::to_count(if index < 0 { index + number::from_count(count) } else { index }) {
+        0 => Err(lua.arg_error(1, "index out of range")),
+        skipped => results_from(lua, lua.base + skipped.min(count)),
+    }
 }
 
 fn setmetatable(lua: &mut LuaState) -> LuaResult<u32> {
     tables::writable_argument(lua)?;
+    if frame::count(lua) < 2 && !dialect::is_legacy() {
+        return Err(lua.arg_error(2, "nil or table expected"));
+    }
     if let Val::Table(metatable) = frame::argument(lua, 2) {
         hashing::note_metatable(metatable);
     }
     builtin::lua_setmetatable(lua)
-}
-
-fn tonumber(lua: &mut LuaState) -> LuaResult<u32> {
-    if frame::integer_or(lua, 2, 10)? != 10 {
-        frame::string(lua, 1)?;
-    }
-    if let Val::Str(text) = frame::argument(lua, 1) {
-        meter::charge_scan(frame::bytes(lua, text).len())?;
-    }
-    builtin::lua_tonumber(lua)
 }
 
 fn tostring(lua: &mut LuaState) -> LuaResult<u32> {
@@ -232,8 +290,8 @@ fn tostring(lua: &mut LuaState) -> LuaResult<u32> {
 
 fn unpack(lua: &mut LuaState) -> LuaResult<u32> {
     let table = frame::table(lua, 1)?;
-    let first = frame::integer_or(lua, 2, 1)?;
-    let last = frame::integer_or(lua, 3, number::from_count(tables::length(lua, table)))?;
+    let first = frame::int_or(lua, 2, 1)?;
+    let last = frame::int_or(lua, 3, number::from_count(tables::length(lua, table)))?;
     if last.saturating_sub(first) >= number::from_count(RESULTS_MAX) {
         return Err(runtime_error("too many results to unpack"));
     }

@@ -4,7 +4,10 @@ use rilua::vm::state::LuaState;
 use rilua::{LuaResult, runtime_error};
 
 use crate::meter::{self, Buffer};
-use crate::{frame, number};
+use crate::{dialect, frame, number};
+
+/// From this length on, Lua copies a string itself, including its zero bytes.
+const COPIED_BYTES_MIN: usize = 100;
 
 pub(super) fn format(lua: &mut LuaState) -> LuaResult<u32> {
     let template = frame::owned_string(lua, 1)?;
@@ -60,25 +63,26 @@ impl<'a> Directive<'a> {
     fn write(&self, lua: &mut LuaState, index: usize, output: &mut Buffer) -> LuaResult<()> {
         let (prefix, mut digits, may_pad_with_zeros) = match self.conversion {
             b'c' => {
-                let code = number::low_byte(frame::integer(lua, index)?.cast_unsigned());
-                return self.pad(output, "", &[code], false);
+                return self.character(frame::number(lua, index)?, output);
             }
             b's' => {
                 let text = frame::string(lua, index)?;
                 let text = frame::bytes(lua, text);
+                let is_copied = self.precision.is_none() && text.len() >= COPIED_BYTES_MIN;
                 let text = self.precision.and_then(|end| text.get(..end)).unwrap_or(text);
+                let text = if is_copied { text } else { dialect::c_string(text) };
                 return self.pad(output, "", text, false);
             }
             b'q' => return quote(&frame::owned_string(lua, index)?, output),
             b'd' | b'i' | b'o' | b'u' | b'x' | b'X' => {
                 let (prefix, digits) = self.integer(frame::number(lua, index)?);
-                let digits = format!("{digits:0>0$}", self.precision.unwrap_or(0));
+                let (prefix, digits) = self.apply_precision(prefix, &digits);
                 (prefix, digits, self.precision.is_none())
             }
             b'e' | b'E' | b'f' | b'g' | b'G' => {
                 let value = frame::number(lua, index)?;
                 let sign = self.sign(value.is_nan() || value.is_sign_negative());
-                (sign, self.float(value.abs()), value.is_finite())
+                (sign, self.keep_point(self.float(value.abs())), value.is_finite())
             }
             other => {
                 let other = char::from(other);
@@ -90,6 +94,36 @@ impl<'a> Directive<'a> {
             digits.make_ascii_uppercase();
         }
         self.pad(output, prefix, digits.as_bytes(), may_pad_with_zeros)
+    }
+
+    fn character(&self, value: f64, output: &mut Buffer) -> LuaResult<()> {
+        let value = number::truncate(value);
+        let code = number::low_byte(value.cast_unsigned());
+        if dialect::is_legacy() || code != 0 && i32::try_from(value).is_ok() {
+            return self.pad(output, "", &[code], false);
+        }
+        // The character is a zero byte, at which Lua ends the item.
+        output.fill(b' ', if self.flags.contains(&b'-') { 0 } else { self.width.saturating_sub(1) })
+    }
+
+    fn apply_precision(&self, prefix: &'static str, digits: &str) -> (&'static str, String) {
+        let digits = format!("{digits:0>0$}", self.precision.unwrap_or(0));
+        let needs_zero = self.conversion == b'o' && self.flags.contains(&b'#');
+        match digits.as_bytes() {
+            _ if dialect::is_legacy() => (prefix, digits),
+            [b'0', ..] if needs_zero => ("", digits),
+            b"0" if self.precision == Some(0) => (prefix, String::new()),
+            _ => (prefix, digits),
+        }
+    }
+
+    /// With the flag `#`, a finite number has a decimal point even if it has no decimals.
+    fn keep_point(&self, mut digits: String) -> String {
+        let end = digits.bytes().take_while(u8::is_ascii_digit).count();
+        if self.flags.contains(&b'#') && end > 0 && !digits.contains('.') && !dialect::is_legacy() {
+            digits.insert(end, '.');
+        }
+        digits
     }
 
     fn integer(&self, value: f64) -> (&'static str, String) {

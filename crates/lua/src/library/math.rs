@@ -4,7 +4,7 @@ use rilua::vm::state::LuaState;
 use rilua::{LuaResult, RustFn, Val, runtime_error};
 
 use crate::tables::{self, TableRef};
-use crate::{frame, globals, meter, number};
+use crate::{arithmetic, dialect, frame, globals, meter, number};
 
 const FUNCTIONS: &[(&str, RustFn)] = &[
     ("abs", |lua| unary(lua, f64::abs)),
@@ -27,7 +27,7 @@ const FUNCTIONS: &[(&str, RustFn)] = &[
     ("min", |lua| extreme(lua, f64::lt)),
     ("mod", |lua| binary(lua, libm::fmod)),
     ("modf", modf),
-    ("pow", |lua| binary(lua, libm::pow)),
+    ("pow", |lua| binary(lua, power)),
     ("rad", |lua| unary(lua, |angle| angle * RADIANS_PER_DEGREE)),
     ("random", random),
     ("randomseed", randomseed),
@@ -65,6 +65,10 @@ fn extreme(lua: &mut LuaState, is_better: fn(&f64, &f64) -> bool) -> LuaResult<u
         }
     }
     frame::finish_number(lua, best)
+}
+
+fn power(base: f64, exponent: f64) -> f64 {
+    arithmetic::power(dialect::current(), base, exponent)
 }
 
 fn frexp(lua: &mut LuaState) -> LuaResult<u32> {

@@ -5,7 +5,7 @@ use std::ops::Range;
 use rilua::{LuaResult, runtime_error};
 
 use crate::limits::{CAPTURES_MAX, PATTERN_DEPTH_MAX};
-use crate::meter;
+use crate::{dialect, meter};
 
 /// Steps that the matcher takes before it pays for them.
 const UNPAID_STEPS_MAX: usize = 256;
@@ -40,11 +40,13 @@ pub(super) fn search(
     from: usize,
     syntax: Syntax,
 ) -> LuaResult<Option<Match>> {
+    let pattern = if syntax == Syntax::Plain { pattern } else { dialect::c_string(pattern) };
+    let steps = if dialect::is_legacy() { 0 } else { pattern.len() };
     let (pattern, last) = match pattern {
         [b'^', rest @ ..] if syntax == Syntax::Full => (rest, from.min(subject.len())),
         _ => (pattern, subject.len()),
     };
-    let mut matcher = Matcher { subject, captures: Vec::new(), steps: 0 };
+    let mut matcher = Matcher { subject, captures: Vec::new(), steps };
     let mut found = None;
     for start in from..=last {
         let end = match syntax {

@@ -10,12 +10,15 @@ use super::pattern::{self, Capture, Match, Syntax};
 use super::string::resolve;
 use crate::frame::{self, StringRef};
 use crate::meter::{self, Buffer};
-use crate::{number, tables};
+use crate::{dialect, number, tables};
 
 pub(super) fn find(lua: &mut LuaState) -> LuaResult<u32> {
+    if !dialect::is_legacy() {
+        frame::string(lua, 1)?;
+    }
     let pattern = frame::owned_string(lua, 2)?;
     let is_plain = frame::argument(lua, 4).is_truthy()
-        || !pattern.iter().any(|byte| b"^$*+?.([%-".contains(byte));
+        || !dialect::c_string(&pattern).iter().any(|byte| b"^$*+?.([%-".contains(byte));
     let syntax = if is_plain { Syntax::Plain } else { Syntax::Full };
     let Some((subject, found)) = search_arguments(lua, syntax)? else {
         return frame::finish(lua, &[Val::Nil]);
@@ -81,8 +84,7 @@ pub(super) fn gsub(lua: &mut LuaState) -> LuaResult<u32> {
         _ => return Err(lua.arg_error(3, "string/function/table expected")),
     };
     let is_anchored = frame::bytes(lua, pattern).starts_with(b"^");
-    let count_max =
-        frame::integer_or(lua, 4, i64::MAX)?.min(if is_anchored { 1 } else { i64::MAX });
+    let count_max = frame::int_or(lua, 4, i64::MAX)?.min(if is_anchored { 1 } else { i64::MAX });
     let (mut output, mut count, mut copied, mut from) = (Buffer::default(), 0, 0, 0);
     while count < count_max {
         let (text, pattern) = (frame::bytes(lua, subject), frame::bytes(lua, pattern));

@@ -51,7 +51,7 @@ fn byte(lua: &mut LuaState) -> LuaResult<u32> {
 
 fn from_codes(lua: &mut LuaState) -> LuaResult<u32> {
     let code = |index| {
-        u8::try_from(frame::integer(lua, index)?).map_err(|_| lua.arg_error(index, "invalid value"))
+        u8::try_from(frame::int(lua, index)?).map_err(|_| lua.arg_error(index, "invalid value"))
     };
     let text = (1..=frame::count(lua)).map(code).collect::<LuaResult<Vec<u8>>>()?;
     frame::finish_string(lua, &text)

@@ -3,9 +3,10 @@
 use rilua::vm::state::LuaState;
 use rilua::{LuaResult, RustFn, Val, runtime_error};
 
+use super::sort::Sorter;
 use crate::meter::{self, Buffer};
 use crate::tables::{self, Cursor, TableRef};
-use crate::{frame, number};
+use crate::{dialect, frame, number};
 
 pub(crate) const FUNCTIONS: &[(&str, RustFn)] = &[
     ("concat", concat),
@@ -27,11 +28,14 @@ fn key(index: i64) -> Val {
 }
 
 fn concat(lua: &mut LuaState) -> LuaResult<u32> {
-    let table = frame::table(lua, 1)?;
     let has_separator = !frame::argument(lua, 2).is_nil();
+    if has_separator && !dialect::is_legacy() {
+        frame::string(lua, 2)?;
+    }
+    let table = frame::table(lua, 1)?;
     let separator = if has_separator { frame::owned_string(lua, 2)? } else { Vec::new() };
-    let first = frame::integer_or(lua, 3, 1)?;
-    let last = frame::integer_or(lua, 4, length(lua, table))?;
+    let first = frame::int_or(lua, 3, 1)?;
+    let last = frame::int_or(lua, 4, length(lua, table))?;
     let mut output = Buffer::default();
     for index in first..=last {
         let item = tables::get(lua, table, key(index));
@@ -54,7 +58,7 @@ fn concat(lua: &mut LuaState) -> LuaResult<u32> {
 }
 
 fn foreach(lua: &mut LuaState) -> LuaResult<u32> {
-    let mut cursor = Cursor::new(frame::table(lua, 1)?);
+    let mut cursor = Cursor::new(traversed_table(lua)?);
     while let Some((key, value)) = cursor.next(lua)? {
         let result = frame::call(lua, frame::argument(lua, 2), &[key, value])?;
         if !result.is_nil() {
@@ -65,7 +69,7 @@ fn foreach(lua: &mut LuaState) -> LuaResult<u32> {
 }
 
 fn foreachi(lua: &mut LuaState) -> LuaResult<u32> {
-    let table = frame::table(lua, 1)?;
+    let table = traversed_table(lua)?;
     for index in 1..=length(lua, table) {
         let arguments = [key(index), tables::get(lua, table, key(index))];
         let result = frame::call(lua, frame::argument(lua, 2), &arguments)?;
@@ -76,12 +80,21 @@ fn foreachi(lua: &mut LuaState) -> LuaResult<u32> {
     Ok(0)
 }
 
+/// Checks the arguments of `foreach` and `foreachi`, and returns the table.
+fn traversed_table(lua: &LuaState) -> LuaResult<TableRef> {
+    let table = frame::table(lua, 1)?;
+    if !matches!(frame::argument(lua, 2), Val::Function(_)) && !dialect::is_legacy() {
+        return Err(lua.type_error(2, "function"));
+    }
+    Ok(table)
+}
+
 fn insert(lua: &mut LuaState) -> LuaResult<u32> {
     let table = tables::writable_argument(lua)?;
     let end = length(lua, table).saturating_add(1);
     let position = match frame::count(lua) {
         2 => end,
-        3 => frame::integer(lua, 2)?,
+        3 => frame::int(lua, 2)?,
         _ => return Err(runtime_error("wrong number of arguments to 'insert'")),
     };
     tables::move_items(lua, table, (position..end).rev().map(|index| (index, index + 1)))?;
@@ -100,7 +113,7 @@ fn maxn(lua: &mut LuaState) -> LuaResult<u32> {
 fn remove(lua: &mut LuaState) -> LuaResult<u32> {
     let table = tables::writable_argument(lua)?;
     let last = length(lua, table);
-    let position = frame::integer_or(lua, 2, last)?;
+    let position = frame::int_or(lua, 2, last)?;
     if !(1..=last).contains(&position) {
         return Ok(0);
     }
@@ -110,7 +123,6 @@ fn remove(lua: &mut LuaState) -> LuaResult<u32> {
     frame::finish(lua, &[removed])
 }
 
-/// A merge sort, which ends after `n log n` comparisons even if the comparator is inconsistent.
 fn sort(lua: &mut LuaState) -> LuaResult<u32> {
     let table = tables::writable_argument(lua)?;
     let comparator = frame::argument(lua, 2);
@@ -119,6 +131,15 @@ fn sort(lua: &mut LuaState) -> LuaResult<u32> {
     }
     let count = tables::length(lua, table);
     meter::check_size(count)?;
+    if dialect::is_legacy() {
+        merge_sort(lua, table, count, comparator)?;
+    } else {
+        Sorter { lua, table, comparator }.sort(count)?;
+    }
+    Ok(0)
+}
+
+fn merge_sort(lua: &mut LuaState, table: TableRef, count: usize, comparator: Val) -> LuaResult<()> {
     // The comparator may collect garbage, so the scratch table stays on the stack.
     let scratch = tables::new(lua, count, 0)?;
     lua.push(Val::Table(scratch));
@@ -134,7 +155,7 @@ fn sort(lua: &mut LuaState) -> LuaResult<u32> {
         }
         width *= 2;
     }
-    Ok(0)
+    Ok(())
 }
 
 fn merge(
@@ -154,7 +175,7 @@ fn merge(
     Ok(())
 }
 
-fn is_less(lua: &mut LuaState, comparator: Val, pair: [Val; 2]) -> LuaResult<bool> {
+pub(super) fn is_less(lua: &mut LuaState, comparator: Val, pair: [Val; 2]) -> LuaResult<bool> {
     let function = match pair {
         _ if !comparator.is_nil() => comparator,
         [Val::Num(left), Val::Num(right)] => return Ok(left < right),

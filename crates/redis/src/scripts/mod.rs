@@ -1,11 +1,14 @@
 //! EVAL and SCRIPT. A script runs on every replica, as one command of the log.
 
 pub(crate) mod cache;
+#[cfg(test)]
+mod tests;
 
 use breccia_lua::{
-    Aborted, Call, CompileError, Digest, FUEL_MAX, Host, SOURCE_BYTES_MAX, Script, Stopped,
+    Aborted, Call, CompileError, Dialect, Digest, FUEL_MAX, Host, SOURCE_BYTES_MAX, Script, Stopped,
 };
 use breccia_store::StoreError;
+use breccia_types::Level;
 
 use crate::arguments::{Arguments, Words};
 use crate::command::{Now, Parsed};
@@ -13,7 +16,7 @@ use crate::encoder::{Encoder, Protocol};
 use crate::error::ReplyError;
 use crate::number::integer;
 use crate::rows::{ApplyError, Caller, Outcome, Rows, reject};
-use crate::run::{self, NOT_IN_SCRIPT};
+use crate::run::{self, NOT_IN_SCRIPT, SEVERAL_SHARDS};
 use crate::server::help;
 use crate::table::{self, Spec, commands, contain, execute, flags, parse};
 
@@ -93,7 +96,12 @@ fn compile(rows: &mut Rows<'_, '_>, source: &[u8]) -> Outcome<Script> {
             return Err(ApplyError::Limit(OUT_OF_FUEL));
         }
     }
-    Script::compile(source).map_err(compile_error)
+    Script::compile_as(dialect(rows), source).map_err(compile_error)
+}
+
+/// The level comes from the log entry, so a replay follows the same rules as the first run.
+fn dialect(rows: &Rows<'_, '_>) -> Dialect {
+    if rows.scope.level >= Level::REFERENCE_LUA { Dialect::Reference } else { Dialect::Legacy }
 }
 
 fn compile_error(error: CompileError) -> ApplyError {
@@ -111,9 +119,11 @@ fn lacks_resources(detail: String) -> ApplyError {
 /// Finds a stored script. Whether this node has compiled it before must make no difference.
 fn find(rows: &Rows<'_, '_>, digest: &[u8]) -> Outcome<Script> {
     match Digest::parse(digest) {
-        Some(digest) if cache::has(rows, digest)? => match Script::cached(digest) {
+        Some(digest) if cache::has(rows, digest)? => match Script::cached_as(dialect(rows), digest)
+        {
             Some(script) => Ok(script),
-            None => Script::compile(&cache::source(rows, digest)?).map_err(compile_error),
+            None => Script::compile_as(dialect(rows), &cache::source(rows, digest)?)
+                .map_err(compile_error),
         },
         _ => reject("NOSCRIPT No matching script. Please use EVAL."),
     }
@@ -173,7 +183,8 @@ impl ScriptHost<'_, '_, '_> {
     /// The command that a script calls, or the error for the call.
     fn spec_of(&self, arguments: Arguments<'_>) -> Result<&'static Spec, &'static str> {
         const UNKNOWN: &str = "ERR Unknown Redis command called from script";
-        let (_, spec) = table::find(arguments.get(0)).ok_or(UNKNOWN)?;
+        let level = self.rows.scope.level;
+        let spec = table::find_at(arguments.get(0), level).ok_or(UNKNOWN)?;
         let spec = spec.called(arguments).map_err(|error| match error {
             ReplyError::Arity { .. } => {
                 "ERR Wrong number of args calling Redis command from script"
@@ -207,12 +218,29 @@ impl Host for ScriptHost<'_, '_, '_> {
             }
             Err(error) => reply.error(&error),
         }
-        Ok(reply.finish().into())
+        let reply = reply.finish();
+        if self.rows.scope.level >= Level::REFERENCE_LUA
+            && let Some(error) = sharding_error(&reply)
+        {
+            self.failure = Some(error.into());
+            return Err(Aborted);
+        }
+        Ok(reply.into())
     }
 
     fn is_permitted(&mut self, words: &[Vec<u8>]) -> Option<bool> {
         let words = Words::new(words);
-        let (_, spec) = table::find(words.arguments().get(0))?;
+        let spec = table::find_at(words.arguments().get(0), self.rows.scope.level)?;
         Some(run::check_keys(self.rows, spec, words.arguments(), spec.key_rights()).is_ok())
     }
+}
+
+/// Recognizes the errors that a single Redis server never returns. Scripts are not written to
+/// handle them, so they reject the whole script, which undoes its writes.
+fn sharding_error(reply: &[u8]) -> Option<ReplyError> {
+    let text = reply.strip_prefix(b"-")?;
+    if text.starts_with(b"CROSSSLOT ") {
+        return Some(ReplyError::CrossSlot);
+    }
+    text.starts_with(SEVERAL_SHARDS.as_bytes()).then_some(ReplyError::Text(SEVERAL_SHARDS))
 }
