@@ -165,7 +165,7 @@ test-deploy: image ## Test the image, the Compose file and the Helm chart, as ro
 redis-suite: build ## Run the applicable units of Redis's own test suite
 	@tools/redis-suite.sh
 
-redis-compare: $(BUILD_UNLESS_GIVEN) ## Compare the replies to random commands with Redis's; options: NODES=1, SEED, STEPS, ONLY
+redis-compare: $(BUILD_UNLESS_GIVEN) ## Compare random commands and Lua programs with Redis; options: NODES=1, SEED, STEPS, PROGRAMS, ONLY
 	@NODES=$(NODES) tools/redis-compare.sh $(ONLY)
 
 redis-libraries: $(BUILD_UNLESS_GIVEN) ## Run Celery, RQ, BullMQ and Sidekiq while leaders are killed; options: JOBS, ONLY

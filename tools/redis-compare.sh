@@ -1,11 +1,14 @@
 #!/usr/bin/env bash
 # Sends the same seeded random commands to database 9 of a node and of Redis 7.0, in RESP2 and RESP3,
-# and compares the replies and the resulting contents.
+# and compares the replies and the resulting contents. Then compares the results of generated Lua programs.
 #
-#   tools/redis-compare.sh [PROFILE...] [FAMILY...]
+#   tools/redis-compare.sh [PROFILE...] [FAMILY...] | lua
 #
 #   PROFILE      small, large or ranks; default: all
-#   FAMILY       key (includes SORT), hash, list, set, zset or stream; default: all
+#   FAMILY       key (includes SORT), hash, list, set, zset, stream, geo or dump; default: all
+#   lua          only the Lua programs, which a PROFILE or FAMILY omits
+#   PROGRAMS=N   the number of Lua programs; default: 100000
+#   RECORD=path  saves the programs and Redis's replies, as in crates/lua/tests/generated.txt
 #   STEPS=10000  the steps in each protocol for `small`; the other profiles take 30% of that
 #   SEED=N       default: the time
 #   LIMIT=40     the number of classes of differences that ends the run; each is printed once
@@ -48,7 +51,13 @@ import json, sys
 print(next(nodes[1][1] for first, last, *nodes in json.load(sys.stdin) if first <= 9 * 1024 <= last))')
 fi
 
-tools/interop.sh redis_compare.py "$port" $((base + 10)) "$@" || {
-  grep -sh -A 3 -E 'panicked| ERROR ' "$work"/node*.log | head -n 40 >&2
-  exit 1
+compare() { # SCRIPT ARGUMENT...
+  tools/interop.sh "$1" "$port" $((base + 10)) "${@:2}" && return
+  grep -sh -A 3 -E 'panicked| ERROR ' "$work"/node*.log | head -n 40 >&2 || true
+  status=1
 }
+
+status=0
+if [ "$*" != lua ]; then compare redis_compare.py "$@"; fi
+if [ "${*:-lua}" = lua ]; then compare lua_compare.py; fi
+exit "$status"
