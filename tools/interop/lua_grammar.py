@@ -36,7 +36,7 @@ LEAVES = {
     "num": """@num | @num | @num | @num | @num | @num | $int | $int | $int | 0.1 | 2.5 | -0.75 | 255
         1e15 | 0x7fffffff | 16777619 | 9007199254740993 | 1e-7 | 1e308 | .5""",
     "str": r"""@str | @str | @str | @str | '' | 'a' | "abc" | 'Hello, World' | 'k1=v1;k2=22'
-        '(a(b))c' | 'a\0b' | '\255\n"%' | [==[x]]y]==] | $numeral""",
+        '(a(b))c' | 'a\0b' | '\195\169\n"%' | [==[x]]y]==] | $numeral""",
     "any": "@any | @any | @any | @any | nil | nil | true | false | $num | $str",
     "list": "@list | @list | @list | {} | {3, 1, 2} | {5, 12, 7, 9, 2, 14, 3, 8, 6}",
     "map": "@map | @map | @map | {} | {x = 1, 2}",

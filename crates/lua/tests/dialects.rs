@@ -52,8 +52,8 @@ fn programs_give_the_results_of_redis() {
 #[test]
 fn each_dialect_keeps_its_replies_and_its_costs() {
     let digests = [
-        (Dialect::Legacy, "66f325d67e5c78ded9bf78338fb13ab722a29341"),
-        (Dialect::Reference, "dd514bf89ae28827ac85db53fda91dbf38f805ec"),
+        (Dialect::Legacy, "3eb8b23ca69503a341f7200cf3d713847994173c"),
+        (Dialect::Reference, "ab141c1925322beb73538b0112cdcdfd0c136cf3"),
     ];
     for (dialect, expected) in digests {
         let results = programs().into_iter().map(|(source, _)| evaluate(dialect, &source));
