@@ -5,6 +5,7 @@
 
 pub(crate) mod flags;
 pub(crate) mod key_range;
+mod levels;
 mod lookup;
 
 use breccia_types::redis::Database;
@@ -21,6 +22,7 @@ use crate::error::{ReplyError, shown};
 use crate::keys::rename;
 use crate::rows::{ApplyError, Outcome, Rows};
 
+pub(crate) use self::levels::{all_at, find_at};
 pub(crate) use self::lookup::{all, find, find_internal, name_at};
 
 /// Parses the arguments of a command.
@@ -144,6 +146,8 @@ pub(crate) enum Group {
     Set,
     /// Sorted sets.
     SortedSet,
+    /// Positions on Earth.
+    Geo,
     /// Streams.
     Stream,
     /// Messages.
@@ -168,6 +172,7 @@ impl Group {
             Self::List => "list",
             Self::Set => "set",
             Self::SortedSet => "sorted-set",
+            Self::Geo => "geo",
             Self::Stream => "stream",
             Self::Pubsub => "pubsub",
             Self::Transactions => "transactions",
@@ -313,6 +318,7 @@ impl Spec {
             (of(Group::String), "@string"),
             (of(Group::Bitmap), "@bitmap"),
             (of(Group::Hyperloglog), "@hyperloglog"),
+            (of(Group::Geo), "@geo"),
             (of(Group::Stream), "@stream"),
             (of(Group::Pubsub), "@pubsub"),
             (is(flags::ADMIN), "@admin"),
