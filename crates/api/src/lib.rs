@@ -7,6 +7,7 @@
 mod convert;
 mod json;
 pub mod multiplex;
+mod parameters;
 
 /// Package `breccia.v1`, as generated from the `.proto` files.
 pub mod v1 {
@@ -17,6 +18,7 @@ pub mod v1 {
 }
 
 pub use convert::millis;
+pub use parameters::parameters_from_json;
 
 /// The compiled `.proto` files, as an encoded `google.protobuf.FileDescriptorSet` that includes all
 /// imports. Server reflection is served from it.

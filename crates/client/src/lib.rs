@@ -102,6 +102,7 @@ mod functions;
 mod import;
 mod members;
 mod multi_get;
+mod parameter;
 mod read;
 mod reduce;
 mod scan;
@@ -151,6 +152,7 @@ pub use functions::{CallFunction, DeployFunction, ListFunctions, RemoveFunction}
 pub use import::{Import, ImportFailure, ImportRow, ImportSummary};
 pub use members::{MemberPage, Members};
 pub use multi_get::MultiGet;
+pub use parameter::Parameter;
 pub use read::{Count, Get, History};
 pub use reduce::{Reduce, ReduceEvent, ReduceProgress, ReduceResult};
 pub use request::{Operation, ReadOperation, Request, WriteOperation};

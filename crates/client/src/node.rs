@@ -8,6 +8,7 @@ use breccia_api::v1::admin_client::AdminClient;
 use breccia_api::v1::functions_client::FunctionsClient;
 use breccia_api::v1::import_client::ImportClient;
 use breccia_api::v1::key_value_client::KeyValueClient;
+use breccia_api::v1::parameterized_sql_client::ParameterizedSqlClient;
 use breccia_api::v1::sql_client::SqlClient;
 use breccia_api::v1::tables_client::TablesClient;
 use breccia_types::limits::HTTP_BODY_BYTES_MAX;
@@ -150,6 +151,11 @@ impl Node {
 
     pub(crate) fn sql(&self) -> SqlClient<Connection> {
         SqlClient::new(self.connection()).max_decoding_message_size(HTTP_BODY_BYTES_MAX)
+    }
+
+    pub(crate) fn parameterized_sql(&self) -> ParameterizedSqlClient<Connection> {
+        ParameterizedSqlClient::new(self.connection())
+            .max_decoding_message_size(HTTP_BODY_BYTES_MAX)
     }
 
     pub(crate) fn import(&self) -> ImportClient<Connection> {

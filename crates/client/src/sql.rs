@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use crate::client::Client;
 use crate::error::Error;
 use crate::events::until_last;
+use crate::parameter::Parameter;
 use crate::request::{ReadOperation, Request};
 
 pub use breccia_api::v1::query_response::Event as QueryEvent;
@@ -21,6 +22,7 @@ pub use breccia_api::v1::{MissingShard, QueryColumn, QueryEnd, QueryFormat};
 #[derive(Debug, Clone)]
 pub struct Query {
     message: v1::QueryRequest,
+    parameters: Vec<v1::QueryParameter>,
     progress_timeout: Option<Duration>,
 }
 
@@ -53,11 +55,25 @@ impl Client {
     /// ```
     pub fn sql(&self, query: impl Into<String>) -> Request<Query> {
         let message = v1::QueryRequest { sql: query.into(), ..Default::default() };
-        self.request(Query { message, progress_timeout: None })
+        self.request(Query { message, parameters: Vec::new(), progress_timeout: None })
     }
 }
 
 impl Request<Query> {
+    /// Sets the value of the next placeholder: `$1`, `$2` and so on, or each `?` in turn. A node of
+    /// a version without parameters rejects the query.
+    ///
+    /// ```no_run
+    /// # fn example(client: breccia_client::Client) {
+    /// let query = client.sql("select _key from offers where brand in ($1) and price < $2");
+    /// let rows = query.bind(["Acme", "O'Neill"]).bind(20).rows::<serde_json::Value>();
+    /// # }
+    /// ```
+    pub fn bind(mut self, value: impl Into<Parameter>) -> Self {
+        self.operation.parameters.push(value.into().0);
+        self
+    }
+
     /// Fails the query if a row does not match the columns that its table declares. By default,
     /// such a row is left out if the query needs the part that does not match.
     pub const fn strict(mut self) -> Self {
@@ -106,7 +122,9 @@ impl Request<Query> {
     /// then incomplete.
     pub fn events(mut self, format: QueryFormat) -> BoxStream<'static, Result<QueryEvent, Error>> {
         self.operation.message.set_format(format);
-        let (caller, Query { message, progress_timeout }) = (self.caller, self.operation);
+        let (caller, Query { message, parameters, progress_timeout }) =
+            (self.caller, self.operation);
+        let message = v1::ParameterizedQueryRequest { query: Some(message), parameters };
         let has_deadline = caller.given_deadline().is_some()
             || caller.cluster.config.deadline != REQUEST_DEADLINE_DEFAULT;
         let millis = progress_timeout.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX));
@@ -118,7 +136,11 @@ impl Request<Query> {
                 if let Some(millis) = millis {
                     request.metadata_mut().insert(PAGE_TIMEOUT_METADATA, millis.max(1).into());
                 }
-                node.sql().query(request).await
+                if request.get_ref().parameters.is_empty() {
+                    node.sql().query(request.map(|it| it.query.unwrap_or_default())).await
+                } else {
+                    node.parameterized_sql().query(request).await
+                }
             });
             let is_last = |event: &QueryEvent| matches!(event, QueryEvent::End(_));
             Ok(until_last(begun.await?, |message| message.event, is_last))

@@ -26,10 +26,18 @@ export const keyLink = (tableName, key) => link(keyText(key), ['tables', tableNa
 /** @param {unknown} value @returns {value is Record<string, unknown>} */
 export const isObject = (value) => typeof value === 'object' && value !== null && !Array.isArray(value);
 
+/**
+ * Keeps a number as text if JavaScript would round it.
+ * @param {string} _name @param {unknown} value @param {{ source?: string }} [context]
+ */
+export function keepDigits(_name, value, context) {
+  return typeof value === 'number' && context?.source && context.source.length > 15 ? context.source : value;
+}
+
 /** Parses a value if it is JSON. @param {Schemas['Octets'] | undefined} value @returns {unknown} */
 export function parsed(value) {
   try {
-    return typeof value === 'string' ? JSON.parse(value) : undefined;
+    return typeof value === 'string' ? JSON.parse(value, keepDigits) : undefined;
   } catch {
     return undefined;
   }
@@ -39,6 +47,12 @@ export function parsed(value) {
 export function numeric(value) {
   const result = typeof value === 'number' || (typeof value === 'string' && value.trim()) ? Number(value) : NaN;
   return Number.isFinite(result) ? result : null;
+}
+
+/** A field of a row. @param {unknown} value */
+export function cell(value) {
+  if (value === null || value === undefined) return h('span', { class: 'muted' }, 'null');
+  return shortened(typeof value === 'string' ? value : JSON.stringify(value), 200);
 }
 
 /** One line for a value. @param {{ value: Schemas['Octets'], value_bytes?: number, presented?: unknown }} row */

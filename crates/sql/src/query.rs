@@ -1,5 +1,7 @@
 //! Runs queries and returns their results.
 
+mod restart;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -8,9 +10,10 @@ use breccia_functions::{FunctionVersion, Functions};
 use breccia_node::{Consistency, Node, RequestContext};
 use breccia_types::limits::REQUEST_DEADLINE_DEFAULT;
 use breccia_types::reduce::{Coverage, Gaps, Meter, Misfits, Scope};
-use breccia_types::{RequestError, Table};
+use breccia_types::{Level, RequestError, Table};
 use datafusion::arrow::array::{RecordBatch, RecordBatchOptions};
 use datafusion::arrow::datatypes::{Field, Schema, SchemaRef};
+use datafusion::common::plan_err;
 use datafusion::error::DataFusionError;
 use datafusion::execution::SessionState;
 use datafusion::physical_plan::ExecutionPlan;
@@ -26,10 +29,11 @@ use crate::buffer::{Buffer, Buffers};
 use crate::error::SqlError;
 use crate::explain::{self, Explain};
 use crate::function::aggregate;
-use crate::gather::{Gather, Gatherer};
+use crate::gather::{Gather, Gatherer, StageReports};
 use crate::leaf::Leaf;
 use crate::limits::{LARGE_QUERIES_WAITING_MAX, Limits, QUERIES_WAITING_MAX, QUERY_BYTES_MAX};
 use crate::memory::{Account, Memory, Role};
+use crate::parameter::Parameter;
 use crate::relation::Relation;
 use crate::running::{Job, Workers, interruptible};
 use crate::session::{self, PARTITIONS};
@@ -98,7 +102,7 @@ pub struct Answer {
 
 /// Statistics on the data that the stages of a query have read and returned so far.
 #[derive(Clone)]
-pub struct Report(Arc<Gatherer>);
+pub struct Report(Arc<parking_lot::Mutex<Arc<StageReports>>>);
 
 /// Statistics on the data that one stage has read and returned.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -121,7 +125,7 @@ impl Report {
     /// The stages that have returned data, in order.
     #[must_use]
     pub fn stages(&self) -> Vec<StageReport> {
-        self.0.reports.lock().values().cloned().collect()
+        self.0.lock().lock().values().cloned().collect()
     }
 
     /// All stages together: the shards and rows of a table that is read twice count twice.
@@ -152,8 +156,10 @@ pub(crate) struct Planned {
 }
 
 /// A query that is about to be planned.
+#[derive(Clone)]
 struct Request {
     sql: String,
+    parameters: Vec<Parameter>,
     asked: Asked,
     meter: Arc<Meter>,
     account: Arc<Account>,
@@ -198,10 +204,25 @@ impl Sql {
     ///
     /// # Errors
     /// [`SqlError::Invalid`], [`SqlError::TooLong`] or [`SqlError::Busy`], before anything has run.
+    /// [`SqlError::Request`] if the snapshots of the shards cannot be taken.
     /// The result stream may end with any other error.
     pub fn query<'a>(
         &'a self,
         sql: &'a str,
+        asked: &'a Asked,
+        meter: &'a Arc<Meter>,
+    ) -> BoxFuture<'a, Result<Answer, SqlError>> {
+        self.query_with(sql, Vec::new(), asked, meter)
+    }
+
+    /// Runs a query like [`Sql::query`], with the values of its placeholders.
+    ///
+    /// # Errors
+    /// Those of [`Sql::query`]. The query is invalid unless it uses exactly these parameters.
+    pub fn query_with<'a>(
+        &'a self,
+        sql: &'a str,
+        parameters: Vec<Parameter>,
         asked: &'a Asked,
         meter: &'a Arc<Meter>,
     ) -> BoxFuture<'a, Result<Answer, SqlError>> {
@@ -212,9 +233,9 @@ impl Sql {
             let account = self.memory.account(Role::Query, asked.within);
             let (asked, meter) = (asked.clone(), Arc::clone(meter));
             let (this, request) =
-                (self.clone(), Request { sql: sql.to_owned(), asked, meter, account });
+                (self.clone(), Request { sql: sql.to_owned(), parameters, asked, meter, account });
             // In a task, because this future may be polled at the pace of a client.
-            let starting = RequestContext::current().scope(this.start(request));
+            let starting = RequestContext::current().scope(this.start_restartable(request));
             let starting = AbortOnDropHandle::new(tokio::spawn(starting));
             starting.await.map_err(|error| SqlError::failed(&error))?
         })
@@ -230,7 +251,8 @@ impl Sql {
     async fn start(self, mut request: Request) -> Result<Answer, SqlError> {
         let begun = tokio::time::Instant::now();
         let (within, account) = (request.asked.within, Arc::clone(&request.account));
-        let text = account.reserve(2 * request.sql.len()).await;
+        let values: usize = request.parameters.iter().map(Parameter::bytes).sum();
+        let text = account.reserve(2 * (request.sql.len() + values)).await;
         let _text = text.map_err(|error| SqlError::of_running(&error, &account))?;
         let turn = self.turns.take(within).await?;
         let context = breccia_node::RequestContext::default();
@@ -247,6 +269,10 @@ impl Sql {
             let turns = if is_scan { &self.scan_turns } else { &self.large_turns };
             drop(planned.job.turn);
             planned.job.turn = turns.take(within).await?;
+        }
+        if explain != Some(Explain::Plan) {
+            let prepared = planned.gatherer.prepare(&planned.job.plan, &planned.stages).await;
+            prepared.map_err(|error| SqlError::of_running(&error, &account))?;
         }
         match explain {
             None => planned.answer(&self.workers),
@@ -295,6 +321,13 @@ impl Sql {
         turn: Turn,
     ) -> Result<(Planned, Option<Explain>), DataFusionError> {
         let (at, level) = (self.node.clock().now(), self.node.cluster_level());
+        let parameters = &request.parameters;
+        if level < Level::SQL_PARAMETERS && !parameters.is_empty() {
+            return plan_err!(
+                "parameters require feature level {}: finish upgrading the cluster",
+                Level::SQL_PARAMETERS.get()
+            );
+        }
         let relations =
             tables.iter().map(|table| Arc::new(Relation::new(Arc::clone(table), level)));
         let functions = self.functions.reduce_functions();
@@ -303,11 +336,11 @@ impl Sql {
         let used = Used::default();
         let views = view::functions(&Arc::new(by_name.collect()), &used, level);
         let mut state = session::open(relations, (aggregates, views), at, level)?;
-        let (sql, statement, explain) = match session::parse(&state, &request.sql)? {
+        let (sql, statement, explain) = match session::parse(&state, &request.sql, parameters)? {
             Statement::Explain(explain) => {
                 let how = if explain.options.analyze { Explain::Analyze } else { Explain::Plan };
                 let sql = explain.statement.to_string();
-                let statement = session::parse(&state, &sql)?;
+                let statement = session::parse(&state, &sql, parameters)?;
                 (sql, statement, Some(how))
             }
             statement => (request.sql.clone(), statement, None),
@@ -324,14 +357,14 @@ impl Sql {
             named.iter().any(|name| name.table() == table.name) || viewed.contains_key(&table.name)
         };
         let named = tables.iter().filter(is_named).map(|table| table.as_ref().clone()).collect();
-        let query = Query::new(sql, at, named, functions, level);
+        let query = Query::new((sql, parameters.clone()), at, named, functions, level);
         Ok((self.divide(request, &query, (&plan, &state), turn)?, explain))
     }
 
     /// Divides a plan into its stages and the part that runs here.
     fn divide(
         &self,
-        Request { sql, asked, meter, account }: &Request,
+        Request { sql, asked, meter, account, .. }: &Request,
         query: &Query,
         (plan, state): (&Arc<dyn ExecutionPlan>, &SessionState),
         turn: Turn,
@@ -346,17 +379,18 @@ impl Sql {
                 ..Scope::default()
             },
             meter: Arc::clone(meter),
-            reports: parking_lot::Mutex::default(),
+            snapshots: std::sync::OnceLock::new(),
+            reports: Arc::default(),
             samples: parking_lot::Mutex::default(),
             began: Instant::now(),
             runtime: Handle::current(),
         });
         let mut stages = Vec::new();
         let modules = self.functions.modules();
-        let rest = Stage::cut(query, plan, (state, modules), &mut |stage, schema| {
+        let rest = Stage::cut(query, plan, (state, modules), &mut |stage, plan| {
             let stage = stage.with_pause_margin((!self.has_deadline).then(|| asked.within / 2));
             stages.push(stage.clone());
-            Leaf::of(Gather { stage, gatherer: Arc::clone(&gatherer) }, schema, PARTITIONS)
+            Leaf::replacing(Gather { stage, gatherer: Arc::clone(&gatherer) }, plan, PARTITIONS)
         });
         let rest = interruptible(with_short_batches(rest?)?, &account.cancelled)?;
         let (limit, disk) = (self.limits.memory_bytes, self.disk.as_ref());
@@ -386,7 +420,7 @@ impl Planned {
 
     /// The statistics of the stages, which are updated as they run.
     pub(crate) fn report(&self) -> Report {
-        Report(Arc::clone(&self.gatherer))
+        Report(Arc::new(Arc::clone(&self.gatherer.reports).into()))
     }
 }
 

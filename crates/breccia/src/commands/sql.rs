@@ -6,7 +6,8 @@ mod shell;
 use std::io::{IsTerminal, Read};
 
 use anyhow::{Context, Result};
-use breccia_client::{Error, QueryEvent, QueryFormat};
+use breccia_api::v1::QueryParameter;
+use breccia_client::{Error, QueryEvent, QueryFormat, Request, RequestError};
 use clap::{Args, ValueEnum};
 use futures::stream::BoxStream;
 
@@ -23,6 +24,7 @@ shows how long it took.
   breccia sql \"select carrier, count(*) from flights where origin = 'JFK' group by carrier\"
   breccia sql \"select approx_percentile_cont(dep_delay, 0.9) from flights\"
   breccia sql --format csv \"select * from flights where _key like 'UA/%'\" > ua.csv
+  breccia sql 'select * from flights where origin = $1 limit $2' --param JFK --param 5
   breccia sql < query.sql
   breccia sql                                    open a shell; \\? lists its commands
 
@@ -34,6 +36,12 @@ pub(crate) struct SqlArgs {
     /// terminal
     #[arg(value_name = "QUERY")]
     query: Option<String>,
+    /// The value of the next placeholder ($1, $2 and so on, or each ?); repeat it for each
+    #[arg(long, value_name = "VALUE", allow_hyphen_values = true)]
+    param: Vec<String>,
+    /// All parameters as a JSON array, which can also have nulls, lists and declared types
+    #[arg(long, value_name = "JSON", conflicts_with = "param", value_parser = JsonParameters::parse)]
+    params: Option<JsonParameters>,
     /// The output format
     #[arg(long, value_enum, conflicts_with = "json")]
     format: Option<Format>,
@@ -47,6 +55,15 @@ pub(crate) struct SqlArgs {
     staleness: StalenessArgs,
     #[command(flatten)]
     server: ServerArgs,
+}
+
+#[derive(Debug, Clone)]
+struct JsonParameters(Vec<QueryParameter>);
+
+impl JsonParameters {
+    fn parse(json: &str) -> Result<Self, RequestError> {
+        breccia_api::parameters_from_json(json).map(Self)
+    }
 }
 
 /// How rows are written.
@@ -77,6 +94,8 @@ impl SqlArgs {
             Format::Arrow => QueryFormat::Arrow,
         };
         let query = self.staleness.of(server.sql(sql));
+        let query = self.param.iter().fold(query, Request::bind);
+        let query = self.params.iter().flat_map(|all| all.0.clone()).fold(query, Request::bind);
         let mut query = match self.server.timeout {
             Some(timeout) => query.deadline(timeout),
             None => query.progress_timeout(self.server.query_timeout()),
@@ -92,7 +111,12 @@ pub(crate) async fn run(args: SqlArgs) -> Result<Exit> {
     let server = args.server.connect().await?;
     let query = match &args.query {
         Some(query) => query.clone(),
-        None if std::io::stdin().is_terminal() => return shell::run(server, args).await,
+        None if std::io::stdin().is_terminal() => {
+            if !args.param.is_empty() || args.params.is_some() {
+                return Err(Failure::usage("--param and --params require a query").into());
+            }
+            return shell::run(server, args).await;
+        }
         None => {
             let mut query = String::new();
             let read = std::io::stdin().read_to_string(&mut query);

@@ -88,6 +88,15 @@ async function startCluster() {
     await rest('POST', '/v1/tables/delays/rows/all/merge', { operand: `${price ** 2}` });
     await rest('POST', '/v1/tables/sellers/rows/all/merge', { operand: `${price} ${at ? `shop ${at}` : HOSTILE}` });
   }
+  await cli('table', 'create', 'stock', '--column', 'id:integer', '--column', 'price:decimal(9,2)');
+  await rest('PUT', '/v1/tables/stock/rows/a', '{"id":9007199254740993,"price":2.50}');
+  await rest('PUT', '/v1/tables/stock/rows/b', { id: 2, color: 'red' });
+  await rest('PUT', '/v1/tables/stock/rows/c', 'no JSON');
+  await rest('PUT', '/v1/tables/redis/rows/string', 'text');
+  const set = JSON.stringify({ type: 'set', members: [{ member: 'm' }] });
+  const exported = { key: 'set', value: set, version: Date.UTC(2024, 5, 1) * 1000 };
+  fs.writeFileSync(path.join(folder, 'set.ndjson'), JSON.stringify(exported));
+  await cli('import', 'redis', 'set.ndjson');
   await cli('user', 'create', 'anna');
   await cli('grant', 'anna', 'admin');
   await cli('user', 'create', 'reader');
@@ -224,6 +233,24 @@ const steps = {
     await visit.inspect('unknown-table');
   },
 
+  async 'shows declared columns, and no version for a Redis string'(visit) {
+    const rowsOf = async (table) => {
+      await visit.follow('Tables');
+      await visit.follow(table);
+      const rows = visit.page.getByRole('group', { name: 'Rows', exact: true }).locator('tr');
+      await rows.first().waitFor();
+      return rows.evaluateAll((all) => all.map((row) => [...row.cells].map((cell) => cell.textContent)));
+    };
+    assert.deepEqual(await rowsOf('stock'), [
+      ['Key', 'id', 'price', 'Other content'],
+      ['a', '9007199254740993', '2.50', ''],
+      ['b', '2', 'null', '{"color":"red"}'],
+      ['c', '', '', 'no JSON'],
+    ]);
+    await visit.inspect('columns');
+    assert.deepEqual((await rowsOf('redis')).at(-1), ['string', 'text', '']);
+  },
+
   async 'travels through versions, and draws them and sketches'(visit) {
     await visit.follow('Tables');
     await visit.follow('prices');
@@ -269,6 +296,11 @@ const steps = {
     );
     await run(`select repeat(_key, 3000000) from prices`, 'The rest is too large');
     await run('select 9007199254740992 + 1 as exact', '9007199254740993');
+    await run('select id from stock', /^2 rows .* Skipped 1 row /);
+    await run(
+      'with recursive r(n) as (select 3 union all select n - 1 from r where n > 0) select 6 % n from r',
+      'by zero',
+    );
     await run('select "<b>" from prices', /No field named/);
     await run(`select * from (values ('<i>', 3), ('b', 5)) as t(name, sold)`, '2 rows');
     await visit.page.getByLabel('Show as').selectOption('Chart');

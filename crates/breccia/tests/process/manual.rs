@@ -123,6 +123,7 @@ fn the_commands_of_the_manual_print_what_it_shows() {
         "docs/redis.md",
         "docs/http.md",
         "docs/sql.md",
+        "docs/sql-clients.md",
         "docs/statistics.md",
         "docs/functions.md",
     ];

@@ -4,10 +4,11 @@ import { get, LONG_TIMEOUT_MS, readLines, send } from '../api.js';
 import { chart } from '../chart.js';
 import { address, failure, fill, form, h, live, note, section, table } from '../dom.js';
 import { count, duration, shortened } from '../format.js';
-import { isObject, numeric } from '../values.js';
+import { cell, keepDigits, numeric } from '../values.js';
 import { suggestions } from './completion.js';
 
 const SERIES_MAX = 6;
+const ROWS_MAX = 1000;
 /** Wide results show fewer rows, so that the table stays responsive. */
 const CELLS_MAX = 20_000;
 
@@ -32,10 +33,14 @@ export function query(page) {
     fill(result, null);
     const began = performance.now();
     const outcome = await execute(prefix + editor.value, AbortSignal.any([own.signal, page.signal])).then(
-      ({ rows, isComplete }) => {
+      ({ rows, isComplete, skipped = 0 }) => {
         const extent = isComplete ? count(rows.length, 'row') : `The first ${count(rows.length, 'row')}`;
         const advice = !isComplete && ' The rest is too large for this page: add a limit, or use the command line.';
-        return { message: note(`${extent} in ${duration(1000 * (performance.now() - began))}.`, advice), rows };
+        const warning = skipped > 0 && ` Skipped ${count(skipped, 'row')} not matching the declared columns.`;
+        return {
+          message: note(`${extent} in ${duration(1000 * (performance.now() - began))}.`, advice, warning),
+          rows,
+        };
       },
       (error) => ({ message: own.signal.aborted ? note('The query was stopped.') : failure(error), rows: [] }),
     );
@@ -62,24 +67,23 @@ export function query(page) {
 /** @param {string} sql @param {AbortSignal} signal */
 async function execute(sql, signal) {
   const headers = { accept: 'application/x-ndjson' };
-  const response = await send('POST', '/v1/sql', { body: { sql }, headers, signal, timeoutMs: LONG_TIMEOUT_MS });
+  const body = { sql, summary: true };
+  const response = await send('POST', '/v1/sql', { body, headers, signal, timeoutMs: LONG_TIMEOUT_MS });
   /** @type {Row[]} */
   const rows = [];
-  const isComplete = await readLines(response, (line) => rows.push(JSON.parse(line, keepDigits))).catch((error) => {
-    // The last line of a query that failed is its error.
-    const problem = rows.at(-1)?.error;
-    throw isObject(problem) ? new Error(String(problem.detail)) : error;
-  });
+  const limits = { linesMax: ROWS_MAX + 1 };
+  const isComplete = await readLines(response, (line) => rows.push(JSON.parse(line, keepDigits)), limits);
+  // The summary can also be the last line of a response that was not read to its end.
+  /** @type {{ coverage?: Schemas['Coverage'], error?: Schemas['Problem'] }} */
+  const last = rows.pop() ?? {};
+  const summary = isComplete ? last : {};
+  if (summary.error) throw new Error(summary.error.detail);
   const fitting = rows.slice(0, Math.ceil(CELLS_MAX / Object.keys(rows[0] ?? {}).length));
-  return { rows: fitting, isComplete: isComplete && fitting.length === rows.length };
-}
-
-/**
- * Keeps a number as text if JavaScript would round it.
- * @param {string} _name @param {unknown} value @param {{ source?: string }} [context]
- */
-function keepDigits(_name, value, context) {
-  return typeof value === 'number' && context?.source && context.source.length > 15 ? context.source : value;
+  return {
+    rows: fitting,
+    isComplete: isComplete && fitting.length === rows.length,
+    skipped: summary.coverage?.skipped,
+  };
 }
 
 /** @param {Row[]} rows */
@@ -111,12 +115,6 @@ function show(rows) {
     fill(view, choice.value === 'Table' ? grid : drawn());
   });
   return section('Result', undefined, h('div', { class: 'controls' }, h('label', {}, 'Show as', choice)), view);
-}
-
-/** @param {unknown} value */
-function cell(value) {
-  if (value === null || value === undefined) return h('span', { class: 'muted' }, 'null');
-  return shortened(typeof value === 'string' ? value : JSON.stringify(value), 200);
 }
 
 /** @param {Row[]} rows @param {string} across @param {string[]} measures @param {boolean} isNumeric */

@@ -19,11 +19,13 @@ import {
   table,
 } from '../dom.js';
 import { base64url, count, number, quoted, size, time } from '../format.js';
-import { keyLink, summary } from '../values.js';
+import { cell, isObject, keyLink, parsed, summary } from '../values.js';
 import { row } from './row.js';
 
 const PAGE_ROWS = 25;
 const PREVIEW_BYTES = 400;
+/** Only a whole value can be split into columns. */
+const COLUMNS_PREVIEW_BYTES = 64 << 10;
 const SAMPLING_TIMEOUT_MS = 30_000;
 
 /** @param {Page} page */
@@ -159,13 +161,13 @@ async function rows({ signal, query }, name) {
     const shown = await get('/v1/tables/{table}/rows', {
       signal,
       parts,
-      query: { ...range, limit: PAGE_ROWS, value_bytes_max: PREVIEW_BYTES },
+      query: { ...range, limit: PAGE_ROWS, value_bytes_max: columns.length ? COLUMNS_PREVIEW_BYTES : PREVIEW_BYTES },
     }).then((page) => {
       if (kind === 'versioned' && !timeline.hasChildNodes()) addSlider(page.rows).catch(() => null);
       const next = h('button', { type: 'button' }, `Next ${count(PAGE_ROWS, 'row')}`);
       next.addEventListener('click', () => load(page.cursor).then(() => found.querySelector('a')?.focus()));
       return [
-        page.rows.length ? rowTable(name, page.rows) : note('There are no such rows.'),
+        page.rows.length ? rowTable(name, columns, page.rows) : note('There are no such rows.'),
         page.cursor && h('div', { class: 'controls' }, next),
       ];
     }, failure);
@@ -201,17 +203,43 @@ async function rows({ signal, query }, name) {
   return section(`Rows (${kind})`, `breccia scan ${quoted(name)}`, controls, timeline, found);
 }
 
-/** @param {string} name @param {Schemas['Row'][]} found */
-function rowTable(name, found) {
-  /** @type {[string, (row: Schemas['Row']) => Content, 'wide'?][]} */
-  const columns = [
-    ['Key', ({ key }) => keyLink(name, key), 'wide'],
-    ['Value', summary, 'wide'],
-  ];
-  if (found.some((row) => row.version_micros)) columns.push(['Version', (row) => time(row.version_micros ?? 0)]);
-  if (found.some((row) => row.expires_at_micros))
+/** @param {string} name @param {Schemas['Column'][]} declared @param {Schemas['Row'][]} found */
+function rowTable(name, declared, found) {
+  const rows = found.map((row) => ({ ...row, ...split(row, declared) }));
+  /** @type {[string, (row: typeof rows[0]) => Content, ('wide' | 'number')?][]} */
+  const columns = [['Key', ({ key }) => keyLink(name, key), 'wide']];
+  const shown = rows.some(({ fields }) => fields) ? declared : [];
+  for (const { name, type } of shown) {
+    const style = /^(integer|float|decimal)/.test(type) ? 'number' : undefined;
+    columns.push([name, ({ fields }) => fields && cell(padded(fields.get(name), type)), style]);
+  }
+  if (rows.some(({ rest }) => rest))
+    columns.push([shown.length ? 'Other content' : 'Value', ({ rest }) => rest, 'wide']);
+  if (rows.some((row) => row.version_micros !== undefined))
+    columns.push(['Version', (row) => row.version_micros !== undefined && time(row.version_micros)]);
+  if (rows.some((row) => row.expires_at_micros))
     columns.push(['Expires', (row) => row.expires_at_micros && time(row.expires_at_micros)]);
-  return table('Rows', found, columns);
+  return table('Rows', rows, columns);
+}
+
+/**
+ * The fields of a row, and whatever its declared columns do not show.
+ * @param {Schemas['Row']} row @param {Schemas['Column'][]} declared
+ * @returns {{ fields?: Map<string, unknown>, rest: Content }}
+ */
+function split(row, declared) {
+  const value = declared.length > 0 && parsed(row.value);
+  if (!isObject(value)) return { rest: summary(row) };
+  const others = Object.entries(value).filter(([field]) => !declared.some(({ name }) => name === field));
+  const rest = others.length > 0 && summary({ value: JSON.stringify(Object.fromEntries(others)) });
+  return { fields: new Map(Object.entries(value)), rest };
+}
+
+/** Restores the trailing zeros of a decimal. @param {unknown} value @param {string} type */
+function padded(value, type) {
+  const scale = Number(/^decimal\(\d+,(\d+)/.exec(type)?.[1]);
+  const digits = typeof value === 'number' && /^(-?\d+)\.?(\d*)$/.exec(String(value));
+  return scale && digits ? `${digits[1]}.${digits[2].padEnd(scale, '0')}` : value;
 }
 
 /** @param {number} oldest @param {string} chosen Microseconds, or empty for now. @param {(micros: string) => void} onChange */

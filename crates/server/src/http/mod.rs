@@ -23,6 +23,8 @@ mod command;
 mod consistency;
 mod importer;
 mod maintenance;
+#[cfg(feature = "sql")]
+mod parameters;
 mod reduction;
 mod scanner;
 mod service_admin;

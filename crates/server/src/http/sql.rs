@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use breccia_node::Node;
 use breccia_sql::format::{Encoder, Format};
-use breccia_sql::{Answer, Asked, Report, Sql, SqlError};
+use breccia_sql::{Answer, Asked, Parameter, Report, Sql, SqlError};
 use breccia_types::RequestError;
 use breccia_types::limits::REDUCE_PROGRESS_INTERVAL;
 use breccia_types::reduce::{Coverage, Meter, Progress};
@@ -19,6 +19,7 @@ use super::deadline::Deadline;
 #[derive(Debug, Clone)]
 pub(crate) struct Query {
     pub(crate) sql: String,
+    pub(crate) parameters: Vec<Parameter>,
     pub(crate) format: Format,
     pub(crate) asked: Asked,
     /// The deadline for the complete result.
@@ -58,8 +59,8 @@ pub(crate) fn run(
     let sql = if query.deadline.time_left().is_none() { sql.without_deadline() } else { sql };
     let meter = Arc::new(Meter::default());
     let told = Arc::clone(&meter);
-    let Query { sql: text, format, asked, deadline } = query;
-    let planning = async move { sql.query(&text, &asked, &meter).await };
+    let Query { sql: text, parameters, format, asked, deadline } = query;
+    let planning = async move { sql.query_with(&text, parameters, &asked, &meter).await };
     let mut ticks = interval(REDUCE_PROGRESS_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let state = QueryState::Planning(planning.boxed());

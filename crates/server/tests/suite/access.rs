@@ -76,7 +76,7 @@ const FOR_READERS: &str = "\
     GET /v1/tables/{table}/rows/{key}/members, POST /v1/sql, \
     POST /v1/tables/{table}/call/{function}, POST /v1/tables/{table}/multi-get, POST /v1/tables/{table}/reduce";
 const METHODS_FOR_READERS: &str =
-    "Call Count Describe Get History Members MultiGet Query Reduce Scan ScanVersions";
+    "Call Count Describe Get GetInferred History Members MultiGet Query Reduce Scan ScanVersions";
 
 /// A server whose users must sign in, and the headers of some.
 struct Secured {
@@ -279,6 +279,24 @@ async fn each_way_to_a_row_asks_for_a_right_on_its_key() {
         let shop = Some(secured.shop.as_str());
         let (_, code) = secured.ask("POST", "/v1/sql", shop, &json!({ "sql": sql })).await;
         assert_eq!(code, expected, "{sql}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_parameters_of_a_query_decide_which_prefix_it_needs() {
+    let secured = Secured::start().await;
+    for (condition, permitted, denied) in [
+        ("_key = $1", json!("a/1"), json!("b/1")),
+        ("_key in (?)", json!(["a/1", "a/2"]), json!(["a/1", "b/1"])),
+        ("_key like $1 || '%'", json!("a/"), json!("_/")),
+        ("starts_with(_key, $1)", json!({ "type": "text", "value": "a/" }), json!("a")),
+    ] {
+        let sql = format!("select * from orders where {condition}");
+        for (value, expected) in [(permitted, ""), (denied, "not-permitted")] {
+            let query = json!({ "sql": sql, "parameters": [value] });
+            let (_, code) = secured.ask("POST", "/v1/sql", Some(&secured.shop), &query).await;
+            assert_eq!(code, expected, "{query}");
+        }
     }
 }
 

@@ -21,6 +21,8 @@ mod resp_cluster;
 mod rest;
 mod scan;
 mod service_admin;
+#[cfg(feature = "sql")]
+mod sql;
 mod standard;
 mod statistics;
 mod support;

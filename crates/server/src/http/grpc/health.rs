@@ -33,6 +33,8 @@ const SERVICES: &[&str] = &[
     breccia_api::v1::functions_server::SERVICE_NAME,
     #[cfg(feature = "sql")]
     breccia_api::v1::sql_server::SERVICE_NAME,
+    #[cfg(feature = "sql")]
+    breccia_api::v1::parameterized_sql_server::SERVICE_NAME,
 ];
 
 type WatchStream = Pin<Box<dyn Stream<Item = Result<HealthCheckResponse, Status>> + Send>>;

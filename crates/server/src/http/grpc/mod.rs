@@ -40,6 +40,8 @@ mod import;
 mod inventory;
 mod key_value;
 mod multiplex;
+#[cfg(feature = "sql")]
+mod parameterized_sql;
 mod reflection;
 mod service_admin;
 mod services;
@@ -60,11 +62,14 @@ use breccia_api::v1::backups_server::BackupsServer;
 #[cfg(feature = "functions")]
 use breccia_api::v1::functions_server::FunctionsServer;
 use breccia_api::v1::import_server::ImportServer;
+use breccia_api::v1::inferred_columns_server::InferredColumnsServer;
 use breccia_api::v1::inventory_server::InventoryServer;
 use breccia_api::v1::key_value_server::KeyValueServer;
 use breccia_api::v1::leadership_server::LeadershipServer;
 use breccia_api::v1::maintenance_server::MaintenanceServer;
 use breccia_api::v1::operations_server::OperationsServer;
+#[cfg(feature = "sql")]
+use breccia_api::v1::parameterized_sql_server::ParameterizedSqlServer;
 use breccia_api::v1::service_admin_server::ServiceAdminServer;
 use breccia_api::v1::service_calls_server::ServiceCallsServer;
 use breccia_api::v1::splits_server::SplitsServer;
@@ -132,6 +137,7 @@ pub(crate) fn router(app: &App) -> Router {
         .add_service(bounded!(ImportServer::new(app.clone())))
         .add_service(bounded!(AccessServer::new(app.clone())))
         .add_service(bounded!(AdminServer::new(app.clone())))
+        .add_service(bounded!(InferredColumnsServer::new(app.clone())))
         .add_service(bounded!(InventoryServer::new(app.clone())))
         .add_service(bounded!(OperationsServer::new(app.clone())))
         .add_service(bounded!(MaintenanceServer::new(app.clone())))
@@ -146,7 +152,10 @@ pub(crate) fn router(app: &App) -> Router {
     #[cfg(feature = "functions")]
     routes.add_service(bounded!(FunctionsServer::new(app.clone())));
     #[cfg(feature = "sql")]
-    routes.add_service(bounded!(SqlServer::new(app.clone())));
+    routes.add_service(bounded!(SqlServer::new(app.clone()))).add_service(
+        bounded!(ParameterizedSqlServer::new(app.clone()))
+            .max_decoding_message_size(super::parameters::ENCODED_BYTES_MAX),
+    );
     let generated = routes.routes().into_axum_router().reset_fallback();
     generated.merge(multiplex::router(app)).merge(reflection::router(app))
 }

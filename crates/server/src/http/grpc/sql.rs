@@ -3,7 +3,7 @@
 use breccia_api::v1;
 use breccia_api::v1::sql_server::Sql;
 use breccia_sql::format::Format;
-use breccia_sql::{Asked, SqlError};
+use breccia_sql::{Asked, Parameter, SqlError};
 use breccia_types::reduce::{Gaps, Misfits, Progress};
 use futures::stream::{StreamExt, TryStreamExt};
 use tonic::{Request, Status};
@@ -27,8 +27,17 @@ async fn query(
     request: Request<v1::QueryRequest>,
 ) -> Result<Messages<v1::QueryResponse>, CallRejection> {
     let deadline = Deadline::of(request.extensions());
+    Ok(responses(&app, request.into_inner(), Vec::new(), deadline))
+}
+
+/// Runs a query, and streams its events.
+pub(super) fn responses(
+    app: &App,
+    request: v1::QueryRequest,
+    parameters: Vec<Parameter>,
+    deadline: Deadline,
+) -> Messages<v1::QueryResponse> {
     let shards = app.node.placement().shards().count();
-    let request = request.into_inner();
     let query = Query {
         format: match request.format() {
             v1::QueryFormat::Unspecified | v1::QueryFormat::Ndjson => Format::Ndjson,
@@ -42,10 +51,11 @@ async fn query(
         },
         deadline,
         sql: request.sql,
+        parameters,
     };
     let events = run(&app.sql, app.node.clone(), query);
     let messages = events.map_ok(move |event| response(event, shards));
-    Ok(messages.map_err(status).boxed())
+    messages.map_err(status).boxed()
 }
 
 fn status(error: SqlError) -> Status {

@@ -1,43 +1,47 @@
 //! The REST route for SQL queries, which returns one JSON document or a stream of NDJSON, CSV or
 //! Arrow.
 
+mod streaming;
+
 use axum::body::Body;
-use axum::http::{Extensions, HeaderMap, HeaderName, HeaderValue, Version, header};
+use axum::http::{Extensions, HeaderMap, HeaderValue, Version, header};
 use axum::response::{IntoResponse, Response};
 use breccia_sql::format::Format;
 use breccia_sql::{Asked, Buffer, SqlError};
 use breccia_types::RequestError;
 use breccia_types::reduce::{Gaps, Misfits};
 use bytes::Bytes;
-use futures::stream::{self, BoxStream, StreamExt, unfold};
-use http_body::Frame;
-use http_body_util::StreamBody;
+use futures::stream::{self, BoxStream, StreamExt};
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
+use self::streaming::StreamOptions;
 use super::extract::{JsonBody, Reading, accepts};
 use super::problem::Problem;
 use super::reduce::CoverageBody;
-use super::scan::{NDJSON, line};
+use super::scan::NDJSON;
 use crate::http::deadline::Deadline;
 use crate::http::limits::QUERY_JSON_BYTES_MAX;
-use crate::http::reduction;
 use crate::http::sql::{Column, End, Event, Query, busy_message, run};
+use crate::http::{parameters, reduction};
 use crate::status::BUSY;
 
 const CSV: &str = "text/csv";
 const ARROW: &str = "application/vnd.apache.arrow.stream";
-/// Reports the coverage of a stream. It is a trailer, and also a header if rows may be missing.
-const COVERAGE: &str = "breccia-coverage";
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct QueryBody {
     sql: String,
+    /// Kept as text, so that numbers are not rounded.
+    parameters: Option<Box<RawValue>>,
     #[serde(default)]
     strict: bool,
     #[serde(default)]
     allow_partial: bool,
+    #[serde(default)]
+    summary: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -54,12 +58,13 @@ pub(super) async fn query(
     headers: HeaderMap,
     extensions: Extensions,
     JsonBody(body): JsonBody<QueryBody>,
-) -> Response {
+) -> Result<Response, Problem> {
     let formats = [(NDJSON, Format::Ndjson), (CSV, Format::Csv), (ARROW, Format::Arrow)];
     let chosen = formats.into_iter().find(|(media_type, _)| accepts(&headers, media_type));
     let deadline = Deadline::of(&extensions);
     let query = Query {
         sql: body.sql,
+        parameters: parameters::from_json(body.parameters.as_deref().map_or("[]", RawValue::get))?,
         format: chosen.map_or(Format::Ndjson, |(_, format)| format),
         asked: Asked {
             misfits: if body.strict { Misfits::Refuse } else { Misfits::Count },
@@ -70,18 +75,20 @@ pub(super) async fn query(
     };
     let buffer = app.sql.buffer(query.asked.within);
     let events = run(&app.sql, app.node.clone(), query).boxed();
-    let coverage = if !body.allow_partial {
-        CoverageIn::Trailer
-    } else if version >= Version::HTTP_2 || headers.get(header::TE).is_some_and(names_trailers) {
-        CoverageIn::Either
-    } else {
-        CoverageIn::Header
-    };
     let response = match chosen {
-        Some((media_type, _)) => streamed(events, buffer, media_type, coverage).await,
+        Some((media_type, _)) => {
+            let options = StreamOptions {
+                media_type,
+                allows_partial: body.allow_partial,
+                has_trailers: version >= Version::HTTP_2
+                    || headers.get(header::TE).is_some_and(names_trailers),
+                has_summary: body.summary,
+            };
+            options.respond(events, buffer).await
+        }
         None => document(events, buffer).await,
     };
-    response.unwrap_or_else(failure)
+    Ok(response.unwrap_or_else(failure))
 }
 
 /// Responds with one JSON object with `columns`, `rows`, `coverage` and `bytes_gathered`. The
@@ -153,114 +160,6 @@ fn problem(error: SqlError, instance: &str) -> Value {
     body
 }
 
-/// Where a client finds out that rows are missing.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum CoverageIn {
-    /// Partial results are not allowed, so no rows can be missing.
-    Trailer,
-    /// The client reads trailers as well as headers.
-    Either,
-    /// Over HTTP/1, trailers are sent only to clients that request them.
-    Header,
-}
-
 fn names_trailers(value: &HeaderValue) -> bool {
     value.to_str().is_ok_and(|value| value.to_ascii_lowercase().contains("trailers"))
-}
-
-/// The state of a streamed result.
-enum QueryStreamState {
-    Events(Events),
-    /// The last line was an error: the stream must not end as if it were complete.
-    Broken,
-}
-
-/// Aborts a stream that failed. An NDJSON stream first gets a last line `{"error": ...}`.
-#[derive(Debug, thiserror::Error)]
-#[error("the query failed")]
-struct QueryFailed;
-
-async fn streamed(
-    mut events: Events,
-    mut held: Buffer,
-    media_type: &'static str,
-    coverage_in: CoverageIn,
-) -> Result<Response, SqlError> {
-    // An error before the first rows is reported like any other problem. A result that may be
-    // partial is buffered until it ends, if it fits in memory.
-    let held_max = if coverage_in == CoverageIn::Trailer { 0 } else { QUERY_JSON_BYTES_MAX };
-    let (mut last, mut coverage) = (None, None);
-    while last.is_none()
-        && let Some(event) = events.next().await.transpose()?
-    {
-        match event {
-            Event::Columns(_) | Event::Progress(_) => {}
-            Event::Rows(rows) if held.bytes() + rows.len() < held_max => held.push(rows).await?,
-            Event::Rows(_) => last = Some(event),
-            Event::End(ref end) => (coverage, last) = (coverage_of(end), Some(event)),
-        }
-    }
-    let is_told = coverage.is_some() || coverage_in != CoverageIn::Header;
-    let held = held.into_stream().map(|rows| rows.map(Event::Rows));
-    let events = held.chain(stream::iter(last.map(Ok))).chain(events).boxed();
-    let frames = unfold(Some(QueryStreamState::Events(events)), move |left| async move {
-        let QueryStreamState::Events(mut events) = left? else {
-            return Some((Err(QueryFailed), None));
-        };
-        loop {
-            let event = match events.next().await? {
-                Ok(Event::End(end)) if !is_told => {
-                    complete(end).map(Event::End).map_err(Into::into)
-                }
-                event => event,
-            };
-            let frame = match event {
-                Ok(Event::Columns(_) | Event::Progress(_)) => continue,
-                Ok(Event::Rows(rows)) => Frame::data(rows),
-                Ok(Event::End(end)) => Frame::trailers(trailers(&end)),
-                Err(error) if media_type == NDJSON => {
-                    let line = line(&json!({ "error": problem(error, "") })).unwrap_or_default();
-                    return Some((
-                        Ok(Frame::data(Bytes::from(line))),
-                        Some(QueryStreamState::Broken),
-                    ));
-                }
-                Err(_) => return Some((Err(QueryFailed), None)),
-            };
-            return Some((Ok(frame), Some(QueryStreamState::Events(events))));
-        }
-    });
-    let mut response = Response::new(Body::new(StreamBody::new(frames)));
-    let headers = response.headers_mut();
-    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(media_type));
-    headers.insert(header::TRAILER, HeaderValue::from_static(COVERAGE));
-    if let Some(coverage) = coverage.filter(|_| coverage_in != CoverageIn::Trailer) {
-        headers.insert(COVERAGE, coverage);
-    }
-    Ok(response)
-}
-
-/// Fails a stream if rows are missing. This is for clients that would not notice otherwise.
-fn complete(end: End) -> Result<End, RequestError> {
-    match end.coverage.missing.first() {
-        None => Ok(end),
-        Some(missing) => Err(RequestError::ShardUnavailable {
-            shard: missing.shard,
-            reason: format!(
-                "{}; the result is so large that missing shards can only be reported in a trailer; \
-                 to receive all rows of the other shards, send the header TE: trailers",
-                missing.reason
-            ),
-        }),
-    }
-}
-
-fn coverage_of(end: &End) -> Option<HeaderValue> {
-    let coverage = serde_json::to_string(&CoverageBody::new(&end.coverage)).unwrap_or_default();
-    HeaderValue::from_str(&coverage).ok()
-}
-
-fn trailers(end: &End) -> HeaderMap {
-    let coverage = coverage_of(end);
-    coverage.map(|value| (HeaderName::from_static(COVERAGE), value)).into_iter().collect()
 }

@@ -1,0 +1,63 @@
+//! SQL with parameters from the Rust client, the command line and pandas.
+
+use std::process::Command;
+
+use breccia_client::{Client, Code, Parameter};
+use breccia_testkit::process::{Cluster, Node, Signal, in_folder, serve};
+use futures::TryStreamExt;
+use serde_json::{Value, json};
+
+use crate::{interop, released};
+
+#[test]
+fn parameters_reach_the_shards_of_all_nodes() {
+    let cluster = Cluster::start();
+    cluster.nodes[0].run(&["table", "create", "t", "--column", "n:integer"]).ok();
+    tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
+        let client = Client::connect([cluster.nodes[0].http.clone()]).await.expect("connects");
+        let table = client.table("t").await.expect("exists");
+        for n in 0..24 {
+            table.put(format!("{n:03}"), json!({ "n": n }).to_string()).await.expect("writes");
+        }
+        let query = client.sql(
+            "select count(*) as n, ? as id, ? as share, ? as nothing, ? - date '2026-01-01' as days
+             from t where n < ? and _key not in (?) and ?",
+        );
+        let query = query.bind(u64::MAX).bind(0.1 + 0.2).bind(None::<&str>);
+        let query = query.bind(Parameter::typed("date", "2026-01-31"));
+        let query = query.bind(20).bind(["001", "it's"]).bind(true);
+        let rows: Vec<Value> = query.rows().try_collect().await.expect("runs");
+        let expected =
+            json!({ "n": 19, "id": u64::MAX, "share": 0.1 + 0.2, "nothing": null, "days": 30 });
+        assert_eq!(rows, [expected]);
+        let nested = client.sql("select $1").bind([[1]]).rows::<Value>().try_next().await;
+        assert_eq!(nested.expect_err("is nested").code(), Some(Code::InvalidArgument));
+    });
+    let query = "select count(*) as n from t where n + $1 < 0 or _key = $2";
+    for node in &cluster.nodes {
+        let run = |more: &[&str]| node.run(&[&["sql", query, "--format", "csv"], more].concat());
+        assert_eq!(run(&["--param", "-5", "--param", "007"]).ok(), "n\n6\n");
+        assert_eq!(run(&["--param", "-5", "--param", "7"]).ok(), "n\n5\n");
+        assert_eq!(run(&["--params", "[-9, null]"]).ok(), "n\n9\n");
+    }
+}
+
+#[test]
+fn parameters_are_rejected_by_an_older_node_and_until_its_upgrade_is_finished() {
+    let (folder, arguments) = (tempfile::tempdir().expect("a folder"), ["--log", "warn"]);
+    let command = in_folder(Command::new(&released::binaries()[0]), folder.path());
+    let old = Node::launch(folder.path(), serve(command, &arguments));
+    let query = ["sql", "select $1", "--param", "a"];
+    old.run(&["sql", "select 1"]).ok();
+    let said = old.run(&query);
+    assert!(said.code == 4 && said.err.contains("does not know this call"), "{said:?}");
+    assert!(old.end_by(Signal::TERM).success());
+    let said = Node::start_with(folder.path(), &arguments).run(&query);
+    assert!(said.code == 4 && said.err.contains("finish upgrading"), "{said:?}");
+}
+
+#[test]
+fn the_recipe_for_pandas_keeps_values_exact_and_reports_incomplete_results() {
+    let (_dir, node) = Node::alone();
+    interop::run(&node, &["recipes.py"]);
+}

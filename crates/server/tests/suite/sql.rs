@@ -1,0 +1,207 @@
+//! The parameters of SQL queries over REST, and the ways in which a streamed result ends.
+
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use crate::support::{Answer, JSON, Running, head};
+
+const CSV: &str = "text/csv";
+const STREAMS: [&str; 3] = [CSV, "application/x-ndjson", "application/vnd.apache.arrow.stream"];
+/// Returns three rows of `$1` bytes, one at a time, and then fails.
+const LATE_ERROR: &str =
+    "with recursive r(n) as (select 3 union all select n - 1 from r where n > 0)
+                          select repeat('x', $1) as filler, 6 % n as rest from r";
+
+/// Conditions, their parameters, and the keys that they match.
+const CONDITIONS: &str = r#"
+    _key = $1                     | ["2"]                                      | 2
+    _key = $1                     | ["02"]                                     |
+    _key = $1                     | [null]                                     |
+    name = ?                      | ["a''b\\' -- $1 ?"]                        | 2
+    name = ?                      | ["' or '' = '"]                            |
+    name like $1                  | ["Ac%"]                                    | 1
+    name <> '?' /* ? */ and n = ? | [1]                                        | 1
+    name is not distinct from $1  | [null]                                     | 3
+    n = $1                        | [9007199254740993]                         | 3
+    n = $1                        | ["9007199254740992"]                       | 2
+    n > $1                        | [-9223372036854775808]                     | 1 2 3
+    n < $1                        | ["1.5"]                                    | 1
+    n between $2 and $1 and n = $1| [1, 0]                                     | 1
+    price = $1                    | [12345678901234567890.12]                  | 3
+    price = $1                    | ["12345678901234567890.13"]                |
+    price = $1                    | ["2.504"]                                  |
+    price = $1                    | [{"type": "decimal", "value": "8.2"}]      | 2
+    share = $1                    | [0.30000000000000004]                      | 1
+    share < $1                    | [{"type": "float", "value": "inf"}]        | 1 2
+    due > $1                      | ["2026-03-02"]                             | 2
+    due < $1      | [{"type": "timestamp", "value": "2026-03-02T01:00:00Z"}]   | 1
+    due in ($1)   | [{"type": "date", "value": ["9999-12-31", null]}]          | 2
+    $1 is null or due = $1        | [{"type": "date", "value": null}]          | 1 2 3
+    _key in (?, ?)                | [["1", "9"], "3"]                          | 1 3
+    _key in ($1)                  | [[]]                                       |
+    name not in ($1)              | [[]]                                       | 1 2 3
+    array_has($1, n) and $2       | [[1, 5], true]                             | 1
+    n in (select n from t where _key > ?) | ["2"]                              | 3
+"#;
+
+/// Queries, their parameters, and their results as lines of CSV.
+const RESULTS: &str = r#"
+    select ?, ?, ?                                       | ["007", "007", 1.50] | $1,$2,$3 007,007,1.5
+    select _key from t order by 1 offset ? limit ?       | ["2", 1]             | _key 3
+    select round(price * $1, $2::int) p from t where n = 1 | ["1.19", "2"]      | p 2.98
+    select n % $1 r, count(*) c from t group by n % $1 order by 1 | [2]         | r,c 0,1 1,2
+    select 1 - $1 a, -$1 b                               | ["-2"]               | a,b 3,2
+    select count(*) c from members($1)                   | ["redis"]            | c 0
+"#;
+
+/// Queries, their parameters, and a part of their error.
+const INVALID_QUERIES: &str = r#"
+    select $1                      | []             | takes 1 parameter, but got 0
+    explain select ?, ?            | [1]            | takes 2 parameters, but got 1
+    select '$1'                    | [1]            | takes 0 parameters, but got 1
+    select $2                      | [1, 2]         | does not use $1
+    select $1, ?                   | [1, 2]         | both ? and $1
+    select $0                      | [1]            | $0 is not a placeholder
+    select :name                   | [1]            | :name is not a placeholder
+    select date $1                 | ["2026-01-01"] | cast($1 as TYPE)
+    select n from t order by $1    | ["n"]          | cannot choose a column for ORDER BY
+    select n from t group by $1    | [1]            | cannot choose a column for GROUP BY
+"#;
+
+fn cases(table: &str) -> impl Iterator<Item = [&str; 3]> {
+    table.trim().lines().map(|line| {
+        let cells: Vec<_> = line.split('|').map(str::trim).collect();
+        cells.try_into().expect("three cells")
+    })
+}
+
+async fn start() -> Running {
+    let server = Running::start().await;
+    let columns = [
+        ("n", "integer"),
+        ("name", "text"),
+        ("price", "decimal(22,2)"),
+        ("share", "float"),
+        ("due", "date"),
+    ];
+    let columns = columns.map(|(name, of)| json!({ "name": name, "type": of, "nullable": true }));
+    let created = server.post("/v1/tables", &json!({ "name": "t", "columns": columns })).await;
+    assert_eq!(created.status, 201, "{}", created.text());
+    let rows = [
+        r#"{"n":1,"name":"Acme","price":2.50,"share":0.30000000000000004,"due":"2026-03-02"}"#,
+        r#"{"n":9007199254740992,"name":"a''b\\' -- $1 ?","price":8.20,"share":0.3,
+            "due":"9999-12-31"}"#,
+        r#"{"n":9007199254740993,"price":12345678901234567890.12}"#,
+    ];
+    for (row, key) in rows.into_iter().zip(1..) {
+        server.put(&format!("/v1/tables/t/rows/{key}"), row.as_bytes()).await.ok();
+    }
+    server
+}
+
+async fn send(server: &Running, accept: &str, body: impl ToString) -> Answer {
+    server.send("POST", "/v1/sql", &[JSON, ("accept", accept)], body.to_string().as_bytes()).await
+}
+
+/// Takes the parameters as text, because a `Value` would round their numbers.
+async fn csv(server: &Running, sql: &str, parameters: &str) -> Answer {
+    send(server, CSV, format!(r#"{{"sql":{},"parameters":{parameters}}}"#, json!(sql))).await
+}
+
+fn last_line(answer: &Answer) -> Value {
+    let line = answer.body.rsplit(|byte| *byte == b'\n').nth(1).expect("a line");
+    serde_json::from_slice(line).expect("JSON")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn parameters_keep_their_exact_values_wherever_a_literal_is_valid() {
+    let server = start().await;
+    let conditions = cases(CONDITIONS).map(|[condition, parameters, keys]| {
+        let sql = format!("select _key from t where {condition} order by 1");
+        [sql, parameters.to_owned(), format!("_key {keys}")]
+    });
+    let mut wrong = Vec::new();
+    for [sql, parameters, expected] in
+        conditions.chain(cases(RESULTS).map(|it| it.map(String::from)))
+    {
+        let answer = csv(&server, &sql, &parameters).await;
+        if !answer.text().lines().eq(expected.split_whitespace()) {
+            wrong.push(format!("{sql} with {parameters}: {}", answer.text()));
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn parameters_restrict_what_is_read_and_appear_in_the_plan() {
+    let server = start().await;
+    let query = json!({ "sql": "select n from t where _key = $1", "parameters": ["1"] });
+    let coverage = &server.post("/v1/sql", &query).await.ok()["coverage"];
+    assert_eq!((&coverage["rows"], &coverage["shards_asked"]), (&json!(1), &json!(1)));
+    for explain in ["explain", "explain analyze"] {
+        let sql = format!("{explain} select n from t where _key like ? offset ? limit ?");
+        let plan = csv(&server, &sql, r#"["ab%", 3, 7]"#).await;
+        let plan = plan.text();
+        assert!(plan.contains("prefix=ab") && plan.contains("skip=3, fetch=7"), "{plan}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wrong_parameters_are_rejected_with_the_reason() {
+    let server = start().await;
+    let long = json!(["x".repeat(200_000)]).to_string();
+    assert_eq!(csv(&server, "select length($1) n", &long).await.text(), "n\n200000\n");
+    let too_long = ["select $1 = $1", long.as_str(), "counting each use"];
+    for [sql, parameters, expected] in cases(INVALID_QUERIES).chain([too_long]) {
+        let problem = csv(&server, sql, parameters).await.problem(422, "invalid-query");
+        assert!(problem.contains(expected), "{sql}: {problem}");
+    }
+    let huge = json!(["x".repeat(2 << 20)]).to_string();
+    for (parameters, expected) in [
+        (r#"{"a": 1}"#, "expected a JSON array"),
+        ("[1, [[2]]]", "$2 must be"),
+        (r#"[{"type": "date"}]"#, "$1 must be"),
+        (r#"[{"type": "money", "value": 1}]"#, "use boolean, integer"),
+        (r#"[1, {"type": "integer", "value": 1.5}]"#, r#"$2: "1.5" is not a valid integer"#),
+        (huge.as_str(), "longer than"),
+    ] {
+        let problem = csv(&server, "select ?", parameters).await.problem(400, "invalid-argument");
+        assert!(problem.contains(expected), "{problem}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn skipped_rows_and_late_errors_are_reported_without_trailers() {
+    let server = start().await;
+    server.put("/v1/tables/t/rows/4", br#"{"n":"many"}"#).await.ok();
+    let skipping = "select n, repeat(_key, $1) from t";
+    for accept in STREAMS {
+        let short = |sql| send(&server, accept, json!({ "sql": sql, "parameters": [1] }));
+        assert!(short(skipping).await.headers["breccia-coverage"].contains(r#""skipped":1"#));
+        assert!(short(LATE_ERROR).await.problem(422, "invalid-query").contains("by zero"));
+        let long = |sql| {
+            send(&server, accept, json!({ "sql": sql, "parameters": [600_000], "summary": true }))
+        };
+        assert_eq!(last_line(&long(skipping).await)["coverage"]["skipped"], 1, "{accept}");
+        let failed = long(LATE_ERROR).await;
+        assert_eq!(failed.status, 200, "{accept}");
+        assert!(last_line(&failed)["error"]["detail"].to_string().contains("by zero"), "{accept}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_stream_without_a_summary_is_aborted_if_it_fails() {
+    let server = Running::start().await;
+    let body = json!({ "sql": LATE_ERROR, "parameters": [600_000] }).to_string();
+    for accept in STREAMS {
+        let head = head("POST", "/v1/sql", &[JSON, ("accept", accept)]);
+        let request = format!("{head}content-length: {}\r\n\r\n{body}", body.len());
+        let mut stream = TcpStream::connect(server.address).await.expect("connects");
+        stream.write_all(request.as_bytes()).await.expect("sends");
+        let mut raw = Vec::new();
+        stream.read_to_end(&mut raw).await.expect("reads");
+        assert!(raw.starts_with(b"HTTP/1.1 200") && !raw.ends_with(b"\r\n0\r\n\r\n"), "{accept}");
+        assert_eq!(String::from_utf8_lossy(&raw).contains("by zero"), accept.ends_with("ndjson"));
+    }
+}

@@ -1,0 +1,69 @@
+//! A query in the form from which every node builds the same plan.
+
+use std::sync::Arc;
+
+use breccia_functions::{FunctionVersion, Modules};
+use breccia_types::{Level, Table, Timestamp};
+use datafusion::common::Result;
+use serde::{Deserialize, Serialize};
+
+use crate::cut::cut;
+use crate::function::aggregate;
+use crate::parameter::Parameter;
+use crate::plans::QueryPlan;
+use crate::relation::Relation;
+use crate::session;
+use crate::view::{self, Used};
+
+/// A query, and what its plan depends on.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Query {
+    pub(crate) sql: String,
+    /// The value of `now()`.
+    at_micros: i64,
+    /// The tables that it names.
+    tables: Vec<Table>,
+    /// The functions that it names.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) functions: Vec<FunctionVersion>,
+    /// The feature level of the cluster when the query started.
+    #[serde(default)]
+    pub(crate) level: Level,
+    /// The values of its placeholders, from [`Level::SQL_PARAMETERS`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    parameters: Vec<Parameter>,
+}
+
+impl Query {
+    pub(crate) fn new(
+        (sql, parameters): (String, Vec<Parameter>),
+        at: Timestamp,
+        tables: Vec<Table>,
+        functions: Vec<FunctionVersion>,
+        level: Level,
+    ) -> Self {
+        Self { sql, at_micros: at.as_micros(), tables, functions, level, parameters }
+    }
+}
+
+impl QueryPlan {
+    pub(super) fn new(query: &Query, modules: &Arc<Modules>) -> Result<Self> {
+        let Query { sql, at_micros, tables, functions, level, parameters } = query;
+        let relation = |table: &Table| Arc::new(Relation::new(Arc::new(table.clone()), *level));
+        let relations = tables.iter().map(relation);
+        let at = Timestamp::from_micros(*at_micros);
+        let functions = functions.iter().map(|function| aggregate(function, modules)).collect();
+        let by_name = tables.iter().map(|table| (table.name.clone(), Arc::new(table.clone())));
+        let views = view::functions(&Arc::new(by_name.collect()), &Used::default(), *level);
+        let mut state = session::open(relations, (functions, views), at, *level)?;
+        let statement = session::parse(&state, sql, parameters)?;
+        let plan = session::plan(&mut state, statement)?;
+        let mut stages = Vec::new();
+        cut(&plan, &mut |stage| {
+            let plan = Arc::clone(&stage.plan);
+            stages.push(stage);
+            plan
+        })?;
+        Ok(Self { stages, config: state.config().clone() })
+    }
+}

@@ -1,0 +1,58 @@
+"""Runs the Python code of docs/sql-clients.md against a node, and checks what the page says."""
+
+import os
+import warnings
+from datetime import UTC, date, datetime
+from decimal import Decimal
+from pathlib import Path
+from typing import Any
+
+from node import query, run
+
+PAGE = (Path(__file__).parents[2] / "docs/sql-clients.md").read_text()
+# Fails on its fourth row.
+LATE_ERROR = """
+    with recursive r(n) as (select 3 union all select n - 1 from r where n > 0)
+    select repeat('x', 1000000) as filler, 6 % n as rest from r
+"""
+
+
+def between(start: str, end: str) -> str:
+    return PAGE.split(start)[1].split(end)[0]
+
+
+def main() -> None:
+    Path("stock.csv").write_text(between("<<END\n", "END\n"))
+    run("table", "create", "stock", "--column", "price:decimal(9,2)")
+    run("import", "stock", "stock.csv", "--key", "{id}")
+    recipe: dict[str, Any] = {}
+    code = between("```python\n", "```")
+    exec(code.replace("localhost:7400", os.environ["BRECCIA_SERVER"]), recipe)
+    read_sql = recipe["read_sql"]
+
+    acme = [(1, Decimal("2.50"), date(2026, 3, 2)), (2, Decimal("24.00"), date(2026, 4, 1))]
+    assert list(recipe["frame"].itertuples(index=False)) == acme
+    run("import", "acme", "acme.parquet", "--key", "{id}")
+    assert query("select id, price, due from acme order by id") == acme
+
+    sql = "select id from stock where price = ? and due = ? and now() > ?"
+    values = (Decimal("8.20"), date(2026, 5, 1), datetime(2020, 1, 1, tzinfo=UTC))
+    assert read_sql(sql, *values).id.tolist() == [3]
+    assert read_sql("values (?), (?)", 2**63 - 1, None).column1.max() == 2**63 - 1
+    assert read_sql("select id from stock where id in (?)", []).shape == (0, 1)
+
+    run("put", "stock", "4", '{"price": "unknown"}')
+    with warnings.catch_warnings(record=True) as caught:
+        assert len(read_sql("select price, repeat(brand, 500000) from stock")) == 3
+    assert any("skipped 1 rows" in str(warning.message) for warning in caught)
+    for sql, reason in [("select $1", "takes 1 parameter"), (LATE_ERROR, "by zero")]:
+        try:
+            read_sql(sql)
+        except RuntimeError as error:
+            assert reason in str(error), error
+        else:
+            raise AssertionError(sql)
+
+
+if __name__ == "__main__":
+    main()
