@@ -14,6 +14,7 @@
 
 mod branch;
 mod gathered;
+mod pinned;
 mod plan;
 mod search;
 mod serve;
@@ -36,6 +37,7 @@ use crate::local::LocalError;
 use crate::route::Consistency;
 use crate::router::{Router, last_try};
 use gathered::{Gathered, Missed};
+pub use pinned::SNAPSHOT_LOST;
 use plan::{Task, branches};
 use search::Search;
 

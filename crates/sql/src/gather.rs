@@ -1,12 +1,14 @@
 //! The leaf that replaces a stage in the plan. It runs the stage on the shards and returns the
 //! result.
 
+mod snapshots;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
-use breccia_node::Node;
+use breccia_node::{Node, Snapshots};
 use breccia_service::reduce::Pause;
 use breccia_types::reduce::{Coverage, Gaps, KeyRange, Meter, Scope};
 use breccia_types::{RequestError, ShardId};
@@ -18,18 +20,21 @@ use datafusion::common::utils::memory::get_record_batch_memory_size;
 use datafusion::error::DataFusionError;
 use datafusion::execution::TaskContext;
 use datafusion::execution::memory_pool::MemoryConsumer;
-use datafusion::physical_plan::SendableRecordBatchStream;
+use datafusion::physical_plan::limit::LocalLimitExec;
+use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
+use datafusion::physical_plan::{ExecutionPlan, SendableRecordBatchStream};
 use futures::future::{BoxFuture, join_all};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::cut::{Kind, StagePlan};
+use crate::cut::StagePlan;
+use crate::error::MEMORY_ADVICE;
 use crate::estimate::{Sample, Size};
-use crate::guard::account_of;
-use crate::leaf::Origin;
+use crate::guard::{account_of, guarded};
+use crate::leaf::{Leaf, Origin};
 use crate::limits::{SAMPLE_WAIT_MAX, SHARDS_PAGED_AT_ONCE};
 use crate::memory::{Account, Charge};
 use crate::pushdown::sieves_of;
@@ -41,13 +46,18 @@ use crate::stage::{NEEDS_PAGES, Page, Stage, from_ipc};
 const SAMPLED_ROWS_MIN: u64 = 1_000;
 const SAMPLED_SHARDS_MAX: usize = 16;
 
+/// The reports of the stages, by their number.
+pub(crate) type StageReports = Mutex<BTreeMap<usize, StageReport>>;
+
 /// The state that all stages of a query share.
 pub(crate) struct Gatherer {
     pub(crate) node: Node,
     /// The options for reading tables. Each stage supplies its own keys.
     pub(crate) scope: Scope,
     pub(crate) meter: Arc<Meter>,
-    pub(crate) reports: Mutex<BTreeMap<usize, StageReport>>,
+    /// Empty if the query reads each shard with a single request.
+    pub(crate) snapshots: OnceLock<Snapshots>,
+    pub(crate) reports: Arc<StageReports>,
     /// The estimated sizes of stages, by their number and the number of their sieves.
     pub(crate) samples: Mutex<BTreeMap<(usize, usize), Option<Size>>>,
     pub(crate) began: Instant,
@@ -85,9 +95,8 @@ type Batches = BoxStream<'static, Result<RecordBatch>>;
 
 impl Gatherer {
     /// The requests that together read the keys of a stage. Each names a range that the user may
-    /// read as a whole; within it, the shards skip what cannot match. Also returns the number of
-    /// shards.
-    fn targets(&self, stage: &Stage) -> Result<(Vec<Target>, usize)> {
+    /// read as a whole; within it, the shards skip what cannot match. Also returns the shards.
+    fn targets(&self, stage: &Stage) -> Result<(Vec<Target>, BTreeSet<ShardId>)> {
         let StagePlan { scan, keys, .. } = stage.plan()?;
         let (table, mut ranges) = (&scan.table, keys.ranges());
         // The text of a service's key does not always parse back to that key.
@@ -97,15 +106,11 @@ impl Gatherer {
         let stored = ranges.into_iter().map(|range| self.node.stored_keys(table, range));
         let ranges = stored.collect::<Result<Vec<_>, _>>().map_err(external)?;
         let groups = self.node.readable_groups(table, &ranges).map_err(external)?;
-        let shard_count = self.node.shards_of(table, &KeyRange::default()).len();
+        let shard_count = self.shards_of(table, &[KeyRange::default()]).len();
         let (mut targets, mut asked) = (Vec::new(), BTreeSet::new());
         for group in groups {
             let keys = if let [only] = group { only.clone() } else { hull(group) };
-            let shards = group.iter().flat_map(|range| self.node.shards_of(table, range));
-            // A split meanwhile must not put both a shard and its successors into the set.
-            let (shards, placement) = (shards.collect::<BTreeSet<_>>(), self.node.placement());
-            let shards: BTreeSet<_> =
-                shards.into_iter().flat_map(|shard| placement.successors(shard)).collect();
+            let shards = self.shards_of(table, group);
             if shards.len() == shard_count && !stage.is_paged() {
                 targets.push(Target { keys, shard: None });
             } else {
@@ -115,30 +120,30 @@ impl Gatherer {
             }
             asked.extend(shards);
         }
-        Ok((targets, asked.len()))
+        Ok((targets, asked))
     }
 
     /// Starts the report of a stage, and returns its targets.
     fn begin(&self, stage: &Stage) -> Result<Vec<Target>> {
-        let (targets, shards_asked) = self.targets(stage)?;
-        self.report(stage, |report| report.coverage.shards_asked = shards_asked)?;
+        let (targets, shards) = self.targets(stage)?;
+        self.report(stage, |report| report.coverage.shards_asked = shards.len())?;
         Ok(targets)
     }
 
     /// The result of a stage that is not paged. If it turns out to be too large or too slow for
     /// that, it is read again in pages.
     async fn whole(self: Arc<Self>, stage: Stage, context: Arc<TaskContext>) -> Result<Batches> {
-        let (account, plan) = (account_of(&context)?, stage.plan()?);
-        let (kind, has_groups) = (plan.kind, plan.has_groups());
+        let account = account_of(&context)?;
         let memory = MemoryConsumer::new("Gather").register(context.memory_pool());
         let hold = |batches: Vec<RecordBatch>| {
             memory.try_grow(batches.iter().map(get_record_batch_memory_size).sum())?;
             Ok(batches)
         };
         let needs_pages = |error: &DataFusionError| match error.find_root() {
-            DataFusionError::ResourcesExhausted(_) => has_groups && !account.is_busy(error),
+            DataFusionError::ResourcesExhausted(_) => !account.is_busy(error),
             DataFusionError::External(source) => matches!(source.downcast_ref(),
-                Some(RequestError::InvalidQuery { reason }) if reason == NEEDS_PAGES),
+                Some(RequestError::InvalidQuery { reason })
+                    if reason == NEEDS_PAGES || reason.ends_with(MEMORY_ADVICE)),
             _ => false,
         };
         let before = self.reports.lock().get(&stage.number()).cloned().unwrap_or_default();
@@ -147,16 +152,28 @@ impl Gatherer {
             gathered => return gathered.map(|batches| holding(batches, memory)),
         };
         let stage = stage.paged();
-        if kind != Kind::Best {
-            return self.batches(stage, account);
+        // A query without snapshots has no other stage, and has just discarded all that it read.
+        self.take_snapshots(std::slice::from_ref(&stage)).await?;
+        match stage.plan()?.plan.downcast_ref::<SortExec>() {
+            Some(sort) => self.top_rows(stage.clone(), sort, context),
+            None => self.batches(stage, account),
         }
-        // The operator above expects the top rows in order.
-        let (mut pages, mut best) =
-            (Arc::clone(&self).pages(stage.clone(), Arc::clone(&account))?, None);
-        while let Some((part, _charge)) = pages.try_next().await? {
-            best = combined(&stage, [best, part], &account)?;
-        }
-        hold(self.decode(&stage, best)?).map(|batches| holding(batches, memory))
+    }
+
+    /// Sorts the top rows of all pages, because the operator above expects them in order.
+    fn top_rows(
+        self: Arc<Self>,
+        stage: Stage,
+        sort: &SortExec,
+        context: Arc<TaskContext>,
+    ) -> Result<Batches> {
+        // A sort with a limit holds fewer rows, but cannot spill.
+        let fetch = sort.fetch().filter(|_| self.node.scratch().is_none());
+        let pages = Leaf::of(Gather { stage, gatherer: self }, sort.schema(), 1);
+        let sorted = Arc::new(SortExec::new(sort.expr().clone(), pages).with_fetch(fetch));
+        let top: Arc<dyn ExecutionPlan> =
+            Arc::new(LocalLimitExec::new(sorted, sort.fetch().unwrap_or(usize::MAX)));
+        Ok(guarded(&top)?.execute(0, context)?.boxed())
     }
 
     /// The result of a stage over all shards, combined on the way.
@@ -270,8 +287,7 @@ impl Gatherer {
         let of_target = async |Target { keys, shard }| {
             let within = SAMPLE_WAIT_MAX.min(self.scope.within);
             let scope = Scope { keys, shard, within, gaps: Gaps::Allow, ..Scope::default() };
-            let (table, meter) = (&stage.plan().ok()?.scan.table, Arc::default());
-            let (sample, _) = self.node.reduce_with(table, &stage, &scope, &meter).await.ok()?;
+            let (sample, _) = self.read(&stage, &scope, &Arc::default()).await.ok()?;
             serde_json::from_slice::<Sample>(&sample?).ok()
         };
         let (first, others) = targets.split_first()?;
@@ -309,18 +325,18 @@ impl Gatherer {
         Ok(parts)
     }
 
-    /// The targets that replace one whose shard has been split.
+    /// The targets that replace one whose shard has been split. A snapshot outlasts its shard.
     fn successors(&self, target: &Target) -> Option<Vec<Target>> {
         let placement = self.node.placement();
-        let successors = placement.successors(target.shard.filter(|it| placement.has_ended(*it))?);
+        let shard = target.shard.filter(|_| self.snapshots.get().is_none());
+        let successors = placement.successors(shard.filter(|it| placement.has_ended(*it))?);
         let of_shard = |shard| Target { keys: target.keys.clone(), shard: Some(shard) };
         Some(successors.into_iter().map(of_shard).collect())
     }
 
     async fn reduce(&self, stage: &Stage, target: &Target) -> Result<(Option<Bytes>, Coverage)> {
         let scope = Scope { keys: target.keys.clone(), shard: target.shard, ..self.scope.clone() };
-        let table = &stage.plan()?.scan.table;
-        self.node.reduce_with(table, stage, &scope, &self.meter).await.map_err(external)
+        self.read(stage, &scope, &self.meter).await
     }
 
     fn decode(&self, stage: &Stage, part: Option<Bytes>) -> Result<Vec<RecordBatch>> {

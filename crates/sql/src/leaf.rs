@@ -48,8 +48,33 @@ impl<O: Origin> Leaf<O> {
         partitions: usize,
         order: Option<&LexOrdering>,
     ) -> Arc<dyn ExecutionPlan> {
+        Self::knowing(
+            origin,
+            EquivalenceProperties::new_with_orderings(schema, order.cloned()),
+            partitions,
+        )
+    }
+
+    /// A leaf that returns the rows of `plan`. The operators above may rely on the columns that are
+    /// constant or equal there.
+    pub(crate) fn replacing(
+        origin: O,
+        plan: &dyn ExecutionPlan,
+        partitions: usize,
+    ) -> Arc<dyn ExecutionPlan> {
+        let mut known = plan.properties().eq_properties.clone();
+        known.clear_orderings();
+        Self::knowing(origin, known, partitions)
+    }
+
+    fn knowing(
+        origin: O,
+        known: EquivalenceProperties,
+        partitions: usize,
+    ) -> Arc<dyn ExecutionPlan> {
+        let schema = Arc::clone(known.schema());
         let properties = Arc::new(PlanProperties::new(
-            EquivalenceProperties::new_with_orderings(Arc::clone(&schema), order.cloned()),
+            known,
             Partitioning::UnknownPartitioning(partitions),
             EmissionType::Incremental,
             Boundedness::Bounded,

@@ -26,6 +26,8 @@ pub(crate) const JOIN_BATCH_BYTES: usize = 2 << 20;
 pub(crate) const ROWS_AT_ONCE_MAX: usize = 1_000;
 /// Shards that are paged through at the same time.
 pub(crate) const SHARDS_PAGED_AT_ONCE: usize = 4;
+/// How often a query starts again because it has lost a snapshot.
+pub(crate) const RESTARTS_MAX: usize = 3;
 /// How long a shard may count rows for the estimate of a join's input.
 pub(crate) const SAMPLE_TIME_MAX: Duration = Duration::from_millis(250);
 /// How long a join waits for the estimate of a shard.

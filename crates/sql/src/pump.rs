@@ -15,6 +15,7 @@ use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::common::{Result, internal_err, resources_err};
 use datafusion::execution::TaskContext;
+use datafusion::execution::memory_pool::MemoryPool;
 use datafusion::physical_plan::SendableRecordBatchStream;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use futures::stream;
@@ -74,6 +75,9 @@ pub(crate) struct Pump {
     output: Charge,
     /// Covers the largest input batch so far.
     input: Charge,
+    /// The memory of the operators.
+    pool: Arc<dyn MemoryPool>,
+    counts_state: bool,
 }
 
 impl Pump {
@@ -84,13 +88,27 @@ impl Pump {
         plan: SendableRecordBatchStream,
         account: &Arc<Account>,
         input: Charge,
+        pool: Arc<dyn MemoryPool>,
     ) -> Self {
-        Self { feed, plan, results: Vec::new(), output: account.empty(), input }
+        Self {
+            feed,
+            plan,
+            results: Vec::new(),
+            output: account.empty(),
+            input,
+            pool,
+            counts_state: false,
+        }
+    }
+
+    /// Makes [`Pump::bytes`] include the state that the operators will emit when their input ends.
+    pub(crate) fn count_state(&mut self) {
+        self.counts_state = true;
     }
 
     /// Bytes of the results so far.
-    pub(crate) const fn bytes(&self) -> usize {
-        self.output.bytes()
+    pub(crate) fn bytes(&self) -> usize {
+        self.output.bytes() + if self.counts_state { self.pool.reserved() } else { 0 }
     }
 
     /// Processes a batch. Returns `Break` if the plan needs no more rows.
@@ -120,7 +138,7 @@ impl Pump {
                 Poll::Ready(None) => return Ok(ControlFlow::Break(())),
                 Poll::Ready(Some(batch)) => {
                     let batch = batch?;
-                    let bytes = self.bytes() + widths::of_batch(&batch);
+                    let bytes = self.output.bytes() + widths::of_batch(&batch);
                     if bytes > STAGE_MEMORY_BYTES {
                         return resources_err!(
                             "the partial result of one shard exceeds {STAGE_MEMORY_BYTES} bytes"

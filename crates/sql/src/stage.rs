@@ -1,16 +1,17 @@
 //! A stage of a query as a reduction.
 
 mod prepared;
+mod query;
 
 use std::io::Cursor;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use breccia_functions::{FunctionVersion, Modules};
+use breccia_functions::Modules;
 use breccia_service::reduce::{Pause, Reduce, ReduceError, Reductions, Rows, unversioned};
 use breccia_types::limits::REDUCE_STATE_BYTES_MAX;
 use breccia_types::wire::{DecodeError, Reader, Writer};
-use breccia_types::{Level, ReductionId, Table, Timestamp};
+use breccia_types::{Level, ReductionId};
 use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
@@ -24,18 +25,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::cut::{StagePlan, cut};
 use crate::error::{MEMORY_ADVICE, SqlError, words};
-use crate::function::aggregate;
 use crate::limits::{
     MEMORY_WAIT_MAX, PAGE_BYTES, PAGE_BYTES_MIN, SHARED_BYTES_MIN, STAGE_MEMORY_WAIT_MAX,
 };
 use crate::memory::{Account, Charge, Memory, Refusal, Role};
 use crate::plans::{Place, QueryPlan, place_of};
 use crate::ranges::KeySet;
-use crate::relation::Relation;
 use crate::sieve::Sieve;
-use crate::view::{self, Used};
-use crate::{session, sizes, widths};
+use crate::{sizes, widths};
 use prepared::{Batches, Prepared, Wanted};
+pub(crate) use query::Query;
 
 /// The node combines results of up to this size on threads that must not wait, not even for memory.
 const COMBINED_AT_ONCE_BYTES: usize = 64 << 10;
@@ -43,6 +42,7 @@ const COMBINED_AT_ONCE_BYTES: usize = 64 << 10;
 const ENCODED_COPIES: usize = 3;
 
 /// The reason why a shard rejects a request for its whole result, if it could return it in pages.
+/// Nodes of different versions compare this text, so it must not change.
 pub(crate) const NEEDS_PAGES: &str = "the aggregation has too many groups, or takes too long, for \
                                       the shards to return its result at once";
 
@@ -84,34 +84,6 @@ struct Request {
     resumed: Option<Pause>,
 }
 
-/// A query, and what its plan depends on.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Query {
-    pub(crate) sql: String,
-    /// The value of `now()`.
-    at_micros: i64,
-    /// The tables that it names.
-    tables: Vec<Table>,
-    /// The functions that it names.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    functions: Vec<FunctionVersion>,
-    /// The feature level of the cluster when the query started.
-    #[serde(default)]
-    level: Level,
-}
-
-impl Query {
-    pub(crate) fn new(
-        sql: String,
-        at: Timestamp,
-        tables: Vec<Table>,
-        functions: Vec<FunctionVersion>,
-        level: Level,
-    ) -> Self {
-        Self { sql, at_micros: at.as_micros(), tables, functions, level }
-    }
-}
-
 /// Adds the stages of queries to `reductions`. `modules` is the node's cache of compiled functions.
 #[must_use]
 pub fn with_stages(reductions: Reductions, modules: Arc<Modules>) -> Reductions {
@@ -134,7 +106,7 @@ impl Stage {
         query: &Query,
         plan: &Arc<dyn ExecutionPlan>,
         (state, modules): (&SessionState, &Arc<Modules>),
-        instead: &mut dyn FnMut(Self, SchemaRef) -> Arc<dyn ExecutionPlan>,
+        instead: &mut dyn FnMut(Self, &dyn ExecutionPlan) -> Arc<dyn ExecutionPlan>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let (mut stages, config) = (Vec::new(), state.config().clone());
         let place = place_of(encode(query), modules);
@@ -151,11 +123,11 @@ impl Stage {
                 resumed: None,
             };
             stages.push(stage.clone());
-            let schema = stage.plan.schema();
+            let replaced = Arc::clone(&stage.plan);
             let prepared = Arc::new(Prepared { stage, config: config.clone() });
             let modules = Arc::clone(modules);
             let (prepared, _place) = (OnceLock::from(prepared), Some(Arc::clone(&place)));
-            instead(Self { request, modules, prepared, _place }, schema)
+            instead(Self { request, modules, prepared, _place }, replaced.as_ref())
         })?;
         // For the shards of this node.
         *place.lock() = Some(QueryPlan { stages, config });
@@ -164,6 +136,11 @@ impl Stage {
 
     pub(crate) const fn number(&self) -> usize {
         self.request.stage
+    }
+
+    /// The feature level of the cluster when the query started.
+    pub(crate) const fn level(&self) -> Level {
+        self.request.query.level
     }
 
     /// Whether its rows are gathered from one shard after the other, a [`Page`] at a time.
@@ -239,21 +216,22 @@ impl Stage {
         let page_bytes = self.is_paged().then_some(page_bytes);
         let wanted = Wanted { page_bytes, pause_at, sieves, resumed: resumed.clone() };
         let (batches, after) = prepared.partial(rows, &wanted, account)?;
-        if !self.is_paged() && after.is_some() {
+        let bytes: usize = batches.0.iter().map(widths::of_batch).sum();
+        if !self.is_paged() && (after.is_some() || bytes >= REDUCE_STATE_BYTES_MAX) {
             return Err(ReduceError::Refused { reason: NEEDS_PAGES.to_owned() });
         }
         let header = if self.is_paged() { Page::header(after.as_ref()) } else { Vec::new() };
         let part = to_ipc(header, &prepared.stage.plan.schema(), batches).map_err(refused)?;
-        if self.is_paged() && part.len() > REDUCE_STATE_BYTES_MAX {
+        if self.is_paged() && part.len() >= REDUCE_STATE_BYTES_MAX {
             // The node would reject it too, with advice that is meant for reductions.
             let too_large = Refusal::TooLarge { needed: part.len(), limit: REDUCE_STATE_BYTES_MAX };
             return Err(refused(too_large.into()));
         }
-        self.unless_too_many_groups(part)
+        Self::unless_too_large(part)
     }
 
-    fn unless_too_many_groups(&self, part: Bytes) -> Result<Bytes, ReduceError> {
-        match part.len() >= REDUCE_STATE_BYTES_MAX && self.plan().is_ok_and(StagePlan::has_groups) {
+    fn unless_too_large(part: Bytes) -> Result<Bytes, ReduceError> {
+        match part.len() >= REDUCE_STATE_BYTES_MAX {
             true => Err(ReduceError::Refused { reason: NEEDS_PAGES.to_owned() }),
             false => Ok(part),
         }
@@ -295,28 +273,6 @@ fn prepare(
     Ok(Arc::new(Prepared { stage: stage.clone(), config: plan.config.clone() }))
 }
 
-impl QueryPlan {
-    fn new(query: &Query, modules: &Arc<Modules>) -> Result<Self> {
-        let Query { sql, at_micros, tables, functions, level } = query;
-        let relation = |table: &Table| Arc::new(Relation::new(Arc::new(table.clone()), *level));
-        let relations = tables.iter().map(relation);
-        let at = Timestamp::from_micros(*at_micros);
-        let functions = functions.iter().map(|function| aggregate(function, modules)).collect();
-        let by_name = tables.iter().map(|table| (table.name.clone(), Arc::new(table.clone())));
-        let views = view::functions(&Arc::new(by_name.collect()), &Used::default(), *level);
-        let mut state = session::open(relations, (functions, views), at, *level)?;
-        let statement = session::parse(&state, sql)?;
-        let plan = session::plan(&mut state, statement)?;
-        let mut stages = Vec::new();
-        cut(&plan, &mut |stage| {
-            let plan = Arc::clone(&stage.plan);
-            stages.push(stage);
-            plan
-        })?;
-        Ok(Self { stages, config: state.config().clone() })
-    }
-}
-
 impl Reduce for Stage {
     const ID: ReductionId = ReductionId::new(4);
     const NAME: &'static str = "sql";
@@ -355,7 +311,7 @@ impl Reduce for Stage {
             _ => Memory::of(&self.modules).account(Role::Stage, MEMORY_WAIT_MAX),
         };
         match self.combined([left, right], &account) {
-            Ok(combined) => self.unless_too_many_groups(combined),
+            Ok(combined) => Self::unless_too_large(combined),
             Err(error) if account.is_busy(&error) => {
                 Err(ReduceError::Stated(SqlError::Busy.into()))
             }

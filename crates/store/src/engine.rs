@@ -89,6 +89,15 @@ pub trait Reader {
     }
 }
 
+/// A snapshot that can be kept for many reads, even if its shard is removed meanwhile.
+pub trait HeldSnapshot: Send + Sync {
+    /// Returns the state of the shard.
+    fn reader(&self) -> &dyn Reader;
+
+    /// Returns the time at which all reads must evaluate expiry and retention.
+    fn now(&self) -> Timestamp;
+}
+
 /// A position in a range of raw keys.
 pub trait Cursor {
     /// Moves to the first key that is not smaller than `key`.
@@ -212,6 +221,17 @@ pub trait ShardEngine: Reader + Send + Sync {
 
     /// Takes a snapshot of the shard's current state.
     fn snapshot(&self) -> Box<dyn Reader + Send + '_>;
+
+    /// Takes a snapshot in which these tables keep the rows and versions that they have at `now`.
+    /// Compaction may drop those from a plain [snapshot](Self::snapshot) once they are obsolete.
+    /// Returns `None` if the engine does not support this.
+    fn held_snapshot(
+        self: Arc<Self>,
+        _now: Timestamp,
+        _tables: &[TableId],
+    ) -> Option<Arc<dyn HeldSnapshot>> {
+        None
+    }
 
     /// Creates a cursor like [`Reader::cursor`] for reading a large range once. The blocks that it
     /// reads do not displace others from the cache.

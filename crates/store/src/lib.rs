@@ -41,8 +41,8 @@ pub mod rocks;
 pub use batch::{Pending, ShardBatch};
 pub use cached::CachedView;
 pub use engine::{
-    Applied, Bounds, Cursor, Durability, Engine, Lookup, MemoryUsage, Reader, ShardEngine, Usage,
-    WriteStall,
+    Applied, Bounds, Cursor, Durability, Engine, HeldSnapshot, Lookup, MemoryUsage, Reader,
+    ShardEngine, Usage, WriteStall,
 };
 pub use error::StoreError;
 pub use export::ExportFault;

@@ -170,6 +170,8 @@ fn finish(nodes: &BTreeMap<usize, Node>, old_level: u64) {
 fn upgrade_in(order: [usize; NODES], released: &Path) {
     let folders: Vec<_> = (0..NODES).map(|_| tempfile::tempdir().expect("a folder")).collect();
     let (mut nodes, old_level) = start_released(released, &folders);
+    let has_decimals = old_level >= breccia_types::Level::EXACT_QUERIES.get().into();
+    let old_results = has_decimals.then(|| prepare_queries(&nodes[&0]));
     let addresses = Arc::new(parking_lot::Mutex::new(Vec::new()));
     let tell = |nodes: &BTreeMap<usize, Node>| {
         *addresses.lock() = nodes.values().map(|node| node.resp.clone()).collect();
@@ -191,6 +193,10 @@ fn upgrade_in(order: [usize; NODES], released: &Path) {
         tell(&nodes);
         let enough = 40 * (step as u64 + 1);
         wait_for("the load keeps up", || load.acknowledged.load(Ordering::SeqCst) >= enough);
+        // Old and new nodes must run each other's stages, with the results of the old version.
+        if let Some(expected) = old_results.as_ref().filter(|_| step < NODES - 1) {
+            nodes.values().for_each(|node| assert_eq!(query_results(node), *expected));
+        }
     }
     finish(&nodes, old_level);
     let (acknowledged, unknown) = load.end();
@@ -218,6 +224,30 @@ fn upgrade_in(order: [usize; NODES], released: &Path) {
     let held = stored::assert_equal(folders.iter().map(|it| stored::read(&it.path().join("data"))));
     assert_eq!(held.get(&(0, raw::own(b"level"))), Some(&vec![0, LEVEL]), "the shard has followed");
     assert_eq!(held.get(&(0, raw::own(b"position"))), None, "one record says how far it is");
+}
+
+/// Queries whose plans or results depend on the feature level.
+const QUERIES: [&str; 6] = [
+    "select count(*) from t where price = paid",
+    "select id, round(1.19 * qty * price, 2), coalesce(paid, price), qty * 0.1 from t order by id",
+    "select id, due + interval '12 hours' from t order by id limit 3",
+    "select qty from t except all select qty from t where id > 1 order by 1",
+    "select qty, sum(price), avg(paid), count(distinct due) from t group by qty order by qty",
+    "select count(*) from t a join t b using (qty) where a.price > (select avg(price) from t)",
+];
+
+/// Creates the table of [`QUERIES`], and returns their results.
+fn prepare_queries(node: &Node) -> Vec<String> {
+    let rows: Vec<_> =
+        (0..20).map(|id| format!("{id},{id}.20,{id}.20,{},2026-03-02", id % 3)).collect();
+    let csv = format!("id,price,paid,qty,due\n{}", rows.join("\n"));
+    node.run(&["table", "create", "t", "--column", "price:decimal(9,2)"]).ok();
+    node.run_with(&["import", "t", "-", "--format", "csv", "--key", "{id}"], csv.as_bytes()).ok();
+    query_results(node)
+}
+
+fn query_results(node: &Node) -> Vec<String> {
+    QUERIES.iter().map(|query| node.run(&["sql", "--format", "csv", query]).ok()).collect()
 }
 
 /// Upgrades in one of the orders, from each released version whose turn it is.

@@ -16,6 +16,7 @@ pub(crate) mod reduce;
 pub(crate) mod route;
 pub(crate) mod scan;
 pub(crate) mod schemas;
+pub(crate) mod snapshots;
 mod start;
 pub(crate) mod strings;
 pub(crate) mod tables;

@@ -6,16 +6,17 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use breccia_ring::{slot_of, slot_of_prefix};
 use breccia_router::{LocalError, LocalReduce, Reduced, Work};
+use breccia_service::RowFormat;
 use breccia_service::reduce::{
     AnyReduce, Reduce, ReduceError, Reductions, Rows, Stop, decode_partial, encode_aggregate,
     encode_request,
 };
-use breccia_store::{Scratch, TableReader};
+use breccia_store::{HeldSnapshot, Reader, Scratch, TableReader};
 use breccia_types::access::Keys;
 use breccia_types::reduce::{
     Aggregate, Coverage, Gaps, KeyRange, Meter, MissingShard, Order, Part, Scope,
 };
-use breccia_types::{AccessMode, ReductionId, RequestError, Right, ShardId, Table};
+use breccia_types::{AccessMode, ReductionId, RequestError, Right, ShardId, Slot, Table, TableId};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, ready};
 use tokio::sync::Semaphore;
@@ -24,6 +25,8 @@ use tokio::time::Instant;
 use crate::node::Node;
 use crate::requests::check::check_key;
 use crate::requests::local::LocalExecutor;
+use crate::requests::snapshots::leases::Leases;
+use crate::requests::snapshots::wire::SnapshotRequest;
 use crate::storage::local::LocalShard;
 
 /// Partials up to this total size are combined directly on a runtime thread.
@@ -59,6 +62,7 @@ pub(crate) struct LocalReducer {
     /// One permit per thread that may read at a time.
     threads: Arc<Semaphore>,
     counters: Arc<ReduceCounters>,
+    leases: Arc<Leases>,
 }
 
 #[derive(Default)]
@@ -138,26 +142,17 @@ impl Node {
     async fn reduce_as(
         &self,
         table: &Table,
-        (reduction, request): (ReductionId, Bytes),
+        asked: (ReductionId, Bytes),
         scope: &Scope,
         meter: &Arc<Meter>,
     ) -> Result<Reduced, RequestError> {
-        self.check_keys(Right::Read, table, (&scope.keys).into())?;
-        let keys = scope.keys.clone();
-        let ends = [Some(&keys.prefix), keys.from.as_ref(), keys.to.as_ref()];
-        ends.into_iter().flatten().try_for_each(|key| check_key(key))?;
+        self.check_scope(table, scope)?;
         let mut shards = match scope.shard {
             Some(shard) => vec![shard],
             None => self.shards_of(table, &scope.keys),
         };
         let broken = self.take_broken(&mut shards, scope.gaps)?;
-        let order = Order { reduction, request, table: table.view(), keys, misfits: scope.misfits };
-        let work = Work {
-            order: Arc::new(order),
-            consistency: self.consistency,
-            deadline: Instant::now() + scope.within,
-            meter: Arc::clone(meter),
-        };
+        let work = self.work(table, asked, scope, meter);
         let reducer = &self.inner.requests.reducer;
         // The caller who names a shard may be reading it in pages, which cannot be combined.
         let mut reduced = match scope.shard {
@@ -168,6 +163,33 @@ impl Node {
         reduced.coverage.missing.extend(broken);
         reduced.coverage.missing.sort_unstable_by_key(|missing| missing.shard);
         Ok(reduced)
+    }
+
+    /// Checks that the keys of a scope are valid, and that the caller may read them.
+    pub(super) fn check_scope(
+        &self,
+        table: &Table,
+        Scope { keys, .. }: &Scope,
+    ) -> Result<(), RequestError> {
+        self.check_keys(Right::Read, table, keys.into())?;
+        let ends = [Some(&keys.prefix), keys.from.as_ref(), keys.to.as_ref()];
+        ends.into_iter().flatten().try_for_each(|key| check_key(key))
+    }
+
+    pub(super) fn work(
+        &self,
+        table: &Table,
+        (reduction, request): (ReductionId, Bytes),
+        scope: &Scope,
+        meter: &Arc<Meter>,
+    ) -> Work {
+        let (keys, misfits) = (scope.keys.clone(), scope.misfits);
+        Work {
+            order: Arc::new(Order { reduction, request, table: table.view(), keys, misfits }),
+            consistency: self.consistency,
+            deadline: Instant::now() + scope.within,
+            meter: Arc::clone(meter),
+        }
     }
 
     /// Converts keys as a user wrote them to their stored form. Only a single key in the table of a
@@ -214,16 +236,11 @@ impl Node {
     /// Returns the shards that may hold rows with these keys.
     #[must_use]
     pub fn shards_of(&self, table: &Table, keys: &KeyRange) -> Vec<ShardId> {
-        let rule = table.options.partition;
-        let slot = match keys.only_key() {
-            Some(key) => Some(slot_of(rule, key)),
-            None => slot_of_prefix(rule, &keys.prefix),
-        };
-        slot.map_or_else(|| self.all_shards(), |slot| vec![self.shard_of(slot)])
+        only_slot(table, keys).map_or_else(|| self.all_shards(), |slot| vec![self.shard_of(slot)])
     }
 
     /// Removes and returns the shards that no node can read. Fails instead if gaps are not allowed.
-    fn take_broken(
+    pub(super) fn take_broken(
         &self,
         shards: &mut Vec<ShardId>,
         gaps: Gaps,
@@ -248,6 +265,13 @@ impl Node {
         self.inner.storage.options.scratch.as_ref()
     }
 
+    /// Returns the number of shard snapshots that this node holds for queries.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn held_snapshots(&self) -> usize {
+        self.inner.requests.local_reducer.leases.count()
+    }
+
     /// Returns counters of the reductions on this node's replicas, whichever node started them.
     #[must_use]
     pub fn reduce_metrics(&self) -> ReduceMetrics {
@@ -261,11 +285,25 @@ impl Node {
     }
 }
 
+/// Returns the slot of these keys, if they all have the same one.
+pub(super) fn only_slot(table: &Table, keys: &KeyRange) -> Option<Slot> {
+    let rule = table.options.partition;
+    match keys.only_key() {
+        Some(key) => Some(slot_of(rule, key)),
+        None => slot_of_prefix(rule, &keys.prefix),
+    }
+}
+
 impl LocalReducer {
     /// Creates a reducer that reads on at most `threads` threads at a time.
-    pub(crate) fn new(local: LocalExecutor, reductions: Reductions, threads: usize) -> Self {
+    pub(crate) fn new(
+        local: LocalExecutor,
+        reductions: Reductions,
+        threads: usize,
+        leases: Arc<Leases>,
+    ) -> Self {
         let threads = Arc::new(Semaphore::new(threads.clamp(1, Semaphore::MAX_PERMITS)));
-        Self { local, reductions, threads, counters: Arc::default() }
+        Self { local, reductions, threads, counters: Arc::default(), leases }
     }
 
     fn decode(
@@ -277,11 +315,45 @@ impl LocalReducer {
     }
 
     async fn reduce_shard(self, shard: ShardId, work: Work) -> Result<Part, LocalError> {
-        let order = &work.order;
-        let reduction = self.decode(order.reduction, order.request.clone())?;
-        let found = self.local.readable(shard, work.consistency).await?;
-        let form = self.local.forms.of(order.table.id);
-        let form = form.map_err(|awaited| LocalError::NotNow { reason: awaited.to_string() })?;
+        let mut partial = Bytes::new();
+        match SnapshotRequest::of(&work.order)? {
+            None => {
+                let reduction = self.decode(work.order.reduction, work.order.request.clone())?;
+                let found = self.local.readable(shard, work.consistency).await?;
+                return self.read(reduction, found, None, work).await;
+            }
+            Some(SnapshotRequest::Read { leases, reduction, request }) => {
+                let reduction = self.decode(reduction, request)?;
+                let (found, held) = self.leases.get(shard, &leases)?;
+                return self.read(reduction, found, Some(held), work).await;
+            }
+            Some(SnapshotRequest::Take(tables)) => {
+                let found = self.local.readable(shard, work.consistency).await?;
+                tables.iter().try_for_each(|table| self.form(*table).map(drop))?;
+                let held = found.data.engine().held_snapshot(self.local.clock.now(), &tables);
+                let held = held.ok_or_else(|| internal("the engine cannot hold snapshots"))?;
+                partial = self.leases.grant(shard, (found, held))?.encode();
+            }
+            Some(SnapshotRequest::Renew(leases)) => self.leases.renew(&leases),
+            Some(SnapshotRequest::Release(leases)) => self.leases.release(&leases).await,
+        }
+        Ok(Part { partial: Some(partial), ..Part::default() })
+    }
+
+    fn form(&self, table: TableId) -> Result<Option<Arc<dyn RowFormat>>, LocalError> {
+        let form = self.local.forms.of(table);
+        form.map_err(|awaited| LocalError::NotNow { reason: awaited.to_string() })
+    }
+
+    /// Reduces a held snapshot of a replica, or else its current state.
+    async fn read(
+        self,
+        reduction: Box<dyn AnyReduce>,
+        found: LocalShard,
+        held: Option<Arc<dyn HeldSnapshot>>,
+        work: Work,
+    ) -> Result<Part, LocalError> {
+        let (shard, form) = (found.id(), self.form(work.order.table.id)?);
         let executor = reduction.executor();
         let thread = match executor {
             Some(_) => None,
@@ -295,8 +367,15 @@ impl LocalReducer {
             let running = counters.begin();
             let (order, meter) = (&work.order, &work.meter);
             let engine = found.data.engine();
-            let snapshot = engine.snapshot();
-            let table = TableReader::new(snapshot.as_ref(), order.table, now);
+            let current;
+            let (state, now): (&dyn Reader, _) = match &held {
+                Some(held) => (held.reader(), held.now()),
+                None => {
+                    current = engine.snapshot();
+                    (current.as_ref(), now)
+                }
+            };
+            let table = TableReader::new(state, order.table, now);
             let rows = Rows::new(table, &order.keys, order.misfits, stop, meter);
             let mut rows = rows.with_form(form);
             let partial = reduction.partial_bytes(&mut rows);
@@ -335,7 +414,15 @@ impl LocalReduce for LocalReducer {
         left: Bytes,
         right: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, RequestError>> {
-        let reduction = match self.decode(order.reduction, order.request.clone()) {
+        let decoded = match SnapshotRequest::of(order) {
+            Ok(None) => self.decode(order.reduction, order.request.clone()),
+            Ok(Some(SnapshotRequest::Read { reduction, request, .. })) => {
+                self.decode(reduction, request)
+            }
+            Ok(Some(_)) => return ready(Ok([left, right].concat().into())).boxed(),
+            Err(error) => Err(error),
+        };
+        let reduction = match decoded {
             Ok(reduction) => reduction,
             Err(error) => return ready(Err(error)).boxed(),
         };

@@ -9,6 +9,7 @@ use super::local::{LocalExecutor, readers};
 use super::memory::ReadLimits;
 use super::reduce::LocalReducer;
 use super::route::{LocalRoutes, Routes};
+use super::snapshots::leases::Leases;
 use crate::config::ReduceConfig;
 use crate::shared::NodeShared;
 
@@ -51,7 +52,9 @@ pub(crate) fn start(shared: &NodeShared, options: Options) -> Handle {
     }
     let ReduceConfig { reductions, threads, fan_in } = options.reduce;
     let threads = threads.unwrap_or(options.threads);
-    let local_reducer = LocalReducer::new(local.clone(), reductions, threads);
+    let leases = Arc::new(Leases::new(shared.id, shared.tasks.stop.clone()));
+    shared.tasks.spawn("snapshot-leases", Arc::clone(&leases).keep_expiring());
+    let local_reducer = LocalReducer::new(local.clone(), reductions, threads, leases);
     let reducer = Reducer::new(router.clone(), Arc::new(local_reducer.clone()), fan_in);
     Handle { router, local, reducer, local_reducer, fencing: tokio::sync::Mutex::default() }
 }

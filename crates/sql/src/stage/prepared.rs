@@ -94,7 +94,8 @@ impl Prepared {
     ) -> Result<Pump> {
         let input = account.charge(input_bytes)?;
         let context = session::context(&self.config, account, limit, None)?;
-        Ok(Pump::new(feed, guard::guarded(plan)?.execute(0, context)?, account, input))
+        let pool = Arc::clone(context.memory_pool());
+        Ok(Pump::new(feed, guard::guarded(plan)?.execute(0, context)?, account, input, pool))
     }
 
     /// Runs the stage over the rows of a shard. If it stops before the last row, it also returns
@@ -110,7 +111,9 @@ impl Prepared {
         let is_rows = matches!(self.stage.kind, Kind::Rows { .. });
         let page_bytes = wanted.page_bytes.filter(|_| is_rows).unwrap_or(usize::MAX);
         // A page cannot end within a segment or a batch.
-        let is_wide = page_bytes < usize::MAX && self.stage.may_lengthen_rows();
+        let is_wide = wanted.page_bytes.is_some()
+            && !self.stage.has_groups()
+            && self.stage.may_lengthen_rows();
         let batch_rows = self.config.batch_size();
         let batch_rows = if is_wide { batch_rows.min(WIDE_BATCH_ROWS) } else { batch_rows };
         let batch_bytes = BATCH_BYTES.min(page_bytes);
@@ -118,10 +121,17 @@ impl Prepared {
         let (limit, bytes_max) = match (self.stage.has_groups(), wanted.page_bytes) {
             (true, Some(bytes)) => (GROUPS_PER_PAGE * bytes.max(SEGMENTED_PAGE_BYTES_MIN), 1),
             (true, None) => (STAGE_MEMORY_BYTES, 1),
+            (false, Some(bytes)) if !is_rows => {
+                (STAGE_MEMORY_BYTES, bytes.max(SEGMENTED_PAGE_BYTES_MIN))
+            }
             (false, _) => (STAGE_MEMORY_BYTES, page_bytes),
         };
         let plan = self.stage.over(&leaf, batch_rows).map_err(refused)?;
-        let pump = self.start(&plan, feed, account, (limit, batch_bytes)).map_err(refused)?;
+        let mut pump = self.start(&plan, feed, account, (limit, batch_bytes)).map_err(refused)?;
+        // Top rows and distinct values are emitted only at the end, so their size ends the page.
+        if !self.stage.has_groups() {
+            pump.count_state();
+        }
         let decoder = self.decoder(rows, (batch_rows, batch_bytes));
         let (sieves, pause_at, resumed) =
             (&wanted.sieves, wanted.pause_at, wanted.resumed.as_ref());

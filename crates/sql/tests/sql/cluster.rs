@@ -102,3 +102,14 @@ async fn queries_are_answered_right_or_not_at_all_while_leaders_move_and_a_node_
     }
     cluster.shut_down().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sort_by_several_columns_that_are_not_selected_is_always_planned_alike() {
+    let node = crate::support::node().await;
+    filled(&node, "flights", flight_options(), &[]).await;
+    let query = "explain select _key from flights order by delay + flight + length(tail) limit 3";
+    let (sql, first) = (sql(&node), rows(&sql(&node), query).await);
+    for _ in 0..8 {
+        assert_eq!(rows(&sql, query).await, first);
+    }
+}

@@ -81,3 +81,23 @@ async fn a_query_without_a_deadline_runs_for_as_long_as_it_makes_progress() {
     assert_eq!(top, Ok(vec![json!({ "n": 59 }), json!({ "n": 58 })]));
     node.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn top_rows_and_distinct_values_that_exceed_one_response_are_read_in_pages() {
+    // The result of one shard is too large; with two shards, only their combination is.
+    for shards in [1, 2] {
+        let (node, _data) = on_disk(shards).await;
+        let row = |n: usize| json!({ "s": format!("{:04}", n * 7 % 1_000).repeat(5_000), "k": n });
+        loaded(&node, "t", "s:text k:integer", (0..1_000).map(row)).await;
+        for (query, expected) in [
+            ("select k from t order by s limit 2 offset 994", "142 285"),
+            ("select count(distinct s), count(distinct k) from t", "1000,1000"),
+            ("select count(distinct s), count(distinct k) from t group by k < 0", "1000,1000"),
+            ("select cardinality(array_agg(s)) from t", "1000"),
+            ("select count(distinct s) from (select s from t limit 990)", "990"),
+        ] {
+            assert_eq!(text(&sql(&node), query).await.as_deref(), Ok(expected), "{query}");
+        }
+        node.shutdown().await;
+    }
+}

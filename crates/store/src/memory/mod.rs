@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use breccia_types::{ShardId, Timestamp};
+use breccia_types::{ShardId, TableId, Timestamp};
 use bytes::Bytes;
 use parking_lot::RwLock;
 
 use crate::batch::ShardBatch;
 use crate::engine::{
-    Bounds, Cursor, Durability, Engine, Lookup, MemoryUsage, Reader, ShardEngine, Usage,
+    Bounds, Cursor, Durability, Engine, HeldSnapshot, Lookup, MemoryUsage, Reader, ShardEngine,
+    Usage,
 };
 use crate::error::StoreError;
 use crate::slots::SlotFilter;
@@ -197,6 +198,14 @@ impl ShardEngine for MemoryShard {
         Box::new(MemorySnapshot(self.state()))
     }
 
+    fn held_snapshot(
+        self: Arc<Self>,
+        now: Timestamp,
+        _: &[TableId],
+    ) -> Option<Arc<dyn HeldSnapshot>> {
+        Some(Arc::new(MemoryHeldSnapshot(MemorySnapshot(self.state()), now)))
+    }
+
     fn usage(&self) -> Usage {
         let rows = self.state();
         let bytes: usize = rows.iter().map(|(key, value)| key.len() + value.len()).sum();
@@ -218,6 +227,18 @@ impl ShardEngine for MemoryShard {
     }
 
     fn compact(&self, _range: &Bounds) {}
+}
+
+struct MemoryHeldSnapshot(MemorySnapshot, Timestamp);
+
+impl HeldSnapshot for MemoryHeldSnapshot {
+    fn reader(&self) -> &dyn Reader {
+        &self.0
+    }
+
+    fn now(&self) -> Timestamp {
+        self.1
+    }
 }
 
 impl Reader for MemorySnapshot {

@@ -1,17 +1,19 @@
 //! Drops expired rows, versions that retention hides and rows of other slots while RocksDB
 //! compacts.
 
+use std::collections::HashMap;
 use std::ffi::CStr;
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
 use breccia_types::{TableId, Timestamp};
+use parking_lot::Mutex;
 use rocksdb::CompactionDecision;
 use rocksdb::compaction_filter::CompactionFilter;
 use rocksdb::compaction_filter_factory::{CompactionFilterContext, CompactionFilterFactory};
 
 use crate::key;
-use crate::retention::{Horizon, RetentionRules};
+use crate::retention::{Horizon, RetentionRules, Rule};
 use crate::row;
 use crate::slots::SlotFilter;
 use crate::table::{VersionFilter, VersionVisibility};
@@ -22,6 +24,44 @@ pub(crate) struct Obsolete {
     pub(super) horizon: Horizon,
     /// Present until the shard is trimmed.
     pub(super) slots: ArcSwapOption<SlotFilter>,
+    holds: Mutex<Vec<Hold>>,
+}
+
+/// What compactions must keep for a held snapshot. RocksDB applies filters regardless of snapshots.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Hold {
+    /// Rows that expire after this time are kept.
+    pub(super) now: Timestamp,
+    /// Retention is suspended for these tables, because a filter cannot tell whether the versions
+    /// that hide an older one were written after the snapshot.
+    tables: Vec<TableId>,
+}
+
+impl Obsolete {
+    pub(super) fn hold(&self, now: Timestamp, tables: &[TableId]) -> Hold {
+        let mut holds = self.holds.lock();
+        // A running compaction may be dropping the rows that expired before the horizon.
+        let hold = Hold { now: now.max(self.horizon.get()), tables: tables.to_vec() };
+        holds.push(hold.clone());
+        hold
+    }
+
+    pub(super) fn release(&self, hold: &Hold) {
+        let mut holds = self.holds.lock();
+        if let Some(at) = holds.iter().position(|other| other == hold) {
+            holds.swap_remove(at);
+        }
+    }
+
+    /// Returns the time by which a row must have expired for a new compaction to drop it.
+    pub(super) fn expired_by(&self) -> Timestamp {
+        self.held_back(self.horizon.get())
+    }
+
+    /// Returns `time`, or the time of the oldest held snapshot if that is earlier.
+    pub(super) fn held_back(&self, time: Timestamp) -> Timestamp {
+        self.holds.lock().iter().map(|hold| hold.now).fold(time, Ord::min)
+    }
 }
 
 /// Makes a filter for each compaction of one shard.
@@ -37,7 +77,7 @@ pub(crate) struct ExpiryFilterFactory {
 /// compaction sees are counted. The filter may therefore keep a version that it could drop, but
 /// never the reverse.
 pub(crate) struct ExpiryFilter {
-    rules: Arc<RetentionRules>,
+    rules: HashMap<TableId, Rule>,
     now: Timestamp,
     slots: Option<Arc<SlotFilter>>,
     row: Option<CurrentRow>,
@@ -60,8 +100,12 @@ impl CompactionFilterFactory for ExpiryFilterFactory {
     type Filter = ExpiryFilter;
 
     fn create(&mut self, _context: CompactionFilterContext) -> ExpiryFilter {
-        let (now, slots) = (self.obsolete.horizon.get(), self.obsolete.slots.load_full());
-        ExpiryFilter { rules: Arc::clone(&self.rules), now, slots, row: None }
+        let (now, slots) = (self.obsolete.expired_by(), self.obsolete.slots.load_full());
+        let mut rules = HashMap::clone(&self.rules.all());
+        for table in self.obsolete.holds.lock().iter().flat_map(|hold| &hold.tables) {
+            rules.remove(table);
+        }
+        ExpiryFilter { rules, now, slots, row: None }
     }
 
     fn name(&self) -> &CStr {
@@ -98,7 +142,7 @@ impl CompactionFilter for ExpiryFilter {
 
 impl ExpiryFilter {
     fn is_hidden(&mut self, table: TableId, raw: &[u8], stored: &[u8]) -> bool {
-        let Some(rule) = self.rules.get(table) else {
+        let Some(rule) = self.rules.get(&table) else {
             return false;
         };
         let Some((shared, _)) = key::split_version(raw) else {

@@ -1,5 +1,6 @@
 //! One shard: a column family of the node's database.
 
+mod held;
 mod reclaiming;
 
 use std::ops::ControlFlow;
@@ -8,12 +9,12 @@ use std::sync::Arc;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use breccia_types::{ShardId, Timestamp};
+use breccia_types::{ShardId, TableId, Timestamp};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rocksdb::{BoundColumnFamily, ReadOptions, ReadTier, SnapshotWithThreadMode, WriteBatch};
 
-use crate::engine::{Bounds, Cursor, Durability, Lookup, Reader, ShardEngine, Usage};
+use crate::engine::{Bounds, Cursor, Durability, HeldSnapshot, Lookup, Reader, ShardEngine, Usage};
 use crate::error::StoreError;
 use crate::export::Checksums;
 use crate::lazy::FailedCursor;
@@ -340,8 +341,7 @@ impl ShardEngine for RocksShard {
     }
 
     fn snapshot(&self) -> Box<dyn Reader + Send + '_> {
-        let segments = self.segments.before_snapshot();
-        Box::new(RocksSnapshot { shard: self, segments, snapshot: self.database.snapshot() })
+        Box::new(RocksSnapshot::new(self))
     }
 
     fn uncached_cursor(&self, bounds: Bounds) -> Box<dyn Cursor + '_> {
@@ -357,6 +357,14 @@ impl ShardEngine for RocksShard {
             Some(cursor) => Box::new(WithoutWaiting(cursor)),
             None => Box::new(FailedCursor(StoreError::Overtaken { shard: self.name.shard })),
         }
+    }
+
+    fn held_snapshot(
+        self: Arc<Self>,
+        now: Timestamp,
+        tables: &[TableId],
+    ) -> Option<Arc<dyn HeldSnapshot>> {
+        Some(Arc::new(held::RocksHeldSnapshot::new(self, now, tables)))
     }
 
     fn usage(&self) -> Usage {
@@ -383,7 +391,7 @@ impl ShardEngine for RocksShard {
     }
 
     fn reclaimable(&self, now: Timestamp) -> Vec<Bounds> {
-        self.ranges_worth_compacting(now)
+        self.ranges_worth_compacting(self.obsolete.held_back(now))
     }
 
     fn is_trimmed(&self) -> bool {
@@ -421,7 +429,12 @@ struct RocksSnapshot<'a> {
     snapshot: SnapshotWithThreadMode<'a, Database>,
 }
 
-impl RocksSnapshot<'_> {
+impl<'a> RocksSnapshot<'a> {
+    fn new(shard: &'a RocksShard) -> Self {
+        let segments = shard.segments.before_snapshot();
+        Self { shard, segments, snapshot: shard.database.snapshot() }
+    }
+
     fn options(&self) -> ReadOptions {
         let mut options = ReadOptions::default();
         options.set_snapshot(&self.snapshot);

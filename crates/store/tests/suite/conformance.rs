@@ -265,6 +265,27 @@ fn an_expired_row_is_gone_at_its_instant_for_reads_scans_and_commands() {
 }
 
 #[test]
+fn compaction_keeps_what_a_held_snapshot_sees_until_it_is_dropped() {
+    let (bed, mut table) = (beds().pop().expect("the engine on disk"), versioned());
+    table.options.retention = Retention { keep_versions: Some(1), keep_for: None };
+    bed.rules.replace([(table.id, table.options.retention)]);
+    bed.write(1, |t| t.put(plain().to_ref(), b"k", b"v", Some(at(5))).expect("puts"));
+    put_version(&bed, &table, b"k", 1, Some(b"old"));
+    let held = Arc::clone(&bed.shard).held_snapshot(at(2), &[plain().id, table.id]).expect("holds");
+    let ordinary = bed.shard.snapshot();
+    put_version(&bed, &table, b"k", 10, Some(b"new"));
+    let after_compaction = |state: &dyn Reader| {
+        bed.engine.flush().expect("flushes");
+        bed.shard.compact(&Bounds::all());
+        let get = |view| TableReader::new(state, view, at(2)).get(b"k").expect("reads");
+        [plain().view(), table.view()].map(|view| get(view).map(|row| row.value))
+    };
+    assert_eq!(after_compaction(held.reader()), ["v", "old"].map(|it| Some(Bytes::from(it))));
+    drop(held);
+    assert_eq!(after_compaction(ordinary.as_ref()), [None, None]);
+}
+
+#[test]
 fn the_space_of_expired_rows_comes_back() {
     let bed = beds().pop().expect("the engine on disk");
     let table = plain().to_ref();

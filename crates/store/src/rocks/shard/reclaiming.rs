@@ -123,7 +123,7 @@ impl RocksShard {
     pub(super) fn compact_in_steps(&self, range: &Bounds) {
         // Reset first, so that deletions made during the compaction count toward the next one.
         self.deleted.lock().forget(range);
-        let (horizon, mut may_overlap) = (self.obsolete.horizon.get(), false);
+        let (horizon, mut may_overlap) = (self.obsolete.expired_by(), false);
         if *range == Bounds::all() {
             may_overlap = self.is_any_compaction_running();
             self.has_deletions.store(false, Ordering::Relaxed);

@@ -1,0 +1,71 @@
+//! Starts a query again if it loses a snapshot before it has returned any rows.
+
+use std::sync::Arc;
+
+use breccia_node::{RequestContext, Snapshots};
+use datafusion::arrow::array::RecordBatch;
+use futures::stream::{self, StreamExt, TryStreamExt};
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{Answer, Request, Sql};
+use crate::error::SqlError;
+use crate::limits::RESTARTS_MAX;
+use crate::memory::Role;
+
+/// A query that has not returned any rows yet.
+struct Restartable {
+    sql: Sql,
+    request: Request,
+    context: RequestContext,
+    began: Instant,
+}
+
+impl Sql {
+    pub(super) async fn start_restartable(self, request: Request) -> Result<Answer, SqlError> {
+        let (context, began) = (RequestContext::current(), Instant::now());
+        let mut answer = self.clone().start(request.clone()).await?;
+        let (schema, report) = (Arc::clone(&answer.schema), answer.report.clone());
+        let query = Restartable { sql: self, request, context, began };
+        let batches = stream::once(async move {
+            let first = query.first_rows(&mut answer).await?;
+            let rest = first.map(|first| stream::iter([Ok(first)]).chain(answer.batches));
+            Ok::<_, SqlError>(stream::iter(rest).flatten())
+        });
+        Ok(Answer { schema, batches: batches.try_flatten().boxed(), report })
+    }
+}
+
+impl Restartable {
+    /// Returns the first batch. After a restart, `answer` continues with the new attempt.
+    async fn first_rows(self, answer: &mut Answer) -> Result<Option<RecordBatch>, SqlError> {
+        for _ in 0..RESTARTS_MAX {
+            let lost = match answer.batches.try_next().await {
+                Err(SqlError::Request(error)) if Snapshots::is_lost(&error) => error,
+                first => return first,
+            };
+            tracing::debug!(error = %lost, "restarting a query");
+            // The client may already have the columns, and a table may have been altered since.
+            let again = self.restart().await?.filter(|again| again.schema == answer.schema);
+            let again = again.ok_or(lost)?;
+            *answer.report.0.lock() = Arc::clone(&again.report.0.lock());
+            answer.batches = again.batches;
+        }
+        answer.batches.try_next().await
+    }
+
+    /// Returns `None` if the deadline has passed.
+    async fn restart(&self) -> Result<Option<Answer>, SqlError> {
+        let mut request = self.request.clone();
+        if self.sql.has_deadline {
+            let Some(left) = request.asked.within.checked_sub(self.began.elapsed()) else {
+                return Ok(None);
+            };
+            request.asked.within = left;
+        }
+        request.account = self.sql.memory.account(Role::Query, request.asked.within);
+        // In a task, because this future is polled at the pace of a client.
+        let starting = tokio::spawn(self.context.scope(self.sql.clone().start(request)));
+        AbortOnDropHandle::new(starting).await.map_err(|error| SqlError::failed(&error))?.map(Some)
+    }
+}
