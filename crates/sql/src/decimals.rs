@@ -1,4 +1,5 @@
-//! The arithmetic of queries on tables with decimal columns.
+//! The arithmetic of queries on tables with decimal columns, below feature level 14. From that
+//! level on, `typing` takes its place.
 //!
 //! DataFusion reads `1.19` as a float, which would make `price * 1.19` a float too, and it
 //! truncates the quotient and the average of decimals after a few digits. Here a literal next to a

@@ -120,7 +120,8 @@ impl AggregateUDFImpl for Exact {
         &self,
         args: AccumulatorArgs<'_>,
     ) -> Result<Box<dyn Accumulator>> {
-        match self.sums(&args).filter(|_| !args.is_distinct) {
+        match self.sums(&args) {
+            Some(sums) if args.is_distinct => Ok(Box::new(Distinct::new(sums))),
             Some(sums) => Ok(Box::new(sums.with_one_group())),
             None => self.inner.create_sliding_accumulator(args),
         }

@@ -10,11 +10,14 @@ use datafusion::arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::Transformed;
 use datafusion::common::{DFSchema, Result};
+use datafusion::functions::datetime::{to_timestamp_micros, to_timestamp_seconds};
 use datafusion::logical_expr::expr::{
     Between, BinaryExpr, Case, Cast, InList, ScalarFunction, TryCast,
 };
 use datafusion::logical_expr::expr_rewriter::FunctionRewrite;
 use datafusion::logical_expr::{Expr, ExprSchemable, Operator, ScalarUDF, cast, try_cast};
+
+use crate::truncate::date_trunc;
 
 /// Microseconds, without a zone: UTC.
 pub(crate) const INSTANT: DataType = DataType::Timestamp(TimeUnit::Microsecond, None);
@@ -23,13 +26,61 @@ pub(crate) const INSTANT: DataType = DataType::Timestamp(TimeUnit::Microsecond, 
 #[derive(Debug)]
 pub(crate) struct KeepInstants {
     /// DataFusion's `to_timestamp_micros` and `to_timestamp_seconds`.
-    pub(crate) of_text: Arc<ScalarUDF>,
-    pub(crate) of_seconds: Arc<ScalarUDF>,
+    of_text: Arc<ScalarUDF>,
+    of_seconds: Arc<ScalarUDF>,
     /// `date_trunc` of microseconds.
-    pub(crate) truncate: Arc<ScalarUDF>,
+    truncate: Arc<ScalarUDF>,
 }
 
 impl KeepInstants {
+    pub(crate) fn new(options: &ConfigOptions) -> Self {
+        Self {
+            of_text: to_timestamp_micros(options),
+            of_seconds: to_timestamp_seconds(options),
+            truncate: date_trunc(),
+        }
+    }
+
+    /// Rewrites a call or a cast that would return nanoseconds.
+    pub(crate) fn in_microseconds(
+        &self,
+        expr: Expr,
+        schema: &DFSchema,
+    ) -> Result<Transformed<Expr>> {
+        const NANOS: TimeUnit = TimeUnit::Nanosecond;
+        let instant_or_text = |expr: Expr| match expr.get_type(schema) {
+            Ok(DataType::Date32) => cast(expr, INSTANT),
+            _ => expr,
+        };
+        Ok(match expr {
+            Expr::ScalarFunction(call) if matches!(call.func.name(), "now" | "to_timestamp") => {
+                Transformed::yes(self.of_call(call, schema)?)
+            }
+            Expr::ScalarFunction(call)
+                if call.func.name() == "date_trunc"
+                    && matches!(
+                        call.args.get(1).map(|of| of.get_type(schema)),
+                        Some(Ok(INSTANT | DataType::Date32))
+                    ) =>
+            {
+                Transformed::yes(
+                    self.truncate.call(call.args.into_iter().map(instant_or_text).collect()),
+                )
+            }
+            Expr::Cast(Cast { expr, field })
+                if matches!(field.data_type(), DataType::Timestamp(NANOS, None)) =>
+            {
+                Transformed::yes(cast(*expr, INSTANT))
+            }
+            Expr::TryCast(TryCast { expr, field })
+                if matches!(field.data_type(), DataType::Timestamp(NANOS, None)) =>
+            {
+                Transformed::yes(try_cast(*expr, INSTANT))
+            }
+            other => Transformed::no(other),
+        })
+    }
+
     /// Rewrites a call that returns a timestamp in nanoseconds.
     fn of_call(&self, call: ScalarFunction, schema: &DFSchema) -> Result<Expr> {
         let takes = call.args.first().map(|first| first.get_type(schema)).transpose()?;
@@ -48,7 +99,7 @@ fn is_instant(expr: &Expr, schema: &DFSchema) -> bool {
     matches!(expr.get_type(schema), Ok(DataType::Timestamp(..)))
 }
 
-const fn is_comparison(op: Operator) -> bool {
+pub(crate) const fn is_comparison(op: Operator) -> bool {
     use Operator::{Eq, Gt, GtEq, IsDistinctFrom, IsNotDistinctFrom, Lt, LtEq, NotEq};
     matches!(op, Eq | NotEq | Lt | LtEq | Gt | GtEq | IsDistinctFrom | IsNotDistinctFrom)
 }
@@ -95,6 +146,7 @@ fn of_case(mut case: Case, schema: &DFSchema) -> Transformed<Expr> {
     Transformed::yes(Expr::Case(case))
 }
 
+/// Used below feature level 14, where `typing` does not convert the values that meet a timestamp.
 impl FunctionRewrite for KeepInstants {
     fn name(&self) -> &str {
         "keep_instants"
@@ -106,27 +158,8 @@ impl FunctionRewrite for KeepInstants {
         schema: &DFSchema,
         _: &ConfigOptions,
     ) -> Result<Transformed<Expr>> {
-        const NANOS: TimeUnit = TimeUnit::Nanosecond;
         let instant = |expr: Expr| as_instant(expr, schema);
-        let instant_or_text = |expr: Expr| match expr.get_type(schema) {
-            Ok(DataType::Date32) => cast(expr, INSTANT),
-            _ => expr,
-        };
         Ok(match expr {
-            Expr::ScalarFunction(call) if matches!(call.func.name(), "now" | "to_timestamp") => {
-                Transformed::yes(self.of_call(call, schema)?)
-            }
-            Expr::ScalarFunction(call)
-                if call.func.name() == "date_trunc"
-                    && matches!(
-                        call.args.get(1).map(|of| of.get_type(schema)),
-                        Some(Ok(INSTANT | DataType::Date32))
-                    ) =>
-            {
-                Transformed::yes(
-                    self.truncate.call(call.args.into_iter().map(instant_or_text).collect()),
-                )
-            }
             Expr::ScalarFunction(mut call)
                 if CHOOSING.contains(&call.func.name())
                     && call.args.iter().any(|arg| is_instant(arg, schema)) =>
@@ -135,16 +168,6 @@ impl FunctionRewrite for KeepInstants {
                 Transformed::yes(Expr::ScalarFunction(call))
             }
             Expr::Case(case) => of_case(case, schema),
-            Expr::Cast(Cast { expr, field })
-                if matches!(field.data_type(), DataType::Timestamp(NANOS, None)) =>
-            {
-                Transformed::yes(cast(*expr, INSTANT))
-            }
-            Expr::TryCast(TryCast { expr, field })
-                if matches!(field.data_type(), DataType::Timestamp(NANOS, None)) =>
-            {
-                Transformed::yes(try_cast(*expr, INSTANT))
-            }
             Expr::BinaryExpr(BinaryExpr { left, op, right })
                 if is_comparison(op)
                     && (is_instant(&left, schema) || is_instant(&right, schema)) =>
@@ -162,7 +185,7 @@ impl FunctionRewrite for KeepInstants {
                 let list = list.into_iter().map(instant).collect();
                 Transformed::yes(Expr::InList(InList { expr, list, negated }))
             }
-            other => Transformed::no(other),
+            other => self.in_microseconds(other, schema)?,
         })
     }
 }

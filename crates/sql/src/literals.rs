@@ -1,4 +1,5 @@
-//! Exact arithmetic on decimal literals.
+//! Exact arithmetic on decimal literals, below feature level 14. From that level on, `typing`
+//! takes its place.
 //!
 //! DataFusion reads `0.06` as a float, so `0.06 + 0.01` is not the float that `0.07` stands for,
 //! and a comparison with it misses rows. Here such expressions are computed in decimal, and only

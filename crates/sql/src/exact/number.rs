@@ -181,6 +181,27 @@ impl Number {
         }
     }
 
+    /// Returns the float nearest to the mean of `count` decimals whose units have this sum.
+    pub(super) fn mean(&self, count: i64, scale: i8) -> f64 {
+        /// Enough to leave more bits than a float has after a division by 2^63 * 10^38.
+        const EXTRA_BITS: i32 = 256;
+        let (above, below) = (scale.min(0).unsigned_abs(), scale.max(0).unsigned_abs());
+        let is_exact = |number: &i128| number.unsigned_abs() < 1 << f64::MANTISSA_DIGITS;
+        let divisor = 10_i128.checked_pow(below.into()).and_then(|it| it.checked_mul(count.into()));
+        if let (Some(sum), Some(divisor), 0) =
+            (self.integer().filter(is_exact), divisor.filter(is_exact), above)
+        {
+            return sum as f64 / divisor as f64;
+        }
+        let power = |exponent: u8| BigInt::from(10).pow(exponent.into());
+        let dividend = (self.big().digits * power(above)) << EXTRA_BITS;
+        let divisor = power(below) * count;
+        // One more bit stands for the remainder, and decides what would be a tie.
+        let remainder = (&dividend % &divisor).clamp(BigInt::from(-1), BigInt::from(1));
+        let digits = dividend / divisor * 2 + remainder;
+        Big { digits, exponent: -EXTRA_BITS - 1 }.divided_by(1.0)
+    }
+
     /// Returns a sum of integers, unless it overflows.
     pub(super) fn integer(&self) -> Option<i128> {
         match &self.rest {

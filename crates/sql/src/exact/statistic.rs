@@ -67,8 +67,8 @@ impl Statistic {
         self.needs_squares() && !matches!(self, Self::Variance { .. } | Self::Deviation { .. })
     }
 
-    /// Returns the statistic, or `None` where it is undefined. The sums count in units of `1/unit`.
-    pub(super) fn of(self, Group { count, y, yy, pair }: Group<'_>, unit: f64) -> Option<f64> {
+    /// Returns the statistic, or `None` where it is undefined.
+    pub(super) fn of(self, Group { count, y, yy, pair }: Group<'_>) -> Option<f64> {
         let rows = Some(count as f64).filter(|rows| *rows > 0.0)?;
         let freedom =
             |is_sample| Some(rows - f64::from(u8::from(is_sample))).filter(|it| *it > 0.0);
@@ -80,8 +80,8 @@ impl Statistic {
         let correlation =
             || Some((sxy()? / nonzero(sxx()?)?.sqrt() / nonzero(syy())?.sqrt()).clamp(-1.0, 1.0));
         Some(match self {
-            Self::Sum => y.divided_by(unit),
-            Self::Mean | Self::MeanOfY => y.divided_by(rows * unit),
+            Self::Sum => y.divided_by(1.0),
+            Self::Mean | Self::MeanOfY => y.divided_by(rows),
             Self::Variance { is_sample } => syy() / freedom(is_sample)?,
             Self::Deviation { is_sample } => (syy() / freedom(is_sample)?).sqrt(),
             Self::Covariance { is_sample } => sxy()? / freedom(is_sample)?,

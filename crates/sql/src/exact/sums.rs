@@ -192,13 +192,13 @@ impl Sums {
             let sums: Decimal128Array = sums.collect::<Result<_>>()?;
             return Ok(Arc::new(sums.with_data_type(self.output.clone())));
         }
-        let unit = match self.input {
-            DataType::Decimal128(_, scale) => 10_f64.powi(scale.into()),
-            _ => 1.0,
-        };
+        if let DataType::Decimal128(_, scale) = self.input {
+            let means = groups.map(|(count, sum)| (*count > 0).then(|| sum.mean(*count, scale)));
+            return Ok(Arc::new(means.collect::<Float64Array>()));
+        }
         let results = groups.enumerate().map(|(at, (count, y))| {
             let yy = self.squares.get(at).map_or(&[][..], |halves| halves);
-            self.statistic.of(Group { count: *count, y, yy, pair: self.pairs.get(at) }, unit)
+            self.statistic.of(Group { count: *count, y, yy, pair: self.pairs.get(at) })
         });
         Ok(Arc::new(results.collect::<Float64Array>()))
     }

@@ -23,10 +23,9 @@ async fn decimals_stay_exact_next_to_literals_and_become_floats_when_divided() {
         ("select distinct avg(p) over () from t", "0.15"),
         ("select max(d) - min(d), max(d + interval '1' day) from t", "2,2024-03-02"),
         ("select count(*) from t where d < timestamp '2024-03-01 00:00:01'", "2"),
-        // Queries without decimal columns keep the types of earlier releases.
         (
             "select avg(f::decimal(9, 2)), max(f::decimal(9, 2) / 3) from floats",
-            "1.000000,0.333333",
+            "1.0,0.3333333333333333",
         ),
     ] {
         assert_eq!(text(&sql, query).await.as_deref(), Ok(expected), "{query}");
@@ -47,13 +46,11 @@ async fn a_decimal_that_overflows_is_an_error_and_a_value_that_does_not_fit_is_s
         ("select sum(p) from t where _key < '000002' group by p", "the sum overflows a decimal"),
         ("select p + p from t", "overflows a decimal with 38 digits"),
         ("select p * p from t", "verflow"),
-        ("select 1 from t where p = 1234567890123456789.25", "too many digits to be exact"),
     ] {
         let error = text(&sql, query).await.expect_err(query).to_string();
         assert!(error.contains(cause), "{query}: {error}");
     }
-    // The sum is rounded to a float before it is divided.
     let average = text(&sql, "select avg(p) from t").await.map(|it| it.parse::<f64>());
-    assert_eq!(average, Ok(Ok(36e37 / 6.0)));
+    assert_eq!(average, Ok(Ok(6e37)));
     assert_eq!(text(&sql, "select p from unfit").await.as_deref(), Ok("1.50"));
 }
