@@ -1,11 +1,11 @@
 """Runs the Python code of docs/sql-clients.md against a node, and checks what the page says."""
 
 import os
+import runpy
 import warnings
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from pathlib import Path
-from typing import Any
 
 from node import query, run
 
@@ -25,9 +25,9 @@ def main() -> None:
     Path("stock.csv").write_text(between("<<END\n", "END\n"))
     run("table", "create", "stock", "--column", "price:decimal(9,2)")
     run("import", "stock", "stock.csv", "--key", "{id}")
-    recipe: dict[str, Any] = {}
     code = between("```python\n", "```")
-    exec(code.replace("localhost:7400", os.environ["BRECCIA_SERVER"]), recipe)
+    Path("recipe.py").write_text(code.replace("localhost:7400", os.environ["BRECCIA_SERVER"]))
+    recipe = runpy.run_path("recipe.py")
     read_sql = recipe["read_sql"]
 
     acme = [(1, Decimal("2.50"), date(2026, 3, 2)), (2, Decimal("24.00"), date(2026, 4, 1))]
