@@ -1,5 +1,5 @@
 //! Inspecting and operating a cluster. The responses are the messages of the gRPC services `Admin`,
-//! `Inventory`, `Operations`, `Maintenance`, `Leadership` and `Splits`.
+//! `Inventory`, `InferredColumns`, `Operations`, `Maintenance`, `Leadership` and `Splits`.
 
 use breccia_api::v1;
 
@@ -50,6 +50,30 @@ impl Client {
     /// Lists the tables that are indexes of services.
     pub fn indexes(&self) -> Question<v1::IndexesRequest, IndexesResponse> {
         Call::new(self, "/breccia.v1.Inventory/Indexes", None, v1::IndexesRequest {})
+    }
+
+    /// Lists the columns of a table whose types an import chose.
+    pub fn inferred_columns(
+        &self,
+        table: &str,
+    ) -> Question<v1::DescribeTableRequest, v1::GetInferredResponse> {
+        let message = v1::DescribeTableRequest { name: table.to_owned() };
+        Call::new(self, "/breccia.v1.InferredColumns/GetInferred", None, message)
+    }
+
+    /// Like [`Client::set_columns`], and also records the names of the columns whose types an
+    /// import chose.
+    pub fn set_inferred_columns(
+        &self,
+        table: &str,
+        columns: &[crate::Column],
+        key_template: Option<String>,
+        names: Vec<String>,
+    ) -> Order<v1::SetInferredRequest, v1::Table> {
+        let columns = columns.iter().map(Into::into).collect();
+        let table = Some(v1::SetColumnsRequest { name: table.to_owned(), columns, key_template });
+        let message = v1::SetInferredRequest { table, names };
+        Call::new(self, "/breccia.v1.InferredColumns/SetInferred", None, message)
     }
 
     /// Lists the shards with their leaders and replicas.

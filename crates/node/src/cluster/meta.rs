@@ -28,8 +28,12 @@ impl MetaLog {
     /// Applies a change exactly once, through whichever node leads the meta shard. The change is
     /// visible on this node when this returns.
     pub(crate) async fn change(&self, write: &MetaWrite) -> Result<MetaReply, RequestError> {
+        self.submit(meta::encode_write(write)).await
+    }
+
+    /// Like [`MetaLog::change`], for an encoded command.
+    pub(crate) async fn submit(&self, payload: Bytes) -> Result<MetaReply, RequestError> {
         let request_id = Some(RequestId::new(rand::random()));
-        let payload = meta::encode_write(write);
         let command = Command { service: meta::SERVICE_ID, request_id, payload };
         let deadline = context::write_deadline();
         let outcomes = self.router.write(ShardId::META, vec![command], deadline).await?;

@@ -4,7 +4,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use breccia_router::{Consistency, LocalShards};
-use breccia_service::meta::{MetaRefusal, MetaReply, MetaWrite};
+use breccia_service::meta::inferred::{self, InferColumns};
+use breccia_service::meta::{MetaError, MetaRefusal, MetaReply, MetaWrite};
 use breccia_types::kv::KvWrite;
 use breccia_types::limits::TABLES_MAX;
 use breccia_types::redis::Database;
@@ -260,6 +261,68 @@ impl Node {
             self.check_open()?;
             let write = MetaWrite::DescribeColumns { name: name.to_owned(), columns, key_template };
             self.change_table(name, &write).await
+        })
+    }
+
+    /// Like [`Node::describe_columns`], and also records the names of the columns whose types an
+    /// import chose. The names are not recorded while an upgrade is unfinished.
+    ///
+    /// # Errors
+    /// As [`Node::describe_columns`].
+    pub fn describe_inferred_columns<'a>(
+        &'a self,
+        name: &'a str,
+        columns: Vec<Column>,
+        key_template: Option<String>,
+        inferred: Vec<String>,
+    ) -> BoxFuture<'a, Result<Arc<Table>, RequestError>> {
+        Box::pin(async move {
+            self.check_right_on(Right::Manage, name)?;
+            self.check_open()?;
+            self.check_not_recovering()?;
+            self.refresh().await?;
+            if self.cluster_level() < Level::SQL_PARAMETERS {
+                return self.describe_columns(name, columns, key_template).await;
+            }
+            let write = InferColumns { name: name.to_owned(), columns, key_template, inferred };
+            let meta = self.inner.cluster.meta.clone();
+            let writing: BoxFuture<'static, _> = Box::pin(async move {
+                match meta.submit(write.encode()).await? {
+                    MetaReply::Table { table } => Ok(Arc::new(table)),
+                    MetaReply::Refused { refusal: MetaRefusal::UnknownTable } => {
+                        Err(RequestError::UnknownTable { name: write.name })
+                    }
+                    other => Err(unexpected(&other)),
+                }
+            });
+            self.audited(format!("set the columns of table {name}"), writing).await
+        })
+    }
+
+    /// Returns the names of the columns whose types an import chose, or `None` if they were never
+    /// recorded for this table.
+    ///
+    /// # Errors
+    /// As [`Node::table`].
+    pub fn inferred_columns<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<Option<Vec<String>>, RequestError>> {
+        Box::pin(async move {
+            let table = self.table_now(name).await?;
+            let meta = self.inner.shared.shards.load().get(&ShardId::META).cloned();
+            let meta = meta.ok_or_else(|| RequestError::ShardUnavailable {
+                shard: ShardId::META,
+                reason: "this node has no replica of it".to_owned(),
+            })?;
+            let reading = tokio::task::spawn_blocking(move || {
+                let engine = meta.data.engine();
+                inferred::read(engine.as_ref(), &table).map_err(|error| match error {
+                    MetaError::Store(error) => meta.on_read_error(&error),
+                    other => unexpected(&other),
+                })
+            });
+            reading.await.map_err(|_| RequestError::ShuttingDown)?
         })
     }
 

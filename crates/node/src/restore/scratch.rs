@@ -5,10 +5,10 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use breccia_service::meta::ClusterState;
+use breccia_service::meta::{ClusterState, inferred};
 use breccia_store::{Engine, IfMissing, RocksEngine, RocksOptions, ShardEngine};
-use breccia_types::ShardId;
 use breccia_types::limits::MEMORY_BYTES_MIN;
+use breccia_types::{ShardId, Table};
 use tempfile::TempDir;
 
 use super::blocking::Blocking;
@@ -69,6 +69,16 @@ impl Scratch {
         let state = ClusterState::load(self.engine.open_shard(ShardId::META)?.as_ref());
         let state = state.map_err(|error| meta.meta_error(error))?;
         state.ok_or_else(|| meta.unreadable("it does not describe a cluster"))
+    }
+
+    /// Reads the inferred columns of a table from the meta shard, which must have been imported.
+    pub(super) fn inferred_columns(
+        &self,
+        meta: BackupShard,
+        table: &Table,
+    ) -> Result<Option<Vec<String>>, RestoreError> {
+        let names = inferred::read(self.engine.open_shard(ShardId::META)?.as_ref(), table);
+        names.map_err(|error| meta.meta_error(error))
     }
 
     fn incoming(&self) -> PathBuf {

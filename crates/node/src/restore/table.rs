@@ -107,6 +107,16 @@ impl BackupTable {
         self.service.as_deref()
     }
 
+    /// Returns what [`Node::inferred_columns`](crate::Node::inferred_columns) would have returned
+    /// at the time of the backup.
+    ///
+    /// # Errors
+    /// A [`RestoreError`] if the backup cannot be read.
+    pub fn inferred_columns(&self) -> BoxFuture<'_, Result<Option<Vec<String>>, RestoreError>> {
+        let (meta, table) = (self.fetcher.shard(ShardId::META), Arc::clone(&self.table));
+        Box::pin(self.scratch.run(move |scratch| scratch.inferred_columns(meta, &table)))
+    }
+
     /// Reports to `on_progress` how much of the backup has been fetched while the table is read.
     pub fn report_to(&mut self, on_progress: OnProgress) {
         self.fetcher.on_progress = Some(on_progress);

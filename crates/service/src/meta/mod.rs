@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 pub mod backups;
 mod disabled;
+pub mod inferred;
 mod messages;
 mod preferences;
 mod records;
@@ -39,6 +40,7 @@ pub(crate) use state::{digest_of_members, members_in};
 use crate::machine::read_applied;
 use crate::service::{ReadError, Service, ServiceContext, WriteError};
 use crate::upgrade::level_in;
+use inferred::InferColumns;
 use records::Records;
 
 /// The id of this service in log entries.
@@ -69,7 +71,10 @@ impl Service for MetaService {
                 "it contains fields or values that this version does not support".to_owned();
             return Err(WriteError::Malformed { reason });
         }
-        let reply = apply(context.transaction, decode(&command)?)?;
+        let reply = match InferColumns::decode(&command) {
+            Some(write) => write.apply(context.transaction)?,
+            None => apply(context.transaction, decode(&command)?)?,
+        };
         Ok(encode(&reply))
     }
 
@@ -77,6 +82,7 @@ impl Service for MetaService {
     /// command therefore counts as known only if decoding and encoding it reproduces its bytes.
     fn knows(&self, command: &Bytes) -> bool {
         decode::<MetaWrite>(command).is_ok_and(|write| encode(&write) == *command)
+            || InferColumns::decode(command).is_some()
     }
 
     fn level(&self, command: &Bytes) -> Level {
@@ -106,6 +112,7 @@ impl Service for MetaService {
             Ok(MetaWrite::SetSplitPolicy { .. }) => Level::SPLITS,
             Ok(MetaWrite::Backup { change: backups::BackupChange::Suspect }) => Level::WORKFLOWS,
             Ok(MetaWrite::Ban { .. } | MetaWrite::Backup { .. }) => Level::RECOVERY,
+            Err(_) if InferColumns::decode(command).is_some() => Level::SQL_PARAMETERS,
             _ => Level::INITIAL,
         }
     }
@@ -436,6 +443,7 @@ fn begin_drop(records: &mut Records<'_, '_>, name: &str) -> Result<MetaReply, Me
     records.put_cluster(&cluster);
     records.delete_table(name);
     records.delete_owner(table.id);
+    records.delete_inferred(table.id);
     records.put_dropping(&table);
     Ok(MetaReply::Table { table })
 }

@@ -8,6 +8,7 @@
 //! mt | table name        -> a table
 //! md | table id, u32 BE  -> a table that was dropped, with rows left in some shards
 //! mo | table id, u32 BE  -> the service that owns the table
+//! mi | table id, u32 BE  -> the columns whose types an import chose
 //! mS | service name      -> the stored schema of a service
 //! mf | function name                        -> a function
 //! mw | function name | 0 | version, u64 BE  -> its module, as it was deployed
@@ -46,6 +47,7 @@ pub(super) const RESTORE: &[u8] = b"mR";
 pub(super) const TABLES: &[u8] = b"mt";
 pub(super) const DROPPING: &[u8] = b"md";
 pub(super) const OWNERS: &[u8] = b"mo";
+pub(super) const INFERRED: &[u8] = b"mi";
 pub(super) const SCHEMAS: &[u8] = b"mS";
 pub(super) const FUNCTIONS: &[u8] = b"mf";
 pub(super) const USERS: &[u8] = b"mu";
@@ -159,6 +161,14 @@ impl<'r, 't> Records<'r, 't> {
 
     pub(super) fn delete_owner(&mut self, table: TableId) {
         self.0.delete_own(&owner(table));
+    }
+
+    pub(super) fn put_inferred(&mut self, table: TableId, record: &super::inferred::Record) {
+        self.put(&inferred(table), record);
+    }
+
+    pub(super) fn delete_inferred(&mut self, table: TableId) {
+        self.0.delete_own(&inferred(table));
     }
 
     pub(super) fn schema(&self, service: &str) -> Result<Option<StoredSchema>, MetaError> {
@@ -278,6 +288,10 @@ pub(super) fn table(name: &str) -> Vec<u8> {
 
 pub(super) fn dropping(table: TableId) -> Vec<u8> {
     [DROPPING, &table.get().to_be_bytes()].concat()
+}
+
+pub(super) fn inferred(table: TableId) -> Vec<u8> {
+    [INFERRED, &table.get().to_be_bytes()].concat()
 }
 
 fn owner(table: TableId) -> Vec<u8> {

@@ -14,10 +14,11 @@ use super::records::{self, ClusterRecord};
 use super::{Founding, MetaError, decode, encode};
 
 /// The name prefixes of the records that are copied unchanged.
-const KEPT: [&[u8]; 10] = [
+const KEPT: [&[u8]; 11] = [
     records::TABLES,
     records::DROPPING,
     records::OWNERS,
+    records::INFERRED,
     records::SCHEMAS,
     records::FUNCTIONS,
     records::MODULES,
@@ -148,7 +149,7 @@ mod tests {
 
     #[test]
     fn only_the_catalog_is_copied_and_large_modules_end_a_batch() {
-        let kept = ["mSs", "md1", "mff", "mo1", "ms", "mtt", "muu", "mwf1", "mwf2"];
+        let kept = ["mSs", "md1", "mff", "mi1", "mo1", "ms", "mtt", "muu", "mwf1", "mwf2"];
         let left = ["applied", "mB", "mb1", "mc", "mk", "mm1", "mp", "mq", "n", "o1", "q1"];
         let engine = MemoryEngine::default();
         let original = engine.open_shard(ShardId::META).expect("opens");

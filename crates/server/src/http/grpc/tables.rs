@@ -1,6 +1,7 @@
-//! The gRPC service `Tables`.
+//! The gRPC services `Tables` and `InferredColumns`.
 
 use breccia_api::v1;
+use breccia_api::v1::inferred_columns_server::InferredColumns;
 use breccia_api::v1::tables_server::Tables;
 use breccia_types::{Column, RequestError};
 use tonic::Request;
@@ -17,6 +18,13 @@ impl Tables for App {
         describe []: v1::DescribeTableRequest => v1::Table,
         drop [Manage]: v1::DropTableRequest => v1::DropTableResponse,
         set_columns [Manage]: v1::SetColumnsRequest => v1::Table,
+    }
+}
+
+impl InferredColumns for App {
+    methods! {
+        get_inferred []: v1::DescribeTableRequest => v1::GetInferredResponse,
+        set_inferred [Manage]: v1::SetInferredRequest => v1::Table,
     }
 }
 
@@ -51,4 +59,20 @@ async fn set_columns(app: App, request: Request<v1::SetColumnsRequest>) -> Resul
     let v1::SetColumnsRequest { name, columns, key_template } = request.into_inner();
     let columns = columns.into_iter().map(Column::try_from).collect::<Result<_>>()?;
     Ok(v1::Table::from(&*app.node.describe_columns(&name, columns, key_template).await?))
+}
+
+async fn get_inferred(
+    app: App,
+    request: Request<v1::DescribeTableRequest>,
+) -> Result<v1::GetInferredResponse> {
+    let names = app.node.inferred_columns(&request.get_ref().name).await?;
+    Ok(v1::GetInferredResponse { recorded: names.is_some(), names: names.unwrap_or_default() })
+}
+
+async fn set_inferred(app: App, request: Request<v1::SetInferredRequest>) -> Result<v1::Table> {
+    let v1::SetInferredRequest { table, names } = request.into_inner();
+    let v1::SetColumnsRequest { name, columns, key_template } = table.unwrap_or_default();
+    let columns = columns.into_iter().map(Column::try_from).collect::<Result<_>>()?;
+    let table = app.node.describe_inferred_columns(&name, columns, key_template, names).await?;
+    Ok(v1::Table::from(&*table))
 }
