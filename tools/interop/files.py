@@ -144,7 +144,96 @@ class Parquet(unittest.TestCase):
             self.assertIn("the Parquet file is encrypted", rejected("secret.parquet"))
 
 
+def load(table: str, rows: Any, code: int = 0) -> str:
+    """Imports an Arrow table as a Parquet file, and returns the messages."""
+    pq.write_table(rows, "rows.parquet")
+    return run("import", table, "rows.parquet", "--key", "{id}", code=code).stderr
+
+
+class ParquetValues(unittest.TestCase):
+    def test_the_infinities_and_intervals_of_duckdb_can_be_queried(self) -> None:
+        open_duckdb().execute(
+            "copy (select 1 id, date 'infinity' d, timestamp '-infinity' t, date '12000-01-01' far, "
+            "date '0044-03-15 (BC)' bc, [timestamptz 'infinity'] ts, time '24:00' midnight, "
+            "interval '2 years' i, [interval '13 months 2 days 61.5 seconds'] spans) to 'e.parquet'"
+        )
+        said = run("import", "edges", "e.parquet", "--key", "{id}").stderr
+        self.assertEqual(said.count("is read as 9999-12-31 or 0001-01-01"), 5)
+        expected = (dt.date.max, dt.datetime.min, dt.date.max, dt.date.min, "2 years")
+        self.assertEqual(query("select d, t, far, bc, i from edges"), [expected])
+        [row] = values_of("edges")
+        self.assertEqual(row["ts"], ["9999-12-31T23:59:59.999999Z"])
+        self.assertEqual(row["midnight"], "24:00:00")
+        self.assertEqual(row["spans"], ["1 year 1 month 2 days 1 minute 1.5 seconds"])
+
+    def test_a_page_with_a_wrong_checksum_is_rejected(self) -> None:
+        file, number = Path("flipped.parquet"), 123456789
+        options = {"compression": "none", "write_statistics": False, "write_page_checksum": True}
+        pq.write_table(pa.table({"id": [number]}), file, **options)
+        right, wrong = number.to_bytes(8, "little"), (number ^ 1).to_bytes(8, "little")
+        file.write_bytes(file.read_bytes().replace(right, wrong))
+        self.assertIn("checksum", rejected(file.name))
+
+    def test_durations_are_seconds_in_every_unit(self) -> None:
+        span = dt.timedelta(seconds=-90.5)
+        for unit in ["ms", "ns", "us"]:
+            kind = pa.duration(unit)
+            columns = {"one": pa.array([span], kind), "many": pa.array([[span]], pa.list_(kind))}
+            self.assertIn("as seconds", load("spans", pa.table({"id": [unit], **columns})))
+        self.assertEqual(query("select one, many from spans"), [(Decimal("-90.5"), "[-90.5]")] * 3)
+
+    def test_the_index_and_periods_of_pandas_and_reserved_names_become_columns(self) -> None:
+        period = {
+            "ARROW:extension:name": "pandas.period",
+            "ARROW:extension:metadata": '{"freq": "M"}',
+        }
+        index = {"kind": "range", "name": "id", "start": 1, "stop": 5, "step": 2}
+        fields = [pa.field("month", pa.int64(), metadata=period), pa.field("_value", pa.int64())]
+        schema = pa.schema(fields, {"pandas": json.dumps({"index_columns": [index]})})
+        frame = pa.table([[672, -1], [7, 8]], schema=schema)
+        self.assertIn("column _value is imported as value_", load("frame", frame))
+        rows = query("select id, month, value_ from frame order by id")
+        self.assertEqual(rows, [(1, "2026-01", 7), (3, "1969-12", 8)])
+        self.assertIn("the file does not have", load("frame", frame.slice(1), code=4))
+
+    def test_only_a_precision_that_an_import_chose_is_widened(self) -> None:
+        run("table", "create", "declared", "--column", "price:decimal(3,2)")
+        for price, code in [("9.99", 0), ("120.50", 4), ("0.125", 4)]:
+            rows = pa.table({"id": [price], "price": [Decimal(price)]})
+            load("chosen", rows)
+            load("declared", rows, code)
+        load("chosen", rows.slice(0, 0))
+        self.assertEqual(query("select sum(price) from chosen"), [(Decimal("130.615"),)])
+        self.assertEqual(types_of("chosen")["price"], "decimal(6,3)")
+        self.assertEqual(types_of("declared")["price"], "decimal(3,2)")
+
+
 class Workbooks(unittest.TestCase):
+    def test_no_cell_is_changed_without_a_message(self) -> None:
+        book = openpyxl.Workbook()
+        book.active.append(["Net\nprice", "id", "part", "code", "lap", "twice"])
+        book.active.append([1000.10 - 1000, 1, "1.1", "12E3", dt.time(0, 1, 2, 345000), "=A2*2"])
+        book.active.append([1.125, 2, "1.10", "7E2"])
+        book.save("cells.xlsx")
+        # Each entry's own header gets another modification time than the directory has.
+        saved = bytearray(Path("cells.xlsx").read_bytes())
+        with zipfile.ZipFile("cells.xlsx") as archive:
+            for entry in archive.infolist():
+                saved[entry.header_offset + 10] ^= 1
+        Path("cells.xlsx").write_bytes(saved)
+        run("table", "create", "cells", "--column", "Net\nprice:decimal(9,2)")
+        said = run("import", "cells", "cells.xlsx", "--key", "{id}", "--round").stderr
+        self.assertIn("the formula in F2 has no saved result", said)
+        self.assertEqual(
+            [list(value.values()) for value in values_of("cells")],
+            [
+                ["0.10", 1, "1.1", "12E3", "00:01:02.345", None],
+                ["1.13", 2, "1.10", "7E2", None, None],
+            ],
+        )
+        run("import", "commas", "cells.xlsx", "--key", "{id}", "--decimal", "comma")
+        self.assertEqual(values_of("commas")[1]["Net\nprice"], "1.125")
+
     def test_a_sheet_is_read_like_its_csv_with_exact_dates_and_numbers(self) -> None:
         book = openpyxl.Workbook()
         sheet = book.active

@@ -1,5 +1,6 @@
 //! Lists and extracts the entries of ZIP archives.
 
+use std::collections::BTreeMap;
 use std::io::{self, BufWriter, Read};
 
 use zip::ZipArchive;
@@ -12,6 +13,9 @@ const MAGIC: &[u8] = b"PK\x03\x04";
 const OFFICE_ENTRY: &str = "[Content_Types].xml";
 /// The maximum size of an entry, which is extracted into a temporary file.
 const ENTRY_BYTES_MAX: u64 = 64 << 30;
+/// The offsets of the modification time in an entry's own header, and in the directory.
+const LOCAL_TIME_OFFSET: u64 = 10;
+const CENTRAL_TIME_OFFSET: u64 = 12;
 
 /// An archive whose directory has been read.
 #[derive(Debug, Clone)]
@@ -28,7 +32,8 @@ impl Archive {
                 "the ZIP archive or workbook is damaged or truncated: {error}"
             ))
         };
-        ZipArchive::new(blob.at(0)).map(|archive| Some(Self(archive))).map_err(damaged)
+        let archive = with_equal_times(blob).and_then(ZipArchive::new);
+        archive.map(|archive| Some(Self(archive))).map_err(damaged)
     }
 
     pub(crate) fn is_office_document(&self) -> bool {
@@ -63,4 +68,17 @@ impl Archive {
         }
         Ok(Blob::of_file(file.into_inner()?, 0))
     }
+}
+
+/// Returns an archive in which each entry's header has the modification time from the directory.
+/// Some programs read the clock for each of the two, and the `zip` crate rejects a difference.
+pub(crate) fn with_equal_times(blob: &Blob) -> Result<Blob, ZipError> {
+    let (archive, mut patches) = (ZipArchive::new(blob.at(0))?, BTreeMap::new());
+    for index in 0..archive.len() {
+        let (entry, mut time) = (archive.by_index_data(index)?, [0; 4]);
+        blob.at(entry.central_header_start() + CENTRAL_TIME_OFFSET).read_exact(&mut time)?;
+        let start = entry.header_start().saturating_add(LOCAL_TIME_OFFSET);
+        patches.extend((start..blob.length()).zip(time));
+    }
+    Ok(blob.patched(patches))
 }

@@ -1,6 +1,6 @@
 //! Random access to the bytes of a local file or of an object in S3.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
@@ -28,6 +28,8 @@ pub struct Blob {
 enum Stored {
     /// The part of a file from an offset to its end.
     File { file: File, start: u64 },
+    /// A blob with other bytes at some positions.
+    Patched { original: Blob, patches: BTreeMap<u64, u8> },
     Object {
         store: Arc<dyn ObjectStore>,
         object: ObjectMeta,
@@ -47,6 +49,10 @@ impl Blob {
         Self { stored: Arc::new(stored), position: 0 }
     }
 
+    pub(crate) fn patched(&self, patches: BTreeMap<u64, u8>) -> Self {
+        Self { stored: Arc::new(Stored::Patched { original: self.at(0), patches }), position: 0 }
+    }
+
     /// Returns the length, or 0 if it cannot be determined.
     #[must_use]
     pub fn length(&self) -> u64 {
@@ -55,6 +61,7 @@ impl Blob {
                 file.metadata().map_or(0, |metadata| metadata.len().saturating_sub(*start))
             }
             Stored::Object { object, .. } => object.size,
+            Stored::Patched { original, .. } => original.length(),
         }
     }
 
@@ -77,6 +84,15 @@ impl Read for Blob {
         let count = match &*self.stored {
             Stored::File { file, start } => {
                 file.read_at(buffer, start.saturating_add(self.position))?
+            }
+            Stored::Patched { original, patches } => {
+                let count = original.at(self.position).read(buffer)?;
+                for (position, patch) in patches.range(self.position..self.position + count as u64)
+                {
+                    let at = usize::try_from(position - self.position).map_err(io::Error::other)?;
+                    buffer.get_mut(at).into_iter().for_each(|byte| *byte = *patch);
+                }
+                count
             }
             Stored::Object { object, .. } if self.position >= object.size => 0,
             Stored::Object { store, object, blocks } => {

@@ -1,5 +1,7 @@
 //! Converts between the columns of Parquet files and JSON values.
 
+mod encode;
+mod hints;
 mod read;
 mod write;
 

@@ -6,7 +6,7 @@ use std::io::{self, BufReader, BufWriter, Write};
 use calamine::{DataRef, ExcelDateTime, Reader, SheetType, SheetVisible, Xlsx};
 
 use crate::Blob;
-use crate::archive::Archive;
+use crate::archive::{Archive, with_equal_times};
 
 /// The maximum number of columns of a sheet that has values.
 const COLUMNS_MAX: u32 = 4_096;
@@ -15,6 +15,7 @@ const ROWS_MAX: u32 = 1 << 20;
 /// The maximum size of the CSV text, which is stored in a temporary file.
 const TEXT_BYTES_MAX: u64 = 16 << 30;
 const DAY_MILLIS: f64 = 86_400_000.0;
+const DAYS_END: f64 = 2_958_466.0;
 
 /// A sheet as CSV.
 #[derive(Debug)]
@@ -23,8 +24,10 @@ pub struct Sheet {
     pub name: String,
     /// The names of the other visible sheets.
     pub others: Vec<String>,
-    /// The text, with one record for each row of the sheet.
+    /// The text, with one record for each row of the sheet. Text cells are in quotes.
     pub csv: Blob,
+    /// The address of the first formula without a saved result, and the number of such formulas.
+    pub uncomputed: Option<(String, u64)>,
 }
 
 /// Whether a file is an Office document, such as a workbook.
@@ -35,12 +38,14 @@ pub fn is_workbook(blob: &Blob) -> io::Result<bool> {
     Ok(Archive::open(blob)?.is_some_and(|archive| archive.is_office_document()))
 }
 
-/// Converts the sheet with this name, or else the first visible one.
+/// Converts the sheet with this name, or else the first visible one. With `decimal_commas`,
+/// fractions are written with a comma and in quotes, to match the numbers in text cells.
 ///
 /// # Errors
 /// If the file is not a valid workbook, or has no such sheet.
-pub fn sheet(blob: &Blob, name: Option<&str>) -> io::Result<Sheet> {
-    let mut workbook = Xlsx::new(BufReader::new(blob.at(0))).map_err(invalid)?;
+pub fn sheet(blob: &Blob, name: Option<&str>, decimal_commas: bool) -> io::Result<Sheet> {
+    let blob = with_equal_times(blob).map_err(invalid)?;
+    let mut workbook = Xlsx::new(BufReader::new(blob)).map_err(invalid)?;
     let sheets = workbook.sheets_metadata().iter().filter(|it| it.typ == SheetType::WorkSheet);
     let sheets = sheets.filter(|it| it.visible == SheetVisible::Visible || name == Some(&it.name));
     let mut others: Vec<_> = sheets.map(|sheet| sheet.name.clone()).collect();
@@ -53,7 +58,7 @@ pub fn sheet(blob: &Blob, name: Option<&str>) -> io::Result<Sheet> {
     let name = others.remove(at);
     // The dimensions that a sheet declares often include cells that are only formatted.
     let (mut first, mut last) = (u32::MAX, 0);
-    visit(&mut workbook, &name, |(_, column), _| {
+    let uncomputed = visit(&mut workbook, &name, |(_, column), _| {
         (first, last) = (first.min(column), last.max(column));
         Ok(())
     })?;
@@ -62,31 +67,47 @@ pub fn sheet(blob: &Blob, name: Option<&str>) -> io::Result<Sheet> {
     }
     let out = BufWriter::new(tempfile::tempfile()?);
     let mut csv = Csv { out, first, last, row: 0, column: None, bytes: 0 };
-    visit(&mut workbook, &name, |position, text| csv.write(position, text))?;
+    visit(&mut workbook, &name, |position, value| {
+        field(value, decimal_commas).map_or(Ok(()), |field| csv.write(position, &field))
+    })?;
     csv.end_row()?;
-    Ok(Sheet { name, others, csv: Blob::of_file(csv.out.into_inner()?, 0) })
+    Ok(Sheet { name, others, csv: Blob::of_file(csv.out.into_inner()?, 0), uncomputed })
 }
 
-/// Calls `on_cell` with the row, the column and the field of each cell that has a value.
+/// Calls `on_cell` with the row, the column and the value of each cell that has one. Returns
+/// [`Sheet::uncomputed`].
 fn visit(
     workbook: &mut Xlsx<BufReader<Blob>>,
     name: &str,
-    mut on_cell: impl FnMut((u32, u32), &str) -> io::Result<()>,
-) -> io::Result<()> {
+    mut on_cell: impl FnMut((u32, u32), &DataRef<'_>) -> io::Result<()>,
+) -> io::Result<Option<(String, u64)>> {
     let mut cells = workbook.worksheet_cells_reader(name).map_err(invalid)?;
-    while let Some(cell) = cells.next_cell().map_err(invalid)? {
-        if let Some(field) = field(cell.get_value()) {
-            on_cell(cell.get_position(), &field)?;
+    let mut uncomputed = None;
+    while let Some(cell) = cells.next_cell_with_formula_metadata().map_err(invalid)? {
+        match &cell.value {
+            DataRef::Empty if cell.formula.is_some() => {
+                uncomputed.get_or_insert_with(|| (address(cell.pos), 0)).1 += 1;
+            }
+            DataRef::Empty | DataRef::SharedString("") => {}
+            DataRef::String(text) if text.is_empty() => {}
+            value => on_cell(cell.pos, value)?,
         }
     }
-    Ok(())
+    Ok(uncomputed)
+}
+
+/// Returns the address of a cell, such as `AB12`.
+fn address((row, column): (u32, u32)) -> String {
+    let places = std::iter::successors(Some(column), |rest| (rest / 26).checked_sub(1));
+    let letters = places.filter_map(|place| char::from_u32(u32::from('A') + place % 26));
+    letters.fold((u64::from(row) + 1).to_string(), |rest, letter| format!("{letter}{rest}"))
 }
 
 fn invalid(error: impl std::fmt::Display) -> io::Error {
     io::Error::other(format!("the file is not a valid .xlsx workbook ({error}): save it as CSV"))
 }
 
-fn field(value: &DataRef<'_>) -> Option<String> {
+fn field(value: &DataRef<'_>, decimal_commas: bool) -> Option<String> {
     let quoted =
         |text: &str| (!text.is_empty()).then(|| format!("\"{}\"", text.replace('"', "\"\"")));
     match value {
@@ -97,7 +118,11 @@ fn field(value: &DataRef<'_>) -> Option<String> {
         }
         // Excel shows 15 digits, so that 0.1 + 0.2 is 0.3.
         DataRef::Float(number) => {
-            Some(format!("{:?}", format!("{number:.14e}").parse::<f64>().ok()?))
+            let shown = format!("{number:.14e}").parse::<f64>().ok()?;
+            match decimal_commas {
+                true => quoted(&shown.to_string().replace('.', ",")),
+                false => Some(format!("{shown:?}")),
+            }
         }
         DataRef::Bool(boolean) => Some(boolean.to_string()),
         DataRef::DateTime(time) => Some(iso(time)),
@@ -113,10 +138,16 @@ fn field(value: &DataRef<'_>) -> Option<String> {
 fn iso(time: &ExcelDateTime) -> String {
     let days = time.as_f64();
     if time.is_duration() || days < 1.0 {
-        let seconds = ((days.abs() * DAY_MILLIS).round() / 1e3).floor();
+        let millis = (days.abs() * DAY_MILLIS).round();
+        let (seconds, millis) = ((millis / 1e3).floor(), millis % 1e3);
+        let fraction = if millis == 0.0 { String::new() } else { format!(".{millis:03}") };
         let (hours, minutes) = ((seconds / 3_600.0).floor(), (seconds / 60.0).floor() % 60.0);
         let sign = if days < 0.0 { "-" } else { "" };
-        return format!("{sign}{hours:02}:{minutes:02}:{:02}", seconds % 60.0);
+        return format!("{sign}{hours:02}:{minutes:02}:{:02}{fraction}", seconds % 60.0);
+    }
+    // Excel cannot show a later date than 9999-12-31, so such a cell holds an ordinary number.
+    if days >= DAYS_END {
+        return days.to_string();
     }
     let (year, month, day, hour, minute, second, millis) = time.to_ymd_hms_milli();
     let date = format!("{year:04}-{month:02}-{day:02}");

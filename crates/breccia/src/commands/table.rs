@@ -11,6 +11,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use serde_json::{Value, json};
 
 use crate::client::{Server, ServerArgs};
+use crate::commands::import::{fixed_columns, set_columns};
 use crate::exit::{Exit, Failure};
 use crate::output::write_line;
 use crate::table_view::TableView;
@@ -42,7 +43,8 @@ enum TableCommand {
     },
     /// Declare new columns, or change the types of existing ones
     ///
-    /// Existing rows are not changed. The type json accepts values of any type.
+    /// Existing rows are not changed. The type json accepts values of any type. An import never
+    /// changes a type that you declare.
     Alter {
         /// The table
         name: String,
@@ -245,13 +247,16 @@ async fn alter(
     let described = server.ask(server.table(name)).await?;
     let TableOptions { columns: mut all, key_template, .. } =
         described.description().options.clone();
+    let mut fixed = fixed_columns(server, name, &described.description().options).await?;
     for new in columns {
+        fixed.insert(new.name.clone());
         match all.iter_mut().find(|column| column.name == new.name) {
             Some(column) => column.column_type = new.column_type,
             None => all.push(new),
         }
     }
-    server.ask(server.set_columns(name, &all, key_template)).await
+    server.ask(set_columns(server, name, &all, &fixed, key_template)).await?;
+    Ok(server.ask(server.table(name)).await?.description().clone())
 }
 
 fn shown_kind(name: &str, kind: &TableKind, indexes: &[String]) -> String {

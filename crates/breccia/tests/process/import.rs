@@ -3,6 +3,7 @@
 mod layouts;
 mod numbers;
 mod permissions;
+mod recurring;
 mod redis;
 mod several;
 mod types;

@@ -5,7 +5,7 @@ use std::process::Command;
 use breccia_testkit::process::{Cluster, Node};
 
 /// Runs a script in an empty directory, and returns its standard output.
-fn run(node: &Node, arguments: &[&str]) -> String {
+pub(crate) fn run(node: &Node, arguments: &[&str]) -> String {
     let folder = tempfile::tempdir().expect("a folder");
     let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tools/interop.sh"));
     command.args(arguments).current_dir(folder.path());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::UInt64Type;
-use arrow_array::{Array, ArrayRef};
+use arrow_array::{Array, ArrayRef, Int64Array};
 use arrow_json::writer::{EncoderOptions, make_encoder};
 use arrow_schema::{DataType, Field, FieldRef, Schema, TimeUnit};
 use breccia_types::{Column, ColumnType, DecimalType};
@@ -14,12 +14,16 @@ use parquet::arrow::arrow_reader::{
     ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader,
     ParquetRecordBatchReaderBuilder,
 };
+use parquet::arrow::parquet_to_arrow_schema;
 use parquet::basic::{Compression, ConvertedType, LogicalType, Type as Physical};
 use parquet::file::metadata::ParquetMetaData;
 use parquet::file::reader::{ChunkReader, Length};
+use parquet::schema::types::SchemaDescriptor;
 use serde_json::value::RawValue;
 
 use super::JSON_COLUMNS;
+use super::encode::Encoders;
+use super::hints::{self, RangeIndex};
 use crate::Blob;
 
 const MAGIC: &[u8] = b"PAR1";
@@ -28,6 +32,8 @@ const ENCRYPTED_MAGIC: &[u8] = b"PARE";
 /// The approximate size of the rows that are decoded at a time.
 const BATCH_BYTES: i64 = 4 << 20;
 const BATCH_ROWS_MAX: i64 = 4_096;
+/// The type that holds every duration as seconds.
+const SECONDS: Option<DecimalType> = DecimalType::new(28, 9);
 
 /// Converts binary values, which may or may not be text, to text.
 type ToText = fn(&[u8]) -> std::borrow::Cow<'_, str>;
@@ -36,6 +42,8 @@ type ToText = fn(&[u8]) -> std::borrow::Cow<'_, str>;
 pub struct Reader {
     batches: ParquetRecordBatchReader,
     columns: Vec<ColumnReader>,
+    /// The source of the last column, if the file does not store its values.
+    index: Option<RangeIndex>,
     to_text: ToText,
     rows: u64,
     /// The number of rows of the current batch, and the index of the next one.
@@ -47,8 +55,9 @@ struct ColumnReader {
     column: Column,
     form: Form,
     has_values: bool,
-    /// The number of floats that were NaN or infinite.
-    not_finite: u64,
+    /// The field to which the values are cast for the encoders.
+    field: FieldRef,
+    encoders: Arc<Encoders>,
     /// The values of the current batch as JSON, and the offset at which each ends.
     json: Vec<u8>,
     ends: Vec<usize>,
@@ -60,6 +69,8 @@ enum Form {
     Plain,
     Json,
     Uuid,
+    /// Intervals, at any depth.
+    Intervals,
 }
 
 /// Whether a file starts like a Parquet file.
@@ -92,24 +103,30 @@ impl Reader {
         }
         // Without the writer's Arrow schema, each Parquet type has one Arrow type.
         let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
-        let plain = ArrowReaderMetadata::load(blob, options.clone()).map_err(damaged)?;
+        let mut plain = ArrowReaderMetadata::load(blob, options.clone()).map_err(damaged)?;
         let metadata = Arc::clone(plain.metadata());
         if has_encrypted_columns(blob)? {
             return Err(encrypted());
         }
         check_compression(&metadata)?;
+        let (forms, root) = (forms(&metadata), plain.parquet_schema().root_schema_ptr());
+        if forms.contains(&Form::Intervals) {
+            let schema = SchemaDescriptor::new(hints::with_raw_intervals(&root).map_err(damaged)?);
+            let options = options.clone().with_parquet_schema(Arc::new(schema));
+            plain = ArrowReaderMetadata::load(blob, options).map_err(damaged)?;
+        }
         let leaves = metadata.file_metadata().schema_descr().columns();
         // Spark's INT96 timestamps overflow as nanoseconds after the year 2262.
         let has_int96 = leaves.iter().any(|leaf| leaf.physical_type() == Physical::INT96);
         let file = if has_int96 {
             let fields = plain.schema().fields().iter().map(|it| mapped(it, &in_microseconds));
             let options = options.with_schema(Arc::new(Schema::new(fields.collect::<Vec<_>>())));
-            ArrowReaderMetadata::try_new(Arc::clone(&metadata), options).map_err(damaged)?
+            ArrowReaderMetadata::try_new(Arc::clone(plain.metadata()), options).map_err(damaged)?
         } else {
             plain
         };
-        let fields = file.schema().fields().iter().zip(forms(&metadata));
-        let columns = fields.map(|(field, form)| ColumnReader::new(field, form)).collect();
+        let index = RangeIndex::of(metadata.file_metadata());
+        let columns = column_readers(&file, forms, index.as_ref());
         let row_bytes =
             metadata.row_groups().iter().map(|it| it.total_byte_size() / it.num_rows().max(1));
         let batch_rows =
@@ -120,6 +137,7 @@ impl Reader {
         Ok(Self {
             batches: batches.map_err(damaged)?,
             columns,
+            index,
             to_text,
             rows,
             batch_rows: 0,
@@ -144,10 +162,9 @@ impl Reader {
         self.columns.iter().filter(|it| it.has_values).map(|it| &it.column)
     }
 
-    /// Returns the columns in which NaNs or infinities were read as null, each with their number.
-    pub fn not_finite(&self) -> impl Iterator<Item = (&str, u64)> {
-        let columns = self.columns.iter().filter(|it| it.not_finite > 0);
-        columns.map(|it| (it.column.name.as_str(), it.not_finite))
+    /// Describes the values that were read in another form than the file has.
+    pub fn notes(&self) -> impl Iterator<Item = String> {
+        self.columns.iter().flat_map(|it| it.encoders.notes(&it.column.name))
     }
 
     /// Returns the JSON value of each column of the next row, or `None` at the end.
@@ -159,7 +176,13 @@ impl Reader {
             let Some(batch) = self.batches.next().transpose().map_err(damaged)? else {
                 return Ok(None);
             };
-            for (column, values) in self.columns.iter_mut().zip(batch.columns()) {
+            let index = self.index.as_mut().map(|RangeIndex { next, step, .. }| -> ArrayRef {
+                let advance = |_| std::mem::replace(next, next.saturating_add(*step));
+                Arc::new(Int64Array::from_iter_values((0..batch.num_rows()).map(advance)))
+            });
+            for (column, values) in
+                self.columns.iter_mut().zip(batch.columns().iter().chain(&index))
+            {
                 column.convert(values, self.to_text)?;
             }
             (self.batch_rows, self.next) = (batch.num_rows(), 0);
@@ -170,13 +193,35 @@ impl Reader {
     }
 }
 
+fn column_readers(
+    file: &ArrowReaderMetadata,
+    forms: Vec<Form>,
+    index: Option<&RangeIndex>,
+) -> Vec<ColumnReader> {
+    let pairs = file.metadata().file_metadata().key_value_metadata();
+    let written = parquet_to_arrow_schema(file.parquet_schema(), pairs);
+    let written = written.as_ref().unwrap_or(file.schema());
+    let fields = file.schema().fields().iter().zip(written.fields()).zip(forms);
+    let stored = fields.map(|((field, written), form)| ColumnReader::new(field, written, form));
+    let index = index.map(|index| Arc::new(Field::new(&index.name, DataType::Int64, false)));
+    stored.chain(index.map(|field| ColumnReader::new(&field, &field, Form::Plain))).collect()
+}
+
 impl ColumnReader {
-    fn new(field: &Field, form: Form) -> Self {
+    /// `written` is the field in the Arrow schema of the program that wrote the file.
+    fn new(field: &FieldRef, written: &Field, form: Form) -> Self {
+        let mut frequency = hints::period_frequency(written);
+        let days =
+            frequency.take_if(|it| it == "D").map(|_| Field::new("", DataType::Date32, true));
+        let field = mapped(&hints::with_units(field, days.as_ref().unwrap_or(written)), &encodable);
+        let encoders = Arc::new(Encoders::new(form == Form::Intervals, frequency));
         let column_type = match field.data_type() {
             _ if form == Form::Json => ColumnType::Json,
             DataType::Boolean => ColumnType::Boolean,
-            DataType::Date32 | DataType::Date64 => ColumnType::Date,
-            DataType::Timestamp(..) => ColumnType::Timestamp,
+            DataType::Int64 if encoders.period().is_some() => ColumnType::Text,
+            DataType::Duration(_) => SECONDS.map_or(ColumnType::Float, ColumnType::Decimal),
+            DataType::Date32 => ColumnType::Date,
+            DataType::Date64 | DataType::Timestamp(..) => ColumnType::Timestamp,
             integer if integer.is_integer() => ColumnType::Integer,
             float if float.is_floating() => ColumnType::Float,
             nested if nested.is_nested() => ColumnType::Json,
@@ -184,25 +229,24 @@ impl ColumnReader {
         };
         let column = Column { name: field.name().clone(), column_type, nullable: false };
         let has_values = !field.data_type().is_null();
-        Self { column, form, has_values, not_finite: 0, json: Vec::new(), ends: Vec::new() }
+        Self { column, form, has_values, field, encoders, json: Vec::new(), ends: Vec::new() }
     }
 
     fn convert(&mut self, values: &ArrayRef, to_text: ToText) -> io::Result<()> {
         let unsupported = |error| {
             io::Error::other(format!("cannot convert the column {:?}: {error}", self.column.name))
         };
-        let field = Arc::new(Field::new("", values.data_type().clone(), true));
-        let field = mapped(&field, &encodable);
         let to = match values.data_type() {
-            DataType::FixedSizeBinary(_) => &DataType::Binary,
+            DataType::FixedSizeBinary(_) if self.form != Form::Intervals => &DataType::Binary,
             DataType::Decimal256(..) if self.column.column_type == ColumnType::Text => {
                 &DataType::Utf8
             }
-            _ => field.data_type(),
+            _ => self.field.data_type(),
         };
         let values = arrow_cast::cast(values, to).map_err(unsupported)?;
         let options = EncoderOptions::default().with_explicit_nulls(true);
-        let mut encoder = make_encoder(&field, &values, &options).map_err(unsupported)?;
+        let options = options.with_encoder_factory(self.encoders.clone());
+        let mut encoder = make_encoder(&self.field, &values, &options).map_err(unsupported)?;
         let unsigned = values.as_primitive_opt::<UInt64Type>().into_iter().flatten().flatten();
         if unsigned.max().is_some_and(|most| i64::try_from(most).is_err()) {
             self.column.column_type =
@@ -226,7 +270,6 @@ impl ColumnReader {
             }
             if self.json.get(start..) == Some(b"null") {
                 self.column.nullable = true;
-                self.not_finite += u64::from(!is_null && values.data_type().is_floating());
             }
             self.ends.push(self.json.len());
         }
@@ -274,6 +317,7 @@ fn forms(metadata: &ParquetMetaData) -> Vec<Form> {
         let info = field.get_basic_info();
         match info.logical_type_ref() {
             Some(LogicalType::Uuid) => Form::Uuid,
+            _ if hints::has_intervals(field) => Form::Intervals,
             _ if info.converted_type() == ConvertedType::JSON => Form::Json,
             _ if listed.iter().flatten().any(|name| name == field.name()) => Form::Json,
             _ => Form::Plain,

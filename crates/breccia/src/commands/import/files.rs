@@ -3,27 +3,26 @@
 //! If there are several files, each is opened once before anything is written. That finds the
 //! problems which would reject a whole file, and gives each column one type for all files.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use breccia_client::{Column, ColumnType, DecimalType};
+use breccia_client::{Column, ColumnType};
 use breccia_files::Input;
 use indexmap::IndexMap;
 use indicatif::ProgressBar;
 use serde::Serializer;
-use serde_json::value::RawValue;
 
 use super::format::Format;
 use super::inference::Evidence;
 use super::keys::{FILE, Keys, LINE};
 use super::lines::Numbered;
+use super::schema::Schema;
 use super::source::{Source, unreadable};
-use super::table::{RowForm, merge_columns_with, merge_types};
+use super::table::{RowForm, merge_columns};
 use super::{Import, Rows};
 use crate::collection::{is_part, is_redis};
 use crate::exit::Failure;
-use crate::exported::parquet::text_of;
 use crate::exported::{Content, ExportedRow};
 use crate::field::{write_declared, write_json};
 use crate::progress;
@@ -40,10 +39,9 @@ pub(super) struct Files {
     import: Import,
     inputs: Vec<Input>,
     keys: Option<Keys>,
-    /// The columns that the table declares, and those that all files have agreed on.
-    declared: Vec<Column>,
-    /// The decimal columns that the table declares.
-    decimals: Vec<(String, DecimalType)>,
+    schema: Schema,
+    /// The names of the fields that the rows have had.
+    fields: BTreeSet<String>,
     /// The columns that the names of directories stand for.
     partitions: Vec<Column>,
     kind: Option<RowForm>,
@@ -57,6 +55,8 @@ pub(super) struct Files {
 struct Current {
     rows: Box<dyn Rows>,
     has_rows: bool,
+    /// The text before each note.
+    prefix: String,
     /// The members for the partition columns, each followed by a comma.
     members: Vec<u8>,
 }
@@ -98,24 +98,20 @@ impl Files {
     pub(super) fn open(
         import: Import,
         inputs: Vec<Input>,
-        declared: Vec<Column>,
+        schema: Schema,
         bar: ProgressBar,
     ) -> Result<Self> {
         let keys = import.key.as_ref().map(|key| Keys::parse(key, import.version.clone()));
         let keys = keys.transpose()?;
-        // An export is restored as it is.
-        let decimals = declared.iter().filter_map(|column| match column.column_type {
-            ColumnType::Decimal(decimal) if keys.is_some() => Some((column.name.clone(), decimal)),
-            _ => None,
-        });
-        let (decimals, partitions) = (decimals.collect(), partition_columns(&inputs, &declared));
+        let partitions = partition_columns(&inputs, &schema)?;
+        let fields = partitions.iter().map(|column| column.name.clone()).collect();
         let (kind, current, next_index, found) = (None, None, 0, Ok(None));
         let mut files = Self {
             import,
             inputs,
             keys,
-            declared,
-            decimals,
+            schema,
+            fields,
             partitions,
             kind,
             bar,
@@ -167,13 +163,13 @@ impl Files {
                 )))?;
             }
             self.kind = self.kind.or(kind);
-            joint = merge_columns_with(&joint, &rows.columns().unwrap_or_default(), joint_type);
+            joint = merge_columns(&joint, &rows.columns().unwrap_or_default());
         }
-        joint.retain(|column| self.declared.iter().all(|it| it.name != column.name));
+        joint.retain(|column| self.schema.type_in_table(&column.name).is_none());
         // In CSV, a column with both numbers and other values is text.
         let mixed = joint.iter_mut().filter(|column| column.column_type == ColumnType::Json);
         mixed.for_each(|column| column.column_type = ColumnType::Text);
-        self.declared.append(&mut joint);
+        self.schema.agreed = joint;
         Ok(())
     }
 
@@ -214,7 +210,7 @@ impl Files {
         let constants =
             input.partition().into_iter().chain([(FILE.to_owned(), Some(name.clone()))]);
         let keys = self.keys.as_ref().map(|keys| keys.with_constants(constants.collect()));
-        let rows = self.import.open(&mut source, keys, &self.declared, notes);
+        let rows = self.import.open(&mut source, keys, &self.schema, notes);
         Ok((source, rows.map_err(|error| self.in_file(index, error))?))
     }
 
@@ -237,11 +233,13 @@ impl Files {
 
     /// Ends the current file, and opens the next one if there is one.
     fn open_next(&mut self) -> Result<()> {
-        if let Some(Current { rows, .. }) = self.current.take().filter(|it| it.has_rows) {
+        if let Some(Current { rows, prefix, .. }) = self.current.take().filter(|it| it.has_rows) {
+            self.bar.suspend(|| rows.notes().iter().for_each(|note| eprintln!("{prefix}{note}")));
+            self.fields.extend(rows.fields());
             let columns =
                 self.found.clone().and_then(|found| Ok((found, rows.columns().ok_or(())?)));
             self.found = columns.map(|(found, own)| match found {
-                Some(found) => Some(merge_columns_with(&found, &own, joint_type)),
+                Some(found) => Some(merge_columns(&found, &own)),
                 None => Some(own),
             });
         }
@@ -258,7 +256,8 @@ impl Files {
             let column = self.partitions.iter().find(|column| column.name == name);
             let column_type = column.map_or(ColumnType::Text, |column| column.column_type);
             members.extend((serde_json::to_string(&name)? + ":").bytes());
-            match value {
+            let fitted = |value: &str| Some(self.schema.rule(&name)?.fit(value).ok()?.into_owned());
+            match value.map(|value| fitted(&value).unwrap_or(value)) {
                 Some(value) if write_declared(&mut members, column_type, &value) => {}
                 Some(value) => drop(write_json(&mut members, ColumnType::Json, &value)),
                 None => members.extend(b"null"),
@@ -266,13 +265,12 @@ impl Files {
             members.push(b',');
         }
         (self.current, self.next_index) =
-            (Some(Current { rows, has_rows: false, members }), index + 1);
+            (Some(Current { rows, has_rows: false, prefix, members }), index + 1);
         Ok(())
     }
-}
 
-impl Rows for Files {
-    fn next(&mut self) -> Result<Option<Numbered<ExportedRow>>> {
+    /// The next row, or the reason why the next line is invalid; `None` at the end.
+    pub(super) fn next(&mut self) -> Result<Option<Numbered<ExportedRow>>> {
         while let Some(current) = &mut self.current {
             let index = self.next_index - 1;
             match current.rows.next() {
@@ -282,8 +280,6 @@ impl Rows for Files {
                     current.has_rows |= row.is_ok();
                     let row = row.map(|row| with_members(row, &current.members));
                     let row = row.and_then(|row| self.check_collection(row));
-                    let row =
-                        row.and_then(|row| check_decimals(&row, &self.decimals).map(|()| row));
                     return Ok(Some((line | (index as u64) << LINE_BITS, row)));
                 }
             }
@@ -291,11 +287,17 @@ impl Rows for Files {
         Ok(None)
     }
 
-    fn kind(&self) -> Option<RowForm> {
+    pub(super) const fn kind(&self) -> Option<RowForm> {
         self.kind
     }
 
-    fn columns(&self) -> Option<Vec<Column>> {
+    /// The names of the fields that the rows had; `None` if they are not all known.
+    pub(super) fn fields(&self) -> Option<&BTreeSet<String>> {
+        self.found.is_ok().then_some(&self.fields)
+    }
+
+    /// The columns that have values; `None` if columns do not describe every row.
+    pub(super) fn columns(&self) -> Option<Vec<Column>> {
         let mut columns = self.found.clone().ok()??;
         let is_new = |new: &&Column| columns.iter().all(|column| column.name != new.name);
         let partitions: Vec<_> = self.partitions.iter().filter(is_new).cloned().collect();
@@ -304,31 +306,23 @@ impl Rows for Files {
     }
 }
 
-/// The narrowest type that holds the values which two files have in a column.
-fn joint_type(left: ColumnType, right: ColumnType) -> ColumnType {
-    let as_decimal = |column_type| match column_type {
-        ColumnType::Decimal(decimal) => Some(decimal),
-        ColumnType::Integer => DecimalType::new(19, 0),
-        _ => None,
-    };
-    let union = || as_decimal(left)?.union(as_decimal(right)?).map(ColumnType::Decimal);
-    match left {
-        _ if left == right => left,
-        ColumnType::Decimal(_) => union().unwrap_or(merge_types(ColumnType::Float, right)),
-        _ => union().unwrap_or(merge_types(left, right)),
-    }
-}
-
 /// Infers the columns that directories such as `day=2026-01-01` stand for.
-fn partition_columns(inputs: &[Input], declared: &[Column]) -> Vec<Column> {
-    let mut seen = IndexMap::<String, Evidence>::new();
+fn partition_columns(inputs: &[Input], schema: &Schema) -> Result<Vec<Column>, Failure> {
+    let (mut seen, mut rules) = (IndexMap::<String, Evidence>::new(), schema.rules());
     for (name, value) in inputs.iter().flat_map(Input::partition) {
-        let declared = declared.iter().find(|it| it.name == name).map(|it| it.column_type);
+        if let Some((rule, value)) =
+            rules.0.iter_mut().find(|it| it.name == name).zip(value.as_ref())
+        {
+            let failure = |reason| Failure::fix(format!("directory {name}={value}: {reason}"));
+            rule.fit(value).map_err(failure)?;
+        }
+        let declared = schema.type_in_table(&name);
         let evidence = seen.entry(name).or_insert_with(|| Evidence::of_column(declared));
         value.iter().for_each(|value| evidence.observe_text(value, false));
     }
     let files = inputs.len() as u64;
-    seen.iter().filter_map(|(name, it)| it.column(name, it.type_of_texts(), files)).collect()
+    let columns = seen.iter().filter_map(|(name, it)| it.column(name, it.type_of_texts(), files));
+    Ok(columns.map(|column| rules.typed(column)).collect())
 }
 
 /// Inserts members, each of which ends with a comma, at the start of a row's object.
@@ -340,26 +334,6 @@ fn with_members(mut row: ExportedRow, members: &[u8]) -> ExportedRow {
         *value = [b"{", members, comma, rest].concat().into();
     }
     row
-}
-
-/// Rejects a row with a value that a decimal column cannot hold exactly.
-fn check_decimals(row: &ExportedRow, decimals: &[(String, DecimalType)]) -> Result<(), String> {
-    if decimals.is_empty() {
-        return Ok(());
-    }
-    let members: HashMap<String, &RawValue> =
-        serde_json::from_slice(row.content.bytes()).map_err(|error| error.to_string())?;
-    for (name, decimal) in decimals {
-        let Some(json) = members.get(name).map(|it| it.get()).filter(|it| *it != "null") else {
-            continue;
-        };
-        if let Err(error) = decimal.parse(text_of(json.as_bytes()).as_deref().unwrap_or(json)) {
-            return Err(format!(
-                "{json:.60} {error}, so it does not fit column {name}, which is {decimal}"
-            ));
-        }
-    }
-    Ok(())
 }
 
 impl Names {

@@ -8,6 +8,7 @@ use breccia_types::{Column, ColumnType, date, instant};
 use indexmap::IndexMap;
 use serde_json::{Map, Value};
 
+use super::schema::Rules;
 use crate::exported::Content;
 use crate::field::{Commas, Marks, boolean, fits, integer, marks, number, whole, with_point};
 
@@ -194,12 +195,17 @@ impl Evidence {
 #[derive(Debug, Default)]
 pub(super) struct Members {
     evidence: IndexMap<String, Evidence>,
+    pub(super) rules: Rules,
     objects: u64,
     /// Whether a row was seen that no columns describe.
     is_irregular: bool,
 }
 
 impl Members {
+    pub(super) fn with_rules(rules: Rules) -> Self {
+        Self { rules, ..Self::default() }
+    }
+
     pub(super) fn observe(&mut self, object: &Map<String, Value>) {
         self.objects += 1;
         for (name, value) in object {
@@ -212,11 +218,15 @@ impl Members {
         }
     }
 
-    pub(super) fn observe_content(&mut self, content: &Content) {
+    /// Takes a row of an export into account, after applying the rules to it.
+    pub(super) fn observe_content(&mut self, content: &mut Content) {
         match content {
-            _ if self.is_irregular => {}
+            _ if self.is_irregular && self.rules.0.is_empty() => {}
             Content::Deleted => {}
-            Content::Value(value) if let Ok(object) = serde_json::from_slice(value) => {
+            Content::Value(value) if let Ok(mut object) = serde_json::from_slice(value) => {
+                if let Ok(Some(fitted)) = self.rules.fit(&mut object, value) {
+                    *value = fitted;
+                }
                 self.observe(&object);
             }
             _ => self.is_irregular = true,
@@ -232,6 +242,7 @@ impl Members {
         let all = self.evidence.iter();
         let all =
             all.filter_map(|(name, seen)| seen.column(name, seen.type_of_json(), self.objects));
+        let all = all.map(|column| self.rules.typed(column));
         (!self.is_irregular && self.objects > 0).then(|| all.collect())
     }
 }
@@ -420,8 +431,8 @@ mod tests {
     fn columns(values: &[&'static str]) -> Option<Vec<(String, ColumnType, bool)>> {
         let mut members = Members::default();
         for value in values {
-            members.observe_content(&Content::Value(Bytes::from_static(value.as_bytes())));
-            members.observe_content(&Content::Deleted);
+            members.observe_content(&mut Content::Value(Bytes::from_static(value.as_bytes())));
+            members.observe_content(&mut Content::Deleted);
         }
         let columns = members.columns()?.into_iter();
         Some(columns.map(|column| (column.name, column.column_type, column.nullable)).collect())

@@ -6,15 +6,18 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 
 use anyhow::Result;
-use breccia_client::Column;
+use breccia_client::{Column, ColumnType};
 use bytes::Bytes;
+use indexmap::IndexMap;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
 use super::Rows;
+use super::dates::DateSample;
 use super::inference::Members;
 use super::keys::Keys;
 use super::lines::{Line, Lines, Numbered};
+use super::schema::{Rules, Schema};
 use super::source::Text;
 use super::table::RowForm;
 use crate::exit::Failure;
@@ -30,6 +33,7 @@ struct Documents {
     keys: Option<Keys>,
     kind: Option<RowForm>,
     members: Members,
+    notes: Vec<String>,
 }
 
 /// The rows of a text that begins with `first`. Without keys it must be an export: each of the
@@ -39,6 +43,7 @@ pub(super) fn open(
     text: Text,
     keys: Option<Keys>,
     array: Option<&str>,
+    schema: &Schema,
 ) -> Result<Box<dyn Rows>> {
     let text = layout::lines_of(first, text, array);
     let mut lines = if keys.is_none() { Lines::of_export(text) } else { Lines::new(text) };
@@ -71,19 +76,45 @@ pub(super) fn open(
             ),
             None => failure,
         };
+    let (rules, notes) = rules_of(&objects, schema);
     let (keys, kind) = match objects.into_iter().map(exported).collect::<Result<Vec<_>, _>>() {
         Ok(rows) if keys.is_none() => {
             let has_versions = rows.iter().any(|row| row.version.is_some());
             let has_states = rows.iter().any(|row| matches!(row.content, Content::State(_)));
             (None, rows.first().map(|_| RowForm { has_versions, has_states }))
         }
+        Ok(rows) if rows.is_empty() && first.len() < FIRST_LINES => (keys, None),
         _ => {
             let keys = Keys::require(keys, &members.names()).map_err(with_advice)?;
+            schema.check_dates(&members.names())?;
             let kind = RowForm { has_versions: keys.version.is_some(), has_states: false };
             (Some(keys), Some(kind))
         }
     };
-    Ok(Box::new(Documents { lines, keys, kind, members: Members::default() }))
+    Ok(Box::new(Documents { lines, keys, kind, members: Members::with_rules(rules), notes }))
+}
+
+/// Returns the rules for a file that starts with these objects, and notes on its new columns.
+fn rules_of(first: &[&Line], schema: &Schema) -> (Rules, Vec<String>) {
+    let mut samples = IndexMap::<String, DateSample>::new();
+    let objects = first.iter().filter(|_| !schema.is_export).filter_map(|line| object(line).ok());
+    for (name, value) in objects.flatten() {
+        let sample = samples.entry(name);
+        let sample = sample.or_insert_with_key(|name| DateSample::new(schema.date_format(name)));
+        value.as_str().into_iter().filter(|it| !it.is_empty()).for_each(|it| sample.observe(it));
+    }
+    samples.retain(|name, _| schema.type_in_table(name).is_none() && schema.rule(name).is_none());
+    let (mut rules, mut notes) = (schema.rules(), Vec::new());
+    for (name, sample) in &samples {
+        if schema.is_reserved(name) {
+            notes.push(format!("the field {name} is stored, but SQL reserves its name: rename it"));
+        } else if sample.has_given_format() {
+            rules.0.push(schema.rule_of_type(name, ColumnType::Date));
+        } else {
+            notes.extend(sample.note(name));
+        }
+    }
+    (rules, notes)
 }
 
 /// The path of the first array of objects that an object contains, at any depth.
@@ -99,11 +130,17 @@ impl Rows for Documents {
     fn next(&mut self) -> Result<Option<Numbered<ExportedRow>>> {
         let Some(line) = self.lines.find(|line| !line.is_blank())? else { return Ok(None) };
         let row = match &self.keys {
-            None => exported(&line).inspect(|row| self.members.observe_content(&row.content)),
-            Some(keys) => object(&line).and_then(|object| {
+            None => exported(&line).map(|mut row| {
+                self.members.observe_content(&mut row.content);
+                row
+            }),
+            Some(keys) => object(&line).and_then(|mut object| {
+                let json = line.bytes.trim_ascii();
+                let fitted = self.members.rules.fit(&mut object, json)?;
                 let (key, version) = keys.of(line.number, |name| member(&object, &line, name))?;
                 self.members.observe(&object);
-                let content = Content::Value(Bytes::copy_from_slice(line.bytes.trim_ascii()));
+                let content =
+                    Content::Value(fitted.unwrap_or_else(|| Bytes::copy_from_slice(json)));
                 Ok(ExportedRow { key, content, version, expires_at: None })
             }),
         };
@@ -116,6 +153,14 @@ impl Rows for Documents {
 
     fn columns(&self) -> Option<Vec<Column>> {
         self.members.columns()
+    }
+
+    fn fields(&self) -> Vec<String> {
+        self.members.names()
+    }
+
+    fn notes(&self) -> Vec<String> {
+        [self.notes.clone(), self.members.rules.notes()].concat()
     }
 }
 
@@ -152,8 +197,6 @@ fn digits(line: &Line, name: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use breccia_client::ColumnType;
-
     use super::super::tests::{Asked, all};
     use super::*;
 

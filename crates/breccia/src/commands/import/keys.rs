@@ -133,7 +133,9 @@ impl Keys {
             let mut parsed = None;
             text_of(name, &mut |text| parsed = Some(parse_instant(text)));
             let parsed = parsed.ok_or_else(|| format!("the version column {name} has no value"))?;
-            parsed.map_err(|error| format!("version column {name}: {error}"))
+            parsed.map_err(|error| {
+                format!("version column {name}: {error}; for local dates, use --date-format")
+            })
         });
         let (mut key, version) = (String::new(), version.transpose()?);
         for (before, name) in &self.parts {

@@ -5,7 +5,10 @@
 //! declared last, so a table with columns is one whose import has completed. The module
 //! `redis` imports from a Redis server instead.
 
+mod amounts;
 mod csv;
+mod dates;
+mod erasure;
 mod files;
 mod format;
 mod inference;
@@ -16,6 +19,8 @@ mod open;
 mod parquet;
 mod redis;
 mod report;
+mod rule;
+mod schema;
 mod send;
 mod source;
 mod spool;
@@ -34,15 +39,18 @@ use encoding_rs::Encoding;
 
 #[cfg(test)]
 pub(crate) use self::csv::records_of;
+use self::dates::DateOption;
+use self::erasure::ErasureCheck;
 use self::files::Files;
 use self::format::{Decimal, Format};
 use self::inference::COLUMNS_MAX;
 use self::lines::Numbered;
 use self::report::Report;
+use self::schema::Schema;
 use self::send::Allowed;
 pub(crate) use self::send::{MESSAGE_BYTES, MESSAGE_ROWS_MAX};
 use self::table::RowForm;
-pub(crate) use self::table::existing;
+pub(crate) use self::table::{existing, fixed_columns, set_columns};
 use crate::client::{Server, ServerArgs};
 use crate::commands::s3::S3Args;
 use crate::exit::Exit;
@@ -58,8 +66,9 @@ const NOTHING: &str = "nothing was written";
 #[command(after_help = "\
 Each row becomes a JSON object with typed fields; empty fields and NA are null. The import uses \
 the types that the table declares. It infers the other types from the whole file and declares \
-them. If the table does not exist, it is created: as a versioned table with --version, otherwise \
-as a plain table.
+them. A later import widens inferred types if it must, but rejects the lines that do not fit a \
+type that you declared. If the table does not exist, it is created: as a versioned table with \
+--version, otherwise as a plain table. Each row replaces the whole row with the same key.
 
 Without --key, the file must come from `breccia export`, and its rows are restored with their \
 values, versions and expiry times. Create the table first if it needs a time to live, a retention \
@@ -140,6 +149,13 @@ struct Import {
     /// A text that stands for a missing value in a CSV or TSV file; can be repeated
     #[arg(long = "null", value_name = "TEXT", allow_hyphen_values = true, requires = "key")]
     nulls: Vec<String>,
+    /// How dates are written: dmy, mdy or ymd for the order of their parts, excel or excel1904 for
+    /// serial numbers, or a pattern such as %d%m%Y; can be repeated for different columns
+    #[arg(long = "date-format", value_name = "[COLUMN=]FORMAT")]
+    dates: Vec<DateOption>,
+    /// Round numbers that have more decimal places than their column, half away from zero
+    #[arg(long)]
+    round: bool,
     /// The member of a JSON object that holds the array of rows, such as items or result.rows
     #[arg(long, value_name = "PATH")]
     rows: Option<String>,
@@ -178,6 +194,12 @@ trait Rows: Send {
     fn names(&self) -> Option<Vec<String>> {
         None
     }
+
+    /// The names of the fields that the rows had, including those that were always null.
+    fn fields(&self) -> Vec<String>;
+
+    /// Describes the values that were changed, once all rows are read.
+    fn notes(&self) -> Vec<String>;
 }
 
 /// Imports a file and prints a report.
@@ -215,17 +237,23 @@ impl Import {
         let existing = existing(server, &name).await?;
         let options = existing.clone().unwrap_or_default();
         let has_service = table::has_service(server, &name, &options).await?;
-        let (declared, bar) = (options.columns.clone(), progress::bytes(None, "reading columns"));
+        let mut schema = self.schema(options.columns.clone());
+        let mut erasure = None;
+        // A service checks the rows of its tables itself.
+        if existing.is_some() && !has_service {
+            schema.fixed = fixed_columns(server, &name, &options).await?;
+            erasure = ErasureCheck::of(server, &name, &options.columns).await;
+        }
+        let bar = progress::bytes(None, "reading columns");
         let shown = bar.clone();
-        let opening =
-            tokio::task::spawn_blocking(move || Files::open(self, inputs, declared, shown));
+        let opening = tokio::task::spawn_blocking(move || Files::open(self, inputs, schema, shown));
         let rows = opening.await.context(send::THREAD_FAILED)?.context(NOTHING)?;
         let new = table::to_create(&name, existing.as_ref(), rows.kind()).context(NOTHING)?;
         if let Some(new) = new {
             table::check_may_write(server, &name).await.context(NOTHING)?;
             server.ask(server.create_table(&name, new)).await?;
         }
-        let sent = send::send(server, &name, rows, &bar, allowed).await;
+        let sent = send::send(server, &name, (rows, erasure), &bar, allowed).await;
         if existing.is_none() && !sent.as_ref().is_ok_and(|(report, _)| report.rows > 0) {
             let dropped = table::drop_if_empty(server, &name).await;
             // The first failure is the one to report.
@@ -233,16 +261,23 @@ impl Import {
         }
         let (mut report, columns) = sent?;
         match columns {
-            // An export of an empty table has no rows, either.
-            _ if report.rows == 0 => report.lacks_rows = existing.is_none() || key.is_some(),
+            // A recurring file, or an export, may well have no rows.
+            _ if report.rows == 0 => {
+                report.lacks_rows = existing.is_none() || !report.is_complete()
+            }
             // A service declares the columns of its tables itself.
             _ if has_service => {}
-            Some(columns) => table::declare(server, &name, options, &columns, key).await?,
+            Some(columns) => table::declare(server, &name, &columns, key).await?,
             None if key.is_some() => eprintln!(
                 "the rows have more than {COLUMNS_MAX} fields, so no columns were declared",
             ),
             None => {}
         }
         Ok(report.after(started.elapsed()))
+    }
+
+    fn schema(&self, columns: Vec<Column>) -> Schema {
+        let (dates, rounds, is_export) = (self.dates.clone(), self.round, self.key.is_none());
+        Schema { columns, dates, rounds, is_export, ..Schema::default() }
     }
 }

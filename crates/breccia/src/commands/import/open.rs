@@ -1,12 +1,12 @@
 //! Chooses the reader for a file.
 
 use anyhow::Result;
-use breccia_client::Column;
 use breccia_files::parquet::is_parquet;
 use breccia_files::workbook::{self, is_workbook};
 
-use super::format::{self, Format};
+use super::format::{self, Decimal, Format};
 use super::keys::Keys;
+use super::schema::Schema;
 use super::source::{Source, unreadable};
 use super::{Import, Rows, csv, json, parquet};
 use crate::exit::Failure;
@@ -18,18 +18,19 @@ impl Import {
         &self,
         source: &mut Source,
         keys: Option<Keys>,
-        declared: &[Column],
+        schema: &Schema,
         notes: Option<&str>,
     ) -> Result<Box<dyn Rows>> {
         let is_export = keys.is_none();
         let rows = match (self.binary_format(source)?, source.blob()) {
             (Some(Format::Parquet), Some(blob)) => {
                 self.check_options(Format::Parquet)?;
-                parquet::open(source, blob, keys)?
+                parquet::open(source, blob, keys, schema)?
             }
             (Some(Format::Xlsx), Some(blob)) => {
                 self.check_options(Format::Xlsx)?;
-                let sheet = workbook::sheet(blob, self.sheet.as_deref());
+                let decimal_commas = self.decimal == Some(Decimal::Comma);
+                let sheet = workbook::sheet(blob, self.sheet.as_deref(), decimal_commas);
                 let sheet = sheet.map_err(|error| unreadable(&source.name, &error))?;
                 if let Some(prefix) =
                     notes.filter(|_| self.sheet.is_none() && !sheet.others.is_empty())
@@ -39,10 +40,17 @@ impl Import {
                         "{prefix}reading the sheet {name}; for the others, use --sheet: {others}"
                     );
                 }
+                if let Some((prefix, (cell, count))) = notes.zip(sheet.uncomputed) {
+                    eprintln!(
+                        "{prefix}warning: the formula in {cell} has no saved result, so it is read \
+                         as null ({count} in total); open and save the workbook in a spreadsheet \
+                         program, and import it again"
+                    );
+                }
                 source.replace(sheet.csv);
-                self.open_text(source, keys, declared, (Some(Format::Xlsx), notes))?
+                self.open_text(source, keys, schema, (Some(Format::Xlsx), notes))?
             }
-            _ => self.open_text(source, keys, declared, (None, notes))?,
+            _ => self.open_text(source, keys, schema, (None, notes))?,
         };
         if is_export && self.version.is_some() && rows.kind().is_some() {
             let reason = "--version needs --key: the rows of an export contain their versions";
@@ -66,7 +74,7 @@ impl Import {
         &self,
         source: &mut Source,
         keys: Option<Keys>,
-        declared: &[Column],
+        schema: &Schema,
         (converted, notes): (Option<Format>, Option<&str>),
     ) -> Result<Box<dyn Rows>> {
         let (first, text) = source.text()?;
@@ -74,7 +82,7 @@ impl Import {
         let format = given.map_or_else(|| Format::of(&source.name, &first), Ok)?;
         self.check_options(format)?;
         let delimiter = match format {
-            Format::Ndjson => return json::open(&first, text, keys, self.rows.as_deref()),
+            Format::Ndjson => return json::open(&first, text, keys, self.rows.as_deref(), schema),
             Format::Tsv => b'\t',
             Format::Csv => b',',
             Format::Xlsx if converted.is_some() => b',',
@@ -86,7 +94,7 @@ impl Import {
             }
         };
         if let Some(delimiter) = format::export_delimiter(&first).filter(|_| keys.is_none()) {
-            return csv::open_export(text, delimiter, declared);
+            return csv::open_export(text, delimiter, schema);
         }
         let has_header = !self.no_header && self.columns.is_empty();
         let expected = csv::Expected {
@@ -94,7 +102,12 @@ impl Import {
             above: self.skip_lines,
             names: (!has_header).then_some(&self.columns),
             keys,
-            fields: csv::Fields { declared, decimal: self.decimal, nulls: &self.nulls },
+            fields: csv::Fields {
+                schema,
+                decimal: self.decimal,
+                nulls: &self.nulls,
+                has_text_cells: converted.is_some() && self.decimal.is_none(),
+            },
             notes,
         };
         csv::open(source, text, expected)

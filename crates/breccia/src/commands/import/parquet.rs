@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use anyhow::Result;
-use breccia_client::Column;
+use breccia_client::{Column, ColumnType};
 use breccia_files::Blob;
 use breccia_files::parquet::Reader;
 use indicatif::ProgressBar;
@@ -12,6 +12,7 @@ use super::Rows;
 use super::inference::COLUMNS_MAX;
 use super::keys::Keys;
 use super::lines::Numbered;
+use super::schema::{Rules, Schema};
 use super::source::{Source, unreadable};
 use super::table::RowForm;
 use crate::exit::Failure;
@@ -26,7 +27,13 @@ struct Table {
     reader: Reader,
     name: String,
     names: Vec<String>,
-    /// Each name as JSON, and a colon.
+    /// The names under which the columns are stored, and notes on those that differ.
+    stored: Vec<String>,
+    notes: Vec<String>,
+    /// The rules for the columns whose values must be checked, and the position of each column.
+    rules: Rules,
+    positions: Vec<usize>,
+    /// Each stored name as JSON, and a colon.
     labels: Vec<String>,
     form: Form,
     /// The number of the last row that was read, which messages call its line.
@@ -41,7 +48,12 @@ enum Form {
 }
 
 /// Opens a file. Without keys it must be an export.
-pub(super) fn open(source: &Source, blob: &Blob, keys: Option<Keys>) -> Result<Box<dyn Rows>> {
+pub(super) fn open(
+    source: &Source,
+    blob: &Blob,
+    keys: Option<Keys>,
+    schema: &Schema,
+) -> Result<Box<dyn Rows>> {
     let reader = Reader::open(blob, to_field).map_err(|error| unreadable(&source.name, &error))?;
     let (names, mut seen) = (reader.names(), HashSet::new());
     if let Some(twice) = names.iter().find(|name| !seen.insert(*name)) {
@@ -54,10 +66,34 @@ pub(super) fn open(source: &Source, blob: &Blob, keys: Option<Keys>) -> Result<B
         Some(layout) => Form::Export(layout),
         None => Form::Keyed(Keys::require(keys, &names)?),
     };
-    let labels = names.iter().map(|name| Ok(serde_json::to_string(name)? + ":"));
+    schema.check_dates(&names)?;
+    let (stored, notes) = schema.stored_names(&names);
+    let checked = reader.columns().filter_map(|column| {
+        let at = names.iter().position(|name| *name == column.name)?;
+        let rule = schema.rule(stored.get(at)?)?;
+        // Unsigned integers may turn out to be too large.
+        let fits =
+            rule.column_type == column.column_type && column.column_type != ColumnType::Integer;
+        (!fits && (!schema.is_export || Layout::is_member(&column.name))).then_some((at, rule))
+    });
+    let (positions, rules) = checked.unzip();
+    let labels = stored.iter().map(|name| Ok(serde_json::to_string(name)? + ":"));
     let labels = labels.collect::<Result<_>>()?;
     let (name, bar, bytes) = (source.name.clone(), source.bar.clone(), blob.length());
-    Ok(Box::new(Table { reader, name, names, labels, form, line: 0, bar, bytes }))
+    Ok(Box::new(Table {
+        reader,
+        name,
+        names,
+        stored,
+        notes,
+        rules: Rules(rules),
+        positions,
+        labels,
+        form,
+        line: 0,
+        bar,
+        bytes,
+    }))
 }
 
 impl Rows for Table {
@@ -68,16 +104,19 @@ impl Rows for Table {
             self.bar.set_position(done.try_into().unwrap_or(self.bytes));
         }
         let values = self.reader.next_row().map_err(|error| unreadable(&self.name, &error))?;
-        let Some(values) = values else {
-            for (column, count) in self.reader.not_finite() {
-                let name = &self.name;
-                self.bar.suspend(|| {
-                    eprintln!("{name}: NaN or infinity in column {column} is read as null ({count} in total)");
-                });
-            }
-            return Ok(None);
-        };
+        let Some(values) = values else { return Ok(None) };
         self.line += 1;
+        let mut fitted = Vec::new();
+        for (at, rule) in self.positions.iter().zip(&mut self.rules.0) {
+            match values.get(*at).map_or(Ok(None), |json| rule.fit_json(json)) {
+                Ok(json) => fitted.extend(json.map(|json| (*at, json))),
+                Err(reason) => return Ok(Some((self.line, Err(reason)))),
+            }
+        }
+        let mut values = values;
+        for (at, json) in &fitted {
+            values.get_mut(*at).into_iter().for_each(|value| *value = json);
+        }
         let row = match &self.form {
             Form::Export(layout) => layout.row_of(&self.labels, &values),
             Form::Keyed(keys) => {
@@ -106,10 +145,22 @@ impl Rows for Table {
     fn columns(&self) -> Option<Vec<Column>> {
         let is_export = matches!(self.form, Form::Export(_));
         let columns = self.reader.columns().filter(|it| !is_export || Layout::is_member(&it.name));
-        Some(columns.cloned().collect::<Vec<_>>()).filter(|columns| !columns.is_empty())
+        let columns = columns.filter_map(|column| {
+            let at = self.names.iter().position(|name| *name == column.name)?;
+            Some(self.rules.typed(Column { name: self.stored.get(at)?.clone(), ..column.clone() }))
+        });
+        Some(columns.collect::<Vec<_>>()).filter(|columns| !columns.is_empty())
     }
 
     fn names(&self) -> Option<Vec<String>> {
         Some(self.names.clone())
+    }
+
+    fn fields(&self) -> Vec<String> {
+        self.stored.clone()
+    }
+
+    fn notes(&self) -> Vec<String> {
+        self.notes.iter().cloned().chain(self.reader.notes()).chain(self.rules.notes()).collect()
     }
 }

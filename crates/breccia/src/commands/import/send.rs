@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
-use super::Rows;
+use super::erasure::ErasureCheck;
 use super::files::Files;
 use super::report::Report;
 use crate::client::{Server, set};
@@ -54,7 +54,7 @@ pub(super) struct Allowed {
 pub(super) async fn send(
     server: &Server,
     table: &str,
-    mut rows: Files,
+    (mut rows, erasure): (Files, Option<ErasureCheck>),
     bar: &ProgressBar,
     allowed: Allowed,
 ) -> Result<(Report, Option<Vec<Column>>)> {
@@ -64,7 +64,7 @@ pub(super) async fn send(
     let is_redis = is_redis(table);
     let reading = tokio::task::spawn_blocking(move || {
         let mut report = Report::new(rows.file_names());
-        let read = read(&mut rows, is_redis, (&draft, &sender), &mut report, &shown);
+        let read = read((&mut rows, erasure), is_redis, (&draft, &sender), &mut report, &shown);
         let last = std::mem::take(&mut *draft.lock());
         // If the node has ended the import, it says why.
         let _ = sender.blocking_send(last.rows);
@@ -101,7 +101,7 @@ struct Draft {
 /// Fills the draft and sends it whenever it is full, until the file ends or the receiver is
 /// dropped.
 fn read(
-    rows: &mut dyn Rows,
+    (rows, mut erasure): (&mut Files, Option<ErasureCheck>),
     is_redis: bool,
     (draft, sender): (&Mutex<Draft>, &mpsc::Sender<Vec<ImportRow>>),
     report: &mut Report,
@@ -123,6 +123,10 @@ fn read(
                 eprintln!("warning: {} (and possibly others): {problem}", report.names.show(line))
             });
         }
+        if let Some(warning) = erasure.as_mut().and_then(|check| check.examine(&row)) {
+            erasure = None;
+            bar.suspend(|| eprintln!("{warning}"));
+        }
         // Versions of a row share its key without replacing each other.
         if row.version.is_none() {
             let digest = keys.hasher().hash_one(&row.key);
@@ -136,8 +140,11 @@ fn read(
         if open.rows.len() >= MESSAGE_ROWS_MAX || open.bytes >= MESSAGE_BYTES {
             let full = std::mem::take(&mut *open);
             drop(open);
-            let Ok(()) = sender.blocking_send(full.rows) else { break };
+            let Ok(()) = sender.blocking_send(full.rows) else { return Ok(()) };
         }
+    }
+    if let Some(warning) = erasure.and_then(|check| check.finish(rows.fields()?)) {
+        bar.suspend(|| eprintln!("{warning}"));
     }
     Ok(())
 }

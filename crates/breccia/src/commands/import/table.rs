@@ -1,6 +1,10 @@
 //! Creates the table of an import, and declares its columns.
 
-use breccia_client::{Code, Column, ColumnType, Grant, Right, TableKind, TableOptions};
+use std::collections::HashSet;
+
+use breccia_client::{
+    Code, Column, ColumnType, DecimalType, Error, Grant, Right, TableKind, TableOptions,
+};
 use breccia_types::RequestError;
 
 use crate::client::Server;
@@ -21,6 +25,44 @@ pub(crate) async fn existing(server: &Server, name: &str) -> Result<Option<Table
         Ok(table) => Ok(Some(table.description().options.clone())),
         Err(error) if error.code() == Some(Code::UnknownTable) => Ok(None),
         Err(error) => Err(server.failed(error)),
+    }
+}
+
+/// The names of the columns that a user declared, whose types an import must not change.
+pub(crate) async fn fixed_columns(
+    server: &Server,
+    name: &str,
+    options: &TableOptions,
+) -> Result<HashSet<String>, Failure> {
+    if options.columns.is_empty() {
+        return Ok(HashSet::new());
+    }
+    let inferred = server.ask_if_offered(server.inferred_columns(name)).await?;
+    let is_fixed = |column: &&Column| match inferred.recorded {
+        true => !inferred.names.contains(&column.name),
+        // Earlier releases left only the key template as the sign of an import.
+        false => {
+            options.key_template.is_none() || matches!(column.column_type, ColumnType::Decimal(_))
+        }
+    };
+    Ok(options.columns.iter().filter(is_fixed).map(|column| column.name.clone()).collect())
+}
+
+/// Replaces the columns of a table, and records which of them a user declared.
+pub(crate) async fn set_columns(
+    server: &Server,
+    name: &str,
+    columns: &[Column],
+    fixed: &HashSet<String>,
+    key: Option<String>,
+) -> Result<(), Error> {
+    let names = columns.iter().map(|column| column.name.clone());
+    let inferred = names.filter(|name| !fixed.contains(name)).collect();
+    match server.set_inferred_columns(name, columns, key.clone(), inferred).await {
+        Err(error) if error.code() == Some(Code::UnknownMethod) => {
+            server.set_columns(name, columns, key).await.map(drop)
+        }
+        result => result.map(drop),
     }
 }
 
@@ -116,12 +158,19 @@ pub(super) async fn drop_if_empty(server: &Server, name: &str) -> Result<(), Fai
 pub(super) async fn declare(
     server: &Server,
     name: &str,
-    old: TableOptions,
     found: &[Column],
     key: Option<String>,
 ) -> Result<(), Failure> {
+    // A user or another import may have changed the columns in the meantime.
+    let old = server.ask(server.table(name)).await?.description().options.clone();
+    let fixed = fixed_columns(server, name, &old).await?;
     let (mut columns, key) = (merge_columns(&old.columns, found), key.or(old.key_template));
-    let mut declared = server.set_columns(name, &columns, key.clone()).await;
+    for (new, old) in columns.iter_mut().zip(&old.columns) {
+        if fixed.contains(&old.name) {
+            new.column_type = old.column_type;
+        }
+    }
+    let mut declared = set_columns(server, name, &columns, &fixed, key.clone()).await;
     // A cluster whose upgrade is not finished cannot store the newer types.
     let is_newer = |column: &Column| column.column_type != column.column_type.basic();
     if let Err(error) = &declared
@@ -130,7 +179,7 @@ pub(super) async fn declare(
     {
         eprintln!("dates are declared as text, and decimals as float: {error}");
         columns.iter_mut().for_each(|column| column.column_type = column.column_type.basic());
-        declared = server.set_columns(name, &columns, key).await;
+        declared = set_columns(server, name, &columns, &fixed, key).await;
     }
     match declared {
         Ok(_) => {}
@@ -171,16 +220,7 @@ fn alter_command(table: &str, old: &[Column], new: &[Column]) -> Option<String> 
 }
 
 /// The columns of a table that has rows of both descriptions, the old ones first.
-fn merge_columns(old: &[Column], found: &[Column]) -> Vec<Column> {
-    merge_columns_with(old, found, merge_types)
-}
-
-/// Like [`merge_columns`], with another rule for the type of a column that both have.
-pub(super) fn merge_columns_with(
-    old: &[Column],
-    found: &[Column],
-    merge_types: fn(ColumnType, ColumnType) -> ColumnType,
-) -> Vec<Column> {
+pub(super) fn merge_columns(old: &[Column], found: &[Column]) -> Vec<Column> {
     let mut merged = old.to_vec();
     for column in &mut merged {
         let other = found.iter().find(|other| other.name == column.name);
@@ -195,16 +235,19 @@ pub(super) fn merge_columns_with(
     merged
 }
 
-/// The narrowest type that holds values of both. A declared decimal keeps its type, because the
-/// import rejects the values that do not fit.
-pub(super) const fn merge_types(old: ColumnType, new: ColumnType) -> ColumnType {
-    use ColumnType::{Boolean, Date, Decimal, Float, Integer, Json, Text, Timestamp};
+/// The narrowest type that holds values of both.
+fn merge_types(old: ColumnType, new: ColumnType) -> ColumnType {
+    use ColumnType::{Date, Decimal, Float, Integer, Json, Text, Timestamp};
+    let exact = |column_type| match column_type {
+        Decimal(decimal) => Some(decimal),
+        Integer => DecimalType::new(19, 0),
+        _ => None,
+    };
     match (old, new) {
-        (Decimal(_), _) => old,
-        (Boolean, Boolean) => Boolean,
-        (Integer, Integer) => Integer,
-        (Integer | Float, Integer | Float | Decimal(_)) => Float,
-        (Date, Date) => Date,
+        _ if old == new => old,
+        (Integer | Float | Decimal(_), Integer | Float | Decimal(_)) => {
+            exact(old).zip(exact(new)).and_then(|(old, new)| old.union(new)).map_or(Float, Decimal)
+        }
         (Date | Timestamp, Date | Timestamp) => Timestamp,
         (Text | Date | Timestamp, Text | Date | Timestamp) => Text,
         _ => Json,

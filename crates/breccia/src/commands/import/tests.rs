@@ -32,7 +32,13 @@ impl<'a> Asked<'a> {
     }
 
     pub(super) fn open(self, name: &str, text: &str) -> Result<Box<dyn Rows>> {
-        Import::default().open(&mut source(name, text), self.keys(), self.declared, Some(""))
+        let import = Import { key: self.key.map(str::to_owned), ..Import::default() };
+        import.open(
+            &mut source(name, text),
+            self.keys(),
+            &import.schema(self.declared.to_vec()),
+            Some(""),
+        )
     }
 }
 

@@ -83,6 +83,17 @@ fn a_dropped_table_is_listed_and_returns_with_its_options_columns_and_expiry_tim
 }
 
 #[test]
+fn a_restored_table_still_distinguishes_declared_columns_from_inferred_ones() {
+    let (_folder, node) = start();
+    let import = |row: &str| node.run_with(&["import", "t", "-", "--key", "{id}"], row.as_bytes());
+    run_all(&node, &["table create t --column declared:integer"]);
+    import(r#"{"id":1,"declared":1,"inferred":1}"#).ok();
+    run_all(&node, &["backup now", "table drop t", "backup restore t"]);
+    import(r#"{"id":2,"declared":2,"inferred":2.5}"#).ok();
+    assert_fails(&import(r#"{"id":3,"declared":2.5}"#), 4, &["does not fit column declared"]);
+}
+
+#[test]
 fn newer_versions_do_not_hide_restored_rows_and_a_repeated_restore_counts_nothing_twice() {
     let (_folder, node) = start();
     run_all(

@@ -127,6 +127,9 @@ fn no_command_stops_halfway_for_lack_of_a_permission() {
     assert_eq!(cluster.follow(&imported.err), alter);
     let again = import(&writer, "t");
     assert_eq!((again.code, again.err.as_str()), (0, ""), "there is nothing left to declare");
+    let blind = cluster.user("blind", &["write t"]);
+    let partial = cluster.run(&blind, "import t - --format csv --key {id}", "id\n1\n");
+    assert!(partial.code == 0 && partial.err.contains("erases price from any"), "{partial:?}");
 
     for token in [writer, cluster.user("manager", &["manage"])] {
         let denied = import(&token, "new");

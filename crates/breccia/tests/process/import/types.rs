@@ -28,9 +28,9 @@ fn iso_dates_are_dates_in_a_new_table_and_stay_text_where_they_were_text() {
     node.run(&["table", "create", "old", "--column", "day:text"]).ok();
     import(&node, "old", days, &KEY).ok();
     assert_eq!(types_of(&node, "old"), ["text", "integer"]);
-    for (day, widened) in [("2024-02-02 10:30", "timestamp"), ("soon", "text")] {
-        import(&node, "t", &format!("id,day\n3,{day}\n"), &KEY).ok();
-        assert_eq!(types_of(&node, "t")[1], widened);
+    for (day, code) in [("2024-02-02 10:30", 0), ("soon", 4)] {
+        assert_eq!(import(&node, "t", &format!("id,day\n3,{day}\n"), &KEY).code, code);
+        assert_eq!(types_of(&node, "t")[1], "timestamp");
     }
 }
 
@@ -64,9 +64,11 @@ fn dates_in_other_forms_stay_text_with_advice_that_works() {
     let text = "id,day,either,version\n1,15 Jan 2026,1/2/2026,1.2.3\n2,1 Feb 2026,3/4/2026,2.1.7\n";
     let said = import(&node, "t", text, &KEY);
     assert_eq!(types_of(&node, "t")[1..], ["text"; 3]);
-    let notes: Vec<_> = said.err.lines().filter(|line| line.contains("to_date")).collect();
+    let notes: Vec<_> = said.err.lines().filter(|line| line.contains("--date-format")).collect();
     let [day, either] = notes[..] else { panic!("{said:?}") };
-    assert!(day.contains("column day") && day.ends_with("format '%d %b %Y'"), "{day}");
-    assert!(either.ends_with("format '%d/%m/%Y' or '%m/%d/%Y'"), "{either}");
+    assert!(day.contains("column day") && day.ends_with("format ymd"), "{day}");
+    assert!(either.ends_with("format dmy or mdy"), "{either}");
     assert_eq!(sql(&node, "select min(to_date(day, '%d %b %Y')) from t"), "2026-01-15");
+    import(&node, "u", text, &["--key", "{id}", "--date-format", "ymd"]).ok();
+    assert_eq!(types_of(&node, "u")[1..], ["date", "text", "text"]);
 }

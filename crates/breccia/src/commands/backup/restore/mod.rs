@@ -10,7 +10,7 @@ mod target;
 
 use anyhow::Result;
 use breccia_node::restore::{BackupSource, BackupTable, Summary};
-use breccia_types::TableKind;
+use breccia_types::{Right, TableKind};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressFinish};
 use serde_json::json;
@@ -124,7 +124,12 @@ async fn prepare(args: RestoreArgs, server: &Server) -> Result<(BackupTable, Pla
 
 async fn carry_out(server: &Server, mut table: BackupTable, plan: &Plan) -> Result<Copied> {
     let bar = spinner(&format!("preparing {}", plan.name));
+    let inferred = table.inferred_columns().await?;
     let target = target::prepare(server, plan).await?;
+    if let Some(names) = inferred.filter(|_| plan.rights.contains(&Right::Manage)) {
+        let (columns, key) = (&plan.options.columns, plan.options.key_template.clone());
+        server.ask_if_offered(server.set_inferred_columns(&plan.name, columns, key, names)).await?;
+    }
     table.report_to(show_progress(&bar, "restoring from"));
     let copied = rows::copy(table, &mut Sender::new(server, &target)).await?;
     target::check_undisturbed(server, &target, &copied.collections).await?;

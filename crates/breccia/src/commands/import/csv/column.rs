@@ -1,11 +1,17 @@
 //! Decides how to read one column of a CSV or TSV file, from all of its fields.
 
+use std::borrow::Cow;
+
 use anyhow::Result;
 use breccia_types::ColumnType;
 
-use super::dates::DateFormats;
+use super::survey::Fields;
+use crate::commands::import::amounts::{Amounts, amount};
+use crate::commands::import::dates::{DateFormat, DateSample};
 use crate::commands::import::format::Decimal;
 use crate::commands::import::inference::Evidence;
+use crate::commands::import::rule::Rule;
+use crate::commands::import::schema::Schema;
 use crate::field::{Commas, has_thousands_commas, number, with_point};
 
 /// The texts that programs and people write for a missing number, boolean or timestamp. In a column
@@ -23,7 +29,10 @@ const SHOWN_CHARS_MAX: usize = 40;
 #[derive(Debug, Clone)]
 pub(super) struct Surveyed {
     pub(super) name: String,
-    /// The name as JSON, and a colon.
+    /// The name under which the column is stored.
+    pub(super) stored: String,
+    pub(super) rule: Option<Rule>,
+    /// The stored name as JSON, and a colon.
     pub(super) label: String,
     pub(super) evidence: Evidence,
     /// How its fields are read, once all have been seen.
@@ -43,7 +52,9 @@ pub(super) struct Surveyed {
     /// The fields that are not numbers, and the number of those that are.
     texts: Tally,
     numbers: u64,
-    dates: DateFormats,
+    text_cells: Tally,
+    amounts: Amounts,
+    dates: DateSample,
 }
 
 /// What the other columns and the delimiter indicate about ambiguous separators.
@@ -85,16 +96,19 @@ impl Tally {
 }
 
 impl Surveyed {
-    /// A column of which nothing has been seen, with the type that the table declares for it.
+    /// A column of which nothing has been seen.
     pub(super) fn new(
         name: &str,
-        declared: Option<ColumnType>,
+        stored: String,
         delimiter: u8,
-        decimal: Option<Decimal>,
+        fields: Fields<'_>,
     ) -> Result<Self> {
+        let Fields { schema, decimal, .. } = fields;
+        let declared = schema.expected_type(&stored);
         Ok(Self {
             name: name.to_owned(),
-            label: serde_json::to_string(name)? + ":",
+            label: serde_json::to_string(&stored)? + ":",
+            rule: schema.rule(&stored),
             evidence: Evidence::of_column(declared),
             column_type: ColumnType::Text,
             commas: Commas::Never,
@@ -106,7 +120,10 @@ impl Surveyed {
             placeholders: Tally::default(),
             texts: Tally::default(),
             numbers: 0,
-            dates: DateFormats::default(),
+            text_cells: Tally::default(),
+            amounts: Amounts::default(),
+            dates: DateSample::new(schema.date_format(&stored)),
+            stored,
         })
     }
 
@@ -114,6 +131,13 @@ impl Surveyed {
     pub(super) fn observe(&mut self, line: u64, text: &str) {
         if self.is_placeholder(text) {
             return self.placeholders.add(line, text);
+        }
+        let expects_numbers = self.evidence.declared.is_some_and(is_numeric);
+        let text = &*if expects_numbers { self.amounts.read(text) } else { text.into() };
+        // A rule decides the type, and a field that it rejects says nothing about separators.
+        if self.rule.is_some() && !(expects_numbers && self.is_number(text)) {
+            self.evidence.present += 1;
+            return;
         }
         self.dates.observe(text);
         let is_grouped = self.decimal != Some(Decimal::Comma) && has_thousands_commas(text);
@@ -139,6 +163,39 @@ impl Surveyed {
                 None => self.texts.add(line, text),
             }
         }
+    }
+
+    /// Notes that a field, which has been observed, is a text cell of a workbook.
+    pub(super) fn observe_text_cell(&mut self, line: u64, text: &str) {
+        if !self.is_placeholder(text) {
+            self.text_cells.add(line, text);
+        }
+    }
+
+    fn is_number(&self, text: &str) -> bool {
+        has_thousands_commas(text) || number(&with_point(text, self.possible_commas())).is_some()
+    }
+
+    /// The ISO form of a field if it is a date that the import may convert, or else the field.
+    pub(super) fn in_given_format<'t>(&self, text: &'t str) -> Cow<'t, str> {
+        let iso = match &self.rule {
+            Some(rule) if rule.is_temporal() => rule.iso(text),
+            _ if self.dates.format == DateFormat::Unambiguous => None,
+            _ => self.dates.format.read(text).map(Cow::Owned),
+        };
+        iso.unwrap_or(text.into())
+    }
+
+    /// A field in the notation of JSON if it is a number, once the type is decided.
+    pub(super) fn plain<'t>(&self, text: &'t str) -> Cow<'t, str> {
+        if self.amounts.count > 0
+            && let Some((amount, _)) = amount(text)
+            && let plain = with_point(&amount, self.commas)
+            && number(&plain).is_some()
+        {
+            return plain.into_owned().into();
+        }
+        with_point(text, self.commas)
     }
 
     const fn possible_commas(&self) -> Commas {
@@ -180,10 +237,25 @@ impl Surveyed {
     }
 
     /// Decides the type and how to read separators. Returns notes on what the user may not expect.
-    pub(super) fn decide(&mut self, hints: Hints) -> Vec<String> {
-        let guess = self.decide_separators(hints).filter(|_| self.decimal.is_none());
-        let name = &self.name;
-        let mut notes = Vec::new();
+    pub(super) fn decide(&mut self, hints: Hints, schema: &Schema) -> Vec<String> {
+        let mut guess = self.decide_separators(hints).filter(|_| self.decimal.is_none());
+        let (name, is_new) = (&self.name, schema.type_in_table(&self.stored).is_none());
+        let mut notes = Vec::from_iter(self.amounts.note(name));
+        if is_new && self.rule.is_none() && self.dates.has_given_format() {
+            self.rule = Some(schema.rule_of_type(&self.stored, ColumnType::Date));
+        }
+        if let Some(rule) = &self.rule {
+            self.column_type = rule.column_type;
+        } else if let Some(Example { line, text }) = &self.text_cells.first
+            && matches!(self.evidence.declared, None | Some(ColumnType::Json))
+            && is_numeric(self.column_type)
+        {
+            (self.column_type, self.commas, guess) = (ColumnType::Text, Commas::Never, None);
+            notes.push(format!(
+                "line {line}: column {name} is text, because {text:?} is a text cell; to read it \
+                 as a number, drop the table and import the file with --decimal point or comma"
+            ));
+        }
         if let Some(((meaning, other), Example { line, text })) = guess.zip(self.ambiguous.as_ref())
         {
             notes.push(format!(
@@ -201,20 +273,27 @@ impl Surveyed {
                 self.evidence.present += count;
             }
         }
-        let is_inferred_text = self.column_type == ColumnType::Text
-            && self.evidence.declared.is_none()
-            && !self.is_key;
-        if let Some(Example { line, text }) = &self.texts.first
-            && is_inferred_text
-            && self.texts.count <= STRAY_TEXTS_MAX.min(self.numbers / 2)
-        {
-            notes.push(format!(
-                "line {line}: column {name} is text, because {text:?} is not a number; if that \
-                 stands for a missing value, drop the table and import the file with --null"
-            ));
+        if is_new && self.column_type == ColumnType::Text {
+            notes.extend(self.dates.note(name).or_else(|| self.note_on_numbers()));
         }
-        notes.extend(self.dates.note(name).filter(|_| is_inferred_text));
         notes
+    }
+
+    /// Returns advice if a new column of text appears to be meant as numbers.
+    fn note_on_numbers(&self) -> Option<String> {
+        let Example { line, text } = self.texts.first.as_ref().filter(|_| !self.is_key)?;
+        let advice = if amount(text).is_some() {
+            "to read it as an amount, declare the column as a decimal with `breccia table alter`, \
+             and import the file again"
+        } else if self.texts.count <= STRAY_TEXTS_MAX.min(self.numbers / 2) {
+            "if that stands for a missing value, drop the table and import the file with --null"
+        } else {
+            return None;
+        };
+        let name = &self.name;
+        Some(format!(
+            "line {line}: column {name} is text, because {text:?} is not a number; {advice}"
+        ))
     }
 
     /// Sets the type and the meaning of commas. If that involves a guess, returns the meaning that

@@ -1,7 +1,7 @@
 //! Detects the layout of a CSV or TSV file from its first lines, because the same table can be
 //! saved in many ways.
 
-use super::records::{Record, column_name, split_line};
+use super::records::{Record, column_name, split_lines};
 use crate::commands::import::format::DELIMITERS;
 use crate::commands::import::lines::Line;
 
@@ -82,9 +82,8 @@ impl Split {
     }
 
     fn of(first: &[Line], delimiter: u8) -> Self {
-        let lines = first.iter().filter(|line| !line.is_blank());
-        let start = lines.clone().next().map(|line| line.number);
-        let records: Vec<Record> = lines.filter_map(|line| split_line(line, delimiter)).collect();
+        let start = first.iter().find(|line| !line.is_blank()).map(|line| line.number);
+        let records = split_lines(first, delimiter);
         let alike = |fields: usize| records.iter().filter(|record| record.len() == fields).count();
         let fields = records.iter().map(Record::len).max_by_key(|fields| (alike(*fields), *fields));
         let fields = fields.unwrap_or(0);
@@ -113,12 +112,12 @@ impl Split {
             rest.all(|field| field.trim().is_empty())
                 && record.iter().next().is_some_and(|first| !first.trim().is_empty())
         };
-        // A first line that is no record by itself may be the header, with a line break in quotes.
+        // An invalid first line may be the header.
         let first = self.records.first().filter(|first| self.start == Some(first.line));
         let has_title = self.fields > 1 && first.as_ref().is_some_and(is_title);
         let titles = self.records.iter().filter(|_| has_title);
         let titles = titles.take_while(|record| is_title(record) || record.is_blank());
-        titles.last().map_or(0, |title| title.line)
+        titles.last().map_or(0, Record::last_line)
     }
 
     /// The layout of what is below a line.
@@ -181,6 +180,8 @@ mod tests {
             ("Sales, 2026\n\nid;price\n1;2,5\n", Dialect { above: 2, ..plain(b';') }),
             (",EUR\nid,price\n1,2\n", Dialect { above: 1, ..plain(b',') }),
             ("\"price\", \"id\"\n2, 1\n", Dialect { trims: true, ..plain(b',') }),
+            ("\"Net\nprice\",id\n2,1\n", plain(b',')),
+            ("Sales\nid;\"Net\n\nprice\"\n1;2\n", Dialect { above: 1, ..plain(b';') }),
             ("no,price\n1,2\n", plain(b',')),
         ] {
             let first = Lines::of(text).peek(100, 10_000).expect("reads");

@@ -4,14 +4,12 @@
 //! and `rows` converts the records. An export encodes its own types and is read once.
 
 mod column;
-mod dates;
 mod dialect;
 mod records;
 mod rows;
 mod survey;
 
 use anyhow::Result;
-use breccia_client::Column;
 
 use self::dialect::Dialect;
 #[cfg(test)]
@@ -24,6 +22,7 @@ use super::Rows;
 use super::inference::Members;
 use super::keys::Keys;
 use super::lines::{Line, Lines};
+use super::schema::Schema;
 use super::source::{Source, Text};
 use crate::exit::Failure;
 use crate::exported::csv::{Header, KEY};
@@ -76,6 +75,7 @@ pub(super) fn open(source: &mut Source, text: Text, file: Expected<'_>) -> Resul
         let advice = if file.names.is_none() { advice(&first, found, &names) } else { "" };
         Failure::new(failure.exit(), format!("{failure}{advice}"))
     })?;
+    file.fields.schema.check_dates(&names)?;
     let survey = survey(records, &names, &keys, file.fields)?;
     if let Some(prefix) = file.notes {
         if dialect.above > file.above {
@@ -106,7 +106,7 @@ fn advice(first: &[Line], dialect: Dialect, names: &[String]) -> &'static str {
 }
 
 /// Reads the header of an export.
-pub(super) fn open_export(text: Text, delimiter: u8, declared: &[Column]) -> Result<Box<dyn Rows>> {
+pub(super) fn open_export(text: Text, delimiter: u8, schema: &Schema) -> Result<Box<dyn Rows>> {
     let mut lines = Lines::of_export(text);
     let first = lines.peek(DIALECT_LINES, DIALECT_BYTES)?;
     // The header decides first: the lines of a value with line breaks can look like anything.
@@ -117,8 +117,11 @@ pub(super) fn open_export(text: Text, delimiter: u8, declared: &[Column]) -> Res
         && Dialect::of(&first, delimiter, &[KEY.to_owned()]).ends_empty;
     let (names, records) =
         Records::open_export(lines, Dialect { ends_empty, ..Dialect::plain(delimiter) })?;
-    let mut header = Header::read(&names)?.declared_by(declared, delimiter != b',');
+    schema.check_dates(&names)?;
+    let declared = [schema.columns.as_slice(), &schema.agreed].concat();
+    let mut header = Header::read(&names)?.declared_by(&declared, delimiter != b',');
     let first = first.iter().filter_map(|line| split_line(line, delimiter));
     first.for_each(|record| header.learn(record.fields()));
-    Ok(Box::new(Exported { records, header, members: Members::default(), has_begun: false }))
+    let members = Members::with_rules(schema.rules());
+    Ok(Box::new(Exported { records, header, members, has_begun: false }))
 }

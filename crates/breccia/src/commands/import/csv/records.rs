@@ -41,7 +41,12 @@ impl Record {
         self.text.is_empty() && self.len() > 1
     }
 
-    fn get(&self, index: usize) -> Option<Field<'_>> {
+    /// The number of its last line.
+    pub(super) fn last_line(&self) -> u64 {
+        self.line + self.text.matches('\n').count() as u64
+    }
+
+    pub(super) fn get(&self, index: usize) -> Option<Field<'_>> {
         let (end, quoted) = *self.ends.get(index)?;
         let start = self.ends.get(..index)?.last().map_or(0, |(end, _)| *end);
         Some(Field { text: self.text.get(start as usize..end as usize)?, quoted })
@@ -76,6 +81,24 @@ pub(super) fn split_line(line: &Line, delimiter: u8) -> Option<Record> {
     let mut parser = Parser::default();
     parser.feed(line, Dialect::plain(delimiter)).ok().filter(|()| !parser.is_open)?;
     parser.record(line.number).ok()
+}
+
+/// The valid records in some lines, including those with line breaks in quotes.
+pub(super) fn split_lines(mut lines: &[Line], delimiter: u8) -> Vec<Record> {
+    let mut records = Vec::new();
+    while let [first, rest @ ..] = lines {
+        let (mut parser, mut unread) = (Parser::default(), lines.iter());
+        let is_valid = unread.find_map(|line| match parser.feed(line, Dialect::plain(delimiter)) {
+            Ok(()) => (!parser.is_open).then_some(true),
+            Err(_) => Some(false),
+        });
+        lines = rest;
+        if is_valid == Some(true) && !first.is_blank() {
+            records.extend(parser.record(first.number));
+            lines = unread.as_slice();
+        }
+    }
+    records
 }
 
 /// The name of the column with this header field. Unnamed columns, such as row numbers, are named

@@ -8,15 +8,16 @@ use bytes::Bytes;
 
 use super::column::Surveyed;
 use super::records::{Record, Records};
-use super::survey::Survey;
+use super::survey::{self, Survey};
 use crate::commands::import::Rows;
 use crate::commands::import::inference::Members;
 use crate::commands::import::keys::Keys;
 use crate::commands::import::lines::Numbered;
+use crate::commands::import::rule::Rule;
 use crate::commands::import::table::RowForm;
 use crate::exported::csv::Header;
 use crate::exported::{Content, ExportedRow};
-use crate::field::{whole, with_point, write_declared, write_json};
+use crate::field::{whole, write_declared, write_json};
 
 /// The rows of a file that has been surveyed.
 pub(super) struct Table {
@@ -43,25 +44,37 @@ impl Rows for Table {
 
     fn columns(&self) -> Option<Vec<Column>> {
         let (all, rows) = (self.survey.columns.iter(), self.survey.rows);
-        Some(all.filter_map(|own| own.evidence.column(&own.name, own.column_type, rows)).collect())
+        Some(
+            all.filter_map(|own| own.evidence.column(&own.stored, own.column_type, rows)).collect(),
+        )
     }
 
     fn names(&self) -> Option<Vec<String>> {
         Some(self.survey.columns.iter().map(|column| column.name.clone()).collect())
     }
+
+    fn fields(&self) -> Vec<String> {
+        self.survey.columns.iter().map(|column| column.stored.clone()).collect()
+    }
+
+    fn notes(&self) -> Vec<String> {
+        self.survey.columns.iter().flat_map(|column| &column.rule).flat_map(Rule::notes).collect()
+    }
 }
 
 impl Table {
-    fn row(&self, record: &Record) -> Result<ExportedRow, String> {
+    fn row(&mut self, record: &Record) -> Result<ExportedRow, String> {
         let (key, version) =
             self.keys.of(record.line, |name| self.survey.field(record, name).map(key_part))?;
         let mut value = Vec::with_capacity(512);
-        for (index, column) in self.survey.columns.iter().enumerate() {
+        for (index, column) in self.survey.columns.iter_mut().enumerate() {
             value.push(if index == 0 { b'{' } else { b',' });
             value.extend_from_slice(column.label.as_bytes());
-            match self.survey.value(record, index).filter(|text| !column.is_null(text)) {
+            match survey::value(record, index, &self.survey.nulls)
+                .filter(|text| !column.is_null(text))
+            {
                 None => value.extend_from_slice(b"null"),
-                Some(field) if write(&mut value, column, field) => {}
+                Some(field) if write(&mut value, column, field)? => {}
                 Some(field) => {
                     Err(format!("{field:?} does not fit the type of column {}", column.name))?
                 }
@@ -76,7 +89,10 @@ impl Table {
 /// The text of a field in a key. Numbers are normalized, so the key does not depend on their
 /// format.
 fn key_part<'r>((column, field): (&Surveyed, &'r str)) -> Cow<'r, str> {
-    let text = with_point(field, column.commas);
+    if column.rule.as_ref().is_some_and(Rule::is_temporal) {
+        return column.in_given_format(field);
+    }
+    let text = column.plain(field);
     // What else the column holds does not change the keys of whole numbers.
     let types = [Some(column.column_type), column.evidence.declared];
     match whole(&text).filter(|_| types.contains(&Some(ColumnType::Integer))) {
@@ -86,16 +102,21 @@ fn key_part<'r>((column, field): (&Surveyed, &'r str)) -> Cow<'r, str> {
 }
 
 /// Writes a field as JSON, if its column holds it.
-fn write(out: &mut Vec<u8>, column: &Surveyed, field: &str) -> bool {
-    let text = with_point(field, column.commas);
-    match (column.evidence.declared, column.column_type) {
+fn write(out: &mut Vec<u8>, column: &mut Surveyed, field: &str) -> Result<bool, String> {
+    let text = column.plain(field);
+    if let Some(rule) = &mut column.rule {
+        let fitted = rule.fit(&text)?;
+        column.column_type = rule.column_type;
+        return Ok(write_json(out, rule.column_type, &fitted));
+    }
+    Ok(match (column.evidence.declared, column.column_type) {
         // Other fields of the column did not fit what the table declares.
         (Some(declared), ColumnType::Json) => {
             write_declared(out, declared, &text) || write_json(out, ColumnType::Json, &text)
         }
         (Some(_), found) => write_declared(out, found, &text),
         (None, found) => write_json(out, found, &text),
-    }
+    })
 }
 
 /// The rows of an export.
@@ -115,8 +136,8 @@ impl Rows for Exported {
         while let Some((line, record)) = self.records.next()? {
             let is_first = !std::mem::replace(&mut self.has_begun, true);
             if is_first || !record.as_ref().is_ok_and(is_blank) {
-                let row = record.and_then(|record| self.header.row_of(record.fields()));
-                let row = row.inspect(|row| self.members.observe_content(&row.content));
+                let mut row = record.and_then(|record| self.header.row_of(record.fields()));
+                row.iter_mut().for_each(|row| self.members.observe_content(&mut row.content));
                 return Ok(Some((line, row)));
             }
         }
@@ -130,6 +151,14 @@ impl Rows for Exported {
 
     fn columns(&self) -> Option<Vec<Column>> {
         self.members.columns()
+    }
+
+    fn fields(&self) -> Vec<String> {
+        self.members.names()
+    }
+
+    fn notes(&self) -> Vec<String> {
+        self.members.rules.notes()
     }
 }
 

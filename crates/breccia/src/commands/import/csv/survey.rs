@@ -1,16 +1,18 @@
 //! The first pass over a CSV or TSV file, which infers the column types and finds the records that
 //! are not rows.
 
+use std::borrow::Cow;
 use std::collections::HashSet;
 
 use anyhow::Result;
-use breccia_types::{Column, ColumnType};
+use breccia_types::ColumnType;
 
 use super::column::{Hints, Surveyed};
 use super::records::{Record, Records, column_name};
 use crate::commands::import::format::Decimal;
 use crate::commands::import::inference::Evidence;
 use crate::commands::import::keys::Keys;
+use crate::commands::import::schema::Schema;
 use crate::exit::Failure;
 
 /// The labels that identify the last line of a table as a total.
@@ -39,14 +41,16 @@ pub(super) struct Survey {
     /// Notes on ambiguous input and how it was interpreted.
     pub(super) doubts: Vec<String>,
     /// The texts that the user has declared to be missing values.
-    nulls: Vec<String>,
+    pub(super) nulls: Vec<String>,
+    has_text_cells: bool,
 }
 
 /// What the table and the user specify about the fields of a file.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy)]
 pub(in crate::commands::import) struct Fields<'a> {
-    /// The columns that the table declares.
-    pub(in crate::commands::import) declared: &'a [Column],
+    pub(in crate::commands::import) schema: &'a Schema,
+    /// Whether the fields in quotes are the text cells of a workbook, and so not numbers.
+    pub(in crate::commands::import) has_text_cells: bool,
     pub(in crate::commands::import) decimal: Option<Decimal>,
     pub(in crate::commands::import) nulls: &'a [String],
 }
@@ -59,11 +63,11 @@ pub(super) fn survey(
     fields: Fields<'_>,
 ) -> Result<Survey> {
     let delimiter = records.dialect.delimiter;
-    let mut survey = Survey { nulls: fields.nulls.to_vec(), ..Survey::default() };
-    for name in names {
-        let declared = fields.declared.iter().find(|column| column.name == *name);
-        let declared = declared.map(|column| column.column_type);
-        let mut column = Surveyed::new(name, declared, delimiter, fields.decimal)?;
+    let (stored, doubts) = fields.schema.stored_names(names);
+    let (nulls, has_text_cells) = (fields.nulls.to_vec(), fields.has_text_cells);
+    let mut survey = Survey { doubts, nulls, has_text_cells, ..Survey::default() };
+    for (name, stored) in names.iter().zip(stored) {
+        let mut column = Surveyed::new(name, stored, delimiter, fields)?;
         column.is_key = keys.columns().chain(&keys.version).any(|key| key == name);
         survey.columns.push(column);
     }
@@ -100,7 +104,7 @@ pub(super) fn survey(
         || survey.columns.iter().any(Surveyed::has_clear_decimal_commas);
     let hints = Hints { has_decimal_commas, has_semicolons: delimiter == b';' };
     for column in &mut survey.columns {
-        survey.doubts.extend(column.decide(hints));
+        survey.doubts.extend(column.decide(hints, fields.schema));
     }
     Ok(survey)
 }
@@ -131,13 +135,21 @@ impl Survey {
     /// Adds a record to the survey. A record without a key is an invalid line and does not affect
     /// the types.
     fn take(&mut self, record: &Record, keys: &Keys) {
-        if keys.of(record.line, |name| Some(self.field(record, name)?.1)).is_err() {
+        let field = |name: &str| {
+            let (column, text) = self.field(record, name)?;
+            let is_version = keys.version.as_deref() == Some(name);
+            Some(if is_version { column.in_given_format(text) } else { Cow::Borrowed(text) })
+        };
+        if keys.of(record.line, field).is_err() {
             return;
         }
         self.rows += 1;
         for (index, column) in self.columns.iter_mut().enumerate() {
             if let Some(text) = value(record, index, &self.nulls) {
                 column.observe(record.line, text);
+                if self.has_text_cells && record.get(index).is_some_and(|field| field.quoted) {
+                    column.observe_text_cell(record.line, text);
+                }
             }
         }
     }
@@ -201,7 +213,7 @@ impl Survey {
     }
 }
 
-fn value<'r>(record: &'r Record, index: usize, nulls: &[String]) -> Option<&'r str> {
+pub(super) fn value<'r>(record: &'r Record, index: usize, nulls: &[String]) -> Option<&'r str> {
     record.present(index).filter(|text| nulls.iter().all(|null| null != text))
 }
 
@@ -214,6 +226,8 @@ fn is_called_total(record: &Record) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use breccia_types::Column;
+
     use super::super::dialect::Dialect;
     use super::*;
     use crate::commands::import::lines::Lines;
@@ -221,11 +235,12 @@ mod tests {
 
     fn surveyed(text: &str, asked: Asked<'_>, declared: &[Column]) -> Result<Survey> {
         let (names, records) = Records::open(Lines::of(text), Dialect::plain(b','))?;
+        let schema = &Schema { columns: declared.to_vec(), ..Schema::default() };
         survey(
             records,
             &names,
             &asked.keys().expect("keys"),
-            Fields { declared, ..Fields::default() },
+            Fields { schema, has_text_cells: false, decimal: None, nulls: &[] },
         )
     }
 

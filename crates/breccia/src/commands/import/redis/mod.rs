@@ -77,6 +77,8 @@ pub(super) fn url_of(import: &Import) -> Result<Option<&str>, Failure> {
         || format.is_some()
         || encoding.is_some()
         || *skip_lines > 0
+        || import.round
+        || !import.dates.is_empty()
         || import.overwrite
         || import.allow_future_versions
         || import.allow_different_columns;

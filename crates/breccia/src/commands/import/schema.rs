@@ -1,0 +1,178 @@
+//! Decides which columns have a [`Rule`], from the table and the options of an import.
+
+use std::collections::HashSet;
+use std::ops::Range;
+
+use breccia_client::{Column, ColumnType};
+use bytes::Bytes;
+use serde::de::{Deserializer, MapAccess, Visitor};
+use serde_json::value::RawValue;
+use serde_json::{Map, Value};
+
+use super::dates::{DateFormat, DateOption};
+use super::rule::{Changes, Rule};
+use crate::exit::Failure;
+
+/// The names that SQL uses for the parts of every row.
+const RESERVED: [&str; 3] = ["_key", "_version", "_value"];
+
+/// What the table and the options specify about columns.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Schema {
+    /// The columns of the table.
+    pub(super) columns: Vec<Column>,
+    /// The names of those that a user declared.
+    pub(super) fixed: HashSet<String>,
+    /// The new columns, with the types on which several files have agreed.
+    pub(super) agreed: Vec<Column>,
+    pub(super) dates: Vec<DateOption>,
+    pub(super) rounds: bool,
+    pub(super) is_export: bool,
+}
+
+impl Schema {
+    pub(super) fn type_in_table(&self, name: &str) -> Option<ColumnType> {
+        self.columns.iter().find(|column| column.name == name).map(|column| column.column_type)
+    }
+
+    /// The type as which the text of a column is read, if it is known.
+    pub(super) fn expected_type(&self, name: &str) -> Option<ColumnType> {
+        let mut known = self.columns.iter().chain(&self.agreed);
+        known.find(|column| column.name == name).map(|column| column.column_type)
+    }
+
+    /// The columns that `--date-format` names.
+    fn date_columns(&self) -> impl Iterator<Item = &String> {
+        self.dates.iter().filter_map(|option| option.column.as_ref())
+    }
+
+    /// Rejects a date format for a column that is unknown, or that has another type in the table.
+    pub(super) fn check_dates(&self, in_file: &[String]) -> Result<(), Failure> {
+        for name in self.date_columns() {
+            let problem = match self.type_in_table(name) {
+                Some(ColumnType::Date | ColumnType::Timestamp) => continue,
+                None if in_file.contains(name) => continue,
+                None => format!("the file does not have; its columns are {}", in_file.join(", ")),
+                Some(other) => format!("is {other}: change its type with `breccia table alter`"),
+            };
+            let reason = format!("--date-format names the column {name:?}, which {problem}");
+            return Err(Failure::fix(reason));
+        }
+        Ok(())
+    }
+
+    pub(super) fn date_format(&self, name: &str) -> DateFormat {
+        let given = |name| self.dates.iter().rfind(|option| option.column.as_deref() == name);
+        given(Some(name)).or(given(None)).map(|option| option.format.clone()).unwrap_or_default()
+    }
+
+    /// The rule for a column; `None` if the column can be widened to hold any value.
+    pub(super) fn rule(&self, name: &str) -> Option<Rule> {
+        use ColumnType::{Date, Decimal, Json, Timestamp};
+        let column_type = match self.type_in_table(name) {
+            Some(Json) => None,
+            Some(own @ (Date | Timestamp | Decimal(_))) => Some(own),
+            Some(own) => self.fixed.contains(name).then_some(own),
+            None => self.date_columns().any(|own| own == name).then_some(Date),
+        };
+        Some(self.rule_of_type(name, column_type?))
+    }
+
+    pub(super) fn rule_of_type(&self, name: &str, column_type: ColumnType) -> Rule {
+        Rule {
+            name: name.to_owned(),
+            column_type,
+            is_fixed: self.fixed.contains(name),
+            rounds: self.rounds,
+            is_export: self.is_export,
+            format: self.date_format(name),
+            changes: Changes::default(),
+        }
+    }
+
+    pub(super) fn rules(&self) -> Rules {
+        let mut seen = HashSet::new();
+        let names = self.columns.iter().map(|column| &column.name).chain(self.date_columns());
+        Rules(names.filter(|name| seen.insert(*name)).filter_map(|name| self.rule(name)).collect())
+    }
+
+    /// Whether a new column has a name that SQL uses for something else.
+    pub(super) fn is_reserved(&self, name: &str) -> bool {
+        !self.is_export && RESERVED.contains(&name) && self.type_in_table(name).is_none()
+    }
+
+    /// Returns the names under which the columns of a file are stored, and a note on each change.
+    pub(super) fn stored_names(&self, names: &[String]) -> (Vec<String>, Vec<String>) {
+        let (mut stored, mut notes) = (names.to_vec(), Vec::new());
+        for name in stored.iter_mut().filter(|name| self.is_reserved(name)) {
+            let mut free = format!("{}_", name.trim_start_matches('_'));
+            while names.contains(&free) {
+                free.push('_');
+            }
+            notes.push(format!(
+                "column {name} is imported as {free}, because SQL reserves its name"
+            ));
+            *name = free;
+        }
+        (stored, notes)
+    }
+}
+
+/// The rules for the members of JSON objects.
+#[derive(Debug, Default)]
+pub(super) struct Rules(pub(super) Vec<Rule>);
+
+impl Rules {
+    /// Fits an object, which was parsed from `json`. Returns its new text if a member has changed.
+    pub(super) fn fit(
+        &mut self,
+        object: &mut Map<String, Value>,
+        json: &[u8],
+    ) -> Result<Option<Bytes>, String> {
+        if self.0.iter().all(|rule| object.get(&rule.name).is_none_or(|it| rule.accepts(it))) {
+            return Ok(None);
+        }
+        let mut parser = serde_json::Deserializer::from_slice(json);
+        let spans = parser.deserialize_map(Spans(json)).map_err(|error| error.to_string())?;
+        let (mut text, mut copied) = (Vec::new(), 0);
+        for (name, span) in spans {
+            let Some(rule) = self.0.iter_mut().find(|rule| rule.name == name) else { continue };
+            if let Some(fitted) = rule.fit_json(json.get(span.clone()).unwrap_or_default())? {
+                text.extend(json.get(copied..span.start).into_iter().flatten().chain(&fitted));
+                object.insert(name, serde_json::from_slice(&fitted).unwrap_or_default());
+                copied = span.end;
+            }
+        }
+        Ok((copied > 0).then(|| [&text, json.get(copied..).unwrap_or_default()].concat().into()))
+    }
+
+    /// Gives a column the type of its rule, if it has one.
+    pub(super) fn typed(&self, column: Column) -> Column {
+        let rule = self.0.iter().find(|rule| rule.name == column.name);
+        Column { column_type: rule.map_or(column.column_type, |rule| rule.column_type), ..column }
+    }
+
+    pub(super) fn notes(&self) -> Vec<String> {
+        self.0.iter().flat_map(Rule::notes).collect()
+    }
+}
+
+/// Finds the name of each member of an object, and the position of its value in this text.
+struct Spans<'j>(&'j [u8]);
+
+impl<'j> Visitor<'j> for Spans<'j> {
+    type Value = Vec<(String, Range<usize>)>;
+
+    fn expecting(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'j>>(self, mut members: A) -> Result<Self::Value, A::Error> {
+        let mut spans = Vec::new();
+        while let Some((name, value)) = members.next_entry::<String, &RawValue>()? {
+            let start = value.get().as_ptr().addr() - self.0.as_ptr().addr();
+            spans.push((name, start..start + value.get().len()));
+        }
+        Ok(spans)
+    }
+}
