@@ -206,7 +206,8 @@ mod tests {
         tokio::time::pause();
         sleep(LEASE_DURATION * 2).await;
         count().await.expect("the lease was renewed");
-        sleep(IDLE_MAX + RENEWAL_INTERVAL).await;
+        tokio::time::advance(IDLE_MAX).await;
+        timeout(LEASE_DURATION, taken.reads.closed()).await.expect("the renewals end");
         assert_eq!(node.held_snapshots(), 0);
         assert!(count().await.is_err_and(|error| Snapshots::is_lost(&error)));
     }
