@@ -12,6 +12,26 @@ use crate::place;
 pub(crate) const MEMORY_ADVICE: &str =
     "select fewer rows, columns or groups, add a LIMIT, or give the node more --memory";
 
+/// Parts of DataFusion's messages about forms that it does not support, each with a rewrite.
+const REWRITES: [(&str, &str); 6] = [
+    ("as a sliding accumulator", SLIDING_ADVICE),
+    ("over sliding window frames", SLIDING_ADVICE),
+    (
+        "Literal types for field at idx: 2",
+        "for a default that is not constant, write CASE WHEN lead(true) OVER w THEN lead(x) OVER \
+         w ELSE y END, and likewise for lag",
+    ),
+    ("Conflicting ordering requirements", "compute each of these aggregates in its own subquery"),
+    (
+        "logical expression OuterReferenceColumn",
+        "if only a query nested in a LATERAL subquery uses this column, add the column to the \
+         SELECT list of the LATERAL subquery",
+    ),
+    ("which would be ambiguous", "give one of the columns another name with AS"),
+];
+const SLIDING_ADVICE: &str = "select the rows of the frame in a subquery instead, as in (SELECT \
+                              bit_or(x) FROM t b WHERE b.id BETWEEN t.id - 1 AND t.id)";
+
 /// The reason why a query returned no result.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
@@ -76,7 +96,7 @@ impl SqlError {
         // The rest of the message lists why each candidate signature does not match.
         let reason = reason.split(", errors:").next().unwrap_or_default();
         let reason = reason.trim_start_matches("Internal error: ").to_owned();
-        Self::Invalid { reason, line, column }
+        Self::Invalid { reason: with_rewrite(reason), line, column }
     }
 
     /// Converts an error that occurred during execution.
@@ -95,7 +115,7 @@ impl SqlError {
             DataFusionError::ResourcesExhausted(reason) => {
                 Self::OverLimit { reason: first_line(reason) }
             }
-            root => Self::Failed { reason: words(root) },
+            root => Self::Failed { reason: with_rewrite(words(root)) },
         }
     }
 
@@ -111,6 +131,13 @@ impl From<SqlError> for RequestError {
             SqlError::Busy | SqlError::Cancelled => Self::Busy { shard: ShardId::META },
             error => Self::InvalidQuery { reason: error.to_string() },
         }
+    }
+}
+
+fn with_rewrite(reason: String) -> String {
+    match REWRITES.iter().find(|(part, _)| reason.contains(part)) {
+        Some((_, rewrite)) => format!("{reason}; {rewrite}"),
+        None => reason,
     }
 }
 

@@ -1,5 +1,8 @@
 //! Functions that extract values from JSON.
 
+pub(crate) mod arrays;
+pub(crate) mod implicit;
+
 use std::borrow::Cow;
 use std::sync::Arc;
 
@@ -10,12 +13,12 @@ use datafusion::arrow::array::{
     ArrayRef, AsArray, BooleanArray, Float64Array, Int64Array, StringBuilder,
 };
 use datafusion::arrow::datatypes::DataType;
-use datafusion::common::{Result, ScalarValue, exec_datafusion_err, exec_err};
+use datafusion::common::{Result, ScalarValue, exec_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarUDF, Volatility, create_udf};
 
 /// `json_text(value, path)` and its siblings return the scalar at a path in a JSON document, or
 /// null if it is missing or has another type. The path is a dot-separated list of names, or a JSON
-/// pointer.
+/// pointer. An empty path means the whole document.
 pub(crate) fn functions() -> impl Iterator<Item = Arc<ScalarUDF>> {
     let all = [
         ("json_text", DataType::Utf8, Kind::Text),
@@ -39,39 +42,55 @@ enum Kind {
 
 impl Kind {
     fn invoke(self, name: &str, args: &[ColumnarValue]) -> Result<ColumnarValue> {
-        let [documents, ColumnarValue::Scalar(ScalarValue::Utf8(Some(path)))] = args else {
-            return exec_err!("the path of {name} must be a constant");
-        };
-        let path: FieldPath = path.parse().map_err(|error| exec_datafusion_err!("{error}"))?;
-        Ok(ColumnarValue::Array(self.get(&documents.to_array(1)?, &path)))
+        let (documents, path) = arguments(name, args)?;
+        Ok(ColumnarValue::Array(self.get(&documents, &path)))
     }
 
-    fn get(self, documents: &ArrayRef, path: &FieldPath) -> ArrayRef {
+    fn get(self, documents: &ArrayRef, path: &[String]) -> ArrayRef {
         let found = documents
             .as_string::<i32>()
             .iter()
-            .map(|document| find(document?.as_bytes(), path.steps()).ok()?);
+            .map(|document| find(document?.as_bytes(), path).ok()?);
         match self {
             Self::Text => {
                 let mut builder = StringBuilder::new();
                 for (value, document) in found.zip(documents.as_string::<i32>()) {
                     // A column of mixed types holds text without quotes, which is not valid JSON.
-                    let whole = || document.map(Cow::Borrowed).filter(|_| path.steps().is_empty());
+                    let whole = || document.map(Cow::Borrowed).filter(|_| path.is_empty());
                     builder.append_option(value.map_or_else(whole, scalar));
                 }
                 Arc::new(builder.finish())
             }
-            Self::Integer => Arc::new(Int64Array::from_iter(
-                found.map(|value| number(value?)?.canonical()?.parse::<i64>().ok()),
-            )),
+            Self::Integer => Arc::new(Int64Array::from_iter(found.map(|value| integer(value?)))),
             Self::Float => {
                 Arc::new(Float64Array::from_iter(found.map(|value| number(value?)?.as_f64())))
             }
-            Self::Boolean => Arc::new(BooleanArray::from_iter(found.map(|value| match value? {
-                Value::Boolean(value) => Some(value),
-                _ => None,
-            }))),
+            Self::Boolean => Arc::new(BooleanArray::from_iter(found.map(|value| boolean(value?)))),
         }
+    }
+}
+
+/// Returns the documents of a call, and the steps of its path.
+fn arguments(name: &str, args: &[ColumnarValue]) -> Result<(ArrayRef, Vec<String>)> {
+    let [documents, ColumnarValue::Scalar(ScalarValue::Utf8(Some(path)))] = args else {
+        return exec_err!("the path of {name} must be a constant");
+    };
+    let steps = match path.parse::<FieldPath>() {
+        Ok(path) => path.steps().to_vec(),
+        Err(_) if path.is_empty() => Vec::new(),
+        Err(error) => return exec_err!("{error}"),
+    };
+    Ok((documents.to_array(1)?, steps))
+}
+
+fn integer(value: Value<'_>) -> Option<i64> {
+    number(value)?.canonical()?.parse().ok()
+}
+
+fn boolean(value: Value<'_>) -> Option<bool> {
+    match value {
+        Value::Boolean(value) => Some(value),
+        _ => None,
     }
 }
 

@@ -21,30 +21,33 @@ use datafusion::execution::{SessionState, TaskContext};
 use datafusion::logical_expr::execution_props::ExecutionProps;
 use datafusion::logical_expr::registry::FunctionRegistry;
 use datafusion::logical_expr::{AggregateUDF, Expr, LogicalPlan, Subquery};
-use datafusion::optimizer::{Optimizer, OptimizerRule};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::prelude::SessionConfig;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast;
 use futures::FutureExt;
 
-use crate::arithmetic::CheckArithmetic;
-use crate::decimals::{self, Rounded};
+use crate::dependencies::DiscardInFrom;
+use crate::duplicates;
 use crate::exact;
-use crate::instants::KeepInstants;
+use crate::grouping;
+use crate::hashes;
 use crate::json;
 use crate::lambda;
 use crate::limits::BATCH_ROWS;
-use crate::literals::FoldDecimals;
 use crate::memory::Account;
-use crate::mixed::CompareMixed;
+use crate::optimizer;
 use crate::order;
+use crate::parameter::{self, Parameter};
 use crate::relation::Relation;
+use crate::set_operations::CountDuplicates;
 use crate::sizes;
 use crate::spill::Disk;
 use crate::states;
+use crate::subqueries::JoinSubqueries;
 use crate::sum::checked_sum;
-use crate::truncate::date_trunc;
+use crate::typing;
+use crate::using;
 
 /// The number of partitions that a scan declares. With more than one, aggregations and sorts are
 /// planned in two phases. The number of shards does not affect the plan.
@@ -90,8 +93,8 @@ pub(crate) fn open(
     let mut props = ExecutionProps::new();
     props.query_execution_start_time = DateTime::from_timestamp_micros(at.as_micros());
     let mut state = SessionStateBuilder::new()
-        .with_config(config)
-        .with_optimizer_rules(optimizer_rules())
+        .with_config(config.with_extension(Arc::new(level)))
+        .with_optimizer_rules(optimizer::rules(level))
         .with_runtime_env(Arc::new(shared_runtime()?))
         .with_execution_props(props)
         .with_default_features()
@@ -105,17 +108,20 @@ pub(crate) fn open(
             state.register_udaf(Arc::new(function))?;
         }
     }
+    if level >= Level::SQL_PARAMETERS {
+        for function in json::arrays::functions().into_iter().chain(hashes::functions()) {
+            state.register_udf(function)?;
+        }
+    }
     sizes::bound(&mut state)?;
-    state.register_function_rewrite(Arc::new(CheckArithmetic))?;
-    let (of_text, of_seconds) =
-        (state.udf("to_timestamp_micros")?, state.udf("to_timestamp_seconds")?);
-    state.register_function_rewrite(Arc::new(KeepInstants {
-        of_text,
-        of_seconds,
-        truncate: date_trunc(),
-    }))?;
-    state.register_function_rewrite(Arc::new(CompareMixed))?;
-    state.register_function_rewrite(Arc::new(FoldDecimals))?;
+    typing::register(&mut state, level)?;
+    if level >= Level::SQL_PARAMETERS {
+        state.register_udf(json::implicit::as_list(state.udf("json_text_array")?))?;
+        state.register_relation_planner(Arc::new(using::MergeColumns))?;
+        state.register_relation_planner(Arc::new(DiscardInFrom::default()))?;
+        state.add_analyzer_rule(Arc::new(CountDuplicates));
+        state.add_analyzer_rule(Arc::new(JoinSubqueries));
+    }
     state.register_udaf(checked_sum())?;
     // Their states differ from DataFusion's, so all nodes must have them.
     if level >= Level::EXACT_QUERIES {
@@ -136,11 +142,10 @@ pub(crate) fn open(
     Ok(state)
 }
 
-/// DataFusion's optimizer rules, except one. As of 55.2, that rule assumes that a key is still
-/// unique after a join has duplicated it, and drops the sort columns that follow the key.
-fn optimizer_rules() -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
-    let rules = Optimizer::new().rules.into_iter();
-    rules.filter(|rule| rule.name() != "eliminate_duplicated_expr").collect()
+/// Returns the feature level with which a session was opened.
+fn level_of(state: &SessionState) -> Result<Level> {
+    let level = state.config().get_extension::<Level>();
+    level.map_or_else(|| internal_err!("the session has no feature level"), |level| Ok(*level))
 }
 
 /// The context in which a plan runs. It charges `account`, and its operators may use `limit` bytes.
@@ -180,14 +185,22 @@ fn shared_runtime() -> Result<RuntimeEnv> {
 }
 
 /// Parses the single statement of a query, which must be read-only.
-pub(crate) fn parse(state: &SessionState, sql: &str) -> Result<Statement> {
+pub(crate) fn parse(
+    state: &SessionState,
+    sql: &str,
+    parameters: &[Parameter],
+) -> Result<Statement> {
     let mut statement = state.sql_to_statement(sql, &Dialect::Generic)?;
+    parameter::bind(&mut statement, parameters)?;
     match &mut statement {
         Statement::Statement(inner) => match inner.as_mut() {
             inner @ ast::Statement::Query(_) => {
                 let aggregates = |name: &str| state.udaf(name).is_ok();
                 lambda::recognize(inner, &|name| state.higher_order_functions().contains_key(name));
                 order::name_columns(inner, &aggregates);
+                if level_of(state)? >= Level::SQL_PARAMETERS {
+                    json::implicit::mark_lists(inner, state);
+                }
             }
             ast::Statement::Insert(_)
             | ast::Statement::Update(_)
@@ -196,7 +209,8 @@ pub(crate) fn parse(state: &SessionState, sql: &str) -> Result<Statement> {
             | ast::Statement::Truncate(_) => {
                 return plan_err!(
                     "SQL is read-only: write rows with `breccia put`, `del` or `import`, or over \
-                     REST, gRPC or the Redis protocol"
+                     REST, gRPC or the Redis protocol; to delete or update rows by a condition, \
+                     pipe a query into `breccia import`, as shown in docs/sql-clients.md"
                 );
             }
             _ => {}
@@ -209,7 +223,8 @@ pub(crate) fn parse(state: &SessionState, sql: &str) -> Result<Statement> {
     Ok(statement)
 }
 
-/// Rejects scalar subqueries that may return several rows, because the plan would join all of them.
+/// Rejects scalar subqueries that may return several rows, because a plan without
+/// [`JoinSubqueries`] would join all of them.
 fn check_values(plan: &LogicalPlan) -> Result<()> {
     let check_expr = |expr: &Expr| {
         if let Expr::ScalarSubquery(Subquery { subquery, .. }) = expr
@@ -236,15 +251,7 @@ pub(crate) fn plan(
     statement: Statement,
 ) -> Result<Arc<dyn ExecutionPlan>> {
     let planning = async {
-        let rounded = Rounded::of(&statement);
-        let logical = state.statement_to_plan(statement).await?;
-        let only_reads = SQLOptions::new()
-            .with_allow_ddl(false)
-            .with_allow_dml(false)
-            .with_allow_statements(false);
-        only_reads.verify_plan(&logical)?;
-        check_values(&logical)?;
-        let logical = state.optimize(&decimals::rewrite(logical, &rounded)?)?;
+        let logical = optimized(state, statement).await?;
         let batch_rows = sizes::batch_rows(&logical)?;
         state
             .config_mut()
@@ -255,4 +262,38 @@ pub(crate) fn plan(
     planning
         .now_or_never()
         .unwrap_or_else(|| internal_err!("planning did not complete synchronously"))
+}
+
+async fn optimized(state: &SessionState, mut statement: Statement) -> Result<LogicalPlan> {
+    if level_of(state)? < Level::SQL_PARAMETERS {
+        let logical = resolved(state, statement).await?;
+        check_values(&logical)?;
+        return state.optimize(&logical);
+    }
+    using::mark_joins(&mut statement);
+    // A query that DataFusion accepts as it is keeps its column names.
+    let mut logical = resolved(state, statement.clone()).await;
+    for repair in [duplicates::rename, duplicates::distinguish_casts] {
+        if logical.as_ref().is_err_and(duplicates::is_collision) {
+            repair(&mut statement);
+            logical = resolved(state, statement.clone()).await;
+        }
+    }
+    optimizer::extract_null_safe_keys(
+        state.optimize(&order::stabilize_sort_columns(logical?)?)?,
+        state,
+    )
+}
+
+/// Resolves the names and types of a statement, and rejects it unless it is read-only.
+async fn resolved(state: &SessionState, mut statement: Statement) -> Result<LogicalPlan> {
+    let rules = typing::Rules::prepare(&mut statement, level_of(state)?);
+    let logical = state.statement_to_plan(statement).await?;
+    let only_reads =
+        SQLOptions::new().with_allow_ddl(false).with_allow_dml(false).with_allow_statements(false);
+    only_reads.verify_plan(&logical)?;
+    match level_of(state)? >= Level::SQL_PARAMETERS {
+        true => rules.apply(grouping::precompute(using::remove_marks(logical)?)?),
+        false => rules.apply(logical),
+    }
 }

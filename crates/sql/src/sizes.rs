@@ -54,8 +54,10 @@ pub(crate) fn bound(state: &mut SessionState) -> Result<()> {
     }
     let bounds = Bounds::default();
     for (name, size) in functions::GROWING {
-        let inner = state.udf(name)?;
-        state.register_udf(bounds.bounded(inner, size))?;
+        // Some functions exist only from a certain feature level.
+        if let Some(inner) = state.scalar_functions().get(name).cloned() {
+            state.register_udf(bounds.bounded(inner, size))?;
+        }
     }
     state.register_function_rewrite(Arc::new(bounds))
 }

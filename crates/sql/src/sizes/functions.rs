@@ -7,7 +7,7 @@ use super::estimate::Size;
 
 /// Scalar functions whose result can be much larger than their arguments, or can grow further with
 /// each nested call.
-pub(super) const GROWING: [(&str, Size); 32] = [
+pub(super) const GROWING: [(&str, Size); 36] = [
     ("concat", Size::Sum),
     ("make_array", Size::Sum),
     ("array_append", Size::Sum),
@@ -42,6 +42,11 @@ pub(super) const GROWING: [(&str, Size); 32] = [
     ("to_char", Size::Times(18)),
     // It usually returns a small part of a large document, so it is measured rather than assumed.
     ("json_text", Size::Times(1)),
+    // An item can take two bytes in JSON, and eight in a list.
+    ("json_text_array", Size::Times(3)),
+    ("json_int_array", Size::Times(5)),
+    ("json_float_array", Size::Times(5)),
+    ("json_bool_array", Size::Times(1)),
 ];
 
 /// Scalar functions whose result is small, or about as large as their arguments.
@@ -62,7 +67,7 @@ const PROPORTIONAL: &str = "\
     split_part sqrt starts_with strpos substr substr_index tan tanh timezone to_date to_hex \
     to_local_time to_time to_timestamp to_timestamp_micros to_timestamp_millis to_timestamp_nanos \
     to_timestamp_seconds to_unixtime translate trunc try_cast_to_type union_extract union_tag \
-    upper uuid version with_metadata";
+    upper uuid version with_metadata as_list md5 sha256";
 
 /// Aggregates whose result contains all their input. In a window, every row has such a result.
 pub(crate) const COLLECTING: [&str; 2] = ["array_agg", "string_agg"];

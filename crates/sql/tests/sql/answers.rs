@@ -78,7 +78,6 @@ async fn a_query_that_cannot_be_planned_is_refused_with_the_place() {
         ("select sum(origin) from flights", "sum", true),
         ("select origin from flights where origin", "origin", true),
         ("select origin from flights where delay > 'abc'", "abc", true),
-        ("select count(*) from (select (select delay from flights) x)", "LIMIT 1", false),
         ("", "No SQL statements", false),
     ] {
         let error = refusal(&node, query).await;

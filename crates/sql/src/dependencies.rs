@@ -1,0 +1,95 @@
+//! Discards functional dependencies that DataFusion derives wrongly.
+//!
+//! If `k` was unique before a join, DataFusion 56 takes it for a key of a later `GROUP BY k, a`. It
+//! then drops `DISTINCT`, and adds or drops group keys, in the operators above.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};
+use datafusion::common::{FunctionalDependencies, Result};
+use datafusion::logical_expr::planner::{
+    PlannedRelation, RelationPlanner, RelationPlannerContext, RelationPlanning,
+};
+use datafusion::logical_expr::{Distinct, LogicalPlan, MaterializedCtePlan};
+use datafusion::optimizer::{OptimizerConfig, OptimizerRule};
+use datafusion::sql::sqlparser::ast::TableFactor;
+
+/// The optimizer rules that use dependencies. Any rewrite can derive them again, so
+/// [`DiscardInPlan`] must run directly before each of these.
+pub(crate) const USED_BY: [&str; 3] =
+    ["replace_distinct_aggregate", "eliminate_join", "optimize_projections"];
+
+/// Discards the dependencies during optimization.
+#[derive(Debug)]
+pub(crate) struct DiscardInPlan;
+
+impl OptimizerRule for DiscardInPlan {
+    fn name(&self) -> &str {
+        "discard_dependencies"
+    }
+
+    fn rewrite(
+        &self,
+        plan: LogicalPlan,
+        _: &dyn OptimizerConfig,
+    ) -> Result<Transformed<LogicalPlan>> {
+        discard(plan)
+    }
+}
+
+/// Discards the dependencies of each item of a `FROM` clause, before its `GROUP BY` is planned.
+#[derive(Debug, Default)]
+pub(crate) struct DiscardInFrom {
+    /// Whether the next item is the one that this planner has just passed back to DataFusion.
+    is_delegating: AtomicBool,
+}
+
+impl RelationPlanner for DiscardInFrom {
+    fn plan_relation(
+        &self,
+        table: TableFactor,
+        context: &mut dyn RelationPlannerContext,
+    ) -> Result<RelationPlanning> {
+        if self.is_delegating.fetch_not(Ordering::Relaxed) {
+            return Ok(RelationPlanning::Original(Box::new(table)));
+        }
+        let plan = discard(context.plan(table)?)?.data;
+        Ok(RelationPlanning::Planned(Box::new(PlannedRelation::new(plan, None))))
+    }
+}
+
+/// Removes all dependencies from a plan if any may be wrong.
+fn discard(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
+    let search = plan.apply_with_subqueries(|node| match has_partial_key(node) {
+        true => Ok(TreeNodeRecursion::Stop),
+        false => Ok(TreeNodeRecursion::Continue),
+    })?;
+    if search != TreeNodeRecursion::Stop {
+        return Ok(Transformed::no(plan));
+    }
+    plan.transform_up_with_subqueries(|mut node| {
+        let schema = match &mut node {
+            LogicalPlan::Aggregate(it) => &mut it.schema,
+            LogicalPlan::AsOfJoin(it) => &mut it.schema,
+            LogicalPlan::Distinct(Distinct::On(it)) => &mut it.schema,
+            LogicalPlan::Join(it) => &mut it.schema,
+            LogicalPlan::MaterializedCte(MaterializedCtePlan::Scan(it)) => &mut it.schema,
+            LogicalPlan::Projection(it) => &mut it.schema,
+            LogicalPlan::SubqueryAlias(it) => &mut it.schema,
+            LogicalPlan::Unnest(it) => &mut it.schema,
+            LogicalPlan::Window(it) => &mut it.schema,
+            _ => return Ok(Transformed::no(node)),
+        };
+        let none = FunctionalDependencies::empty();
+        *schema = Arc::new(schema.as_ref().clone().with_functional_dependencies(none)?);
+        Ok(Transformed::yes(node))
+    })
+}
+
+/// Whether an aggregation claims that only some of its group keys determine its rows.
+fn has_partial_key(node: &LogicalPlan) -> bool {
+    let LogicalPlan::Aggregate(aggregate) = node else { return false };
+    let mut dependencies = aggregate.schema.functional_dependencies().iter();
+    dependencies.any(|it| it.source_indices.len() < aggregate.group_expr.len())
+}

@@ -1,0 +1,112 @@
+//! DataFusion's optimizer, without the rewrites that change results.
+
+use std::sync::Arc;
+
+use breccia_types::Level;
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::{NullEquality, Result};
+use datafusion::logical_expr::{Expr, LogicalPlan};
+use datafusion::optimizer::extract_equijoin_predicate::ExtractEquijoinPredicate;
+use datafusion::optimizer::push_down_filter::PushDownFilter;
+use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
+
+use crate::dependencies::{self, DiscardInPlan};
+
+/// Returns the rules for a cluster at this feature level.
+pub(crate) fn rules(level: Level) -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
+    let mut rules = Optimizer::new().rules;
+    // As of 55.2, this rule assumes that a key is still unique after a join has duplicated it, and
+    // drops the sort columns that follow the key.
+    rules.retain(|rule| rule.name() != "eliminate_duplicated_expr");
+    if level >= Level::SQL_PARAMETERS {
+        for rule in std::mem::take(&mut rules) {
+            if dependencies::USED_BY.contains(&rule.name()) {
+                rules.push(Arc::new(DiscardInPlan));
+            }
+            if rule.name() == ExtractEqualities.name() {
+                rules.push(Arc::new(ExtractEqualities));
+            } else if rule.name() == PushFilters.name() {
+                rules.push(Arc::new(PushFilters));
+            } else {
+                rules.push(rule);
+            }
+        }
+    }
+    rules
+}
+
+/// Turns the `IS NOT DISTINCT FROM` conditions of an optimized plan into join keys.
+pub(crate) fn extract_null_safe_keys(
+    plan: LogicalPlan,
+    config: &dyn OptimizerConfig,
+) -> Result<LogicalPlan> {
+    plan.transform_up(|node| ExtractEquijoinPredicate::new().rewrite(node, config)).data()
+}
+
+/// Turns only `=` conditions into join keys.
+///
+/// A join has one setting for whether nulls are equal. DataFusion 56.0 ignores it when it moves
+/// keys between joins, so the other kind of key must not exist until the optimizer has finished.
+#[derive(Debug)]
+struct ExtractEqualities;
+
+impl OptimizerRule for ExtractEqualities {
+    fn name(&self) -> &str {
+        "extract_equijoin_predicate"
+    }
+
+    fn apply_order(&self) -> Option<ApplyOrder> {
+        Some(ApplyOrder::BottomUp)
+    }
+
+    fn rewrite(
+        &self,
+        plan: LogicalPlan,
+        config: &dyn OptimizerConfig,
+    ) -> Result<Transformed<LogicalPlan>> {
+        if !matches!(plan, LogicalPlan::Join(_)) {
+            return Ok(Transformed::no(plan));
+        }
+        let extracted = ExtractEquijoinPredicate::new().rewrite(plan.clone(), config)?;
+        Ok(match &extracted.data {
+            LogicalPlan::Join(join) if join.null_equality == NullEquality::NullEqualsNull => {
+                Transformed::no(plan)
+            }
+            _ => extracted,
+        })
+    }
+}
+
+/// Pushes filters down, but not below a grand total, which has a row even if its input has none.
+/// DataFusion 56 moves conditions without columns there.
+#[derive(Debug)]
+struct PushFilters;
+
+impl OptimizerRule for PushFilters {
+    fn name(&self) -> &str {
+        "push_down_filter"
+    }
+
+    fn apply_order(&self) -> Option<ApplyOrder> {
+        Some(ApplyOrder::TopDown)
+    }
+
+    fn rewrite(
+        &self,
+        plan: LogicalPlan,
+        config: &dyn OptimizerConfig,
+    ) -> Result<Transformed<LogicalPlan>> {
+        match is_grand_total(&plan) {
+            true => Ok(Transformed::no(plan)),
+            false => PushDownFilter::new().rewrite(plan, config),
+        }
+    }
+}
+
+fn is_grand_total(plan: &LogicalPlan) -> bool {
+    match plan {
+        LogicalPlan::Filter(filter) => is_grand_total(&filter.input),
+        LogicalPlan::Aggregate(it) => matches!(it.group_expr[..], [] | [Expr::GroupingSet(_)]),
+        _ => false,
+    }
+}
