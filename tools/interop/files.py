@@ -269,6 +269,56 @@ class Workbooks(unittest.TestCase):
         self.assertIn("its sheets are Orders, Other", rejected("book.xlsx", "--sheet", "None"))
 
 
+def parquet_of(**columns: list[Any]) -> str:
+    pq.write_table(pa.table(columns), "columns.parquet")
+    return "columns.parquet"
+
+
+class MixedFormats(unittest.TestCase):
+    def test_a_key_with_another_spelling_is_reported(self) -> None:
+        Path("float.json").write_text('{"id":1.0}')
+        Path("day.csv").write_text("id\n2026-01-01 00:00:00\n")
+        run("table", "create", "key_integer", "--column", "id:integer")
+        run("table", "create", "key_date", "--column", "id:date")
+        for table, source, key, other in [
+            ("key_float", 1.0, "1.0", "1"),
+            ("key_float", "float.json", "1.0", "1"),
+            ("key_integer", 1.0, "1", "1.0"),
+            ("key_integer", "float.json", "1", "1.0"),
+            ("key_time", dt.datetime(2026, 1, 1), "2026-01-01T00:00:00", "2026-01-01"),
+            ("key_date", "day.csv", "2026-01-01", "2026-01-01 00:00:00"),
+        ]:
+            file = source if isinstance(source, str) else parquet_of(id=[source])
+            self.assertIn(f'may spell "{other}"', run("import", table, file, "--key={id}").stderr)
+            self.assertEqual(query(f"select _key from {table}"), [(key,)])
+
+    def test_whole_floats_keep_a_column_of_integers(self) -> None:
+        for value, expected in [(7, "integer"), (8.0, "integer"), (8.5, "float")]:
+            run("import", "whole", parquet_of(id=[1, 2], n=[value, None]), "--key={id}")
+            self.assertEqual(types_of("whole")["n"], expected)
+            self.assertEqual(query("select sum(n) from whole"), [(value,)])
+
+    def test_a_file_of_deletions_leaves_the_other_rows_unchanged(self) -> None:
+        Path("deletions.csv").write_text("_key,_deleted\n1,true\n2,\n")
+        Path("both.csv").write_text("id\n1\n2\n")
+        for file in ["deletions.csv", parquet_of(_key=["1", "2"], _deleted=[True, None])]:
+            run("import", "deletions", "both.csv", "--key={id}")
+            self.assertIn("_deleted is not true", run("import", "deletions", file, code=4).stderr)
+            self.assertEqual(values_of("deletions"), [{"id": 2}])
+
+    def test_error_cells_are_null_and_date_cells_are_never_swapped(self) -> None:
+        book = openpyxl.Workbook()
+        for row in [["id", "n", "day"], [1, 9.5, dt.date(2026, 1, 2)], [2, "#DIV/0!"]]:
+            book.active.append(row)
+        book.save("errors.xlsx")
+        command = ["import", "errors", "errors.xlsx", "--key={id}"]
+        for options in [[], ["--date-format=%d.%m.%Y"]]:
+            self.assertIn("in column n is read as null", run(*command, *options).stderr)
+        self.assertIn("would swap", run(*command, "--date-format=%Y-%d-%m", code=2).stderr)
+        rows = [(9.5, dt.date(2026, 1, 2)), (None, None)]
+        self.assertEqual(query("select n, day from errors order by id"), rows)
+
+
 class Archives(unittest.TestCase):
     def test_the_data_files_of_an_archive_are_imported_and_checked(self) -> None:
         for method, name in [(zipfile.ZIP_DEFLATED, "packed"), (zipfile.ZIP_STORED, "stored")]:

@@ -2,12 +2,16 @@
 
 import os
 import runpy
+import subprocess
+import sys
 import warnings
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from pathlib import Path
+from typing import Any
+from unittest import TestCase
 
-from node import query, run
+from node import query, run, values_of
 
 PAGE = (Path(__file__).parents[2] / "docs/sql-clients.md").read_text()
 # Fails on its fourth row.
@@ -19,6 +23,40 @@ LATE_ERROR = """
 
 def between(start: str, end: str) -> str:
     return PAGE.split(start)[1].split(end)[0]
+
+
+def check_parameters(recipe: dict[str, Any]) -> None:
+    read_sql, numpy, pandas = recipe["read_sql"], recipe["numpy"], recipe["pandas"]
+    for condition, value in [
+        ("brand in (?)", numpy.array(["O'Neill", "x"])),
+        ("brand not in (?)", {"Acme"}),
+        ("id not in (?)", recipe["frame"].id.unique()),
+        ("id = ?", numpy.int64(3)),
+        ("due in (?)", numpy.array(["2026-05-01"], "datetime64[ns]")),
+        ("nullif(id, 3) is not distinct from ?", pandas.NA),
+    ]:
+        found = read_sql(f"select id from stock where {condition}", value).id.tolist()
+        assert found == [3], condition
+    for value in [b"Acme", recipe["frame"]]:
+        with TestCase().assertRaises(TypeError):
+            read_sql("select ?", value)
+
+
+def check_round_trips(recipe: dict[str, Any]) -> None:
+    Path("nested.json").write_text('{"id":1,"tags":["x",{"y":1}]}\n{"id":2,"tags":"[x"}\n')
+    run("import", "nested", "nested.json", "--key", "{id}")
+    before = values_of("nested")
+    recipe["read_sql"]("select id, tags from nested").to_parquet("nested.parquet")
+    run("import", "nested", "nested.parquet", "--key", "{id}")
+    assert values_of("nested") == before
+
+    rest = '"tags":"[1]","at":"2026-01-01T00:00:00.123456789+02:00","n":[0.12345678901234567890,""]'
+    run("put", "nested", "3", f'{{"id":3,{rest}}}')
+    found = run("sql", "--format=ndjson", "select _key, _value, id + 1 as id from nested").stdout
+    merge = [sys.executable, "-c", between("# merge.py\n", "```")]
+    Path("merged.ndjson").write_bytes(subprocess.check_output(merge, input=found.encode()))
+    run("import", "nested", "merged.ndjson")
+    assert run("get", "nested", "3").stdout == f'{{"id":4,{rest}}}\n'
 
 
 def main() -> None:
@@ -40,6 +78,8 @@ def main() -> None:
     assert read_sql(sql, *values).id.tolist() == [3]
     assert read_sql("values (?), (?)", 2**63 - 1, None).column1.max() == 2**63 - 1
     assert read_sql("select id from stock where id in (?)", []).shape == (0, 1)
+    check_parameters(recipe)
+    check_round_trips(recipe)
 
     run("put", "stock", "4", '{"price": "unknown"}')
     with warnings.catch_warnings(record=True) as caught:

@@ -29,6 +29,9 @@ pub(super) const DELETED: &str = "_deleted";
 pub(super) const EXPIRES_AT: &str = "_expires_at";
 pub(super) const VALUE: &str = "_value";
 pub(super) const STATE: &str = "_state";
+/// The reason to reject a row that is not a deletion, in a file that can only hold deletions.
+pub(super) const NO_VALUE: &str = "_deleted is not true, and the file has no values, so the row is \
+                                   left unchanged; select only the rows to delete";
 /// The column of a service's table whose values are scalars.
 const SCALAR: &str = "value";
 const RESERVED: [&str; 5] = [KEY, VERSION, DELETED, VALUE, STATE];
@@ -237,6 +240,9 @@ impl Header {
             (true, ..) => Content::Deleted,
             (_, Some(state), _) => Content::State(state),
             (_, _, Some(value)) => Content::Value(from_field(value).map_err(said)?),
+            (_, None, None) if members.is_empty() && self.columns.contains(&Column::Deleted) => {
+                return Err(NO_VALUE.to_owned());
+            }
             (_, None, None) => {
                 members.extend_from_slice(if members.is_empty() { b"{}" } else { b"}" });
                 Content::Value(members.into())

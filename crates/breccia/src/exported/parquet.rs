@@ -12,7 +12,7 @@ use breccia_types::{ColumnType, TableKind, TableOptions, Timestamp};
 use bytes::Bytes;
 use serde_json::value::RawValue;
 
-use super::csv::{DELETED, EXPIRES_AT, KEY, STATE, VALUE, VERSION, Versions};
+use super::csv::{DELETED, EXPIRES_AT, KEY, NO_VALUE, STATE, VALUE, VERSION, Versions};
 use super::{Content, ExportedRow};
 use crate::payload::{from_base64, from_field, to_base64, to_field};
 use crate::units::parse_instant;
@@ -73,6 +73,12 @@ impl Layout {
 
     pub(crate) fn has_states(&self) -> bool {
         self.columns.iter().any(|(name, _)| name == STATE)
+    }
+
+    fn has_only_deletions(&self) -> bool {
+        let names = || self.columns.iter().map(|(name, _)| name);
+        !names().any(|name| name == VALUE || Self::is_member(name))
+            && names().any(|name| name == DELETED)
     }
 
     /// Returns two names that differ only in case, which Spark rejects.
@@ -145,6 +151,7 @@ impl Layout {
             (Some("true"), ..) => Ok(Content::Deleted),
             (_, Some(state), _) => from_base64(&state).map(Content::State),
             (.., Some(value)) => from_field(&value).map(Content::Value),
+            (.., None) if self.has_only_deletions() => return Err(NO_VALUE.to_owned()),
             (.., None) => {
                 let all = self.columns.iter().zip(labels.iter().zip(values));
                 let members = all.filter(|((name, _), _)| Self::is_member(name));

@@ -1,9 +1,10 @@
 //! Reads the accounting spellings of numbers, and rounds numbers without converting them to floats.
 
-use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use breccia_types::DecimalType;
+
+use crate::field::{Commas, Marks, has_thousands_commas, marks, number};
 
 const CURRENCIES: [&str; 28] = [
     "US$", "R$", "$", "€", "£", "¥", "₹", "₩", "₽", "₺", "₪", "zł", "Kč", "kr", "USD", "EUR",
@@ -45,22 +46,56 @@ pub(super) fn amount(text: &str) -> Option<(String, Option<&'static str>)> {
     is_number.then(|| (format!("{sign}{digits}"), currency))
 }
 
+/// Whether the only separator of a number can precede either decimals or thousands.
+pub(super) fn is_ambiguous(plain: &str) -> bool {
+    matches!(marks(plain), Some(Marks::Point | Marks::Comma))
+}
+
+/// What the unambiguous numbers of a column show about its decimal separator.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Notation {
+    has_point: bool,
+    has_comma: bool,
+    currencies: BTreeSet<&'static str>,
+}
+
+impl Notation {
+    pub(super) fn observe(&mut self, plain: &str, currency: Option<&'static str>) {
+        self.currencies.extend(currency);
+        if !plain.contains(['.', ',']) {
+            return;
+        }
+        match marks(plain) {
+            Some(Marks::Decimal) => self.has_comma = true,
+            None if !self.has_point => {
+                self.has_point = has_thousands_commas(plain) || number(plain).is_some();
+            }
+            _ => {}
+        }
+    }
+
+    /// The meaning of commas, if the numbers agree on it. Each currency may have its own notation.
+    pub(super) fn commas(&self) -> Option<Commas> {
+        let commas = if self.has_comma { Commas::Usual } else { Commas::Thousands };
+        (self.has_point != self.has_comma && self.currencies.len() <= 1).then_some(commas)
+    }
+}
+
 /// The accounting spellings that were read in a column.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Amounts {
-    pub(super) count: u64,
+    count: u64,
     first: Option<(String, String)>,
     currencies: BTreeSet<&'static str>,
 }
 
 impl Amounts {
-    /// Returns the plain spelling of an amount, and any other text unchanged.
-    pub(super) fn read<'t>(&mut self, text: &'t str) -> Cow<'t, str> {
-        let Some((plain, currency)) = amount(text) else { return text.into() };
+    /// Records the number that was stored for a text, if the text is an accounting spelling.
+    pub(super) fn record(&mut self, text: &str, plain: &str) {
+        let Some((_, currency)) = amount(text) else { return };
         self.count += 1;
         self.first.get_or_insert_with(|| (format!("{text:.40}"), format!("{plain:.40}")));
         self.currencies.extend(currency);
-        plain.into()
     }
 
     pub(super) fn note(&self, column: &str) -> Option<String> {

@@ -89,6 +89,13 @@ impl DateFormat {
         own.or_else(|| self.spelled(text))
     }
 
+    /// Whether the format reads a date in ISO form as another day, as `%Y-%d-%m` does.
+    pub(super) fn changes_iso_dates(&self) -> bool {
+        const DAY: &str = "2001-02-03";
+        let mut texts = ["", " 04:05:06"].into_iter().map(|time| [DAY, time].concat());
+        texts.any(|text| self.read(&text).is_some_and(|iso| !iso.starts_with(DAY)))
+    }
+
     fn spelled(&self, text: &str) -> Option<String> {
         let Some((before, rest)) = text.split_once(':') else {
             return Some(self.day(text)?.to_string());
@@ -194,6 +201,10 @@ pub(super) struct DateSample {
     suggested: [u32; 3],
     /// The first date that is not in ISO form.
     example: Option<String>,
+    /// The first value that the given format does not read.
+    unread: Option<String>,
+    /// Whether a format was given, and a value starts with a date in any format.
+    has_day: bool,
 }
 
 impl DateSample {
@@ -217,9 +228,18 @@ impl DateSample {
         for (count, format) in counts.zip(formats.iter().chain([&self.format])) {
             if format.read(text).is_some() {
                 *count += 1;
-                if self.example.is_none() && instant::parse(text).is_none() {
+                if self.example.is_none()
+                    && (instant::parse(text).is_none() || format.changes_iso_dates())
+                {
                     self.example = Some(text.to_owned());
                 }
+            }
+        }
+        if self.format != DateFormat::Unambiguous {
+            let start = text.split(' ').next().unwrap_or(text);
+            self.has_day |= formats.iter().any(|format| format.read(start).is_some());
+            if self.unread.is_none() && self.format.read(text).is_none() {
+                self.unread = Some(format!("{text:.40}"));
             }
         }
     }
@@ -234,7 +254,19 @@ impl DateSample {
     }
 
     /// Returns advice if a column that is imported as text holds dates.
-    pub(super) fn note(&self, column: &str) -> Option<String> {
+    /// `step` is what the user must do before importing the file again.
+    pub(super) fn note(&self, column: &str, step: &str) -> Option<String> {
+        self.suggestion(column, step).or_else(|| {
+            let unread = self.unread.as_ref().filter(|_| self.has_day || self.example.is_some())?;
+            Some(format!(
+                "warning: column {column} is text, because --date-format does not read values such \
+                 as {unread:?}; to skip their lines instead, {step} and import the file with \
+                 --date-format {column}=FORMAT"
+            ))
+        })
+    }
+
+    fn suggestion(&self, column: &str, step: &str) -> Option<String> {
         let best = self.suggested.into_iter().max().filter(|best| self.is_most(*best))?;
         let example = self.example.as_ref()?;
         let formats = DateFormat::SUGGESTED.into_iter().zip(self.suggested);
@@ -245,7 +277,7 @@ impl DateSample {
         }
         Some(format!(
             "column {column} is text, because {example:?} is not written like 2026-01-31; to read \
-             its values as dates, drop the table and import the file with --date-format {}",
+             its values as dates, {step} and import the file with --date-format {}",
             names.join(" or ")
         ))
     }

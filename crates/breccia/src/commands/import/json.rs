@@ -15,13 +15,14 @@ use serde_json::{Map, Value};
 use super::Rows;
 use super::dates::DateSample;
 use super::inference::Members;
-use super::keys::Keys;
+use super::keys::{Keys, Spelling};
 use super::lines::{Line, Lines, Numbered};
 use super::schema::{Rules, Schema};
 use super::source::Text;
 use super::table::RowForm;
 use crate::exit::Failure;
 use crate::exported::{Content, ExportedRow};
+use crate::field::whole;
 
 /// The maximum number of lines, and of bytes, that are examined before the import starts.
 const FIRST_LINES: usize = 1_000;
@@ -34,6 +35,7 @@ struct Documents {
     kind: Option<RowForm>,
     members: Members,
     notes: Vec<String>,
+    spelling: Spelling,
 }
 
 /// The rows of a text that begins with `first`. Without keys it must be an export: each of the
@@ -91,7 +93,8 @@ pub(super) fn open(
             (Some(keys), Some(kind))
         }
     };
-    Ok(Box::new(Documents { lines, keys, kind, members: Members::with_rules(rules), notes }))
+    let (members, spelling) = (Members::with_rules(rules), Spelling::default());
+    Ok(Box::new(Documents { lines, keys, kind, members, notes, spelling }))
 }
 
 /// Returns the rules for a file that starts with these objects, and notes on its new columns.
@@ -111,7 +114,7 @@ fn rules_of(first: &[&Line], schema: &Schema) -> (Rules, Vec<String>) {
         } else if sample.has_given_format() {
             rules.0.push(schema.rule_of_type(name, ColumnType::Date));
         } else {
-            notes.extend(sample.note(name));
+            notes.extend(sample.note(name, schema.retyping_step()));
         }
     }
     (rules, notes)
@@ -138,6 +141,9 @@ impl Rows for Documents {
                 let json = line.bytes.trim_ascii();
                 let fitted = self.members.rules.fit(&mut object, json)?;
                 let (key, version) = keys.of(line.number, |name| member(&object, &line, name))?;
+                self.spelling.compare(keys, line.number, &key, |name| {
+                    other_spelling(&object, &line, name, fitted.is_some())
+                });
                 self.members.observe(&object);
                 let content =
                     Content::Value(fitted.unwrap_or_else(|| Bytes::copy_from_slice(json)));
@@ -160,7 +166,8 @@ impl Rows for Documents {
     }
 
     fn notes(&self) -> Vec<String> {
-        [self.notes.clone(), self.members.rules.notes()].concat()
+        let notes = self.notes.iter().cloned().chain(self.members.rules.notes());
+        notes.chain(self.spelling.warning()).collect()
     }
 }
 
@@ -185,6 +192,21 @@ fn member(object: &Map<String, Value>, line: &Line, name: &str) -> Option<String
         // A long whole number was read as a float, which would make another key.
         single if single.is_f64() => digits(line, name).or_else(|| Some(single.to_string())),
         single => Some(single.to_string()),
+    }
+}
+
+/// A part of a key as an integer if it is a whole float, or else as it was before it was fitted.
+fn other_spelling(
+    members: &Map<String, Value>,
+    line: &Line,
+    name: &str,
+    is_fitted: bool,
+) -> Option<String> {
+    let text = member(members, line, name)?;
+    match whole(&text) {
+        Some(digits) if members.get(name)?.is_f64() => Some(digits.to_owned()),
+        _ if is_fitted => member(&object(line).ok()?, line, name),
+        _ => Some(text),
     }
 }
 

@@ -11,6 +11,8 @@ use crate::units::parse_instant;
 pub(super) const LINE: &str = "_line";
 /// The name that stands for the name of the file in a template.
 pub(super) const FILE: &str = "_file";
+/// The number of rows of a file whose keys are checked for other spellings.
+const SPELLING_ROWS: u32 = 1_000;
 
 /// How a row gets its key, and its version if it has one.
 #[derive(Debug, Clone)]
@@ -149,6 +151,43 @@ impl Keys {
             found.ok_or_else(|| format!("the key column {name} has no value"))?;
         }
         Ok(((key + &self.end).into(), version))
+    }
+}
+
+/// Finds a key that another import may have spelled differently. Such keys are not normalized,
+/// because importing the same file again must replace the rows that it stored before.
+#[derive(Debug, Default)]
+pub(super) struct Spelling {
+    rows: u32,
+    warning: Option<String>,
+}
+
+impl Spelling {
+    /// Compares the key of a row with the one that the `other` spellings of its columns make.
+    pub(super) fn compare<T: AsRef<str>>(
+        &mut self,
+        keys: &Keys,
+        line: u64,
+        key: &[u8],
+        other: impl Fn(&str) -> Option<T>,
+    ) {
+        if self.rows == SPELLING_ROWS || self.warning.is_some() {
+            return;
+        }
+        self.rows += 1;
+        if let Ok((other, _)) = keys.of(line, other)
+            && other != key
+        {
+            let [key, other] = [key, &other].map(String::from_utf8_lossy);
+            self.warning = Some(format!(
+                "warning: line {line} has the key {key:?}, which another format or an earlier \
+                 import may spell {other:?}; a row with that key is not replaced"
+            ));
+        }
+    }
+
+    pub(super) fn warning(&self) -> Option<String> {
+        self.warning.clone()
     }
 }
 

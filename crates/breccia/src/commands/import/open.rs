@@ -29,6 +29,11 @@ impl Import {
             }
             (Some(Format::Xlsx), Some(blob)) => {
                 self.check_options(Format::Xlsx)?;
+                if schema.dates.iter().any(|option| option.format.changes_iso_dates()) {
+                    let reason = "this --date-format would swap the day and month of date cells, \
+                                  which need no format: omit it, or save the sheet as CSV";
+                    return Err(Failure::usage(reason).into());
+                }
                 let decimal_commas = self.decimal == Some(Decimal::Comma);
                 let sheet = workbook::sheet(blob, self.sheet.as_deref(), decimal_commas);
                 let sheet = sheet.map_err(|error| unreadable(&source.name, &error))?;

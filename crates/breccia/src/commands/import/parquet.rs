@@ -1,6 +1,9 @@
 //! Rows of Parquet files. The types come from the file's footer, so the file is read once.
 
-use std::collections::HashSet;
+mod restore;
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, HashSet};
 
 use anyhow::Result;
 use breccia_client::{Column, ColumnType};
@@ -8,9 +11,10 @@ use breccia_files::Blob;
 use breccia_files::parquet::Reader;
 use indicatif::ProgressBar;
 
+use self::restore::Restore;
 use super::Rows;
 use super::inference::COLUMNS_MAX;
-use super::keys::Keys;
+use super::keys::{Keys, Spelling};
 use super::lines::Numbered;
 use super::schema::{Rules, Schema};
 use super::source::{Source, unreadable};
@@ -18,6 +22,7 @@ use super::table::RowForm;
 use crate::exit::Failure;
 use crate::exported::parquet::{Layout, object, text_of};
 use crate::exported::{Content, ExportedRow};
+use crate::field::whole;
 use crate::payload::to_field;
 
 /// The number of rows between two updates of the progress bar.
@@ -33,6 +38,11 @@ struct Table {
     /// The rules for the columns whose values must be checked, and the position of each column.
     rules: Rules,
     positions: Vec<usize>,
+    /// The conversions of columns without a rule, by position.
+    restores: BTreeMap<usize, Restore>,
+    /// The columns as the file describes them.
+    in_file: Vec<Column>,
+    spelling: Spelling,
     /// Each stored name as JSON, and a colon.
     labels: Vec<String>,
     form: Form,
@@ -77,6 +87,15 @@ pub(super) fn open(
         (!fits && (!schema.is_export || Layout::is_member(&column.name))).then_some((at, rule))
     });
     let (positions, rules) = checked.unzip();
+    let in_file: Vec<_> = reader.columns().cloned().collect();
+    // A complete export has not been through a data frame.
+    let is_exact = schema.is_export && names.iter().any(|name| name == "_value");
+    let restores = in_file.iter().filter(|_| !is_exact).filter_map(|column| {
+        let at = names.iter().position(|name| *name == column.name)?;
+        let name = stored.get(at).filter(|name| schema.rule(name).is_none())?;
+        Some((at, Restore::of(column.column_type, schema.type_in_table(name)?)?))
+    });
+    let restores = restores.collect();
     let labels = stored.iter().map(|name| Ok(serde_json::to_string(name)? + ":"));
     let labels = labels.collect::<Result<_>>()?;
     let (name, bar, bytes) = (source.name.clone(), source.bar.clone(), blob.length());
@@ -88,6 +107,9 @@ pub(super) fn open(
         notes,
         rules: Rules(rules),
         positions,
+        restores,
+        in_file,
+        spelling: Spelling::default(),
         labels,
         form,
         line: 0,
@@ -113,17 +135,25 @@ impl Rows for Table {
                 Err(reason) => return Ok(Some((self.line, Err(reason)))),
             }
         }
-        let mut values = values;
-        for (at, json) in &fitted {
-            values.get_mut(*at).into_iter().for_each(|value| *value = json);
-        }
+        let restored = self.restores.iter_mut();
+        let restored = restored.filter_map(|(at, it)| Some((*at, it.convert(values.get(*at)?)?)));
+        let restored: Vec<_> = restored.collect();
+        // Restoring a value does not change the key.
+        let (original, keyed) = (&values, replaced(&values, &fitted));
+        let values = replaced(&keyed, &restored);
         let row = match &self.form {
             Form::Export(layout) => layout.row_of(&self.labels, &values),
             Form::Keyed(keys) => {
-                let field =
-                    |name: &str| text_of(values.get(self.names.iter().position(|it| it == name)?)?);
+                let position = |name: &str| self.names.iter().position(|it| it == name);
+                let field = |name: &str| text_of(keyed.get(position(name)?)?);
                 keys.of(self.line, field).map(|(key, version)| {
-                    let content = Content::Value(object(self.labels.iter().zip(&values)));
+                    self.spelling.compare(keys, self.line, &key, |name| {
+                        let text = text_of(original.get(position(name)?)?)?;
+                        let column = self.in_file.iter().find(|column| column.name == name)?;
+                        let is_fitted = field(name)? != text;
+                        Some(if is_fitted { text.into() } else { as_in_workbook(&text, column) })
+                    });
+                    let content = Content::Value(object(self.labels.iter().zip(&*values)));
                     ExportedRow { key, content, version, expires_at: None }
                 })
             }
@@ -147,7 +177,10 @@ impl Rows for Table {
         let columns = self.reader.columns().filter(|it| !is_export || Layout::is_member(&it.name));
         let columns = columns.filter_map(|column| {
             let at = self.names.iter().position(|name| *name == column.name)?;
-            Some(self.rules.typed(Column { name: self.stored.get(at)?.clone(), ..column.clone() }))
+            let name = self.stored.get(at)?.clone();
+            let column_type =
+                self.restores.get(&at).map_or(column.column_type, Restore::column_type);
+            Some(self.rules.typed(Column { name, column_type, nullable: column.nullable }))
         });
         Some(columns.collect::<Vec<_>>()).filter(|columns| !columns.is_empty())
     }
@@ -161,6 +194,26 @@ impl Rows for Table {
     }
 
     fn notes(&self) -> Vec<String> {
-        self.notes.iter().cloned().chain(self.reader.notes()).chain(self.rules.notes()).collect()
+        let restored = self.restores.iter().filter_map(|(at, it)| it.note(self.stored.get(*at)?));
+        let notes = self.notes.iter().cloned().chain(self.reader.notes()).chain(self.rules.notes());
+        notes.chain(restored).chain(self.spelling.warning()).collect()
+    }
+}
+
+/// Returns the values of a row, with new ones at some positions.
+fn replaced<'v>(values: &'v [&'v [u8]], new: &'v [(usize, Vec<u8>)]) -> Cow<'v, [&'v [u8]]> {
+    let mut values = Cow::Borrowed(values);
+    for (at, json) in new {
+        values.to_mut().get_mut(*at).into_iter().for_each(|value| *value = json);
+    }
+    values
+}
+
+/// Returns the spelling that a value would have in a key if it came from a workbook.
+fn as_in_workbook(text: &str, column: &Column) -> String {
+    match column.column_type {
+        ColumnType::Float | ColumnType::Decimal(_) => whole(text).unwrap_or(text).to_owned(),
+        ColumnType::Timestamp => text.trim_end_matches("T00:00:00").replace('T', " "),
+        _ => text.to_owned(),
     }
 }

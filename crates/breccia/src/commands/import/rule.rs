@@ -6,7 +6,7 @@ use breccia_types::decimal::DecimalError;
 use breccia_types::{ColumnType, DecimalType, date, instant};
 use serde_json::Value;
 
-use super::amounts::{Amounts, decimal_type, round};
+use super::amounts::{Amounts, amount, decimal_type, is_ambiguous, round};
 use super::dates::{DateFormat, advice};
 use crate::exported::parquet::text_of;
 use crate::field::{boolean, fits, integer, write_json};
@@ -95,11 +95,16 @@ impl Rule {
         }
         let text = text_of(json).unwrap_or_else(|| String::from_utf8_lossy(json));
         let needs_string = is_text || self.is_temporal();
-        let plain = match is_string && !needs_string && !self.is_export {
-            true => self.changes.amounts.read(&text),
-            false => Cow::Borrowed(&*text),
-        };
-        let fitted = self.fit(&plain)?;
+        let may_be_amount = is_string && !needs_string && !self.is_export;
+        let plain = may_be_amount.then(|| amount(&text)).flatten().map(|(plain, _)| plain);
+        if plain.as_deref().is_some_and(is_ambiguous) {
+            let remedy = "write it as a plain number, or import it from CSV with --decimal";
+            return Err(self.misfit(&text, "is ambiguous", remedy));
+        }
+        let fitted = self.fit(plain.as_deref().unwrap_or(&text))?;
+        if plain.is_some() {
+            self.changes.amounts.record(&text, &fitted);
+        }
         let takes_both = matches!(self.column_type, ColumnType::Decimal(_));
         if fitted == text && (takes_both || is_string == needs_string) {
             return Ok(None);

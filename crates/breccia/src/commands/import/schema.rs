@@ -41,6 +41,14 @@ impl Schema {
         known.find(|column| column.name == name).map(|column| column.column_type)
     }
 
+    /// What the user must do before a new column of text can be imported with another type.
+    pub(super) const fn retyping_step(&self) -> &'static str {
+        match self.columns.is_empty() {
+            true => "drop the table",
+            false => "declare its type with `breccia table alter`",
+        }
+    }
+
     /// The columns that `--date-format` names.
     fn date_columns(&self) -> impl Iterator<Item = &String> {
         self.dates.iter().filter_map(|option| option.column.as_ref())

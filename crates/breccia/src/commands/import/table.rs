@@ -201,6 +201,13 @@ pub(super) async fn declare(
                 "changed the type of column {name} to {new}, because it has values that are not \
                  {old}"
             );
+            if new == ColumnType::Json && matches!(old, ColumnType::Integer | ColumnType::Float) {
+                eprintln!(
+                    "warning: queries now sort column {name} as text, also in min and max; to \
+                     undo that, correct those values and declare it as {old} with `breccia table \
+                     alter`"
+                );
+            }
         }
     }
     Ok(())

@@ -106,3 +106,54 @@ fn an_import_warns_if_it_erases_fields_of_the_rows_that_it_replaces() {
     let said = load(&node, "t", "csv", &["1"; 50], &[]);
     assert!(said.err.contains("erases name from any rows that it replaces"), "{said:?}");
 }
+
+#[test]
+fn an_ambiguous_amount_is_rejected_unless_its_column_or_the_option_decides() {
+    let (_dir, node) = Node::alone();
+    let cases = [
+        ("id;v\n1;$1,500\n2;$20\n", "", 4, json!([20]), "--decimal point for 1500, or"),
+        ("id,v\n1,1.500 €\n2,20 €\n", "", 4, json!([20]), "--decimal comma for 1500"),
+        ("id;v\n1;€1.500\n2;$2.50\n", "", 4, json!([2.5]), "is read as 2.50 (1 in"),
+        ("id;v\n1;€1.500\n2;€2,50\n", "", 0, json!([1500, 2.5]), "is read as 1500 (2 in"),
+        ("id;v\n1;$1,500\n2;2.50\n", "", 0, json!([1500, 2.5]), "is read as 1500"),
+        ("id,v\n1,1.500 €\n", "--decimal=comma", 0, json!([1500]), "is read as 1500"),
+        ("id;v\n1;1.500\n", "", 0, json!([1.5]), "if that is wrong, import the file"),
+    ];
+    for (number, (text, option, code, stored, message)) in cases.into_iter().enumerate() {
+        let (declared, inferred) = (format!("d{number}"), format!("i{number}"));
+        node.run(&["table", "create", &declared, "--column", "v:decimal(9,2)"]).ok();
+        load(&node, &inferred, "csv", &["0.5"], &[]).ok();
+        node.run(&["del", &inferred, "0"]).ok();
+        let options: Vec<_> = KEY.into_iter().chain(option.split_whitespace()).collect();
+        for table in [declared, inferred] {
+            let said = import(&node, &table, text, &options);
+            assert!(said.code == code && said.err.contains(message), "{table}: {said:?}");
+            assert_eq!(values(&node, &table), stored, "{table}");
+        }
+    }
+    let said = load(&node, "d0", "ndjson", &["1.500 €"], &[]);
+    assert!(said.code == 4 && said.err.contains("is ambiguous"), "{said:?}");
+}
+
+#[test]
+fn a_stray_text_does_not_change_how_the_other_fields_of_a_numeric_column_are_read() {
+    let (_dir, node) = Node::alone();
+    load(&node, "t", "csv", &["0.5"], &[]).ok();
+    let said = load(&node, "t", "csv", &["pending", "2,000.50", "N/A"], &[]);
+    assert!(said.err.contains("now sort column v as text"), "{said:?}");
+    assert_eq!(values(&node, "t"), json!(["pending", 2000.5, null]));
+}
+
+#[test]
+fn a_date_format_is_never_ignored_silently() {
+    let (_dir, node) = Node::alone();
+    for format in ["csv", "ndjson"] {
+        for texts in [&["31.01.2026", "open", "open"][..], &["31.01.2026 10:00 EST"]] {
+            let table = format!("{format}{}", texts.len());
+            let said = load(&node, &table, format, texts, &["--date-format", "dmy"]);
+            assert!(said.err.contains("warning: column v is text"), "{said:?}");
+        }
+        load(&node, format, format, &["2026-01-02"], &["--date-format", "%Y-%d-%m"]).ok();
+        assert_eq!(values(&node, format), json!(["2026-02-01"]));
+    }
+}

@@ -6,7 +6,7 @@ use anyhow::Result;
 use breccia_types::ColumnType;
 
 use super::survey::Fields;
-use crate::commands::import::amounts::{Amounts, amount};
+use crate::commands::import::amounts::{Amounts, Notation, amount, is_ambiguous};
 use crate::commands::import::dates::{DateFormat, DateSample};
 use crate::commands::import::format::Decimal;
 use crate::commands::import::inference::Evidence;
@@ -20,6 +20,9 @@ const PLACEHOLDERS: [&str; 18] = [
     "NA", "N/A", "n/a", "n.a.", "#N/A", "<NA>", "NaN", "nan", "-nan", "NaT", "NULL", "null",
     "None", "\\N", "-", "\u{2013}", "\u{2014}", "?",
 ];
+/// The results of spreadsheet formulas that have failed, which are treated as placeholders.
+const FORMULA_ERRORS: [&str; 8] =
+    ["#DIV/0!", "#VALUE!", "#REF!", "#NAME?", "#NUM!", "#NULL!", "#SPILL!", "#CALC!"];
 /// A column with more fields of text than this is not reported as a column of numbers.
 const STRAY_TEXTS_MAX: u64 = 1_000;
 /// The number of characters of a field that a note shows.
@@ -53,7 +56,9 @@ pub(super) struct Surveyed {
     texts: Tally,
     numbers: u64,
     text_cells: Tally,
-    amounts: Amounts,
+    /// The accounting spellings that were stored; `None` if the column has no such field.
+    pub(super) amounts: Option<Amounts>,
+    notation: Notation,
     dates: DateSample,
 }
 
@@ -121,7 +126,8 @@ impl Surveyed {
             texts: Tally::default(),
             numbers: 0,
             text_cells: Tally::default(),
-            amounts: Amounts::default(),
+            amounts: None,
+            notation: Notation::default(),
             dates: DateSample::new(schema.date_format(&stored)),
             stored,
         })
@@ -132,10 +138,19 @@ impl Surveyed {
         if self.is_placeholder(text) {
             return self.placeholders.add(line, text);
         }
-        let expects_numbers = self.evidence.declared.is_some_and(is_numeric);
-        let text = &*if expects_numbers { self.amounts.read(text) } else { text.into() };
-        // A rule decides the type, and a field that it rejects says nothing about separators.
-        if self.rule.is_some() && !(expects_numbers && self.is_number(text)) {
+        let expects_numbers = self.expects_numbers();
+        let amount = expects_numbers.then(|| amount(text)).flatten();
+        let (text, currency) = amount.as_ref().map_or((text, None), |it| (it.0.as_str(), it.1));
+        if expects_numbers {
+            self.notation.observe(text, currency);
+        }
+        if amount.is_some() {
+            self.amounts.get_or_insert_default();
+        }
+        // A field that may be rejected says nothing about the type or the separators.
+        if amount.is_some() && self.decimal.is_none() && is_ambiguous(text)
+            || self.rule.is_some() && !(expects_numbers && self.is_number(text))
+        {
             self.evidence.present += 1;
             return;
         }
@@ -186,16 +201,52 @@ impl Surveyed {
         iso.unwrap_or(text.into())
     }
 
-    /// A field in the notation of JSON if it is a number, once the type is decided.
-    pub(super) fn plain<'t>(&self, text: &'t str) -> Cow<'t, str> {
-        if self.amounts.count > 0
+    /// A field in the notation of JSON if it is a number, once the type is decided. Fails for an
+    /// amount that has two readings.
+    pub(super) fn plain<'t>(&self, text: &'t str) -> Result<Cow<'t, str>, String> {
+        if self.amounts.is_some()
             && let Some((amount, _)) = amount(text)
-            && let plain = with_point(&amount, self.commas)
-            && number(&plain).is_some()
         {
-            return plain.into_owned().into();
+            let commas = match self.decimal {
+                Some(Decimal::Comma) => Some(Commas::Usual),
+                Some(Decimal::Point) => Some(Commas::Thousands),
+                None if !is_ambiguous(&amount) => Some(self.commas_of(&amount)),
+                // The number cells of a workbook have points, whatever its text cells have.
+                None => self.notation.commas().filter(|_| self.text_cells.count == 0),
+            };
+            let commas = commas.ok_or_else(|| {
+                format!(
+                    "{text:.40} in column {} is ambiguous; use --decimal point for {}, or \
+                     --decimal comma for {}",
+                    self.name,
+                    with_point(&amount, Commas::Thousands),
+                    with_point(&amount, Commas::Usual),
+                )
+            })?;
+            let plain = with_point(&amount, commas);
+            if number(&plain).is_some() {
+                return Ok(plain.into_owned().into());
+            }
         }
-        with_point(text, self.commas)
+        Ok(with_point(text, self.commas_of(text)))
+    }
+
+    /// The meaning of commas in a field. A stray text does not turn the numbers into text too.
+    fn commas_of(&self, text: &str) -> Commas {
+        let is_grouped = self.column_type == ColumnType::Json
+            && self.expects_numbers()
+            && !self.is_key
+            && has_thousands_commas(text)
+            && (!is_ambiguous(text) || self.decimal == Some(Decimal::Point));
+        if is_grouped { Commas::Thousands } else { self.commas }
+    }
+
+    fn expects_numbers(&self) -> bool {
+        self.evidence.declared.is_some_and(is_numeric)
+    }
+
+    fn has_null_placeholders(&self) -> bool {
+        is_typed(self.column_type) || self.expects_numbers()
     }
 
     const fn possible_commas(&self) -> Commas {
@@ -203,12 +254,12 @@ impl Surveyed {
     }
 
     fn is_placeholder(&self, text: &str) -> bool {
-        !self.is_key && PLACEHOLDERS.contains(&text)
+        !self.is_key && (PLACEHOLDERS.contains(&text) || FORMULA_ERRORS.contains(&text))
     }
 
     /// Whether a field that is not empty stands for a missing value, once the type is decided.
     pub(super) fn is_null(&self, text: &str) -> bool {
-        self.placeholders.count > 0 && is_typed(self.column_type) && self.is_placeholder(text)
+        self.placeholders.count > 0 && self.has_null_placeholders() && self.is_placeholder(text)
     }
 
     /// Whether the column has values, and they are numbers, booleans or timestamps.
@@ -240,7 +291,7 @@ impl Surveyed {
     pub(super) fn decide(&mut self, hints: Hints, schema: &Schema) -> Vec<String> {
         let mut guess = self.decide_separators(hints).filter(|_| self.decimal.is_none());
         let (name, is_new) = (&self.name, schema.type_in_table(&self.stored).is_none());
-        let mut notes = Vec::from_iter(self.amounts.note(name));
+        let (mut notes, step) = (Vec::new(), schema.retyping_step());
         if is_new && self.rule.is_none() && self.dates.has_given_format() {
             self.rule = Some(schema.rule_of_type(&self.stored, ColumnType::Date));
         }
@@ -253,19 +304,20 @@ impl Surveyed {
             (self.column_type, self.commas, guess) = (ColumnType::Text, Commas::Never, None);
             notes.push(format!(
                 "line {line}: column {name} is text, because {text:?} is a text cell; to read it \
-                 as a number, drop the table and import the file with --decimal point or comma"
+                 as a number, {step} and import the file with --decimal point or comma"
             ));
         }
         if let Some(((meaning, other), Example { line, text })) = guess.zip(self.ambiguous.as_ref())
         {
+            let first = if schema.columns.is_empty() { "drop the table and " } else { "" };
             notes.push(format!(
                 "line {line}: {text} in column {name} is read with {meaning}; if that is wrong, \
-                 drop the table and import the file with --decimal {other}"
+                 {first}import the file with --decimal {other}"
             ));
         }
         if let Some(Example { line, text }) = &self.placeholders.first {
             let count = self.placeholders.count;
-            if is_typed(self.column_type) {
+            if self.has_null_placeholders() {
                 notes.push(format!(
                     "line {line}: {text:?} in column {name} is read as null ({count} in total)"
                 ));
@@ -274,19 +326,19 @@ impl Surveyed {
             }
         }
         if is_new && self.column_type == ColumnType::Text {
-            notes.extend(self.dates.note(name).or_else(|| self.note_on_numbers()));
+            notes.extend(self.dates.note(name, step).or_else(|| self.note_on_numbers(step)));
         }
         notes
     }
 
     /// Returns advice if a new column of text appears to be meant as numbers.
-    fn note_on_numbers(&self) -> Option<String> {
+    fn note_on_numbers(&self, step: &str) -> Option<String> {
         let Example { line, text } = self.texts.first.as_ref().filter(|_| !self.is_key)?;
         let advice = if amount(text).is_some() {
             "to read it as an amount, declare the column as a decimal with `breccia table alter`, \
              and import the file again"
         } else if self.texts.count <= STRAY_TEXTS_MAX.min(self.numbers / 2) {
-            "if that stands for a missing value, drop the table and import the file with --null"
+            &format!("if that stands for a missing value, {step} and import the file with --null")
         } else {
             return None;
         };

@@ -10,8 +10,9 @@ use super::column::Surveyed;
 use super::records::{Record, Records};
 use super::survey::{self, Survey};
 use crate::commands::import::Rows;
+use crate::commands::import::dates::DateFormat;
 use crate::commands::import::inference::Members;
-use crate::commands::import::keys::Keys;
+use crate::commands::import::keys::{Keys, Spelling};
 use crate::commands::import::lines::Numbered;
 use crate::commands::import::rule::Rule;
 use crate::commands::import::table::RowForm;
@@ -24,6 +25,7 @@ pub(super) struct Table {
     pub(super) records: Records,
     pub(super) keys: Keys,
     pub(super) survey: Survey,
+    pub(super) spelling: Spelling,
 }
 
 impl Rows for Table {
@@ -58,7 +60,10 @@ impl Rows for Table {
     }
 
     fn notes(&self) -> Vec<String> {
-        self.survey.columns.iter().flat_map(|column| &column.rule).flat_map(Rule::notes).collect()
+        let columns = &self.survey.columns;
+        let amounts = columns.iter().filter_map(|it| it.amounts.as_ref()?.note(&it.name));
+        let rules = columns.iter().flat_map(|column| &column.rule).flat_map(Rule::notes);
+        amounts.chain(rules).chain(self.spelling.warning()).collect()
     }
 }
 
@@ -81,6 +86,9 @@ impl Table {
             }
         }
         value.push(b'}');
+        self.spelling.compare(&self.keys, record.line, &key, |name| {
+            self.survey.field(record, name).map(unconverted_key_part)
+        });
         let content = Content::Value(Bytes::copy_from_slice(&value));
         Ok(ExportedRow { key, content, version, expires_at: None })
     }
@@ -92,7 +100,7 @@ fn key_part<'r>((column, field): (&Surveyed, &'r str)) -> Cow<'r, str> {
     if column.rule.as_ref().is_some_and(Rule::is_temporal) {
         return column.in_given_format(field);
     }
-    let text = column.plain(field);
+    let text = column.plain(field).unwrap_or(field.into());
     // What else the column holds does not change the keys of whole numbers.
     let types = [Some(column.column_type), column.evidence.declared];
     match whole(&text).filter(|_| types.contains(&Some(ColumnType::Integer))) {
@@ -101,13 +109,30 @@ fn key_part<'r>((column, field): (&Surveyed, &'r str)) -> Cow<'r, str> {
     }
 }
 
+/// The text of a field in a key, without the conversions that only the table's types cause.
+fn unconverted_key_part<'r>((column, field): (&Surveyed, &'r str)) -> Cow<'r, str> {
+    let is_implied = |rule: &Rule| rule.is_temporal() && rule.format == DateFormat::Unambiguous;
+    let is_converted = column.amounts.is_some() || column.rule.as_ref().is_some_and(is_implied);
+    if is_converted { field.into() } else { key_part((column, field)) }
+}
+
 /// Writes a field as JSON, if its column holds it.
 fn write(out: &mut Vec<u8>, column: &mut Surveyed, field: &str) -> Result<bool, String> {
-    let text = column.plain(field);
-    if let Some(rule) = &mut column.rule {
-        let fitted = rule.fit(&text)?;
+    let plain = column.plain(field)?;
+    let text = match &mut column.rule {
+        Some(rule) => rule.fit(&plain)?,
+        None => Cow::Borrowed(&*plain),
+    };
+    if let Some(amounts) = column.amounts.as_mut().filter(|_| plain != field) {
+        amounts.record(field, &text);
+        // The survey could not tell whether an ambiguous amount has a fraction.
+        if column.column_type == ColumnType::Integer && whole(&text).is_none() {
+            column.column_type = ColumnType::Float;
+        }
+    }
+    if let Some(rule) = &column.rule {
         column.column_type = rule.column_type;
-        return Ok(write_json(out, rule.column_type, &fitted));
+        return Ok(write_json(out, rule.column_type, &text));
     }
     Ok(match (column.evidence.declared, column.column_type) {
         // Other fields of the column did not fit what the table declares.
