@@ -126,7 +126,7 @@ class Comparison:
             # A short minimum idle time would make the reply depend on timing.
             return not any(re.fullmatch(rb"[1-9]\d{0,5}", word) for word in words[4:5])
         if is_rank_with_score(words):
-            return words[3] == b"WITHSCORE"
+            return words[3:] == [b"WITHSCORE"]
         if reads_positions(words):
             # Scores that GEOADD did not write may be no positions, or be equally far away.
             key = words[2 if name == b"GEOSEARCHSTORE" else 1]
@@ -272,7 +272,7 @@ def is_dump(words: Words) -> bool:
 
 
 def is_rank_with_score(words: Words) -> bool:
-    return words[0] in (b"ZRANK", b"ZREVRANK") and len(words) == 4
+    return words[0] in (b"ZRANK", b"ZREVRANK") and len(words) > 3
 
 
 def reads_positions(words: Words) -> bool:
