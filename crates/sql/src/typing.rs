@@ -10,6 +10,7 @@
 mod dates;
 mod expression;
 mod frames;
+mod lists;
 mod numerals;
 mod operands;
 mod plan;
@@ -33,7 +34,7 @@ use numerals::Numerals;
 /// Registers the rules that DataFusion applies itself, while it plans and analyzes a query.
 pub(crate) fn register(state: &mut SessionState, level: Level) -> Result<()> {
     if level >= Level::SQL_PARAMETERS {
-        state.register_expr_planner(Arc::new(dates::PlanDates))?;
+        state.register_expr_planner(Arc::new(dates::PlanOperands))?;
         return state.register_function_rewrite(Arc::new(CompareMixed));
     }
     state.register_function_rewrite(Arc::new(CheckArithmetic))?;
@@ -54,7 +55,10 @@ impl Rules {
     pub(crate) fn prepare(statement: &mut Statement, level: Level) -> Self {
         match statement {
             _ if level < Level::SQL_PARAMETERS => Self::Earlier(Rounded::of(statement)),
-            Statement::Statement(statement) => Self::Current(Numerals::of(statement)),
+            Statement::Statement(statement) => {
+                lists::rewrite(statement);
+                Self::Current(Numerals::of(statement))
+            }
             _ => Self::Current(Numerals::default()),
         }
     }

@@ -9,7 +9,7 @@ use datafusion::arrow::datatypes::{
     DataType, DurationMicrosecondType, IntervalMonthDayNano, IntervalMonthDayNanoType,
     IntervalUnit, TimeUnit,
 };
-use datafusion::common::{DFSchema, Result, ScalarValue, exec_err, internal_err};
+use datafusion::common::{DFSchema, Result, ScalarValue, exec_err, internal_err, plan_err};
 use datafusion::logical_expr::expr::{BinaryExpr, Case, Cast};
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr, RawScalarExpr};
 use datafusion::logical_expr::{
@@ -36,9 +36,9 @@ static LENGTH: LazyLock<ScalarUDF> = LazyLock::new(|| {
 
 /// Converts the operands of expressions that DataFusion would reject before it has a plan.
 #[derive(Debug)]
-pub(super) struct PlanDates;
+pub(super) struct PlanOperands;
 
-impl ExprPlanner for PlanDates {
+impl ExprPlanner for PlanOperands {
     fn plan_binary_op(
         &self,
         mut expr: RawBinaryExpr,
@@ -49,6 +49,11 @@ impl ExprPlanner for PlanDates {
             BinaryOperator::Minus => Operator::Minus,
             BinaryOperator::Multiply => Operator::Multiply,
             BinaryOperator::Divide => Operator::Divide,
+            BinaryOperator::Eq | BinaryOperator::NotEq => {
+                let operands = Operands { schema, declares_decimals: true };
+                operands.read_booleans(&mut [&mut expr.left, &mut expr.right]);
+                return Ok(PlannerResult::Original(expr));
+            }
             _ => return Ok(PlannerResult::Original(expr)),
         };
         Ok(match arithmetic(&mut expr.left, op, &mut expr.right, schema) {
@@ -142,6 +147,16 @@ fn is_whole_days(expr: &Expr) -> bool {
         }
         _ => false,
     }
+}
+
+/// Rejects a pattern for `to_char` in PostgreSQL's notation, which would be returned as it is.
+pub(super) fn check_pattern(pattern: &Expr) -> Result<()> {
+    let text = pattern.as_literal().and_then(|it| it.try_as_str().flatten()).unwrap_or_default();
+    // The two names are the formats of a duration.
+    if text.contains('%') || matches!(text, "" | "pretty" | "ISO8601") {
+        return Ok(());
+    }
+    plan_err!("the pattern '{text}' has no % field; to_char takes one such as '%Y-%m-%d %H:%M:%S'")
 }
 
 /// The function that multiplies an interval by a number of this type.

@@ -66,6 +66,7 @@ pub(super) fn rewrite(expr: &mut Expr, operands: Operands<'_>) -> Result<()> {
             if let Some(expr) = expr {
                 compared.push(expr);
                 operands.compare(&mut compared)?;
+                compared.into_iter().for_each(|value| operands.merge_zeros(value));
             }
             results.extend(else_expr.as_deref_mut());
             operands.unify(&mut results)?;
@@ -191,6 +192,14 @@ fn arguments(name: &str, args: &mut [Expr], operands: Operands<'_>) -> Result<()
             if name == "nullif" {
                 args.into_iter().for_each(|arg| operands.merge_zeros(arg));
             }
+        }
+        ("to_char", [_, pattern]) => dates::check_pattern(pattern)?,
+        // DataFusion would round quoted numbers to the scale of the decimal.
+        ("array_has" | "array_position", [items, value, ..])
+            if base_type(&operands.type_of(items)).is_string()
+                && scale_of(&operands.type_of(value)) > 0 =>
+        {
+            operands.approximate(value);
         }
         ("nvl2", [_, first, second]) => operands.unify(&mut [first, second])?,
         // The default is cast to the type of the value.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, FieldRef, TimeUnit};
 use datafusion::common::tree_node::TreeNode;
+use datafusion::common::utils::base_type;
 use datafusion::common::{DFSchema, Result, plan_err};
 use datafusion::logical_expr::{Expr, ExprSchemable, cast, lit};
 
@@ -127,10 +128,20 @@ impl Operands<'_> {
     /// Converts values that are compared with each other.
     pub(super) fn compare(self, operands: &mut [&mut Expr]) -> Result<()> {
         self.read_numbers(operands);
+        self.read_booleans(operands);
         let types = self.distinct_types(operands);
         for operand in operands.iter_mut() {
             if types.iter().any(dates::is_interval) {
                 dates::measure(operand, self.schema);
+            }
+            // This is the plan of `> ANY (array)`. Quoted numbers must not be ordered as text.
+            if let Expr::ScalarFunction(call) = &mut **operand
+                && matches!(call.func.name(), "array_min" | "array_max")
+                && types.iter().any(DataType::is_numeric)
+                && let [items] = call.args.as_mut_slice()
+                && base_type(&self.type_of(items)).is_string()
+            {
+                self.convert(items, &DataType::new_list(DataType::Float64, true));
             }
             // DataFusion would round the text to the scale of the decimal.
             if types.iter().any(DataType::is_string) && scale_of(&self.type_of(operand)) > 0 {
@@ -150,6 +161,19 @@ impl Operands<'_> {
                 if let Some(number) = number(operand) {
                     **operand = lit(number);
                 }
+            }
+        }
+    }
+
+    /// Casts text literals such as `'true'` to booleans, if another operand is a boolean.
+    pub(super) fn read_booleans(self, operands: &mut [&mut Expr]) {
+        let is_quoted =
+            |expr: &Expr| expr.as_literal().is_some_and(|it| it.data_type().is_string());
+        if operands.iter().any(|it| is_quoted(it))
+            && operands.iter().any(|it| self.type_of(it) == DataType::Boolean)
+        {
+            for operand in operands.iter_mut().filter(|it| is_quoted(it)) {
+                self.convert(operand, &DataType::Boolean);
             }
         }
     }

@@ -131,10 +131,23 @@ async fn window_functions_follow_the_same_rules() {
 #[tokio::test]
 async fn a_negative_zero_equals_zero() {
     let cases = "id from z order by zero, id => 1 2 3
+        count(case zero when 0 then 1 when 1 then 2 end) from z => 3
         count(nullif(zero, 0)) from z => 0
         count(*) over (partition by zero), rank() over (order by zero) from z => 3,1 3,1 3,1
         count(*) from (select zero from z except all select 0) => 2";
     check("with z as (select id, (3 - paid) * 0 as zero from t) select {}", cases).await;
+}
+
+#[tokio::test]
+async fn a_quoted_value_is_read_as_the_type_that_it_is_compared_with() {
+    let cases = "price = any(['2.501', '4.07']) => 2
+        price <> all(['2.501', '4.07']) => 1 3
+        price > any(['10', '5']) => 3
+        array_has(['2.501', '4.07'], price) => 2
+        due = any(['9999-12-31']) => 3
+        (qty > 1) = 'true' => 3
+        (qty > 1) in ('false') => 1 2";
+    check("select id from t where {} order by id", cases).await;
 }
 
 #[tokio::test]
@@ -156,6 +169,8 @@ async fn dates_are_combined_with_times_in_microseconds() {
         coalesce(due, '2026-01-01') => 9999-12-31
         coalesce(arrived, due, '2026-01-01') => 9999-12-31T00:00:00
         due - greatest(interval '1 day', interval '36 hours', null) => 9999-12-29T12:00:00
+        to_char(due, '%Y-%m') => 9999-12
+        to_char(due, 'YYYY-MM') => !has no % field
         due - qty * interval '1 day' => 9999-12-29
         due - interval '1 day' * 1.5 => 9999-12-29T12:00:00
         due + interval '1 day' / qty => 9999-12-31T12:00:00
