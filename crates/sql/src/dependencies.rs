@@ -12,13 +12,13 @@ use datafusion::logical_expr::planner::{
     PlannedRelation, RelationPlanner, RelationPlannerContext, RelationPlanning,
 };
 use datafusion::logical_expr::{Distinct, LogicalPlan, MaterializedCtePlan};
-use datafusion::optimizer::{OptimizerConfig, OptimizerRule};
+use datafusion::optimizer::replace_distinct_aggregate::ReplaceDistinctWithAggregate;
+use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
 use datafusion::sql::sqlparser::ast::TableFactor;
 
 /// The optimizer rules that use dependencies. Any rewrite can derive them again, so
 /// [`DiscardInPlan`] must run directly before each of these.
-pub(crate) const USED_BY: [&str; 3] =
-    ["replace_distinct_aggregate", "eliminate_join", "optimize_projections"];
+pub(crate) const USED_BY: [&str; 2] = ["eliminate_join", "optimize_projections"];
 
 /// Discards the dependencies during optimization.
 #[derive(Debug)]
@@ -35,6 +35,34 @@ impl OptimizerRule for DiscardInPlan {
         _: &dyn OptimizerConfig,
     ) -> Result<Transformed<LogicalPlan>> {
         discard(plan)
+    }
+}
+
+/// Turns `DISTINCT` into an aggregation. Each such rewrite derives dependencies for the operators
+/// above it, so they are discarded again at every `DISTINCT`.
+#[derive(Debug)]
+pub(crate) struct ReplaceDistinct;
+
+impl OptimizerRule for ReplaceDistinct {
+    fn name(&self) -> &str {
+        "replace_distinct_aggregate"
+    }
+
+    fn apply_order(&self) -> Option<ApplyOrder> {
+        Some(ApplyOrder::BottomUp)
+    }
+
+    fn rewrite(
+        &self,
+        plan: LogicalPlan,
+        config: &dyn OptimizerConfig,
+    ) -> Result<Transformed<LogicalPlan>> {
+        match plan {
+            LogicalPlan::Distinct(_) => {
+                ReplaceDistinctWithAggregate::new().rewrite(discard(plan)?.data, config)
+            }
+            _ => Ok(Transformed::no(plan)),
+        }
     }
 }
 

@@ -71,6 +71,7 @@ mod typing;
 mod using;
 mod view;
 mod widths;
+mod windows;
 
 pub mod format;
 

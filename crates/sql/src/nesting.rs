@@ -26,6 +26,7 @@ const PLANNING_STACK_BYTES: usize = 64 << 20;
 pub(crate) fn check(sql: &str) -> Result<(), SqlError> {
     // The parser reports tokenizer errors, along with their location.
     let Ok(tokens) = Tokenizer::new(&GenericDialect {}, sql).tokenize() else { return Ok(()) };
+    check_numbers(&tokens)?;
     let mut nesting = Nesting {
         levels: vec![Level::default()],
         depth: 0,
@@ -35,6 +36,20 @@ pub(crate) fn check(sql: &str) -> Result<(), SqlError> {
         last: Keyword::NoKeyword,
     };
     tokens.iter().try_for_each(|token| nesting.take(token))
+}
+
+/// Rejects `1_000`, which the parser would read as `1` with the alias `_000`.
+fn check_numbers(tokens: &[Token]) -> Result<(), SqlError> {
+    for pair in tokens.windows(2) {
+        if let [Token::Number(digits, _), Token::Word(rest)] = pair
+            && rest.quote_style.is_none()
+            && rest.value.starts_with('_')
+        {
+            let reason = format!("write the number {digits}{rest} without underscores");
+            return Err(SqlError::Invalid { reason, line: None, column: None });
+        }
+    }
+    Ok(())
 }
 
 struct Nesting {

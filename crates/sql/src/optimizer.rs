@@ -10,7 +10,7 @@ use datafusion::optimizer::extract_equijoin_predicate::ExtractEquijoinPredicate;
 use datafusion::optimizer::push_down_filter::PushDownFilter;
 use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
 
-use crate::dependencies::{self, DiscardInPlan};
+use crate::dependencies::{self, DiscardInPlan, ReplaceDistinct};
 
 /// Returns the rules for a cluster at this feature level.
 pub(crate) fn rules(level: Level) -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
@@ -27,6 +27,8 @@ pub(crate) fn rules(level: Level) -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
                 rules.push(Arc::new(ExtractEqualities));
             } else if rule.name() == PushFilters.name() {
                 rules.push(Arc::new(PushFilters));
+            } else if rule.name() == ReplaceDistinct.name() {
+                rules.push(Arc::new(ReplaceDistinct));
             } else {
                 rules.push(rule);
             }

@@ -48,6 +48,7 @@ use crate::subqueries::JoinSubqueries;
 use crate::sum::checked_sum;
 use crate::typing;
 use crate::using;
+use crate::windows::MergeWindowInputs;
 
 /// The number of partitions that a scan declares. With more than one, aggregations and sorts are
 /// planned in two phases. The number of shards does not affect the plan.
@@ -95,6 +96,7 @@ pub(crate) fn open(
     let mut state = SessionStateBuilder::new()
         .with_config(config.with_extension(Arc::new(level)))
         .with_optimizer_rules(optimizer::rules(level))
+        .with_physical_optimizer_rule(Arc::new(MergeWindowInputs))
         .with_runtime_env(Arc::new(shared_runtime()?))
         .with_execution_props(props)
         .with_default_features()
@@ -116,7 +118,9 @@ pub(crate) fn open(
     sizes::bound(&mut state)?;
     typing::register(&mut state, level)?;
     if level >= Level::SQL_PARAMETERS {
-        state.register_udf(json::implicit::as_list(state.udf("json_text_array")?))?;
+        for function in json::implicit::functions(&state.udf("json_text_array")?) {
+            state.register_udf(function)?;
+        }
         state.register_relation_planner(Arc::new(using::MergeColumns))?;
         state.register_relation_planner(Arc::new(DiscardInFrom::default()))?;
         state.add_analyzer_rule(Arc::new(CountDuplicates));

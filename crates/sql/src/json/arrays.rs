@@ -67,7 +67,7 @@ pub(super) fn array_at<'j>(document: &'j str, path: &[String]) -> Option<&'j str
 }
 
 /// Returns the source text of each item, if valid JSON is an array.
-fn items(array: &str) -> Option<impl Iterator<Item = &str>> {
+pub(super) fn items(array: &str) -> Option<impl Iterator<Item = &str>> {
     let mut json = Scanner::new(array.as_bytes()).ok()?;
     let mut rest = json.open_array().ok()?;
     Some(std::iter::from_fn(move || json.has_next(&mut rest).ok()?.then(|| json.raw().ok())?))
@@ -86,7 +86,7 @@ fn member<'j>(object: &'j str, wanted: &str) -> Result<Option<&'j str>, Malforme
     Ok(found)
 }
 
-fn parse(item: &str) -> Option<Value<'_>> {
+pub(super) fn parse(item: &str) -> Option<Value<'_>> {
     Scanner::new(item.as_bytes()).ok()?.value().ok()
 }
 

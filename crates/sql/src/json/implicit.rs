@@ -6,6 +6,7 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use breccia_service::json::Value;
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::cast::as_string_array;
 use datafusion::common::utils::take_function_args;
@@ -17,13 +18,37 @@ use datafusion::logical_expr::{
     create_udf, lit,
 };
 use datafusion::sql::sqlparser::ast::{
-    self, BinaryOperator, FunctionArg, FunctionArgExpr, FunctionArgumentList, FunctionArguments,
-    Ident, TableFactor, VisitMut, VisitorMut,
+    self, AccessExpr, BinaryOperator, FunctionArg, FunctionArgExpr, FunctionArgumentList,
+    FunctionArguments, Ident, TableFactor, VisitMut, VisitorMut,
 };
 
-use super::arrays::array_at;
+use super::arrays::{array_at, items, parse};
 
-const AS_LIST: &str = "as_list";
+/// What a query does with the items. They are read as text, which would order numbers wrongly.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum Purpose {
+    Count,
+    Search,
+    Read,
+}
+
+impl Purpose {
+    const fn function(self) -> &'static str {
+        match self {
+            Self::Count => "list_to_count",
+            Self::Search => "list_to_search",
+            Self::Read => "list_to_read",
+        }
+    }
+
+    fn allows(self, item: &str) -> bool {
+        match (self, parse(item)) {
+            (Self::Search, Some(Value::Number(number))) => number.is_integer(),
+            (Self::Read, Some(Value::Number(_))) => false,
+            _ => true,
+        }
+    }
+}
 
 /// Wraps the columns that a statement uses as lists.
 pub(crate) fn mark_lists(statement: &mut ast::Statement, state: &SessionState) {
@@ -37,14 +62,34 @@ impl VisitorMut for Lists<'_> {
 
     fn post_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<()> {
         if let TableFactor::UNNEST { array_exprs, .. } = table {
-            array_exprs.iter_mut().for_each(wrap);
+            array_exprs.iter_mut().for_each(|list| wrap(list, Purpose::Read));
         }
         ControlFlow::Continue(())
     }
 
     fn post_visit_expr(&mut self, expr: &mut ast::Expr) -> ControlFlow<()> {
         match expr {
-            ast::Expr::AnyOp { compare_op: BinaryOperator::Eq, right, .. } => wrap(right),
+            ast::Expr::AnyOp { compare_op: BinaryOperator::Eq, right, .. }
+            | ast::Expr::AllOp { compare_op: BinaryOperator::NotEq, right, .. } => {
+                wrap(right, Purpose::Search)
+            }
+            ast::Expr::AnyOp { right, .. } | ast::Expr::AllOp { right, .. } => {
+                wrap(right, Purpose::Read)
+            }
+            ast::Expr::CompoundFieldAccess { root, access_chain } => {
+                if let ast::Expr::Identifier(table) = root.as_ref()
+                    && let [
+                        AccessExpr::Dot(ast::Expr::Identifier(column)),
+                        AccessExpr::Subscript(_),
+                    ] = access_chain.as_slice()
+                {
+                    **root = ast::Expr::CompoundIdentifier(vec![table.clone(), column.clone()]);
+                    access_chain.remove(0);
+                }
+                if let [AccessExpr::Subscript(_)] = access_chain.as_slice() {
+                    wrap(root, Purpose::Read);
+                }
+            }
             ast::Expr::Function(ast::Function {
                 name,
                 args: FunctionArguments::List(list),
@@ -52,10 +97,11 @@ impl VisitorMut for Lists<'_> {
             }) => {
                 let name = name.to_string().to_lowercase();
                 let function = self.0.scalar_functions().get(&name);
-                let count = list_arguments(function.map_or(name.as_str(), |it| it.name()));
+                let (count, purpose) =
+                    list_arguments(function.map_or(name.as_str(), |it| it.name()));
                 for arg in list.args.iter_mut().take(count) {
                     if let FunctionArg::Unnamed(FunctionArgExpr::Expr(arg)) = arg {
-                        wrap(arg);
+                        wrap(arg, purpose);
                     }
                 }
             }
@@ -65,25 +111,25 @@ impl VisitorMut for Lists<'_> {
     }
 }
 
-/// Returns how many leading arguments may be JSON. Functions that order the items are excluded,
-/// because they would order numbers as text.
-fn list_arguments(function: &str) -> usize {
+/// Returns how many leading arguments of a function may be JSON, and what it does with them.
+fn list_arguments(function: &str) -> (usize, Purpose) {
     match function {
-        "array_has_all" | "array_has_any" => 2,
-        "unnest" | "array_has" | "array_position" | "array_element" | "array_length"
-        | "cardinality" | "empty" | "array_to_string" => 1,
-        _ => 0,
+        "array_length" | "cardinality" | "empty" | "array_to_string" => (1, Purpose::Count),
+        "array_has" | "array_position" => (1, Purpose::Search),
+        "array_has_all" | "array_has_any" => (2, Purpose::Search),
+        "unnest" | "array_element" => (1, Purpose::Read),
+        _ => (0, Purpose::Read),
     }
 }
 
-fn wrap(expr: &mut ast::Expr) {
+fn wrap(expr: &mut ast::Expr, purpose: Purpose) {
     if !matches!(expr, ast::Expr::Identifier(_) | ast::Expr::CompoundIdentifier(_)) {
         return;
     }
     let args = vec![FunctionArg::Unnamed(FunctionArgExpr::Expr(expr.clone()))];
     let args = FunctionArgumentList { duplicate_treatment: None, args, clauses: Vec::new() };
     *expr = ast::Expr::Function(ast::Function {
-        name: vec![Ident::new(AS_LIST)].into(),
+        name: vec![Ident::new(purpose.function())].into(),
         uses_odbc_syntax: false,
         parameters: FunctionArguments::None,
         args: FunctionArguments::List(args),
@@ -94,13 +140,16 @@ fn wrap(expr: &mut ast::Expr) {
     });
 }
 
-/// Returns the function that [`mark_lists`] inserts. The optimizer replaces it with `parse`, the
+/// Returns the functions that [`mark_lists`] inserts. The optimizer replaces each with `parse`, the
 /// session's `json_text_array`, if its argument is text, and removes it otherwise.
-pub(crate) fn as_list(parse: Arc<ScalarUDF>) -> Arc<ScalarUDF> {
-    let (text, run) = (DataType::Utf8, Arc::new(check_arrays));
-    let check = create_udf("check_arrays", vec![text.clone()], text, Volatility::Immutable, run);
-    let signature = Signature::any(1, Volatility::Immutable);
-    Arc::new(ScalarUDF::new_from_impl(AsList { check, parse, signature }))
+pub(crate) fn functions(parse: &Arc<ScalarUDF>) -> [Arc<ScalarUDF>; 3] {
+    [Purpose::Count, Purpose::Search, Purpose::Read].map(|purpose| {
+        let run = Arc::new(move |args: &[ColumnarValue]| check_arrays(args, purpose));
+        let (name, text) = (purpose.function(), DataType::Utf8);
+        let check = create_udf(name, vec![text.clone()], text, Volatility::Immutable, run);
+        let signature = Signature::any(1, Volatility::Immutable);
+        Arc::new(ScalarUDF::new_from_impl(AsList { check, parse: Arc::clone(parse), signature }))
+    })
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -112,7 +161,7 @@ struct AsList {
 
 impl ScalarUDFImpl for AsList {
     fn name(&self) -> &str {
-        AS_LIST
+        self.check.name()
     }
 
     fn schema_name(&self, args: &[Expr]) -> Result<String> {
@@ -124,12 +173,12 @@ impl ScalarUDFImpl for AsList {
     }
 
     fn return_type(&self, types: &[DataType]) -> Result<DataType> {
-        let [given] = take_function_args(AS_LIST, types)?;
+        let [given] = take_function_args(self.name(), types)?;
         Ok(if given.is_string() { DataType::new_list(DataType::Utf8, true) } else { given.clone() })
     }
 
     fn simplify(&self, args: Vec<Expr>, context: &SimplifyContext) -> Result<ExprSimplifyResult> {
-        let [mut arg] = take_function_args(AS_LIST, args)?;
+        let [mut arg] = take_function_args(self.name(), args)?;
         if context.get_data_type(&arg)?.is_string() {
             arg = self.parse.call(vec![self.check.call(vec![cast(arg, DataType::Utf8)]), lit("")]);
         }
@@ -137,20 +186,28 @@ impl ScalarUDFImpl for AsList {
     }
 
     fn invoke_with_args(&self, _: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        internal_err!("{AS_LIST} was not simplified")
+        internal_err!("{} was not simplified", self.name())
     }
 }
 
 /// Returns its argument. Text that is not an array is an error, or its row would silently vanish.
-fn check_arrays(args: &[ColumnarValue]) -> Result<ColumnarValue> {
-    let [arg] = take_function_args(AS_LIST, args)?;
+fn check_arrays(args: &[ColumnarValue], purpose: Purpose) -> Result<ColumnarValue> {
+    let [arg] = take_function_args(purpose.function(), args)?;
     let texts = arg.to_array(1)?;
-    match as_string_array(&texts)?.iter().flatten().find(|text| array_at(text, &[]).is_none()) {
-        Some(text) => exec_err!(
-            "{:?} is not a JSON array; use json_text_array(column, '') to read such values as \
-             null, or string_to_array(column, ',') to split them",
-            format!("{text:.40}")
-        ),
-        None => Ok(arg.clone()),
+    for text in as_string_array(&texts)?.iter().flatten() {
+        let Some(mut items) = array_at(text, &[]).and_then(items) else {
+            return exec_err!(
+                "{:?} is not a JSON array; use json_text_array(column, '') to read such values as \
+                 null, or string_to_array(column, ',') to split them",
+                format!("{text:.40}")
+            );
+        };
+        if let Some(number) = items.find(|item| !purpose.allows(item)) {
+            return exec_err!(
+                "a JSON array contains the number {number:.40}; choose the type of its items with \
+                 json_int_array(column, ''), json_float_array or json_text_array"
+            );
+        }
     }
+    Ok(arg.clone())
 }

@@ -41,8 +41,15 @@ pub(super) fn needs_join(expr: &Expr, outer: &LogicalPlan) -> bool {
 pub(super) fn is_native(expr: &Expr, outer: &LogicalPlan) -> bool {
     let Some(Subquery { subquery, .. }) = subquery_of(expr) else { return true };
     let is_scalar = matches!(expr, Expr::ScalarSubquery(_));
+    // DataFusion's join would have two columns such as `sum(t.a)`, one without a table name.
+    let is_result = |name: &str| subquery.schema().has_column_with_unqualified_name(name);
+    if is_scalar && outer.schema().iter().any(|(table, it)| table.is_none() && is_result(it.name()))
+    {
+        return false;
+    }
     if !is_correlated(subquery) {
-        return !is_scalar || has_one_row_at_most(subquery);
+        // DataFusion panics if it removes all columns from the subquery of an `EXISTS`.
+        return !matches!(expr, Expr::Exists(_)) && (!is_scalar || has_one_row_at_most(subquery));
     }
     match expr {
         Expr::ScalarSubquery(_) => shape_of(subquery, outer) == Shape::Total,

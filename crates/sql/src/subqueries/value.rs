@@ -16,7 +16,7 @@ use datafusion::logical_expr::{
 
 use super::columns_of;
 use super::domain::{Domain, Keyed};
-use super::shapes::{has_subquery, is_native};
+use super::shapes::{has_subquery, is_correlated, is_native};
 
 /// Outer rows, and the values of subqueries that have been joined to them.
 pub(super) struct Values<'a> {
@@ -40,7 +40,11 @@ impl<'a> Values<'a> {
             _ if is_native(&expr, self.outer) => return Ok(Transformed::no(expr)),
             Expr::ScalarSubquery(scalar) => (self.scalar(&scalar.subquery)?, false),
             Expr::Exists(exists) => {
-                let [rows] = self.join(&exists.subquery.subquery, [count(lit(1))])?;
+                let mut plan = exists.subquery.subquery.as_ref().clone();
+                if !is_correlated(&plan) {
+                    plan = LogicalPlanBuilder::from(plan).limit(0, Some(1))?.build()?;
+                }
+                let [rows] = self.join(&plan, [count(lit(1))])?;
                 (rows.gt(lit(0_i64)).is_true(), exists.negated)
             }
             Expr::InSubquery(test) => {

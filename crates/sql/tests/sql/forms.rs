@@ -70,7 +70,27 @@ async fn a_scalar_subquery_fails_only_where_several_rows_are_used() {
 }
 
 /// Rejected queries, each with a part of the advice, the rewritten query and its rows.
-const REWRITES: [(&str, &str, &str, &str); 12] = [
+const REWRITES: [(&str, &str, &str, &str); 17] = [
+    ("select 2 * 1_000", "without underscores", "select 2 * 1000", "2000"),
+    ("select json_int('[7]', '$.0')", "items.0.price", "select json_int('[7]', '0')", "7"),
+    (
+        "select json_int('{}', 'a[0]')",
+        "JSON pointer",
+        r#"select json_int('{"a[0]": 7}', '/a[0]')"#,
+        "7",
+    ),
+    (
+        "select max(x) from posts, unnest(nums) u(x)",
+        "json_int_array",
+        "select max(x) from posts, unnest(json_int_array(nums, '')) u(x)",
+        "10",
+    ),
+    (
+        "select id from posts where array_has(nums, 1.5)",
+        "json_float_array",
+        "select id from posts where array_has(json_float_array(nums, ''), 1.5)",
+        "2",
+    ),
     (
         "select string_agg(s, '' order by id), string_agg(s, '' order by s) from u",
         "its own subquery",
@@ -194,10 +214,10 @@ async fn json_arrays_can_be_searched_and_unnested() {
         ("select id from posts p where list_has(p.tags, 'b') and 'a' = any(tags)", "1"),
         ("select id from posts where array_has_all(tags, ['b', 'a'])", "1"),
         ("select array_has(nums, 10), array_has(nums, 1) from posts where id = 1", "true,false"),
-        (
-            "select array_has(n, 1.5), array_has(n, 2.5) from (select '[1.54, 2.50]' n)",
-            "false,true",
-        ),
+        ("select 'a' <> all(tags), 'c' <> all(tags) from posts where id = 1", "false,true"),
+        ("select tags[1], p.tags[2], cardinality(nums) from posts p where id = 1", "a,b,2"),
+        ("select s['l'][1] a, s.l[1], x.l[1] from (select {l: [7]} s, [8] l) x", "7,7,8"),
+        ("select s['n'] from (select {n: 7} s)", "7"),
         ("select id, array_length(tags) from posts", "1,2 2,3 3,0 4,"),
         ("select max(array_max(json_int_array(nums, ''))) from posts", "10"),
         ("select id, unnest(json_float_array(_value, 'nums')) from posts", "1,10.0 1,9.0 2, 2,1.5"),
