@@ -11,10 +11,11 @@ import sys
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from pathlib import Path
 from random import Random
 
 import sql_tables
-from sql_dialect import Verdict, for_duckdb, is_reference, judge, with_scale
+from sql_dialect import Verdict, for_duckdb, is_reference, judge, with_common_case_type, with_scale
 from sql_engines import Answer, Breccia, DuckDb, Result
 from sql_queries import Queries
 from sql_tables import COLUMNS, SPILLING_ROWS, Table
@@ -28,6 +29,7 @@ LONG_TABLE_ROWS = 1_100
 QUERIES_PER_SPILLING_QUERY = 300
 SPILLING_ROUND_QUERIES = 15
 ROWS_SHOWN = 6
+MANUAL = Path(__file__).parents[2] / "docs/sql.md"
 
 
 @dataclass
@@ -136,9 +138,10 @@ class Round:
         return verdict, found, expected
 
     def second_opinions(self, query: Tree) -> Iterator[tuple[str, Answer]]:
-        """Yields DuckDB's answers without each of its known sources of error."""
+        """Yields DuckDB's answers under the rules that rarely matter."""
         spell = functools.partial(with_scale, 6 if self.is_extreme else 12)
         yield "decimal-scale", self.duckdb.answer(query.sql(spell))
+        yield "case-type", self.duckdb.answer(query.sql(with_common_case_type))
         yield "duckdb-optimizer", self.duckdb.unoptimized_answer(query.sql(for_duckdb))
 
     def compare(self, query: Tree) -> bool:
@@ -239,6 +242,8 @@ def main() -> None:
     for seed, left in enumerate(range(spilling, 0, -SPILLING_ROUND_QUERIES), options.seed):
         Round(seed, options, report).run_spilling(min(left, SPILLING_ROUND_QUERIES))
     report.show()
+    if unlisted := [it for it in report.rules if f"| `{it}` |" not in MANUAL.read_text()]:
+        sys.exit(f"docs/sql.md does not list {unlisted}")
     if unspilled := [it for it in OPERATORS if not report.counts[f"spilled in a {it}"]]:
         sys.exit(f"no {unspilled[0]} spilled: start the nodes with --memory 64MiB")
     sys.exit(bool(report.classes))

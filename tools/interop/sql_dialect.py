@@ -33,16 +33,27 @@ TRANSLATIONS = {
         )
         for width, letter in (("1 day", "M"), ("15 minutes", "T"))
     },
+    **{
+        f"round({{F}}, {places})": (
+            "round-overflow",
+            f"if(isinf({{0}} * 1e{places}), {{0}} * 1e{places}, round({{0}}, {places}))",
+        )
+        for places in (1, 2)
+    },
 }
 # Errors of Breccia for queries that DuckDB answers: a name, the message, and what the query has.
 REJECTIONS = [
+    ("sliding-frame", r"(?i)(: bit_|: bool_|\(distinct).*select the rows of the frame", " over "),
+    ("lag-default", r"for a default that is not constant", r"(lag|lead)\(.*, 1, "),
+    ("aggregate-orders", r"Conflicting ordering requirements", r"string_agg.*string_agg"),
     ("sum-overflow", r"sum overflows", r"^select sum\(.* where \S+ [=<] \d$"),
 ]
-# With these errors of DuckDB, Breccia must fail too. Any other error leaves nothing to compare with.
+# With these errors of DuckDB, Breccia must fail too. Other errors leave nothing to compare.
 REQUIRED_ERRORS = re.compile(
     r"Overflow in \w+ of INT64|Overflow on abs\(-9|destination type INT64"
     r"|Cannot compare values of type (DATE|TIMESTAMP) and type (INTEGER|BIGINT|DECIMAL|DOUBLE)"
 )
+DETAILS = re.compile(r"x\d+\.\w+|(?<=name )\w+|-?\d[\d.]*|'.*?'|\".*?\"")
 UNIFYING = re.compile(r"case|coalesce|least|greatest")
 
 
@@ -68,6 +79,13 @@ def with_scale(scale: int, part: Tree) -> str:
     return part.text.format(*(casts.get(child.kind, "{}") for child in part.children))
 
 
+def with_common_case_type(part: Tree) -> str:
+    """Spells `case x when …` so that one float among its values makes all comparisons inexact."""
+    if part.form.startswith("case {X}") and any(it.kind == "float" for it in part.children[1:4:2]):
+        return part.text.replace("{}", "cast({} as double)", 1)
+    return for_duckdb(part)
+
+
 def is_reference(answer: Answer) -> bool:
     return isinstance(answer, Result) or bool(REQUIRED_ERRORS.search(answer))
 
@@ -79,10 +97,7 @@ def judge(query: Tree, found: Answer, expected: Answer) -> Verdict:
         for name, message, text in REJECTIONS:
             if re.search(message, found) and re.search(text, query.sql(), re.DOTALL):
                 return Verdict(rules={name})
-        return Verdict(
-            "error: "
-            + re.sub(r"x\d+\.\w+|(?<=name )\w+|-?\d[\d.]*|'.*?'|\".*?\"", "…", found)[:100]
-        )
+        return Verdict("error: " + DETAILS.sub("…", found)[:100])
     rules = {TRANSLATIONS[form][0] for form in query.forms() if form in TRANSLATIONS}
     rows, symptom = expected.rows, ""
     for at, types in enumerate(zip(found.types, expected.types, strict=True)):

@@ -32,6 +32,8 @@ mod security;
 mod serve;
 mod services;
 mod splits;
+mod sql_clients;
+mod sql_compare;
 mod statistics;
 mod strain;
 mod upgrade;
