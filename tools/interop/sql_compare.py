@@ -227,6 +227,15 @@ def summary(answer: Answer, other: Answer) -> str:
     return f"{len(answer.rows)} rows: {rows[:ROWS_SHOWN]}"
 
 
+def run_rounds(options: argparse.Namespace, report: Report) -> None:
+    spilling = max(len(OPERATORS), options.queries // QUERIES_PER_SPILLING_QUERY)
+    for seed, left in enumerate(range(spilling, 0, -SPILLING_ROUND_QUERIES), options.seed):
+        Round(seed, options, report).run_spilling(min(left, SPILLING_ROUND_QUERIES))
+    for seed in range(options.seed, options.seed + options.queries // len(STATES)):
+        if len(report.classes) < options.limit:
+            Round(seed, options, report).run()
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("servers", nargs="+", metavar="NAME=ADDRESS")
@@ -235,13 +244,10 @@ def main() -> None:
     parser.add_argument("--limit", type=int, default=20, help="stop after this many classes")
     parser.add_argument("--skip", help="omit the queries that match this regular expression")
     options, report = parser.parse_args(), Report()
-    for seed in range(options.seed, options.seed + options.queries // len(STATES)):
-        if len(report.classes) < options.limit:
-            Round(seed, options, report).run()
-    spilling = max(len(OPERATORS), options.queries // QUERIES_PER_SPILLING_QUERY)
-    for seed, left in enumerate(range(spilling, 0, -SPILLING_ROUND_QUERIES), options.seed):
-        Round(seed, options, report).run_spilling(min(left, SPILLING_ROUND_QUERIES))
-    report.show()
+    try:
+        run_rounds(options, report)
+    finally:
+        report.show()
     if unlisted := [it for it in report.rules if f"| `{it}` |" not in MANUAL.read_text()]:
         sys.exit(f"docs/sql.md does not list {unlisted}")
     if unspilled := [it for it in OPERATORS if not report.counts[f"spilled in a {it}"]]:
