@@ -75,13 +75,6 @@ fn arguments(name: &str, args: &[ColumnarValue]) -> Result<(ArrayRef, Vec<String
     let [documents, ColumnarValue::Scalar(ScalarValue::Utf8(Some(path)))] = args else {
         return exec_err!("the path of {name} must be a constant");
     };
-    // A JSONPath expression would be read as names that no document has.
-    if !path.starts_with('/') && (path.split('.').next() == Some("$") || path.contains('[')) {
-        return exec_err!(
-            "{name} does not accept the path {path:?}; write items.0.price for $.items[0].price, \
-             or use a JSON pointer such as /a[0] if a name contains these characters"
-        );
-    }
     let steps = match path.parse::<FieldPath>() {
         Ok(path) => path.steps().to_vec(),
         Err(_) if path.is_empty() => Vec::new(),

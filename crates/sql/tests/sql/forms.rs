@@ -70,15 +70,8 @@ async fn a_scalar_subquery_fails_only_where_several_rows_are_used() {
 }
 
 /// Rejected queries, each with a part of the advice, the rewritten query and its rows.
-const REWRITES: [(&str, &str, &str, &str); 17] = [
+const REWRITES: [(&str, &str, &str, &str); 15] = [
     ("select 2 * 1_000", "without underscores", "select 2 * 1000", "2000"),
-    ("select json_int('[7]', '$.0')", "items.0.price", "select json_int('[7]', '0')", "7"),
-    (
-        "select json_int('{}', 'a[0]')",
-        "JSON pointer",
-        r#"select json_int('{"a[0]": 7}', '/a[0]')"#,
-        "7",
-    ),
     (
         "select max(x) from posts, unnest(nums) u(x)",
         "json_int_array",
@@ -244,4 +237,13 @@ async fn a_json_array_reserves_its_memory_before_it_is_read() {
         found.as_ref().is_err_and(|it: &SqlError| it.to_string().contains("memory")),
         "{found:?}"
     );
+}
+
+#[tokio::test]
+async fn dollar_signs_and_brackets_in_a_path_are_parts_of_names() {
+    let cases = [
+        (r#"select json_int('{"$": {"id": 7}}', '$.id')"#, "7"),
+        (r#"select json_int('{"a[0]": 7}', 'a[0]')"#, "7"),
+    ];
+    check(&sql(&node().await), &cases).await;
 }
