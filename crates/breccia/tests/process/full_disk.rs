@@ -189,7 +189,7 @@ fn deleting_rows_makes_room_on_a_full_disk_and_writes_go_on() {
     let node = disk.start_node(&["--memory", "64MiB"]);
     let mut connection = Connection::open(&node.resp);
     let (acknowledged, refusal) = fill(&mut connection);
-    assert!(refusal.starts_with("-MISCONF"), "{refusal}");
+    assert!(refusal.starts_with("-MISCONF") && refusal.contains("--disk-reserve"), "{refusal}");
     assert_holds(&node, acknowledged);
     assert_eq!(connection.ask(&["FLUSHALL"]), "+OK");
     wait_until_writable(&mut connection, 0);

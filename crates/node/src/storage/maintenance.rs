@@ -25,6 +25,10 @@ use crate::storage::scrub;
 
 /// How often free disk space is checked.
 const DISK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often it is checked on a nearly full disk, where a second of writes can exceed the reserve.
+const NEARLY_FULL_INTERVAL: Duration = Duration::from_millis(20);
+/// A disk is nearly full if it has less than this above the reserve.
+const NEARLY_FULL_BYTES: u64 = 2 << 30;
 /// How often shards are checked for expired rows.
 const RECLAIM_INTERVAL: Duration = Duration::from_secs(20);
 
@@ -110,7 +114,7 @@ impl Stop {
 
 impl Watch {
     fn watch(&self, stop: &Stop) {
-        while !stop.wait(DISK_INTERVAL) {
+        while !self.guard_reserve(stop) {
             self.check_disk();
             self.engine.trim_segment_cache();
             self.machines.catch_up_view();
@@ -124,6 +128,23 @@ impl Watch {
                 }
             }
         }
+    }
+
+    /// Waits for [`DISK_INTERVAL`], and meanwhile keeps checking a nearly full disk that still
+    /// accepts writes. Returns whether the stop signal was given.
+    fn guard_reserve(&self, stop: &Stop) -> bool {
+        let began = Instant::now();
+        while began.elapsed() < DISK_INTERVAL
+            && self.health.read_only().is_none()
+            && self.health.spare_bytes().is_some_and(|spare| spare < NEARLY_FULL_BYTES)
+        {
+            if stop.wait(NEARLY_FULL_INTERVAL) {
+                return true;
+            }
+            // The regular check reports a failure.
+            let _ = self.enforce_reserve();
+        }
+        stop.wait(DISK_INTERVAL.saturating_sub(began.elapsed()))
     }
 
     fn compact(&self, stop: &Stop) {
@@ -167,13 +188,21 @@ impl Watch {
 
     fn check_disk(&self) {
         let Some(path) = &self.data_dir else { return };
-        let space = match disk_space(path) {
-            Ok(space) => space,
+        match self.enforce_reserve() {
+            Ok(true) => self.recover(),
+            // Deletions must still be applied. The node stays read-only whether or not this works.
+            Ok(false) if self.engine.is_interrupted() => drop(self.engine.recover()),
+            Ok(false) => {}
             Err(error) => {
                 tracing::warn!(%error, path = %path.display(), "cannot get free disk space");
-                return;
             }
-        };
+        }
+    }
+
+    /// Makes the node read-only unless the reserve is free. Returns whether it is.
+    fn enforce_reserve(&self) -> std::io::Result<bool> {
+        let Some(path) = &self.data_dir else { return Ok(true) };
+        let space = disk_space(path)?;
         let free = space.free_bytes;
         let reserve = self.disk_reserve_bytes.unwrap_or_else(|| default_reserve(&space));
         self.health.set_spare_bytes(free.saturating_sub(reserve));
@@ -187,13 +216,8 @@ impl Watch {
                  resume automatically",
                 path.display(),
             ));
-            // Deletions must still be applied. The reason above stands whether or not this works.
-            if self.engine.is_interrupted() {
-                let _ = self.engine.recover();
-            }
-        } else {
-            self.recover();
         }
+        Ok(free >= reserve)
     }
 
     /// Accepts writes again once neither the log nor the data has a transient error.
