@@ -5,6 +5,7 @@ mod index;
 mod merged;
 mod mismatches;
 pub mod monoids;
+mod nesting;
 mod plain;
 mod repair;
 mod rows;
@@ -64,6 +65,8 @@ pub(crate) struct Declared {
     /// The service's compiled `.proto` files.
     descriptors: &'static [u8],
     message: OnceLock<Option<MessageDescriptor>>,
+    /// Whether a value can be nested too deeply to be decoded.
+    is_unbounded: OnceLock<bool>,
     table: OnceLock<Arc<Table>>,
     /// If the table is an index, the origin of its entries.
     source: Option<Source>,
@@ -206,6 +209,7 @@ impl Tables {
             schema,
             descriptors,
             message,
+            is_unbounded: OnceLock::new(),
             table,
             source,
             indexes,

@@ -20,6 +20,7 @@ use prost::Message;
 use thiserror::Error;
 
 use super::Declared;
+use crate::maps::DEPTH_MAX;
 use crate::transaction::Transaction;
 use crate::view::sealed::Look;
 use merge::Changes;
@@ -61,6 +62,8 @@ enum Loss {
     Undescribed { number: u32 },
     #[error("its message is nested too deeply, or does not match the service's descriptors")]
     Malformed,
+    #[error("it has more than {DEPTH_MAX} levels of nested messages, and could not be read again")]
+    TooDeep,
 }
 
 impl UnknownFields {
@@ -81,6 +84,9 @@ impl Declared {
         value: &V,
     ) -> Bytes {
         let encoded = value.encode_to_vec();
+        if self.is_too_deep(&encoded) {
+            self.reject(tx, key, &Loss::TooDeep);
+        }
         let known = |bytes: &[u8]| Some(V::decode(bytes).ok()?.encode_to_vec());
         self.restore(tx, key, &encoded, &known).unwrap_or(encoded).into()
     }

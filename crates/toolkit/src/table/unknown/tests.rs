@@ -289,3 +289,20 @@ fn a_field_that_a_newer_release_repeats_is_not_reduced_to_one_value() {
     let error = error.expect_err("one value would be lost");
     assert!(error.message().contains("test.Part.one has several values"), "{error}");
 }
+
+#[test]
+fn a_row_that_is_too_deep_to_be_read_is_rejected() -> Result<()> {
+    let wrap = |inner: New| New { one: Some(inner.into()), ..New::default() };
+    let deepest = (0..crate::maps::DEPTH_MAX).fold(New::default(), |inner, _| wrap(inner));
+    for descriptors in [DESCRIPTORS.as_slice(), &[]] {
+        let mut alone = stored(descriptors, &deepest);
+        let error = alone.write(|it, tx| {
+            it.new.put(tx, KEY, &wrap(deepest.clone()));
+            Ok(())
+        });
+        let error = error.expect_err("the row could not be read");
+        assert!(error.message().contains("more than 100 levels"), "{error}");
+        assert_eq!(alone.read(|it, view| it.new.get(view, KEY))?.as_ref(), Some(&deepest));
+    }
+    Ok(())
+}
