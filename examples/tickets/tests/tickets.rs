@@ -53,3 +53,16 @@ fn a_canceled_order_releases_only_its_own_seats_and_records_the_reason() -> Resu
     assert_eq!(office.dead_letters(), [""; 0]);
     Ok(())
 }
+
+#[test]
+fn the_example_in_the_manual_is_this_code() {
+    let without_spaces = |text: &str| text.split_whitespace().collect::<String>();
+    let source = [include_str!("../proto/tickets.proto"), include_str!("../src/office.rs")];
+    let source = without_spaces(&source.concat());
+    let page = include_str!("../../../docs/services/workflows.md");
+    let blocks: Vec<_> = page.split_once("## Example").expect("a section").1.split("```").collect();
+    let functions = blocks[3].strip_prefix("rust,ignore").expect("Rust").split("\n\n");
+    for item in blocks[1].strip_prefix("proto").expect("Protobuf").lines().chain(functions) {
+        assert!(source.contains(&without_spaces(item)), "{item}");
+    }
+}
