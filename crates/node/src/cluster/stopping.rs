@@ -85,9 +85,7 @@ fn obstacles(shard: &ShardOverview, stopping: NodeId, probes: &Probes) -> Option
     let others = || voters().filter(|replica| replica.node != stopping);
     let healthy = || others().filter(|it| is_healthy(it, ShardId::new(shard.shard), probes));
     let votes_for = |node| healthy().filter(|voter| probes.are_linked(voter.node, node)).count();
-    if others().count() == voters().count()
-        || healthy().any(|candidate| votes_for(candidate.node) * 2 > voters().count())
-    {
+    if healthy().any(|candidate| votes_for(candidate.node) * 2 > voters().count()) {
         return None;
     }
     let is_fine =
@@ -145,6 +143,15 @@ mod tests {
         for (lags, expected) in table {
             assert_eq!(stop(1, &shard(&lags), &Probe::default()), expected, "{lags:?}");
             assert_eq!(stop(9, &shard(&lags), &Probe::default()), None, "it has no replica");
+        }
+    }
+
+    #[test]
+    fn no_node_is_safe_to_stop_while_a_shard_has_no_majority() {
+        let mut shard = shard(&[Some(0), None, None, Some(0)]);
+        shard.replicas[3].votes = false;
+        for node in [1, 4, 9] {
+            assert_eq!(stop(node, &shard, &Probe::default()), Some(vec![2, 3]), "node {node}");
         }
     }
 
