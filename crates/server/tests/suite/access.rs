@@ -60,7 +60,8 @@ const COMMANDS_FOR_ALL_USERS: &str = "\
     client|id client|info client|no-touch client|reply client|setinfo client|setname cluster|help \
     cluster|info cluster|keyslot cluster|myid cluster|nodes cluster|shards cluster|slots \
     command|count command|docs command|getkeys command|help command|info command|list config|help \
-    discard echo exec function|help function|list hello info memory|help multi object|help ping \
+    discard echo exec function|help function|list hello info lastsave latency|help memory|help \
+    memory|stats multi object|help ping \
     pubsub|help pubsub|numpat pubsub|numsub pubsub|shardnumsub punsubscribe quit readonly \
     readwrite reset role script|help script|kill sentinel|get-master-addr-by-name sentinel|help \
     sentinel|master sentinel|masters sentinel|replicas sentinel|sentinels sentinel|slaves \
