@@ -26,8 +26,6 @@ pub struct Sheet {
     pub others: Vec<String>,
     /// The text, with one record for each row of the sheet. Text cells are in quotes.
     pub csv: Blob,
-    /// The address of the first formula without a saved result, and the number of such formulas.
-    pub uncomputed: Option<(String, u64)>,
 }
 
 /// Whether a file is an Office document, such as a workbook.
@@ -38,12 +36,25 @@ pub fn is_workbook(blob: &Blob) -> io::Result<bool> {
     Ok(Archive::open(blob)?.is_some_and(|archive| archive.is_office_document()))
 }
 
-/// Converts the sheet with this name, or else the first visible one. With `decimal_commas`,
-/// fractions are written with a comma and in quotes, to match the numbers in text cells.
+/// Converts the sheet with this name, or else the first visible one.
 ///
 /// # Errors
 /// If the file is not a valid workbook, or has no such sheet.
-pub fn sheet(blob: &Blob, name: Option<&str>, decimal_commas: bool) -> io::Result<Sheet> {
+pub fn sheet(blob: &Blob, name: Option<&str>) -> io::Result<Sheet> {
+    convert(blob, name, false).map(|(sheet, _)| sheet)
+}
+
+/// Like [`sheet`], and also returns the address of the first formula without a saved result, with
+/// the number of such formulas. With `decimal_commas`, fractions are written with a comma and in
+/// quotes, to match the numbers in text cells.
+///
+/// # Errors
+/// As [`sheet`].
+pub fn convert(
+    blob: &Blob,
+    name: Option<&str>,
+    decimal_commas: bool,
+) -> io::Result<(Sheet, Option<(String, u64)>)> {
     let blob = with_equal_times(blob).map_err(invalid)?;
     let mut workbook = Xlsx::new(BufReader::new(blob)).map_err(invalid)?;
     let sheets = workbook.sheets_metadata().iter().filter(|it| it.typ == SheetType::WorkSheet);
@@ -71,11 +82,11 @@ pub fn sheet(blob: &Blob, name: Option<&str>, decimal_commas: bool) -> io::Resul
         field(value, decimal_commas).map_or(Ok(()), |field| csv.write(position, &field))
     })?;
     csv.end_row()?;
-    Ok(Sheet { name, others, csv: Blob::of_file(csv.out.into_inner()?, 0), uncomputed })
+    Ok((Sheet { name, others, csv: Blob::of_file(csv.out.into_inner()?, 0) }, uncomputed))
 }
 
 /// Calls `on_cell` with the row, the column and the value of each cell that has one. Returns
-/// [`Sheet::uncomputed`].
+/// the formulas without a saved result, as [`convert`] does.
 fn visit(
     workbook: &mut Xlsx<BufReader<Blob>>,
     name: &str,

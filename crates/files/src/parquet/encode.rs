@@ -46,10 +46,15 @@ impl Encoders {
         }
     }
 
+    /// Returns how many NaNs and infinities were read as null.
+    pub(super) fn not_finite(&self) -> u64 {
+        self.not_finite.load(Relaxed) as u64
+    }
+
     /// Describes the values that were not stored as the file has them.
     pub(super) fn notes(&self, name: &str) -> Vec<String> {
         let mut notes = Vec::new();
-        if let count @ 1.. = self.not_finite.load(Relaxed) {
+        if let count @ 1.. = self.not_finite() {
             notes.push(format!(
                 "NaN or infinity in column {name} is read as null ({count} in total)"
             ));

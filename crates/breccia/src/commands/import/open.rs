@@ -35,8 +35,8 @@ impl Import {
                     return Err(Failure::usage(reason).into());
                 }
                 let decimal_commas = self.decimal == Some(Decimal::Comma);
-                let sheet = workbook::sheet(blob, self.sheet.as_deref(), decimal_commas);
-                let sheet = sheet.map_err(|error| unreadable(&source.name, &error))?;
+                let sheet = workbook::convert(blob, self.sheet.as_deref(), decimal_commas);
+                let (sheet, uncomputed) = sheet.map_err(|it| unreadable(&source.name, &it))?;
                 if let Some(prefix) =
                     notes.filter(|_| self.sheet.is_none() && !sheet.others.is_empty())
                 {
@@ -45,7 +45,7 @@ impl Import {
                         "{prefix}reading the sheet {name}; for the others, use --sheet: {others}"
                     );
                 }
-                if let Some((prefix, (cell, count))) = notes.zip(sheet.uncomputed) {
+                if let Some((prefix, (cell, count))) = notes.zip(uncomputed) {
                     eprintln!(
                         "{prefix}warning: the formula in {cell} has no saved result, so it is read \
                          as null ({count} in total); open and save the workbook in a spreadsheet \
