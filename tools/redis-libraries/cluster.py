@@ -15,7 +15,7 @@ NODES = range(3)
 SLOTS_PER_DATABASE = 1024
 WAIT_SECONDS_MAX = 60
 # These lie below the ephemeral ports, so that no client takes the port of a node that is down.
-PORT_RANGES = {"http": 20000, "resp": 23000, "peer": 26000}
+PORT_RANGES = {"http": 20000, "resp": 23000, "peer": 26000, "resp-standalone": 29000}
 
 
 class Failure(Exception):
@@ -46,7 +46,7 @@ class Cluster:
     def start_node(self, node: int) -> None:
         log = self.directory / f"node-{node}.log"
         data = self.directory / f"node-{node}"
-        command = [self.binary, "serve", "--data", str(data)]
+        command = [self.binary, "serve", "--data", str(data), "--sentinel-names", "shop"]
         for kind, ports in self.ports.items():
             command += [f"--{kind}", f"127.0.0.1:{ports[node]}"]
         if node > 0:
@@ -56,8 +56,20 @@ class Cluster:
             self.processes[node] = subprocess.Popen(command, stdout=output, stderr=output)
         self.wait(f"node {node} did not start", lambda: b"\nready\n" in log.read_bytes()[offset:])
 
+    def restart_node(self, node: int) -> None:
+        self.kill_node(node)
+        self.start_node(node)
+
+    def kill_node(self, node: int) -> None:
+        process = self.processes.pop(node)
+        process.kill()
+        process.wait()
+
     def url(self, node: int) -> str:
         return f"redis://127.0.0.1:{self.ports['resp'][node]}"
+
+    def standalone_url(self, node: int) -> str:
+        return f"redis://127.0.0.1:{self.ports['resp-standalone'][node]}"
 
     def follower(self, database: int) -> int:
         """Returns a node that does not lead the shard of the database."""
@@ -78,9 +90,7 @@ class Cluster:
                 leader = self.await_leader(database, (spared + 1) % len(NODES), other_than=spared)
             finally:
                 self.processes[spared].send_signal(signal.SIGCONT)
-        process = self.processes.pop(leader)
-        process.kill()
-        process.wait()
+        self.kill_node(leader)
         self.kills += 1
         self.await_leader(database, spared, other_than=leader)
         self.start_node(leader)

@@ -7,7 +7,7 @@ A workload is a program with three roles, which run in a directory of their own:
 - `work` runs jobs until it is killed, and appends each name and result to the file `done`.
 - `check` verifies what the library has stored about the acknowledged jobs.
 
-tools/redis-libraries.sh describes the settings.
+The short checks of checks.py run first. tools/redis-libraries.sh describes the settings.
 """
 
 import os
@@ -24,6 +24,7 @@ from pathlib import Path
 
 import redis
 
+import checks
 from cluster import Cluster, Failure
 
 HERE = Path(__file__).parent
@@ -44,7 +45,7 @@ class Library:
 LIBRARIES = {
     "celery": Library(2, [sys.executable, str(HERE / "celery_jobs.py")]),
     "rq": Library(4, [sys.executable, str(HERE / "rq_jobs.py")], workers=2),
-    "bullmq": Library(6, ["node", os.environ["BULLMQ_JOBS"]]),
+    "bullmq": Library(6, ["node", str(checks.INSTALLED / "bullmq_jobs.js")]),
     "sidekiq": Library(8, ["ruby", str(HERE / "sidekiq_jobs.rb")]),
 }
 
@@ -73,7 +74,7 @@ class Run:
         failure = None
         with self.processes:
             try:
-                self.check_empty()
+                check_empty(self.url)
                 self.work()
                 self.check()
             except (Failure, redis.RedisError) as error:
@@ -93,11 +94,6 @@ class Run:
                 for line in log.read_text(errors="replace").splitlines()[-12:]:
                     print(f"  {log.stem}: {line[:300]}", flush=True)
         return failure is None
-
-    def check_empty(self) -> None:
-        with redis.Redis.from_url(self.url, socket_timeout=STALL) as client:
-            if client.dbsize():
-                raise Failure(f"database {self.library.database} is not empty")
 
     def work(self) -> None:
         """Returns when every job has been enqueued, and every acknowledged job is done."""
@@ -178,6 +174,12 @@ class Run:
         return [(name, result) for name, _, result in (line.partition(" ") for line in lines)]
 
 
+def check_empty(url: str) -> None:
+    with redis.Redis.from_url(url, socket_timeout=STALL) as client:
+        if client.dbsize():
+            raise Failure(f"database {client.get_connection_kwargs().get('db', 0)} is not empty")
+
+
 def kill_group(process: subprocess.Popen[bytes]) -> None:
     """Kills a process together with the processes that it has forked."""
     if process.returncode == 0:
@@ -187,10 +189,20 @@ def kill_group(process: subprocess.Popen[bytes]) -> None:
     process.wait()
 
 
+def selected_names() -> list[str]:
+    known = [*checks.CHECKS, *LIBRARIES]
+    if os.environ.get("URL"):
+        print("redis-libraries: the Sentinel checks are not available with URL", file=sys.stderr)
+        known = [name for name in known if name not in checks.SENTINEL_CHECKS]
+    if not set(sys.argv[1:]) <= set(known):
+        sys.exit(f"redis-libraries: the names are {', '.join(known)}")
+    return list(dict.fromkeys(sys.argv[1:] or known))
+
+
 def main() -> None:
-    names = list(dict.fromkeys(sys.argv[1:] or LIBRARIES))
-    if not set(names) <= set(LIBRARIES):
-        sys.exit(f"redis-libraries: the libraries are {', '.join(LIBRARIES)}")
+    names = selected_names()
+    short_checks = [name for name in names if name in checks.CHECKS]
+    workloads = [name for name in names if name in LIBRARIES]
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     directory = Path(tempfile.mkdtemp(prefix="redis-libraries-"))
     cluster = None if os.environ.get("URL") else Cluster(os.environ["BINARY"], directory)
@@ -198,9 +210,12 @@ def main() -> None:
     try:
         if cluster:
             cluster.start()
-        outcomes = [Run(name, directory / name, cluster).judge() for name in names]
+        elif short_checks:
+            check_empty(os.environ["URL"])
+        outcomes = [checks.judge(name, directory, cluster) for name in short_checks]
+        outcomes += [Run(name, directory / name, cluster).judge() for name in workloads]
         passed = all(outcomes)
-    except Failure as failure:
+    except (Failure, redis.RedisError) as failure:
         print(f"redis-libraries: {failure}", file=sys.stderr)
     finally:
         if cluster:
