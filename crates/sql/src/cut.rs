@@ -114,7 +114,7 @@ impl StagePlan {
 
     /// The topmost operator over another leaf.
     pub(crate) fn top_over(&self, leaf: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
-        with_children(&self.plan, vec![leaf])?.reset_state()
+        independent(with_children(&self.plan, vec![leaf])?)
     }
 }
 
@@ -188,13 +188,21 @@ fn with_leaf(
     batch_rows: usize,
 ) -> Result<Arc<dyn ExecutionPlan>> {
     let Some(child) = plan.children().pop() else { return Ok(Arc::clone(leaf)) };
-    // A sort keeps state about the top rows that it has seen, which would make it omit rows of
-    // another shard.
-    let plan = with_children(plan, vec![with_leaf(child, leaf, batch_rows)?])?.reset_state()?;
+    let plan = independent(with_children(plan, vec![with_leaf(child, leaf, batch_rows)?])?)?;
     // A filter gathers the rows that pass it into batches of its own.
     match plan.downcast_ref::<FilterExec>().filter(|filter| filter.batch_size() > batch_rows) {
         Some(filter) => Ok(Arc::new(filter.with_batch_size(batch_rows)?)),
         None => Ok(plan),
+    }
+}
+
+/// Returns a copy of an operator that shares no state with its other copies.
+fn independent(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
+    match plan.downcast_ref::<SortExec>() {
+        // A sort with a limit has a filter that omits rows below its top rows. Copies share that
+        // filter even after `reset_state`, so one shard would omit rows because of another.
+        Some(sort) => Arc::new(sort.with_fetch(None).with_fetch(sort.fetch())).reset_state(),
+        None => plan.reset_state(),
     }
 }
 

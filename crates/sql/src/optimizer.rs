@@ -47,8 +47,8 @@ pub(crate) fn extract_null_safe_keys(
 
 /// Turns only `=` conditions into join keys.
 ///
-/// A join has one setting for whether nulls are equal. DataFusion 56.0 ignores it when it moves
-/// keys between joins, so the other kind of key must not exist until the optimizer has finished.
+/// A join has one setting for whether nulls are equal. DataFusion 56.1 ignores it when it adds
+/// `=` keys to a join, so the other kind of key must not exist until the optimizer has finished.
 #[derive(Debug)]
 struct ExtractEqualities;
 
