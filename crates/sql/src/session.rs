@@ -32,10 +32,12 @@ use crate::duplicates;
 use crate::exact;
 use crate::grouping;
 use crate::hashes;
+use crate::join_keys;
 use crate::json;
 use crate::lambda;
 use crate::limits::BATCH_ROWS;
 use crate::memory::Account;
+use crate::negation;
 use crate::optimizer;
 use crate::order;
 use crate::parameter::{self, Parameter};
@@ -76,6 +78,16 @@ const SETTINGS: [(&str, &str); 14] = [
     ("datafusion.catalog.information_schema", "true"),
     ("datafusion.catalog.default_catalog", CATALOG),
     ("datafusion.catalog.default_schema", SCHEMA),
+];
+
+/// A test for an error of planning, and a rewrite of the statement that avoids the error.
+type Repair = (fn(&DataFusionError) -> bool, fn(&mut Statement));
+
+/// Each repair is tried at most once, in this order.
+const REPAIRS: [Repair; 3] = [
+    (negation::is_unsigned, negation::multiply_instead),
+    (duplicates::is_collision, duplicates::rename),
+    (duplicates::is_collision, duplicates::distinguish_casts),
 ];
 
 /// Opens a session with these tables, user-defined functions and views. `at` is the value of
@@ -276,17 +288,18 @@ async fn optimized(state: &SessionState, mut statement: Statement) -> Result<Log
     }
     using::mark_joins(&mut statement);
     // A query that DataFusion accepts as it is keeps its column names.
-    let mut logical = resolved(state, statement.clone()).await;
-    for repair in [duplicates::rename, duplicates::distinguish_casts] {
-        if logical.as_ref().is_err_and(duplicates::is_collision) {
-            repair(&mut statement);
-            logical = resolved(state, statement.clone()).await;
+    let mut repairs = REPAIRS.to_vec();
+    let logical = loop {
+        match resolved(state, statement.clone()).await {
+            Ok(logical) => break logical,
+            Err(error) => match repairs.iter().position(|(applies, _)| applies(&error)) {
+                Some(at) => (repairs.remove(at).1)(&mut statement),
+                None => return Err(error),
+            },
         }
-    }
-    optimizer::extract_null_safe_keys(
-        state.optimize(&order::stabilize_sort_columns(logical?)?)?,
-        state,
-    )
+    };
+    let logical = state.optimize(&order::stabilize_sort_columns(logical)?)?;
+    join_keys::precompute(optimizer::extract_null_safe_keys(logical, state)?)
 }
 
 /// Resolves the names and types of a statement, and rejects it unless it is read-only.

@@ -14,6 +14,7 @@ mod lists;
 mod numerals;
 mod operands;
 mod plan;
+mod unordered;
 
 use std::sync::Arc;
 

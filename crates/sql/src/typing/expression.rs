@@ -13,7 +13,7 @@ use datafusion::logical_expr::expr_schema::cast_subquery_columns;
 use datafusion::logical_expr::{Expr, Operator, Subquery, lit};
 
 use super::operands::{LITERAL_SCALE_MAX, Operands, meet, scale_of};
-use super::{dates, frames};
+use super::{dates, frames, unordered};
 use crate::exact::average_of_decimals;
 use crate::instants::{CHOOSING, INSTANT, is_comparison};
 
@@ -90,12 +90,17 @@ pub(super) fn rewrite(expr: &mut Expr, operands: Operands<'_>) -> Result<()> {
             if averages_decimals(call.func.name(), &call.params.args, operands) {
                 call.func = average_of_decimals();
             }
+            // With `DISTINCT`, the sort keys must remain equal to the arguments.
+            if !call.params.distinct {
+                operands.merge_zeros_of_keys(&mut call.params.order_by);
+            }
         }
         Expr::WindowFunction(call) => {
             arguments(call.fun.name(), &mut call.params.args, operands)?;
             if averages_decimals(call.fun.name(), &call.params.args, operands) {
                 call.fun = WindowFunctionDefinition::AggregateUDF(average_of_decimals());
             }
+            unordered::hide_order(&mut call.fun);
             frames::widen_key(&mut call.params, operands);
             let keys = call.params.order_by.iter_mut().map(|key| &mut key.expr);
             keys.chain(&mut call.params.partition_by).for_each(|key| operands.merge_zeros(key));

@@ -7,7 +7,7 @@ use datafusion::arrow::datatypes::{DataType, FieldRef, TimeUnit};
 use datafusion::common::tree_node::TreeNode;
 use datafusion::common::utils::base_type;
 use datafusion::common::{DFSchema, Result, plan_err};
-use datafusion::logical_expr::{Expr, ExprSchemable, cast, lit};
+use datafusion::logical_expr::{Expr, ExprSchemable, SortExpr, cast, lit};
 
 use super::dates;
 use super::numerals::parse_number;
@@ -112,6 +112,11 @@ impl Operands<'_> {
         }
     }
 
+    /// Makes the zeros of sort keys equal wherever a further key should decide their order.
+    pub(super) fn merge_zeros_of_keys(self, keys: &mut [SortExpr]) {
+        keys.iter_mut().rev().skip(1).for_each(|key| self.merge_zeros(&mut key.expr));
+    }
+
     /// Whether an expression contains a decimal column, or a cast to a decimal.
     pub(super) fn has_declared_decimal(self, expr: &Expr) -> bool {
         use Expr::{Cast, Column, OuterReferenceColumn, ScalarSubquery, TryCast};
@@ -180,9 +185,15 @@ impl Operands<'_> {
 
     /// Converts values so that DataFusion finds the right common type for them.
     pub(super) fn unify(self, operands: &mut [&mut Expr]) -> Result<()> {
-        let types = self.distinct_types(operands);
+        let mut types = self.distinct_types(operands);
         if types.len() < 2 {
             return Ok(());
+        }
+        // Reading such text as a date would drop its time of day.
+        let has_time = |expr: &Expr| Some(expr.as_literal()?.try_as_str()??.contains(':'));
+        if types.contains(&DataType::Date32) && operands.iter().any(|it| has_time(it) == Some(true))
+        {
+            types.push(INSTANT);
         }
         let needs_floats =
             types.iter().any(|it| it.is_string() || scale_of(it) > LITERAL_SCALE_MAX)

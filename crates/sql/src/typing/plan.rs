@@ -106,11 +106,13 @@ impl Rewriter<'_> {
         };
         match &mut plan {
             LogicalPlan::Sort(sort) => {
-                let operands = self.operands(sort.input.schema());
-                // The order of the zeros matters only if another key should decide it.
-                for key in sort.expr.iter_mut().rev().skip(1) {
-                    operands.merge_zeros(&mut key.expr);
-                }
+                self.operands(sort.input.schema()).merge_zeros_of_keys(&mut sort.expr);
+            }
+            LogicalPlan::Distinct(Distinct::On(distinct)) => {
+                // The first sort keys must remain equal to the `ON` expressions.
+                let operands = self.operands(distinct.input.schema());
+                let keys = distinct.sort_expr.iter_mut().flatten().map(|key| &mut key.expr);
+                keys.chain(&mut distinct.on_expr).for_each(|key| operands.merge_zeros(key));
             }
             LogicalPlan::Window(window) if frames::have_different_keys(&window.window_expr) => {
                 let input = LogicalPlanBuilder::from(Arc::clone(&window.input));
